@@ -8,6 +8,7 @@ import pytest
 from kit import amqp
 from kit import cluster as clusters
 from kit.http import http
+from kit.stream import speak_streams
 from playwright.sync_api import expect, sync_playwright
 
 # What the browser would ask of the rest of the world.
@@ -30,7 +31,7 @@ def chromium():
 
 @pytest.fixture(scope="session")
 def cluster(binary, tmp_path_factory):
-    with clusters.Cluster(binary, tmp_path_factory.mktemp("web")) as made:
+    with speak_streams(clusters.Cluster(binary, tmp_path_factory.mktemp("web"))) as made:
         yield made
 
 

@@ -76,6 +76,7 @@ const FILES: &[File] = files! {
     "views/publish.js"
     "views/queue.js"
     "views/queues.js"
+    "views/streams.js"
     "views/users.js"
     "views/vhosts.js"
 };

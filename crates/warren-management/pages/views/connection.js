@@ -1,5 +1,5 @@
 // @ts-check
-// One connection with its channels.
+// One connection with its channels, or with its stream publishers and consumers.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { bytes, count, time } from "../core/format.js";
@@ -8,6 +8,7 @@ import { card, empty, facts, head, loaded, pairs } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 import { channelColumns } from "./channels.js";
 import { DataRates, closeConnections, connectionState } from "./connections.js";
+import { consumersCard, publishersCard, streamConnectionPaths } from "./streams.js";
 
 /** @param {import("../app.js").Context} context
  * @returns {import("../app.js").View} */
@@ -15,14 +16,20 @@ export function connection(context) {
   const [, name = ""] = context.route.parts;
   const apiPath = path("connections", name);
   const dataRates = new DataRates();
+  /** The paths of a stream connection's publishers and consumers. @type {string[]} */
+  let streamPaths = [];
   const close = async () => {
     if (await closeConnections([name], "Close this connection?")) location.hash = href(["connections"]);
   };
   return {
     title: name,
-    watches: () => [apiPath, `${apiPath}/channels?page=1&page_size=500`],
-    update: ([item]) => item?.name && dataRates.update([item]),
-    view: ([item, channels]) => html`
+    watches: () => [apiPath, `${apiPath}/channels?page=1&page_size=500`, ...streamPaths],
+    update: ([item]) => {
+      if (!item?.name) return;
+      streamPaths = item.protocol === "stream" ? streamConnectionPaths(item.vhost, name) : [];
+      dataRates.update([item]);
+    },
+    view: ([item, channels, publishers, consumers]) => html`
       ${head(item?.user_provided_name || name, { above: html`<a href=${href(["connections"])}>Connections</a>`, note: item?.user_provided_name ? name : nothing, tools: html`<button class="danger" @click=${close}>Force close …</button>` })}
       ${loaded(item, (details) => html`
         ${facts([
@@ -39,7 +46,7 @@ export function connection(context) {
           ["Frame max", bytes(details.frame_max)],
           ...(details.peer_cert_subject ? [/** @type {[string, string]} */ (["Peer certificate subject", details.peer_cert_subject])] : []),
         ])}
-        ${card("Channels", loaded(channels, ({ items, total_count }) => html`${table({ label: "channels", columns: channelColumns.filter(({ key }) => key !== "connection"), rows: items, key: (/** @type {any} */ channel) => channel.name, empty: empty("No channels") })}${total_count > items.length ? html`<p class="note">${count(total_count)} total</p>` : nothing}`))}
+        ${details.protocol === "stream" ? html`${publishersCard(publishers, "connection")}${consumersCard(consumers, "connection")}` : card("Channels", loaded(channels, ({ items, total_count }) => html`${table({ label: "channels", columns: channelColumns.filter(({ key }) => key !== "connection"), rows: items, key: (/** @type {any} */ channel) => channel.name, empty: empty("No channels") })}${total_count > items.length ? html`<p class="note">${count(total_count)} total</p>` : nothing}`))}
         ${card("Client properties", pairs(details.client_properties))}
       `)}
     `,

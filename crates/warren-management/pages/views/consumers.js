@@ -7,14 +7,29 @@ import { badge, empty, head, loaded, state } from "../ui/parts.js";
 import { pager, searchField, table } from "../ui/table.js";
 import { listPath } from "./exchanges.js";
 
+/** Stream protocol consumers have no channel. @param {any} consumer */
+const isStreamConsumer = ({ channel_details }) => channel_details.name === "";
+
+/** @param {any} consumer */
+export const consumerKey = ({ channel_details: { connection_name, number }, consumer_tag }) => `${connection_name} ${number} ${consumer_tag}`;
+
+/** @param {any} consumer */
+export const activity = ({ active, activity_status }) => (active ? state("good", activity_status === "single_active" ? "Single active" : "Active") : state("idle", "Waiting"));
+
+/** @param {any} consumer */
+function mode(consumer) {
+  if (isStreamConsumer(consumer)) return "stream protocol";
+  return html`${consumer.ack_required ? "manual ack" : badge("auto ack", "Messages are removed as soon as they are sent")} ${consumer.exclusive ? badge("exclusive") : ""}`;
+}
+
 /** @type {import("../ui/table.js").Column<any>[]} */
 export const consumerColumns = [
   { key: "queue", label: "Queue", sort: "queue.name", cell: ({ queue }) => html`<a href=${href(["queues", queue.vhost, queue.name])}><b>${queue.name}</b></a>` },
   { key: "tag", label: "Consumer tag", sort: "consumer_tag", cell: ({ consumer_tag }) => html`<code>${consumer_tag}</code>` },
   { key: "connection", label: "Connection", sort: "channel_details.connection_name", wide: true, cell: ({ channel_details: { connection_name, peer_host, peer_port } }) => html`<a href=${href(["connections", connection_name])}>${peer_host}:${peer_port}</a>` },
-  { key: "activity", label: "Activity status", sort: "activity_status", wide: true, cell: ({ active, activity_status }) => (active ? state("good", activity_status === "single_active" ? "Single active" : "Active") : state("idle", "Waiting")) },
-  { key: "mode", label: "Mode", wide: true, cell: ({ ack_required, exclusive }) => html`${ack_required ? "manual ack" : badge("auto ack", "Messages are removed as soon as they are sent")} ${exclusive ? badge("exclusive") : ""}` },
-  { key: "prefetch", label: "Prefetch count", sort: "prefetch_count", number: true, cell: ({ prefetch_count }) => prefetch_count || "unlimited" },
+  { key: "activity", label: "Activity status", sort: "activity_status", wide: true, cell: activity },
+  { key: "mode", label: "Mode", wide: true, cell: mode },
+  { key: "prefetch", label: "Prefetch count", sort: "prefetch_count", number: true, cell: (consumer) => (isStreamConsumer(consumer) ? "–" : consumer.prefetch_count || "unlimited") },
 ];
 
 /** @param {import("../app.js").Context} context
@@ -27,7 +42,7 @@ export function consumers(context) {
       ${head("Consumers")}
       <div class="filters">${searchField(context.route.params.get("search") ?? "", "Filter by queue or consumer tag", (search) => context.set({ search, page: "" }))}</div>
       ${loaded(found, (page) => html`
-        ${table({ label: "consumers", columns: consumerColumns, rows: page.items, key: (item) => `${item.channel_details.name} ${item.consumer_tag}`, params: context.route.params, set: context.set, empty: page.total_count === 0 ? empty("No consumers") : empty("No consumers match the filter") })}
+        ${table({ label: "consumers", columns: consumerColumns, rows: page.items, key: consumerKey, params: context.route.params, set: context.set, empty: page.total_count === 0 ? empty("No consumers") : empty("No consumers match the filter") })}
         <div class="under">${pager(page, "consumer", context.set)}</div>
       `)}
     `,

@@ -9,11 +9,12 @@ import { Samples } from "../core/samples.js";
 import { openDialog } from "../ui/dialog.js";
 import { badge, card, empty, facts, head, loaded, state, tabs } from "../ui/parts.js";
 import { table } from "../ui/table.js";
-import { consumerColumns } from "./consumers.js";
+import { consumerColumns, consumerKey } from "./consumers.js";
 import { Messages } from "./messages.js";
 import { ranges } from "./overview.js";
 import { publishDialog } from "./publish.js";
 import { features } from "./queues.js";
+import { streamPaths, streamTab } from "./streams.js";
 
 /** @typedef {import("../app.js").Context} Context */
 
@@ -91,24 +92,22 @@ export function queue(context) {
   };
   return {
     title: name,
-    watches: () => [apiPath, ...(tab() === "overview" ? [`${apiPath}/bindings`, path("policies", vhost), path("operator-policies", vhost)] : [])],
+    watches: () => [apiPath, ...(tab() === "overview" ? [`${apiPath}/bindings`, path("policies", vhost), path("operator-policies", vhost)] : tab() === "stream" ? streamPaths(vhost, name) : [])],
     update: ([queue]) => queue?.name && samples.add(queue),
-    view: ([queue, bindings, policies, operatorPolicies]) => html`
+    view: ([queue, ...others]) => html`
       ${head(name, {
         above: html`<a href=${href(["queues"])}>Queues</a> in ${vhost}`,
         note: queue?.name ? html`${badge(queue.type)} ${features({ ...queue, dead_letters: false })} ${members(queue)}` : nothing,
         tools: html`<button @click=${() => publishDialog(context, vhost, "", name)}>Publish message …</button><button @click=${purge}>Purge …</button><button class="danger" @click=${remove}>Delete …</button>`,
       })}
-      ${tabs([{ name: "overview", label: "Overview", href: href(context.route.parts) }, { name: "messages", label: "Messages", href: href(context.route.parts, { tab: "messages" }) }], tab())}
-      ${loaded(queue, () => (tab() === "messages" ? messages.view(queue) : overview(queue, bindings, policies, operatorPolicies)))}
+      ${tabs([{ name: "overview", label: "Overview", href: href(context.route.parts) }, ...(queue?.type === "stream" ? [{ name: "stream", label: "Offsets and lag", href: href(context.route.parts, { tab: "stream" }) }] : []), { name: "messages", label: "Messages", href: href(context.route.parts, { tab: "messages" }) }], tab())}
+      ${loaded(queue, () => (tab() === "messages" ? messages.view(queue) : tab() === "stream" ? streamTab(others) : overview(queue, others)))}
     `,
   };
 
   /** @param {any} queue
-   * @param {any} bindings
-   * @param {any} policies
-   * @param {any} operatorPolicies */
-  function overview(queue, bindings, policies, operatorPolicies) {
+   * @param {any[]} responses */
+  function overview(queue, [bindings, policies, operatorPolicies]) {
     return html`
       ${facts([
         ["Total", html`${count(queue.messages)} <span class=${queue.messages_details?.rate > 0.05 ? "grows" : "steady"}>${change(queue.messages_details?.rate)}</span>`],
@@ -135,7 +134,7 @@ export function queue(context) {
         label: "consumers",
         columns: consumerColumns.filter(({ key }) => key !== "queue"),
         rows: queue.consumer_details ?? [],
-        key: (/** @type {any} */ item) => `${item.channel_details.name} ${item.consumer_tag}`,
+        key: consumerKey,
         empty: empty("No consumers"),
       }))}
     `;

@@ -1,0 +1,125 @@
+// @ts-check
+// The stream sections of the queue and connection pages: offsets, publishers and consumers.
+
+import { html, nothing } from "../vendor/lit-html/lit-html.js";
+import { ApiError } from "../core/api.js";
+import { UNKNOWN, bytes, count } from "../core/format.js";
+import { href, path } from "../core/route.js";
+import { card, empty, facts, loaded, pairs } from "../ui/parts.js";
+import { table } from "../ui/table.js";
+import { activity } from "./consumers.js";
+
+/** @typedef {import("../ui/table.js").Column<any>} Column */
+/** @typedef {"stream" | "connection"} Subject what the page is about; its column is omitted */
+
+const MAX_ROWS = 500;
+const FIRST_PAGE = `?page=1&page_size=${MAX_ROWS}`;
+const BY_LAG = `${FIRST_PAGE}&sort=offset_lag&sort_reverse=true`;
+
+/** The API paths of a stream's status, publishers, consumers and stored offsets.
+ * @param {string} vhost
+ * @param {string} name */
+export const streamPaths = (vhost, name) => [
+  path("stream", vhost, name, "status"),
+  path("stream", "publishers", vhost, name) + FIRST_PAGE,
+  path("stream", "consumers", vhost, name) + BY_LAG,
+  `${path("stream", vhost, name, "tracking")}?type=offset`,
+];
+
+/** The API paths of a stream connection's publishers and consumers.
+ * @param {string} vhost
+ * @param {string} name */
+export const streamConnectionPaths = (vhost, name) => [
+  path("stream", "connections", vhost, name, "publishers") + FIRST_PAGE,
+  path("stream", "connections", vhost, name, "consumers") + BY_LAG,
+];
+
+/** Offsets identify messages, so they are never abbreviated. @param {number | null} value */
+const offset = (value) => value?.toLocaleString("en") ?? UNKNOWN;
+
+/** @type {Column[]} */
+const ENDPOINT_COLUMNS = [
+  { key: "stream", label: "Stream", cell: ({ queue }) => html`<a href=${href(["queues", queue.vhost, queue.name])}><b>${queue.name}</b></a>` },
+  { key: "connection", label: "Connection", cell: ({ connection_details: { name, peer_host, peer_port } }) => html`<a href=${href(["connections", name])} title=${name}><b>${peer_host}:${peer_port}</b></a>` },
+];
+
+/** @type {Column[]} */
+const PUBLISHER_COLUMNS = [
+  ...ENDPOINT_COLUMNS,
+  { key: "id", label: "ID", wide: true, cell: ({ publisher_id }) => publisher_id },
+  { key: "reference", label: "Reference", cell: ({ reference }) => (reference ? html`<code>${reference}</code>` : UNKNOWN) },
+  { key: "published", label: "Published", number: true, cell: ({ published }) => count(published) },
+  { key: "confirmed", label: "Confirmed", number: true, wide: true, cell: ({ confirmed }) => count(confirmed) },
+  { key: "errored", label: "Errors", number: true, wide: true, cell: ({ errored }) => count(errored) },
+];
+
+/** @type {Column[]} */
+const CONSUMER_COLUMNS = [
+  ...ENDPOINT_COLUMNS,
+  { key: "id", label: "ID", wide: true, cell: ({ subscription_id }) => subscription_id },
+  { key: "activity", label: "Activity status", wide: true, cell: activity },
+  { key: "properties", label: "Properties", wide: true, cell: ({ properties }) => pairs(properties) },
+  { key: "credits", label: "Credits", number: true, wide: true, cell: ({ credits }) => count(credits) },
+  { key: "consumed", label: "Consumed", number: true, wide: true, cell: ({ consumed }) => count(consumed) },
+  { key: "offset", label: "Offset", number: true, cell: (consumer) => offset(consumer.consumed > 0 ? consumer.offset : null) },
+  { key: "lag", label: "Lag", number: true, cell: ({ active, offset_lag }) => count(active ? offset_lag : null) },
+];
+
+/** @param {any[]} responses to `streamPaths` */
+export const streamTab = ([status, publishers, consumers, tracking]) => html`
+  ${loaded(status, () => facts([
+    ["First offset", offset(status.first_offset)],
+    ["Last offset", offset(status.last_offset)],
+    ["Last chunk offset", offset(status.last_chunk_offset)],
+    ["Size", bytes(status.bytes)],
+    ["Segment files", count(status.segments)],
+  ]))}
+  ${consumersCard(consumers, "stream")}
+  ${storedOffsetsCard(tracking, status)}
+  ${publishersCard(publishers, "stream")}
+`;
+
+/** @param {any} response
+ * @param {Subject} subject */
+export const publishersCard = (response, subject) => clientsCard("publishers", PUBLISHER_COLUMNS, "publisher_id", response, subject);
+
+/** @param {any} response
+ * @param {Subject} subject */
+export const consumersCard = (response, subject) => clientsCard("consumers", CONSUMER_COLUMNS, "subscription_id", response, subject);
+
+/** @param {string} kind
+ * @param {Column[]} columns
+ * @param {string} id the field that identifies a client within its connection
+ * @param {any} response
+ * @param {Subject} subject */
+function clientsCard(kind, columns, id, response, subject) {
+  const content = loaded(response, ({ items, total_count }) => html`${table({
+    label: `stream ${kind}`,
+    columns: columns.filter(({ key }) => key !== subject),
+    rows: items,
+    key: (item) => `${item.connection_details.name} ${item[id]}`,
+    empty: empty(`No stream protocol ${kind}`),
+  })}${truncationNote(total_count)}`);
+  return card(`Stream ${kind}`, content);
+}
+
+/** @param {any} tracking
+ * @param {any} status */
+function storedOffsetsCard(tracking, status) {
+  if (tracking instanceof ApiError && tracking.status === 401) return card("Stored offsets", empty("No access", "Stored offsets require read permission on the stream."));
+  // Messages that retention has removed can no longer be consumed, so they do not count.
+  const lag = (/** @type {number} */ stored) => (typeof status?.last_offset === "number" ? Math.max(status.last_offset - Math.max(stored, status.first_offset - 1), 0) : null);
+  /** @type {Column[]} */
+  const columns = [
+    { key: "consumer", label: "Consumer name", cell: ([name]) => html`<code>${name}</code>` },
+    { key: "offset", label: "Offset", number: true, cell: ([, stored]) => offset(stored) },
+    { key: "lag", label: "Lag", number: true, cell: ([, stored]) => count(lag(stored)) },
+  ];
+  return card("Stored offsets", loaded(tracking, ({ offsets }) => {
+    const rows = Object.entries(offsets);
+    return html`${table({ label: "stored offsets", columns, rows: rows.slice(0, MAX_ROWS), key: ([name]) => name, empty: empty("No stored offsets") })}${truncationNote(rows.length)}`;
+  }));
+}
+
+/** @param {number} total */
+const truncationNote = (total) => (total > MAX_ROWS ? html`<p class="note">${count(total)} total</p>` : nothing);
