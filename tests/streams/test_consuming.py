@@ -157,7 +157,8 @@ def test_deliver_has_version_2_only_on_request(other, stream, chunks, versions, 
     """Statement 26."""
     if versions:
         other.exchange_versions(versions)
-    assert other.subscribe(stream).chunk().committed == committed
+    subscription = other.subscribe(stream)
+    assert [subscription.chunk() for _ in chunks][-1].committed == committed
 
 
 class TestFilters:

@@ -72,20 +72,24 @@ def test_an_unreadable_frame_closes_the_connection(client, data):
     assert client.eof() == []
 
 
-@pytest.mark.warren_only("RabbitMQ accepts some of these, and drops the connection for others")
+def test_the_count_of_a_final_list_is_ignored(client, stream):
+    assert [one[0] for one in client.request(Key.METADATA, HUGE_COUNT, string(stream)).streams] == [stream]
+    publisher = client.publisher(stream)
+    client.send(Key.PUBLISH, b"\0", HUGE_COUNT, struct.pack(">Q", 7) + entry(b"a"))
+    assert publisher.outcomes(1) == [(7, Code.OK)]
+
+
+@pytest.mark.warren_only("RabbitMQ's response is unspecified")
 @pytest.mark.parametrize(
     "data",
     [
-        frame(Key.METADATA, NUMBER, HUGE_COUNT),
-        frame(Key.CREATE, NUMBER, string("s"), HUGE_COUNT),
+        frame(Key.CREATE_SUPER_STREAM, NUMBER, string("s"), HUGE_COUNT),
         frame(Key.SUBSCRIBE, NUMBER, b"\0", string("s"), b"\0\x09", b"\0\1"),
-        frame(Key.PUBLISH, b"\0", HUGE_COUNT),
     ],
-    ids=["names", "arguments", "offset type", "entries"],
+    ids=["partitions", "offset type"],
 )
-def test_an_impossible_count_or_type_closes_only_that_connection(connect, nodes, stream, data):
+def test_an_impossible_count_or_type_closes_only_that_connection(connect, nodes, data):
     client, bystander = connect(nodes[0]), connect(nodes[0])
-    client.publisher(stream)
     client.raw(data)
     assert client.closed() == Code.UNKNOWN_FRAME
     assert_usable(bystander)

@@ -115,12 +115,13 @@ class TestDeduplication:
         assert_contents(client, stream, [*numbered(3), b"new"])
 
     @pytest.mark.warren_only("RabbitMQ keeps 255 references")
-    def test_a_stream_remembers_many_references(self, client, stream):
+    def test_a_stream_remembers_many_references(self, client, other, stream):
+        publishers = []
         for number in range(300):
-            publisher = client.publisher(stream, f"p{number}", id=0)
-            publisher.send(b"a", ids=[number + 1])
-            publisher.delete()
-        client.publisher(stream, id=1).store(b"end")
+            connection = (client, other)[number % 2]
+            publishers.append(connection.publisher(stream, f"p{number}"))
+            publishers[-1].send(b"a", ids=[number + 1])
+        assert {publisher.outcomes(1)[0][1] for publisher in publishers} == {Code.OK}
         assert [client.sequence(f"p{number}", stream) for number in (0, 1, 299)] == [1, 2, 300]
 
 

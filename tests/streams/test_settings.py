@@ -53,7 +53,8 @@ def advertised(client, stream):
 
 def test_messages_pass_over_tls_and_its_port_is_advertised(tls, nodes, stream):
     client = tls(nodes[0]).login()
-    assert advertised(client, stream) == ("127.0.0.1", nodes[0].tls_port)
+    # The host is the name that the client has verified the certificate against.
+    assert advertised(client, stream) == ("localhost", nodes[0].tls_port)
     assert client.publisher(stream).store(bytes(range(256)) * 3000, b"a") == client.subscribe(stream).take(2)
     client.close()
 

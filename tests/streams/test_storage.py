@@ -41,8 +41,9 @@ def test_retention_by_size_frees_disk_space(own_cluster, connect):
     assert http(node, "PUT", "/policies/%2F/limit", policy)[0] < 300
     end = fill(publisher, 20)
     eventually(lambda: segment_bytes(node) < 6 * MB, "the disk space is freed")
-    start = first_offset(client, stream)
-    assert 2 * MB <= (end - start) * 10_000 <= 3.5 * MB and start % 50 == 0
+    # A chunk has 50 messages and is slightly larger than half a megabyte, so five chunks fit.
+    start = end - 250
+    eventually(lambda: first_offset(client, stream) == start, "the oldest chunks are removed")
     assert_filled(client, stream, start, end)
     assert [client.resolve(stream, offset) for offset in (FIRST, 0, Since(0))] == [start] * 3
     assert (client.query_offset("c", stream), client.sequence("p", stream)) == (3, end)
@@ -54,9 +55,8 @@ def test_the_size_limit_of_create_applies(own_cluster, connect):
     client = connect(own_cluster(1).start().nodes[0])
     stream = client.create("s", max_length_bytes=1_200_000)
     end = fill(client.publisher(stream), 3)
-    eventually(lambda: first_offset(client, stream) >= end - 150, "old chunks are removed")
-    assert_filled(client, stream, first_offset(client, stream), end)
-    assert first_offset(client, stream) <= end - 100
+    eventually(lambda: first_offset(client, stream) == end - 100, "two chunks remain")
+    assert_filled(client, stream, end - 100, end)
 
 
 def test_retention_by_age_and_deletion_free_disk_space_on_an_idle_node(own_cluster, connect):
@@ -70,10 +70,9 @@ def test_retention_by_age_and_deletion_free_disk_space_on_an_idle_node(own_clust
     policy = {"pattern": "^aging$", "apply-to": "queues", "definition": {"max-age": "1s"}}
     assert http(node, "PUT", "/policies/%2F/limit", policy)[0] < 300
     client.delete("deleted")
-    eventually(lambda: segment_bytes(node) < 2 * MB, "the disk space is freed", timeout_s=90)
-    subscription = client.subscribe("aging")
-    aging.store(b"new")
-    assert subscription.records(1) == [(end, b"new")]
+    eventually(lambda: segment_bytes(node) < 2 * MB, "the disk space is freed", timeout_s=45)
+    eventually(lambda: first_offset(client, "aging") == end - 50, "only the newest chunk remains")
+    assert_filled(client, "aging", end - 50, end)
 
 
 class Sample:
@@ -108,11 +107,13 @@ class Sample:
         assert client.subscribe("mixed", properties={"filter.0": "f"}).records(2) == self.records[3::4]
         assert [client.query_offset(reference, "mixed") for reference in ("c0", "c1")] == [2, 3]
         assert client.sequence("p", "mixed") == 4
-        client.publisher("mixed", "p").store(b"duplicate", ids=[4])
+        publisher = client.publisher("mixed", "p")
+        publisher.store(b"duplicate", ids=[4])
+        publisher.delete()
         assert client.stats("mixed")["committed_offset"] == 7
 
     def extend(self, client):
-        client.publisher("mixed", "p", id=200).store(b"new", ids=[5])
+        client.publisher("mixed", "p").store(b"new", ids=[5])
         assert client.subscribe("mixed", 8).records(1) == [(8, b"new")]
 
 
@@ -175,7 +176,8 @@ def test_a_follower_catches_up_from_a_snapshot_and_can_lead(own_cluster, connect
     behind.start()
     eventually(lambda: "installing a snapshot" in behind.log_path.read_text(), "a snapshot is sent", 60)
     behind.wait_ready()
-    assert_filled(connect(behind), stream, first_offset(client, stream), end)
+    eventually(lambda: first_offset(client, stream) == end - 450, "nine chunks remain")
+    assert_filled(connect(behind), stream, end - 450, end)
 
     # Only `behind` survives with the last message, so it must win the election.
     spare.kill()
@@ -185,6 +187,6 @@ def test_a_follower_catches_up_from_a_snapshot_and_can_lead(own_cluster, connect
     cluster.wait_ready()
     client = connect(behind)
     assert client.sequence("p", stream) == end + 1
-    assert_filled(client, stream, first_offset(client, stream), end + 1)
+    assert_filled(client, stream, end - 450, end + 1)
     sample.verify(client)
     sample.extend(client)
