@@ -4,6 +4,7 @@ from pathlib import Path
 
 from kit.cluster import Cluster, free_port
 from kit.mqtt import speak_mqtt
+from kit.stream import speak_streams
 
 # Holds a folder for each earlier build, which `__main__.py` makes.
 FOLDER = Path(__file__).resolve().parent
@@ -11,7 +12,7 @@ FOLDER = Path(__file__).resolve().parent
 
 def single(binary: Path, directory: Path | str, secured: bool = True) -> Cluster:
     """A cluster of one node that speaks every protocol."""
-    cluster = speak_mqtt(Cluster(binary, directory, size=1, secured=secured))
+    cluster = speak_streams(speak_mqtt(Cluster(binary, directory, size=1, secured=secured)))
     node = cluster.nodes[0]
     node.stomp_port = free_port()
     node.options += ["--stomp-listen", f"127.0.0.1:{node.stomp_port}"]

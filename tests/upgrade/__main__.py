@@ -25,6 +25,7 @@ from . import (
     stored_links,
     stored_protocols,
     stored_startup,
+    stored_streams,
     stored_timers,
     surface,
 )
@@ -36,6 +37,7 @@ PARTS = (
     stored_deduplication,
     stored_startup,
     stored_amqp10,
+    stored_streams,
     stored_timers,
     stored_protocols,
 )
@@ -50,10 +52,14 @@ def keep_stored(binary: Path, name: str) -> None:
         cleanup.enter_context(cluster)
         for part in PARTS:
             part.fill(node)
+        # A clean shutdown moves streams to segment files. Only a killed node leaves chunks in its log.
+        node.restart(*node.options)
+        stored_streams.fill_log(node)
         backup = Path(directory) / "backup"
         status, said = node.ask("backup", str(backup))
         assert status == 0, said
-        assert node.stop() == 0, node.log_tail()
+        node.kill()
+        assert stored_streams.halves_in_segments(node) == ["segment"]
         for path, kept in ((node.data_path, "stored"), (backup, "backup")):
             with tarfile.open(FOLDER / name / f"{kept}.tar.xz", "w:xz") as archive:
                 archive.add(path, name)

@@ -1,15 +1,18 @@
-"""AMQP 1.0 during a rolling upgrade. `WARREN_OLD_BIN` must be a release without AMQP 1.0, such as 0.1.0."""
+"""New protocols during a rolling upgrade. Each test needs a `WARREN_OLD_BIN` that lacks its protocol."""
 
 import os
 from pathlib import Path
 
 import pytest
-from kit import amqp10
+from kit import amqp10, stream
 from kit.amqp10_codec import message
-from kit.cluster import Cluster
+from kit.cluster import Cluster, free_port
+from kit.stream_codec import Code
 from kit.wait import eventually
 
+from . import surface
 from .stored import connect
+from .stored_streams import client_of, publish_over_amqp, publisher_of, read, read_over_amqp
 
 OLD_BINARY = os.environ.get("WARREN_OLD_BIN")
 ADDRESS = amqp10.queue_address("orders")
@@ -17,8 +20,19 @@ ADDRESS = amqp10.queue_address("orders")
 pytestmark = pytest.mark.skipif(not OLD_BINARY, reason="set WARREN_OLD_BIN to the binary of an older release")
 
 
+def skip_if_old_release_has(setting, protocol):
+    if setting in surface.settings(OLD_BINARY):
+        pytest.skip(f"WARREN_OLD_BIN already has {protocol}")
+
+
 def upgrade(node, binary):
     node.cluster.binary = Path(binary)
+    node.stream_port = free_port()
+    node.restart("--stream-listen", f"127.0.0.1:{node.stream_port}")
+
+
+def downgrade(node):
+    node.cluster.binary = Path(OLD_BINARY)
     node.restart()
 
 
@@ -32,6 +46,7 @@ def refusal(attach):
 
 
 def test_amqp10_links_are_refused_until_the_last_node_is_upgraded(binary, tmp_path):
+    skip_if_old_release_has("amqp10_links_max", "AMQP 1.0")
     with Cluster(OLD_BINARY, tmp_path) as cluster:
         first, second, last = cluster.nodes
         with connect(last) as connection:
@@ -60,3 +75,59 @@ def test_amqp10_links_are_refused_until_the_last_node_is_upgraded(binary, tmp_pa
             session = client.login().session()
             eventually(lambda: refusal(session.sender) is None, "the last node accepts links")
             assert session.receiver(ADDRESS, credit=2).take(2) == [b"before", b"after"]
+
+
+def test_stream_clients_are_refused_until_the_last_node_is_upgraded(binary, tmp_path):
+    skip_if_old_release_has("stream_frame_max", "the stream protocol")
+    names, bodies = [f"events-{number}" for number in range(16)], []
+
+    def check_amqp_on_every_node():
+        for node in cluster.nodes:
+            bodies.append(f"message {len(bodies)}".encode())
+            for name in names:
+                publish_over_amqp(node, name, bodies[-1:])
+                assert read_over_amqp(node, name, len(bodies)) == list(enumerate(bodies)), (node, name)
+
+    def wait_until_every_node_leads_a_stream():
+        def leaders():
+            return {queue.get("leader") for queue in cluster.ask("/api/queues")}
+
+        eventually(
+            lambda: leaders() >= {node.name for node in cluster.nodes}, "each node leads a stream", 120
+        )
+
+    with Cluster(OLD_BINARY, tmp_path) as cluster:
+        first, second, last = cluster.nodes
+        with connect(last) as connection:
+            channel = connection.channel()
+            for name in names:
+                channel.queue_declare(name, durable=True, arguments={"x-queue-type": "stream"})
+        check_amqp_on_every_node()
+        upgrade(first, binary)
+        upgrade(second, binary)
+        wait_until_every_node_leads_a_stream()
+
+        with client_of(first) as client:
+            for request in (client.publisher, client.subscribe):
+                with pytest.raises(stream.Refused) as refused:
+                    request(names[0])
+                assert refused.value.code == Code.NOT_AVAILABLE
+            check_amqp_on_every_node()
+
+            # So far, the upgraded nodes have stored nothing that the old release cannot read.
+            downgrade(second)
+            wait_until_every_node_leads_a_stream()
+            check_amqp_on_every_node()
+
+            upgrade(second, binary)
+            upgrade(last, binary)
+            bodies.append(b"chunk")
+            for name in names:
+                publisher_of(client, name).store(message(bodies[-1]))
+
+        check_amqp_on_every_node()
+        for node in cluster.nodes:
+            with client_of(node) as client:
+                publisher_of(client, names[0])
+            for name in names:
+                assert read(node, name, len(bodies)) == list(enumerate(bodies)), (node, name)

@@ -5,6 +5,7 @@ import subprocess
 import tarfile
 
 import pytest
+from kit.amqp10_codec import message
 from kit.http import http
 
 from . import (
@@ -16,6 +17,7 @@ from . import (
     stored_links,
     stored_protocols,
     stored_startup,
+    stored_streams,
     stored_timers,
 )
 
@@ -77,8 +79,28 @@ def test_a_backup_of_the_build_is_restored(opened, build):
         *stored.inspect_special_queues(stored.connect(node).channel()),
         *stored_protocols.inspect(node),
         *(stored_amqp10.inspect(node) if stored_amqp10 in FORMATS[build] else ()),
+        *(stored_streams.inspect(node) if stored_streams in FORMATS[build] else ()),
     ]
     assert [(name, seen) for name, right, seen in findings if not right] == []
+
+
+@pytest.mark.parametrize("build", FORMATS)
+def test_a_stream_of_the_build_continues_over_the_stream_protocol(opened, build):
+    node = opened(build)
+    bodies = [stored.body("stream", number) for number in range(500)]
+    with stored_streams.client_of(node) as client:
+        publisher = stored_streams.publisher_of(client, "stream")
+        assert stored_streams.read(node, "stream", 500) == list(enumerate(bodies))
+        assert client.stats("stream")["committed_offset"] == 499
+        publisher.store(message(b"first"), message(b"second"))
+    stored_streams.publish_over_amqp(node, "stream", [b"third"])
+    expected = list(enumerate([*bodies, b"first", b"second", b"third"]))
+    assert stored_streams.read(node, "stream", 503) == expected
+
+    # The restart moves the new messages to a segment file.
+    node.restart(*node.options)
+    assert stored_streams.read(node, "stream", 503) == expected
+    assert stored_streams.read_over_amqp(node, "stream", 503) == expected
 
 
 # What is deleted, and the findings that must say so.
