@@ -101,12 +101,13 @@ def test_invalid_definitions_stop_the_startup(host, document, reason):
 
 
 def test_the_stream_plugin_opens_its_listener_and_disconnects_its_clients_when_disabled(host):
+    host.define("1.json", ANN)
     host.start()
     assert not is_open(host.stream)
     assert host("rabbitmq-plugins enable rabbitmq_stream").status == 0
-    with stream.Connection(("127.0.0.1", host.stream)).login() as client:
+    with stream.Connection(("127.0.0.1", host.stream)).login(user="ann", password="secret") as client:
         assert host("rabbitmq-plugins disable rabbitmq_stream").status == 0
-        client.closed()
+        client.eof()
     assert not is_open(host.stream)
 
 
