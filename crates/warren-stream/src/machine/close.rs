@@ -179,6 +179,7 @@ impl Machine {
     }
 
     pub(super) fn finish(&mut self) {
+        self.publishers.flush();
         (self.stage, self.drain) = (Stage::Finished, None);
     }
 }

@@ -141,6 +141,14 @@ fn a_truncated_entry_closes_the_socket() {
 }
 
 #[test]
+fn a_merged_chunk_is_published_even_if_the_next_frame_closes_the_socket() {
+    let mut rig = Rig::open().with_publisher(1, "");
+    rig.send(&[publish(1, &[1]), frame(2, &[&[9], &count(1), b"cut"])]);
+    assert!(rig.is_finished);
+    assert_eq!(records(&mut rig), [1]);
+}
+
+#[test]
 fn publishes_pause_at_the_unconfirmed_limit_until_a_quarter_is_confirmed() {
     let mut rig =
         Rig::open_with(Settings { max_unconfirmed: 12, ..Settings::default() }, 0, 0).with_publisher(1, "");
