@@ -6,12 +6,14 @@
 
 pub mod amqp;
 pub mod amqp10;
+pub mod chunk;
 pub mod config;
 pub mod links;
 pub mod mqtt;
 pub mod mutate;
 pub mod records;
 pub mod stomp;
+pub mod stream;
 
 use amqp10::{connection, filters, frames, messages, values};
 use mutate::Rng;
@@ -40,6 +42,9 @@ pub const TARGETS: &[Target] = &[
     Target { name: "amqp10-property-filter", seeds: filters::property_seeds, run: filters::property },
     Target { name: "stomp", seeds: stomp::seeds, run: stomp::run },
     Target { name: "mqtt", seeds: mqtt::seeds, run: mqtt::run },
+    Target { name: "stream", seeds: stream::seeds, run: stream::run },
+    Target { name: "stream-chunk", seeds: stream::chunk_seeds, run: stream::chunk },
+    Target { name: "stream-split", seeds: chunk::seeds, run: chunk::run },
     Target { name: "uri", seeds: links::uri_seeds, run: links::uri },
     Target { name: "host-rule", seeds: links::host_rule_seeds, run: links::host_rule },
     Target { name: "rabbitmq-conf", seeds: config::conf_seeds, run: config::conf },
