@@ -1,5 +1,7 @@
 //! Shovels, federation links and migrations.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -140,10 +142,55 @@ pub struct Migration {
     pub mode: String,
     /// The linked queues.
     pub queues: Vec<MigratingQueue>,
-    /// The status of each queue's link.
+    /// How streams are read.
+    pub stream_options: MigrationStreamOptions,
+    /// The status of each queue's and each stream's link.
     pub links: Vec<MigrationLink>,
     /// Fingerprints of the imported definitions. Empty unless the request has `imported=true`.
     pub imported: Vec<String>,
+}
+
+/// How a migration reads the old broker's streams.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(!default)]
+pub struct MigrationStreamOptions {
+    /// The old broker's stream protocol listener, as `HOST:PORT`. If empty or `none`, streams are read with AMQP 0-9-1.
+    pub address: String,
+    /// The application property that holds a message's filter value, or empty for none.
+    pub filter_property: String,
+}
+
+/// A stream to copy from the old broker.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(!default)]
+pub struct MigratingStream {
+    /// The virtual host.
+    pub vhost: String,
+    /// The stream's name.
+    pub name: String,
+    /// The offsets that consumers have stored on the old broker, by name.
+    pub offsets: BTreeMap<String, u64>,
+    /// The last publishing id of each named producer on the old broker.
+    pub sequences: BTreeMap<String, u64>,
+}
+
+/// The status of a stream's copy.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(!default)]
+pub struct StreamCopy {
+    /// The protocol with which the old broker is read: `stream` or `amqp091`.
+    pub protocol: String,
+    /// Whether no message has been copied yet.
+    pub is_empty: bool,
+    /// The offset from which the copy may differ from the original, because clients published here before it was complete.
+    pub shifted_from: Option<u64>,
+    /// The first offset whose filter value could not be recovered.
+    pub unfiltered_from: Option<u64>,
+    /// The fingerprint of the stored offsets and sequences that the link was given.
+    pub tracking_fingerprint: String,
 }
 
 /// A queue that is linked to the old broker.
@@ -193,6 +240,9 @@ pub struct MigrationLink {
     /// Whether the link is the last consumer of an auto-delete queue, which the old broker deletes if the link fails.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_consumer: Option<bool>,
+    /// The status of the copy, if the link is running and its queue is a stream.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stream: Option<StreamCopy>,
     /// Messages transferred.
     pub forwarded: u64,
     /// Bytes transferred.
@@ -227,6 +277,12 @@ pub struct UpdateMigrationRequest {
     /// Additional queues to link.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<Vec<QueueName>>,
+    /// A stream to copy. If it is being copied already, its stored offsets and sequences are replaced.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stream: Option<MigratingStream>,
+    /// How streams are read from now on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stream_options: Option<MigrationStreamOptions>,
     /// Fingerprints of imported definitions, 16 hexadecimal digits each.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub imported: Option<Vec<String>>,

@@ -10,7 +10,7 @@ use warren_broker::admin::{Admin, ParameterRecord};
 use crate::cluster::{Cluster, Identity};
 use crate::federation::definition::UPSTREAM;
 use crate::federation::{self, FederationLink};
-use crate::migration::{self, QueueLink, ReplyLink};
+use crate::migration::{self, QueueLink, ReplyLink, StreamLink};
 use crate::pump::LinkContext;
 use crate::records::{Id, Records};
 use crate::shovel::definition::Definition;
@@ -36,6 +36,7 @@ enum LinkSpec {
     Shovel { vhost: String, name: String, value: String },
     FederationLink(Box<FederationLink>),
     Migration(QueueLink),
+    Stream(StreamLink),
     Replies(ReplyLink),
 }
 
@@ -77,6 +78,14 @@ pub(crate) fn desired_links(
             DesiredLink { fingerprint, owner: Some(String::new()), spec: LinkSpec::Migration(queue_link) },
         );
     }
+    for stream_link in migration::stream_links(parameters) {
+        let id = Id::of(&["migration stream", &stream_link.vhost, &stream_link.stream]);
+        let fingerprint = fingerprint((&stream_link, records.restarts.get(&id)));
+        links.insert(
+            id,
+            DesiredLink { fingerprint, owner: Some(String::new()), spec: LinkSpec::Stream(stream_link) },
+        );
+    }
     for reply_link in migration::reply_links(parameters) {
         let id = Id::of(&["migration answers", &reply_link.vhost]);
         let fingerprint = fingerprint(&reply_link);
@@ -101,6 +110,7 @@ impl DesiredLink {
             LinkSpec::Shovel { vhost, .. } => vhost,
             LinkSpec::FederationLink(link) => &link.vhost,
             LinkSpec::Migration(queue_link) => &queue_link.vhost,
+            LinkSpec::Stream(stream_link) => &stream_link.vhost,
             LinkSpec::Replies(reply_link) => &reply_link.vhost,
         }
     }
@@ -114,6 +124,7 @@ impl DesiredLink {
             }
             LinkSpec::FederationLink(link) => Status::new(Kind::Federation, link.static_fields()),
             LinkSpec::Migration(queue_link) => Status::new(Kind::Migration, queue_link.static_fields()),
+            LinkSpec::Stream(stream_link) => Status::new(Kind::Migration, stream_link.static_fields()),
             LinkSpec::Replies(_) => Status::new(Kind::Replies, Map::new()),
         }
     }
@@ -138,6 +149,7 @@ impl DesiredLink {
             }
             LinkSpec::FederationLink(link) => link.run(owner, &cluster, &status, context).await,
             LinkSpec::Migration(queue_link) => queue_link.run(&cluster, &status, context).await,
+            LinkSpec::Stream(stream_link) => stream_link.run(&cluster, &status, context).await,
             LinkSpec::Replies(reply_link) => reply_link.run(&cluster, &status, context).await,
         }
     }

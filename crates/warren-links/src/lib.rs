@@ -1,7 +1,7 @@
 //! Shovels, federation and migration: a client of other brokers and of this one.
 //!
 //! - [`client`] speaks AMQP 0-9-1 to any broker, and [`uri`] parses RabbitMQ's URIs. Shovels also use
-//!   `amqp10`, the AMQP 1.0 client.
+//!   `amqp10`, the AMQP 1.0 client, and migration uses `stream_client`.
 //! - [`Links`] runs a node's share of the cluster's links. [`parameters`] serves the HTTP API.
 //! - `desired` derives the links from the definitions, `assign` distributes them over the nodes, `records` is
 //!   their replicated state, and `lease` keeps two nodes from running the same link.
@@ -26,6 +26,7 @@ mod records;
 mod runner;
 mod shovel;
 mod status;
+mod stream_client;
 pub mod uri;
 
 pub use runner::Links;

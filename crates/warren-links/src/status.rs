@@ -20,7 +20,7 @@ pub(crate) enum Kind {
     Shovel,
     /// A link of a federated exchange or queue.
     Federation,
-    /// The link of a queue that is being migrated.
+    /// The link of a queue or stream that is being migrated.
     Migration,
     /// The link that returns replies to migrated requests.
     Replies,
@@ -124,7 +124,12 @@ impl Status {
 
     /// Counts a published message.
     pub(crate) fn count_forwarded(&self, bytes: usize) {
-        self.messages.fetch_add(1, Ordering::Relaxed);
+        self.count_forwarded_batch(1, bytes);
+    }
+
+    /// Counts published messages of this total size.
+    pub(crate) fn count_forwarded_batch(&self, messages: u64, bytes: usize) {
+        self.messages.fetch_add(messages, Ordering::Relaxed);
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 

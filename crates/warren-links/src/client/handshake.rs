@@ -65,7 +65,7 @@ impl Login {
         }
     }
 
-    fn response(&self, mechanism: Mechanism) -> Vec<u8> {
+    pub(crate) fn response(&self, mechanism: Mechanism) -> Vec<u8> {
         match mechanism {
             Mechanism::External => Vec::new(),
             Mechanism::Plain => {

@@ -1,7 +1,8 @@
 //! Migration: moves the queues of another broker (the old broker) to this cluster while clients use both.
 //!
 //! Each queue has a link of its own, defined by a parameter with the queue's name. One global parameter holds the
-//! old broker's address and the mode. A cluster runs at most one migration at a time.
+//! old broker's address and the mode. A cluster runs at most one migration at a time. Streams are copied by
+//! links of another kind, in `stream`.
 
 mod demand;
 mod follow;
@@ -9,13 +10,15 @@ mod imported;
 mod old_queue;
 mod replies;
 mod rollback;
+mod stream;
 mod transfer;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{TryStreamExt as _, stream};
+use futures_util::TryStreamExt as _;
+use futures_util::stream::iter;
 use serde_json::{Map, Value, json};
 use warren_broker::admin::{Admin, AdminError, ParameterRecord};
 use warren_broker::{AWAITS_BACKLOG, BacklogQueue, LinkedQueue};
@@ -23,6 +26,10 @@ use warren_broker::{AWAITS_BACKLOG, BacklogQueue, LinkedQueue};
 pub use self::imported::{fingerprint, imported, record_imported};
 pub use self::replies::REPLY_QUEUE_PREFIX;
 pub(crate) use self::replies::ReplyLink;
+pub use self::stream::{
+    COPY_REFERENCE, NO_STREAM_ADDRESS, References, StreamOptions, Tracking, link_stream, set_stream_options,
+};
+pub(crate) use self::stream::{StreamLink, stream_links};
 use crate::cluster::Cluster;
 use crate::pump::LinkContext;
 use crate::status::Status;
@@ -76,6 +83,8 @@ pub struct Migration {
     pub http: String,
     /// The current mode.
     pub mode: Mode,
+    /// How streams are read.
+    pub streams: StreamOptions,
 }
 
 impl Migration {
@@ -90,12 +99,25 @@ impl Migration {
     fn parse(record: &str) -> Option<Self> {
         let value: Value = serde_json::from_str(record).ok()?;
         let text = |key: &str| value.get(key).and_then(Value::as_str);
-        let http = text("http").unwrap_or_default().to_owned();
-        Some(Self { uri: text("uri")?.to_owned(), http, mode: Mode::named(text("mode")?)? })
+        let optional = |key: &str| text(key).unwrap_or_default().to_owned();
+        let streams = StreamOptions {
+            address: optional("stream_address"),
+            filter_property: optional("filter_property"),
+        };
+        Some(Self {
+            uri: text("uri")?.to_owned(),
+            http: optional("http"),
+            mode: Mode::named(text("mode")?)?,
+            streams,
+        })
     }
 
     fn record(&self) -> ParameterRecord {
-        let value = json!({ "uri": self.uri, "http": self.http, "mode": self.mode.name() }).to_string();
+        let value = json!({
+            "uri": self.uri, "http": self.http, "mode": self.mode.name(),
+            "stream_address": self.streams.address, "filter_property": self.streams.filter_property,
+        })
+        .to_string();
         ParameterRecord { vhost: None, component: String::new(), name: MIGRATION_PARAMETER.to_owned(), value }
     }
 
@@ -146,11 +168,17 @@ pub async fn begin(
     http: &str,
     queues: &[(String, String)],
 ) -> Result<(), AdminError> {
-    // An earlier release may have ended a migration without removing its fingerprints.
+    // An earlier release may have ended a migration without removing its fingerprints and stream links.
     imported::clear(admin).await?;
+    stream::clear(admin).await?;
     // Write the migration record first. Without it, a linked queue would hold messages back with no status to
     // show why.
-    let migration = Migration { uri: uri.to_owned(), http: http.to_owned(), mode: Mode::Follow };
+    let migration = Migration {
+        uri: uri.to_owned(),
+        http: http.to_owned(),
+        mode: Mode::Follow,
+        streams: StreamOptions::default(),
+    };
     admin.set_parameter(migration.record()).await?;
     link(admin, queues).await
 }
@@ -193,7 +221,7 @@ pub async fn set_mode(admin: &dyn Admin, mode: Mode) -> Result<(), AdminError> {
 /// Sets parameters concurrently, because a broker may have very many queues.
 async fn set_all(admin: &dyn Admin, records: Vec<ParameterRecord>) -> Result<(), AdminError> {
     let set = |record| async { admin.set_parameter(record).await.map(drop) };
-    stream::iter(records.into_iter().map(Ok)).try_for_each_concurrent(CONCURRENT_WRITES, set).await
+    iter(records.into_iter().map(Ok)).try_for_each_concurrent(CONCURRENT_WRITES, set).await
 }
 
 /// Stops holding back the messages that are published to a local queue. They may then overtake the old
@@ -215,12 +243,13 @@ pub async fn release(admin: &dyn Admin, vhost: &str, queue: &str) -> Result<(), 
 /// Returns an [`AdminError`] if a write fails. The call is safe to retry.
 pub async fn end(admin: &dyn Admin) -> Result<(), AdminError> {
     let parameters = admin.parameters();
-    let linked = stream::iter(queues(&parameters).into_iter().map(Ok));
+    let linked = iter(queues(&parameters).into_iter().map(Ok));
     linked
         .try_for_each_concurrent(CONCURRENT_WRITES, |(vhost, queue, _)| async move {
             admin.clear_parameter(Some(&vhost), AWAITS_BACKLOG, &queue).await
         })
         .await?;
+    stream::clear(admin).await?;
     // Remove the migration record after the queues, so that an interrupted call can be retried.
     if parameters.iter().any(|one| one.vhost.is_none() && one.name == MIGRATION_PARAMETER) {
         admin.clear_parameter(None, "", MIGRATION_PARAMETER).await?;
@@ -315,7 +344,8 @@ mod tests {
     use super::*;
 
     fn migration(mode: Mode) -> Migration {
-        Migration { uri: "amqp://u:secret@old/v".to_owned(), http: "http://old:1".to_owned(), mode }
+        let streams = StreamOptions { address: "old:2".to_owned(), filter_property: "region".to_owned() };
+        Migration { uri: "amqp://u:secret@old/v".to_owned(), http: "http://old:1".to_owned(), mode, streams }
     }
 
     #[test]

@@ -46,6 +46,11 @@ impl Definition {
         self.queue().filter(|_| Role::of(&self.object) == Role::Linked)
     }
 
+    /// Returns the stream that this definition declares, if any.
+    pub(super) fn stream(&self) -> Option<QueueName> {
+        self.queue().filter(|_| Role::of(&self.object) == Role::Stream)
+    }
+
     /// Returns the destination queue, if this definition is a queue binding.
     pub(super) fn bound_queue(&self) -> Option<QueueName> {
         let binds_queue = self.kind == "bindings" && text(&self.object, "destination_type") == "queue";

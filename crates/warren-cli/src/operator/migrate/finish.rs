@@ -8,6 +8,7 @@ use warren_links::migration::Mode;
 use super::old_broker::connected_clients;
 use super::progress::Progress;
 use super::state::{MIGRATION_PATH, State, no_migration, set_mode};
+use super::streams::{self, StreamArguments};
 use super::sync::import_changes;
 use super::text::{bullet_list, join_names, push_finding};
 use crate::operator::api::{Api, Failure, WriteMethod};
@@ -39,13 +40,15 @@ pub(super) fn run(api: &Api) -> Result<(), Failure> {
     } else {
         ensure_no_clients(&state)?;
         set_mode(api, Mode::Drain)?;
-        let progress = wait_until_complete(api, Mode::Drain).inspect_err(|_| {
+        let mut progress = wait_until_complete(api, Mode::Drain).inspect_err(|_| {
             // Consumers may return to the old broker, and they need its messages. If this fails, `status` shows
             // the mode.
             if State::read(api).is_ok_and(|state| state.mode == Mode::Drain) {
                 let _failed = set_mode(api, Mode::Follow);
             }
         })?;
+        progress.left_behind.extend(streams::current_limitations(&State::read(api)?)?);
+        progress.left_behind.append(&mut progress.differences);
         (progress, "All messages have moved")
     };
     api.change(WriteMethod::Delete, MIGRATION_PATH, &Value::Null)?;
@@ -111,7 +114,8 @@ fn wait_until_complete(api: &Api, mode: Mode) -> Result<Progress, Failure> {
             || is_settled
             || !progress.unlinked.is_empty()
             || !progress.deleted.is_empty();
-        let has_synced = is_forward && needs_sync && import_changes(api, &state, &progress)?;
+        let has_synced =
+            is_forward && needs_sync && import_changes(api, &state, &progress, &StreamArguments::default())?;
         if has_synced {
             complete_since = None;
         } else if is_settled {

@@ -11,6 +11,7 @@ mod progress;
 mod queue;
 mod state;
 mod status;
+mod streams;
 mod sync;
 mod text;
 
@@ -19,6 +20,7 @@ use warren_api::UpdateMigrationRequest;
 use warren_links::migration::Mode;
 
 use self::state::{set_mode, update};
+use self::streams::StreamArguments;
 use super::api::Failure;
 use super::{Connection, print_stdout};
 
@@ -28,12 +30,13 @@ pub(crate) enum Migrate {
     /// Show what would move, what would differ and what blocks the migration. Changes nothing, and exits with 1
     /// if the migration is blocked.
     Plan(Source),
-    /// Import the definitions and link the queues. Clients can then move in any order.
+    /// Import the definitions and link the queues and streams. Clients can then move in any order.
     Start(Source),
     /// Show each queue, the clients that still use the old broker, and what to do next.
     Status(CurrentMigration),
-    /// Import the definitions and link the queues that were added since the migration started.
-    Sync(CurrentMigration),
+    /// Import the definitions and link the queues that were added since the migration started, and copy the
+    /// offsets that stream consumers have stored.
+    Sync(SyncArguments),
     /// Move all remaining messages and end the migration. Fails while clients use the old broker.
     Finish(Finish),
     /// Send all messages back to the old broker. Run `finish` afterwards.
@@ -51,12 +54,23 @@ pub(crate) struct Source {
     #[arg(long, value_name = "URL")]
     http: Option<String>,
     #[command(flatten)]
+    streams: StreamArguments,
+    #[command(flatten)]
     connection: Connection,
 }
 
 /// Arguments of the commands that act on the migration in progress.
 #[derive(Debug, Args)]
 pub(crate) struct CurrentMigration {
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// Arguments of `sync`.
+#[derive(Debug, Args)]
+pub(crate) struct SyncArguments {
+    #[command(flatten)]
+    streams: StreamArguments,
     #[command(flatten)]
     connection: Connection,
 }
@@ -89,12 +103,14 @@ pub(crate) struct Release {
 /// Returns [`Failure::Failed`] if the step is blocked, or another [`Failure`] if a request to a broker fails.
 pub(crate) fn migrate(command: &Migrate) -> Result<(), Failure> {
     match command {
-        Migrate::Plan(Source { uri, http, connection }) => plan::show(connection, uri, http.as_deref()),
-        Migrate::Start(Source { uri, http, connection }) => {
-            sync::start(&connection.api()?, uri, http.as_deref())
+        Migrate::Plan(Source { uri, http, streams, connection }) => {
+            plan::show(connection, uri, http.as_deref(), streams)
+        }
+        Migrate::Start(Source { uri, http, streams, connection }) => {
+            sync::start(&connection.api()?, uri, http.as_deref(), streams)
         }
         Migrate::Status(CurrentMigration { connection }) => status::show(connection),
-        Migrate::Sync(CurrentMigration { connection }) => sync::run(&connection.api()?),
+        Migrate::Sync(SyncArguments { streams, connection }) => sync::run(&connection.api()?, streams),
         Migrate::Finish(Finish { force: false, connection }) => finish::run(&connection.api()?),
         Migrate::Finish(Finish { force: true, connection }) => finish::force(&connection.api()?),
         Migrate::Back(CurrentMigration { connection }) => {

@@ -20,6 +20,9 @@ const LINK_NAME_PREFIX: &str = "Migration of ";
 /// The broker that is being replaced.
 pub(super) struct OldBroker {
     api: Api,
+    /// The URI's host. An IPv6 address has brackets.
+    pub(super) host: String,
+    pub(super) uses_tls: bool,
     /// The user that the links log in as.
     pub(super) user: String,
     /// The virtual host to migrate, or `None` to migrate all of them.
@@ -65,6 +68,7 @@ impl OldBroker {
     /// Returns [`Failure::Usage`] if either address is malformed.
     pub(super) fn new(uri: &str, http: Option<&str>) -> Result<Self, Failure> {
         let uri = warren_links::migration::parse_uri(uri).map_err(Failure::Usage)?;
+        let (host, uses_tls) = endpoint(&uri);
         let (base, login) = match http.filter(|http| !http.is_empty()) {
             Some(http) => split_login(http),
             None => (default_http_url(&uri), None),
@@ -79,7 +83,7 @@ impl OldBroker {
         {
             api = Api::new(&base, &login, TIMEOUT_S, Some(ca))?;
         }
-        Ok(Self { api, user, vhost: uri.vhost })
+        Ok(Self { api, host, uses_tls, user, vhost: uri.vhost })
     }
 
     /// Fetches the JSON document at `path`.
@@ -194,12 +198,16 @@ fn local_ca_file(uri: &AmqpUri) -> Option<&Path> {
     Some(Path::new(tls.as_ref()?.cacertfile.as_deref()?)).filter(|path| path.is_file())
 }
 
+/// Returns the URI's host in a form that a port can follow, and whether the URI uses TLS.
+fn endpoint(uri: &AmqpUri) -> (String, bool) {
+    let Endpoint::Remote { host, tls, .. } = &uri.endpoint else { return Default::default() };
+    (if host.contains(':') { format!("[{host}]") } else { host.clone() }, tls.is_some())
+}
+
 fn default_http_url(uri: &AmqpUri) -> String {
-    let Endpoint::Remote { host, tls, .. } = &uri.endpoint else { return String::new() };
-    let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
-    match tls {
-        Some(_) => format!("https://{host}:15671"),
-        None => format!("http://{host}:15672"),
+    match endpoint(uri) {
+        (host, true) => format!("https://{host}:15671"),
+        (host, false) => format!("http://{host}:15672"),
     }
 }
 

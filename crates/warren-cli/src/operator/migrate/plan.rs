@@ -4,12 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use warren_api::MigrationStreamOptions;
 use warren_config::plugins::is_built_in;
 
 use super::definitions::{Definition, EVENT_EXCHANGES, document, select};
 use super::old_broker::{Client, OldBroker};
 use super::queue::{self, Queue, QueueName, Role};
 use super::state::MIGRATION_PATH;
+use super::streams::{self, StreamArguments};
 use super::text::{bullet_list, flag, items, push_finding, text};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, WriteMethod};
@@ -54,6 +56,8 @@ pub(super) struct Plan {
     pub(super) definitions: Vec<Definition>,
     /// The queues whose messages are migrated.
     pub(super) queues: BTreeSet<QueueName>,
+    pub(super) streams: BTreeSet<QueueName>,
+    pub(super) stream_options: MigrationStreamOptions,
     pub(super) uses_deduplication_plugin: bool,
     /// The total number of messages in `queues`.
     messages: u64,
@@ -63,11 +67,17 @@ pub(super) struct Plan {
 }
 
 /// Prints the plan.
-pub(super) fn show(connection: &Connection, uri: &str, http: Option<&str>) -> Result<(), Failure> {
-    let plan = Plan::read(&connection.api()?, &OldBroker::new(uri, http)?)?;
+pub(super) fn show(
+    connection: &Connection,
+    uri: &str,
+    http: Option<&str>,
+    streams: &StreamArguments,
+) -> Result<(), Failure> {
+    let plan = Plan::read(&connection.api()?, &OldBroker::new(uri, http)?, streams)?;
     if connection.output == Output::Json {
         print_json(&json!({
             "version": plan.version, "cluster": plan.cluster, "queues": plan.queues.len(),
+            "streams": plan.streams.len(),
             "messages": plan.messages, "clients": plan.clients, "differs": plan.differences, "blocks": plan.blockers,
         }))?;
     } else {
@@ -82,7 +92,7 @@ pub(super) fn show(connection: &Connection, uri: &str, http: Option<&str>) -> Re
 
 impl Plan {
     /// Reads the old broker, and checks the result against this cluster.
-    pub(super) fn read(api: &Api, old: &OldBroker) -> Result<Self, Failure> {
+    pub(super) fn read(api: &Api, old: &OldBroker, streams: &StreamArguments) -> Result<Self, Failure> {
         let inventory = Inventory {
             overview: old.get("/api/overview")?,
             definitions: old.get("/api/definitions")?,
@@ -93,6 +103,12 @@ impl Plan {
             deprecated_features: old.list("/api/deprecated-features").unwrap_or_default(),
         };
         let mut plan = Self::of(&inventory, old.vhost.as_deref(), &old.user);
+        plan.stream_options = streams.resolve(old, &MigrationStreamOptions::default())?;
+        plan.differences.extend(streams::limitations(
+            old,
+            &Vec::from_iter(&plan.streams),
+            &plan.stream_options,
+        )?);
         let own_nodes = api.get("/api/nodes")?;
         if !processes(&inventory.nodes)
             .is_disjoint(&processes(own_nodes.as_array().map_or(&[], Vec::as_slice)))
@@ -122,6 +138,12 @@ impl Plan {
             &occupied,
             "Consume or purge them.",
         );
+        push_finding(
+            &mut plan.blockers,
+            "Streams that already have messages on this cluster",
+            &names(&local, |queue| queue.has_messages() && plan.streams.contains(&queue.name)),
+            "Delete them here, so that the old broker's messages can keep their offsets.",
+        );
         Ok(plan)
     }
 
@@ -134,6 +156,7 @@ impl Plan {
             cluster: text(&old.overview, "cluster_name").to_owned(),
             nodes: old.nodes.len(),
             queues: selection.definitions.iter().filter_map(Definition::linked_queue).collect(),
+            streams: selection.definitions.iter().filter_map(Definition::stream).collect(),
             definitions: selection.definitions,
             differences: selection.differences,
             clients: old.clients.iter().map(ToString::to_string).collect(),
@@ -168,9 +191,9 @@ impl Plan {
         );
         push_finding(
             &mut self.differences,
-            "Streams are declared here without their messages",
-            &names(queues, |queue| queue.role == Role::Stream),
-            "Move their publishers first, and let their readers finish on the old broker.",
+            "Streams keep their offsets only if no client publishes to them here until the copy is complete",
+            &Vec::from_iter(&self.streams),
+            "Stop a stream's publishers, wait until `warren migrate status` shows 0 left, and then move them.",
         );
         push_finding(
             &mut self.differences,
@@ -346,7 +369,8 @@ impl Plan {
         }
         let granted = items(exported, "permissions").iter().filter(|one| text(one, "user") == user);
         let granted: BTreeSet<&str> = granted.map(|one| text(one, "vhost")).collect();
-        let vhosts: BTreeSet<&str> = self.queues.iter().map(|queue| queue.vhost.as_str()).collect();
+        let vhosts: BTreeSet<&str> =
+            self.queues.iter().chain(&self.streams).map(|queue| queue.vhost.as_str()).collect();
         let denied: Vec<_> = vhosts.difference(&granted).collect();
         let what = format!("User '{user}' has no permissions in these virtual hosts of the old broker");
         push_finding(&mut self.blockers, &what, &denied, "Grant them there.");
@@ -355,7 +379,8 @@ impl Plan {
     fn check_protocols(&mut self, clients: &[Client]) {
         let mut unsupported: BTreeMap<&str, Vec<&Client>> = BTreeMap::new();
         for client in clients.iter().filter(|client| !client.protocol.is_empty()) {
-            if !["0-9", "AMQP", "MQTT", "STOMP"].iter().any(|known| client.protocol.contains(known)) {
+            if !["0-9", "AMQP", "MQTT", "STOMP", "stream"].iter().any(|known| client.protocol.contains(known))
+            {
                 unsupported.entry(&client.protocol).or_default().push(client);
             }
         }
@@ -391,13 +416,14 @@ impl Plan {
     pub(super) fn describe(&self) -> String {
         let mut out = format!(
             "{} runs {} (RabbitMQ version {}) on {} node(s).\n\n\
-             To migrate: {} queues with {} messages, {} exchanges, {} bindings, {} users\n",
+             To migrate: {} queues with {} messages, {} streams, {} exchanges, {} bindings, {} users\n",
             escaped(&self.cluster),
             escaped(&self.product),
             escaped(&self.version),
             self.nodes,
             self.queues.len(),
             self.messages,
+            self.streams.len(),
             self.definitions_of_kind("exchanges").count(),
             self.definitions_of_kind("bindings").count(),
             self.definitions_of_kind("users").count(),
@@ -448,7 +474,7 @@ mod tests {
                 "users": [{ "name": "u" }], "permissions": [{ "user": "u", "vhost": "/" }], "queues": queues,
             }),
             nodes: vec![
-                json!({ "enabled_plugins": ["rabbitmq_shovel", "rabbitmq_stream", "rabbitmq_mqtt"] }),
+                json!({ "enabled_plugins": ["rabbitmq_shovel", "rabbitmq_sharding", "rabbitmq_mqtt"] }),
             ],
             queues: queues.as_array().unwrap().iter().map(Queue::read).collect(),
             bindings: vec![
@@ -456,25 +482,25 @@ mod tests {
                 binding("prices", "amq.gen-1"),
                 binding("amq.rabbitmq.event", "q"),
             ],
-            clients: vec![client("AMQP 0-9-1"), client("AMQP 1-0"), client("stream")],
+            clients: vec![client("AMQP 0-9-1"), client("AMQP 1-0"), client("stream"), client("XMPP")],
             ..Inventory::default()
         };
         let plan = Plan::of(&inventory, None, "u");
         assert_eq!((plan.queues.len(), plan.messages, plan.nodes), (4, 7, 1));
         let differences = plan.differences.join("\n");
         for wanted in [
-            "without their messages: log.",
+            "copy is complete: log.",
             "to move: q.",
             "disconnects: short.",
             "connected to: amq.gen-1 on prices.",
             "q on amq.rabbitmq.event",
             "Retained MQTT messages",
-            "does not support: rabbitmq_stream.",
+            "does not support: rabbitmq_sharding.",
         ] {
             assert!(differences.contains(wanted), "{wanted}: {differences}");
         }
         assert_eq!(plan.blockers.len(), 3, "{:?}", plan.blockers);
-        for (line, wanted) in plan.blockers.iter().zip(["d (down)", "old broker: closed.", "use stream"]) {
+        for (line, wanted) in plan.blockers.iter().zip(["d (down)", "old broker: closed.", "use XMPP"]) {
             assert!(line.contains(wanted), "{wanted}: {line}");
         }
     }

@@ -8,6 +8,7 @@ use warren_links::migration::{Mode, REPLY_QUEUE_PREFIX};
 
 use super::queue::{self, Queue, QueueName, Role};
 use super::state::{State, format_stalled_link, is_running, stall_reason};
+use super::streams;
 use super::text::push_finding;
 use crate::operator::api::{Api, Failure};
 
@@ -30,6 +31,8 @@ pub(super) struct Progress {
     pub(super) blockers: Vec<String>,
     /// Descriptions of the messages that are left behind by design.
     pub(super) left_behind: Vec<String>,
+    /// Descriptions of how copied streams differ from the originals. They do not prevent finishing.
+    pub(super) differences: Vec<String>,
 }
 
 impl Progress {
@@ -54,7 +57,8 @@ impl Progress {
 
     /// Returns a description of each problem, for display to the operator.
     pub(super) fn problems(&self) -> Vec<String> {
-        let mut lines = [self.blockers.as_slice(), self.delays.as_slice()].concat();
+        let mut lines =
+            [self.blockers.as_slice(), self.delays.as_slice(), self.differences.as_slice()].concat();
         push_finding(
             &mut lines,
             "New queues that are not linked",
@@ -84,17 +88,27 @@ impl Progress {
 
     fn forward(links: &BTreeMap<QueueName, MigrationLink>, local: &[Queue], old: &[Queue]) -> Self {
         let local: BTreeMap<&QueueName, Role> = local.iter().map(|queue| (&queue.name, queue.role)).collect();
-        let mut progress = Self::default();
+        let mut progress = Self { differences: streams::differences(links), ..Self::default() };
         let (mut stuck, mut uncounted) = (Vec::new(), Vec::new());
-        let (mut immovable, mut streams, mut sessions) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut immovable, mut sessions) = (Vec::new(), Vec::new());
         for queue in old {
             let name = &queue.name;
             let may_have_messages = queue.has_messages() || queue.messages.is_none();
             match (queue.role, links.get(name), local.get(name)) {
                 (Role::Private, ..) if queue.has_messages() => immovable.push(name),
-                (Role::Stream, ..) if queue.has_messages() => streams.push(name),
-                (Role::Private | Role::Stream | Role::Internal, ..) => {}
-                (Role::Linked, None, _) => progress.unlinked.push(name.clone()),
+                (Role::Private | Role::Internal, ..) => {}
+                (Role::Linked | Role::Stream, None, _) => progress.unlinked.push(name.clone()),
+                (Role::Stream, Some(link), Some(Role::Stream)) => {
+                    // A link cannot tell an empty stream from one whose first chunk has not arrived yet.
+                    let is_empty = link.stream.as_ref().is_some_and(|copy| copy.is_empty);
+                    progress.remaining +=
+                        link.left.max(queue.messages.filter(|_| is_empty)).unwrap_or_default();
+                    if !is_running(link) || link.left.is_none() || stall_reason(link).is_some() {
+                        stuck.push(format_stalled_link(name, link));
+                    } else if queue.messages.is_none() || queue.is_unavailable() {
+                        uncounted.push(name);
+                    }
+                }
                 (Role::Linked, Some(link), Some(Role::Linked)) => {
                     // The old broker's count is several seconds old. The link's count is newer, but excludes
                     // the messages that other consumers have not acknowledged.
@@ -112,12 +126,12 @@ impl Progress {
                         uncounted.push(name);
                     }
                 }
-                (Role::Linked, Some(_), _) if !may_have_messages => {}
+                (Role::Linked | Role::Stream, Some(_), _) if !may_have_messages => {}
                 // The client started a clean session here, which discards the messages of its previous one.
                 (Role::Linked, Some(_), _) if name.is_mqtt_session() => sessions.push(name),
-                (Role::Linked, Some(_), None) => progress.deleted.push(name.clone()),
-                // An exclusive queue or a stream has taken the name here.
-                (Role::Linked, Some(_), Some(_)) => immovable.push(name),
+                (Role::Linked | Role::Stream, Some(_), None) => progress.deleted.push(name.clone()),
+                // A queue of another kind has taken the name here.
+                (Role::Linked | Role::Stream, Some(_), Some(_)) => immovable.push(name),
             }
         }
         push_finding(
@@ -127,12 +141,6 @@ impl Progress {
             "Consume or purge them there, or leave them behind with `warren migrate finish --force`.",
         );
         progress.report_delays(&stuck, &uncounted);
-        push_finding(
-            &mut progress.left_behind,
-            "Streams",
-            &streams,
-            "Their messages stay on the old broker.",
-        );
         push_finding(
             &mut progress.left_behind,
             "MQTT sessions that ended on this cluster",
@@ -179,7 +187,7 @@ impl Progress {
             &mut progress.left_behind,
             "Streams and temporary queues",
             &staying,
-            "Their messages stay on this cluster.",
+            "Messages that were published here stay on this cluster.",
         );
         progress
     }
@@ -224,6 +232,10 @@ mod tests {
         let failed = json!({ "state": "terminated", "reason": "403" });
         let busy = json!({ "state": "running", "left": 0, "pending": 1 });
         let last = json!({ "state": "running", "left": 0, "pending": 0, "last_consumer": true });
+        let stream = |messages| Queue { role: Role::Stream, ..queue("s", Some(messages)) };
+        let copy =
+            |left, is_empty| json!({ "state": "running", "left": left, "stream": { "is_empty": is_empty } });
+        let (copied, copying, unstarted) = (copy(0, false), copy(1, false), copy(0, true));
         // Each case has the old broker's queue, its link, whether the queue exists here, whether the
         // migration is expected to be complete, and the expected text.
         for (old, report, exists, is_complete, wanted) in [
@@ -238,6 +250,13 @@ mod tests {
             (queue("q", Some(0)), &failed, false, true, ""),
             (queue("q", Some(1)), &failed, false, false, "deleted here"),
             (queue("mqtt-subscription-aqos1", Some(1)), &failed, false, true, "MQTT sessions that ended"),
+            (stream(9), &copied, true, true, ""),
+            (stream(9), &copying, true, false, ""),
+            (stream(9), &unstarted, true, false, ""),
+            (stream(0), &unstarted, true, true, ""),
+            (stream(9), &failed, true, false, "s (403)"),
+            (stream(9), &none, false, false, "not linked: s."),
+            (stream(9), &failed, false, false, "deleted here"),
             (queue("amq.gen-1", Some(1)), &none, false, false, "cannot move: amq.gen-1."),
             (queue("mqtt-wills-1", Some(1)), &failed, true, true, ""),
         ] {

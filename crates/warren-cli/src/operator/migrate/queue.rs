@@ -59,7 +59,7 @@ impl fmt::Display for QueueName {
 pub(super) enum Role {
     /// Both the definition and the messages are migrated.
     Linked,
-    /// A stream. Only its definition is migrated.
+    /// A stream. Its messages are copied, and stay on the old broker too.
     Stream,
     /// A queue that is exclusive, server-named or owned by a federation link. It cannot be declared on
     /// another broker.

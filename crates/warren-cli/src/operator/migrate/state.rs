@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
-use warren_api::{Migration, MigrationLink, UpdateMigrationRequest};
+use warren_api::{Migration, MigrationLink, MigrationStreamOptions, UpdateMigrationRequest};
 use warren_links::migration::Mode;
 
 use super::old_broker::OldBroker;
@@ -16,7 +16,8 @@ pub(super) const MIGRATION_PATH: &str = "/api/warren/migration";
 pub(super) struct State {
     pub(super) mode: Mode,
     pub(super) old: OldBroker,
-    /// The status of each link, by queue.
+    pub(super) stream_options: MigrationStreamOptions,
+    /// The status of each link, by queue or stream.
     pub(super) links: BTreeMap<QueueName, MigrationLink>,
     /// Fingerprints of the imported definitions, and of the queues that existed on this cluster before the
     /// migration. Empty if the migration was started by an earlier release or through the HTTP API.
@@ -25,13 +26,14 @@ pub(super) struct State {
 
 impl State {
     pub(super) fn read(api: &Api) -> Result<Self, Failure> {
-        let Migration { uri, http, mode, links, imported, .. } =
+        let Migration { uri, http, mode, stream_options, links, imported, .. } =
             api.get_as(&format!("{MIGRATION_PATH}?credentials=true&imported=true")).map_err(no_migration)?;
         let name = |link: &MigrationLink| QueueName { vhost: link.vhost.clone(), name: link.queue.clone() };
         Ok(Self {
             mode: Mode::named(&mode)
                 .ok_or_else(|| Failure::InvalidResponse(format!("unknown mode '{mode}'")))?,
             old: OldBroker::new(&uri, Some(&http))?,
+            stream_options,
             links: links.into_iter().map(|link| (name(&link), link)).collect(),
             imported: imported.into_iter().collect(),
         })

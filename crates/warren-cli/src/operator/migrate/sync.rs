@@ -1,6 +1,6 @@
 //! `warren migrate start` and `sync`: import definitions and link queues.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -13,6 +13,7 @@ use super::plan::Plan;
 use super::progress::Progress;
 use super::queue::{self, QueueName};
 use super::state::{MIGRATION_PATH, State, format_stalled_link, is_running, no_migration, update};
+use super::streams::{self, StreamArguments};
 use super::text::{join_names, text};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, WriteMethod};
@@ -25,9 +26,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs `warren migrate start`.
-pub(super) fn start(api: &Api, uri: &str, http: Option<&str>) -> Result<(), Failure> {
+pub(super) fn start(
+    api: &Api,
+    uri: &str,
+    http: Option<&str>,
+    arguments: &StreamArguments,
+) -> Result<(), Failure> {
     let old = OldBroker::new(uri, http)?;
-    let plan = Plan::read(api, &old)?;
+    let plan = Plan::read(api, &old, arguments)?;
     if !plan.blockers.is_empty() {
         print_stdout(&plan.describe());
         return Err(Failure::Failed("the migration cannot start".to_owned()));
@@ -43,8 +49,10 @@ pub(super) fn start(api: &Api, uri: &str, http: Option<&str>) -> Result<(), Fail
         if plan.uses_deduplication_plugin {
             select_plugin_scope(api)?;
         }
+        streams::set_options(api, plan.stream_options)?;
         link(api, &Vec::from_iter(plan.queues))?;
         import(api, &topology)?;
+        streams::link(api, &old, &plan.streams, &BTreeMap::new())?;
         record(api, topology.iter().map(Definition::fingerprint).collect())
     };
     linking().inspect_err(|_| {
@@ -70,10 +78,14 @@ fn wait_for_links(api: &Api) -> Result<(), Failure> {
         let failing = links.iter().filter(|(_, link)| !is_running(link));
         let failing: Vec<String> = failing.map(|(queue, link)| format_stalled_link(queue, link)).collect();
         if failing.is_empty() {
-            print_stdout(&format!(
-                "{} queues are linked. Clients can move now, in any order.\n",
-                links.len()
-            ));
+            let streams = links.values().filter(|link| link.stream.is_some()).count();
+            let queues = links.len() - streams;
+            print_stdout(&format!("{queues} queues are linked. Clients can move now, in any order.\n"));
+            if streams > 0 {
+                print_stdout(&format!(
+                    "{streams} streams are being copied. Move their clients when `warren migrate status` shows 0 left.\n"
+                ));
+            }
             return Ok(());
         }
         if started.elapsed() > CONNECT_TIMEOUT {
@@ -89,24 +101,50 @@ fn wait_for_links(api: &Api) -> Result<(), Failure> {
 }
 
 /// Runs `warren migrate sync`.
-pub(super) fn run(api: &Api) -> Result<(), Failure> {
+pub(super) fn run(api: &Api, arguments: &StreamArguments) -> Result<(), Failure> {
     let state = State::read(api)?;
-    if !import_changes(api, &state, &Progress::read(api, &state)?)? {
+    if !import_changes(api, &state, &Progress::read(api, &state)?, arguments)? {
         print_stdout("There are no new definitions.\n");
     }
     Ok(())
 }
 
-/// Imports new definitions from the old broker and links the new queues. During a rollback, links the queues
+/// Imports new definitions from the old broker and links the new queues and streams. During a rollback, links the queues
 /// that are new on this cluster instead. Returns whether there was anything to do.
-pub(super) fn import_changes(api: &Api, state: &State, progress: &Progress) -> Result<bool, Failure> {
+pub(super) fn import_changes(
+    api: &Api,
+    state: &State,
+    progress: &Progress,
+    arguments: &StreamArguments,
+) -> Result<bool, Failure> {
     if state.mode == Mode::Return {
         link(api, &progress.unlinked)?;
         print_queue_list("Linked new queues", &progress.unlinked);
         return Ok(!progress.unlinked.is_empty());
     }
     let all = select(&state.old.get("/api/definitions")?, state.old.vhost.as_deref()).definitions;
-    let queues = all.iter().filter_map(Definition::linked_queue);
+    let options = arguments.resolve(&state.old, &state.stream_options)?;
+    if options != state.stream_options {
+        streams::set_options(api, options)?;
+    }
+    let streams: BTreeSet<QueueName> = all.iter().filter_map(Definition::stream).collect();
+    let has_imported = import_definitions(api, state, progress, all, &streams)?;
+    let has_linked = streams::link(api, &state.old, &streams, &state.links)?;
+    if has_linked {
+        print_stdout("Updated the streams' links with the old broker's stored offsets and sequences.\n");
+    }
+    Ok(has_imported || has_linked)
+}
+
+/// Imports those of `all` definitions that are new, and links the new queues. Returns whether there were any.
+fn import_definitions(
+    api: &Api,
+    state: &State,
+    progress: &Progress,
+    all: Vec<Definition>,
+    streams: &BTreeSet<QueueName>,
+) -> Result<bool, Failure> {
+    let queues = all.iter().filter_map(Definition::queue);
     let unlinked: BTreeSet<QueueName> = queues.filter(|queue| !state.links.contains_key(queue)).collect();
     let deleted = progress.deleted.iter().cloned().collect();
     let local_vhosts = api.get("/api/vhosts")?;
@@ -124,7 +162,7 @@ pub(super) fn import_changes(api: &Api, state: &State, progress: &Progress) -> R
     let (topology, others) = split(new);
     let unlinked = Vec::from_iter(unlinked);
     import(api, &others)?;
-    link(api, &unlinked)?;
+    link(api, &Vec::from_iter(unlinked.iter().filter(|queue| !streams.contains(queue)).cloned()))?;
     import(api, &topology)?;
     // If earlier imports were not recorded, recording only this one would make all other definitions look
     // new.
@@ -158,7 +196,7 @@ fn definitions_to_import(
     unlinked: &BTreeSet<QueueName>,
     deleted: &BTreeSet<QueueName>,
 ) -> Vec<Definition> {
-    let vhosts: BTreeSet<&str> = unlinked.iter().map(|queue| queue.vhost.as_str()).collect();
+    let vhosts: BTreeSet<&str> = unlinked.iter().chain(deleted).map(|queue| queue.vhost.as_str()).collect();
     all.retain(|definition| {
         let vhost = text(&definition.object, if definition.kind == "vhosts" { "name" } else { "vhost" });
         let has_unlinked_queues = vhosts.contains(vhost);
@@ -170,9 +208,7 @@ fn definitions_to_import(
         };
         is_new
             || (has_unlinked_queues && !local_vhosts.contains(vhost))
-            || definition
-                .linked_queue()
-                .is_some_and(|queue| unlinked.contains(&queue) || deleted.contains(&queue))
+            || definition.queue().is_some_and(|queue| unlinked.contains(&queue) || deleted.contains(&queue))
             || definition.bound_queue().is_some_and(|queue| unlinked.contains(&queue))
     });
     all

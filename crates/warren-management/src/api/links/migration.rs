@@ -1,8 +1,9 @@
 //! The migration of queues from another broker, which `warren migrate` controls.
 
+use serde::de::DeserializeOwned;
 use serde_json::Value;
-use warren_api::MigratingQueue;
-use warren_links::migration::{self, Migration, Mode};
+use warren_api::{MigratingQueue, MigratingStream, MigrationStreamOptions};
+use warren_links::migration::{self, Migration, Mode, StreamOptions, Tracking};
 use warren_links::parameters;
 
 use crate::api::ApiRequest;
@@ -26,6 +27,10 @@ impl ApiRequest<'_> {
             http: if self.flag("credentials") { current.http.clone() } else { String::new() },
             mode: current.mode.name().into(),
             queues: queues.map(|(vhost, name, waits)| MigratingQueue { vhost, name, waits }).collect(),
+            stream_options: MigrationStreamOptions {
+                address: current.streams.address,
+                filter_property: current.streams.filter_property,
+            },
             links: Vec::new(),
             imported,
         });
@@ -58,7 +63,7 @@ impl ApiRequest<'_> {
         Ok(Reply::Created)
     }
 
-    /// Changes the mode, links more queues, records imported definitions, or releases one queue.
+    /// Changes the mode, links more queues or a stream, sets the stream options, records imported definitions, or releases one queue.
     pub(crate) async fn update_migration(&self) -> Result<Reply, ApiError> {
         self.caller.require_administrator()?;
         if let Some(queue) = self.body.get("release") {
@@ -68,6 +73,21 @@ impl ApiRequest<'_> {
         }
         if let Some(queues) = self.body.get("link") {
             migration::link(self.admin, &queue_names("link", queues)?).await?;
+            return Ok(Reply::NoContent);
+        }
+        if let Some(stream) = self.body.get("stream") {
+            let MigratingStream { vhost, name, offsets, sequences } = parse("stream", stream)?;
+            if vhost.is_empty() || name.is_empty() {
+                return Err(ApiError::BadRequest("stream must have a vhost and a name".to_owned()));
+            }
+            migration::link_stream(self.admin, &vhost, &name, &Tracking { offsets, sequences }).await?;
+            return Ok(Reply::NoContent);
+        }
+        if let Some(options) = self.body.get("stream_options") {
+            let MigrationStreamOptions { address, filter_property } = parse("stream_options", options)?;
+            let options = StreamOptions { address, filter_property };
+            options.listener().map_err(ApiError::BadRequest)?;
+            migration::set_stream_options(self.admin, options).await?;
             return Ok(Reply::NoContent);
         }
         if let Some(imported) = self.body.get("imported") {
@@ -93,6 +113,10 @@ impl ApiRequest<'_> {
         migration::end(self.admin).await?;
         Ok(Reply::NoContent)
     }
+}
+
+fn parse<T: DeserializeOwned>(field: &str, value: &Value) -> Result<T, ApiError> {
+    T::deserialize(value).map_err(|error| ApiError::BadRequest(format!("invalid {field}: {error}")))
 }
 
 /// Reads the list of queues in a request's field.
