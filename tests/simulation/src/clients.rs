@@ -40,6 +40,7 @@ pub(crate) enum ClientProtocol {
     Any,
     Mqtt,
     Amqp10,
+    Streams,
 }
 
 impl ClientProtocol {
@@ -49,6 +50,7 @@ impl ClientProtocol {
             Self::Any => None,
             Self::Mqtt => Some("--mqtt"),
             Self::Amqp10 => Some("--amqp10"),
+            Self::Streams => Some("--streams"),
         }
     }
 }
@@ -107,7 +109,7 @@ impl ClientContext {
     }
 
     /// Connects to a random node, retrying until it succeeds.
-    async fn connect(&self, rng: &mut Rng) -> (Host, Client) {
+    pub(crate) async fn connect(&self, rng: &mut Rng) -> (Host, Client) {
         loop {
             let host = 1 + rng.index(self.controls.nodes.load(Ordering::Relaxed));
             let opening = async {

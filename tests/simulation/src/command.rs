@@ -1,5 +1,6 @@
 //! The command line. Each seed runs in its own process, so that no state carries over between seeds.
 
+use std::collections::BTreeMap;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::process::{Command, ExitCode, Output};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -27,9 +28,11 @@ THEME (by default the seed chooses):
 CLIENTS (by default AMQP 0-9-1, and MQTT and STOMP in a fifth of the seeds):
     --mqtt          MQTT and STOMP clients
     --amqp10        AMQP 1.0 clients; without a THEME, a short run with dense faults
+    --streams       stream protocol clients; without a THEME, a short run with dense faults
 BUG: skip-sync, confirm-early, forget-sequence, serve-early, count-untaken, close-early
     with --mqtt: puback-early, skip-session-log, ignore-publish-id, forget-session, skip-lost-wills, skip-will-delay,
-    stale-retained, retain-unauthorized";
+    stale-retained, retain-unauthorized
+    with --streams: forget-producers, forget-stored-offsets, serve-uncommitted";
 
 /// The CPU time after which a run counts as hung. Wall-clock time would fail runs on a busy machine.
 const MAX_CPU_TIME: Duration = Duration::from_secs(300);
@@ -73,6 +76,7 @@ fn arguments() -> Option<Arguments> {
             "--narrow-link" => found.theme = Theme::NarrowLink,
             "--mqtt" => found.protocol = ClientProtocol::Mqtt,
             "--amqp10" => found.protocol = ClientProtocol::Amqp10,
+            "--streams" => found.protocol = ClientProtocol::Streams,
             "--plant" => found.plant = Some(given.next()?),
             _ => return None,
         }
@@ -166,6 +170,8 @@ struct SeedRunner<'a> {
 struct Summary {
     count: u64,
     simulated_ms: f64,
+    /// The total of each counter in the seeds that passed.
+    counters: BTreeMap<String, u64>,
     failed: Vec<u64>,
     error: Option<String>,
 }
@@ -200,6 +206,10 @@ impl SeedRunner<'_> {
         if ran.status.success() {
             let ms = text.split_whitespace().skip_while(|word| *word != "ms:").nth(1);
             found.simulated_ms += ms.and_then(|ms| ms.parse::<f64>().ok()).unwrap_or_default();
+            for (name, count) in text.split_whitespace().filter_map(|word| word.split_once('=')) {
+                *found.counters.entry(name.to_owned()).or_default() +=
+                    count.parse::<u64>().unwrap_or_default();
+            }
             return;
         }
         print!("{}{text}", String::from_utf8_lossy(&ran.stderr));
@@ -243,10 +253,11 @@ fn sweep(arguments: &Arguments) -> ExitCode {
             scope.spawn(|| sweep.work());
         }
     });
-    let Summary { count, simulated_ms, failed, error } = sweep.found.into_inner();
+    let Summary { count, simulated_ms, counters, failed, error } = sweep.found.into_inner();
     if let Some(error) = error {
         return report_error(&error);
     }
+    print_counters(counters);
     let result = if failed.is_empty() { "nothing found".to_owned() } else { format!("failed: {failed:?}") };
     println!(
         "{count} seeds from {first}, {:.0} simulated seconds in {:.0} s: {result}",
@@ -279,10 +290,11 @@ fn run_seed(arguments: &Arguments) -> ExitCode {
     let ran = directory.and_then(|directory| {
         world::run(seed, directory.path(), arguments.trace, arguments.theme, arguments.protocol)
     });
-    let Outcome { mut violations, hash, events, simulated_ms, faults, confirmed, deliveries } = match ran {
-        Ok(outcome) => outcome,
-        Err(error) => return report_error(&error),
-    };
+    let Outcome { mut violations, hash, events, simulated_ms, faults, confirmed, deliveries, counters } =
+        match ran {
+            Ok(outcome) => outcome,
+            Err(error) => return report_error(&error),
+        };
     let panics = PANICS.load(Ordering::Relaxed);
     if panics > 0 {
         violations.push(format!("{panics} tasks panicked"));
@@ -291,10 +303,18 @@ fn run_seed(arguments: &Arguments) -> ExitCode {
         "seed {seed} trace {hash:016x} of {events} events, ms: {simulated_ms} faults: {faults} confirmed: \
          {confirmed} deliveries: {deliveries}"
     );
+    print_counters(counters);
     for violation in &violations {
         println!("VIOLATION {violation}");
     }
     if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn print_counters(counters: impl IntoIterator<Item = (String, u64)>) {
+    let counters: Vec<String> = counters.into_iter().map(|(name, count)| format!("{name}={count}")).collect();
+    if !counters.is_empty() {
+        println!("counters: {}", counters.join(" "));
+    }
 }
 
 /// Prints the log lines that `RUST_LOG` selects. The subscriber is set up on another thread, because only the main
@@ -327,6 +347,9 @@ fn plant(bug: Option<&str>) -> Result<(), String> {
         Some("skip-will-delay") => InjectedBug::SkipWillDelay,
         Some("stale-retained") => InjectedBug::StaleRetained,
         Some("retain-unauthorized") => InjectedBug::RetainUnauthorized,
+        Some("forget-producers") => InjectedBug::ForgetProducers,
+        Some("forget-stored-offsets") => InjectedBug::ForgetStoredOffsets,
+        Some("serve-uncommitted") => InjectedBug::ServeUncommitted,
         Some(other) => return Err(format!("unknown bug: {other}")),
     });
     Ok(())

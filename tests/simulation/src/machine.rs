@@ -1,5 +1,6 @@
 //! A simulated machine in the cluster. Its disk and data directory persist across process restarts.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,8 +56,8 @@ pub(crate) struct Plan {
     pub(crate) shards: u32,
     pub(crate) replication: u32,
     pub(crate) checkpoints: Checkpoints,
-    /// Whether the nodes also serve MQTT and STOMP.
-    pub(crate) has_mqtt: bool,
+    /// The protocols that the nodes serve besides AMQP.
+    pub(crate) ports: &'static [(Protocol, Port)],
 }
 
 impl Plan {
@@ -72,6 +73,15 @@ impl Plan {
             keep_log_bytes: rng.of([0, 16 << 10, 128 << 10]),
         }
     }
+
+    /// Picks checkpoint settings that move a stream's chunks to segment files several times in a short run.
+    pub(crate) fn frequent_checkpoints(rng: &mut Rng) -> Checkpoints {
+        Checkpoints {
+            bytes: rng.of([8 << 10, 32 << 10]),
+            interval: Duration::from_millis(rng.of([700, 1500])),
+            keep_log_bytes: rng.of([0, 0, 16 << 10]),
+        }
+    }
 }
 
 pub(crate) struct Machine {
@@ -83,7 +93,7 @@ pub(crate) struct Machine {
     rng: Rng,
     config: BrokerConfig,
     checkpoints: Checkpoints,
-    has_mqtt: bool,
+    ports: &'static [(Protocol, Port)],
     /// The maximum duration of an fsync in milliseconds.
     pub(crate) sync_ms: u64,
     /// Whether the node's memory use is above its limit.
@@ -164,7 +174,7 @@ impl Machine {
             rng,
             config,
             checkpoints: plan.checkpoints,
-            has_mqtt: plan.has_mqtt,
+            ports: plan.ports,
             sync_ms: 3,
             low_memory: false,
             process: None,
@@ -216,9 +226,11 @@ impl Machine {
         let (node_sender, nodes) = mpsc::channel(256);
         let (client_sender, clients) = mpsc::channel(256);
         self.net.start(self.host, node_sender, client_sender);
-        let ports = [(Protocol::Mqtt, Port::Mqtt), (Protocol::Stomp, Port::Stomp)];
-        let ports =
-            self.has_mqtt.then(|| ports.map(|(protocol, port)| (protocol, self.net.listen(self.host, port))));
+        let ports: Vec<_> = self
+            .ports
+            .iter()
+            .map(|(protocol, port)| (*protocol, self.net.listen(self.host, *port)))
+            .collect();
         let network = Arc::new(NodeNet { net: self.net.clone(), host: self.host });
         let world = SimulatedWorld { store: store.clone(), network, nodes, checkpoints: self.checkpoints };
         let started = StartResult::default();
@@ -227,7 +239,7 @@ impl Machine {
             let node = Node::start_simulated(config, world).await;
             if let Ok(node) = &node {
                 warren_gateway::serve_simulated(&GatewayConfig::default(), node.admission(), clients);
-                if let Some(ports) = ports {
+                if !ports.is_empty() {
                     warren_gateway::serve_simulated_protocols(
                         &GatewayConfig::default(),
                         &node.admission(),
@@ -375,6 +387,16 @@ impl Machine {
             Some(reason) => Turn::Fatal(reason),
             None => Turn::Nothing,
         }
+    }
+
+    /// Returns the streams' segment files, each as `SHARD/NAME`.
+    pub(crate) fn segment_files(&self) -> BTreeSet<String> {
+        let root = self.directory.join("store/streams");
+        let list =
+            |path: &PathBuf| std::fs::read_dir(path).into_iter().flatten().flatten().map(|file| file.path());
+        let files = list(&root).flat_map(|shard| list(&shard));
+        let segments = files.filter(|path| path.extension().is_some_and(|extension| extension == "segment"));
+        segments.filter_map(|path| Some(path.strip_prefix(&root).ok()?.display().to_string())).collect()
     }
 
     /// Returns the last applied log index and the state hash of this machine's replica of a shard.

@@ -13,6 +13,7 @@ mod network;
 mod protocols;
 mod rng;
 mod runtime;
+mod streams;
 mod trace;
 mod world;
 

@@ -40,6 +40,7 @@ pub(crate) enum Port {
     Amqp,
     Mqtt,
     Stomp,
+    Stream,
 }
 
 /// The network of all machines. Cheap to clone.

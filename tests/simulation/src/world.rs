@@ -4,6 +4,7 @@ mod amqp10;
 mod degraded_network;
 mod moves;
 mod protocols;
+mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,17 +12,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use self::streams::StreamRun;
 use crate::clients::{ClientContext, ClientProtocol, Consumer, Controls, Publisher};
 use crate::faults::{Fault, MembershipChanges, Nemesis, Theme};
 use crate::history::History;
 use crate::kinds::Kind;
 use crate::machine::{Crash, Machine, Plan, Shortage, Turn};
-use crate::network::{Host, Net};
+use crate::network::{Host, Net, Port};
 use crate::protocols::Workload;
 use crate::rng::Rng;
 use crate::runtime::NodeRuntime;
+use crate::streams::StreamWorkload;
 use crate::trace::Trace;
 use parking_lot::Mutex;
+use warren_gateway::Protocol;
 
 /// How long the cluster may take to form, and clients to declare their queues.
 const FORMATION_TIMEOUT_MS: u64 = 60_000;
@@ -48,6 +52,8 @@ pub(crate) struct Outcome {
     pub(crate) faults: u64,
     pub(crate) confirmed: u64,
     pub(crate) deliveries: u64,
+    /// How often the run reached each notable code path. Only runs with stream clients count these.
+    pub(crate) counters: Vec<(String, u64)>,
 }
 
 struct World {
@@ -57,6 +63,8 @@ struct World {
     context: ClientContext,
     /// The MQTT and STOMP clients, which replace the AMQP clients in some runs.
     workload: Option<Workload>,
+    /// The stream protocol clients, which replace the AMQP clients if they are selected.
+    streams: Option<StreamRun>,
     clients: NodeRuntime,
     machines: Vec<Machine>,
     rng: Rng,
@@ -104,14 +112,15 @@ pub(crate) fn run(
     let has_mqtt = match protocol {
         ClientProtocol::Any => theme == Theme::Any && crate::protocols::is_default_for(seed),
         ClientProtocol::Mqtt => true,
-        ClientProtocol::Amqp10 => false,
+        ClientProtocol::Amqp10 | ClientProtocol::Streams => false,
     };
-    let is_short = protocol == ClientProtocol::Amqp10 && theme == Theme::Any;
+    let has_streams = protocol == ClientProtocol::Streams;
+    let is_short = (protocol == ClientProtocol::Amqp10 || has_streams) && theme == Theme::Any;
     let theme = match theme.or_random(&mut rng) {
         // The other themes need long runs.
         _ if is_short => Theme::Any,
         // Only the AMQP clients saturate a link.
-        Theme::NarrowLink if has_mqtt => Theme::Any,
+        Theme::NarrowLink if has_mqtt || has_streams => Theme::Any,
         theme => theme,
     };
     let nodes = if rng.chance_permille(150) && theme != Theme::OneUnhealthy { 5 } else { 3 };
@@ -123,8 +132,14 @@ pub(crate) fn run(
     let spare = if moves == MembershipChanges::None { 0 } else { 1 + rng.index(2) };
     let replication = if moves == MembershipChanges::None { nodes as u32 } else { 3 };
     let shards = 1 + rng.range(0, 3) as u32;
-    let plan = Plan { nodes, shards, replication, checkpoints: Plan::checkpoints(&mut rng), has_mqtt };
-    let queues = 1 + rng.index(if is_short { 3 } else { 4 });
+    let ports: &[_] =
+        if has_mqtt { &[(Protocol::Mqtt, Port::Mqtt), (Protocol::Stomp, Port::Stomp)] } else { &[] };
+    let mut plan = Plan { nodes, shards, replication, checkpoints: Plan::checkpoints(&mut rng), ports };
+    if has_streams {
+        plan = streams::adapt_plan(plan, theme, &mut rng);
+    }
+    let nodes = plan.nodes;
+    let queues = if has_streams { 0 } else { 1 + rng.index(if is_short { 3 } else { 4 }) };
     let kinds: Arc<[Kind]> = Kind::random(&mut rng, queues).into();
     let max_confirm_ms = match theme {
         Theme::OneUnhealthy => MAX_CONFIRM_LATENCY_MS,
@@ -151,6 +166,7 @@ pub(crate) fn run(
         net,
         history,
         workload: has_mqtt.then(|| Workload::new(context.clone())),
+        streams: has_streams.then(|| StreamRun::new(StreamWorkload::new(context.clone()))),
         context,
         clients: NodeRuntime::new()?,
         machines,
@@ -175,8 +191,11 @@ pub(crate) fn run(
         faults: 0,
     };
     world.run_scenario(plan);
-    let (confirmed, deliveries) =
-        world.workload.as_ref().map_or_else(|| world.history.counts(), |workload| workload.ledger().counts());
+    let (confirmed, deliveries) = match (&world.workload, &world.streams) {
+        (Some(workload), _) => workload.ledger().counts(),
+        (None, Some(run)) => run.workload.ledger().counts(),
+        (None, None) => world.history.counts(),
+    };
     Ok(Outcome {
         violations: world.history.violations(),
         hash: world.trace.hash(),
@@ -185,6 +204,7 @@ pub(crate) fn run(
         faults: world.faults,
         confirmed,
         deliveries,
+        counters: world.streams.as_ref().map(|run| run.workload.ledger().counters()).unwrap_or_default(),
     })
 }
 
@@ -206,6 +226,13 @@ impl World {
         if let Some(workload) = self.workload.clone() {
             self.finish_workload(&workload);
             return self.check_replicas_converge(plan.shards);
+        }
+        if let Some(workload) = self.stream_workload() {
+            self.finish_streams(&workload);
+            if self.history.violations().is_empty() {
+                self.check_replicas_converge(plan.shards);
+            }
+            return;
         }
         if self.protocol == ClientProtocol::Amqp10 {
             self.check_amqp10_progress();
@@ -236,6 +263,7 @@ impl World {
         let now = self.trace.now_ms() + 1;
         self.trace.set_now(now);
         self.heal_expired(now);
+        self.poll_streams(now);
         self.net.deliver();
         for host in 1..=self.machines.len() {
             if self.paused_until.contains_key(&host) {
@@ -299,6 +327,7 @@ impl World {
     }
 
     fn kill_node(&mut self, host: Host, crash: Crash) {
+        self.streams.iter().for_each(|run| run.record_crash(host));
         self.history.died(host);
         self.history.record_fault(&[host]);
         if let Some(machine) = self.machines.get_mut(host - 1) {
@@ -313,8 +342,12 @@ impl World {
     fn form_cluster(&mut self) -> bool {
         let declared = Arc::new(Mutex::new(false));
         let (context, rng, done) = (self.context.clone(), self.rng.fork(), Arc::clone(&declared));
+        let streams = self.stream_workload();
         self.clients.spawn(async move {
-            context.declare(rng).await;
+            match streams {
+                Some(workload) => workload.create_streams(rng).await,
+                None => context.declare(rng).await,
+            }
             *done.lock() = true;
         });
         let there = self.until(FORMATION_TIMEOUT_MS, |_| *declared.lock());
@@ -326,6 +359,9 @@ impl World {
     fn start_clients(&mut self) {
         if let Some(workload) = self.workload.clone() {
             return self.start_workload(&workload);
+        }
+        if let Some(workload) = self.stream_workload() {
+            return workload.start(&self.clients, &mut self.rng);
         }
         if self.protocol == ClientProtocol::Amqp10 {
             return self.start_amqp10_clients();
@@ -355,7 +391,10 @@ impl World {
 
     fn inject_faults(&mut self) {
         if self.is_short {
-            return self.inject_dense_faults();
+            return match self.stream_workload() {
+                Some(workload) => self.inject_stream_faults(&workload),
+                None => self.inject_dense_faults(),
+            };
         }
         let nemesis = Nemesis::new(self.rng.fork(), self.machines.len(), self.moves, self.theme);
         let extra_duration_ms = self.moves.extra_duration_ms() + nemesis.extra_duration_ms();
@@ -382,6 +421,7 @@ impl World {
 
     fn inject(&mut self, fault: Fault) {
         self.faults += 1;
+        self.streams.iter_mut().for_each(|run| run.record_fault(&fault));
         let now = self.trace.now_ms();
         match fault {
             Fault::Crash { hosts, crash, restart_after_ms } => {

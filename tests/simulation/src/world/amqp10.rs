@@ -57,8 +57,12 @@ impl World {
     /// Delays a fault until shortly after the next publish. Publishers are idle most of the time, so a fault at a
     /// random time would rarely interrupt a commit or a delivery.
     pub(super) fn await_publish_in_flight(&mut self) {
-        let before = self.history.amqp10_progress().published;
-        self.until(MAX_FAULT_DELAY_MS, |world| world.history.amqp10_progress().published > before);
+        let published = |world: &Self| match &world.streams {
+            Some(run) => run.workload.ledger().published_count(),
+            None => world.history.amqp10_progress().published,
+        };
+        let before = published(self);
+        self.until(MAX_FAULT_DELAY_MS, |world| published(world) > before);
         let offset_ms = self.rng.range(1, 9);
         self.until(offset_ms, |_| false);
     }
