@@ -34,6 +34,10 @@ FORMATS = {
         stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
         stored_startup: 5, stored_amqp10: 14,
     },
+    "0ec8774": {
+        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
+        stored_startup: 5, stored_amqp10: 14, stored_streams: 8,
+    },
 }  # fmt: skip
 
 
@@ -125,6 +129,7 @@ DAMAGE = {
         "amqp10-dead: x-opt-deaths",
         "amqp10-dead: bodies in AMQP 0-9-1",
     ],
+    "/queues/%2F/stream-trimmed": ["stream-trimmed: starts at its trimmed head"],
 }
 
 
