@@ -33,10 +33,11 @@ impl<'a> Properties<'a> {
         let mut table = FieldTable::default();
         for key in NUMERIC_ARGUMENTS.into_iter().chain(TEXT_ARGUMENTS) {
             let Some(value) = self.get(key).map(text) else { continue };
-            let value = match value.parse() {
+            let value = match value.parse::<u64>() {
                 _ if TEXT_ARGUMENTS.contains(&key) => AMQPValue::LongString(value.into()),
-                Ok(number @ 0..) => AMQPValue::LongLongInt(number),
-                Ok(_) | Err(_) => return Err(format!("argument '{key}' must be a non-negative integer")),
+                // The .NET client's limits are unsigned, and the highest value stands for no limit.
+                Ok(number) => AMQPValue::LongLongInt(i64::try_from(number).unwrap_or(i64::MAX)),
+                Err(_) => return Err(format!("argument '{key}' must be a non-negative integer")),
             };
             table.insert(format!("x-{key}").into(), value);
         }

@@ -80,6 +80,14 @@ fn create_converts_the_known_arguments() {
 }
 
 #[test]
+fn a_limit_above_the_signed_range_is_capped() {
+    let mut rig = Rig::open();
+    rig.send(&[request(13, &[&string("s"), &pairs(&[("max-length-bytes", &u64::MAX.to_string())])])]);
+    let Some(StreamRequest::Create { arguments, .. }) = rig.requests().pop() else { panic!() };
+    assert_eq!(arguments.inner()["x-max-length-bytes"], AMQPValue::LongLongInt(i64::MAX));
+}
+
+#[test]
 fn invalid_requests_are_refused_without_the_broker() {
     let settings = Settings { max_super_stream_partitions: 2, ..Settings::default() };
     let mut rig = Rig::open_with(settings, 0, 0).with_publisher(1, "p");
