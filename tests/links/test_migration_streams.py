@@ -1,7 +1,7 @@
 """`warren migrate` copies streams with their offsets, timestamps, stored offsets and producer sequences.
 
-The old broker is Warren and, with `RABBITMQ_STREAMS=AMQP_PORT,HTTP_PORT,MQTT_PORT,STREAM_PORT`, also RabbitMQ 4 on this
-host. Each test migrates a virtual host of its own.
+The old broker is Warren and, with `RABBITMQ_STREAMS=AMQP_PORT,HTTP_PORT,MQTT_PORT,STREAM_PORT`, also
+RabbitMQ 4 on this host. Each test migrates a virtual host of its own.
 """
 
 import json

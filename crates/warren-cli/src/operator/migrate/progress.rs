@@ -103,9 +103,9 @@ impl Progress {
                     let is_empty = link.stream.as_ref().is_some_and(|copy| copy.is_empty);
                     progress.remaining +=
                         link.left.max(queue.messages.filter(|_| is_empty)).unwrap_or_default();
-                    if !is_running(link) || link.left.is_none() || stall_reason(link).is_some() {
+                    if !is_running(link) || stall_reason(link).is_some() {
                         stuck.push(format_stalled_link(name, link));
-                    } else if queue.messages.is_none() || queue.is_unavailable() {
+                    } else if link.left.is_none() || queue.messages.is_none() || queue.is_unavailable() {
                         uncounted.push(name);
                     }
                 }
@@ -254,6 +254,7 @@ mod tests {
             (stream(9), &copying, true, false, ""),
             (stream(9), &unstarted, true, false, ""),
             (stream(0), &unstarted, true, true, ""),
+            (stream(9), &json!({ "state": "running" }), true, false, "without a message count: s."),
             (stream(9), &failed, true, false, "s (403)"),
             (stream(9), &none, false, false, "not linked: s."),
             (stream(9), &failed, false, false, "deleted here"),

@@ -36,7 +36,9 @@ const INCOMPLETE_FROM: &str = "warren-migration/incomplete-from";
 /// The interval at which stored offsets are copied and the end of an active stream is probed.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a window waits for more chunks.
+/// How long a link waits for its first chunk and probe before it reports an empty stream or a stall.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a window waits for more chunks, once the link has caught up.
 const LINGER: Duration = Duration::from_millis(20);
 const COPY_AGAIN: &str = "to copy it again, delete the stream here and run `warren migrate sync`";
 
@@ -83,7 +85,8 @@ impl StreamLink {
             target,
             mirror: Mirror::new(self.tracking.clone()),
             tracking_fingerprint: self.tracking.fingerprint(),
-            end: (state.copied == 0).then_some(0),
+            end: None,
+            started: Instant::now(),
             state,
             is_reading: false,
             next_probe: Instant::now(),
@@ -103,9 +106,10 @@ struct Copier<'a> {
     state: TargetState,
     mirror: Mirror,
     tracking_fingerprint: String,
-    /// The offset after the last message that the old broker is known to have. When the link resumes, it is `None`
-    /// until the first chunk arrives.
+    /// The offset after the last message that the old broker is known to have. It is `None` until the first probe
+    /// has a result.
     end: Option<u64>,
+    started: Instant,
     /// Whether a chunk has arrived on this connection.
     is_reading: bool,
     next_probe: Instant,
@@ -139,7 +143,7 @@ impl Copier<'_> {
         }
         self.source.query(&self.link.tracking);
         let exact_until = self.marker(SHARED_FROM).unwrap_or(self.state.copied);
-        let is_complete = self.end == Some(exact_until);
+        let is_complete = self.left() == Some(0) && exact_until == self.state.copied;
         let offsets = self.mirror.offsets(&self.state.stored_offsets, exact_until, is_complete);
         for (name, offset) in &offsets {
             self.target.store_offset(name, *offset).await.map_err(local_error)?;
@@ -168,11 +172,12 @@ impl Copier<'_> {
                     window
                         .push(&chunk, &self.link.options.filter_property)
                         .map_err(|error| format!("source: {error}"))?;
-                    self.end = self.end.max(Some(end));
                     self.next_probe = Instant::now();
-                    deadline = deadline.min(self.next_probe + LINGER);
+                    if self.end.is_none_or(|known| end >= known) {
+                        deadline = deadline.min(self.next_probe + LINGER);
+                    }
                 }
-                Item::End(end) => self.end = self.end.map(|known| known.max(end)),
+                Item::End(end) => self.end = Some(end),
                 Item::Reference(Reference::Offset(name), offset) => {
                     self.mirror.old.offsets.insert(name, offset);
                 }
@@ -236,6 +241,15 @@ impl Copier<'_> {
         self.target.flush().await.map_err(local_error)
     }
 
+    /// Returns the number of offsets that remain to be copied, if it is known.
+    fn left(&self) -> Option<u64> {
+        match (self.end, self.state.copied) {
+            (Some(end), copied) if self.is_reading || copied == 0 => Some(end.saturating_sub(copied)),
+            (None, 0) if !self.is_reading && self.started.elapsed() >= START_TIMEOUT => Some(0),
+            _ => None,
+        }
+    }
+
     fn report(&mut self) {
         let copied = self.state.copied;
         let details = json!({
@@ -249,18 +263,13 @@ impl Copier<'_> {
             self.status.set_running(Map::from_iter([("stream".to_owned(), details.clone())]));
             self.reported = details;
         }
-        let reason = self.end.is_none().then(|| {
-            format!(
-                "waiting for offset {} on the old broker, whose stream may have been recreated",
-                copied - 1
-            )
+        let is_stalled = self.left().is_none() && self.started.elapsed() >= START_TIMEOUT;
+        let reason = is_stalled.then_some(if self.is_reading {
+            "the old broker has not delivered the stream's last chunk yet"
+        } else {
+            "the old broker has not delivered the last copied message; its stream may have been recreated"
         });
-        self.status.set_flow(
-            Flow::Running,
-            0,
-            self.end.map(|end| end.saturating_sub(copied)),
-            reason.as_deref(),
-        );
+        self.status.set_flow(Flow::Running, 0, self.left(), reason);
     }
 }
 
