@@ -52,14 +52,16 @@ def test_amqplain_and_anonymous_log_in(connect):
     assert_usable(connect(mechanism="ANONYMOUS", data=b""))
 
 
-def test_a_failed_login_is_delayed_and_does_not_block_others(raw, connect, nodes, name, user, vhost):
+def test_a_failed_login_is_delayed_and_does_not_block_others(raw, connect, nodes, api, name, user, vhost):
     """Statements 2 and 3. The cases share one test so that their delays overlap."""
+    api("PUT", f"/vhost-limits/{vhost}/max-connections", {"value": 0})
+    no_access = user(vhost=vhost)
     began, waiting = time.monotonic(), []
     for login in plain("guest", "wrong"), plain(name("users"), "secret"):
         client = raw(nodes[0]).greet()
         number = client.ask(Key.SASL_AUTHENTICATE, string("PLAIN"), blob(login))
         waiting.append((client, number, Code.AUTHENTICATION_FAILED))
-    for credentials, wanted in ({}, "missing"), (user(), vhost):
+    for credentials, wanted in ({}, "missing"), (no_access, "/"), ({}, vhost):
         client = raw(nodes[0]).greet()
         client.authenticate(**credentials)
         client.tune()
@@ -79,6 +81,13 @@ def test_an_unusable_sasl_request_ends_the_connection(raw, mechanism, data, code
     with refused(code):
         client.authenticate(mechanism=mechanism, data=data)
     assert client.eof() == []
+
+
+def test_a_stalled_handshake_times_out(raw):
+    silent, greeted, tuned = raw(), raw().greet(), raw().greet()
+    tuned.authenticate()
+    tuned.tune()
+    assert [client.eof() for client in (silent, greeted, tuned)] == [[], [], []]
 
 
 def test_virtual_hosts_are_separate(connect, stream, vhost):

@@ -4,7 +4,7 @@ import socket
 import ssl
 
 import pytest
-from checks import refused
+from checks import numbered, refused
 from kit.cluster import Cluster, free_port
 from kit.stream import speak_streams
 from kit.stream_codec import GZIP, Batch, Code
@@ -28,6 +28,7 @@ def nodes(binary, authority, tmp_path_factory):
         "--stream-advertised-host", "streams.example", "--stream-advertised-port", "1234",
         "--stream-advertised-tls-port", "1235", "--stream-frame-max", "65536", "--stream-heartbeat", "7",
         "--stream-max-batch-bytes", "2000", "--stream-max-super-stream-partitions", "2",
+        "--stream-max-unconfirmed", "100",
     ]  # fmt: skip
     with cluster:
         yield cluster.nodes
@@ -71,6 +72,15 @@ def test_external_logs_in_the_user_of_the_certificate(tls, nodes, authority, use
 def test_the_advertised_addresses_are_settings(connect, tls, nodes, stream):
     assert advertised(connect(nodes[1]), stream) == ("streams.example", 1234)
     assert advertised(tls(nodes[1]).login(), stream) == ("streams.example", 1235)
+
+
+def test_reading_resumes_after_the_limit_of_unconfirmed_messages(connect, nodes, stream):
+    client = connect(nodes[1])
+    publisher, sent = client.publisher(stream), numbered(3000)
+    for start in range(0, 3000, 150):
+        publisher.send(*sent[start : start + 150])
+    assert publisher.outcomes(3000) == [(number + 1, Code.OK) for number in range(3000)]
+    assert client.subscribe(stream).take(3000) == sent
 
 
 def test_the_limits_are_settings(connect, nodes, stream, name):
