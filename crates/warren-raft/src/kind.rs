@@ -33,3 +33,5 @@ pub(crate) const STEPPED_DOWN: u32 = 17;
 pub(crate) const LIVE_SET: u32 = 24;
 /// Asks a shard's leader to report commits without delay (see `replication::follower_reads`).
 pub(crate) const FOLLOW_COMMITS: u32 = 25;
+/// Asks which messages of a shard's streams a snapshot may leave out (see `storage::held_ranges`).
+pub(crate) const HELD_RANGES: u32 = 26;

@@ -216,10 +216,7 @@ impl RaftNode {
     /// Returns this node's replica of a shard, if it has one.
     #[must_use]
     pub fn replica(&self, shard: ShardId) -> Option<Replica> {
-        match &self.shared.groups.get(GroupId::from(shard))?.machine {
-            Machine::Shard(machine) => Some(machine.replica().clone()),
-            Machine::Catalogue(_) => None,
-        }
+        self.shared.groups.get(GroupId::from(shard))?.machine.replica().cloned()
     }
 
     /// Asks a shard's leader to keep this node's replica up to date without delay. Repeat the call every

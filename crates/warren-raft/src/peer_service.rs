@@ -32,6 +32,7 @@ use crate::metadata::client;
 use crate::replication::follower_reads;
 use crate::replication::wire;
 use crate::status;
+use crate::storage::held_ranges;
 use crate::storage::settle_ahead;
 use crate::storage::snapshot::ChunkOutcome;
 use crate::types::{AppendRequest, Types};
@@ -171,6 +172,10 @@ impl MemberService for Service {
             kind::FOLLOW_COMMITS => {
                 let (_, group) = self.group(from, group)?;
                 follower_reads::respond(&group, from)
+            }
+            kind::HELD_RANGES => {
+                let (_, group) = self.group(from, group)?;
+                held_ranges::respond(group.machine.replica())
             }
             kind::BACKUP => {
                 let (shared, group) = self.group(from, group)?;

@@ -101,6 +101,10 @@ impl Failure {
         self.record_result(result)
     }
 
+    pub(crate) fn tolerates_corruption(&self) -> bool {
+        self.0.0.lock().tolerates_corruption
+    }
+
     /// Checks that the store has not failed.
     ///
     /// # Errors

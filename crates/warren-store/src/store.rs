@@ -212,7 +212,7 @@ impl Store {
         let mut finished = Vec::with_capacity(parts.len());
         let mut freed_bytes = 0_u64;
         let mut unlisted = Vec::new();
-        for CheckpointPart { group, content, progress } in parts {
+        for CheckpointPart { group, content, progress, .. } in parts {
             let (mut batch, replica) = match content {
                 // A snapshot has replaced the state since the part was made.
                 Content::Replica { space, ref replica, ref unneeded, .. }
@@ -255,13 +255,16 @@ impl Store {
 
     /// Returns the disk space that will be needed even if no new data arrives, in bytes. This allows for data
     /// in memory being written twice (once when flushed, and again when bodies move to the message store),
-    /// and for the log allocating whole files.
+    /// for the messages that streams will copy from the log, and for the log allocating whole files.
     ///
     /// # Errors
     /// Returns [`StoreError::Disk`] if the database size cannot be queried.
     pub fn reserved_bytes(&self) -> Result<u64, StoreError> {
         let unflushed = self.0.core.rocks.unflushed_bytes()?;
-        Ok(unflushed.saturating_mul(2).saturating_add(self.0.log_segment_bytes.saturating_mul(2)))
+        let replicas: Vec<_> =
+            self.0.replicas.lock().values().map(|replica| Replica(Arc::clone(replica))).collect();
+        let streams: u64 = replicas.iter().map(Replica::logged_stream_bytes).sum();
+        Ok(unflushed.saturating_add(self.0.log_segment_bytes).saturating_mul(2).saturating_add(streams))
     }
 
     /// Returns the free space on the log's disk, in bytes. May block for a long time.

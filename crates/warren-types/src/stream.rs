@@ -5,6 +5,9 @@
 //! [independent](crate::request::Publish::independent) message with a number. The result is [`Event::Confirmed`], or
 //! [`Event::PublishFailed`] with 403 or 404 if the user has lost access or the stream is gone. Duplicates are confirmed.
 
+use std::os::fd::AsFd;
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::connection::{Command, Event};
@@ -16,9 +19,9 @@ pub enum StreamCommand {
     /// A command that all protocols share: logging in, opening a virtual host, publishing, listings and logging.
     Connection(Command),
     /// Run a request. The response is [`StreamEvent::Reply`]. A connection has one request in flight at most, and
-    /// submits it only while the broker has capacity for publishes.
+    /// submits it only while the broker has capacity for publishes or an alarm blocks them.
     Request(Box<StreamRequest>),
-    /// Store a consumer's offset. A refusal is only logged. Submitted only while the broker has capacity.
+    /// Store a consumer's offset. A refusal is only logged. It is submitted under the same conditions.
     StoreOffset {
         /// The stream.
         stream: String,
@@ -217,7 +220,7 @@ pub enum StreamError {
 }
 
 /// A chunk as a consumer receives it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct DeliveredChunk {
     /// The offset of the first message.
     pub offset: u64,
@@ -232,5 +235,60 @@ pub struct DeliveredChunk {
     /// The first offset of the stream's last committed chunk when this one was read.
     pub last_chunk: u64,
     /// The encoded entries.
-    pub data: Bytes,
+    pub data: Payload,
+}
+
+/// Bytes for a client.
+#[derive(Clone, Debug)]
+pub enum Payload {
+    /// The bytes are in memory.
+    Memory(Bytes),
+    /// The kernel sends the bytes from a file. Only a connection that has asked for this form gets it.
+    File(FileRange),
+}
+
+impl Payload {
+    /// Returns the number of bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Memory(bytes) => bytes.len(),
+            Self::File(range) => range.length,
+        }
+    }
+
+    /// Returns the bytes, if they are in memory.
+    #[must_use]
+    pub fn into_memory(self) -> Option<Bytes> {
+        match self {
+            Self::Memory(bytes) => Some(bytes),
+            Self::File(_) => None,
+        }
+    }
+}
+
+impl From<Bytes> for Payload {
+    fn from(bytes: Bytes) -> Self {
+        Self::Memory(bytes)
+    }
+}
+
+/// A part of an open file, which does not change.
+#[derive(Clone)]
+pub struct FileRange {
+    /// The file.
+    pub file: Arc<dyn AsFd + Send + Sync>,
+    /// The offset of the first byte.
+    pub offset: u64,
+    /// The number of bytes.
+    pub length: usize,
+}
+
+impl std::fmt::Debug for FileRange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("FileRange")
+            .field("offset", &self.offset)
+            .field("length", &self.length)
+            .finish_non_exhaustive()
+    }
 }

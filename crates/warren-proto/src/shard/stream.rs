@@ -40,6 +40,8 @@ pub struct StreamState {
     pub queue: QueueId,
     /// The start of the oldest message. The queue may have older ones from before it was stored as a stream.
     pub head: StreamPoint,
+    /// The first position of the newest chunk or message.
+    pub last: Position,
     /// The end of the newest message.
     pub tail: StreamPoint,
     /// Each producer's last publishing id.

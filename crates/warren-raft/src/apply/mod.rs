@@ -54,6 +54,14 @@ impl Machine {
         }
     }
 
+    /// Returns the replica, if the group is a shard.
+    pub(crate) fn replica(&self) -> Option<&warren_store::Replica> {
+        match self {
+            Self::Catalogue(_) => None,
+            Self::Shard(machine) => Some(machine.replica()),
+        }
+    }
+
     /// Returns whether a checkpoint would delete files of streams.
     pub(crate) fn has_unneeded_segments(&self) -> bool {
         matches!(self, Self::Shard(machine) if machine.replica().has_unneeded_segments())

@@ -114,7 +114,7 @@ pub(crate) async fn write_checkpoint(shared: &Shared, reason: Reason) -> Result<
         for (group, target) in targets {
             match group.machine.checkpoint_part(target, &mut budget)? {
                 Some((part, progress)) => {
-                    if part.purge_up_to() < target.min(progress.index()) {
+                    if part.purge_up_to() < target.min(progress.index()) && !part.is_out_of_space() {
                         moved = MoveOutcome::Part;
                     }
                     let purge = target.min(part.purge_up_to()).min(progress.index());

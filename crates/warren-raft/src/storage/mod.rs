@@ -1,6 +1,7 @@
 //! Raft's durable state: the log, checkpoints and snapshots.
 
 pub(crate) mod checkpoint;
+pub(crate) mod held_ranges;
 pub(crate) mod log_retention;
 pub(crate) mod log_store;
 pub(crate) mod settle_ahead;

@@ -16,6 +16,7 @@ use warren_types::{GroupId, NodeId};
 use crate::blocking;
 use crate::kind;
 use crate::replication::wire::{self, Malformed, Reader};
+use crate::storage::held_ranges;
 use crate::storage::snapshot_rate::RateLimiter;
 use crate::types::{SnapshotMeta, Types, Vote};
 
@@ -79,6 +80,9 @@ pub(crate) async fn send(
 ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
     let meta = snapshot.meta;
     let mut source = Source::new(snapshot.snapshot).map_err(network_error)?;
+    if let Source::Shard(Some(reader)) = &mut source {
+        reader.omit(held_ranges::ask(peers, target, group).await);
+    }
     let mut random = [0; 8];
     getrandom::fill(&mut random).map_err(network_error)?;
     let transfer = u64::from_le_bytes(random);

@@ -28,6 +28,7 @@ pub struct CheckpointPart {
     pub(crate) group: GroupId,
     pub(crate) content: Content,
     pub(crate) progress: Progress,
+    pub(crate) is_out_of_space: bool,
 }
 
 pub(crate) enum Content {
@@ -56,7 +57,12 @@ impl CheckpointPart {
     ) -> Self {
         let BatchBuilder { batch, space, .. } = part;
         let group = GroupId::from(space.shard);
-        Self { group, content: Content::Replica { batch, space, replica, freed, unneeded }, progress }
+        Self {
+            group,
+            content: Content::Replica { batch, space, replica, freed, unneeded },
+            progress,
+            is_out_of_space: false,
+        }
     }
 
     /// Creates the part for a state machine that is saved as a whole, such as the catalogue.
@@ -72,7 +78,12 @@ impl CheckpointPart {
         bytes: Bytes,
     ) -> Self {
         let progress = Progress { applied, term, generation: 0, moved: applied.0, raft_meta };
-        Self { group, content: Content::Blob { name: name.to_owned(), bytes }, progress }
+        Self {
+            group,
+            content: Content::Blob { name: name.to_owned(), bytes },
+            progress,
+            is_out_of_space: false,
+        }
     }
 
     /// Returns the id of the Raft group.
@@ -85,6 +96,12 @@ impl CheckpointPart {
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         self.progress.applied
+    }
+
+    /// Returns whether messages of streams stay in the log because the disk has no room for them.
+    #[must_use]
+    pub fn is_out_of_space(&self) -> bool {
+        self.is_out_of_space
     }
 
     /// Returns the index up to which the log may be purged once this part is written.

@@ -4,7 +4,7 @@
 
 mod body;
 pub(crate) mod checkpoint;
-mod segment_store;
+pub(crate) mod segment_store;
 pub(crate) mod snapshot;
 pub(crate) mod state;
 pub(crate) mod streams;
@@ -23,6 +23,7 @@ use crate::db::keys::KeySpace;
 use crate::db::rocks::scan;
 use crate::db::values::Progress;
 use crate::replica::checkpoint::{BatchBuilder, CheckpointPart};
+use crate::replica::segment_store::HeldRange;
 use crate::replica::snapshot::{SnapshotReader, SnapshotWriter};
 use crate::replica::state::{Inner, LockedState};
 use crate::shard::{ApplyError, LiveSet, PlannedRead};
@@ -129,6 +130,12 @@ impl Replica {
     #[must_use]
     pub fn has_changed_queues(&self) -> bool {
         self.locked().state.has_changed_queues()
+    }
+
+    /// Returns the size of the bodies that the next checkpoint must write to segments.
+    #[must_use]
+    pub fn logged_stream_bytes(&self) -> u64 {
+        self.locked().state.streams.values().map(|stream| stream.logged_bytes()).sum()
     }
 
     /// Returns whether a checkpoint would delete segment files.
@@ -289,8 +296,8 @@ impl Replica {
     /// moved bodies.
     ///
     /// Moves at most about `budget` bytes of bodies, and subtracts the amount from `budget`. If the budget
-    /// runs out, [`CheckpointPart::purge_up_to`] stays below the requested entry. The messages of streams need no
-    /// budget: all of them are appended to their segments, which are synced.
+    /// runs out, [`CheckpointPart::purge_up_to`] stays below the requested entry. The messages of streams are
+    /// appended to their segments whatever entry they are in, within a budget of their own.
     ///
     /// # Errors
     /// Returns [`StoreError::CheckpointLost`] if an earlier part was created but not written, or any error
@@ -300,7 +307,7 @@ impl Replica {
         purge_up_to: LogIndex,
         budget: &mut usize,
     ) -> Result<CheckpointPart, StoreError> {
-        let (unmoved, moved, mut up_to, flush, planned_space) = {
+        let (unmoved, moved, mut up_to, mut flush, planned_space) = {
             let locked = self.locked();
             if locked.outstanding {
                 return Err(StoreError::CheckpointLost(self.0.shard));
@@ -314,12 +321,18 @@ impl Replica {
                 locked.space,
             )
         };
-        let flushed = flush.run(|entry| self.0.read_entry(entry));
+        let left_from = if flush.has_runs() { flush.limit(self.0.rocks.free_bytes()) } else { None };
+        let is_out_of_space = left_from.is_some() && !flush.has_runs();
+        up_to = left_from.map_or(up_to, |entry| up_to.min(entry - 1).max(moved));
+        let flushed = flush.run(&self.0.directory, |entry| self.0.read_entry(entry));
         // The log is read without the lock. Messages that are settled in the meantime are skipped
         // below.
         let mut entries = Vec::new();
         let mut reached = moved;
         for unmoved in unmoved {
+            if unmoved.entry > up_to {
+                break;
+            }
             if *budget == 0 {
                 up_to = reached;
                 break;
@@ -369,7 +382,10 @@ impl Replica {
                 Ok::<(), StoreError>(())
             })?;
         }
-        Ok(CheckpointPart::replica(part, progress, Arc::clone(&self.0), freed, unneeded))
+        Ok(CheckpointPart {
+            is_out_of_space,
+            ..CheckpointPart::replica(part, progress, Arc::clone(&self.0), freed, unneeded)
+        })
     }
 
     /// Starts a consistent snapshot of the replica as of the last applied entry, for a follower that needs
@@ -379,6 +395,16 @@ impl Replica {
     /// Returns [`StoreError::Disk`] if the thread cannot be started or the log cannot be read.
     pub fn snapshot(&self) -> Result<SnapshotReader, StoreError> {
         SnapshotReader::start(&self.0)
+    }
+
+    /// Returns what each stream has in segments, which a snapshot for this replica may leave out.
+    #[must_use]
+    pub fn held_ranges(&self) -> BTreeMap<QueueId, HeldRange> {
+        let locked = self.locked();
+        let streams = locked.state.streams.iter();
+        streams
+            .filter_map(|(queue, stream)| Some((*queue, locked.segments.held_range(*queue, stream)?)))
+            .collect()
     }
 
     /// Returns a writer that receives another replica's snapshot. The replica is unchanged until

@@ -15,7 +15,7 @@ use crate::db::keys::{self, KeySpace};
 use crate::db::rocks::{Rocks, scan};
 use crate::db::values::{self, Progress};
 use crate::replica::body;
-use crate::replica::segment_store::{Flush, SegmentStore};
+use crate::replica::segment_store::{Flush, STREAMS_MARKER, SegmentStore};
 use crate::segments::{Appender, Segment, SegmentDirectory};
 use crate::shard::{Restore, ShardState};
 use crate::{GroupLog, StoreError};
@@ -64,7 +64,13 @@ impl Inner {
         let directory = SegmentDirectory::new(rocks.db().path(), shard);
         let mut state = read_state(&rocks, space, &progress)?;
         let segments = SegmentStore::load(&rocks, space, &directory, &mut state)?;
-        directory.recover(segments.all())?;
+        match directory.recover(segments.all()) {
+            // Only the readers of the damaged stream are affected.
+            Err(error) if error.is_corruption() && log.failure().tolerates_corruption() => {
+                tracing::error!(%error, "a stream has lost a segment; serving the readable data");
+            }
+            result => result?,
+        }
         let locked = LockedState {
             state,
             segments,
@@ -118,12 +124,21 @@ impl Inner {
 
     /// Returns the messages of a log entry. The most recently decoded entry is cached.
     pub(crate) fn decoded(&self, entry: u64) -> Result<Arc<Vec<EnqueuedMessage>>, StoreError> {
+        self.decoded_with(entry, || self.read_entry(entry))
+    }
+
+    /// Like [`Self::decoded`], but calls `read` if the entry is not cached.
+    pub(crate) fn decoded_with(
+        &self,
+        entry: u64,
+        read: impl FnOnce() -> Result<Vec<EnqueuedMessage>, StoreError>,
+    ) -> Result<Arc<Vec<EnqueuedMessage>>, StoreError> {
         if let Some((cached, messages)) = &*self.decoded.lock()
             && *cached == entry
         {
             return Ok(Arc::clone(messages));
         }
-        let messages = Arc::new(self.read_entry(entry)?);
+        let messages = Arc::new(read()?);
         *self.decoded.lock() = Some((entry, Arc::clone(&messages)));
         Ok(messages)
     }
@@ -220,6 +235,7 @@ pub(crate) fn read_state(
 fn restore_one(restore: &mut Restore, kind: u8, key: &[u8], value: &[u8]) -> Option<bool> {
     let number = keys::first_number(key)?;
     match kind {
+        b'Q' if (QueueId(number), value) == STREAMS_MARKER => Some(true),
         b'Q' => Some(restore.queue(QueueId(number), values::decode_queue(value)?)),
         b'R' => {
             let stored = values::decode_run(keys::last_number(key)?, value)?;

@@ -1,6 +1,7 @@
 //! Names, describes and deletes segment files.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,7 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use warren_types::{GroupId, Position, QueueId, ShardId};
 
 use super::format::Key;
-use crate::StoreError;
+use super::open::DirectAccess;
+use crate::{StoreError, simulated};
 
 /// One segment of a stream. A clone keeps the files from being deleted, so readers and snapshots need no lock.
 #[derive(Clone, Debug)]
@@ -38,7 +40,12 @@ impl Segment {
         Arc::ptr_eq(&self.files, &other.files)
     }
 
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.files.is_damaged.load(Ordering::Relaxed)
+    }
+
     pub(super) fn corrupt(&self) -> StoreError {
+        self.files.is_damaged.store(true, Ordering::Relaxed);
         StoreError::CorruptState { group: GroupId::from(self.files.shard), what: "a stream's segment file" }
     }
 
@@ -52,7 +59,10 @@ pub(super) struct SegmentFiles {
     shard: ShardId,
     pub(super) data: PathBuf,
     pub(super) index: PathBuf,
+    pub(super) direct: DirectAccess,
     is_discarded: AtomicBool,
+    /// Whether a read has found corruption. If the node tolerates that, it must not append to the segment.
+    is_damaged: AtomicBool,
 }
 
 impl Drop for SegmentFiles {
@@ -82,28 +92,72 @@ impl SegmentDirectory {
         let name = format!("{}-{generation}-{opened_at}-{:020}", queue.0, first.start.position.0);
         let (data, index) =
             (self.path.join(format!("{name}.segment")), self.path.join(format!("{name}.index")));
-        let files = SegmentFiles { shard: self.shard, data, index, is_discarded: AtomicBool::new(false) };
+        let (direct, is_discarded, is_damaged) = Default::default();
+        let files = SegmentFiles { shard: self.shard, data, index, direct, is_discarded, is_damaged };
         let end = first.start.position;
         Segment { first, end, length: 0, index_length: 0, last_indexed: 0, files: Arc::new(files) }
     }
 
-    /// Checks that the listed segments exist, and deletes all other files, which a crash has left behind.
+    /// Gives a segment's files a second name in another generation, or copies them if the file system cannot.
+    pub(crate) fn link(
+        &self,
+        segment: &Segment,
+        generation: u32,
+        queue: QueueId,
+        opened_at: u64,
+    ) -> Result<Segment, StoreError> {
+        let linked = Segment {
+            files: self.segment(generation, queue, opened_at, segment.first).files,
+            ..segment.clone()
+        };
+        for ((from, _), (to, _)) in segment.paths().into_iter().zip(linked.paths()) {
+            remove(to);
+            let copy = |_| std::fs::copy(from, to).and_then(|_| File::open(to)?.sync_data());
+            if let Err(error) = std::fs::hard_link(from, to).or_else(copy) {
+                linked.discard();
+                return Err(StoreError::io("keep a stream's segment")(error));
+            }
+        }
+        Ok(linked)
+    }
+
+    /// Makes the names of new files durable. The directory and its parent may be new too.
+    pub(crate) fn sync(&self) -> Result<(), StoreError> {
+        let mut directories =
+            self.path.ancestors().take(3).filter(|path| !simulated::is_on() && path.exists());
+        directories
+            .try_for_each(|path| File::open(path)?.sync_all())
+            .map_err(StoreError::io("sync the streams' directory"))
+    }
+
+    /// Makes all files durable, along with everything else on their file system.
+    pub(crate) fn sync_file_system(&self) -> Result<(), StoreError> {
+        if simulated::is_on() {
+            return Ok(());
+        }
+        let synced = File::open(&self.path).and_then(|directory| Ok(rustix::fs::syncfs(directory)?));
+        synced.map_err(StoreError::io("sync the streams' segments"))
+    }
+
+    /// Deletes the files that are not listed, which a crash has left behind. Returns an error if a listed one is missing
+    /// or too short.
     pub(crate) fn recover<'a>(&self, segments: impl Iterator<Item = &'a Segment>) -> Result<(), StoreError> {
-        let mut listed = BTreeSet::new();
+        let (mut listed, mut result) = (BTreeSet::new(), Ok(()));
         for segment in segments {
             for (path, length) in segment.paths() {
+                listed.insert(path);
                 match std::fs::metadata(path) {
-                    Ok(found) if found.len() >= length => listed.insert(path),
+                    Ok(found) if found.len() >= length => {}
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
                         return Err(StoreError::io("open a stream's segment")(error));
                     }
-                    Ok(_) | Err(_) => return Err(segment.corrupt()),
-                };
+                    Ok(_) | Err(_) => result = Err(segment.corrupt()),
+                }
             }
         }
         let found = std::fs::read_dir(&self.path).into_iter().flatten().flatten().map(|file| file.path());
         found.filter(|path| !listed.contains(path.as_path())).for_each(|path| remove(&path));
-        Ok(())
+        result
     }
 }
 

@@ -111,28 +111,43 @@ impl Frame {
     }
 }
 
+/// The header of a frame.
+pub(super) struct Header {
+    pub(super) key: Key,
+    /// The position after the frame's last message.
+    pub(super) end: Position,
+    /// The length and the checksum of the encoded message.
+    pub(super) length: usize,
+    checksum: u32,
+}
+
+impl Header {
+    /// Returns `None` if the header is corrupt.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut fields = Reader(checksum::unseal(&[], bytes)?);
+        let key = Key::decode(&mut fields)?;
+        let end = Position(key.start.position.0.checked_add(fields.u32()?.into())?);
+        Some(Self { key, end, length: fields.u32()? as usize, checksum: fields.u32()? })
+    }
+}
+
 /// A frame of which only the header has been verified, which is enough to skip it.
 pub(super) struct RawFrame<'a> {
-    pub(super) key: Key,
-    pub(super) end: Position,
-    checksum: u32,
+    pub(super) header: Header,
     message: &'a [u8],
 }
 
 impl<'a> RawFrame<'a> {
     /// Takes the first frame from `rest`. Returns `None` if it is corrupt.
     pub(super) fn take(rest: &mut &'a [u8]) -> Option<Self> {
-        let mut header = Reader(checksum::unseal(&[], rest.split_off(..HEADER_BYTES)?)?);
-        let key = Key::decode(&mut header)?;
-        let end = Position(key.start.position.0.checked_add(header.u32()?.into())?);
-        let message = rest.split_off(..header.u32()? as usize)?;
-        Some(Self { key, end, checksum: header.u32()?, message })
+        let header = Header::decode(rest.split_off(..HEADER_BYTES)?)?;
+        Some(Self { message: rest.split_off(..header.length)?, header })
     }
 
     /// Verifies and decodes the message, whose parts become slices of `buffer`.
     pub(super) fn verify(&self, buffer: &Bytes) -> Option<Frame> {
-        let intact = (checksum::crc(&[self.message]) == self.checksum).then_some(self.message)?;
-        Some(Frame { key: self.key, message: values::decode_shared(&buffer.slice_ref(intact))? })
+        let intact = (checksum::crc(&[self.message]) == self.header.checksum).then_some(self.message)?;
+        Some(Frame { key: self.header.key, message: values::decode_shared(&buffer.slice_ref(intact))? })
     }
 }
 

@@ -6,9 +6,12 @@
 
 mod files;
 pub(crate) mod format;
+mod locate;
+mod open;
 mod read;
 mod write;
 
 pub(crate) use self::files::{Segment, SegmentDirectory};
 pub(crate) use self::format::{Frame, Seek};
+pub use self::locate::LocatedChunk;
 pub(crate) use self::write::Appender;

@@ -51,7 +51,8 @@ impl Appender {
         // Simulated streams are tiny, but must still get several segments.
         let min = if simulated::is_on() { 2 << 10 } else { SEGMENT_MIN_BYTES };
         let segment_bytes = share.clamp(min, SEGMENT_MAX_BYTES);
-        let segments = Vec::from_iter(last.filter(|last| last.length < segment_bytes).cloned());
+        let last = last.filter(|last| last.length < segment_bytes && !last.is_damaged());
+        let segments = Vec::from_iter(last.cloned());
         Self {
             directory,
             generation,
@@ -103,26 +104,28 @@ impl Appender {
         let Some(segment) = self.segments.last() else { return Ok(()) };
         let (mut parts, index) = (std::mem::take(&mut self.parts), std::mem::take(&mut self.index));
         parts.push(std::mem::take(&mut self.copied).into());
+        let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
+        segment.files.direct.trust(segment.length - bytes..segment.length);
         write_end(&segment.files.data, segment.length, &parts)
             .and_then(|()| write_end(&segment.files.index, segment.index_length, &[index.into()]))
             .map_err(StoreError::io("write a stream's segment"))
     }
 
-    /// Makes all frames durable, and returns the segments that received them.
-    pub(crate) fn finish(&mut self) -> Result<Vec<Segment>, StoreError> {
-        self.write()?;
-        // The shard's directory and its parent may be new too.
-        let has_new_files = self.segments.len() > usize::from(self.continues);
-        let directories = self.directory.path.ancestors().take(if has_new_files { 3 } else { 0 });
-        if !simulated::is_on() {
-            let mut files =
-                self.segments.iter().flat_map(|segment| [&segment.files.data, &segment.files.index]);
-            files
-                .try_for_each(|path| File::open(path)?.sync_data())
-                .and_then(|()| directories.into_iter().try_for_each(|path| File::open(path)?.sync_all()))
-                .map_err(StoreError::io("sync a stream's segment"))?;
-        }
-        Ok(std::mem::take(&mut self.segments))
+    /// Returns whether any segment is new, so that its directory must be synced too.
+    pub(crate) fn has_new_files(&self) -> bool {
+        self.segments.len() > usize::from(self.continues)
+    }
+
+    /// Makes the written frames durable.
+    pub(crate) fn sync(&self) -> Result<(), StoreError> {
+        let files = self.segments.iter().flat_map(|segment| [&segment.files.data, &segment.files.index]);
+        let synced = files.filter(|_| !simulated::is_on()).try_for_each(|path| File::open(path)?.sync_data());
+        synced.map_err(StoreError::io("sync a stream's segment"))
+    }
+
+    /// Returns the segments that received frames, which must be durable by now.
+    pub(crate) fn finish(mut self) -> Vec<Segment> {
+        std::mem::take(&mut self.segments)
     }
 }
 

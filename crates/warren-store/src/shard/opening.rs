@@ -151,5 +151,11 @@ fn stream_state(id: QueueId, stream: &Stream) -> StreamState {
         true => References::default(),
         false => stream.producers.clone(),
     };
-    StreamState { queue: id, head: stream.meta.head, tail: stream.meta.tail, producers }
+    StreamState {
+        queue: id,
+        head: stream.meta.head,
+        last: stream.meta.last.position,
+        tail: stream.meta.tail,
+        producers,
+    }
 }

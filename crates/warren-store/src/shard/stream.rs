@@ -48,6 +48,8 @@ pub(crate) struct Stream {
     pub(crate) logged: VecDeque<LoggedRun>,
     /// A position below which a more up-to-date replica has removed everything; see [`super::LiveSet`].
     pub(crate) trimmed_ahead: Position,
+    /// The position and the timestamp that the last search for a new head found, which spares further searches.
+    pub(crate) found_head: Option<(Position, UnixMillis)>,
     /// Whether `producers` or `stored_offsets` has changed since the last checkpoint.
     pub(crate) has_changed_references: bool,
 }
@@ -63,6 +65,11 @@ impl Stream {
     /// Returns the position below which no message is kept.
     pub(crate) fn first(&self) -> Position {
         self.meta.head.position.max(self.trimmed_ahead)
+    }
+
+    /// Returns the size of the bodies that are only in the log.
+    pub(crate) fn logged_bytes(&self) -> u64 {
+        self.logged.front().map_or(0, |first| self.meta.tail.bytes.saturating_sub(first.start.bytes))
     }
 
     /// Adds a message of a log entry. Returns its first position, or `Position(0)` if it takes none.
@@ -90,7 +97,7 @@ impl Stream {
                 time = time.min(chunk.origin.time);
             }
             if let Some((_, last_id)) = chunk.id_range() {
-                self.producers.set(chunk.producer, last_id);
+                self.producers.raise(chunk.producer, last_id);
                 self.has_changed_references = true;
             }
         }

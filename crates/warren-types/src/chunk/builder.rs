@@ -57,6 +57,12 @@ impl ChunkBuilder {
         self.origin = origin;
     }
 
+    /// Returns the number of entries so far.
+    #[must_use]
+    pub fn entries(&self) -> u16 {
+        self.entries
+    }
+
     /// Returns the size of the entries so far, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {

@@ -5,7 +5,7 @@ pub(crate) mod values;
 
 use std::collections::BTreeMap;
 
-use warren_types::{GroupId, QueueId};
+use warren_types::{GroupId, Position, QueueId};
 
 pub(crate) use self::logged::{Flush, Flushed, frames_of};
 use crate::StoreError;
@@ -13,11 +13,34 @@ use crate::db::checksum;
 use crate::db::keys::{self, KeySpace};
 use crate::db::rocks::{Rocks, scan};
 use crate::segments::{Segment, SegmentDirectory};
-use crate::shard::{ShardState, Stream};
+use crate::shard::{ShardState, Stream, StreamMeta};
 use crate::simulated::{InjectedBug, is_bug_injected};
+
+/// A queue id that is never assigned, and a value that is not a queue's. A shard with streams stores this pair, so that a
+/// release without segments refuses the store. It would otherwise ignore the streams, and reuse their offsets.
+pub(crate) const STREAMS_MARKER: (QueueId, &[u8]) = (QueueId(0), b"streams");
 
 /// A key with its new value, or with `None` if it must be deleted.
 pub(crate) type Write = (Vec<u8>, Option<Vec<u8>>);
+
+/// The positions of a stream that a replica has in segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeldRange {
+    /// The log entry that opened the stream.
+    pub opened_at: u64,
+    /// The first position.
+    pub first: Position,
+    /// The position after the last message.
+    pub end: Position,
+}
+
+impl HeldRange {
+    /// Returns whether these messages, followed by later ones, make up the stream that `meta` describes.
+    pub(crate) fn continues_to(&self, meta: &StreamMeta) -> bool {
+        let (head, tail) = (meta.head.position, meta.tail.position);
+        self.opened_at == meta.opened_at && self.first <= head && head < self.end && self.end <= tail
+    }
+}
 
 /// The segments of a shard's streams. Unlike the [`ShardState`], they differ between replicas.
 #[derive(Clone, Debug, Default)]
@@ -62,6 +85,17 @@ impl SegmentStore {
     /// Returns a stream's segments, oldest first.
     pub(crate) fn of(&self, queue: QueueId) -> &[Segment] {
         self.by_stream.get(&queue).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns what a stream has in segments, unless one of them is damaged.
+    pub(crate) fn held_range(&self, queue: QueueId, stream: &Stream) -> Option<HeldRange> {
+        let segments = self.of(queue);
+        let (first, end) = (stream.first().max(segments.first()?.first.start.position), segments.last()?.end);
+        (!segments.iter().any(Segment::is_damaged)).then_some(HeldRange {
+            opened_at: stream.meta.opened_at,
+            first,
+            end,
+        })
     }
 
     /// Iterates over all segments that have files.
@@ -112,6 +146,10 @@ impl SegmentStore {
         space: KeySpace,
     ) -> (Vec<Write>, Vec<Segment>) {
         let mut writes = Vec::new();
+        if !state.changed_streams.is_empty() {
+            let (queue, marker) = STREAMS_MARKER;
+            writes.push((space.queue(queue), (!state.streams.is_empty()).then(|| marker.to_vec())));
+        }
         for queue in std::mem::take(&mut state.changed_streams) {
             self.release(queue, state.streams.get(&queue));
             let Some(stream) = state.streams.get_mut(&queue) else {

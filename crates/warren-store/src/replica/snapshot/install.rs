@@ -5,15 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Buf, Bytes, BytesMut};
-use warren_types::{GroupId, LogIndex, QueueId, Term};
+use warren_types::{GroupId, LogIndex, Position, QueueId, Term};
 
-use super::{END, FRAME, HEADER, SnapshotMeta, VERSION, chunk_checksum};
+use super::SnapshotMeta;
+use super::chunks::{END, FRAME, HEADER, KEEP, VERSION, chunk_checksum};
 use crate::StoreError;
 use crate::db::keys::KeySpace;
 use crate::db::values::{self, Progress};
 use crate::replica::checkpoint::{BatchBuilder, put_progress};
-use crate::replica::segment_store::SegmentStore;
 use crate::replica::segment_store::values::{decode_meta, encode_stream};
+use crate::replica::segment_store::{STREAMS_MARKER, SegmentStore};
 use crate::replica::state::{Inner, LockedState, read_state};
 use crate::segments::{Appender, Frame, Segment};
 use crate::shard::StreamMeta;
@@ -38,6 +39,8 @@ pub struct SnapshotWriter {
     pending_bytes: usize,
     /// The stream whose frames are arriving.
     stream: Option<(QueueId, StreamMeta, Appender)>,
+    /// That stream's segments which were taken over from the replica's old state.
+    kept: Vec<Segment>,
     /// The segments of the earlier streams.
     segments: Vec<Segment>,
     finished: bool,
@@ -61,6 +64,7 @@ impl SnapshotWriter {
             pending: Vec::new(),
             pending_bytes: 0,
             stream: None,
+            kept: Vec::new(),
             segments: Vec::new(),
             finished: false,
         })
@@ -199,9 +203,16 @@ impl SnapshotWriter {
                 );
                 self.stream = Some((queue, meta, appender));
             }
+            (Stage::Receiving(_), KEEP) => {
+                self.keep_segments(Position(values::Reader(&value).u64().ok_or_else(bad)?))?
+            }
             (Stage::Receiving(_), FRAME) => {
                 let (_, _, appender) = self.stream.as_mut().ok_or_else(bad)?;
-                appender.push(Frame::decode(&value).ok_or_else(bad)?)?;
+                let frame = Frame::decode(&value).ok_or_else(bad)?;
+                // A checkpoint may have extended the kept segments since the sender asked about them.
+                if self.kept.last().is_none_or(|last| frame.end() > last.end) {
+                    appender.push(frame)?;
+                }
                 self.pending_bytes += value.len();
             }
             (Stage::AwaitingHeader | Stage::Receiving(_) | Stage::Complete(_), _) => return Err(bad()),
@@ -209,12 +220,39 @@ impl SnapshotWriter {
         Ok(())
     }
 
+    /// Takes over the replica's own segments of the stream that came last, which must reach up to `end`.
+    fn keep_segments(&mut self, end: Position) -> Result<(), StoreError> {
+        let changed = || StoreError::Snapshot("a stream's segments have changed since the transfer began");
+        let (queue, meta, _) = self.stream.as_ref().ok_or_else(changed)?;
+        let own = {
+            let locked = self.replica.locked.lock();
+            let held =
+                locked.state.streams.get(queue).and_then(|stream| locked.segments.held_range(*queue, stream));
+            held.filter(|held| held.continues_to(meta) && held.end >= end).ok_or_else(changed)?;
+            locked.segments.of(*queue).to_vec()
+        };
+        for segment in own.iter().filter(|segment| segment.end > meta.head.position) {
+            self.kept.push(self.replica.directory.link(
+                segment,
+                self.space.generation,
+                *queue,
+                meta.opened_at,
+            )?);
+        }
+        Ok(())
+    }
+
     /// Syncs the segments of the stream that came last, and buffers its state, which lists them.
     fn finish_stream(&mut self) -> Result<(), StoreError> {
         let Some((queue, meta, mut appender)) = self.stream.take() else { return Ok(()) };
-        let segments = appender.finish()?;
+        appender.write()?;
+        appender.sync()?;
+        self.replica.directory.sync()?;
+        let mut segments = std::mem::take(&mut self.kept);
+        segments.extend(appender.finish());
         let value = encode_stream(&meta, &segments, std::iter::empty());
         self.buffer_item(b'T', &queue.0.to_be_bytes(), value.into());
+        self.buffer_item(b'Q', &STREAMS_MARKER.0.0.to_be_bytes(), Bytes::from_static(STREAMS_MARKER.1));
         self.segments.extend(segments);
         Ok(())
     }
@@ -245,7 +283,7 @@ impl Drop for SnapshotWriter {
         if !self.finished
             && let Ok(family) = self.replica.rocks.state()
         {
-            self.segments.iter().for_each(Segment::discard);
+            self.segments.iter().chain(&self.kept).for_each(Segment::discard);
             let mut batch = rocksdb::WriteBatch::default();
             batch.delete_range_cf(family, self.space.start(), self.space.end());
             if let Err(error) = self.replica.rocks.write_state(batch) {

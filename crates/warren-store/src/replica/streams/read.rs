@@ -1,13 +1,15 @@
 //! Reads a replica's streams. A message is in one of three places, in this order: in the queue, if it is older than
 //! the stream's own storage; in a segment; or in the log.
 
+use std::sync::Arc;
+
 use warren_proto::shard::{EnqueuedMessage, References, StoredMessage, StreamPoint};
 use warren_types::{GroupId, LogIndex, Position, QueueId, UnixMillis};
 
 use crate::replica::body;
 use crate::replica::segment_store::frames_of;
 use crate::segments::format::Key;
-use crate::segments::{Frame, Seek, Segment};
+use crate::segments::{Frame, LocatedChunk, Seek, Segment};
 use crate::shard::LoggedRun;
 use crate::{Replica, StoreError};
 
@@ -71,7 +73,27 @@ impl Replica {
         if let Some(position) = self.locked().state.first_run_since(queue, since) {
             return Ok(Some(position));
         }
-        Ok(self.find(queue, Seek::Time(since))?.map(|start| start.position))
+        Ok(self.find(queue, Seek::Time(since))?.map(|key| key.start.position))
+    }
+
+    /// Returns whether [`Replica::find_stream_head`] could find a new head. Does not block.
+    #[must_use]
+    pub fn may_exceed_retention(
+        &self,
+        queue: QueueId,
+        max_bytes: Option<u64>,
+        oldest: Option<UnixMillis>,
+    ) -> bool {
+        let locked = self.locked();
+        let Some(stream) = locked.state.streams.get(&queue) else { return false };
+        let (head, tail) = (stream.meta.head, stream.meta.tail);
+        let stored = locked.segments.of(queue).first().map(|first| first.first.time);
+        let stored = stored.or(stream.logged.front().map(|run| run.time));
+        let found =
+            stream.found_head.filter(|(position, _)| *position <= head.position).map(|(_, time)| time);
+        head != stream.meta.last
+            && (max_bytes.is_some_and(|max| tail.bytes.saturating_sub(head.bytes) > max)
+                || stored.max(found) < oldest)
     }
 
     /// Returns the point to which a stream must be trimmed so that it holds at most `max_bytes`, and nothing older than
@@ -93,8 +115,11 @@ impl Replica {
         let mut head = meta.head;
         for seek in [excess.map(Seek::Bytes), oldest.map(Seek::Time)].into_iter().flatten() {
             if head != meta.last {
-                let found = self.find(queue, seek)?.unwrap_or(meta.last);
-                head = std::cmp::max_by_key(head, found, |point| point.position);
+                let found = self.find(queue, seek)?.unwrap_or(Key { start: meta.last, time: meta.time });
+                head = std::cmp::max_by_key(head, found.start, |point| point.position);
+                if let Some(stream) = self.locked().state.streams.get_mut(&queue) {
+                    stream.found_head = stream.found_head.max(Some((found.start.position, found.time)));
+                }
             }
         }
         Ok(Some(head))
@@ -117,9 +142,23 @@ impl Replica {
         let group = GroupId::from(self.0.shard);
         let read = |entry| {
             let index = LogIndex(entry);
-            body::messages(group, self.0.log.recent(index).ok_or(StoreError::NoEntry { group, index })?)
+            let recent = || self.0.log.recent(index).ok_or(StoreError::NoEntry { group, index });
+            self.0.decoded_with(entry, || body::messages(group, recent()?))
         };
         Some(read_runs(&runs, seek, usize::MAX, read).ok()?.into_iter().map(Frame::into_stored).collect())
+    }
+
+    /// Locates about `max_bytes` of a stream's chunks after `after`, without reading their entries. Returns none unless
+    /// they are large, and have recently been written to a segment or read from it. Blocks.
+    #[must_use]
+    pub fn locate_chunks(&self, queue: QueueId, after: Position, max_bytes: usize) -> Vec<LocatedChunk> {
+        let has_older = self.locked().state.queue_bounds(queue).0.is_some();
+        match self.plan(queue, Seek::Position(after.next()), 0) {
+            Some((Source::Segment(segment), Seek::Position(position), _)) if !has_older => {
+                segment.locate(position, max_bytes as u64)
+            }
+            Some(_) | None => Vec::new(),
+        }
     }
 
     /// Loads the chunks and messages of a stream's own storage, from the one that holds the position after `after`.
@@ -135,9 +174,9 @@ impl Replica {
         Ok((frames.into_iter().map(Frame::into_stored).collect(), is_end))
     }
 
-    fn find(&self, queue: QueueId, seek: Seek) -> Result<Option<StreamPoint>, StoreError> {
+    fn find(&self, queue: QueueId, seek: Seek) -> Result<Option<Key>, StoreError> {
         let frames = self.0.log.failure().record_read_result(self.read_frames(queue, seek, 1, 0))?;
-        Ok(frames.first().map(|frame| frame.key.start))
+        Ok(frames.first().map(|frame| frame.key))
     }
 
     /// Reads the frames from `seek` on. Returns none only at the end of the stream.
@@ -154,7 +193,7 @@ impl Replica {
                 Source::Segment(segment) => (segment.read(planned, max_frames, max_bytes), segment.end),
                 Source::Log(runs) => {
                     let end = runs.last().map_or(first, |run| run.end);
-                    (read_runs(runs, planned, max_frames, |entry| self.0.read_entry(entry)), end)
+                    (read_runs(runs, planned, max_frames, |entry| self.0.decoded(entry)), end)
                 }
             };
             match read {
@@ -209,7 +248,7 @@ fn read_runs(
     runs: &[LoggedRun],
     seek: Seek,
     max_frames: usize,
-    read_entry: impl Fn(u64) -> Result<Vec<EnqueuedMessage>, StoreError>,
+    read_entry: impl Fn(u64) -> Result<Arc<Vec<EnqueuedMessage>>, StoreError>,
 ) -> Result<Vec<Frame>, StoreError> {
     let (mut frames, max_frames) = (Vec::new(), max_frames.max(1));
     for runs in runs.chunk_by(|a, b| a.entry == b.entry) {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
 use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, Record, StoredMessage};
-use warren_types::chunk::{ChunkBuilder, Entry, Origin, StoredOffset, chunk_message};
+use warren_types::chunk::{Chunk, ChunkBuilder, Entry, Origin, StoredOffset, chunk_message};
 use warren_types::{Message, Position, SessionId, ShortStr, UnixMillis};
 
 use super::{SHARD, TestReplica};
@@ -40,6 +40,17 @@ impl TestReplica {
             .collect()
     }
 
+    /// Installs a snapshot of `leader`, and returns its size.
+    fn install(&self, leader: &Self) -> usize {
+        let (mut reader, mut writer) =
+            (leader.replica.snapshot().unwrap(), self.replica.snapshot_writer().unwrap());
+        reader.omit(self.replica.held_ranges());
+        let chunks: Vec<_> = reader.map(Result::unwrap).collect();
+        chunks.iter().for_each(|chunk| writer.push(chunk.clone()).unwrap());
+        writer.finish().unwrap();
+        chunks.iter().map(|chunk| chunk.len()).sum()
+    }
+
     fn read_stream(&self, mut after: Position, max_bytes: usize) -> Vec<StoredMessage> {
         let mut all = Vec::new();
         loop {
@@ -66,6 +77,7 @@ enum Step {
     Trim(u64),
     Checkpoint,
     Restart,
+    Snapshot,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -78,6 +90,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0..3_000_000_u64).prop_map(Step::Trim),
         3 => Just(Step::Checkpoint),
         1 => Just(Step::Restart),
+        1 => Just(Step::Snapshot),
     ]
 }
 
@@ -89,6 +102,16 @@ fn check(world: &TestReplica, model: &[StoredMessage], stored_offset: Option<u64
                 world.replica.load(Q1, Position(after), 1, 0).unwrap().0 == [stored.clone()],
                 "after {after}"
             );
+        }
+        let located = world.replica.locate_chunks(Q1, Position(end(stored) - 2), 200_000);
+        for (found, expected) in located.iter().zip(model.iter().skip(index)) {
+            let mut data = vec![0; found.data.length];
+            rustix::io::pread(found.data.file.as_fd(), &mut data, found.data.offset).unwrap();
+            let chunk = Chunk::of(&expected.message).unwrap();
+            assert!(
+                (found.position, found.time, &data[..]) == (expected.position, expected.time, chunk.data)
+            );
+            assert_eq!(Chunk::parse(&found.trailer).unwrap().crc, chunk.crc);
         }
         let first = model.iter().find(|other| other.time >= stored.time).map(|first| first.position);
         assert_eq!(world.replica.seek_stream(Q1, UnixMillis(stored.time.0 - 1)).unwrap(), first);
@@ -112,6 +135,7 @@ proptest! {
     fn a_stream_matches_its_model(steps in proptest::collection::vec(step(), 60)) {
         let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let (mut world, mut model, mut stored_offset) = (TestReplica::open(dir.path()), Vec::new(), None);
+        let copy = TestReplica::open(other.path());
         world.ops([Op::OpenStream { queue: Q1 }]);
         for step in steps {
             match step {
@@ -138,6 +162,11 @@ proptest! {
                     check(&world, &model, stored_offset);
                     assert_eq!(files(dir.path()).len(), 2 * world.replica.stream_bounds(Q1).segments);
                 }
+                Step::Snapshot => {
+                    copy.install(&world);
+                    check(&copy, &model, stored_offset);
+                    assert_eq!(files(other.path()).len(), 2 * copy.replica.stream_bounds(Q1).segments);
+                }
                 Step::Restart => {
                     // The segments are written, but the checkpoint that lists them is not.
                     drop(world.replica.checkpoint_part(warren_types::LogIndex(0), &mut 0).unwrap());
@@ -149,10 +178,7 @@ proptest! {
             }
         }
         check(&world, &model, stored_offset);
-        let copy = TestReplica::open(other.path());
-        let mut writer = copy.replica.snapshot_writer().unwrap();
-        world.replica.snapshot().unwrap().for_each(|chunk| writer.push(chunk.unwrap()).unwrap());
-        writer.finish().unwrap();
+        copy.install(&world);
         check(&copy, &model, stored_offset);
         assert_eq!(copy.replica.fingerprint(), world.replica.fingerprint());
         world.ops([Op::DropQueue { queue: Q1 }]);
@@ -175,6 +201,35 @@ fn a_stream_continues_the_positions_of_its_older_messages() {
     let bounds = world.replica.stream_bounds(Q1);
     assert_eq!([bounds.first, bounds.last, bounds.next], [2, 6, 7].map(Position));
     assert_eq!(world.replica.memory().0, 1, "only the older messages have a run");
+}
+
+#[test]
+fn chunks_are_sent_from_their_file_only_once_they_are_known_to_be_intact() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut world = TestReplica::open(dir.path());
+    world.ops([Op::OpenStream { queue: Q1 }]);
+    world.publish(vec![chunk(0, 3, 30_000, 0), chunk(3, 3, 30_000, 0)]);
+    world.checkpoint(2);
+    let located = |world: &TestReplica| world.replica.locate_chunks(Q1, Position(0), 1 << 20).len();
+    assert_eq!(located(&world), 2);
+    drop(world);
+    let world = TestReplica::open(dir.path());
+    assert_eq!(located(&world), 0);
+    world.replica.load(Q1, Position(0), 1, 0).unwrap();
+    assert_eq!(located(&world), 1);
+}
+
+#[test]
+fn a_snapshot_leaves_out_the_messages_that_its_receiver_has() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (mut world, copy) = (TestReplica::open(dir.path()), TestReplica::open(other.path()));
+    world.ops([Op::OpenStream { queue: Q1 }]);
+    let mut model = world.publish((0..30).map(|id| chunk(id, 1, 100_000, 0)).collect());
+    assert!(copy.install(&world) > 3_000_000);
+    model.extend(world.publish(vec![chunk(30, 1, 1000, 0)]));
+    assert!(copy.install(&world) < 2000);
+    drop(copy);
+    check(&TestReplica::open(other.path()), &model, None);
 }
 
 #[test]
