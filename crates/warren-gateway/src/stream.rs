@@ -79,6 +79,7 @@ impl Settings {
         Endpoint {
             host,
             port,
+            followers: broker.followers_per_shard(),
             properties: properties.collect(),
             mechanisms: self.mechanisms.iter().copied().filter(is_offered).collect(),
             accepts_external: socket.tls.is_some() && self.mechanisms.contains(&Mechanism::External),
@@ -109,7 +110,11 @@ pub(crate) async fn serve(
 ) {
     let peer = socket.describe(Protocol::Stream, Mode::Multiplexed, settings.login_from);
     let mut machine = Machine::new(settings.machine, settings.endpoint(&broker, &socket, &peer));
-    driver::run(&mut machine, &mut StreamClient::connect(&broker, peer), stream).await;
+    let mut client = StreamClient::connect(&broker, peer);
+    if driver::can_send_files(&stream) {
+        client.accept_file_ranges();
+    }
+    driver::run(&mut machine, &mut client, stream).await;
 }
 
 impl driver::Machine for Machine {

@@ -323,8 +323,8 @@ impl Batcher {
         (ops, std::mem::take(&mut self.completions))
     }
 
-    /// Builds one `Enqueue` per session, and a `Refuse` for each session with refused publishes.
-    /// The order within a session is preserved; clients cannot observe the order between sessions.
+    /// Builds an `Enqueue` for each session, and a `Refuse` for each session with refused publishes.
+    /// The order within a session is preserved; only stream clients can observe the order between sessions.
     fn take_publishes(&mut self, limits: RecordLimits, exists: impl Fn(QueueId) -> bool) -> Vec<Op> {
         let mut enqueues: Vec<Enqueue> = Vec::new();
         let mut refusals: BTreeMap<SessionId, Vec<u64>> = BTreeMap::new();
@@ -344,7 +344,9 @@ impl Batcher {
             // Consecutive messages usually belong to the same session.
             let at = match enqueues.last() {
                 Some(last) if last.session == session => Some(enqueues.len() - 1),
-                Some(_) | None => enqueues.iter().position(|enqueue| enqueue.session == session),
+                // A producer's chunks may come through two nodes, and must stay in the order of their deduplication.
+                Some(_) if message.message.format.is_for_streams() => None,
+                Some(_) | None => enqueues.iter().rposition(|enqueue| enqueue.session == session),
             };
             let at = at.unwrap_or_else(|| {
                 enqueues.push(Enqueue { session, last_seq: 0, messages: Vec::new() });

@@ -73,7 +73,7 @@ impl ConsumerGroups {
         if group.members.values().all(|member| member.has_left) {
             group.partition = request.partition;
         }
-        if group.partition != request.partition {
+        if group.partition.is_some() != request.partition.is_some() {
             return (GroupResponse { is_refused: true, ..GroupResponse::default() }, false);
         }
         let member = group.members.entry(id).or_insert_with(|| {
@@ -86,6 +86,10 @@ impl ConsumerGroups {
             (member.is_active, member.has_left) = (request.is_active, request.is_leaving);
         }
         let (rank, is_current) = (member.rank, request.sequence == member.sequence);
+        // Deleting a partition shifts the later ones, and the newest member has seen the current order.
+        if group.present().all(|(_, other)| other.rank <= rank) {
+            group.partition = request.partition;
+        }
         let may_be_active = is_current && group.decide(id, now < self.grace_until);
         (GroupResponse { rank, may_be_active, is_refused: false }, group.summary() != before)
     }

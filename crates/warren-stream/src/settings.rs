@@ -62,6 +62,8 @@ pub struct Endpoint {
     pub host: String,
     /// The port that clients connect to for any stream.
     pub port: u16,
+    /// The number of replicas that a stream has besides its leader.
+    pub followers: usize,
     /// The server properties.
     pub properties: Vec<(String, String)>,
     /// The SASL mechanisms to offer, in order.

@@ -81,6 +81,7 @@ pub fn run(bytes: &[u8], rng: &mut Rng) {
 /// Returns the published entries, and whether the connection has closed.
 fn feed(bytes: &[u8], mut cuts: Vec<usize>) -> (Vec<u8>, bool) {
     let endpoint = Endpoint {
+        followers: 0,
         host: "node".to_owned(),
         port: 5552,
         properties: Vec::new(),
@@ -108,7 +109,8 @@ fn feed(bytes: &[u8], mut cuts: Vec<usize>) -> (Vec<u8>, bool) {
             }
         }
     }
-    let sent: Vec<u8> = machine.take_shared_output().flatten().chain(out).collect();
+    let sent: Vec<u8> =
+        machine.take_shared_output().filter_map(|part| part.into_memory()).flatten().chain(out).collect();
     assert!(
         sent.len() <= 1024 + bytes.len() * 16,
         "{} bytes of output for {} of input",
@@ -139,7 +141,8 @@ fn execute(command: StreamCommand, published: &mut Vec<u8>) -> Vec<StreamEvent> 
             published.extend_from_slice(chunk.data);
             let Chunk { entries, records, crc, .. } = chunk;
             let (time, data) = (UnixMillis(0), publish.message.body.slice_ref(chunk.data));
-            let delivered = DeliveredChunk { offset: 0, time, entries, records, crc, last_chunk: 0, data };
+            let delivered =
+                DeliveredChunk { offset: 0, time, entries, records, crc, last_chunk: 0, data: data.into() };
             let number = publish.number;
             let token =
                 PublishToken { connection: ConnectionId(1), channel: SINGLE_CHANNEL, opening: 0, number };

@@ -31,7 +31,7 @@ use super::consumer_groups::GroupCoordinator;
 use super::dead_letter_job::{DeadLetterCompletions, DeadLetterJob};
 use super::hosts::{HostHandle, HostInput, Hosts, ResponseSender};
 use super::inspection::{HostTotals, Removals};
-use super::load::load_messages;
+use super::load::MessageLoader;
 use super::losses::{DropReason, DropReporter};
 use super::pacing::HostPaces;
 use crate::clock;
@@ -125,7 +125,8 @@ fn start(
         ..LeaderConfig::new(host)
     };
     let (loads, loaded) = mpsc::channel(64);
-    let consumer_groups = Arc::new(GroupCoordinator::new(term <= Term(1)));
+    let is_first_leader = term <= Term(1) && opening.streams.is_empty();
+    let consumer_groups = Arc::new(GroupCoordinator::new(is_first_leader));
     let task = HostTask {
         host,
         machine: HostLeader::open(config, opening, nodes, clock::now()),
@@ -143,6 +144,7 @@ fn start(
         watch: CommitLatencyTracker::default(),
         woken: Instant::now(),
         outputs: Vec::new(),
+        loader: Arc::default(),
         loads,
         inputs: receiver,
         applied,
@@ -185,6 +187,7 @@ struct HostTask {
     /// When the task last woke up.
     woken: Instant,
     outputs: Vec<Output>,
+    loader: Arc<MessageLoader>,
     loads: mpsc::Sender<LoadResult>,
     inputs: mpsc::Receiver<HostInput>,
     applied: mpsc::Receiver<Vec<AppliedRecord>>,
@@ -425,9 +428,9 @@ impl HostTask {
             Output::Load { queue, after, max_messages, max_bytes } => {
                 self.load(queue, after, max_messages, max_bytes, responses);
             }
-            Output::FindHead { queue, max_bytes, oldest } => self.read_replica(queue, move |replica| {
-                Ok(Input::HeadFound { queue, head: replica.find_stream_head(queue, max_bytes, oldest)? })
-            }),
+            Output::FindHead { queue, max_bytes, oldest } => {
+                self.find_head(queue, max_bytes, oldest, responses)
+            }
             Output::DeadLetter(letter) => self.dead_letter(letter, responses),
             Output::DeleteQueue { queue } => {
                 if self.deletions.try_send(queue).is_err() {
@@ -495,11 +498,34 @@ impl HostTask {
                 let (messages, end) = store.load(queue, after, max_messages, max_bytes);
                 responses.push(Input::Loaded { queue, messages, end });
             }
-            Backend::Raft { .. } => self.read_replica(queue, move |replica| {
-                let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
-                let (messages, end) = load_messages(replica, queue, after, max_messages as usize, max_bytes)?;
-                Ok(Input::Loaded { queue, messages, end })
-            }),
+            Backend::Raft { .. } => {
+                let (loader, max_bytes) =
+                    (Arc::clone(&self.loader), usize::try_from(max_bytes).unwrap_or(usize::MAX));
+                self.read_replica(queue, move |replica| {
+                    let (messages, end) =
+                        loader.load(replica, queue, after, max_messages as usize, max_bytes)?;
+                    Ok(Input::Loaded { queue, messages, end })
+                });
+            }
+        }
+    }
+
+    fn find_head(
+        &self,
+        queue: QueueId,
+        max_bytes: Option<u64>,
+        oldest: Option<UnixMillis>,
+        responses: &mut Vec<Input>,
+    ) {
+        match &self.backend {
+            Backend::Raft { replica, .. } if replica.may_exceed_retention(queue, max_bytes, oldest) => {
+                self.read_replica(queue, move |replica| {
+                    Ok(Input::HeadFound { queue, head: replica.find_stream_head(queue, max_bytes, oldest)? })
+                });
+            }
+            Backend::Raft { .. } | Backend::Memory(_) => {
+                responses.push(Input::HeadFound { queue, head: None })
+            }
         }
     }
 
@@ -507,13 +533,13 @@ impl HostTask {
     fn read_replica(
         &self,
         queue: QueueId,
-        read: impl FnOnce(&Replica) -> Result<Input, warren_store::StoreError> + Copy + Send + 'static,
+        read: impl FnOnce(&Replica) -> Result<Input, warren_store::StoreError> + Clone + Send + 'static,
     ) {
         let Backend::Raft { replica, .. } = &self.backend else { return };
         let (replica, loads) = (replica.clone(), self.loads.clone());
         tokio::spawn(async move {
             loop {
-                let from = replica.clone();
+                let (from, read) = (replica.clone(), read.clone());
                 // The read is cancelled only if the runtime is shutting down.
                 let Ok(result) = blocking(move || read(&from)).await else { return };
                 let is_tolerated =

@@ -1,7 +1,7 @@
 //! What a node does for the stream protocol's clients, on this node and on others: it reads chunks, answers questions
 //! about streams, and keeps consumers in their groups. [`crate::client::streams`] holds the state of each connection.
 
-mod chunks;
+pub(crate) mod chunks;
 mod listing;
 pub(crate) mod member;
 pub(crate) mod reader;

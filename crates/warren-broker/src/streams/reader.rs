@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::debug;
-use warren_proto::stream::{Filter, ReadRequest, ReadResponse, request, response};
+use warren_proto::stream::{Filter, ReadRequest, request, response};
 use warren_raft::FOLLOW_INTERVAL;
 use warren_types::stream::ChunkFilter;
 use warren_types::{Position, QueueHost, QueueSpec, ShardId};
 
-use super::chunks;
+use super::chunks::{self, Read, ReadOptions};
 use super::rpc::{call_leader, stream_id};
 use super::serve::READ_WAIT;
 use crate::context::Broker;
@@ -31,7 +31,7 @@ const LAG_INTERVALS_MAX: usize = 4;
 pub(crate) struct Reader {
     broker: Arc<Broker>,
     spec: Arc<QueueSpec>,
-    filter: Option<ChunkFilter>,
+    options: ReadOptions,
     offset: u64,
     read_bytes: usize,
     read_at: Instant,
@@ -40,21 +40,16 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    pub(crate) fn new(
-        broker: Arc<Broker>,
-        spec: Arc<QueueSpec>,
-        offset: u64,
-        filter: Option<ChunkFilter>,
-    ) -> Self {
+    pub(crate) fn new(broker: Arc<Broker>, spec: Arc<QueueSpec>, offset: u64, options: ReadOptions) -> Self {
         let shard = match spec.host {
             QueueHost::Shard(shard) => Some((shard, follow(&broker, shard))),
             QueueHost::Node(_) => None,
         };
-        Self { broker, spec, filter, offset, read_bytes: READ_MIN_BYTES, read_at: Instant::now(), shard }
+        Self { broker, spec, options, offset, read_bytes: READ_MIN_BYTES, read_at: Instant::now(), shard }
     }
 
     /// Waits for more of the stream. The result has no chunks if the filter has discarded all of them.
-    pub(crate) async fn next(&mut self) -> ReadResponse {
+    pub(crate) async fn next(&mut self) -> Read {
         let keeps_up = self.read_at.elapsed() < KEEPS_UP_WITHIN;
         let read_bytes = if keeps_up { self.read_bytes * 2 } else { self.read_bytes / 4 };
         self.read_bytes = read_bytes.clamp(READ_MIN_BYTES, READ_MAX_BYTES);
@@ -66,14 +61,14 @@ impl Reader {
         }
     }
 
-    async fn read(&self) -> Option<ReadResponse> {
+    async fn read(&self) -> Option<Read> {
         let shard = self.shard.as_ref().filter(|(_, is_lagging)| !is_lagging.load(Ordering::Relaxed));
         let Some(replica) = shard.and_then(|(shard, _)| self.broker.raft().replica(*shard)) else {
             return Box::pin(self.read_from_leader()).await;
         };
         let arrival = replica.watch_stream(self.spec.id, Position(self.offset).next());
         tokio::time::timeout(READ_WAIT, arrival).await.ok()?;
-        match chunks::read(&replica, self.spec.id, self.offset, self.read_bytes, self.filter.as_ref()).await {
+        match chunks::read(&replica, self.spec.id, self.offset, self.read_bytes, &self.options).await {
             Ok(read) => Some(read),
             // The store reports corruption itself, and the node then rebuilds it if it can.
             Err(error) => {
@@ -84,12 +79,15 @@ impl Reader {
         }
     }
 
-    async fn read_from_leader(&self) -> Option<ReadResponse> {
-        let filter =
-            self.filter.clone().map(|ChunkFilter { values, unfiltered }| Filter { values, unfiltered });
+    async fn read_from_leader(&self) -> Option<Read> {
+        let filter = self
+            .options
+            .filter
+            .clone()
+            .map(|ChunkFilter { values, unfiltered }| Filter { values, unfiltered });
         let request = ReadRequest { stream: stream_id(&self.spec), offset: self.offset, filter };
         match call_leader(&self.broker, &self.spec, request::Kind::Read(request)).await? {
-            response::Kind::Read(read) => Some(read),
+            response::Kind::Read(response) => Read::from_response(response),
             _ => None,
         }
     }

@@ -57,7 +57,8 @@ async fn read(broker: &Broker, request: ReadRequest) -> Option<ReadResponse> {
     }
     let filter =
         request.filter.map(|filter| ChunkFilter { values: filter.values, unfiltered: filter.unfiltered });
-    chunks::read(&replica, queue, request.offset, REMOTE_READ_BYTES, filter.as_ref()).await.ok()
+    let options = chunks::ReadOptions { filter, accepts_files: false };
+    chunks::read(&replica, queue, request.offset, REMOTE_READ_BYTES, &options).await.ok()?.into_response()
 }
 
 async fn status(broker: &Broker, request: StatusRequest) -> Option<Status> {

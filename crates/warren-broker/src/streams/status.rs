@@ -12,6 +12,12 @@ use crate::client::requests::ask::{LEADER_TIMEOUT, ask, leader_timeout};
 use crate::context::Broker;
 
 impl Broker {
+    /// Returns the number of replicas that a shard has besides its leader.
+    #[must_use]
+    pub fn followers_per_shard(&self) -> usize {
+        self.catalogue().read().shards().next().map_or(0, |shard| shard.replicas.len().saturating_sub(1))
+    }
+
     /// Returns a stream's offsets and size, with its producers and stored offsets.
     ///
     /// # Errors

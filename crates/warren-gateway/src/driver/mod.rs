@@ -25,7 +25,7 @@ pub(crate) use warren_types::connection::Step;
 use warren_types::connection::UNWRITTEN_MAX_BYTES;
 use warren_types::{DeliveryRef, UnixMillis};
 
-pub(crate) use self::shared_output::SharedOutput;
+pub(crate) use self::shared_output::{SharedOutput, can_send_files};
 pub(crate) use self::transport::Buffers;
 use self::transport::{Progress, Transport};
 

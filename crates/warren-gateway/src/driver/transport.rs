@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::io::IoSlice;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -27,8 +26,6 @@ const RETAINED_READ_MIN: usize = 2 * 1024;
 const BULK_READ_MAX: usize = 256 * 1024;
 /// The number of consecutive small reads after which [`Buffers::Bulk`] frees a large read buffer.
 const SMALL_READS_MAX: u8 = 16;
-/// The maximum number of buffers in a vectored write.
-const WRITE_SLICES_MAX: usize = 64;
 /// The timeout for flushing the remaining output when the socket is closed.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -171,13 +168,7 @@ impl<S: Wire + 'static> Transport<S> {
             true if shared_bytes == 0 => {
                 ready!(Pin::new(stream).poll_write(context, &self.out)).unwrap_or_default()
             }
-            true => {
-                let mut slices = [IoSlice::new(&[]); WRITE_SLICES_MAX];
-                let mut used = self.shared.chunks_vectored(&mut slices);
-                used += self.out.chunks_vectored(slices.get_mut(used..).unwrap_or_default());
-                let slices = slices.get(..used).unwrap_or_default();
-                ready!(Pin::new(stream).poll_write_vectored(context, slices)).unwrap_or_default()
-            }
+            true => ready!(self.shared.poll_write(stream, context)).unwrap_or_default(),
             false => 0,
         };
         if count == 0 {
@@ -187,15 +178,13 @@ impl<S: Wire + 'static> Transport<S> {
             self.deliveries.clear();
             return Poll::Ready(Progress::OutputDropped);
         }
-        if shared_bytes > 0 {
-            (&mut self.shared).chain(&mut self.out).advance(count);
-        } else if self.buffers == Buffers::Compact
-            && count == self.out.len()
-            && self.out.capacity() > OUTPUT_REUSE_MAX_BYTES
-        {
-            self.out = BytesMut::new();
-        } else {
-            self.out.advance(count);
+        if shared_bytes == 0 {
+            let is_large = self.buffers == Buffers::Compact && self.out.capacity() > OUTPUT_REUSE_MAX_BYTES;
+            if is_large && count == self.out.len() {
+                self.out = BytesMut::new();
+            } else {
+                self.out.advance(count);
+            }
         }
         (self.written, self.needs_flush) = (self.written + count as u64, true);
         Poll::Ready(Progress::Wrote(count))
@@ -227,8 +216,13 @@ impl<S: Wire + 'static> Transport<S> {
     /// client to close its side. Returns `None` if the socket is already being closed.
     pub(super) fn close(&mut self, linger: Duration) -> Option<impl Future<Output = ()> + Send + use<S>> {
         let mut stream = self.stream.take()?;
-        let mut out = std::mem::take(&mut self.shared).chain(std::mem::take(&mut self.out));
+        let (mut shared, mut out) = (std::mem::take(&mut self.shared), std::mem::take(&mut self.out));
         let close = async move {
+            while shared.remaining() > 0 {
+                if poll_fn(|context| shared.poll_write(&mut stream, context)).await? == 0 {
+                    return Err(std::io::ErrorKind::WriteZero.into());
+                }
+            }
             stream.write_all_buf(&mut out).await?;
             stream.shutdown().await?;
             // With unread input, closing would reset the connection, and the client could lose the output.

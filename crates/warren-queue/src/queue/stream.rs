@@ -172,7 +172,9 @@ impl Queue {
         let stream = self.stream.get_or_insert_default();
         let cursor = match offset {
             StreamOffset::First => Cursor::At(Position(1)),
-            StreamOffset::Last => Cursor::At(tail.max(Position(1))),
+            StreamOffset::Last => {
+                Cursor::At(stream.log.as_ref().and_then(StreamLog::last).unwrap_or(tail).max(Position(1)))
+            }
             StreamOffset::Next => Cursor::At(tail.next()),
             StreamOffset::Offset(offset) => Cursor::At(Position(offset.saturating_add(1)).min(tail.next())),
             StreamOffset::Since(since) => Cursor::Seeking { low: 1, high: tail.next().0, since },
@@ -400,6 +402,11 @@ impl Queue {
             self.ready_bytes = self.ready_bytes.saturating_sub(size);
             let reason = if over { DeathReason::MaxLength } else { DeathReason::Expired };
             self.removed.push((reason, position));
+            // The next read of the head might find nothing, if the log starts with batches that cannot be unpacked.
+            if stream.log.as_mut().is_some_and(|log| log.see_oldest(position.next())) {
+                stream.head.clear();
+                return self.recount_stream();
+            }
         }
     }
 

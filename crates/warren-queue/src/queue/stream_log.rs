@@ -13,6 +13,8 @@ const SEARCH_INTERVAL_MS: u64 = 100;
 pub(crate) struct StreamLog {
     /// The head and the tail, once the replicas have opened the stream.
     extent: Option<(StreamPoint, StreamPoint)>,
+    /// The first position of the newest chunk or message.
+    last: Option<Position>,
     /// Each producer's last publishing id, including those of chunks that are not committed yet.
     producers: References,
     /// Whether the messages from before the stream was opened are gone. Until then, they are removed one by one.
@@ -26,9 +28,10 @@ pub(crate) struct StreamLog {
 impl StreamLog {
     /// Continues from an earlier leader. `has_older` is whether the queue has messages from before the stream's head.
     pub(crate) fn recover(state: StreamState, has_older: bool) -> Self {
-        let StreamState { head, tail, producers, .. } = state;
+        let StreamState { head, last, tail, producers, .. } = state;
         Self {
             extent: Some((head, tail)),
+            last: (tail.messages > 0).then_some(last),
             producers,
             holds_oldest: !has_older,
             has_changed: true,
@@ -66,8 +69,13 @@ impl StreamLog {
     pub(crate) fn committed(&mut self, position: Position, message: &Message) {
         if let Some((_, tail)) = &mut self.extent {
             *tail = StreamPoint { position, ..*tail }.after(message);
-            self.has_changed = true;
+            (self.last, self.has_changed) = (Some(position), true);
         }
+    }
+
+    /// Returns the first position of the newest chunk or message.
+    pub(crate) fn last(&self) -> Option<Position> {
+        self.last
     }
 
     /// Returns whether the whole stream is in this log.

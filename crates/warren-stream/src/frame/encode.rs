@@ -40,7 +40,7 @@ impl<'a> Writer<'a> {
         out: &'a mut BytesMut,
     ) {
         let mut writer = Self::with_version(key::DELIVER, version, out);
-        writer.external_bytes = chunk.data.len();
+        writer.external_bytes = chunk.data.size();
         writer.u8(subscription);
         if version >= 2 {
             writer.u64(chunk.last_chunk);
@@ -48,7 +48,7 @@ impl<'a> Writer<'a> {
         writer.out.put_slice(&CHUNK_PREFIX);
         writer.u16(chunk.entries).u32(chunk.records).u64(chunk.time.0).u64(CHUNK_EPOCH).u64(chunk.offset);
         // The last eight bytes are the lengths of the trailer and the Bloom filter, which are never sent, and padding.
-        writer.u32(chunk.crc).count(chunk.data.len()).u64(0);
+        writer.u32(chunk.crc).count(chunk.data.size()).u64(0);
     }
 
     fn with_version(key: u16, version: u16, out: &'a mut BytesMut) -> Self {

@@ -11,9 +11,9 @@ mod timers;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 use warren_types::connection::{Backpressure, Command, Event, Severity, Step, UNWRITTEN_MAX_BYTES};
-use warren_types::stream::{StreamCommand, StreamEvent};
+use warren_types::stream::{Payload, StreamCommand, StreamEvent};
 use warren_types::{AmqpError, ReplyCode};
 
 use self::close::Drain;
@@ -44,7 +44,7 @@ pub struct Machine {
     timers: Timers,
     commands: VecDeque<StreamCommand>,
     /// Output that precedes the driver's output buffer.
-    shared_output: Vec<Bytes>,
+    shared_output: Vec<Payload>,
     /// The size of the largest frame that the client may send now.
     frame_limit: usize,
     /// The remaining bytes of a frame that is too large.
@@ -169,7 +169,7 @@ impl Machine {
 
     /// Removes the buffers that must be written, in order, before the contents of the output buffer. This is how large
     /// chunks reach the socket without being copied. Call it before each write.
-    pub fn take_shared_output(&mut self) -> impl Iterator<Item = Bytes> {
+    pub fn take_shared_output(&mut self) -> impl Iterator<Item = Payload> {
         self.shared_output.drain(..)
     }
 
@@ -186,7 +186,7 @@ impl Machine {
         out: &mut BytesMut,
         has_capacity: bool,
     ) -> Result<(), Pause> {
-        if self.is_waiting() {
+        if self.is_waiting() || (self.request.is_some() && !self.may_pass_request(input)) {
             return Err(Pause::Broker);
         }
         if out.len() >= RESPONSES_MAX_BYTES {
@@ -227,9 +227,18 @@ impl Machine {
     fn is_waiting(&self) -> bool {
         match self.stage {
             Stage::Handshake(step) => step.awaits_broker(),
-            Stage::Open => self.request.is_some() || self.drain.is_some_and(|drain| !drain.accepts_frames()),
+            Stage::Open => self.drain.is_some_and(|drain| !drain.accepts_frames()),
             Stage::Closing => false,
             Stage::Refusing(..) | Stage::Finished => true,
+        }
+    }
+
+    /// Whether the next frame is independent of the request in flight, which may wait long for a leader.
+    fn may_pass_request(&self, input: &[u8]) -> bool {
+        let mut frame = Reader(input);
+        match (frame.u32(), frame.u16(), frame.u16(), frame.u8()) {
+            (_, Some(key::CREDIT), _, Some(id)) => self.skipped_bytes == 0 && self.subscriptions.contains(id),
+            (_, key, ..) => self.skipped_bytes == 0 && key == Some(key::HEARTBEAT),
         }
     }
 
@@ -250,7 +259,8 @@ impl Machine {
             | key::CONSUMER_UPDATE_RESPONSE
             | key::EXCHANGE_COMMAND_VERSIONS
             | key::CLOSE => false,
-            _ => !has_capacity,
+            // An alarm stops only publishes. Consumers store and query their offsets on any connection.
+            _ => !has_capacity && !self.is_blocked,
         }
     }
 

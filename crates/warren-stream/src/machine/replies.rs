@@ -84,7 +84,13 @@ impl Machine {
         writer.count(streams.len());
         for (stream, result) in streams {
             let leader = if result.is_ok() { THIS_NODE } else { NO_LEADER };
-            writer.string(stream).code(Code::of(result)).u16(leader).count(0);
+            // This node stands in for the replicas too. Some clients refuse to read from a leader, or retry less often
+            // behind a load balancer if there are none.
+            let followers = if result.is_ok() { self.endpoint.followers } else { 0 };
+            writer.string(stream).code(Code::of(result)).u16(leader).count(followers);
+            for _ in 0..followers {
+                writer.u16(THIS_NODE);
+            }
         }
     }
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use warren_types::connection::UNWRITTEN_MAX_BYTES;
-use warren_types::stream::{DeliveredChunk, StreamCommand, StreamOffset, StreamRequest, Subscription};
+use warren_types::stream::{
+    DeliveredChunk, Payload, StreamCommand, StreamOffset, StreamRequest, Subscription,
+};
 
 use super::Machine;
 use super::replies::Pending;
@@ -36,6 +38,10 @@ struct Update {
 }
 
 impl Subscriptions {
+    pub(super) fn contains(&self, id: u8) -> bool {
+        self.by_id.contains_key(&id)
+    }
+
     pub(super) fn insert(&mut self, id: u8, is_active: bool) {
         self.by_id.insert(id, is_active);
     }
@@ -101,10 +107,11 @@ impl Machine {
         }
         Writer::deliver_header(id, &chunk, if self.subscriptions.uses_deliver_v2 { 2 } else { 1 }, out);
         // A burst of small chunks also leaves the output buffer, whose size measures the unread responses.
-        if chunk.data.len() >= SHARED_MIN_BYTES || out.len() >= UNWRITTEN_MAX_BYTES {
-            self.shared_output.extend([out.split().freeze(), chunk.data]);
-        } else {
-            out.extend_from_slice(&chunk.data);
+        match chunk.data {
+            Payload::Memory(data) if data.len() < SHARED_MIN_BYTES && out.len() < UNWRITTEN_MAX_BYTES => {
+                out.extend_from_slice(&data);
+            }
+            data => self.shared_output.extend([out.split().freeze().into(), data]),
         }
     }
 

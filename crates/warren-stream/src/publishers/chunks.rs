@@ -13,6 +13,8 @@ use crate::settings::Settings;
 const MERGED_MAX_BYTES: usize = 64 * 1024;
 /// The size at which a very large frame continues in a new chunk, since a chunk is replicated and delivered whole.
 const SPLIT_BYTES: usize = 4 << 20;
+/// The number of entries at which a chunk ends. A consumer that starts inside a chunk receives all of it.
+const SPLIT_ENTRIES: u16 = 4096;
 const ID_BYTES: usize = 8;
 /// The size of the length that precedes each message in a batch.
 const LENGTH_BYTES: usize = 4;
@@ -83,7 +85,8 @@ impl Publishers {
                 refused.push(id);
                 continue;
             }
-            if !chunk.builder.accepts(id) || chunk.builder.bytes() >= SPLIT_BYTES {
+            let is_full = chunk.builder.bytes() >= SPLIT_BYTES || chunk.builder.entries() >= SPLIT_ENTRIES;
+            if is_full || !chunk.builder.accepts(id) {
                 let next = self.start_chunk(publisher)?;
                 self.finish_chunk(std::mem::replace(&mut chunk, next));
             }

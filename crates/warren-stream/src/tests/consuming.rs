@@ -10,7 +10,8 @@ const GROUP: &[(&str, &str)] = &[("single-active-consumer", "true"), ("name", "g
 
 fn deliver(rig: &mut Rig, data: &Bytes) {
     let (time, data) = (UnixMillis(4), data.clone());
-    let chunk = DeliveredChunk { offset: 5, time, entries: 2, records: 3, crc: 6, last_chunk: 9, data };
+    let chunk =
+        DeliveredChunk { offset: 5, time, entries: 2, records: 3, crc: 6, last_chunk: 9, data: data.into() };
     rig.stream_event(StreamEvent::Deliver(1, chunk));
 }
 
@@ -35,7 +36,10 @@ fn deliver_has_version_2_once_the_client_has_announced_it() {
 fn a_large_chunk_is_not_copied_and_keeps_its_place_in_the_output() {
     let (mut rig, large) = (Rig::open().with_subscription(1, &[]), Bytes::from(vec![7; 100_000]));
     deliver(&mut rig, &large);
-    assert_eq!(rig.machine.take_shared_output().last().unwrap().as_ptr(), large.as_ptr());
+    assert_eq!(
+        rig.machine.take_shared_output().last().unwrap().into_memory().unwrap().as_ptr(),
+        large.as_ptr()
+    );
     let all = [Bytes::from("before"), large, Bytes::from("after")];
     all.iter().for_each(|data| deliver(&mut rig, data));
     rig.assert_sent(&all.map(|data| frame(8, &[&[1], &encoded_chunk(&data)])));

@@ -26,6 +26,7 @@ pub(super) struct Rig {
 impl Rig {
     pub(super) fn new(settings: Settings) -> Self {
         let endpoint = Endpoint {
+            followers: 0,
             host: "node".to_owned(),
             port: 5552,
             properties: vec![("product".to_owned(), "RabbitMQ".to_owned())],
@@ -133,7 +134,13 @@ impl Rig {
     /// Checks and removes the output.
     #[track_caller]
     pub(super) fn assert_sent(&mut self, frames: &[Vec<u8>]) {
-        let sent: Vec<u8> = self.machine.take_shared_output().flatten().chain(self.out.split()).collect();
+        let sent: Vec<u8> = self
+            .machine
+            .take_shared_output()
+            .filter_map(|part| part.into_memory())
+            .flatten()
+            .chain(self.out.split())
+            .collect();
         assert_eq!(sent, frames.concat());
     }
 

@@ -31,7 +31,10 @@ use crate::streams::state::{Listing, check_upgraded};
 
 /// The minimum interval between checks that the connection's streams still exist and may still be used. Without it,
 /// every change of the catalogue would wake every connection.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The number of inputs that may wait for a session before stored offsets are dropped. Only a connection that an alarm
+/// blocks can reach it, because any other one is no longer read.
+const OUTBOX_MAX: usize = 4096;
 
 /// The broker's session for one connection of the stream protocol. Its methods correspond to those of [`Client`].
 pub struct StreamClient {
@@ -62,6 +65,11 @@ impl StreamClient {
             next_check: None,
             client_events: Vec::new(),
         }
+    }
+
+    /// Allows deliveries whose data is still in a file, for a connection whose socket can send from there.
+    pub fn accept_file_ranges(&mut self) {
+        self.subscriptions.accepts_files = true;
     }
 
     /// Runs a command. Results that are available immediately are pushed to `events`.
@@ -109,8 +117,10 @@ impl StreamClient {
         let had_capacity = self.has_capacity();
         loop {
             // A request or a handover must not overtake the chunks and offsets that came before it.
-            let is_sent =
+            let is_routed =
                 self.client.flush(&mut self.client_events) && self.client.scheduler.backlog.is_empty();
+            let is_sent = is_routed || (self.client.is_blocked() && self.client.outbox.is_empty());
+            let is_held_back = !self.client.outbox.is_empty() && self.client.is_blocked();
             if self.client.outbox.is_empty() {
                 self.subscriptions.hand_over();
             }
@@ -122,6 +132,8 @@ impl StreamClient {
                 () = await_task(&mut self.next_check) => self.check_streams(events),
                 update = self.subscriptions.next_update() => self.subscriptions.on_update(update, events),
                 () = std::future::ready(()), if has_chunks => {}
+                // A blocked client does not report when its outbox has drained.
+                () = async { tokio::time::sleep(CHECK_INTERVAL).await }, if is_held_back => {}
             }
             events.extend(self.client_events.drain(..).map(StreamEvent::Connection));
             if accepts_deliveries {
@@ -165,6 +177,8 @@ impl StreamClient {
         self.subscriptions.remove_all();
         self.client.close().await;
         self.subscriptions.hand_over();
+        // The socket may linger, but a client that has seen its close confirmed must no longer be listed.
+        self.client.caller.broker.clients().remove(self.client.caller.connection);
     }
 
     fn start_request(&mut self, request: StreamRequest) {
@@ -244,6 +258,12 @@ impl StreamClient {
         };
         if stored.reference.len() > REFERENCE_MAX_BYTES {
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, "the name is longer than 255 bytes"));
+        }
+        if self.client.outbox.0.len() >= OUTBOX_MAX {
+            return Err(AmqpError::new(
+                ReplyCode::ResourceError,
+                "the stream's leader is not accepting writes",
+            ));
         }
         let message = stored.into_message(ShortStr::default());
         let token =

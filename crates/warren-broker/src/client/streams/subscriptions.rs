@@ -11,12 +11,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::task::AbortOnDropHandle;
-use warren_proto::stream::{Chunk, Consumer, Property, ReadResponse};
+use warren_proto::stream::{Consumer, Property};
+use warren_types::QueueSpec;
 use warren_types::stream::{ChunkFilter, DeliveredChunk, StreamEvent, StreamOffset};
-use warren_types::{QueueSpec, UnixMillis};
 
 use super::outcome::NewSubscription;
 use crate::context::Broker;
+use crate::streams::chunks::{Read, ReadOptions};
 use crate::streams::reader::Reader;
 use crate::streams::state::{ListedConsumer, Listing};
 use crate::streams::status::resolve;
@@ -53,14 +54,15 @@ impl TaskSender {
 }
 
 enum Change {
-    Read(ReadResponse),
+    Read(Read),
     Active(bool),
 }
 
 struct Subscription {
     spec: Arc<QueueSpec>,
     filter: Option<ChunkFilter>,
-    /// The offset that the subscription's own offset specification gave.
+    /// Where the client asked to start, and the offset that this gave when it subscribed.
+    start: StreamOffset,
     first_offset: u64,
     credit: u64,
     reading: Option<Reading>,
@@ -72,7 +74,7 @@ struct Reading {
     _handle: AbortOnDropHandle<()>,
     /// Lets the task read the next batch.
     resume: Arc<Notify>,
-    chunks: VecDeque<Chunk>,
+    chunks: VecDeque<DeliveredChunk>,
     /// The offset after the last read, and the first offset of the stream's last chunk at that time.
     next: u64,
     last_chunk: u64,
@@ -93,6 +95,7 @@ pub(super) struct Subscriptions {
     listing: Arc<Mutex<Listing>>,
     by_id: BTreeMap<u8, Subscription>,
     updates: (mpsc::Sender<Update>, mpsc::Receiver<Update>),
+    pub(super) accepts_files: bool,
     last_task: u64,
     /// The subscription that is served first next time, so that a long backlog does not starve the others.
     next_served: u8,
@@ -104,7 +107,17 @@ pub(super) struct Subscriptions {
 impl Subscriptions {
     pub(super) fn new(broker: Arc<Broker>, listing: Arc<Mutex<Listing>>) -> Self {
         let (by_id, updates, handovers) = (BTreeMap::new(), mpsc::channel(UPDATES_MAX), Vec::new());
-        Self { broker, listing, by_id, updates, last_task: 0, next_served: 0, queued_bytes: 0, handovers }
+        Self {
+            broker,
+            listing,
+            by_id,
+            updates,
+            accepts_files: false,
+            last_task: 0,
+            next_served: 0,
+            queued_bytes: 0,
+            handovers,
+        }
     }
 
     pub(super) fn streams(&self) -> impl Iterator<Item = (u8, &Arc<QueueSpec>)> {
@@ -142,8 +155,18 @@ impl Subscriptions {
         });
         let starts = group.is_none();
         let filter = parameters.filter;
-        self.by_id
-            .insert(id, Subscription { spec, filter, first_offset: offset, credit, reading: None, group });
+        self.by_id.insert(
+            id,
+            Subscription {
+                spec,
+                filter,
+                start: parameters.offset,
+                first_offset: offset,
+                credit,
+                reading: None,
+                group,
+            },
+        );
         if starts {
             self.start_reading(id, None);
         }
@@ -184,7 +207,10 @@ impl Subscriptions {
             return;
         };
         match (group.unanswered.take(), group.is_chosen) {
-            (Some(true), true) => self.start_reading(id, offset),
+            (Some(true), true) => {
+                let start = self.by_id.get(&id).map(|subscription| subscription.start);
+                self.start_reading(id, offset.or(start));
+            }
             (Some(true), false) => group.update(id, events),
             (Some(false), _) => self.handovers.push((group.stopped.clone(), true)),
             (None, _) => {}
@@ -200,12 +226,12 @@ impl Subscriptions {
         let Some(Update { id, task, change }) = update else { return };
         let Some(subscription) = self.by_id.get_mut(&id) else { return };
         match change {
-            Change::Read(ReadResponse { chunks, next, last_chunk }) => {
+            Change::Read(Read { chunks, next, last_chunk }) => {
                 let Some(reading) = subscription.reading.as_mut().filter(|reading| reading.task == task)
                 else {
                     return;
                 };
-                self.queued_bytes += chunks.iter().map(|chunk| chunk.data.len()).sum::<usize>();
+                self.queued_bytes += chunks.iter().map(|chunk| chunk.data.size()).sum::<usize>();
                 (reading.chunks, reading.next, reading.last_chunk) = (chunks.into(), next, last_chunk);
                 reading.advance(&self.listing, id, |_| {});
             }
@@ -244,11 +270,11 @@ impl Subscriptions {
                 };
                 let (mut consumed, mut last) = (0, 0);
                 while let Some(chunk) = reading.chunks.pop_front_if(|_| *credit > 0) {
-                    (*credit, bytes) = (*credit - 1, bytes + chunk.data.len());
-                    self.queued_bytes -= chunk.data.len();
+                    (*credit, bytes) = (*credit - 1, bytes + chunk.data.size());
+                    self.queued_bytes -= chunk.data.size();
                     consumed += u64::from(chunk.records);
                     last = chunk.offset + u64::from(chunk.records) - 1;
-                    events.push(StreamEvent::Deliver(*id, delivered(chunk, reading.last_chunk)));
+                    events.push(StreamEvent::Deliver(*id, chunk));
                 }
                 reading.advance(&self.listing, *id, |listed| {
                     (listed.credit, listed.consumed, listed.offset) =
@@ -260,14 +286,15 @@ impl Subscriptions {
         }
     }
 
-    /// Starts reading at `offset`, or else where the subscription asked to.
+    /// Starts reading at `offset`, or else at the one that was found when the client subscribed.
     fn start_reading(&mut self, id: u8, offset: Option<StreamOffset>) {
         let (sender, resume) = (self.new_task(id), Arc::new(Notify::new()));
         let task = sender.task;
         let Some(subscription) = self.by_id.get_mut(&id) else { return };
         let (broker, spec, resumed) =
             (Arc::clone(&self.broker), Arc::clone(&subscription.spec), Arc::clone(&resume));
-        let (filter, mut first) = (subscription.filter.clone(), subscription.first_offset);
+        let options = ReadOptions { filter: subscription.filter.clone(), accepts_files: self.accepts_files };
+        let mut first = subscription.first_offset;
         let handle = AbortOnDropHandle::new(tokio::spawn(async move {
             while let Some(offset) = offset {
                 if let Ok(resolved) = Box::pin(resolve(&broker, &spec, offset)).await {
@@ -276,8 +303,8 @@ impl Subscriptions {
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            let mut reader = Reader::new(broker, spec, first, filter);
-            let mut read = ReadResponse { next: first, ..ReadResponse::default() };
+            let mut reader = Reader::new(broker, spec, first, options);
+            let mut read = Read { next: first, ..Read::default() };
             loop {
                 sender.send(Change::Read(read)).await;
                 resumed.notified().await;
@@ -291,7 +318,7 @@ impl Subscriptions {
 
     fn stop_reading(&mut self, id: u8) {
         if let Some(reading) = self.by_id.get_mut(&id).and_then(|subscription| subscription.reading.take()) {
-            self.queued_bytes -= reading.chunks.iter().map(|chunk| chunk.data.len()).sum::<usize>();
+            self.queued_bytes -= reading.chunks.iter().map(|chunk| chunk.data.size()).sum::<usize>();
             self.list_as_active(id, false);
         }
     }
@@ -328,12 +355,4 @@ impl Membership {
         self.unanswered = Some(self.is_chosen);
         events.push(StreamEvent::ConsumerUpdate { subscription, active: self.is_chosen });
     }
-}
-
-fn delivered(
-    Chunk { offset, time_ms, entries, records, crc, data }: Chunk,
-    last_chunk: u64,
-) -> DeliveredChunk {
-    let entries = u16::try_from(entries).unwrap_or(u16::MAX);
-    DeliveredChunk { offset, time: UnixMillis(time_ms), entries, records, crc, last_chunk, data }
 }

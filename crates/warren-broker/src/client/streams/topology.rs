@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use warren_catalogue::routing::{RouteInput, RouteSet};
-use warren_catalogue::{Access, Destination, Resource, is_stream, no_exchange};
+use warren_catalogue::{Access, Destination, Resource, is_stream, no_exchange, parse_max_age_ms};
 use warren_types::request::{Binding, ExchangeDeclare, ExchangeDelete, QueueDeclare, Request};
 use warren_types::stream::{StreamError, StreamReply};
 use warren_types::table::integer;
@@ -15,22 +16,31 @@ use super::outcome::Refusal;
 use crate::client::caller::Caller;
 use crate::client::requests::{self, delete::delete_queue};
 
+const MAX_AGE: &str = "x-max-age";
 const PARTITION_ORDER: &str = "x-stream-partition-order";
 /// The maximum length of a name or a binding key, as in AMQP.
 const NAME_MAX_BYTES: usize = 255;
+/// The time without progress after which a super stream no longer counts as being created.
+const CREATION_STEP_MAX: Duration = Duration::from_millis(750);
 
 pub(super) async fn create(
     caller: &Caller,
     name: String,
-    arguments: FieldTable,
+    mut arguments: FieldTable,
 ) -> Result<StreamReply, Refusal> {
     check_name(&name)?;
     caller.require(Access::Configure, Resource::Queue(&name))?;
     // This node may not know yet that another one has just created or deleted the stream.
     caller.broker.linearize().await?;
-    let exists = caller.local_queue(&name).is_some();
+    let existing = caller.local_queue(&name);
+    // Clients send seconds, while operators write `7D`.
+    if let Some(age) = existing.as_ref().and_then(|spec| spec.arguments.inner().get(MAX_AGE))
+        && max_age_ms(age).is_some_and(|ms| arguments.inner().get(MAX_AGE).and_then(max_age_ms) == Some(ms))
+    {
+        arguments.insert(MAX_AGE.into(), age.clone());
+    }
     declare_stream(caller, name, arguments).await?;
-    if exists { Err(StreamError::AlreadyExists.into()) } else { Ok(StreamReply::Done) }
+    if existing.is_some() { Err(StreamError::AlreadyExists.into()) } else { Ok(StreamReply::Done) }
 }
 
 /// Deletes a stream that the caller may configure.
@@ -56,6 +66,7 @@ pub(super) async fn create_super_stream(
     authorize_super_stream(caller, name, &streams)?;
     caller.broker.linearize().await?;
     if has_exchange(caller, name) || streams.iter().any(|stream| caller.local_queue(stream).is_some()) {
+        await_creation(caller, name, &streams).await;
         return Err(StreamError::AlreadyExists.into());
     }
     if let Err(error) = declare_super_stream(caller, name, partitions, arguments).await {
@@ -134,6 +145,28 @@ async fn partitions(caller: &Caller, name: &str) -> Result<Vec<String>, AmqpErro
     }
     found.sort();
     Ok(found.into_iter().map(|(_, _, queue)| queue).collect())
+}
+
+/// Waits while another client is still creating a super stream. The instances of an application often start together,
+/// and each keeps the first list of partitions that it gets.
+async fn await_creation(caller: &Caller, name: &str, streams: &[String]) {
+    let mut progress = None;
+    loop {
+        let bindings = caller.broker.catalogue().read().bindings_of_exchange(&caller.vhost, name).count();
+        let now =
+            Some((streams.iter().filter(|stream| caller.local_queue(stream).is_some()).count(), bindings));
+        if bindings >= streams.len() || now <= std::mem::replace(&mut progress, now) {
+            return;
+        }
+        tokio::time::sleep(CREATION_STEP_MAX).await;
+    }
+}
+
+fn max_age_ms(age: &AMQPValue) -> Option<u64> {
+    match age {
+        AMQPValue::LongString(text) => parse_max_age_ms(&text.to_string()),
+        _ => None,
+    }
 }
 
 fn has_exchange(caller: &Caller, name: &str) -> bool {

@@ -8,7 +8,6 @@ use warren_types::{Position, QueueId};
 use super::{Backend, HostTask};
 use crate::clock;
 use crate::queues::inspection::{Chunk, HostTotals, Inspection};
-use crate::queues::load::load_messages;
 
 impl HostTask {
     pub(super) fn inspect(&mut self, inspection: Inspection) {
@@ -61,10 +60,10 @@ impl HostTask {
                 let _gone = answer.send(store.load(part, after, max_messages, max_bytes));
             }
             Backend::Raft { replica, .. } => {
-                let replica = replica.clone();
+                let (replica, loader) = (replica.clone(), std::sync::Arc::clone(&self.loader));
                 let max_bytes = usize::try_from(max_bytes).unwrap_or(usize::MAX);
                 tokio::spawn(async move {
-                    let load = move || load_messages(&replica, part, after, max_messages as usize, max_bytes);
+                    let load = move || loader.load(&replica, part, after, max_messages as usize, max_bytes);
                     match blocking(load).await {
                         Ok(Ok(piece)) => drop(answer.send(piece)),
                         Ok(Err(error)) => {
