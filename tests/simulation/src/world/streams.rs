@@ -15,6 +15,8 @@ use crate::streams::{Counter, Ledger, Phase, Stream, StreamWorkload};
 
 /// How long each step of the final checks may take.
 const PROGRESS_TIMEOUT_MS: u64 = 40_000;
+/// The time within which a majority normally replaces an isolated leader.
+const ELECTION_MS: u64 = 1500;
 /// How often the nodes' roles and files are inspected.
 const POLL_INTERVAL_MS: u64 = 200;
 
@@ -190,6 +192,8 @@ impl World {
         self.await_publish_in_flight();
         self.trace.record(format_args!("{fault:?}"));
         self.inject(fault);
+        // Another fault could keep the majority from electing a leader, and the entries would then survive.
+        self.until(ELECTION_MS, |_| false);
     }
 
     /// Pauses the node of the group's active member until another member can have taken over.
