@@ -17,6 +17,7 @@ mod size;
 mod sources;
 mod stomp;
 mod stream;
+mod stream_limits;
 pub mod syntax;
 #[cfg(test)]
 mod tests;

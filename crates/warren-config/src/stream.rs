@@ -3,13 +3,7 @@
 use warren_gateway::StreamConfig;
 
 use super::reader::Reader;
-
-/// The upper bound of `stream_frame_max`, which also stands in for RabbitMQ's "no limit".
-pub(crate) const FRAME_MAX_BYTES: u64 = 128 << 20;
-/// The upper bound of `stream_initial_frame_max`. A client can make the node buffer this much without a login.
-pub(crate) const INITIAL_FRAME_MAX_BYTES: u64 = 16 << 20;
-/// The upper bound of the limits that are 32-bit numbers.
-pub(crate) const LIMIT_MAX: u64 = u32::MAX as u64;
+use super::stream_limits::{FRAME_MAX_BYTES, INITIAL_FRAME_MAX_BYTES, LIMIT_MAX};
 
 /// Reads all stream protocol settings.
 pub(super) fn read(reader: &mut Reader<'_>) -> StreamConfig {

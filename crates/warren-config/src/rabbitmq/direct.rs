@@ -2,7 +2,7 @@
 
 use self::Conversion::{Boolean, Identity, Keywords, Limit, Size};
 use super::translation::Translation;
-use crate::stream;
+use crate::stream_limits;
 
 /// How a key's value is converted to the value of a setting.
 #[derive(Clone, Copy)]
@@ -96,16 +96,24 @@ const KEY_MAPPINGS: &[(&str, &str, Conversion)] = &[
     ("stream.advertised_port", "stream_advertised_port", Identity),
     ("stream.advertised_tls_host", "stream_advertised_tls_host", Identity),
     ("stream.advertised_tls_port", "stream_advertised_tls_port", Identity),
-    ("stream.frame_max", "stream_frame_max", Limit(stream::FRAME_MAX_BYTES, &["0"])),
-    ("stream.initial_frame_max", "stream_initial_frame_max", Limit(stream::INITIAL_FRAME_MAX_BYTES, &["0"])),
+    ("stream.frame_max", "stream_frame_max", Limit(stream_limits::FRAME_MAX_BYTES, &["0"])),
+    (
+        "stream.initial_frame_max",
+        "stream_initial_frame_max",
+        Limit(stream_limits::INITIAL_FRAME_MAX_BYTES, &["0"]),
+    ),
     ("stream.heartbeat", "stream_heartbeat", Limit(65_535, &[])),
-    ("stream.initial_credits", "stream_max_unconfirmed", Limit(stream::LIMIT_MAX, &[])),
+    ("stream.initial_credits", "stream_max_unconfirmed", Limit(stream_limits::LIMIT_MAX, &[])),
     (
         "stream.max_super_stream_partitions",
         "stream_max_super_stream_partitions",
-        Limit(stream::LIMIT_MAX, INFINITY),
+        Limit(stream_limits::LIMIT_MAX, INFINITY),
     ),
-    ("stream.max_uncompressed_sub_entry_batch_size", "stream_max_batch_bytes", Limit(stream::LIMIT_MAX, &[])),
+    (
+        "stream.max_uncompressed_sub_entry_batch_size",
+        "stream_max_batch_bytes",
+        Limit(stream_limits::LIMIT_MAX, &[]),
+    ),
     ("mqtt.vhost", "mqtt_vhost", Identity),
     ("mqtt.exchange", "mqtt_exchange", Identity),
     ("mqtt.allow_anonymous", "mqtt_allow_anonymous", Boolean),

@@ -11,6 +11,10 @@ use crate::settings::Settings;
 
 /// The size up to which consecutive frames with one message each are merged into a chunk.
 const MERGED_MAX_BYTES: usize = 64 * 1024;
+/// Frames of at least this size are merged too, up to the second size, if they arrive together. That happens only
+/// under load, and consumers read large chunks much faster.
+const BULK_FRAME_MIN_BYTES: usize = 4 * 1024;
+const BULK_MERGED_MAX_BYTES: usize = 256 * 1024;
 /// The size at which a very large frame continues in a new chunk, since a chunk is replicated and delivered whole.
 const SPLIT_BYTES: usize = 4 << 20;
 /// The number of entries at which a chunk ends. A consumer that starts inside a chunk receives all of it.
@@ -67,10 +71,15 @@ impl Publishers {
             return Some(());
         }
         let bytes = entries.0.len().saturating_sub((count as usize).saturating_mul(ID_BYTES));
-        let is_mergeable = count == 1 && bytes <= MERGED_MAX_BYTES && is_one_message(entries, has_filters);
-        let fits = |open: &OpenChunk| {
-            open.publisher == publisher && open.builder.bytes() + bytes <= MERGED_MAX_BYTES
+        let merged_max = match count {
+            1 => MERGED_MAX_BYTES,
+            // Merging would make filters less selective.
+            _ if has_filters || bytes < BULK_FRAME_MIN_BYTES => 0,
+            _ => BULK_MERGED_MAX_BYTES,
         };
+        let mut is_mergeable = bytes < merged_max && starts_with_message(entries, has_filters);
+        let fits =
+            |open: &OpenChunk| open.publisher == publisher && open.builder.bytes() + bytes <= merged_max;
         if !is_mergeable || !self.open.as_ref().is_some_and(fits) {
             self.flush();
         }
@@ -79,6 +88,7 @@ impl Publishers {
         let mut has_bad_batch = false;
         while !entries.is_empty() {
             let Item { id, filter_value, entry } = Item::read(&mut entries, has_filters)?;
+            is_mergeable &= matches!(entry, Entry::Single(_));
             // As in RabbitMQ, an invalid batch is refused with the rest of its frame.
             has_bad_batch |= matches!(entry, Entry::Batch(batch) if !is_valid(&batch, &self.settings));
             if has_bad_batch || is_too_large(entry, self.settings.max_message_bytes) {
@@ -130,9 +140,8 @@ impl Publishers {
 }
 
 /// Batches are never merged, because the JavaScript client reads only the first batch of a chunk.
-fn is_one_message(mut entries: Reader<'_>, has_filters: bool) -> bool {
+fn starts_with_message(mut entries: Reader<'_>, has_filters: bool) -> bool {
     matches!(Item::read(&mut entries, has_filters), Some(Item { entry: Entry::Single(_), .. }))
-        && entries.is_empty()
 }
 
 fn is_valid(batch: &Batch<'_>, settings: &Settings) -> bool {

@@ -342,6 +342,11 @@ fn consumer_cell(consumer: &Value, column: &str) -> Cell {
     }
 }
 
+/// Returns the string at a JSON pointer, or an empty string if there is none.
+pub(super) fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
+    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

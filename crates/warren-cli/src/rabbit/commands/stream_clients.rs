@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::lists::{default_cell, list_in_vhost, pid_of, select_columns};
+use super::lists::{default_cell, list_in_vhost, pid_of, select_columns, text};
 use super::super_streams::partition_index;
 use crate::rabbit::command::{Action, Command, Tool, UNLIMITED_ARITY};
 use crate::rabbit::command_line::{CommandLine, Flag, Kind, flag, short};
@@ -223,9 +223,4 @@ fn table(columns: Vec<&'static str>, objects: &[Value], cell: impl Fn(&Value, &s
 
 fn field(object: &Value, pointer: &str) -> Cell {
     Cell::Plain(object.pointer(pointer).cloned().unwrap_or_default())
-}
-
-/// Returns the string at a JSON pointer, or an empty string if there is none.
-pub(super) fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
-    object.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
 }

@@ -3,9 +3,8 @@
 use serde_json::{Value, json};
 use warren_api::ReplicaStatus;
 
-use super::lists::list_in_vhost;
+use super::lists::{list_in_vhost, text};
 use super::queues::queue_not_found;
-use super::stream_clients::text;
 use crate::operator::api::{Failure, encode};
 use crate::rabbit::command::{Action, Command, STREAMS, Tool};
 use crate::rabbit::command_line::{CommandLine, Kind, flag};

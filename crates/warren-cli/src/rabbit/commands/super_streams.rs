@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 use warren_config::parse_size;
 
-use super::lists::list_in_vhost;
-use super::stream_clients::text;
+use super::lists::{list_in_vhost, text};
 use super::streams::path;
 use crate::operator::api::{Failure, encode};
 use crate::rabbit::command::{Action, Command, STREAMS};

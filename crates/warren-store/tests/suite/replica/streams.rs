@@ -118,7 +118,7 @@ fn check(world: &TestReplica, model: &[StoredMessage], stored_offset: Option<u64
     }
     assert_eq!(world.replica.seek_stream(Q1, UnixMillis(u64::MAX)).unwrap(), None);
     assert_eq!(world.replica.with_references(Q1, |_, offsets| offsets.get(b"reader")), stored_offset);
-    let bytes = model.iter().map(|stored| stored.message.body.len() as u64).sum();
+    let bytes: u64 = model.iter().map(|stored| stored.message.body.len() as u64).sum();
     assert_eq!(world.replica.stream_bounds(Q1).bytes, bytes);
 }
 
