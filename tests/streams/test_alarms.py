@@ -59,3 +59,20 @@ def test_an_alarm_blocks_publishers_until_it_is_cleared(connect, nodes, stream, 
     assert subscription.take(1) == sent[-1:]
     wait_for_offset(consuming, "c", stream, 0)
     assert_usable(publisher.connection)
+
+
+def test_a_blocked_connection_can_store_and_query_offsets(own_cluster, connect):
+    """The Java client sends these frames over its producers' connections."""
+    [node] = own_cluster(1).nodes
+    node.variables |= {"WARREN_MEMORY_HIGH_WATERMARK": "1MB"}
+    node.start()
+    node.wait_ready()
+    eventually(lambda: http(node, "GET", "/health/checks/alarms")[0] == 503, "the alarm is raised")
+    client = connect(node)
+    publisher = client.publisher(client.create("s"))
+    publisher.store(b"blocks the connection")
+    client.store_offset("c", "s", 7)
+    assert client.query_offset("c", "s") == 7
+    publisher.send(b"waits")
+    with pytest.raises(TimeoutError):
+        publisher.outcomes(1, timeout_s=0.3)

@@ -101,14 +101,14 @@ def test_command_versions_are_listed_in_order(client):
 
 
 def test_metadata_names_the_address_of_open(connect, nodes, stream):
-    """Statement 4. Each node names itself, so a client never needs a second address."""
+    """Statement 4. Each node names itself in every role, so a client never needs a second address."""
     for node in nodes:
         client = connect(node)
         address = client.opened["advertised_host"], int(client.opened["advertised_port"])
         assert address == ("127.0.0.1", node.stream_port)
         response = client.metadata(stream)
         [(listed, code, leader, replicas)] = response.streams
-        assert (listed, code, replicas) == (stream, Code.OK, [])
+        assert (listed, code, replicas) == (stream, Code.OK, [leader] * (len(nodes) - 1))
         assert response.brokers == {leader: address}
 
 

@@ -105,6 +105,13 @@ def test_a_publish_frame_is_one_chunk_without_a_trailer(client, other, stream):
     assert (chunk.entries, chunk.trailer_size, chunk.bloom_size) == (sent, 0, 0)
 
 
+@pytest.mark.warren_only("RabbitMQ splits large frames at other points")
+def test_a_publish_frame_is_split_at_4096_entries(other, stream, publisher):
+    sent = publisher.store(*numbered(4097))
+    subscription = other.subscribe(stream)
+    assert [subscription.chunk().entries for _ in range(2)] == [sent[:4096], sent[4096:]]
+
+
 def test_a_subscription_without_credit_does_not_block_others(client, stream, publisher):
     stalled, flowing = client.subscribe(stream, credit=1), client.subscribe(stream, credit=1)
     for message in numbered(20, size=100_000):

@@ -128,6 +128,13 @@ def test_amqp_consumers_get_a_batch_as_single_messages(client, channel, session,
 
 
 @pytest.mark.warren_only("RabbitMQ skips compressed batches")
+def test_last_starts_amqp_consumers_at_the_last_chunk(client, channel, stream):
+    publisher = client.publisher(stream)
+    publisher.store(message(b"0"), message(b"1"))
+    publisher.store(message(b"2"), message(b"3"), message(b"4"))
+    assert records(consume(channel, stream, 3, "last")) == [(2, b"2"), (3, b"3"), (4, b"4")]
+
+
 def test_a_corrupt_batch_does_not_stop_amqp_consumers(client, channel, stream):
     client.publisher(stream).store(Batch(GZIP, 3, 100, zlib.compress(b"not gzip")), message(b"after"))
     [delivery] = consume(channel, stream, 1)

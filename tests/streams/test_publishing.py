@@ -1,5 +1,7 @@
 """Publishers, deduplication, and sub-entry batches."""
 
+import time
+
 import pytest
 from checks import assert_usable, numbered, refused
 from kit.stream import Publisher
@@ -99,6 +101,21 @@ class TestDeduplication:
         other.publisher(stream, "p").store(*numbered(5, start=3), ids=range(3, 8))
         assert client.sequence("p", stream) == 7
         assert client.subscribe(stream).records(7) == list(enumerate(numbered(7, start=1)))
+
+    def test_a_producer_keeps_its_order_through_two_nodes(self, client, other, stream):
+        """After a reconnect, the old node may still forward frames. An ID that is overtaken is dropped."""
+        publishers, count = [client.publisher(stream, "p"), other.publisher(stream, "p")], 1000
+        for number in range(1, count + 1):
+            publishers[number % 2].send(b"%d" % number, ids=[number])
+            # Without a pause, each node would merge its frames into a few chunks.
+            time.sleep(0.0003)
+        for publisher in publishers:
+            assert {code for _, code in publisher.outcomes(count // 2)} == {Code.OK}
+        assert client.sequence("p", stream) == count
+        client.publisher(stream).store(b"end")
+        subscription = client.subscribe(stream, credit=100)
+        stored = [int(data) for [data] in iter(lambda: subscription.take(1), [b"end"])]
+        assert stored == sorted(set(stored)) and stored[-1] == count
 
     def test_sequences_belong_to_a_reference_and_a_stream(self, client, stream, name):
         second = client.create(name())

@@ -1,8 +1,11 @@
 """Single active consumers. The members of a group connect to different nodes."""
 
+import contextlib
+
 import pytest
 from checks import numbered, refused
 from kit.stream_codec import FIRST, NEXT, Code, Key
+from kit.wait import eventually
 
 
 @pytest.fixture
@@ -50,6 +53,22 @@ def test_nothing_is_delivered_before_the_response_to_the_update(client, stream, 
 def test_the_offset_in_the_response_overrides_that_of_subscribe(client, stream, join):
     client.publisher(stream).store(b"old")
     assert join(stream, offset=NEXT).activate(FIRST).take(1) == [b"old"]
+
+
+def test_a_standby_resolves_next_when_it_is_activated(client, stream, join):
+    publisher = client.publisher(stream)
+    first, standby = join(stream).activate(), join(stream, offset=NEXT)
+    assert publisher.store(*numbered(3)) == first.take(3)
+    first.unsubscribe()
+    standby.activate()
+
+    def first_chunk():
+        """The response has no reply, so a message may be stored before the offset is resolved."""
+        publisher.store(b"new")
+        with contextlib.suppress(TimeoutError):
+            return standby.chunk(timeout_s=0.2)
+
+    assert eventually(first_chunk, "the standby receives a chunk").messages() == [b"new"]
 
 
 def test_a_consumer_that_leaves_without_responding_is_replaced(stream, join):

@@ -3,14 +3,16 @@
 A node moves messages from its log to segment files after every 16 MiB, so most tests publish more than that.
 """
 
+import socket
 import subprocess
+import time
 
 import pytest
-from checks import assert_filled, fill, numbered, segment_bytes, wait_for_offset
+from checks import assert_filled, assert_usable, fill, numbered, segment_bytes, wait_for_offset
 from kit import amqp
 from kit.amqp10_codec import Message, message
 from kit.http import http
-from kit.stream_codec import FIRST, GZIP, Batch, Since
+from kit.stream_codec import FIRST, GZIP, Batch, Key, Since, listed
 from kit.wait import eventually
 
 pytestmark = pytest.mark.warren_only("needs the nodes' processes and files")
@@ -25,6 +27,10 @@ def nodes():
 
 def first_offset(connection, stream):
     return connection.stats(stream)["first_chunk_id"]
+
+
+def segment_inodes(node):
+    return {path.stat().st_ino for path in node.data_path.glob("**/streams/*/*.segment")}
 
 
 def test_retention_by_size_frees_disk_space(own_cluster, connect):
@@ -73,6 +79,43 @@ def test_retention_by_age_and_deletion_free_disk_space_on_an_idle_node(own_clust
     eventually(lambda: segment_bytes(node) < 2 * MB, "the disk space is freed", timeout_s=45)
     eventually(lambda: first_offset(client, "aging") == end - 50, "only the newest chunk remains")
     assert_filled(client, "aging", end - 50, end)
+
+
+def test_a_slow_reader_receives_large_chunks_from_segments_intact(own_cluster, connect):
+    """These chunks are sent with sendfile, and a small receive buffer makes those writes partial."""
+    [node] = own_cluster(1).start().nodes
+    client, reader = connect(node), connect(node)
+    end = fill(client.publisher(client.create("s")), 18)
+    eventually(lambda: segment_bytes(node) > 16 * MB, "the messages are in segment files")
+    reader.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 128 << 10)
+    subscription, received = reader.subscribe("s", credit=100), []
+    while len(received) < end:
+        time.sleep(0.01)
+        received += subscription.records(50)
+        # Responses must not end up inside a partly written chunk.
+        reader.ask(Key.METADATA, listed([]))
+    assert [offset for offset, _ in received] == list(range(end))
+    assert all(data == numbered(1, offset, 10_000)[0] for offset, data in received)
+    assert_usable(reader)
+
+
+def test_a_single_node_starts_without_an_index_file_and_can_delete_the_stream(own_cluster, connect):
+    [node] = own_cluster(1).start().nodes
+    client = connect(node)
+    client.publisher(client.create("intact")).store(b"a")
+    fill(client.publisher(client.create("corrupt")), 18)
+    eventually(lambda: segment_bytes(node) > 16 * MB, "the messages are in segment files")
+    client.close()
+    node.stop()
+    largest = max(node.data_path.glob("**/streams/*/*.segment"), key=lambda path: path.stat().st_size)
+    largest.with_suffix(".index").unlink()
+    node.start()
+    node.wait_ready()
+    assert "a stream has lost a segment" in node.log_path.read_text()
+    client = connect(node)
+    assert client.subscribe("intact").take(1) == [b"a"]
+    client.delete("corrupt")
+    eventually(lambda: segment_bytes(node) < MB, "the disk space is freed")
 
 
 class Sample:
@@ -165,6 +208,9 @@ def test_a_follower_catches_up_from_a_snapshot_and_can_lead(own_cluster, connect
     leader = cluster.leader_of(stream)
     behind, spare = (node for node in cluster.nodes if node is not leader)
     client = connect(leader)
+    idle_end = fill(client.publisher(client.create("idle")), 18)
+    eventually(lambda: segment_bytes(behind) > 16 * MB, "the follower has segment files")
+    idle_inodes = segment_inodes(behind)
     publisher = client.publisher(stream, "p")
     fill(publisher, 2)
     reader = connect(behind)
@@ -178,6 +224,9 @@ def test_a_follower_catches_up_from_a_snapshot_and_can_lead(own_cluster, connect
     behind.wait_ready()
     eventually(lambda: first_offset(client, stream) == end - 450, "nine chunks remain")
     assert_filled(connect(behind), stream, end - 450, end)
+    # The follower keeps the segment files that it had, and does not receive them again.
+    assert_filled(connect(behind), "idle", 0, idle_end)
+    assert idle_inodes <= segment_inodes(behind)
 
     # Only `behind` survives with the last message, so it must win the election.
     spare.kill()

@@ -15,6 +15,15 @@ def test_creating_a_stream_again_is_refused(client, other, name):
         other.create(stream, max_age="2h")
 
 
+def test_max_age_is_compared_as_a_duration(client, other, name):
+    """Client libraries send seconds, whichever unit the stream was created with."""
+    stream = client.create(name(), max_age="1h")
+    with refused(Code.STREAM_EXISTS):
+        other.create(stream, max_age="3600s")
+    with refused(Code.PRECONDITION_FAILED):
+        other.create(stream, max_age="3601s")
+
+
 def test_a_stream_is_a_queue_with_arguments(client, api, name):
     """Statement 8."""
     sizes = {
