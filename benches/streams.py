@@ -37,7 +37,7 @@ from streams_brokers import (
     warren,
 )
 
-BROKERS, LOADS = ["warren", "rabbitmq"], ["publish", "replay", "latency"]
+BROKERS, LOADS = ["warren", "rabbitmq"], ["latency", "publish", "replay"]
 REPLAY_CONSUMERS = (1, 10)
 # The size of the replayed stream per second of --seconds. By default, three replicas fit in the page cache.
 REPLAY_BYTES_PER_SECOND = 200e6

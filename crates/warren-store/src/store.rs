@@ -178,7 +178,7 @@ impl Store {
         core.failure.check()?;
         let key = keys::blob(name);
         let mut batch = WriteBatch::default();
-        batch.put_cf(core.rocks.state()?, &key, checksum::seal(&key, bytes));
+        batch.put_cf(&core.rocks.state()?, &key, checksum::seal(&key, bytes));
         let _one_at_a_time = self.0.checkpoint.lock();
         core.failure.record_result(core.rocks.write_state(batch).and_then(|()| core.rocks.flush_state()))
     }
@@ -229,7 +229,7 @@ impl Store {
                 Content::Blob { name, bytes } => {
                     let key = keys::blob(&name);
                     let mut batch = WriteBatch::default();
-                    batch.put_cf(core.rocks.state()?, &key, checksum::seal(&key, &bytes));
+                    batch.put_cf(&core.rocks.state()?, &key, checksum::seal(&key, &bytes));
                     (batch, None)
                 }
             };
@@ -431,7 +431,7 @@ pub(crate) fn open_wal(
         }
         None => {
             let mut batch = WriteBatch::default();
-            batch.put_cf(rocks.state()?, &key, checksum::seal(&key, &wal.id().to_le_bytes()));
+            batch.put_cf(&rocks.state()?, &key, checksum::seal(&key, &wal.id().to_le_bytes()));
             rocks.write_state(batch).and_then(|()| rocks.flush_state())?;
         }
     }

@@ -360,7 +360,10 @@ impl HostTask {
                     }
                 }
                 Wakeup::Timer => {}
-                Wakeup::Tick => self.tick(),
+                Wakeup::Tick => {
+                    self.loader.tick();
+                    self.tick();
+                }
             }
             self.finish_turn();
         }

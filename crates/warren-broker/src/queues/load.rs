@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use warren_message::chunk::split_chunk;
 use warren_proto::shard::StoredMessage;
@@ -13,6 +14,9 @@ use warren_types::{MessageFormat, Position, QueueId};
 const SPLIT_MIN_MESSAGES: usize = 512;
 /// The number of readers per host for which the surplus is kept.
 const READERS_MAX: usize = 8;
+/// The most that is kept for one reader, and for how many of the host's ticks.
+const SURPLUS_MAX_BYTES: usize = 1 << 20;
+const SURPLUS_TICKS: u8 = 20;
 
 /// Messages that were split off beyond what a reader asked for.
 struct Surplus {
@@ -20,6 +24,7 @@ struct Surplus {
     /// The position after which the reader's next load is expected to start.
     after: Position,
     messages: Vec<StoredMessage>,
+    ticks_left: u8,
 }
 
 /// Loads messages for one host.
@@ -51,15 +56,24 @@ impl MessageLoader {
             let end = loaded
                 .last()
                 .map_or(after, |last| Position(last.position.0 + u64::from(last.message.records()) - 1));
-            let messages = split(loaded, after, max_messages.max(SPLIT_MIN_MESSAGES), max_bytes);
+            let mut messages = split(loaded, after, max_messages.max(SPLIT_MIN_MESSAGES), max_bytes);
             // A batch that cannot be unpacked yields no messages, but only the end may give an empty result.
             if is_end || !messages.is_empty() {
+                detach_surplus(&mut messages, max_messages.max(1));
                 let messages = self.keep_surplus(queue, messages, max_messages);
                 let is_end = is_end && messages.last().is_none_or(|last| last.position == end);
                 return Ok((messages, is_end));
             }
             after = end;
         }
+    }
+
+    /// Drops the surplus of readers that have not come back.
+    pub(super) fn tick(&self) {
+        self.0.lock().retain_mut(|surplus| {
+            surplus.ticks_left -= 1;
+            surplus.ticks_left > 0
+        });
     }
 
     fn take_surplus(&self, queue: QueueId, after: Position) -> Option<Vec<StoredMessage>> {
@@ -78,7 +92,12 @@ impl MessageLoader {
         if let Some(last) = messages.last().filter(|_| !surplus.is_empty()) {
             let mut kept = self.0.lock();
             kept.truncate(READERS_MAX - 1);
-            kept.push_front(Surplus { queue, after: last.position, messages: surplus });
+            kept.push_front(Surplus {
+                queue,
+                after: last.position,
+                messages: surplus,
+                ticks_left: SURPLUS_TICKS,
+            });
         }
         messages
     }
@@ -111,4 +130,19 @@ fn split(
         }
     }
     messages
+}
+
+/// Limits the messages after the first `wanted`, and copies their bodies, which would keep a whole batch in memory.
+fn detach_surplus(messages: &mut Vec<StoredMessage>, wanted: usize) {
+    let (mut count, mut bytes) = (wanted, 0);
+    for stored in messages.iter_mut().skip(wanted) {
+        bytes += stored.message.size();
+        if bytes > SURPLUS_MAX_BYTES {
+            break;
+        }
+        stored.message.body = Bytes::copy_from_slice(&stored.message.body);
+        stored.message.routing_key = stored.message.routing_key.detached();
+        count += 1;
+    }
+    messages.truncate(count);
 }

@@ -18,6 +18,8 @@ const READ_MESSAGES: usize = 4096;
 const INLINE_BYTES: usize = 64 << 10;
 /// The size below which a chunk is copied out of the buffer that it was read into.
 const COPIED_MAX_BYTES: usize = 4 << 10;
+/// The read size from which chunks may stay in their file. Only a client that keeps up gets such large reads.
+const LOCATED_MIN_READ_BYTES: usize = 256 << 10;
 /// Chunks that stay in their file take no memory, so a read may cover this many times as much.
 const LOCATED_FACTOR: usize = 4;
 
@@ -66,7 +68,7 @@ pub(super) async fn read(
     }
     let (replica, options) = (replica.clone(), options.clone());
     let read = blocking(move || {
-        if options.accepts_files {
+        if options.accepts_files && max_bytes >= LOCATED_MIN_READ_BYTES {
             read.add_located(replica.locate_chunks(queue, after, max_bytes * LOCATED_FACTOR), &options);
         }
         if read.next == offset {

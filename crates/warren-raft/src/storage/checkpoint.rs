@@ -114,7 +114,8 @@ pub(crate) async fn write_checkpoint(shared: &Shared, reason: Reason) -> Result<
         for (group, target) in targets {
             match group.machine.checkpoint_part(target, &mut budget)? {
                 Some((part, progress)) => {
-                    if part.purge_up_to() < target.min(progress.index()) && !part.is_out_of_space() {
+                    let is_short = part.purge_up_to() < target.min(progress.index());
+                    if part.has_more() || (is_short && !part.is_out_of_space()) {
                         moved = MoveOutcome::Part;
                     }
                     let purge = target.min(part.purge_up_to()).min(progress.index());

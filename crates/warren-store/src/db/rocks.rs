@@ -1,16 +1,28 @@
 //! The node's RocksDB options, and the few calls that the rest of the crate needs.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use parking_lot::Mutex;
 use rocksdb::{
-    BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily, ColumnFamilyDescriptor,
-    CompactOptions, DB, DBCompressionType, LogLevel, Options, ReadOptions, WriteBatch, WriteOptions,
+    BlockBasedOptions, BottommostLevelCompaction, BoundColumnFamily, Cache, ColumnFamilyDescriptor,
+    CompactOptions, DBCompressionType, DBWithThreadMode, LogLevel, MultiThreaded, Options, ReadOptions,
+    WriteBatch, WriteOptions,
 };
 
 use crate::{StoreError, StoreOptions, simulated};
 
 const STATE: &str = "state";
+/// An empty column family that exists once a checkpoint includes a stream. It keeps releases without segments from
+/// opening the database. They would ignore the streams and reuse their offsets, and a marker that they took for
+/// corruption would make them discard the store.
+const STREAMS_MARKER: &str = "streams_need_log_format_5";
+
+/// A database to which a column family can be added while it is shared.
+pub(crate) type Db = DBWithThreadMode<MultiThreaded>;
+/// A handle to a column family.
+pub(crate) type Family<'a> = Arc<BoundColumnFamily<'a>>;
 
 /// Target size of a blob file. A single body that exceeds it produces a larger file.
 const BLOB_FILE_BYTES: u64 = 64 << 20;
@@ -41,7 +53,8 @@ fn files_to_copy(files: u64, live: u64, free: u64) -> u64 {
 
 /// The node's RocksDB instance.
 pub(crate) struct Rocks {
-    db: DB,
+    db: Db,
+    has_streams: Mutex<bool>,
     /// Whether there may be deleted bodies that the reclaimer has not counted. These come from before the
     /// last restart, from state that a snapshot replaced, or from an aborted snapshot.
     pub(crate) has_uncounted_garbage: AtomicBool,
@@ -50,9 +63,9 @@ pub(crate) struct Rocks {
 impl Rocks {
     pub(crate) fn open(dir: &Path, options: &StoreOptions) -> Result<Self, StoreError> {
         let cache = Cache::new_lru_cache(options.cache_bytes);
-        let families = [ColumnFamilyDescriptor::new(STATE, state_options(options, &cache))];
+        let mut families = vec![ColumnFamilyDescriptor::new(STATE, state_options(options, &cache))];
         let known = if std::fs::exists(dir.join("CURRENT")).unwrap_or(true) {
-            DB::list_cf(&database_options(options), dir).map_err(StoreError::disk("open the database"))?
+            Db::list_cf(&database_options(options), dir).map_err(StoreError::disk("open the database"))?
         } else {
             Vec::new()
         };
@@ -60,22 +73,37 @@ impl Rocks {
             let reason = "it was written by an early build that kept the log in RocksDB".to_owned();
             return Err(StoreError::Disk { what: "open the database", reason });
         }
-        let db = DB::open_cf_descriptors(&database_options(options), dir, families)
+        let has_streams = known.iter().any(|family| family == STREAMS_MARKER);
+        families.extend(has_streams.then(|| ColumnFamilyDescriptor::new(STREAMS_MARKER, Options::default())));
+        let db = Db::open_cf_descriptors(&database_options(options), dir, families)
             .map_err(StoreError::disk("open the database"))?;
-        let rocks = Self { db, has_uncounted_garbage: AtomicBool::new(true) };
+        let rocks =
+            Self { db, has_streams: Mutex::new(has_streams), has_uncounted_garbage: AtomicBool::new(true) };
         rocks.state()?;
         Ok(rocks)
     }
 
-    pub(crate) fn db(&self) -> &DB {
+    /// Durably marks the database as one that has streams; see [`STREAMS_MARKER`].
+    pub(crate) fn mark_streams(&self) -> Result<(), StoreError> {
+        let mut has_streams = self.has_streams.lock();
+        if !*has_streams {
+            self.db
+                .create_cf(STREAMS_MARKER, &Options::default())
+                .map_err(StoreError::disk("mark the database"))?;
+            *has_streams = true;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn db(&self) -> &Db {
         &self.db
     }
 
-    pub(crate) fn state(&self) -> Result<&ColumnFamily, StoreError> {
+    pub(crate) fn state(&self) -> Result<Family<'_>, StoreError> {
         self.family(STATE)
     }
 
-    fn family(&self, name: &str) -> Result<&ColumnFamily, StoreError> {
+    fn family(&self, name: &str) -> Result<Family<'_>, StoreError> {
         self.db
             .cf_handle(name)
             .ok_or_else(|| StoreError::Disk { what: "find a column family", reason: name.to_owned() })
@@ -90,7 +118,7 @@ impl Rocks {
     }
 
     pub(crate) fn flush_state(&self) -> Result<(), StoreError> {
-        self.db.flush_cf(self.state()?).map_err(StoreError::disk("flush the state"))
+        self.db.flush_cf(&self.state()?).map_err(StoreError::disk("flush the state"))
     }
 
     /// Returns the size of the memtables, in bytes.
@@ -149,7 +177,7 @@ impl Rocks {
         let mut options = CompactOptions::default();
         // Without this option the last level, where the deleted keys are, would be left out.
         options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
-        self.db.compact_range_cf_opt(self.state()?, None::<&[u8]>, None::<&[u8]>, &options);
+        self.db.compact_range_cf_opt(&self.state()?, None::<&[u8]>, None::<&[u8]>, &options);
         Ok(())
     }
 
@@ -162,17 +190,17 @@ impl Rocks {
         let on = if oldest > 0 { "true" } else { "false" };
         let options =
             [("enable_blob_garbage_collection", on), ("blob_garbage_collection_age_cutoff", cutoff.as_str())];
-        let set = self.db.set_options_cf(self.state()?, &options);
+        let set = self.db.set_options_cf(&self.state()?, &options);
         set.map_err(StoreError::disk("set the compaction options"))
     }
 
     fn number(&self, property: &str) -> Result<u64, StoreError> {
-        let number = self.db.property_int_value_cf(self.state()?, property);
+        let number = self.db.property_int_value_cf(&self.state()?, property);
         Ok(number.map_err(StoreError::disk("query the database size"))?.unwrap_or_default())
     }
 
     pub(crate) fn get_state(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.db.get_cf(self.state()?, key).map_err(StoreError::disk("read the state"))
+        self.db.get_cf(&self.state()?, key).map_err(StoreError::disk("read the state"))
     }
 }
 
@@ -271,16 +299,16 @@ mod tests {
     /// Creates eight files of 16 bodies each, and deletes all but every `keep_every`th body.
     fn mostly_consumed(dir: &Path, body: &[u8], keep_every: u32) -> Rocks {
         let rocks = Rocks::open(dir, &StoreOptions::default()).unwrap();
-        let write = |change: &dyn Fn(&mut WriteBatch, &ColumnFamily, u32), numbers: std::ops::Range<u32>| {
+        let write = |change: &dyn Fn(&mut WriteBatch, &Family<'_>, u32), numbers: std::ops::Range<u32>| {
             let mut batch = WriteBatch::default();
-            numbers.for_each(|number| change(&mut batch, rocks.state().unwrap(), number));
+            numbers.for_each(|number| change(&mut batch, &rocks.state().unwrap(), number));
             rocks.write_state(batch).unwrap();
             rocks.flush_state().unwrap();
         };
         for file in 0..8 {
             write(&|batch, state, number| batch.put_cf(state, key(number), body), file * 16..(file + 1) * 16);
         }
-        let remove = |batch: &mut WriteBatch, state: &ColumnFamily, number: u32| {
+        let remove = |batch: &mut WriteBatch, state: &Family<'_>, number: u32| {
             if !number.is_multiple_of(keep_every) {
                 batch.delete_cf(state, key(number));
             }

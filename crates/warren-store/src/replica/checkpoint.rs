@@ -10,7 +10,7 @@ use warren_types::{GroupId, LogIndex, QueueId, Term};
 use crate::StoreError;
 use crate::db::checksum;
 use crate::db::keys::{self, KeySpace};
-use crate::db::rocks::Rocks;
+use crate::db::rocks::{Family, Rocks};
 use crate::db::values::{self, Progress};
 use crate::replica::body::Body;
 use crate::replica::segment_store::Write;
@@ -29,6 +29,7 @@ pub struct CheckpointPart {
     pub(crate) content: Content,
     pub(crate) progress: Progress,
     pub(crate) is_out_of_space: bool,
+    pub(crate) has_more: bool,
 }
 
 pub(crate) enum Content {
@@ -62,6 +63,7 @@ impl CheckpointPart {
             content: Content::Replica { batch, space, replica, freed, unneeded },
             progress,
             is_out_of_space: false,
+            has_more: false,
         }
     }
 
@@ -83,6 +85,7 @@ impl CheckpointPart {
             content: Content::Blob { name: name.to_owned(), bytes },
             progress,
             is_out_of_space: false,
+            has_more: false,
         }
     }
 
@@ -96,6 +99,12 @@ impl CheckpointPart {
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         self.progress.applied
+    }
+
+    /// Returns whether streams have more messages in the log than one checkpoint moves.
+    #[must_use]
+    pub fn has_more(&self) -> bool {
+        self.has_more
     }
 
     /// Returns whether messages of streams stay in the log because the disk has no room for them.
@@ -123,7 +132,7 @@ impl std::fmt::Debug for CheckpointPart {
 /// Builds a RocksDB write batch from the changes to one key generation of a shard.
 pub(crate) struct BatchBuilder<'a> {
     rocks: &'a Rocks,
-    family: &'a rocksdb::ColumnFamily,
+    family: Family<'a>,
     batch: WriteBatch,
     space: KeySpace,
 }
@@ -143,10 +152,10 @@ impl<'a> BatchBuilder<'a> {
         let space = self.space;
         match change {
             Change::DropQueue { queue } => {
-                self.batch.delete_cf(self.family, space.queue(*queue));
+                self.batch.delete_cf(&self.family, space.queue(*queue));
                 for kind in *b"RM" {
                     let (from, to) = space.prefix_range(kind, queue.0);
-                    self.batch.delete_range_cf(self.family, from, to);
+                    self.batch.delete_range_cf(&self.family, from, to);
                 }
             }
             Change::PutQueue { queue, meta } => {
@@ -157,22 +166,22 @@ impl<'a> BatchBuilder<'a> {
             }
             Change::DeleteRuns { queue, first, last, runs } => {
                 if *runs == 1 {
-                    self.batch.delete_cf(self.family, space.run(*queue, *first));
+                    self.batch.delete_cf(&self.family, space.run(*queue, *first));
                 } else {
                     let (from, to) = (space.run(*queue, *first), space.run(*queue, last.saturating_add(1)));
-                    self.batch.delete_range_cf(self.family, from, to);
+                    self.batch.delete_range_cf(&self.family, from, to);
                 }
             }
             Change::FreeMessages { queue, first, last } => self.free(*queue, *first, *last),
             Change::FreeEntry { entry } => {
                 let (from, to) = space.prefix_range(b'S', *entry);
-                self.batch.delete_range_cf(self.family, from, to);
+                self.batch.delete_range_cf(&self.family, from, to);
             }
             Change::PutSession { session, last_seq, refused } => {
                 self.put(&space.session(*session), &values::encode_session(*last_seq, refused));
             }
             Change::DeleteSession { session } => {
-                self.batch.delete_cf(self.family, space.session(*session));
+                self.batch.delete_cf(&self.family, space.session(*session));
             }
         }
     }
@@ -181,7 +190,7 @@ impl<'a> BatchBuilder<'a> {
         for (key, value) in writes {
             match value {
                 Some(value) => self.put(&key, &value),
-                None => self.batch.delete_cf(self.family, key),
+                None => self.batch.delete_cf(&self.family, key),
             }
         }
     }
@@ -198,7 +207,7 @@ impl<'a> BatchBuilder<'a> {
     }
 
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) {
-        self.batch.put_cf(self.family, key, checksum::seal(key, value));
+        self.batch.put_cf(&self.family, key, checksum::seal(key, value));
     }
 
     /// Writes the collected changes without flushing them, and starts a new batch.
@@ -209,11 +218,11 @@ impl<'a> BatchBuilder<'a> {
     fn free(&mut self, queue: QueueId, first: u64, last: u64) {
         if last - first < POINT_DELETES_MAX {
             for position in first..=last {
-                self.batch.delete_cf(self.family, self.space.message(queue, position));
+                self.batch.delete_cf(&self.family, self.space.message(queue, position));
             }
         } else {
             let to = self.space.message(queue, last.saturating_add(1));
-            self.batch.delete_range_cf(self.family, self.space.message(queue, first), to);
+            self.batch.delete_range_cf(&self.family, self.space.message(queue, first), to);
         }
     }
 }
@@ -226,6 +235,6 @@ pub(crate) fn put_progress(
     progress: &Progress,
 ) -> Result<(), StoreError> {
     let key = keys::applied(group);
-    batch.put_cf(rocks.state()?, key, checksum::seal(&key, &progress.encode()));
+    batch.put_cf(&rocks.state()?, key, checksum::seal(&key, &progress.encode()));
     Ok(())
 }

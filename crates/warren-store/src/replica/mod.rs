@@ -323,6 +323,7 @@ impl Replica {
         };
         let left_from = if flush.has_runs() { flush.limit(self.0.rocks.free_bytes()) } else { None };
         let is_out_of_space = left_from.is_some() && !flush.has_runs();
+        let has_more = left_from.is_some() && !is_out_of_space;
         up_to = left_from.map_or(up_to, |entry| up_to.min(entry - 1).max(moved));
         let flushed = flush.run(&self.0.directory, |entry| self.0.read_entry(entry));
         // The log is read without the lock. Messages that are settled in the meantime are skipped
@@ -360,6 +361,11 @@ impl Replica {
                 flushed.iter().flatten().for_each(|flushed| flushed.discard());
             }
             let stream_changes = segments.take_changes(state, *space);
+            if has_more {
+                state.changed_streams.extend(
+                    state.streams.iter().filter(|(_, stream)| !stream.logged.is_empty()).map(|(id, _)| *id),
+                );
+            }
             let changes = locked.state.take_changes();
             locked.state.set_moved(up_to);
             locked.outstanding = true;
@@ -375,6 +381,9 @@ impl Replica {
         // The changes were collected under the lock, and are copied after releasing it.
         let mut part = BatchBuilder::new(&self.0.rocks, space)?;
         part.changes(&changes);
+        if !stream_writes.is_empty() {
+            self.0.rocks.mark_streams()?;
+        }
         part.stream_writes(stream_writes);
         for ((unmoved, messages), live) in entries.iter().zip(&live) {
             body::bodies(unmoved.entry, live, messages, |body| {
@@ -384,6 +393,7 @@ impl Replica {
         }
         Ok(CheckpointPart {
             is_out_of_space,
+            has_more,
             ..CheckpointPart::replica(part, progress, Arc::clone(&self.0), freed, unneeded)
         })
     }
@@ -426,7 +436,7 @@ impl Replica {
         let count = |kind: u8| {
             let rocks = &self.0.rocks;
             let options = scan(space.kind(kind), space.kind(kind + 1));
-            let mut stored = rocks.db().raw_iterator_cf_opt(rocks.state()?, options);
+            let mut stored = rocks.db().raw_iterator_cf_opt(&rocks.state()?, options);
             stored.seek_to_first();
             let mut count = 0;
             while stored.valid() {

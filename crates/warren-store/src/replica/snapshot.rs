@@ -21,7 +21,7 @@ use warren_types::{GroupId, LogIndex, QueueId, Term};
 use self::chunks::{ChunkWriter, HEADER, StopReason};
 use self::streams::{FrozenEntries, StreamsPart};
 use crate::db::keys::{self, KeySpace};
-use crate::db::rocks::scan;
+use crate::db::rocks::{Db, scan};
 use crate::db::{checksum, values};
 use crate::replica::body::{self, Body};
 use crate::replica::segment_store::{HeldRange, SegmentStore};
@@ -127,7 +127,7 @@ struct FrozenReplica<'a> {
     space: KeySpace,
     /// The highest log index whose bodies have been moved to the message store.
     moved: u64,
-    disk: rocksdb::SnapshotWithThreadMode<'a, rocksdb::DB>,
+    disk: rocksdb::SnapshotWithThreadMode<'a, Db>,
     entries: FrozenEntries,
 }
 
@@ -237,7 +237,7 @@ impl FrozenReplica<'_> {
     fn send_moved(&self, kind: u8, chunks: &mut ChunkWriter) -> Result<(), StopReason> {
         let family = self.replica.rocks.state()?;
         let options = scan(self.space.kind(kind), self.space.kind(kind + 1));
-        let mut stored = self.disk.raw_iterator_cf_opt(family, options);
+        let mut stored = self.disk.raw_iterator_cf_opt(&family, options);
         stored.seek_to_first();
         while let Some((key, sealed)) = stored.item() {
             if self.is_needed(kind, key) {

@@ -15,7 +15,7 @@ use crate::db::keys::{self, KeySpace};
 use crate::db::rocks::{Rocks, scan};
 use crate::db::values::{self, Progress};
 use crate::replica::body;
-use crate::replica::segment_store::{Flush, STREAMS_MARKER, SegmentStore};
+use crate::replica::segment_store::{Flush, SegmentStore};
 use crate::segments::{Appender, Segment, SegmentDirectory};
 use crate::shard::{Restore, ShardState};
 use crate::{GroupLog, StoreError};
@@ -217,7 +217,7 @@ pub(crate) fn read_state(
     let mut restore = Restore::new(progress.applied, progress.term, progress.moved);
     for kind in *b"QRN" {
         let options = scan(space.kind(kind), space.kind(kind + 1));
-        let mut stored = rocks.db().raw_iterator_cf_opt(rocks.state()?, options);
+        let mut stored = rocks.db().raw_iterator_cf_opt(&rocks.state()?, options);
         stored.seek_to_first();
         while let Some((key, sealed)) = stored.item() {
             let value = checksum::unseal(key, sealed);
@@ -235,7 +235,6 @@ pub(crate) fn read_state(
 fn restore_one(restore: &mut Restore, kind: u8, key: &[u8], value: &[u8]) -> Option<bool> {
     let number = keys::first_number(key)?;
     match kind {
-        b'Q' if (QueueId(number), value) == STREAMS_MARKER => Some(true),
         b'Q' => Some(restore.queue(QueueId(number), values::decode_queue(value)?)),
         b'R' => {
             let stored = values::decode_run(keys::last_number(key)?, value)?;
@@ -260,14 +259,14 @@ fn remove_other_generations(rocks: &Rocks, space: KeySpace) -> Result<(), StoreE
         }
         let has_garbage = {
             let options = scan(from.clone(), to.clone());
-            let mut stored = rocks.db().raw_iterator_cf_opt(rocks.state()?, options);
+            let mut stored = rocks.db().raw_iterator_cf_opt(&rocks.state()?, options);
             stored.seek_to_first();
             stored.status().map_err(StoreError::disk("read the state"))?;
             stored.valid()
         };
         if has_garbage {
             let mut batch = rocksdb::WriteBatch::default();
-            batch.delete_range_cf(rocks.state()?, from, to);
+            batch.delete_range_cf(&rocks.state()?, from, to);
             rocks.write_state(batch)?;
         }
     }

@@ -132,7 +132,7 @@ impl SegmentDirectory {
 
     /// Makes all files durable, along with everything else on their file system.
     pub(crate) fn sync_file_system(&self) -> Result<(), StoreError> {
-        if simulated::is_on() {
+        if simulated::is_on() || !self.path.exists() {
             return Ok(());
         }
         let synced = File::open(&self.path).and_then(|directory| Ok(rustix::fs::syncfs(directory)?));

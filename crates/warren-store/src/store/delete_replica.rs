@@ -60,9 +60,9 @@ impl Store {
             let key = keys::blob(&name(shard));
             let space = |generation| KeySpace { shard, generation };
             let mut batch = WriteBatch::default();
-            batch.put_cf(state, &key, checksum::seal(&key, &[&[STAGE_FINISHED], &guard[..]].concat()));
-            batch.delete_cf(state, keys::applied(GroupId::from(shard)));
-            batch.delete_range_cf(state, space(1).start(), space(u32::MAX).start());
+            batch.put_cf(&state, &key, checksum::seal(&key, &[&[STAGE_FINISHED], &guard[..]].concat()));
+            batch.delete_cf(&state, keys::applied(GroupId::from(shard)));
+            batch.delete_range_cf(&state, space(1).start(), space(u32::MAX).start());
             core.failure
                 .record_result(core.rocks.write_state(batch).and_then(|()| core.rocks.flush_state()))?;
             let replica = self.0.replicas.lock().remove(&shard);

@@ -186,7 +186,9 @@ impl Machine {
         out: &mut BytesMut,
         has_capacity: bool,
     ) -> Result<(), Pause> {
-        if self.is_waiting() || (self.request.is_some() && !self.may_pass_request(input)) {
+        if self.is_waiting()
+            || (self.stage == Stage::Open && self.request.is_some() && !self.may_pass_request(input))
+        {
             return Err(Pause::Broker);
         }
         if out.len() >= RESPONSES_MAX_BYTES {

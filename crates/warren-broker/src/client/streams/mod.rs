@@ -40,6 +40,7 @@ const OUTBOX_MAX: usize = 4096;
 pub struct StreamClient {
     client: Client,
     request: Option<Task<Result<Outcome, Refusal>>>,
+    is_sequence_query: bool,
     /// Each publisher's stream.
     publishers: BTreeMap<u8, Arc<QueueSpec>>,
     subscriptions: Subscriptions,
@@ -60,6 +61,7 @@ impl StreamClient {
             subscriptions: Subscriptions::new(Arc::clone(broker), Arc::clone(&listing)),
             client,
             request: None,
+            is_sequence_query: false,
             publishers: BTreeMap::new(),
             listing,
             next_check: None,
@@ -119,7 +121,10 @@ impl StreamClient {
             // A request or a handover must not overtake the chunks and offsets that came before it.
             let is_routed =
                 self.client.flush(&mut self.client_events) && self.client.scheduler.backlog.is_empty();
-            let is_sent = is_routed || (self.client.is_blocked() && self.client.outbox.is_empty());
+            // Only a producer's sequence depends on the chunks that an alarm holds back.
+            let may_overtake =
+                self.client.is_blocked() && self.client.outbox.is_empty() && !self.is_sequence_query;
+            let is_sent = is_routed || may_overtake;
             let is_held_back = !self.client.outbox.is_empty() && self.client.is_blocked();
             if self.client.outbox.is_empty() {
                 self.subscriptions.hand_over();
@@ -183,6 +188,7 @@ impl StreamClient {
 
     fn start_request(&mut self, request: StreamRequest) {
         let caller = self.client.caller.clone();
+        self.is_sequence_query = matches!(request, StreamRequest::QueryPublisherSequence { .. });
         self.request = Some(match request {
             StreamRequest::UpdateSecret(credentials) => {
                 let attempt = self.client.authenticate(credentials);

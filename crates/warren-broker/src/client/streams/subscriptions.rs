@@ -13,7 +13,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 use warren_proto::stream::{Consumer, Property};
 use warren_types::QueueSpec;
-use warren_types::stream::{ChunkFilter, DeliveredChunk, StreamEvent, StreamOffset};
+use warren_types::stream::{ChunkFilter, DeliveredChunk, Payload, StreamEvent, StreamOffset};
 
 use super::outcome::NewSubscription;
 use crate::context::Broker;
@@ -24,6 +24,8 @@ use crate::streams::status::resolve;
 
 /// The size of the chunks that are passed to the connection at a time.
 const DELIVERY_BYTES: usize = 1 << 20;
+/// How long undelivered chunks may keep their file open, which retention then cannot free. They are read again into memory.
+const FILE_HOLD_MAX: Duration = Duration::from_secs(5);
 /// The capacity of the channel from the subscriptions' tasks.
 const UPDATES_MAX: usize = 32;
 /// The delay before an activated consumer's offset is looked up again.
@@ -56,12 +58,14 @@ impl TaskSender {
 enum Change {
     Read(Read),
     Active(bool),
+    /// The chunks of the last read, which are in a file, have not been delivered for a while.
+    Stalled,
 }
 
 struct Subscription {
     spec: Arc<QueueSpec>,
     filter: Option<ChunkFilter>,
-    /// Where the client asked to start, and the offset that this gave when it subscribed.
+    /// Where the client asked to start, and the offset at which a reader without another one starts.
     start: StreamOffset,
     first_offset: u64,
     credit: u64,
@@ -235,6 +239,14 @@ impl Subscriptions {
                 (reading.chunks, reading.next, reading.last_chunk) = (chunks.into(), next, last_chunk);
                 reading.advance(&self.listing, id, |_| {});
             }
+            Change::Stalled => {
+                let reading = subscription.reading.as_ref().filter(|reading| reading.task == task);
+                if let Some(chunk) = reading.and_then(|reading| reading.chunks.front()) {
+                    subscription.first_offset = chunk.offset;
+                    self.stop_reading(id);
+                    self.start_reading(id, None);
+                }
+            }
             Change::Active(is_chosen) => {
                 let Some(group) = subscription.group.as_mut().filter(|group| group.task == task) else {
                     return;
@@ -286,7 +298,7 @@ impl Subscriptions {
         }
     }
 
-    /// Starts reading at `offset`, or else at the one that was found when the client subscribed.
+    /// Starts reading at `offset`, or else at the subscription's `first_offset`.
     fn start_reading(&mut self, id: u8, offset: Option<StreamOffset>) {
         let (sender, resume) = (self.new_task(id), Arc::new(Notify::new()));
         let task = sender.task;
@@ -306,8 +318,15 @@ impl Subscriptions {
             let mut reader = Reader::new(broker, spec, first, options);
             let mut read = Read { next: first, ..Read::default() };
             loop {
+                let has_files =
+                    read.chunks.first().is_some_and(|chunk| matches!(chunk.data, Payload::File(_)));
                 sender.send(Change::Read(read)).await;
-                resumed.notified().await;
+                if !has_files {
+                    resumed.notified().await;
+                } else if tokio::time::timeout(FILE_HOLD_MAX, resumed.notified()).await.is_err() {
+                    sender.send(Change::Stalled).await;
+                    resumed.notified().await;
+                }
                 read = reader.next().await;
             }
         }));

@@ -16,10 +16,6 @@ use crate::segments::{Segment, SegmentDirectory};
 use crate::shard::{ShardState, Stream, StreamMeta};
 use crate::simulated::{InjectedBug, is_bug_injected};
 
-/// A queue id that is never assigned, and a value that is not a queue's. A shard with streams stores this pair, so that a
-/// release without segments refuses the store. It would otherwise ignore the streams, and reuse their offsets.
-pub(crate) const STREAMS_MARKER: (QueueId, &[u8]) = (QueueId(0), b"streams");
-
 /// A key with its new value, or with `None` if it must be deleted.
 pub(crate) type Write = (Vec<u8>, Option<Vec<u8>>);
 
@@ -71,7 +67,7 @@ impl SegmentStore {
             Some(())
         };
         let mut stored =
-            rocks.db().raw_iterator_cf_opt(rocks.state()?, scan(space.kind(b'T'), space.kind(b'V')));
+            rocks.db().raw_iterator_cf_opt(&rocks.state()?, scan(space.kind(b'T'), space.kind(b'V')));
         stored.seek_to_first();
         while let Some((key, sealed)) = stored.item() {
             let group = GroupId::from(space.shard);
@@ -146,10 +142,6 @@ impl SegmentStore {
         space: KeySpace,
     ) -> (Vec<Write>, Vec<Segment>) {
         let mut writes = Vec::new();
-        if !state.changed_streams.is_empty() {
-            let (queue, marker) = STREAMS_MARKER;
-            writes.push((space.queue(queue), (!state.streams.is_empty()).then(|| marker.to_vec())));
-        }
         for queue in std::mem::take(&mut state.changed_streams) {
             self.release(queue, state.streams.get(&queue));
             let Some(stream) = state.streams.get_mut(&queue) else {

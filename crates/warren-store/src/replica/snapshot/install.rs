@@ -13,8 +13,8 @@ use crate::StoreError;
 use crate::db::keys::KeySpace;
 use crate::db::values::{self, Progress};
 use crate::replica::checkpoint::{BatchBuilder, put_progress};
+use crate::replica::segment_store::SegmentStore;
 use crate::replica::segment_store::values::{decode_meta, encode_stream};
-use crate::replica::segment_store::{STREAMS_MARKER, SegmentStore};
 use crate::replica::state::{Inner, LockedState, read_state};
 use crate::segments::{Appender, Frame, Segment};
 use crate::shard::StreamMeta;
@@ -120,6 +120,10 @@ impl SnapshotWriter {
         };
         let mut state = read_state(&replica.rocks, self.space, &progress)?;
         let segments = SegmentStore::load(&replica.rocks, self.space, &replica.directory, &mut state)?;
+        if !state.streams.is_empty() {
+            replica.rocks.mark_streams()?;
+            replica.directory.sync_file_system()?;
+        }
         let _one_at_a_time = replica.checkpoint.lock();
         let switched = self.switch(&progress).and_then(|()| replica.rocks.flush_state());
         replica.log.failure().record_result(switched)?;
@@ -141,7 +145,7 @@ impl SnapshotWriter {
         let replica = &self.replica;
         let old = replica.locked.lock().space;
         let mut batch = rocksdb::WriteBatch::default();
-        batch.delete_range_cf(replica.rocks.state()?, old.start(), old.end());
+        batch.delete_range_cf(&replica.rocks.state()?, old.start(), old.end());
         put_progress(&replica.rocks, &mut batch, GroupId::from(old.shard), progress)?;
         // RocksDB retries a failed flush by itself, so the batch may still reach the disk. The data
         // that it refers to must therefore be kept.
@@ -242,17 +246,14 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Syncs the segments of the stream that came last, and buffers its state, which lists them.
+    /// Writes the segments of the stream that came last, and buffers its state, which lists them.
     fn finish_stream(&mut self) -> Result<(), StoreError> {
         let Some((queue, meta, mut appender)) = self.stream.take() else { return Ok(()) };
         appender.write()?;
-        appender.sync()?;
-        self.replica.directory.sync()?;
         let mut segments = std::mem::take(&mut self.kept);
         segments.extend(appender.finish());
         let value = encode_stream(&meta, &segments, std::iter::empty());
         self.buffer_item(b'T', &queue.0.to_be_bytes(), value.into());
-        self.buffer_item(b'Q', &STREAMS_MARKER.0.0.to_be_bytes(), Bytes::from_static(STREAMS_MARKER.1));
         self.segments.extend(segments);
         Ok(())
     }
@@ -285,7 +286,7 @@ impl Drop for SnapshotWriter {
         {
             self.segments.iter().chain(&self.kept).for_each(Segment::discard);
             let mut batch = rocksdb::WriteBatch::default();
-            batch.delete_range_cf(family, self.space.start(), self.space.end());
+            batch.delete_range_cf(&family, self.space.start(), self.space.end());
             if let Err(error) = self.replica.rocks.write_state(batch) {
                 tracing::warn!(shard = %self.space.shard, %error, "failed to remove an incomplete snapshot");
             }

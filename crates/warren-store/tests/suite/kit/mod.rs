@@ -226,7 +226,7 @@ impl NaiveShard {
                     self.sessions.remove(&session.0);
                 }
                 Op::MarkUsed { queue } => self.queue(*queue).used = true,
-                Op::OpenStream { .. } | Op::TrimStream { .. } => panic!("the model has no streams"),
+                Op::OpenStream { .. } | Op::TrimStream { .. } => unreachable!("the model has no streams"),
             }
         }
         positions

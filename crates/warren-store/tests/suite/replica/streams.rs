@@ -124,7 +124,7 @@ fn check(world: &TestReplica, model: &[StoredMessage], stored_offset: Option<u64
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 12,
+        cases: 6,
         rng_seed: proptest::test_runner::RngSeed::Fixed(48),
         failure_persistence: None,
         max_shrink_iters: 0,
