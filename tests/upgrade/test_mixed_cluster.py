@@ -131,3 +131,32 @@ def test_stream_clients_are_refused_until_the_last_node_is_upgraded(binary, tmp_
                 publisher_of(client, names[0])
             for name in names:
                 assert read(node, name, len(bodies)) == list(enumerate(bodies)), (node, name)
+
+
+def test_an_old_release_refuses_converted_streams_and_leaves_them_intact(binary, tmp_path):
+    skip_if_old_release_has("stream_frame_max", "the stream protocol")
+    with Cluster(OLD_BINARY, tmp_path) as cluster:
+        for node in cluster.nodes:
+            upgrade(node, binary)
+        first = cluster.nodes[0]
+        with client_of(first) as client:
+            client.create("orders")
+            publisher_of(client, "orders").store(message(b"kept"))
+        eventually(lambda: all(read(node, "orders", 1) for node in cluster.nodes), "every node has it")
+
+        cluster.binary = Path(OLD_BINARY)
+        for node in cluster.nodes:
+            # A clean stop writes a checkpoint, so the log no longer has to be replayed.
+            node.stop()
+            node.options = []
+            node.start()
+            eventually(lambda node=node: not node.running, "the old release exits")
+            assert "streams_need_log_format_5" in node.log_tail()
+            assert not (node.data_path / "store.damaged").exists()
+
+        cluster.binary = Path(binary)
+        for node in cluster.nodes:
+            node.options = ["--stream-listen", f"127.0.0.1:{node.stream_port}"]
+            node.start()
+        cluster.wait_ready()
+        assert read(first, "orders", 1) == [(0, b"kept")]
