@@ -77,7 +77,7 @@ impl Publishers {
             _ if has_filters || bytes < BULK_FRAME_MIN_BYTES => 0,
             _ => BULK_MERGED_MAX_BYTES,
         };
-        let mut is_mergeable = bytes < merged_max && starts_with_message(entries, has_filters);
+        let is_mergeable = bytes < merged_max && has_only_messages(entries, has_filters);
         let fits =
             |open: &OpenChunk| open.publisher == publisher && open.builder.bytes() + bytes <= merged_max;
         if !is_mergeable || !self.open.as_ref().is_some_and(fits) {
@@ -88,7 +88,6 @@ impl Publishers {
         let mut has_bad_batch = false;
         while !entries.is_empty() {
             let Item { id, filter_value, entry } = Item::read(&mut entries, has_filters)?;
-            is_mergeable &= matches!(entry, Entry::Single(_));
             // As in RabbitMQ, an invalid batch is refused with the rest of its frame.
             has_bad_batch |= matches!(entry, Entry::Batch(batch) if !is_valid(&batch, &self.settings));
             if has_bad_batch || is_too_large(entry, self.settings.max_message_bytes) {
@@ -139,9 +138,15 @@ impl Publishers {
     }
 }
 
-/// Batches are never merged, because the JavaScript client reads only the first batch of a chunk.
-fn starts_with_message(mut entries: Reader<'_>, has_filters: bool) -> bool {
-    matches!(Item::read(&mut entries, has_filters), Some(Item { entry: Entry::Single(_), .. }))
+/// Batches are never merged, because the JavaScript client reads only the first batch of a chunk. Neither is a
+/// malformed frame, which would take the earlier ones down with it.
+fn has_only_messages(mut entries: Reader<'_>, has_filters: bool) -> bool {
+    while !entries.is_empty() {
+        if !matches!(Item::read(&mut entries, has_filters), Some(Item { entry: Entry::Single(_), .. })) {
+            return false;
+        }
+    }
+    true
 }
 
 fn is_valid(batch: &Batch<'_>, settings: &Settings) -> bool {

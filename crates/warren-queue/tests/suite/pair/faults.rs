@@ -126,6 +126,10 @@ impl World {
                 self.connect(home);
                 self.up(home, 1000);
                 self.down(home, 1000);
+                // The broker's session does this on a timer, for credit that is too little to be sent at once.
+                let mut outputs = Vec::new();
+                self.homes[home].session.send_credit(&mut outputs);
+                self.home_outputs(home, outputs);
             }
             self.commit(1000);
             self.feed(1000);
