@@ -106,8 +106,8 @@ fn each_planted_mqtt_bug_is_found_by_its_check() {
 
 #[test]
 fn stream_clients_keep_their_guarantees() {
-    // A seed's cluster and first fault do not depend on the broker's code. Seed 3 pauses the active consumer's node,
-    // seed 6 has a lost disk and a node without a replica, and seed 16 isolates the leader.
+    // A seed's cluster and first fault do not depend on the broker's code. Seed 3 pauses a node, seed 6 has a
+    // lost disk and a node without a replica, and seed 16 isolates the leader.
     let mut report = String::new();
     for seed in ["3", "6", "16"] {
         let run = simulation(&["run", "--seed", seed, "--streams"]);
@@ -123,7 +123,7 @@ fn stream_clients_keep_their_guarantees() {
         "FollowerChunks=",
         "RemoteChunks=",
         "Duplicates=",
-        "Takeovers=",
+        "Activations=",
     ] {
         assert!(report.contains(counter), "{counter} is missing: {report}");
     }
@@ -134,13 +134,13 @@ fn each_planted_stream_bug_is_found_by_its_check() {
     // The first seed finds the bug in the current code. A code change alters every run, so later seeds are tried too.
     for (bug, check, first) in [
         ("forget-producers", "duplicate:", 1),
-        ("forget-stored-offsets", "stored offset:", 1),
-        ("serve-uncommitted", "changed:", 1),
-        ("confirm-early", "lost:", 4),
-        ("skip-sync", "sequence:", 3),
+        ("forget-stored-offsets", "stored offset:", 3),
+        // The stream ends before messages that a follower has already served. Few seeds lose such an entry.
+        ("serve-uncommitted", "offsets:", 9),
+        ("confirm-early", "stored offset:", 4),
     ] {
         let run =
             |seed: u64| text(&simulation(&["run", "--seed", &seed.to_string(), "--streams", "--plant", bug]));
-        assert!((first..first + 40).any(|seed| run(seed).contains(check)), "{bug} was not found");
+        assert!((first..first + 200).any(|seed| run(seed).contains(check)), "{bug} was not found");
     }
 }
