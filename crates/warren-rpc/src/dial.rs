@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use tokio::sync::Notify;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
@@ -42,10 +43,14 @@ pub(crate) fn client(channel: Channel) -> Client {
 }
 
 /// Connects to `HOST:PORT`. Dropping the [`CloseGuard`] closes the connection and fails all calls on it.
+///
+/// The channel never reconnects, because a different node may have taken over the address, and only a new
+/// handshake would show that. A call on a broken channel fails and notifies `broken`.
 pub(crate) async fn dial(
     address: &str,
     route: &Route,
     keepalive_timeout: Duration,
+    broken: Arc<Notify>,
 ) -> Result<(Channel, CloseGuard), HelloError> {
     let unreachable = |reason: String| HelloError::Unreachable { address: address.to_owned(), reason };
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
@@ -56,12 +61,22 @@ pub(crate) async fn dial(
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(keepalive_timeout)
         .keep_alive_while_idle(true);
-    // tonic calls the connector again when the connection breaks, so a reconnect uses the current credentials.
     let (close_guard, control) = close_guard();
     let (to, route): (Arc<str>, Route) = (Arc::from(address), route.clone());
+    let mut is_used = false;
+    // tonic calls the connector again when the connection has broken.
     let connector = service_fn(move |_| {
+        let is_reconnect = std::mem::replace(&mut is_used, true);
+        if is_reconnect {
+            broken.notify_one();
+        }
         let (to, route, control) = (Arc::clone(&to), route.clone(), control.clone());
-        async move { route.open(&to).await.map(|wire| TokioIo::new(wire.with_control(control))) }
+        async move {
+            if is_reconnect {
+                return Err(OpenError::Io(io::ErrorKind::NotConnected.into()));
+            }
+            route.open(&to).await.map(|wire| TokioIo::new(wire.with_control(control)))
+        }
     });
     let connecting = tokio::time::timeout(CONNECT_TIMEOUT, endpoint.connect_with_connector(connector)).await;
     match connecting {

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Status, Streaming};
 use warren_types::NodeId;
@@ -141,6 +141,8 @@ struct PeerConnection {
     heartbeats: HeartbeatStream,
     hello: Hello,
     relay: Option<NodeId>,
+    /// Notified when a call finds that one of the two connections has broken.
+    broken: Arc<Notify>,
     /// Guards that close the two connections and fail their pending calls. They are dropped last.
     _open: [CloseGuard; 2],
 }
@@ -176,13 +178,14 @@ async fn connect(
     route: Route,
 ) -> Result<PeerConnection, HelloError> {
     let ours = shared.hello();
-    let (channel, first) = dial(address, &route, KEEPALIVE_TIMEOUT).await?;
+    let broken = Arc::new(Notify::new());
+    let (channel, first) = dial(address, &route, KEEPALIVE_TIMEOUT, Arc::clone(&broken)).await?;
     let mut urgent = client(channel);
     let hello = handshake(&mut urgent, shared, address).await?;
     if hello.node != node {
         return Err(HelloError::OtherNode { address: address.to_owned(), found: hello.node, expected: node });
     }
-    let (streams, second) = dial(address, &route, BULK_KEEPALIVE_TIMEOUT).await?;
+    let (streams, second) = dial(address, &route, BULK_KEEPALIVE_TIMEOUT, Arc::clone(&broken)).await?;
     let bulk = client(streams.clone());
     let (outbound, heartbeats) = mpsc::channel(4);
     let mut request = Request::new(ReceiverStream::new(heartbeats));
@@ -196,7 +199,7 @@ async fn connect(
     };
     let connection = Connection { urgent, bulk, streams };
     let heartbeats = HeartbeatStream { outbound, inbound };
-    Ok(PeerConnection { connection, heartbeats, hello, relay: route.relay(), _open: [first, second] })
+    Ok(PeerConnection { connection, heartbeats, hello, relay: route.relay(), broken, _open: [first, second] })
 }
 
 /// Maintains the connection to a peer until it closes, switching routes as needed. Returns the time of the
@@ -375,6 +378,7 @@ async fn exchange_heartbeats(shared: &Arc<Shared>, link: &Link, established: &mu
                 }
             }
             () = link.wake.notified() => return Outcome::Closed(last_response),
+            () = established.broken.notified() => return Outcome::Closed(last_response),
         }
     }
 }

@@ -207,8 +207,8 @@ impl Peers {
     /// Returns [`HelloError`] if no node responds, or if the node is incompatible with this one.
     pub fn hello<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Hello, HelloError>> {
         Box::pin(async move {
-            let (channel, _open) =
-                dial(address, &Route::Direct(self.shared.security.clone()), KEEPALIVE_TIMEOUT).await?;
+            let route = Route::Direct(self.shared.security.clone());
+            let (channel, _open) = dial(address, &route, KEEPALIVE_TIMEOUT, Arc::default()).await?;
             let mut client = client(channel);
             handshake(&mut client, &self.shared, address).await
         })

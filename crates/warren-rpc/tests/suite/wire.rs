@@ -287,6 +287,37 @@ async fn different_node_at_a_peer_address_is_rejected() {
     assert_eq!(call, Err(RpcError::NotConnected(B)));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn broken_bulk_connection_does_not_reach_the_next_node_at_the_address() {
+    let (a, b, successor) = (node(A, Some(5)).await, node(B, Some(5)).await, node(NodeId(3), Some(5)).await);
+    let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    a.peers.set(B, &front.local_addr().unwrap().to_string());
+    // The urgent and the bulk connection reach B, and all later ones reach its successor.
+    let backs = [b.address; 2].into_iter().chain(std::iter::repeat(successor.address));
+    let (opened, mut connections) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        for back in backs {
+            let (mut near, _) = front.accept().await.unwrap();
+            let mut far = TcpStream::connect(back).await.unwrap();
+            let copy = async move { tokio::io::copy_bidirectional(&mut near, &mut far).await };
+            let _sent = opened.send(tokio::spawn(copy));
+        }
+    });
+    wait_state(&a.peers, B, |state| state == PeerState::Connected).await;
+    let large_call = || a.peers.call(B, GroupId(3), 7, vec![0; 100_000].into(), TIMEOUT);
+    assert!(large_call().await.is_ok());
+
+    let (_urgent, bulk) = (connections.recv().await.unwrap(), connections.recv().await.unwrap());
+    bulk.abort();
+    assert!(bulk.await.unwrap_err().is_cancelled());
+    let began = Instant::now();
+    while a.peers.table()[&B].state != PeerState::Dead {
+        assert!(large_call().await.is_err(), "the successor responded in B's place");
+        assert!(began.elapsed() < TIMEOUT, "the handshake was not repeated");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 /// Starts a proxy to `back`. Returns its address and a sender that pauses forwarding.
 async fn pausable_proxy(back: SocketAddr) -> (SocketAddr, tokio::sync::watch::Sender<bool>) {
     let pausable_proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
