@@ -294,13 +294,13 @@ async fn broken_bulk_connection_does_not_reach_the_next_node_at_the_address() {
     a.peers.set(B, &front.local_addr().unwrap().to_string());
     // The urgent and the bulk connection reach B, and all later ones reach its successor.
     let backs = [b.address; 2].into_iter().chain(std::iter::repeat(successor.address));
-    let (opened, mut connections) = mpsc::unbounded_channel();
+    let (opened, mut connections) = mpsc::channel(2);
     tokio::spawn(async move {
         for back in backs {
             let (mut near, _) = front.accept().await.unwrap();
             let mut far = TcpStream::connect(back).await.unwrap();
             let copy = async move { tokio::io::copy_bidirectional(&mut near, &mut far).await };
-            let _sent = opened.send(tokio::spawn(copy));
+            let _full = opened.try_send(tokio::spawn(copy));
         }
     });
     wait_state(&a.peers, B, |state| state == PeerState::Connected).await;
