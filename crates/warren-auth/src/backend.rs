@@ -1,0 +1,99 @@
+//! The interface that every backend implements.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use async_trait::async_trait;
+
+use crate::check::{Check, Decision, Refusal};
+
+/// What is known about a client besides its credentials.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Origin {
+    /// The client's IP address.
+    pub address: IpAddr,
+    /// The virtual host, for protocols that name it together with the credentials, such as MQTT.
+    pub vhost: Option<String>,
+    /// MQTT's client identifier.
+    pub client_id: Option<String>,
+}
+
+impl From<IpAddr> for Origin {
+    fn from(address: IpAddr) -> Self {
+        Self { address: address.to_canonical(), vhost: None, client_id: None }
+    }
+}
+
+/// A login attempt.
+#[derive(Clone, Copy)]
+pub struct Login<'a> {
+    /// The name that the client claims. It is empty for an HTTP request with a bearer token.
+    pub user: &'a str,
+    /// The password or token. `None` means that the user has been authenticated by other means, such as a
+    /// client certificate or another backend, so the backend only has to know the user.
+    pub password: Option<&'a [u8]>,
+    /// Where the attempt comes from.
+    pub origin: &'a Origin,
+}
+
+impl fmt::Debug for Login<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Login").field("origin", self.origin).finish_non_exhaustive()
+    }
+}
+
+/// A user as one backend knows them.
+#[derive(Clone)]
+pub struct Account {
+    /// The user's name, which for a token may differ from the name that the client claimed.
+    pub name: String,
+    /// The user's tags, such as `administrator`.
+    pub tags: Vec<String>,
+    /// A token's subject. A renewed token must have the same one.
+    pub subject: Option<String>,
+    /// When the credentials expire.
+    pub expires_at: Option<SystemTime>,
+    /// Decides the user's permissions.
+    pub rules: Rules,
+}
+
+/// Where a user's permissions come from.
+#[derive(Clone)]
+pub enum Rules {
+    /// The permissions that the broker stores for the user of the same name.
+    Internal,
+    /// Rules that are evaluated without I/O.
+    Local(Arc<dyn LocalRules>),
+    /// Rules that need a request to a server.
+    Remote(Arc<dyn RemoteRules>),
+}
+
+/// Permissions that are known at login, such as a token's scopes.
+pub trait LocalRules: Send + Sync {
+    /// Decides a check. This runs on the message path, so a grant should not allocate. The caller checks expiry.
+    ///
+    /// # Errors
+    /// Returns the reason for a refusal.
+    fn check(&self, check: &Check<'_>, origin: &Origin) -> Decision<'_>;
+}
+
+/// Permissions that a server decides.
+#[async_trait]
+pub trait RemoteRules: Send + Sync {
+    /// Decides a check within the backend's timeout. `tags` are all of the user's tags. Cancel safe.
+    async fn check(&self, check: &Check<'_>, tags: &[String], origin: &Origin) -> Decision<'static>;
+}
+
+/// An external source of users and permissions.
+#[async_trait]
+pub trait Backend: Send + Sync {
+    /// Verifies a login within the backend's timeout. Cancel safe.
+    async fn authenticate(&self, login: Login<'_>) -> Result<Account, Refusal>;
+
+    /// Looks up the tags and permissions of a user that another backend has authenticated.
+    async fn authorize(&self, user: &str, login: Login<'_>) -> Result<Account, Refusal> {
+        self.authenticate(Login { user, password: None, origin: login.origin }).await
+    }
+}
