@@ -84,6 +84,8 @@ MAKE: list[tuple[str, Any]] = [
     ("POST /login", b"username=guest&password=guest"),
 ]
 
+HISTORY = "/queues/%2F/orders?msg_rates_age=60&msg_rates_incr=5&lengths_age=60&lengths_incr=5"
+
 READ = [
     "/overview",
     "/whoami",
@@ -126,7 +128,7 @@ READ = [
     "/queues/%2F/orders/bindings",
     "/queues?page=1&page_size=2&name=o&use_regex=true&sort=name&sort_reverse=true",
     "/queues/%2F/orders?columns=name,messages",
-    "/queues/%2F/orders?msg_rates_age=60&msg_rates_incr=5&lengths_age=60&lengths_incr=5",
+    HISTORY,
     "/queues/quorum/%2F/orders/status",
     "/exchanges",
     "/exchanges/%2F",
@@ -276,7 +278,10 @@ LEARNED: dict[str, tuple[str, Callable[[Any], Any]]] = {
 
 def answers(node: Node) -> Iterator[tuple[str, int, Any]]:
     """Each request with the status and the JSON of its answer."""
+    # The node takes its next sample sooner if a client has asked for statistics.
+    http(node, "GET", "/overview")
     with busy(node) as places:
+        eventually(lambda: has_samples(node), "the node has sampled the queue")
         for request, body in REQUESTS:
             method, path = request.format(**places).split(" ", 1)
             status, answer = http(node, method, path, body)
@@ -284,6 +289,11 @@ def answers(node: Node) -> Iterator[tuple[str, int, Any]]:
             if request in LEARNED:
                 place, find = LEARNED[request]
                 places[place] = str(find(answer))
+
+
+def has_samples(node: Node) -> bool:
+    """Whether the history of the queue has samples. They stay once the first has been taken."""
+    return bool(http(node, "GET", HISTORY)[1]["messages_details"]["samples"])
 
 
 @contextlib.contextmanager

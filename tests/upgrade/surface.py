@@ -114,8 +114,7 @@ def fields(answer: Any, path: str = "") -> set[str]:
     if isinstance(answer, dict):
         below = {f"{path}.{key}" if path else key: value for key, value in answer.items()}
         return set(below).union(*(fields(value, key) for key, value in below.items()))
-    # A rate has samples only after the node has taken two, so their fields depend on timing.
-    if isinstance(answer, list) and not re.fullmatch(r"message_stats\..*\.samples", path):
+    if isinstance(answer, list):
         return set().union(*(fields(value, f"{path}[]") for value in answer))
     return set()
 

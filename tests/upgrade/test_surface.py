@@ -20,11 +20,16 @@ def commands(binary):
     return surface.commands(binary) | surface.commands_of_rabbitmq(binary)
 
 
-@pytest.fixture
-def node(binary, tmp_path):
-    """A new node that runs alone."""
-    with single(binary, tmp_path) as cluster:
-        yield cluster.nodes[0]
+@pytest.fixture(scope="module")
+def routes(binary, tmp_path_factory):
+    with single(binary, tmp_path_factory.mktemp("routes")) as cluster:
+        return surface.routes(cluster.nodes[0])
+
+
+@pytest.fixture(scope="module")
+def metrics(binary, tmp_path_factory):
+    with single(binary, tmp_path_factory.mktemp("metrics")) as cluster:
+        return surface.metrics(cluster.nodes[0])
 
 
 def missing(recorded, current):
@@ -42,12 +47,12 @@ def test_commands_flags_and_variables_are_there(recorded, commands):
     assert missing(recorded["commands"], commands) == {}
 
 
-def test_routes_answer_with_the_same_fields(recorded, node):
-    assert missing(recorded["routes"], surface.routes(node)) == {}
+def test_routes_answer_with_the_same_fields(recorded, routes):
+    assert missing(recorded["routes"], routes) == {}
 
 
-def test_metrics_have_their_names_and_labels(recorded, node):
-    assert missing(recorded["metrics"], surface.metrics(node)) == {}
+def test_metrics_have_their_names_and_labels(recorded, metrics):
+    assert missing(recorded["metrics"], metrics) == {}
 
 
 def test_a_configuration_file_means_the_same(recorded, binary, tmp_path):
