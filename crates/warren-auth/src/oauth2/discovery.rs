@@ -1,0 +1,74 @@
+//! Downloads a provider's JWKS, from a configured URL or from the one in its discovery document.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::{StatusCode, Uri};
+use parking_lot::Mutex;
+use serde_json::Value;
+
+use super::key_cache::{FETCH_TIMEOUT, KeySource};
+use super::signing_key::{KeySet, parse_jwks};
+use crate::fetch::HttpClient;
+use crate::tls::ClientTls;
+
+/// The configured URL.
+pub(super) enum Location {
+    Jwks(Uri),
+    Discovery(Uri),
+}
+
+pub(super) struct Endpoint {
+    location: Location,
+    client: HttpClient,
+    /// The discovered URL of the JWKS. It is discarded when a fetch fails, because the JWKS may have moved.
+    discovered: Mutex<Option<Uri>>,
+}
+
+impl Endpoint {
+    pub(super) fn new(location: Location, tls: &ClientTls) -> Self {
+        Self { location, client: HttpClient::new(tls, FETCH_TIMEOUT), discovered: Mutex::default() }
+    }
+
+    async fn discover(&self, url: &Uri) -> Result<Uri, String> {
+        let document = serde_json::from_slice::<Value>(&self.get(url).await?).ok();
+        let jwks_uri = document.and_then(|document| parse_https_url(document.get("jwks_uri")?.as_str()?));
+        jwks_uri
+            .ok_or_else(|| describe(url, "the discovery document has no jwks_uri that starts with https://"))
+    }
+
+    async fn get(&self, url: &Uri) -> Result<Bytes, String> {
+        let response = self.client.get(url).await.map_err(|error| describe(url, error))?;
+        match response.status {
+            StatusCode::OK => Ok(response.body),
+            status => Err(describe(url, format_args!("HTTP status {status}"))),
+        }
+    }
+}
+
+#[async_trait]
+impl KeySource for Endpoint {
+    async fn fetch(&self) -> Result<KeySet, String> {
+        let discovered = self.discovered.lock().take();
+        let url = match (&self.location, discovered) {
+            (Location::Jwks(url), _) => url.clone(),
+            (Location::Discovery(_), Some(url)) => url,
+            (Location::Discovery(url), None) => self.discover(url).await?,
+        };
+        let keys = parse_jwks(&self.get(&url).await?).map_err(|problem| describe(&url, problem))?;
+        *self.discovered.lock() = Some(url);
+        Ok(keys)
+    }
+}
+
+/// Rejects plain HTTP, which would let anyone on the network path supply signing keys.
+pub(super) fn parse_https_url(text: &str) -> Option<Uri> {
+    let url: Uri = text.parse().ok()?;
+    (url.scheme_str() == Some("https") && !url.host()?.is_empty()).then_some(url)
+}
+
+/// Names the URL without its credentials and query.
+fn describe(url: &Uri, problem: impl std::fmt::Display) -> String {
+    let host =
+        url.authority().and_then(|authority| authority.as_str().rsplit('@').next()).unwrap_or_default();
+    format!("https://{host}{}: {problem}", url.path())
+}
