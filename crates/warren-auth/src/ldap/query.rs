@@ -1,0 +1,194 @@
+//! RabbitMQ's LDAP query language, validated at startup.
+
+use fancy_regex::{Regex, RegexBuilder};
+use ldap3::Scope;
+
+use super::template::{Template, Variables};
+use super::term::Term;
+
+/// Bounds the time that one match can take.
+const BACKTRACK_MAX: usize = 50_000;
+
+/// The forms that an error suggests.
+const FORMS: [(&str, &str); 10] = [
+    ("constant", "{constant, true | false}"),
+    ("exists", "{exists, DN}"),
+    ("in_group", "{in_group, DN[, Attribute]}"),
+    ("in_group_nested", "{in_group_nested, DN[, Attribute[, subtree | single_level]]}"),
+    ("not", "{'not', Query}"),
+    ("and", "{'and', [Query, ...]}"),
+    ("or", "{'or', [Query, ...]}"),
+    ("for", "{for, [{Variable, Value, Query}, ...]}"),
+    ("equals", "{equals, Value, Value}"),
+    ("match", "{match, Value, Pattern}"),
+];
+
+/// A query that is true or false.
+pub(super) struct Query {
+    /// The query as text, for explanations.
+    pub(super) text: String,
+    pub(super) kind: Kind,
+}
+
+pub(super) enum Kind {
+    Constant(bool),
+    Exists(Template),
+    InGroup { group: Template, attribute: String },
+    InGroupNested { group: Template, attribute: String, scope: Scope },
+    Not(Box<Query>),
+    And(Vec<Query>),
+    Or(Vec<Query>),
+    For(Vec<Branch>),
+    Equals(Value, Value),
+    Match(Value, Pattern),
+}
+
+/// A branch of a `for` query. It applies if the variable has the value.
+pub(super) struct Branch {
+    pub(super) variable: String,
+    pub(super) value: String,
+    pub(super) query: Query,
+}
+
+/// A query that results in strings.
+pub(super) enum Value {
+    Text(Template),
+    Attribute { dn: Template, attribute: String },
+}
+
+/// The regular expression of a `match` query.
+pub(super) enum Pattern {
+    /// It has no variables, and is compiled once.
+    Fixed(Box<Regex>),
+    Computed(Value),
+}
+
+impl Query {
+    pub(super) fn constant(value: bool) -> Self {
+        Self { text: format!("{{constant, {value}}}"), kind: Kind::Constant(value) }
+    }
+
+    pub(super) fn from_term(term: &Term) -> Result<Self, String> {
+        let Some((name, arguments)) = operator(term) else {
+            return Err(format!("expected a query such as {{constant, true}}, found {term}"));
+        };
+        let all = |terms: &[Term]| terms.iter().map(Self::from_term).collect::<Result<_, _>>();
+        let kind = match (name, arguments) {
+            ("constant", [Term::Atom(value)]) if value == "true" || value == "false" => {
+                Kind::Constant(value == "true")
+            }
+            ("exists", [Term::Text(dn)]) => Kind::Exists(Template(dn.clone())),
+            ("in_group", [Term::Text(group), rest @ ..]) if rest.len() <= 1 => {
+                Kind::InGroup { group: Template(group.clone()), attribute: member_attribute(rest.first())? }
+            }
+            ("in_group_nested", [Term::Text(group), rest @ ..]) if rest.len() <= 2 => Kind::InGroupNested {
+                group: Template(group.clone()),
+                attribute: member_attribute(rest.first())?,
+                scope: rest.get(1).map_or(Ok(Scope::Subtree), scope)?,
+            },
+            ("not", [query]) => Kind::Not(Box::new(Self::from_term(query)?)),
+            ("and", [Term::List(queries)]) => Kind::And(all(queries)?),
+            ("or", [Term::List(queries)]) => Kind::Or(all(queries)?),
+            ("for", [Term::List(branches)]) => {
+                Kind::For(branches.iter().map(branch).collect::<Result<_, _>>()?)
+            }
+            ("equals", [left, right]) => Kind::Equals(value(left)?, value(right)?),
+            ("match", [subject, regex]) => Kind::Match(value(subject)?, pattern(regex)?),
+            _ => {
+                return Err(match FORMS.iter().find(|(known, _)| *known == name) {
+                    Some((_, form)) => format!("expected {form}, found {term}"),
+                    None => {
+                        let names = FORMS.map(|(known, _)| known).join(", ");
+                        format!("unsupported query {name:?}; expected one of: {names}")
+                    }
+                });
+            }
+        };
+        Ok(Self { text: term.to_string(), kind })
+    }
+
+    /// Reads a list of `{Tag, Query}` pairs.
+    pub(super) fn tags_from_term(term: &Term) -> Result<Vec<(String, Self)>, String> {
+        let invalid = |found: &Term| format!("expected [{{Tag, Query}}, ...], found {found}");
+        let Term::List(pairs) = term else { return Err(invalid(term)) };
+        let pair = |pair| match items(pair) {
+            [Term::Atom(tag) | Term::Text(tag), query] => Ok((tag.clone(), Self::from_term(query)?)),
+            _ => Err(invalid(pair)),
+        };
+        pairs.iter().map(pair).collect()
+    }
+}
+
+fn items(term: &Term) -> &[Term] {
+    if let Term::Tuple(items) = term { items } else { &[] }
+}
+
+fn operator(term: &Term) -> Option<(&str, &[Term])> {
+    if let [Term::Atom(name), arguments @ ..] = items(term) { Some((name, arguments)) } else { None }
+}
+
+fn member_attribute(term: Option<&Term>) -> Result<String, String> {
+    match term {
+        None => Ok("member".into()),
+        Some(Term::Text(name)) => attribute_name(name),
+        Some(other) => Err(format!("expected an attribute name in double quotes, found {other}")),
+    }
+}
+
+/// Validates an attribute name, which becomes part of a search filter.
+pub(super) fn attribute_name(name: &str) -> Result<String, String> {
+    let plain = name.chars().all(|character| character.is_ascii_alphanumeric() || "-.;:".contains(character));
+    if plain && ldap3::parse_filter(format!("({name}=x)")).is_ok() {
+        Ok(name.to_owned())
+    } else {
+        Err(format!("{name:?} is not a valid LDAP attribute name"))
+    }
+}
+
+fn scope(term: &Term) -> Result<Scope, String> {
+    match term.to_string().as_str() {
+        "subtree" => Ok(Scope::Subtree),
+        "single_level" | "singlelevel" | "one_level" | "onelevel" => Ok(Scope::OneLevel),
+        other => Err(format!("expected the scope subtree or single_level, found {other}")),
+    }
+}
+
+fn branch(term: &Term) -> Result<Branch, String> {
+    let [Term::Atom(variable), Term::Atom(value) | Term::Text(value), query] = items(term) else {
+        return Err(format!("expected {{Variable, Value, Query}} in a for query, found {term}"));
+    };
+    if !Variables::NAMES.contains(&variable.as_str()) {
+        let names = Variables::NAMES.join(", ");
+        return Err(format!("unknown variable {variable:?} in a for query; expected one of: {names}"));
+    }
+    Ok(Branch { variable: variable.clone(), value: value.clone(), query: Query::from_term(query)? })
+}
+
+fn value(term: &Term) -> Result<Value, String> {
+    match (term, operator(term)) {
+        (Term::Text(text), _) | (_, Some(("string", [Term::Text(text)]))) => {
+            Ok(Value::Text(Template(text.clone())))
+        }
+        (_, Some(("attribute", [Term::Text(dn), Term::Text(attribute)]))) => {
+            Ok(Value::Attribute { dn: Template(dn.clone()), attribute: attribute_name(attribute)? })
+        }
+        _ => Err(format!("expected a string, {{string, Text}} or {{attribute, DN, Name}}, found {term}")),
+    }
+}
+
+fn pattern(term: &Term) -> Result<Pattern, String> {
+    let value = value(term)?;
+    if let Value::Text(template) = &value {
+        let sample = template.fill(|_, _| "x".into());
+        let regex = compile(&sample).map_err(|error| format!("{error} in {term}"))?;
+        if sample == template.0 {
+            return Ok(Pattern::Fixed(Box::new(regex)));
+        }
+    }
+    Ok(Pattern::Computed(value))
+}
+
+pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
+    let built = RegexBuilder::new(pattern).backtrack_limit(BACKTRACK_MAX).build();
+    built.map_err(|error| format!("invalid regular expression ({error})"))
+}
