@@ -5,6 +5,7 @@
 //!
 //! Clients should parse responses with [`from_value`], which also accepts those of older Warren nodes and of RabbitMQ.
 
+mod access;
 mod backups;
 mod clients;
 mod common;
@@ -24,6 +25,7 @@ mod streams;
 mod users;
 mod vhosts;
 
+pub use self::access::*;
 pub use self::backups::*;
 pub use self::clients::*;
 pub use self::common::*;

@@ -64,6 +64,9 @@ pub struct CurrentUser {
     pub name: String,
     /// The user's tags.
     pub tags: Vec<String>,
+    /// The number of seconds until the user's token expires. Present only for a token with an expiry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_in: Option<u64>,
     /// The responding node. Present only for requests over the admin socket.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
@@ -122,7 +125,7 @@ pub struct Token {
 #[serde(default)]
 #[schemars(!default)]
 pub struct AuthSettings {
-    /// Whether OAuth 2.0 login is enabled. Always false.
+    /// Whether OAuth 2.0 login is enabled.
     pub oauth_enabled: bool,
 }
 

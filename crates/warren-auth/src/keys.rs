@@ -44,6 +44,13 @@ impl Keys {
         self.values.remove(key)
     }
 
+    /// Moves a value from a deprecated key to its successor, unless the successor is set too.
+    pub(crate) fn rename(&mut self, deprecated: &str, key: &str) {
+        if let Some(value) = self.take(deprecated) {
+            self.values.entry(key.to_owned()).or_insert(value);
+        }
+    }
+
     /// Takes and parses a value. `expected` completes the sentence "expected …".
     pub(crate) fn parse<T: FromStr>(&mut self, key: &str, expected: &str) -> Option<T> {
         let value = self.take(key)?;
@@ -69,6 +76,11 @@ impl Keys {
             .into_iter()
             .filter_map(|name| self.take(&format!("{parent}.{name}")).map(|value| (name, value)))
             .collect()
+    }
+
+    /// Returns a copy of the keys below `parent`, for reading settings that another part takes later.
+    pub(crate) fn copy_below(&self, parent: &str) -> Self {
+        self.values.range(format!("{parent}.")..format!("{parent}/")).collect()
     }
 
     /// Takes a list that is written as `parent.1`, `parent.2` and so on.

@@ -61,7 +61,15 @@ pub(crate) fn has_vhost_access(admin: &dyn Admin, user: &str, vhost: &str) -> bo
     admin.permissions().iter().any(|one| one.user == user && one.vhost == vhost)
 }
 
-/// Returns the user that a link logs in as on this cluster. This is the URI's user if the link's owner may
+/// Returns whether a local URI has credentials that only an external backend can verify. The link then logs in
+/// with them like any client, and its permissions are not known before it runs.
+pub(crate) fn has_external_user(admin: &dyn Admin, uri: &AmqpUri) -> bool {
+    let password = uri.password.as_ref().map(Secret::reveal).filter(|password| !password.is_empty());
+    let (Some(user), Some(password)) = (&uri.user, password) else { return false };
+    admin.has_external_backends() && admin.login(user, password.as_bytes()).is_none()
+}
+
+/// Returns the internal user that a link logs in as on this cluster. This is the URI's user if the link's owner may
 /// act as that user, or the owner if the URI has no user. A link that the node's operator defined has no
 /// owner, and uses an administrator by default.
 pub(crate) fn local_user(
@@ -103,6 +111,11 @@ pub(crate) fn local_user(
                 .next()
                 .map(|user| user.name.clone())
                 .ok_or_else(|| format!("no administrator may connect to vhost \"{vhost}\""))?
+        }
+        Some(_) | None if admin.has_external_backends() && !admin.has_user(owner) => {
+            return Err(format!(
+                "user \"{owner}\" is not an internal user, so a URI for this cluster needs a user name and a password"
+            ));
         }
         Some(_) | None => owner.to_owned(),
     };
@@ -153,8 +166,11 @@ impl Cluster {
                     (dial(host, *port, tls.as_ref(), timeout, &self.admin.link_limits()).await?, timeout)
                 }
             };
-            amqp10::Connection::open(stream, amqp10::options(uri, &identity.vhost, &identity.name), timeout)
-                .await
+            let mut options = amqp10::options(uri, &identity.vhost, &identity.name);
+            if uri.endpoint == Endpoint::Local && has_external_user(self.admin.as_ref(), uri) {
+                options.credentials = amqp10::plain_credentials(uri);
+            }
+            amqp10::Connection::open(stream, options, timeout).await
         })
         .await
     }
@@ -166,8 +182,9 @@ impl Cluster {
 
     async fn connect_local(&self, uri: &AmqpUri, identity: &Identity) -> Result<Connection, ClientError> {
         let vhost = uri.vhost.as_deref().unwrap_or(&identity.vhost);
+        let is_external = has_external_user(self.admin.as_ref(), uri);
         let login = Login {
-            mechanisms: vec![Mechanism::External],
+            mechanisms: vec![if is_external { Mechanism::Plain } else { Mechanism::External }],
             vhost: vhost.to_owned(),
             timeout: LOCAL_LOGIN_TIMEOUT,
             // An in-process connection needs no heartbeats.
@@ -180,8 +197,13 @@ impl Cluster {
     /// Opens an in-process connection on which the EXTERNAL mechanism logs in as the link's user.
     fn local_stream(&self, uri: &AmqpUri, identity: &Identity) -> Result<Box<dyn Stream>, ClientError> {
         let vhost = uri.vhost.as_deref().unwrap_or(&identity.vhost);
-        let user =
-            local_user(self.admin.as_ref(), uri, &identity.owner, vhost).map_err(ClientError::Login)?;
+        let user = match has_external_user(self.admin.as_ref(), uri) {
+            // The link logs in with PLAIN. No user has the empty name, so EXTERNAL would fail.
+            true => String::new(),
+            false => {
+                local_user(self.admin.as_ref(), uri, &identity.owner, vhost).map_err(ClientError::Login)?
+            }
+        };
         Ok(Box::new(self.local.connect(&user, &identity.name)))
     }
 }

@@ -2,10 +2,11 @@
 // The application shell: cluster health, navigation, login, and the current page.
 
 import { html, nothing, render } from "./vendor/lit-html/lit-html.js";
-import { ApiError, logIn, logOut, waitForLogin, needsLogin, send, watchLogin, whoAmI } from "./core/api.js";
+import { ApiError, logOut, waitForLogin, needsLogin, send, startSession, watchLogin, whoAmI } from "./core/api.js";
 import { change, count } from "./core/format.js";
 import { Live } from "./core/live.js";
 import { href, parse } from "./core/route.js";
+import { canLogOutAtProvider, finishLogin, forgetTokens, logOutAtProvider, methods, scheduleRefresh, startLogin } from "./core/sso.js";
 import { reportResult, errorMessage, valuesOf } from "./ui/dialog.js";
 import { openFinder } from "./ui/finder.js";
 import { empty, state } from "./ui/parts.js";
@@ -168,19 +169,33 @@ function toggleTheme() {
 }
 
 async function endSession() {
-  if (await reportResult(logOut())) refresh();
+  if (!(await reportResult(logOut()))) return;
+  logOutAtProvider();
+  refresh();
 }
 
 const loginForm = () => html`<div class="login">
   <form @submit=${login}>
     <img src="icon.svg" alt="" width="48" height="48" />
     <h1>Warren</h1>
-    <label>Username <input name="name" autocomplete="username" required autofocus /></label>
-    <label>Password <input name="password" type="password" autocomplete="current-password" /></label>
-    <p class="failed" role="alert">${loginFailed}</p>
-    <button class="main">Log in</button>
+    ${methods.providers.map((provider) => html`<button class="main" type="button" @click=${() => startLogin(provider).catch(showLoginError)}>Log in with ${provider.label}</button>`)}
+    ${methods.password
+      ? html`${methods.providers.length > 0 ? html`<p class="or">or</p>` : nothing}
+          <label>Username <input name="name" autocomplete="username" required autofocus /></label>
+          <label>Password <input name="password" type="password" autocomplete="current-password" /></label>`
+      : nothing}
+    <p class="failed" role="alert">${loginFailed || (methods.password || methods.providers.length > 0 ? "" : "Password logins are disabled, and single sign-on is not configured.")}</p>
+    ${methods.password ? html`<button class="main">Log in</button>` : nothing}
+    ${loginFailed && canLogOutAtProvider() ? html`<button class="quiet" type="button" @click=${logOutAtProvider}>Use another account</button>` : nothing}
   </form>
 </div>`;
+
+/** @param {unknown} error */
+function showLoginError(error) {
+  loginFailed = errorMessage(error);
+  refresh();
+  return null;
+}
 
 /** @param {SubmitEvent} event */
 async function login(event) {
@@ -189,7 +204,8 @@ async function login(event) {
   loginFailed = "";
   try {
     const before = user?.name;
-    user = await logIn(name, password);
+    user = await startSession({ name, password });
+    forgetTokens();
     // The same user keeps the page as it was. Another user may have different permissions.
     if (context && before === user.name) live.reload();
     else {
@@ -230,6 +246,11 @@ addEventListener("keydown", onKeyDown);
 // Keep the time since the last response up to date while the node is unreachable.
 setInterval(() => Date.now() - live.lastResponseAt > 5_000 && refresh(), 1_000);
 setInterval(() => user && !document.hidden && send("PUT", "/session").catch(() => {}), 3_600_000);
-user ??= await whoAmI();
-if (user) navigate();
-else void waitForLogin();
+user ??= await finishLogin().then((fresh) => fresh ?? whoAmI()).catch(showLoginError);
+if (user) {
+  scheduleRefresh(user.expires_in);
+  navigate();
+} else {
+  if (!loginFailed) forgetTokens();
+  void waitForLogin();
+}

@@ -34,7 +34,7 @@ pub(crate) fn refused(
 ) {
     let reason = match error {
         ApiError::NoCredentials => "no credentials",
-        ApiError::LoginFailed => "login failed",
+        ApiError::LoginFailed | ApiError::TokenRefused => "login failed",
         ApiError::NotAuthorised(reason) => reason,
         _ => return,
     };

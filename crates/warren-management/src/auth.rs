@@ -1,41 +1,59 @@
-//! Authentication and authorization: HTTP Basic, user tags, and permissions in virtual hosts.
+//! Authentication and authorization: logins, user tags, and permissions in virtual hosts.
 
-use axum::http::{HeaderMap, header};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use std::borrow::Cow;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use axum::http::{HeaderMap, StatusCode, header};
 use warren_api::CurrentUser;
+use warren_broker::Principal;
+use warren_broker::access::LoginError;
 use warren_broker::admin::{Admin, Pattern, PermissionInfo};
+use warren_broker::auth::{Check, Login, Origin, Permission, ResourceKind};
 use warren_types::AMQPValue;
 
 use crate::audit;
+use crate::credentials::Credentials;
 use crate::error::ApiError;
+use crate::external::External;
 use crate::server::peer::Peer;
 
+/// RabbitMQ's reason for refusing a user without a management tag.
+pub(crate) const NO_TAG: &str = "Not management user";
+
 /// An authenticated user with at least one management tag.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) name: String,
     pub(crate) tags: Vec<String>,
-    permissions: Vec<PermissionInfo>,
+    rights: Rights,
     /// Whether this is the local operator, who has no user account.
     pub(crate) is_operator: bool,
 }
 
-/// The credentials of a request.
-pub(crate) struct Credentials {
-    pub(crate) name: String,
-    pub(crate) password: String,
+/// The source of a caller's permissions.
+#[derive(Clone)]
+enum Rights {
+    Internal(Vec<PermissionInfo>),
+    External(Arc<External>),
 }
 
-/// The kind of access to an object.
+/// An exchange or a queue in a virtual host.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Access {
-    /// Declare or delete the object.
-    Configure,
-    /// Purge a queue, or use an exchange as the source of a binding.
-    Read,
-    /// Use a queue or an exchange as the destination of a binding.
-    Write,
+pub(crate) struct Target<'a> {
+    vhost: &'a str,
+    kind: ResourceKind,
+    name: &'a str,
+}
+
+impl<'a> Target<'a> {
+    pub(crate) fn queue(vhost: &'a str, name: &'a str) -> Self {
+        Self { vhost, kind: ResourceKind::Queue, name }
+    }
+
+    pub(crate) fn exchange(vhost: &'a str, name: &'a str) -> Self {
+        Self { vhost, kind: ResourceKind::Exchange, name }
+    }
 }
 
 impl Caller {
@@ -43,7 +61,7 @@ impl Caller {
     ///
     /// # Errors
     /// Returns 401 if credentials are missing, or any error from [`Self::login`].
-    pub(crate) fn of(
+    pub(crate) async fn of(
         admin: &dyn Admin,
         headers: &HeaderMap,
         peer: Peer,
@@ -51,7 +69,9 @@ impl Caller {
     ) -> Result<Self, ApiError> {
         match peer {
             Peer::Operator if !headers.contains_key(header::AUTHORIZATION) => Ok(Self::operator()),
-            Peer::Operator | Peer::Tcp(_) => Self::login(admin, credentials(headers)?, peer, audit_name),
+            Peer::Operator | Peer::Tcp(_) => {
+                Self::login(admin, &Credentials::read(headers)?, peer, audit_name).await
+            }
         }
     }
 
@@ -59,44 +79,69 @@ impl Caller {
     ///
     /// # Errors
     /// Returns 401 for a failed login, and for a user without access to the HTTP API.
-    pub(crate) fn login(
+    pub(crate) async fn login(
         admin: &dyn Admin,
-        credentials: Credentials,
+        credentials: &Credentials,
         peer: Peer,
         audit_name: &mut String,
     ) -> Result<Self, ApiError> {
-        audit_name.clone_from(&credentials.name);
-        let caller = Self::verify_password(admin, credentials, peer);
+        *audit_name = credentials.name.clone().unwrap_or_default();
+        let caller = match Self::authenticate(admin, credentials, peer).await {
+            Ok(principal) => {
+                // A token names its user, whatever the client claims.
+                principal.name().clone_into(audit_name);
+                Self::known(admin, principal, peer)
+            }
+            Err(LoginError::LoopbackOnly(_)) => Err(loopback_only()),
+            Err(error) => {
+                if admin.has_external_backends() {
+                    admin.audit().refused(
+                        &audit::requester(audit_name, peer.address()),
+                        "login",
+                        StatusCode::UNAUTHORIZED.as_u16(),
+                        &error,
+                    );
+                }
+                Err(credentials.refusal())
+            }
+        };
         admin.audit().record_login(&audit::requester(audit_name, peer.address()), caller.is_ok());
         caller
     }
 
-    fn verify_password(admin: &dyn Admin, credentials: Credentials, peer: Peer) -> Result<Self, ApiError> {
-        let Credentials { name, password } = credentials;
-        let tags = admin.login(&name, password.as_bytes()).ok_or(ApiError::LoginFailed)?;
-        Self::known(admin, name, tags, peer)
+    /// Runs credentials through the HTTP API's chain of backends.
+    pub(crate) async fn authenticate(
+        admin: &dyn Admin,
+        credentials: &Credentials,
+        peer: Peer,
+    ) -> Result<Principal, LoginError> {
+        let origin = Origin::from(peer.address().unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()));
+        let user = credentials.name.as_deref().unwrap_or_default();
+        admin.log_in(Login { user, password: Some(credentials.secret.as_bytes()), origin: &origin }).await
     }
 
     /// Creates the caller for a user whose credentials have already been verified.
     ///
     /// # Errors
     /// Returns 401 if the user has no management tag, or is a loopback-only user on a remote connection.
-    pub(crate) fn known(
-        admin: &dyn Admin,
-        name: String,
-        tags: Vec<String>,
-        peer: Peer,
-    ) -> Result<Self, ApiError> {
+    pub(crate) fn known(admin: &dyn Admin, principal: Principal, peer: Peer) -> Result<Self, ApiError> {
+        let (name, tags) = (principal.name().to_owned(), principal.tags());
         if admin.is_loopback_only(&name) && !peer.is_local() {
-            return Err(ApiError::NotAuthorised("User can only log in via localhost".to_owned()));
+            return Err(loopback_only());
         }
         let known = ["administrator", "monitoring", "policymaker", "management"];
         if !tags.iter().any(|tag| known.contains(&tag.as_str())) {
-            return Err(ApiError::NotAuthorised("Not management user".to_owned()));
+            return Err(ApiError::NotAuthorised(NO_TAG.to_owned()));
         }
-        let mut permissions = admin.permissions();
-        permissions.retain(|permission| permission.user == name);
-        Ok(Self { name, tags, permissions, is_operator: false })
+        let rights = match principal.is_internal() {
+            false => Rights::External(Arc::new(External::new(admin, principal))),
+            true => {
+                let mut permissions = admin.permissions();
+                permissions.retain(|permission| permission.user == name);
+                Rights::Internal(permissions)
+            }
+        };
+        Ok(Self { name, tags, rights, is_operator: false })
     }
 
     /// Returns the caller for the local operator: a client of the admin socket, or the node itself when it
@@ -105,18 +150,55 @@ impl Caller {
         Self {
             name: String::new(),
             tags: vec!["administrator".to_owned()],
-            permissions: Vec::new(),
+            rights: Rights::Internal(Vec::new()),
             is_operator: true,
         }
     }
 
-    /// Returns the user whose permissions apply, or `None` for the local operator, who needs no permissions.
-    pub(crate) fn user(&self) -> Option<&str> {
-        (!self.is_operator).then_some(self.name.as_str())
+    /// Returns the login of a user who is not purely internal.
+    pub(crate) fn external(&self) -> Option<&External> {
+        match &self.rights {
+            Rights::Internal(_) => None,
+            Rights::External(external) => Some(external),
+        }
+    }
+
+    /// Returns the user for operations that the broker authorizes itself.
+    pub(crate) fn principal(&self) -> Principal {
+        self.external().map_or_else(|| Principal::internal(&self.name), |external| external.principal.clone())
+    }
+
+    /// Returns the user in the internal database whose permissions apply. There is none for the local operator,
+    /// or if an external backend decides the permissions.
+    pub(crate) fn internal_user(&self) -> Option<&str> {
+        let is_internal =
+            self.external().is_none_or(|external| external.principal.has_internal_permissions());
+        (is_internal && !self.is_operator).then_some(self.name.as_str())
+    }
+
+    /// Returns a name that distinguishes an external user from the internal user of the same name.
+    pub(crate) fn qualified_name(&self) -> Cow<'_, str> {
+        match self.internal_user() {
+            None if !self.is_operator => format!("{} (external)", self.name).into(),
+            Some(_) | None => self.name.as_str().into(),
+        }
+    }
+
+    /// Returns whether the connections and settings of the user `name` are the caller's own. They record only a
+    /// name, so if an internal and an external user share one, they belong to the internal user.
+    pub(crate) fn is_user(&self, name: &str) -> bool {
+        self.name == name && self.external().is_none_or(|external| !external.has_namesake)
     }
 
     pub(crate) fn describe(&self) -> CurrentUser {
-        CurrentUser { name: self.name.clone(), tags: self.tags.clone(), node: None, listeners: None }
+        let expires_in = self.external().and_then(External::remaining).map(|remaining| remaining.as_secs());
+        CurrentUser {
+            name: self.name.clone(),
+            tags: self.tags.clone(),
+            expires_in,
+            node: None,
+            listeners: None,
+        }
     }
 
     fn has_tag(&self, tag: &str) -> bool {
@@ -169,15 +251,52 @@ impl Caller {
     /// anyway.
     ///
     /// # Errors
-    /// Returns 401 if the user's permissions in the vhost do not match `name`.
-    pub(crate) fn require_permission(&self, access: Access, vhost: &str, name: &str) -> Result<(), ApiError> {
-        let refused = || ApiError::NotAuthorised("Access refused.".to_owned());
-        (self.is_operator || self.is_permitted(access, vhost, name)).then_some(()).ok_or_else(refused)
+    /// Returns 401 if the user lacks the permission.
+    pub(crate) async fn require_permission(
+        &self,
+        admin: &dyn Admin,
+        permission: Permission,
+        target: Target<'_>,
+    ) -> Result<(), ApiError> {
+        let is_permitted = match &self.rights {
+            Rights::Internal(granted) => self.is_operator || is_covered(granted, permission, target),
+            Rights::External(external) => {
+                let check = Check::resource(target.vhost, permission, target.kind, target.name);
+                self.require_entry(admin, target.vhost).await?;
+                admin.authorize(&external.principal, &check).await.is_ok()
+            }
+        };
+        is_permitted.then_some(()).ok_or_else(|| ApiError::NotAuthorised("Access refused.".to_owned()))
+    }
+
+    /// Requires that an external user's backend admits them to a vhost, even if they are an administrator. An
+    /// internal user's permissions imply that.
+    ///
+    /// # Errors
+    /// Returns 401 if the backend refuses.
+    pub(crate) async fn require_entry(&self, admin: &dyn Admin, vhost: &str) -> Result<(), ApiError> {
+        match self.external() {
+            Some(external) if !external.enters(admin, vhost).await => {
+                Err(ApiError::NotAuthorised("Access refused.".to_owned()))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Asks an external user's backend about one vhost, or about all of them. It must precede [`Self::can_see`].
+    pub(crate) async fn check_vhosts(&self, admin: &dyn Admin, only: Option<&str>) {
+        if let Some(external) = self.external().filter(|_| !self.is_administrator()) {
+            external.check_vhosts(admin, only).await;
+        }
     }
 
     /// Returns whether the user may see the objects of a vhost.
     pub(crate) fn can_see(&self, vhost: &str) -> bool {
-        self.is_administrator() || self.permissions.iter().any(|permission| permission.vhost == vhost)
+        self.is_administrator()
+            || match &self.rights {
+                Rights::Internal(granted) => granted.iter().any(|permission| permission.vhost == vhost),
+                Rights::External(external) => external.can_see(vhost),
+            }
     }
 
     /// Requires that a vhost exists and is visible to the user.
@@ -199,58 +318,50 @@ impl Caller {
     ///
     /// # Errors
     /// Returns 401 unless the user may write to that exchange and read from `source`.
-    pub(crate) fn require_forwarding(
+    pub(crate) async fn require_forwarding(
         &self,
-        vhost: &str,
-        source: &str,
+        admin: &dyn Admin,
+        source: Target<'_>,
         exchange: Option<&AMQPValue>,
     ) -> Result<(), ApiError> {
         let Some(AMQPValue::LongString(exchange)) = exchange else { return Ok(()) };
         let exchange = exchange.to_string();
         let name = if exchange.is_empty() { "amq.default" } else { exchange.as_str() };
-        self.require_access(Access::Read, vhost, source)?;
-        self.require_access(Access::Write, vhost, name)
+        self.require_access(admin, Permission::Read, source).await?;
+        self.require_access(admin, Permission::Write, Target::exchange(source.vhost, name)).await
     }
 
     /// Requires a permission on a resource, unless the user is an administrator.
     ///
     /// # Errors
-    /// Returns 401 if a non-administrator's permissions in the vhost do not match `name`.
-    pub(crate) fn require_access(&self, access: Access, vhost: &str, name: &str) -> Result<(), ApiError> {
-        if self.is_administrator() { Ok(()) } else { self.require_permission(access, vhost, name) }
-    }
-
-    fn is_permitted(&self, access: Access, vhost: &str, name: &str) -> bool {
-        let covered = |permission: &PermissionInfo| {
-            let pattern = match access {
-                Access::Configure => &permission.configure,
-                Access::Read => &permission.read,
-                Access::Write => &permission.write,
-            };
-            // Patterns are validated when they are set. An invalid one matches nothing.
-            Pattern::compile(pattern).is_ok_and(|pattern| pattern.matches(name))
-        };
-        self.permissions.iter().filter(|permission| permission.vhost == vhost).any(covered)
+    /// Returns 401 if a non-administrator lacks the permission.
+    pub(crate) async fn require_access(
+        &self,
+        admin: &dyn Admin,
+        permission: Permission,
+        target: Target<'_>,
+    ) -> Result<(), ApiError> {
+        if self.is_administrator() {
+            Ok(())
+        } else {
+            self.require_permission(admin, permission, target).await
+        }
     }
 }
 
-/// Reads the credentials from the request's `authorization` header.
-///
-/// # Errors
-/// Returns 401 if the credentials are missing or malformed. As in RabbitMQ, the two cases get different
-/// responses.
-pub(crate) fn credentials(headers: &HeaderMap) -> Result<Credentials, ApiError> {
-    let header = headers.get(header::AUTHORIZATION).ok_or(ApiError::NoCredentials)?;
-    let decoded = header
-        .to_str()
-        .ok()
-        .and_then(|text| text.split_once(' '))
-        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))
-        .and_then(|(_, encoded)| STANDARD.decode(encoded.trim()).ok())
-        .and_then(|bytes| String::from_utf8(bytes).ok())
-        .ok_or(ApiError::LoginFailed)?;
-    decoded
-        .split_once(':')
-        .map(|(name, password)| Credentials { name: name.to_owned(), password: password.to_owned() })
-        .ok_or(ApiError::LoginFailed)
+fn loopback_only() -> ApiError {
+    ApiError::NotAuthorised("User can only log in via localhost".to_owned())
+}
+
+fn is_covered(granted: &[PermissionInfo], permission: Permission, target: Target<'_>) -> bool {
+    let covers = |granted: &PermissionInfo| {
+        let pattern = match permission {
+            Permission::Configure => &granted.configure,
+            Permission::Read => &granted.read,
+            Permission::Write => &granted.write,
+        };
+        // Patterns are validated when they are set. An invalid one matches nothing.
+        Pattern::compile(pattern).is_ok_and(|pattern| pattern.matches(target.name))
+    };
+    granted.iter().filter(|granted| granted.vhost == target.vhost).any(covers)
 }

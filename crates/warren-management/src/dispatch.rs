@@ -8,10 +8,12 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, Request, StatusCode, header};
 use axum::response::Response;
 use warren_broker::admin::Admin;
+use warren_broker::audit::Actor;
+use warren_broker::auth::Permission;
 
 use crate::api::{ApiRequest, events, tools};
 use crate::audit::{self, Details};
-use crate::auth::{Access, Caller};
+use crate::auth::{Caller, Target};
 use crate::error::ApiError;
 use crate::request::body::Object;
 use crate::request::{body, query};
@@ -19,7 +21,8 @@ use crate::response::list::ListQuery;
 use crate::response::{render, reply};
 use crate::routes::{ApiHandler, Effect, Handler, Params, Requirement, Resource, Role, Route};
 use crate::server::peer::Peer;
-use crate::{Management, MetricsLogin, prometheus, session};
+use crate::server::slots::evictable_while;
+use crate::{Management, MetricsLogin, prometheus, session, sso};
 
 /// Handles a request from `peer` using the routes in `table`.
 pub(crate) async fn respond(
@@ -63,9 +66,10 @@ async fn dispatch(
     }
     let mut caller = None;
     if requires_login(route, management.metrics_login) {
-        let authenticated = authenticate(management, route, peer, head, user)?;
+        let authenticated = evictable_while(head, authenticate(management, route, peer, head, user)).await?;
         let admin = management.running()?.as_ref();
-        if let Err(error) = authorize(admin, route, &head.method, &resource.params, &authenticated) {
+        let authorized = authorize(admin, route, &head.method, &resource.params, &authenticated);
+        if let Err(error) = evictable_while(head, authorized).await {
             body::discard(body).await;
             return Err(error);
         }
@@ -83,7 +87,8 @@ async fn dispatch(
         (Handler::Probe(probe), _) => {
             render::response(probe(management), ListQuery::default(), management.outbox.writer("")).await
         }
-        (Handler::FormLogin, _) => tools::log_in(management.running()?.as_ref(), &object, peer, user),
+        (Handler::FormLogin, _) => tools::log_in(management.running()?.as_ref(), &object, peer, user).await,
+        (Handler::SignOn(action), _) => sso::handle(management, action, head, &object, peer).await,
         (Handler::Session(action), _) => {
             management
                 .sessions
@@ -113,7 +118,7 @@ pub(crate) fn requires_login(route: &Route, metrics_login: MetricsLogin) -> bool
     }
 }
 
-fn authenticate(
+async fn authenticate(
     management: &Management,
     route: &Route,
     peer: Peer,
@@ -123,9 +128,9 @@ fn authenticate(
     let admin = management.running()?.as_ref();
     if matches!(route.handler, Handler::Metrics(_)) {
         // Browsers send a cookie to every port of a host, but a UI session is valid only for the API.
-        return Caller::of(admin, &head.headers, peer, user);
+        return Caller::of(admin, &head.headers, peer, user).await;
     }
-    management.sessions.caller(admin, head, peer, user).map_err(|error| match (error, admin.ready()) {
+    management.sessions.caller(admin, head, peer, user).await.map_err(|error| match (error, admin.ready()) {
         // A starting or partitioned node may not know the session yet, so the UI should retry.
         (ApiError::NoCredentials, Err(reason)) if session::has_credentials(&head.headers) => {
             ApiError::Unavailable(reason)
@@ -138,14 +143,14 @@ fn authenticate(
 ///
 /// # Errors
 /// Returns 401 if a permission is missing, or 404 if the vhost does not exist.
-pub(crate) fn authorize(
+pub(crate) async fn authorize(
     admin: &dyn Admin,
     route: &Route,
     method: &Method,
     params: &Params,
     caller: &Caller,
 ) -> Result<(), ApiError> {
-    let is_self = params.get("user") == Some(caller.name.as_str());
+    let is_self = params.get("user").is_some_and(|user| caller.is_user(user));
     match route.role {
         // Authentication has already required a management tag.
         Role::Public | Role::Management => {}
@@ -157,30 +162,36 @@ pub(crate) fn authorize(
         Role::Policymaker => caller.require_policymaker()?,
         Role::Administrator | Role::SelfOrAdministrator => caller.require_administrator()?,
     }
-    route.requirements.iter().try_for_each(|need| {
+    if route.may_depend_on_vhosts() {
+        caller.check_vhosts(admin, params.get("vhost")).await;
+    }
+    for need in route.requirements {
         let vhost = params.require("vhost")?;
-        let queue_or = |other| params.require("queue").or_else(|_| params.require(other));
+        let queue = || params.require("queue").map(|name| Target::queue(vhost, name));
+        let exchange = |placeholder| params.require(placeholder).map(|name| Target::exchange(vhost, name));
         match need {
             Requirement::Vhost | Requirement::VhostOrMonitoring => match caller.require_vhost(admin, vhost) {
                 Err(ApiError::NotAuthorised(_))
-                    if *need == Requirement::VhostOrMonitoring && caller.is_monitor() =>
-                {
-                    Ok(())
-                }
+                    if *need == Requirement::VhostOrMonitoring && caller.is_monitor() => {}
                 Err(ApiError::ObjectNotFound) if matches!(*method, Method::PUT | Method::POST) => {
-                    Err(ApiError::ParentNotFound("vhost_not_found".to_owned()))
+                    return Err(ApiError::ParentNotFound("vhost_not_found".to_owned()));
                 }
-                result => result,
+                result => result?,
             },
-            Requirement::Configure => caller.require_access(Access::Configure, vhost, queue_or("exchange")?),
-            Requirement::Purge => caller.require_access(Access::Read, vhost, params.require("queue")?),
-            Requirement::Bind => {
-                caller.require_access(Access::Write, vhost, queue_or("destination")?)?;
-                caller.require_access(Access::Read, vhost, params.require("source")?)
+            Requirement::Configure => {
+                let target = queue().or_else(|_| exchange("exchange"))?;
+                caller.require_access(admin, Permission::Configure, target).await?;
             }
-            Requirement::Messages => caller.require_permission(Access::Read, vhost, params.require("queue")?),
+            Requirement::Purge => caller.require_access(admin, Permission::Read, queue()?).await?,
+            Requirement::Bind => {
+                let destination = queue().or_else(|_| exchange("destination"))?;
+                caller.require_access(admin, Permission::Write, destination).await?;
+                caller.require_access(admin, Permission::Read, exchange("source")?).await?;
+            }
+            Requirement::Messages => caller.require_permission(admin, Permission::Read, queue()?).await?,
         }
-    })
+    }
+    Ok(())
 }
 
 /// An authorized call of an API route.
@@ -215,7 +226,8 @@ impl Call<'_> {
             age: Duration::ZERO,
             details: Details::default(),
         };
-        let result = handler(&request, params, &head.headers).await;
+        let actor = Actor::new(&audit::requester(&caller.name, peer.address()));
+        let result = actor.perform(handler(&request, params, &head.headers)).await;
         let (is_audited, changes_definitions) = match route.effect {
             Effect::Read | Effect::Data => (false, false),
             Effect::AuditedUnlessDryRun if request.flag("dry_run") => (false, false),
@@ -237,7 +249,7 @@ impl Call<'_> {
             // Wait until all nodes have the change, because the client's next request may go to another node.
             admin.wait_for_catalogue_sync().await;
         }
-        render::response(reply, list, management.outbox.writer(&caller.name)).await
+        render::response(reply, list, management.outbox.writer(&caller.qualified_name())).await
     }
 }
 

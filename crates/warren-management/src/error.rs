@@ -21,6 +21,8 @@ pub(crate) enum ApiError {
     NoCredentials,
     /// 401: unknown user or wrong password.
     LoginFailed,
+    /// 401: no backend accepts the token.
+    TokenRefused,
     /// 401: the user is authenticated but lacks a permission. RabbitMQ does not use 403 for this.
     NotAuthorised(String),
     /// 404 on GET and DELETE: unknown path or object.
@@ -50,7 +52,9 @@ impl ApiError {
     pub(crate) fn status(&self) -> StatusCode {
         match self {
             Self::BadRequest(_) | Self::BadTerm(_) | Self::BadPage(..) => StatusCode::BAD_REQUEST,
-            Self::NoCredentials | Self::LoginFailed | Self::NotAuthorised(_) => StatusCode::UNAUTHORIZED,
+            Self::NoCredentials | Self::LoginFailed | Self::TokenRefused | Self::NotAuthorised(_) => {
+                StatusCode::UNAUTHORIZED
+            }
             Self::ObjectNotFound | Self::ParentNotFound(_) => StatusCode::NOT_FOUND,
             Self::MethodNotAllowed(_) | Self::Disallowed(_) => StatusCode::METHOD_NOT_ALLOWED,
             Self::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
@@ -70,6 +74,7 @@ impl ApiError {
             Self::BadPage(error, reason) => (*error, reason.as_str()),
             Self::NoCredentials | Self::MethodNotAllowed(_) | Self::NotAcceptable => return None,
             Self::LoginFailed => ("not_authorized", "Login failed"),
+            Self::TokenRefused => ("not_authorized", "Not_Authorized"),
             Self::NotAuthorised(reason) => ("not_authorised", reason.as_str()),
             Self::ObjectNotFound => ("Object Not Found", "Not Found"),
             Self::ParentNotFound(reason) => ("not_found", reason.as_str()),

@@ -8,8 +8,10 @@
 mod api;
 mod audit;
 mod auth;
+mod credentials;
 mod dispatch;
 mod error;
+mod external;
 mod field_table;
 mod offload;
 mod pages;
@@ -19,6 +21,7 @@ mod response;
 mod routes;
 mod server;
 mod session;
+mod sso;
 mod stats;
 #[cfg(test)]
 mod testing;

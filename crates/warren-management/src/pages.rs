@@ -4,21 +4,22 @@
 use std::borrow::Cow;
 
 use axum::body::{Body, Bytes};
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sha2::{Digest as _, Sha256};
+use warren_broker::auth::SignOnProvider;
 
 use crate::error::ApiError;
 use crate::response::reply;
 
 /// The UI's content security policy. It forbids other origins and inline scripts and styles, so that
 /// user-chosen names cannot inject code.
-const CSP_VALUE: HeaderValue = HeaderValue::from_static(
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
-     base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-);
+const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
+                   connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+/// The redirect URI of single sign-on. It is RabbitMQ's, so that clients that are registered for it keep working.
+const LOGIN_CALLBACK: &str = "js/oidc-oauth/login-callback.html";
 
 /// An embedded static file and its path relative to `/`.
 struct File {
@@ -39,6 +40,7 @@ const FILES: &[File] = files! {
     "core/live.js"
     "core/route.js"
     "core/samples.js"
+    "core/sso.js"
     "icon.svg"
     "index.html"
     "style.css"
@@ -82,8 +84,17 @@ const FILES: &[File] = files! {
 };
 
 /// Responds to a request for a static file. Returns `None` for any other path.
-pub(crate) fn respond(method: &Method, path: &str, headers: &HeaderMap) -> Option<Response> {
-    let path = path.strip_prefix('/')?;
+pub(crate) fn respond(
+    method: &Method,
+    uri: &Uri,
+    headers: &HeaderMap,
+    providers: &[SignOnProvider],
+) -> Option<Response> {
+    let path = uri.path().strip_prefix('/')?;
+    if path == LOGIN_CALLBACK {
+        // The UI's main page completes the login.
+        return Some(reply::redirect(&format!("../../?{}", uri.query().unwrap_or_default())));
+    }
     let path = if path.is_empty() { "index.html" } else { path };
     let file = FILES.iter().find(|file| file.path == path)?;
     if !matches!(*method, Method::GET | Method::HEAD) {
@@ -96,7 +107,7 @@ pub(crate) fn respond(method: &Method, path: &str, headers: &HeaderMap) -> Optio
     let mut response = reply::empty(if is_same { StatusCode::NOT_MODIFIED } else { StatusCode::OK });
     let sent = response.headers_mut();
     sent.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type(path)));
-    sent.insert(header::CONTENT_SECURITY_POLICY, CSP_VALUE);
+    sent.insert(header::CONTENT_SECURITY_POLICY, content_security_policy(providers));
     sent.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     sent.insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
     if let Ok(tag) = HeaderValue::from_str(&tag) {
@@ -109,6 +120,19 @@ pub(crate) fn respond(method: &Method, path: &str, headers: &HeaderMap) -> Optio
         });
     }
     Some(response)
+}
+
+/// Extends the policy so that the UI can call the providers' discovery and token endpoints. Only discovery reveals
+/// the token endpoint, and some providers host it on another origin, so any HTTPS origin is allowed.
+fn content_security_policy(providers: &[SignOnProvider]) -> HeaderValue {
+    let called = providers.iter().filter(|provider| !provider.is_idp_initiated);
+    let origins: Vec<String> = called.flat_map(SignOnProvider::origins).collect();
+    let strict = HeaderValue::from_static(CSP);
+    if origins.is_empty() {
+        return strict;
+    }
+    let extended = format!("connect-src 'self' https: {}", origins.join(" "));
+    HeaderValue::from_str(&CSP.replace("connect-src 'self'", &extended)).unwrap_or(strict)
 }
 
 /// Returns the file's content. A debug build reads it from the directory in `WARREN_PAGES`, if that variable
@@ -164,16 +188,19 @@ mod tests {
 
     #[test]
     fn files_have_a_content_security_policy_and_an_etag() {
+        let respond = |method: &Method, path: &str, headers: &HeaderMap| {
+            respond(method, &path.parse().unwrap(), headers, &[])
+        };
         let get = |headers: &HeaderMap| respond(&Method::GET, "/", headers).unwrap();
         let first = get(&HeaderMap::new());
         assert_eq!(first.status(), 200);
-        assert!(!CSP_VALUE.to_str().unwrap().contains("unsafe"));
-        assert_eq!(first.headers()[header::CONTENT_SECURITY_POLICY], CSP_VALUE);
+        assert!(!CSP.contains("unsafe"));
+        assert_eq!(first.headers()[header::CONTENT_SECURITY_POLICY], CSP);
         let mut headers = HeaderMap::new();
         headers.insert(header::IF_NONE_MATCH, first.headers()[header::ETAG].clone());
         assert_eq!(get(&headers).status(), 304);
         assert_eq!(respond(&Method::POST, "/", &headers).unwrap().status(), 405);
-        for path in ["/../Cargo.toml", "//index.html", "/nothing.js", "/api/overview", ""] {
+        for path in ["/../Cargo.toml", "//index.html", "/nothing.js", "/api/overview", "*"] {
             assert!(respond(&Method::GET, path, &headers).is_none(), "{path}");
         }
     }

@@ -20,6 +20,7 @@ use crate::request::body::BodyKind;
 use crate::request::query::decode_segment;
 use crate::response::reply::Reply;
 use crate::session::SessionAction;
+use crate::sso::SignOnAction;
 
 /// Maximum length of a path: three fully percent-encoded names of 255 bytes, plus the fixed segments.
 const PATH_MAX_BYTES: usize = 4096;
@@ -88,7 +89,7 @@ pub(crate) enum Effect {
     Read,
     /// Changes data other than definitions, such as messages or the caller's own session. Not audited.
     Data,
-    /// Changes queues, exchanges or bindings. Not audited, like the same operations over AMQP.
+    /// Changes queues, exchanges or bindings. The broker audits these changes itself, as it does for AMQP.
     Topology,
     /// Makes an administrative change, which is audited.
     Audited,
@@ -107,6 +108,8 @@ pub(crate) enum Handler {
     FormLogin,
     /// An operation on the management UI's session.
     Session(SessionAction),
+    /// A step of single sign-on.
+    SignOn(SignOnAction),
     /// The server-sent event stream.
     Events,
     /// A function that selects the Prometheus page to render.
@@ -130,6 +133,13 @@ pub(crate) struct Resource {
 }
 
 impl Route {
+    /// Returns whether the response may depend on the vhosts that the user can access. Finding them costs an
+    /// external backend one request per vhost, which frequently polled routes avoid.
+    pub(crate) fn may_depend_on_vhosts(&self) -> bool {
+        let is_independent = |pattern: &&str| *pattern == "/api/whoami" || pattern.starts_with("/api/health");
+        matches!(self.handler, Handler::Api(_)) && !self.patterns.iter().all(is_independent)
+    }
+
     fn accepts(&self, method: &str) -> bool {
         let answers_head = matches!(self.handler, Handler::Api(_) | Handler::Probe(_) | Handler::Metrics(_));
         self.methods.contains(&if method == "HEAD" && answers_head { "GET" } else { method })

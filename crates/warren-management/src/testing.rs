@@ -5,6 +5,7 @@ mod census;
 mod client;
 mod figures;
 mod links;
+mod logins;
 mod messages;
 mod streams;
 
@@ -150,7 +151,7 @@ impl Clients for FakeBroker {
 
     async fn publish(&self, publish: PublishInfo) -> Result<bool, AdminError> {
         let PublishInfo { user, vhost, exchange, routing_key, properties, payload } = publish;
-        let properties = crate::field_table::to_json(&properties);
+        let (user, properties) = (user.name(), crate::field_table::to_json(&properties));
         self.record_change(format!(
             "publish {user} {vhost} {exchange} {routing_key} {properties} {payload:?}"
         ));
@@ -210,10 +211,6 @@ impl Settings for FakeBroker {
             write: "^a".to_owned(),
             read: ".*".to_owned(),
         }]
-    }
-
-    fn may_bind_topic(&self, _: &str, _: &str, _: &str, _: &str) -> Result<(), AdminError> {
-        Ok(())
     }
 
     fn parameters(&self) -> Vec<ParameterRecord> {

@@ -74,7 +74,7 @@ async fn login_failures_match_rabbitmq_responses() {
     assert_eq!((anonymous.status.as_u16(), &anonymous.body), (401, &Value::Null));
     assert_eq!(anonymous.headers[header::WWW_AUTHENTICATE], "Basic realm=\"RabbitMQ Management\"");
 
-    for header in ["Basic Z3Vlc3Q6d3Jvbmc=", "Basic !!!", "Bearer token", "Basic", "Basic Z3Vlc3Q="] {
+    for header in ["Basic Z3Vlc3Q6d3Jvbmc=", "Basic !!!", "Digest token", "Basic", "Basic Z3Vlc3Q="] {
         let wrong = Client::new(FakeBroker::default()).with_authorization(header).get("/api/overview").await;
         assert_eq!(wrong.status, 401, "{header}");
         assert_eq!(wrong.body, json!({ "error": "not_authorized", "reason": "Login failed" }), "{header}");

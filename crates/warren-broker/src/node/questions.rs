@@ -38,7 +38,9 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
             let mut now = broker.catalogue().revision();
             // On a timeout, respond with the current revision anyway.
             drop(tokio::time::timeout(CATALOGUE_SYNC_TIMEOUT, now.wait_for(|now| *now >= revision)).await);
-            Reply::Revision(broker.catalogue().current_revision())
+            let reached = broker.catalogue().current_revision();
+            broker.apply_auth_cache_generation();
+            Reply::Revision(reached)
         }
         OperatorRequest::Flow => Reply::Flow(broker.clients().traffic().snapshot()),
         OperatorRequest::ProcessStats => Reply::ProcessStats(broker.process_stats()),

@@ -7,6 +7,7 @@ mod check;
 mod clients;
 mod figures;
 mod links;
+mod logins;
 mod messages;
 mod settings;
 mod streams;
@@ -34,6 +35,7 @@ pub use self::figures::{
     SIZE_BOUNDS, Sizes, StoreMetrics, Totals, TotalsByType,
 };
 pub use self::links::{LinkReporter, Links};
+pub use self::logins::{AUTH_CACHE_PARAMETER, Logins};
 pub use self::messages::{
     Browse, Browsed, BrowsedMessage, MessageState, Messages, MoveRequest, MoveTo, Moved, Removal, RouteInfo,
 };
@@ -280,7 +282,7 @@ pub enum AdminError {
 /// The operator interface of a node.
 #[async_trait]
 pub trait Admin:
-    Settings + Clients + Messages + Metrics + Backups + Census + Links + Streams + Send + Sync + 'static
+    Settings + Clients + Messages + Metrics + Backups + Census + Links + Logins + Streams + Send + Sync + 'static
 {
     /// This node's name.
     fn node_name(&self) -> String;
@@ -295,7 +297,7 @@ pub trait Admin:
     async fn wait_for_catalogue_sync(&self) {}
     /// Checks that this node can serve clients and can reach a quorum.
     fn ready(&self) -> Result<(), String>;
-    /// Checks a user's password, and returns the user's tags if it is correct.
+    /// Checks an internal user's password, and returns the user's tags if it is correct.
     fn login(&self, user: &str, password: &[u8]) -> Option<Vec<String>>;
     /// This node's audit log.
     fn audit(&self) -> &Audit;

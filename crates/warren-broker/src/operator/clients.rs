@@ -19,6 +19,7 @@ use super::admin::{AdminError, AfterGet, Clients, ConnectionInfo, FetchedMessage
 use super::trace::{TracedAction, is_traced, send_trace};
 use crate::client::caller::{Caller, locked};
 use crate::client::publishing::publisher::Publisher;
+use crate::client::publishing::router::Route;
 use crate::client::registry::await_confirms;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
@@ -159,7 +160,8 @@ impl Clients for Operator {
             client_id: Arc::from(""),
             broker: Arc::clone(&self.broker),
             connection: connections.next_id(),
-            user: Arc::from(user),
+            user: Arc::from(user.name()),
+            principal: user,
             vhost: Arc::from(vhost),
             mailbox: Arc::new(Mailbox::new()),
         };
@@ -244,13 +246,11 @@ async fn publish_as(caller: &Caller, message: Message) -> Result<bool, AdminErro
     let channel = ChannelNumber(0);
     let mut publish = Publish { channel, opening: 0, number: 1, mandatory: true, message };
     let mut publisher = Publisher::new(caller, crate::audit::Protocol::Http);
-    publisher.refresh(caller);
-    let mut route = publisher.route_one(caller, &mut publish);
+    let mut route = route_authorized(&mut publisher, caller, &mut publish).await;
     if !route.as_ref().is_ok_and(|route| !route.unroutable) {
         // This node's catalogue may not have the queue yet.
         caller.broker.linearize().await?;
-        publisher.refresh(caller);
-        route = publisher.route_one(caller, &mut publish);
+        route = route_authorized(&mut publisher, caller, &mut publish).await;
     }
     let route = route?;
     if route.targets.iter().any(|(host, _)| caller.broker.alarms().blocks(*host)) {
@@ -284,5 +284,23 @@ async fn publish_as(caller: &Caller, message: Message) -> Result<bool, AdminErro
         Ok(None) | Err(_) => {
             Err(AdminError::Unavailable(String::from("timed out waiting for the message to be confirmed")))
         }
+    }
+}
+
+/// Routes a message, and waits for a backend wherever a permission check needs one.
+async fn route_authorized(
+    publisher: &mut Publisher,
+    caller: &Caller,
+    publish: &mut Publish,
+) -> Result<Arc<Route>, AmqpError> {
+    // Routing may change the message, so each attempt starts from the original.
+    let original = publish.message.clone();
+    loop {
+        publisher.refresh(caller);
+        let route = publisher.route_one(caller, publish);
+        let Some(request) = publisher.gate().ask() else { return route };
+        let decision = request.await;
+        publisher.gate().record(decision);
+        publish.message = original.clone();
     }
 }

@@ -10,6 +10,7 @@ use super::admin::{
     AdminError, BindingInfo, Browse, Browsed, Messages, MoveRequest, MoveTo, Moved, Removal, RouteInfo,
 };
 use super::clients::check_not_locked;
+use crate::access::{Principal, resource_check};
 use crate::client::requests::stream;
 use crate::queues::internal::check_not_internal;
 
@@ -42,7 +43,7 @@ impl Messages for Operator {
 
     async fn move_messages(
         &self,
-        user: Option<&str>,
+        user: Option<&Principal>,
         vhost: &str,
         queue: &str,
         request: MoveRequest,
@@ -53,7 +54,7 @@ impl Messages for Operator {
         if !request.copy {
             stream::refuse("moving messages", &spec)?;
         }
-        self.check_destination(user, vhost, &request.to)?;
+        self.check_destination(user, vhost, &request.to).await?;
         let MoveRequest { numbers, from, until, search, copy, to } = request;
         let moving = Move { queue: spec.id, numbers, from, until, search: search.into(), copy, to };
         match self.broker.ask_server(&spec, OperatorRequest::Move(moving)).await? {
@@ -92,18 +93,24 @@ impl Messages for Operator {
 impl Operator {
     /// Checks that the user may publish to the destination of a move. A local operator, for whom `user` is
     /// `None`, needs no permission.
-    fn check_destination(&self, user: Option<&str>, vhost: &str, to: &MoveTo) -> Result<(), AdminError> {
+    async fn check_destination(
+        &self,
+        user: Option<&Principal>,
+        vhost: &str,
+        to: &MoveTo,
+    ) -> Result<(), AdminError> {
         let (exchange, key) = match to {
             MoveTo::Exchange { name, routing_key } => (name.as_str(), routing_key.as_str()),
             MoveTo::Origin => ("", ""),
         };
-        let catalogue = self.broker.catalogue().read();
         if let Some(user) = user {
-            catalogue.check_access(user, vhost, Access::Write, Resource::Exchange(exchange))?;
+            self.broker
+                .authorize(user, &resource_check(vhost, Access::Write, Resource::Exchange(exchange)))
+                .await?;
         }
-        catalogue.check_publishable(vhost, exchange)?;
+        self.broker.catalogue().read().check_publishable(vhost, exchange)?;
         if let Some(user) = user {
-            catalogue.check_topic_access(user, vhost, exchange, Access::Write, key)?;
+            self.authorize_topic(user, vhost, Access::Write, exchange, key).await?;
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ mod clients;
 pub(crate) mod cluster;
 mod figures;
 mod links;
+mod logins;
 mod messages;
 mod readiness;
 mod service;

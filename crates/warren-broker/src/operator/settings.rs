@@ -1,7 +1,7 @@
 //! Implements the operator interface for settings on top of the catalogue.
 
 use async_trait::async_trait;
-use warren_catalogue::{Access, hash_password};
+use warren_catalogue::hash_password;
 use warren_proto::catalogue::Command;
 
 use super::Operator;
@@ -27,10 +27,6 @@ impl Settings for Operator {
 
     fn topic_permissions(&self) -> Vec<TopicPermissionRecord> {
         self.broker.catalogue().read().topic_permissions().cloned().collect()
-    }
-
-    fn may_bind_topic(&self, user: &str, vhost: &str, exchange: &str, key: &str) -> Result<(), AdminError> {
-        Ok(self.broker.check_topic_access(user, vhost, exchange, Access::Read, key)?)
     }
 
     fn parameters(&self) -> Vec<ParameterRecord> {

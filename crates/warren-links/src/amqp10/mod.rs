@@ -37,6 +37,14 @@ pub(crate) struct Connection {
     last_read: Instant,
 }
 
+/// Returns the URI's user name and password.
+pub(crate) fn plain_credentials(uri: &AmqpUri) -> Credentials {
+    Credentials::Plain {
+        user: uri.user.clone().unwrap_or_default(),
+        password: uri.password.as_ref().map(Secret::reveal).unwrap_or_default().to_owned(),
+    }
+}
+
 /// Returns the options for a connection that listings show as `name`. `vhost` is used for this cluster if the URI
 /// has no virtual host.
 pub(crate) fn options(uri: &AmqpUri, vhost: &str, name: &str) -> Options {
@@ -51,10 +59,7 @@ pub(crate) fn options(uri: &AmqpUri, vhost: &str, name: &str) -> Options {
             let credentials = match query.sasl {
                 Sasl::Anonymous => Credentials::Anonymous,
                 Sasl::External => Credentials::External,
-                Sasl::Plain => Credentials::Plain {
-                    user: uri.user.clone().unwrap_or_default(),
-                    password: uri.password.as_ref().map(Secret::reveal).unwrap_or_default().to_owned(),
-                },
+                Sasl::Plain => plain_credentials(uri),
             };
             let vhost = uri.vhost.as_ref().map(|vhost| format!("vhost:{vhost}"));
             (

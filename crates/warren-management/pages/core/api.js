@@ -11,7 +11,7 @@ export class ApiError {
   }
 }
 
-/** @typedef {{ name: string, tags: string[] }} User */
+/** @typedef {{ name: string, tags: string[], expires_in?: number }} User */
 
 /** @type {{ promise: Promise<void>, resolve: () => void } | null} */
 let login = null;
@@ -74,7 +74,7 @@ export async function send(method, path, body, headers = {}) {
     }
     const { code, apiError: error } = await apiError(response);
     // `not_authorised` means that the user is logged in but lacks permission.
-    if (response.status !== 401 || code === "not_authorised" || path === "/session") throw error;
+    if (response.status !== 401 || code === "not_authorised" || path.startsWith("/session")) throw error;
     await waitForLogin();
   }
 }
@@ -82,11 +82,15 @@ export async function send(method, path, body, headers = {}) {
 /** @param {string} path */
 export const get = (path) => send("GET", path);
 
-/** @param {string} name
- * @param {string} password
+/** @param {string} token */
+export const bearer = (token) => ({ authorization: `Bearer ${token}` });
+
+/** Logs in with a password, or with a token in the headers.
+ * @param {{ name: string, password: string } | undefined} credentials
+ * @param {Record<string, string>} [headers]
  * @returns {Promise<User>} */
-export async function logIn(name, password) {
-  const user = await send("POST", "/session", { name, password });
+export async function startSession(credentials, headers) {
+  const user = await send("POST", "/session", credentials, headers);
   login?.resolve();
   login = null;
   onLogin();

@@ -67,7 +67,7 @@ impl ApiRequest<'_> {
         to_queue: bool,
     ) -> Result<Reply, ApiError> {
         let routing_key = self.body.text("routing_key")?.unwrap_or_default();
-        self.check_topic_permission(vhost, source, routing_key)?;
+        self.check_topic_permission(vhost, source, routing_key).await?;
         let binding = BindingInfo {
             vhost: vhost.to_owned(),
             source: source.to_owned(),
@@ -91,14 +91,19 @@ impl ApiRequest<'_> {
         properties: &str,
     ) -> Result<Reply, ApiError> {
         let binding = self.find_binding(vhost, source, destination, to_queue, properties)?;
-        self.check_topic_permission(vhost, source, &binding.routing_key)?;
+        self.check_topic_permission(vhost, source, &binding.routing_key).await?;
         self.admin.unbind(binding).await?;
         Ok(Reply::NoContent)
     }
 
-    fn check_topic_permission(&self, vhost: &str, source: &str, routing_key: &str) -> Result<(), ApiError> {
+    async fn check_topic_permission(
+        &self,
+        vhost: &str,
+        source: &str,
+        routing_key: &str,
+    ) -> Result<(), ApiError> {
         if !self.caller.is_administrator() {
-            self.admin.may_bind_topic(&self.caller.name, vhost, source, routing_key)?;
+            self.admin.may_bind_topic(&self.caller.principal(), vhost, source, routing_key).await?;
         }
         Ok(())
     }

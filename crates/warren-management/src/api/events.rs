@@ -22,6 +22,7 @@ use super::ApiRequest;
 use crate::audit::Details;
 use crate::auth::Caller;
 use crate::error::ApiError;
+use crate::external::RECHECK_INTERVAL;
 use crate::request::body::Object;
 use crate::request::query;
 use crate::response::list::ListQuery;
@@ -127,9 +128,9 @@ pub(crate) fn open(
         login: Login::new(management.running()?.as_ref(), &caller, &head.headers, peer),
         watches,
         stop: head.extensions.get().cloned().unwrap_or_default(),
-        ends: now + LIFETIME,
+        ends: now + if caller.external().is_some() { RECHECK_INTERVAL } else { LIFETIME },
         next_poll: now,
-        _permit: management.streams.acquire(&caller.name)?,
+        _permit: management.streams.acquire(&caller.qualified_name())?,
     };
     let events = stream::unfold(stream, |mut stream| async move {
         let events = stream.next().await?;
@@ -182,7 +183,7 @@ async fn read(management: &Management, caller: &Caller, target: &str) -> Result<
     let resource = Resource::find(routes::API, path)?;
     let route = resource.route(&Method::GET)?;
     let admin = management.running()?.as_ref();
-    dispatch::authorize(admin, route, &Method::GET, &resource.params, caller)?;
+    dispatch::authorize(admin, route, &Method::GET, &resource.params, caller).await?;
     let query = query::pairs(query)?;
     let list = ListQuery::read(&query)?;
     let request = ApiRequest {

@@ -6,6 +6,7 @@ use warren_api::Exchange;
 use warren_broker::admin::{ExchangeFlow, ExchangeInfo};
 
 use super::{ApiRequest, check_name, created, message_stats};
+use crate::auth::Target;
 use crate::error::ApiError;
 use crate::field_table;
 use crate::request::body::Object;
@@ -45,7 +46,7 @@ impl ApiRequest<'_> {
         let exchange = read_exchange(self.body, vhost, name, false)?;
         if self.exchange(vhost, name).is_err() {
             let alternate = exchange.arguments.inner().get("alternate-exchange");
-            self.caller.require_forwarding(vhost, name, alternate)?;
+            self.caller.require_forwarding(self.admin, Target::exchange(vhost, name), alternate).await?;
         }
         let new = self.admin.declare_exchange(exchange).await;
         new.map(created).map_err(|error| ApiError::from_put_error(error, "vhost_not_found"))

@@ -77,7 +77,7 @@ impl ApiRequest<'_> {
                 Ok(Reply::NoContent)
             }
             Kind::Link => {
-                let owner = self.caller.user().unwrap_or_default();
+                let owner = &self.new_link_owner();
                 check_link(links::validate(self.admin, owner, component, name, &value))?;
                 let new = self.set_link(record(Some(vhost), component, name, &value), owner).await;
                 new.map(created).map_err(|error| ApiError::from_put_error(error, "vhost_not_found"))
@@ -113,6 +113,8 @@ impl ApiRequest<'_> {
         // Includes internal parameters, which listings and definitions leave out.
         let all = self.admin.parameters();
         let found = all.iter().find(|one| one.vhost.is_none() && one.name == name);
+        // Together with its cookie, a session would reveal an external user's password.
+        let found = found.filter(|_| !name.starts_with(crate::session::PARAMETER_PREFIX));
         found.map(|one| Reply::document(&describe_global(one))).ok_or(ApiError::ObjectNotFound)
     }
 

@@ -16,6 +16,7 @@ use warren_types::{AMQPValue, QueueSpec};
 
 use super::rates::MessageCounters;
 use super::{ApiRequest, NodeNames, check_name, created};
+use crate::auth::Target;
 use crate::error::ApiError;
 use crate::field_table;
 use crate::response::listing::Listing;
@@ -89,7 +90,7 @@ impl ApiRequest<'_> {
         // As in AMQP, redeclaring a queue requires no permission on its dead-letter exchange.
         if self.require_queue(vhost, name).await.is_err() {
             let dead_letters = arguments.inner().get("x-dead-letter-exchange");
-            self.caller.require_forwarding(vhost, name, dead_letters)?;
+            self.caller.require_forwarding(self.admin, Target::queue(vhost, name), dead_letters).await?;
         }
         let new = self.admin.declare_queue(vhost, name, durable, auto_delete, arguments).await;
         new.map(created).map_err(|error| ApiError::from_put_error(error, "vhost_not_found"))

@@ -9,15 +9,12 @@ use warren_broker::RABBITMQ_VERSION;
 use warren_broker::admin::{Admin, Attempt};
 
 use super::{ApiRequest, find_node};
-use crate::auth::{Caller, Credentials};
+use crate::auth::Caller;
+use crate::credentials::Credentials;
 use crate::error::ApiError;
 use crate::request::body::Object;
 use crate::response::reply::{self, Reply};
 use crate::server::peer::Peer;
-
-pub(crate) fn auth_settings() -> Reply {
-    Reply::document(&AuthSettings { oauth_enabled: false })
-}
 
 pub(crate) fn version() -> Reply {
     Reply::document(&RABBITMQ_VERSION)
@@ -30,6 +27,10 @@ pub(crate) fn replica_changes_disabled_error() -> ApiError {
 }
 
 impl ApiRequest<'_> {
+    pub(crate) fn auth_settings(&self) -> Reply {
+        Reply::document(&AuthSettings { oauth_enabled: !self.admin.single_sign_on().providers.is_empty() })
+    }
+
     pub(crate) async fn login_attempts(&self, node: &str, by_source: bool) -> Result<Reply, ApiError> {
         let attempts = self.admin.login_attempts(node, by_source, false).await?;
         Ok(Reply::list(attempts.into_iter().map(|attempt| describe_attempt(attempt, by_source))))
@@ -80,7 +81,7 @@ fn describe_attempt(attempt: Attempt, by_source: bool) -> AuthAttempts {
 ///
 /// # Errors
 /// Returns 401 for a failed login.
-pub(crate) fn log_in(
+pub(crate) async fn log_in(
     admin: &dyn Admin,
     form: &Object,
     peer: Peer,
@@ -90,7 +91,8 @@ pub(crate) fn log_in(
         return Err(ApiError::LoginFailed);
     };
     let token = Token { kind: "basic".into(), value: STANDARD.encode(format!("{name}:{password}")) };
-    let credentials = Credentials { name: name.to_owned(), password: password.to_owned() };
-    let caller = Caller::login(admin, credentials, peer, user)?;
+    let credentials = Credentials::password(name, password);
+    credentials.check_allowed(admin)?;
+    let caller = Caller::login(admin, &credentials, peer, user).await?;
     Ok(reply::json(StatusCode::OK, &LoginResult { token, user: caller.describe() }))
 }

@@ -36,7 +36,7 @@ impl ApiRequest<'_> {
         check_name("vhost name", name)?;
         let before = self.admin.vhost_metadata(name).unwrap_or_default();
         let metadata = read_metadata(self.body, before.clone())?;
-        let new = self.admin.create_vhost(name, self.caller.user()).await;
+        let new = self.admin.create_vhost(name, self.caller.internal_user()).await;
         let new = new.map_err(|error| ApiError::from_put_error(error, "not_found"))?;
         if metadata != before {
             let set = self.admin.set_vhost_metadata(name, metadata).await;

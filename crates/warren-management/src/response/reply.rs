@@ -102,6 +102,15 @@ pub(crate) fn empty(status: StatusCode) -> Response {
     response
 }
 
+/// Builds a 302 response.
+pub(crate) fn redirect(location: &str) -> Response {
+    let mut response = empty(StatusCode::FOUND);
+    if let Ok(location) = HeaderValue::from_str(location) {
+        response.headers_mut().insert(header::LOCATION, location);
+    }
+    response
+}
+
 /// Builds a 200 response with the given content type and body.
 pub(crate) fn text(content_type: &'static str, text: Body) -> Response {
     let mut response = empty(StatusCode::OK);
@@ -125,7 +134,7 @@ pub(crate) fn error_response(error: &ApiError) -> Response {
         None => empty(error.status()),
     };
     match error {
-        ApiError::NoCredentials | ApiError::LoginFailed => {
+        ApiError::NoCredentials | ApiError::LoginFailed | ApiError::TokenRefused => {
             let realm = HeaderValue::from_static("Basic realm=\"RabbitMQ Management\"");
             response.headers_mut().insert(header::WWW_AUTHENTICATE, realm);
         }

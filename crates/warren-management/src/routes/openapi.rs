@@ -41,6 +41,8 @@ pub(crate) enum Returns {
     Upserted,
     /// 204 without a body.
     NoContent,
+    /// 302 to the management UI.
+    Redirect,
     /// A stream of server-sent events.
     Events,
     /// Prometheus metrics.
@@ -101,11 +103,14 @@ pub(crate) fn document(table: &[Route]) -> Value {
     },
     // Relative to the document's own URL, so that it also works below a path prefix.
     "servers": [{ "url": "../.." }],
-    "security": [{ "basic": [] }],
+    "security": [{ "basic": [] }, { "bearer": [] }],
     "paths": paths,
     "components": {
     "schemas": generator.take_definitions(true),
-    "securitySchemes": { "basic": { "type": "http", "scheme": "basic" } },
+    "securitySchemes": {
+    "basic": { "type": "http", "scheme": "basic" },
+    "bearer": { "type": "http", "scheme": "bearer" },
+    },
     },
     })
 }
@@ -191,6 +196,7 @@ fn responses(generator: &mut SchemaGenerator, returns: Returns) -> Value {
         Returns::Created => vec![created],
         Returns::Upserted => vec![created, no_content],
         Returns::NoContent => vec![no_content],
+        Returns::Redirect => vec![("302", json!({ "description": "A redirect to the management UI" }))],
         Returns::Events => {
             let description = "Server-sent events. The schema describes the data of one event";
             vec![("200", body(description, "text/event-stream", schema::<Event>(generator)))]

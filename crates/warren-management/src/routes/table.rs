@@ -21,6 +21,7 @@ use crate::prometheus::{Selection, View};
 use crate::request::body::BodyKind;
 use crate::response::reply::{Deferred, Reply};
 use crate::session::SessionAction;
+use crate::sso::SignOnAction;
 
 macro_rules! optional {
     () => {
@@ -151,19 +152,37 @@ pub(crate) static API: &[Route] = routes! {
     /// Get the user of the management UI session
     GET "/api/session" [Public] Ignored Read -> ObjectOrEmpty(CurrentUser)
         => Handler::Session(SessionAction::Show);
-    /// Start a management UI session
+    /// Start a management UI session with a password or a bearer token
     POST "/api/session" [Public] LoginJson(SessionRequest) Data -> Object(CurrentUser)
         => Handler::Session(SessionAction::LogIn);
-    /// Renew the management UI session
+    /// Renew the management UI session, optionally with a new bearer token
     PUT "/api/session" [Public] Ignored Data -> ObjectOrEmpty(CurrentUser)
         => Handler::Session(SessionAction::Renew);
     /// End the management UI session
     DELETE "/api/session" [Public] Ignored Data -> NoContent => Handler::Session(SessionAction::LogOut);
+    /// Get the ways to log in to the management UI
+    GET "/api/session/methods" [Public] Ignored Read -> Object(LoginMethods)
+        => Handler::SignOn(SignOnAction::Methods);
+    /// Generate the state and the PKCE challenge for a single sign-on
+    POST "/api/session/challenge" [Public] Ignored Data -> Object(LoginChallenge)
+        => Handler::SignOn(SignOnAction::Challenge);
+    /// Request tokens from the provider with the UI's client secret
+    POST "/api/session/token" [Public] LoginJson(ProviderTokenRequest) Data -> Object(ProviderTokens)
+        => Handler::SignOn(SignOnAction::RequestTokens);
+    /// Start a management UI session with a token that the provider posts
+    POST "/login" [Public] LoginForm(TokenLoginRequest) Data -> Redirect
+        => Handler::SignOn(SignOnAction::PostedToken);
     /// Get the authenticated user
     GET "/api/whoami" [Management] Ignored Read -> Object(CurrentUser) => call!(|api| Ok(api.who_am_i()));
     /// Get the login methods
     GET "/api/auth" [Management] Ignored Read -> Object(AuthSettings)
-        => call!(|_| Ok(tools::auth_settings()));
+        => call!(|api| Ok(api.auth_settings()));
+    /// Explain how the backends decide a login and its permission checks
+    POST "/api/warren/explain-access" [Administrator] Json(ExplainAccessRequest) Audited
+        -> Object(AccessExplanation) => call!(|api| api.explain_access().await);
+    /// Clear the cache of the authentication backends on all nodes
+    DELETE "/api/warren/auth-cache" [Administrator] Ignored Audited -> Object(ClearedAuthCache)
+        => call!(|api| api.clear_auth_cache().await);
     /// Hash a password
     GET "/api/auth/hash_password/{password}" [Administrator] Ignored Read -> Object(PasswordHash)
         => call!(|api, password| api.hash_password(password));

@@ -20,7 +20,7 @@ use warren_gateway::tls::{self, ServerTls};
 
 use super::open_connections::{DRAIN_TIMEOUT, OpenConnections};
 use super::peer::Peer;
-use super::slots::{Activity, Slot, Slots};
+use super::slots::{Activity, ProtectedSlot, Slot, Slots};
 use crate::error::ApiError;
 use crate::response::reply;
 use crate::routes::{self, Resource, Route};
@@ -172,6 +172,9 @@ pub(crate) async fn serve_connection<S>(
                 Peer::Tcp(_) => shared.activity(&request),
             };
             let in_flight = slot.in_flight(activity);
+            if activity == Activity::Authenticated {
+                request.extensions_mut().insert(ProtectedSlot(Arc::downgrade(&slot)));
+            }
             let response = shared.respond(peer, request.map(Body::new)).await;
             Ok::<_, Infallible>(match activity {
                 Activity::Authenticated => response.map(|body| in_flight.hold_until_sent(body)),
@@ -238,7 +241,9 @@ impl Shared {
 
     async fn respond(&self, peer: Peer, mut request: Request<Body>) -> Response {
         if self.kind == ListenerKind::Api {
-            if let Some(file) = pages::respond(request.method(), request.uri().path(), request.headers()) {
+            let providers = self.management.admin().map(|admin| admin.single_sign_on().providers.as_slice());
+            let (method, uri, headers) = (request.method(), request.uri(), request.headers());
+            if let Some(file) = pages::respond(method, uri, headers, providers.unwrap_or_default()) {
                 return file;
             }
             if self.tls.is_some() {

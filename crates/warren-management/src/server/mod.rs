@@ -5,5 +5,5 @@ pub(crate) mod listeners;
 mod open_connections;
 pub(crate) mod peer;
 mod prefix;
-mod slots;
+pub(crate) mod slots;
 pub(crate) mod socket;

@@ -1,6 +1,6 @@
 //! Serves the HTTP API and the management UI below a path prefix.
 
-use axum::http::{HeaderValue, Request, StatusCode, header};
+use axum::http::Request;
 use axum::response::Response;
 
 use crate::error::ApiError;
@@ -17,11 +17,7 @@ pub(crate) fn strip<B>(prefix: &str, request: &mut Request<B>) -> Option<Respons
     }
     // The UI's links are relative, so its URL must end with a slash.
     if path == "/" || path == prefix {
-        let mut response = reply::empty(StatusCode::FOUND);
-        if let Ok(location) = HeaderValue::from_str(&format!("{prefix}/")) {
-            response.headers_mut().insert(header::LOCATION, location);
-        }
-        return Some(response);
+        return Some(reply::redirect(&format!("{prefix}/")));
     }
     let rest = request.uri().path_and_query().and_then(|whole| whole.as_str().strip_prefix(prefix));
     match rest.filter(|rest| rest.starts_with('/')).and_then(|rest| rest.parse().ok()) {

@@ -4,11 +4,12 @@
 //! because a supervisor restarts a node that does not respond.
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes, HttpBody};
+use axum::http::request::Parts;
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
@@ -22,7 +23,7 @@ pub(crate) enum Activity {
     /// No request is in flight. An unauthenticated client that has not read its response also counts as idle,
     /// because it could otherwise hold its slot forever.
     Idle,
-    /// A request without credentials is in flight.
+    /// A request without credentials is in flight, or one that is waiting for an authentication backend.
     Unauthenticated,
     /// A request with credentials is in flight, or its large response is being sent. The connection cannot be
     /// evicted.
@@ -143,6 +144,29 @@ impl Drop for Slot {
         self.slots.table().occupied.remove(&self.number);
         self.slots.changed.notify_one();
     }
+}
+
+/// The slot of a request that is in the state [`Activity::Authenticated`], as an extension of the request. It is
+/// weak because a write request can outlive its connection.
+#[derive(Clone)]
+pub(crate) struct ProtectedSlot(pub(crate) Weak<Slot>);
+
+/// Runs a login or a permission check. If it has to wait for a backend, the connection can be evicted meanwhile,
+/// so that a hung backend cannot fill all slots.
+pub(crate) async fn evictable_while<T>(head: &Parts, check: impl Future<Output = T>) -> T {
+    let mut check = pin!(check);
+    if let Poll::Ready(result) = futures_util::poll!(&mut check) {
+        return result;
+    }
+    let set = |activity| {
+        if let Some(slot) = head.extensions.get().and_then(|ProtectedSlot(slot)| slot.upgrade()) {
+            slot.set_activity(activity);
+        }
+    };
+    set(Activity::Unauthenticated);
+    let result = check.await;
+    set(Activity::Authenticated);
+    result
 }
 
 /// A guard that marks a request as in flight.

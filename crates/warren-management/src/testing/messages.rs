@@ -1,6 +1,7 @@
 //! The fake broker's messages. The queue `hello` has three, numbered from 1, and a consumer holds the second.
 
 use async_trait::async_trait;
+use warren_broker::Principal;
 use warren_broker::admin::{
     AdminError, BindingInfo, Browse, Browsed, BrowsedMessage, MessageState, Messages, MoveRequest, Moved,
     Removal, RouteInfo,
@@ -47,12 +48,12 @@ impl Messages for FakeBroker {
 
     async fn move_messages(
         &self,
-        user: Option<&str>,
+        user: Option<&Principal>,
         vhost: &str,
         queue: &str,
         request: MoveRequest,
     ) -> Result<Moved, AdminError> {
-        let user = user.unwrap_or_default();
+        let user = user.map(Principal::name).unwrap_or_default();
         self.record_change(format!("move {user} {vhost} {queue} {request:?}"));
         Ok(Moved { moved: 2, held: 1, refused: 0, left: 7, next: Some(9), until: UnixMillis(5) })
     }

@@ -126,7 +126,7 @@ fn example_body() -> String {
         "name": "n", "tags": "", "configure": "", "write": "", "read": "", "exchange": "logs", "value": 1,
         "pattern": "^a", "definition": { "expires": 1 }, "count": 1, "ackmode": "ack_requeue_false",
         "encoding": "auto", "routing_key": "k", "properties": {}, "payload": "", "payload_encoding": "string",
-        "to_origin": true, "action": "sync",
+        "to_origin": true, "action": "sync", "user": "ann",
     })
     .to_string()
 }
@@ -289,7 +289,10 @@ fn the_tables_follow_the_access_policy() {
         assert!(seen.insert((table.as_ptr(), method, path)), "{context} is declared twice");
         assert!(method != "GET" || (effect, body) == (Effect::Read, BodyKind::Ignored), "{context}");
         if role == Role::Public {
-            let is_public = pattern.contains("/health") || ["/api/login", "/api/session"].contains(&pattern);
+            let logins = ["/login", "/api/login", "/api/session"];
+            let sign_on = ["/api/session/methods", "/api/session/challenge", "/api/session/token"];
+            let is_public =
+                pattern.contains("/health") || logins.contains(&pattern) || sign_on.contains(&pattern);
             assert!(is_public && body.max_bytes() <= 8192, "{context}");
         }
         if pattern.contains("{vhost}") && role != Role::Administrator {

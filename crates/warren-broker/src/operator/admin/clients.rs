@@ -6,6 +6,7 @@ pub use warren_proto::operate::{ChannelInfo, ConnectionInfo, ConsumerInfo, Flow,
 use warren_types::FieldTable;
 
 use super::AdminError;
+use crate::access::Principal;
 
 /// What to do with a message after an operator has fetched it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +42,7 @@ pub struct FetchedMessageInfo {
 #[derive(Clone, Debug)]
 pub struct PublishInfo {
     /// The user whose permissions apply.
-    pub user: String,
+    pub user: Principal,
     /// The vhost.
     pub vhost: String,
     /// The exchange; empty for the default exchange.

@@ -5,6 +5,7 @@ pub use warren_proto::operate::{Browse, Browsed, BrowsedMessage, MessageState, M
 use warren_types::{FieldTable, UnixMillis};
 
 use super::{AdminError, BindingInfo};
+use crate::access::Principal;
 
 /// An operator's request to move or copy messages out of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +44,7 @@ pub trait Messages: Send + Sync {
     /// Moves messages. The user needs write permission on the destination.
     async fn move_messages(
         &self,
-        user: Option<&str>,
+        user: Option<&Principal>,
         vhost: &str,
         queue: &str,
         request: MoveRequest,

@@ -18,8 +18,6 @@ pub trait Settings: Send + Sync {
     fn user_limits(&self, user: &str) -> UserLimits;
     /// All topic permissions.
     fn topic_permissions(&self) -> Vec<TopicPermissionRecord>;
-    /// Checks that the user's topic permissions allow a binding with this routing key.
-    fn may_bind_topic(&self, user: &str, vhost: &str, exchange: &str, key: &str) -> Result<(), AdminError>;
     /// All parameters, global ones first.
     fn parameters(&self) -> Vec<ParameterRecord>;
     /// The value of one global parameter, in JSON.

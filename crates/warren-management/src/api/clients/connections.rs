@@ -36,7 +36,7 @@ impl ApiRequest<'_> {
         let connections = self.admin.all_connections(false).await;
         let connection = connections.iter().find(|connection| connection.name == name);
         let connection = connection.ok_or(ApiError::ObjectNotFound)?;
-        if !self.caller.is_administrator() && connection.user != self.caller.name {
+        if !self.caller.is_administrator() && !self.caller.is_user(&connection.user) {
             return Err(ApiError::not_authorised_for_object());
         }
         if self.admin.close_connection(name, close_reason(headers)).await {
@@ -74,7 +74,7 @@ impl ApiRequest<'_> {
 
     pub(crate) async fn visible_connections(&self, detailed: bool) -> Vec<ConnectionInfo> {
         let mut connections = self.admin.all_connections(detailed).await;
-        connections.retain(|connection| self.caller.is_monitor() || connection.user == self.caller.name);
+        connections.retain(|connection| self.caller.is_monitor() || self.caller.is_user(&connection.user));
         connections
     }
 }

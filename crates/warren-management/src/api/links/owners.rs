@@ -12,6 +12,16 @@ use crate::api::ApiRequest;
 pub(crate) const OWNER: &str = "owner";
 
 impl ApiRequest<'_> {
+    /// Returns the owner of a link that the caller defines. A link outlives the login, so it cannot use an
+    /// external user's permissions. An external administrator's links are therefore treated like the operator's.
+    /// Any other external user's links get an owner without permissions, and need credentials in their URIs.
+    pub(crate) fn new_link_owner(&self) -> String {
+        if self.caller.internal_user().is_none() && self.caller.is_administrator() {
+            return String::new();
+        }
+        self.caller.qualified_name().into_owned()
+    }
+
     /// Stores a link's parameter and its owner. Returns whether the parameter is new.
     pub(crate) async fn set_link(&self, record: ParameterRecord, owner: &str) -> Result<bool, AdminError> {
         let ParameterRecord { vhost: Some(vhost), component, name, .. } = record.clone() else {
@@ -73,7 +83,8 @@ impl ApiRequest<'_> {
         let owners = Owners::read(self.admin);
         let is_unchanged = self.stored_parameter(component, vhost, name).as_ref() == Some(&record);
         let current = owners.get(component, vhost, name).filter(|_| is_unchanged);
-        let owner = named.or(current).or(self.caller.user()).unwrap_or_default();
+        let own = self.new_link_owner();
+        let owner = named.or(current).unwrap_or(&own);
         if named.or(current).is_none() && links::has_local_end(&record.value) {
             tracing::warn!(
                 %vhost, %component, %name,

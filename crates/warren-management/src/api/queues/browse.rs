@@ -111,7 +111,8 @@ impl ApiRequest<'_> {
             copy: self.body.boolean("copy", false)?,
             to,
         };
-        let moved = self.admin.move_messages(self.caller.user(), vhost, queue, request).await;
+        let user = (!self.caller.is_operator).then(|| self.caller.principal());
+        let moved = self.admin.move_messages(user.as_ref(), vhost, queue, request).await;
         let moved = moved.map_err(|error| ApiError::from_put_error(error, "queue_not_found"))?;
         let Moved { moved, held, refused, left, next, until } = moved;
         Ok(Reply::document(&MoveResult { moved, held, refused, left, next, until: until.0 }))

@@ -78,8 +78,9 @@ impl ApiRequest<'_> {
             "base64" => STANDARD.decode(payload).map_err(|_| ApiError::term("not_base64", payload))?,
             other => return Err(ApiError::term("unsupported_encoding", other)),
         };
+        self.caller.require_entry(self.admin, vhost).await?;
         let publish = PublishInfo {
-            user: self.caller.name.clone(),
+            user: self.caller.principal(),
             vhost: vhost.to_owned(),
             exchange: exchange.to_owned(),
             routing_key: self.body.text("routing_key")?.unwrap_or_default().to_owned(),

@@ -82,7 +82,7 @@ impl ApiRequest<'_> {
         let found =
             connections.find(|one| one.name == name && one.vhost == vhost && one.protocol == PROTOCOL);
         let connection = found.ok_or(ApiError::ObjectNotFound)?;
-        if !self.caller.is_monitor() && connection.user != self.caller.name {
+        if !self.caller.is_monitor() && !self.caller.is_user(&connection.user) {
             return Err(ApiError::not_authorised_for_object());
         }
         Ok(connection)
@@ -108,7 +108,7 @@ impl ApiRequest<'_> {
     fn can_see_client(&self, owner: Option<&StreamOwner>, vhost: Option<&str>) -> bool {
         owner.is_some_and(|owner| {
             vhost.is_none_or(|vhost| owner.vhost == vhost)
-                && (self.caller.is_monitor() || owner.user == self.caller.name)
+                && (self.caller.is_monitor() || self.caller.is_user(&owner.user))
         })
     }
 }

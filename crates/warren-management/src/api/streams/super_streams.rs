@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use warren_broker::admin::{AdminError, BindingInfo, ExchangeInfo, is_internal_queue};
+use warren_broker::auth::Permission;
 use warren_types::{AMQPValue, FieldTable};
 
 use crate::api::{ApiRequest, check_name};
-use crate::auth::Access;
+use crate::auth::Target;
 use crate::error::ApiError;
 use crate::field_table;
 use crate::request::body::{Object, integer};
@@ -38,11 +39,13 @@ impl ApiRequest<'_> {
         let partitions: Vec<Partition> =
             read_binding_keys(self.body, self.partition_limit)?.into_iter().map(partition).collect();
         let arguments = read_arguments(self.body)?;
-        self.caller.require_access(Access::Read, vhost, name)?;
+        self.caller.require_access(self.admin, Permission::Read, Target::exchange(vhost, name)).await?;
         for Partition { stream, .. } in &partitions {
             check_name("partition name", stream)?;
-            self.caller.require_access(Access::Configure, vhost, stream)?;
-            self.caller.require_access(Access::Write, vhost, stream)?;
+            self.caller
+                .require_access(self.admin, Permission::Configure, Target::queue(vhost, stream))
+                .await?;
+            self.caller.require_access(self.admin, Permission::Write, Target::queue(vhost, stream)).await?;
         }
         self.check_names_are_free(vhost, name, &partitions).await?;
         let mut created = Vec::new();

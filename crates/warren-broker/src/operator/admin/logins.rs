@@ -1,0 +1,39 @@
+//! Logins and permission checks through the authentication backends.
+
+use async_trait::async_trait;
+use warren_auth::{Chain, Check, Login, SingleSignOn};
+
+use super::AdminError;
+use crate::access::{Explanation, LoginError, Principal};
+
+/// The global parameter that gets a new value whenever an operator clears the authentication cache.
+pub const AUTH_CACHE_PARAMETER: &str = "internal_auth_cache_generation";
+
+/// The operator interface for logins.
+#[async_trait]
+pub trait Logins: Send + Sync {
+    /// Authenticates a user with the HTTP API's backends. Cancel safe.
+    async fn log_in(&self, login: Login<'_>) -> Result<Principal, LoginError>;
+    /// Whether the internal database has this user.
+    fn has_user(&self, name: &str) -> bool;
+    /// Whether the HTTP API's backends admit users by the internal database alone.
+    fn accepts_internal_users(&self, is_loopback: bool) -> bool;
+    /// Whether any backend other than the internal database is configured.
+    fn has_external_backends(&self) -> bool;
+    /// The login settings of the HTTP API and the management UI.
+    fn single_sign_on(&self) -> &SingleSignOn;
+    /// Decides a permission check. Cancel safe.
+    async fn authorize(&self, user: &Principal, check: &Check<'_>) -> Result<(), AdminError>;
+    /// Checks that the user's topic permissions allow a binding with this routing key.
+    async fn may_bind_topic(
+        &self,
+        user: &Principal,
+        vhost: &str,
+        exchange: &str,
+        key: &str,
+    ) -> Result<(), AdminError>;
+    /// Reports each backend's decisions about a login and the checks.
+    async fn explain_access(&self, chain: Chain, login: Login<'_>, checks: &[Check<'_>]) -> Explanation;
+    /// Clears the authentication cache on all nodes. Returns the names of the nodes that did not confirm it.
+    async fn clear_auth_cache(&self) -> Result<Vec<String>, AdminError>;
+}

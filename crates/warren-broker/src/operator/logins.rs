@@ -1,0 +1,115 @@
+//! Implements [`Logins`].
+
+use async_trait::async_trait;
+use warren_auth::{Chain, Check, Login, SingleSignOn};
+use warren_catalogue::Access;
+use warren_proto::operate::{OperatorRequest, Reply};
+
+use super::Operator;
+use super::admin::{AUTH_CACHE_PARAMETER, AdminError, Logins, ParameterRecord, Settings as _};
+use crate::access::{Explanation, LoginError, Principal, topic_check};
+use crate::context::Broker;
+use crate::node::questions::NODE_TIMEOUT;
+use crate::random::random;
+
+#[async_trait]
+impl Logins for Operator {
+    async fn log_in(&self, login: Login<'_>) -> Result<Principal, LoginError> {
+        self.broker.log_in(Chain::Http, login).await
+    }
+
+    fn has_user(&self, name: &str) -> bool {
+        self.broker.catalogue().read().user(name).is_some()
+    }
+
+    fn accepts_internal_users(&self, is_loopback: bool) -> bool {
+        self.broker.config().auth.accepts_internal_users(Chain::Http, is_loopback)
+    }
+
+    fn has_external_backends(&self) -> bool {
+        [Chain::Messaging, Chain::Http]
+            .into_iter()
+            .any(|chain| !self.broker.config().auth.is_internal_only(chain))
+    }
+
+    fn single_sign_on(&self) -> &SingleSignOn {
+        self.broker.config().auth.single_sign_on()
+    }
+
+    async fn authorize(&self, user: &Principal, check: &Check<'_>) -> Result<(), AdminError> {
+        Ok(self.broker.authorize(user, check).await?)
+    }
+
+    async fn may_bind_topic(
+        &self,
+        user: &Principal,
+        vhost: &str,
+        exchange: &str,
+        key: &str,
+    ) -> Result<(), AdminError> {
+        // The binding is made by the metadata group, which may know a topic exchange that this node does not yet.
+        if !user.is_internal() && self.broker.catalogue().read().exchange(vhost, exchange).is_none() {
+            self.broker.linearize().await?;
+        }
+        self.authorize_topic(user, vhost, Access::Read, exchange, key).await
+    }
+
+    async fn explain_access(&self, chain: Chain, login: Login<'_>, checks: &[Check<'_>]) -> Explanation {
+        self.broker.explain_access(chain, login, checks).await
+    }
+
+    /// The request travels as a catalogue change, which nodes of older releases accept too.
+    async fn clear_auth_cache(&self) -> Result<Vec<String>, AdminError> {
+        // This node's cache is cleared even if the cluster has no majority.
+        self.broker.config().auth.clear_cache();
+        let generation = random::<8>().map_err(|error| AdminError::Unavailable(error.to_string()))?;
+        self.set_parameter(ParameterRecord {
+            vhost: None,
+            component: String::new(),
+            name: AUTH_CACHE_PARAMETER.to_owned(),
+            value: format!("\"{:016x}\"", u64::from_be_bytes(generation)),
+        })
+        .await?;
+        self.broker.apply_auth_cache_generation();
+        let revision = self.broker.catalogue().current_revision();
+        let replies = self.broker.broadcast_request(&OperatorRequest::Revision(revision), NODE_TIMEOUT).await;
+        let has_confirmed = |node| {
+            let is_current =
+                |reply: &Reply| matches!(reply, Reply::Revision(reached) if *reached >= revision);
+            node == self.broker.node()
+                || replies.iter().any(|(from, reply)| *from == node && is_current(reply))
+        };
+        let catalogue = self.broker.catalogue().read();
+        Ok(catalogue.nodes().filter(|node| !has_confirmed(node.id)).map(|node| node.name.clone()).collect())
+    }
+}
+
+impl Operator {
+    /// Checks a routing key, if the exchange is a topic exchange.
+    pub(super) async fn authorize_topic(
+        &self,
+        user: &Principal,
+        vhost: &str,
+        access: Access,
+        exchange: &str,
+        key: &str,
+    ) -> Result<(), AdminError> {
+        let check = topic_check(&self.broker.catalogue().read(), vhost, access, exchange, key);
+        match check {
+            Some(check) => self.authorize(user, &check).await,
+            None => Ok(()),
+        }
+    }
+}
+
+impl Broker {
+    /// Clears this node's authentication cache if an operator has requested that since the last call.
+    pub(crate) fn apply_auth_cache_generation(&self) {
+        let current = self.catalogue().read().global_parameter(AUTH_CACHE_PARAMETER).map(str::to_owned);
+        let mut applied = self.auth_cache_generation().lock();
+        if *applied != current {
+            self.config().auth.clear_cache();
+            *applied = current;
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Stores sessions in the catalogue, so that every node knows them and a logout ends them everywhere. A node
+//! without a majority keeps new sessions in memory, so that an operator can still log in to diagnose it.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+use warren_broker::admin::{Admin, ParameterRecord};
+
+use crate::error::ApiError;
+
+/// The name prefix of the global parameters that store sessions. No request can read or set them.
+pub(crate) const PARAMETER_PREFIX: &str = "internal_session_";
+/// Maximum number of sessions per user. There is no global limit, because one user's logins must not end or
+/// prevent another user's session.
+const SESSIONS_PER_USER_MAX: usize = 100;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Session {
+    /// The user's [qualified name](crate::auth::Caller::qualified_name).
+    pub(super) user: String,
+    pub(super) proof: Proof,
+    pub(super) expires_s: u64,
+}
+
+/// The evidence with which a node checks that a session is still valid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Proof {
+    /// A digest of an internal user's password hash, so that changing the password ends the session.
+    PasswordDigest(String),
+    /// An external user's encrypted credentials.
+    Sealed(String),
+}
+
+/// The sessions that are stored only on this node, keyed by the parameter name that they would have in the
+/// catalogue.
+#[derive(Debug, Default)]
+pub(super) struct Store(Mutex<BTreeMap<String, Session>>);
+
+impl Session {
+    fn to_value(&self) -> Value {
+        let Self { user, proof, expires_s } = self;
+        match proof {
+            Proof::PasswordDigest(digest) => json!({ "user": user, "password": digest, "until": expires_s }),
+            // Older releases cannot parse this form, so they treat the session as unknown.
+            Proof::Sealed(sealed) => json!({ "user": user, "sealed": sealed, "until": expires_s }),
+        }
+    }
+
+    fn parse(json: &str) -> Option<Self> {
+        let value: Value = serde_json::from_str(json).ok()?;
+        let text = |key: &str| Some(value.get(key)?.as_str()?.to_owned());
+        let proof =
+            text("password").map(Proof::PasswordDigest).or_else(|| text("sealed").map(Proof::Sealed))?;
+        Some(Self { user: text("user")?, proof, expires_s: value.get("until")?.as_u64()? })
+    }
+}
+
+impl Store {
+    pub(super) fn find(&self, admin: &dyn Admin, name: &str) -> Option<Session> {
+        let local = self.local().get(name).cloned();
+        let replicated = || Session::parse(&admin.global_parameter(name)?);
+        local.or_else(replicated).filter(|session| session.expires_s > now_s())
+    }
+
+    pub(super) async fn insert(&self, admin: &dyn Admin, name: &str, session: Session) {
+        let record = ParameterRecord {
+            vhost: None,
+            component: String::new(),
+            name: name.to_owned(),
+            value: session.to_value().to_string(),
+        };
+        if admin.ready().is_ok() && admin.set_parameter(record).await.is_ok() {
+            // A stale local copy would outlive a logout on another node.
+            self.local().remove(name);
+            admin.wait_for_catalogue_sync().await;
+            return;
+        }
+        let mut local = self.local();
+        local.remove(name);
+        for evicted in sessions_to_evict(local.clone(), &session.user, now_s()) {
+            local.remove(&evicted);
+        }
+        local.insert(name.to_owned(), session);
+    }
+
+    pub(super) async fn remove(&self, admin: &dyn Admin, name: &str) -> Result<(), ApiError> {
+        // A session that was renewed during a partition is stored both locally and in the catalogue.
+        self.local().remove(name);
+        if self.find(admin, name).is_some() {
+            admin.clear_parameter(None, "", name).await?;
+            admin.wait_for_catalogue_sync().await;
+        }
+        Ok(())
+    }
+
+    fn local(&self) -> MutexGuard<'_, BTreeMap<String, Session>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) async fn evict_from_catalogue(admin: &dyn Admin, user: &str) {
+    let sessions = admin.parameters().into_iter().filter_map(|record| {
+        let is_session = record.vhost.is_none() && record.name.starts_with(PARAMETER_PREFIX);
+        let session = is_session.then(|| Session::parse(&record.value))??;
+        Some((record.name, session))
+    });
+    for name in sessions_to_evict(sessions, user, now_s()) {
+        if let Err(error) = admin.clear_parameter(None, "", &name).await {
+            tracing::debug!(%error, "failed to remove an old session from the catalogue");
+            return;
+        }
+    }
+}
+
+/// Returns the sessions to remove before `user` gets a new one: all expired sessions, and the user's oldest
+/// if they are at the limit.
+fn sessions_to_evict(
+    sessions: impl IntoIterator<Item = (String, Session)>,
+    user: &str,
+    now_s: u64,
+) -> Vec<String> {
+    let (mut evicted, mut own): (Vec<_>, Vec<_>) =
+        sessions.into_iter().partition(|(_, session)| session.expires_s <= now_s);
+    own.retain(|(_, session)| session.user == user);
+    own.sort_by_key(|(_, session)| session.expires_s);
+    own.truncate((own.len() + 1).saturating_sub(SESSIONS_PER_USER_MAX));
+    evicted.append(&mut own);
+    evicted.into_iter().map(|(name, _)| name).collect()
+}
+
+pub(super) fn now_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_evicts_only_expired_sessions_and_the_same_users_oldest() {
+        let session = |user: &str, expires_s: u64| {
+            (
+                format!("{user}{expires_s}"),
+                Session { user: user.to_owned(), proof: Proof::Sealed(String::new()), expires_s },
+            )
+        };
+        let mut all = vec![session("ann", 10), session("ann", 11)];
+        all.extend((0..SESSIONS_PER_USER_MAX as u64).rev().map(|n| session("eve", 100 + n)));
+        assert_eq!(sessions_to_evict(all.clone(), "eve", 10), ["ann10", "eve100"]);
+        assert_eq!(sessions_to_evict(all, "ann", 10), ["ann10"]);
+    }
+}

@@ -1,0 +1,55 @@
+//! The fake broker's logins. It has only internal users.
+
+use std::sync::LazyLock;
+
+use async_trait::async_trait;
+use warren_broker::Principal;
+use warren_broker::access::{Explanation, LoginError};
+use warren_broker::admin::{Admin as _, AdminError, Logins};
+use warren_broker::auth::{Chain, Check, Login, SingleSignOn};
+
+use super::FakeBroker;
+
+#[async_trait]
+impl Logins for FakeBroker {
+    async fn log_in(&self, login: Login<'_>) -> Result<Principal, LoginError> {
+        let tags = login.password.and_then(|password| self.login(login.user, password));
+        let tags = tags.ok_or_else(|| LoginError::Refused("invalid credentials".to_owned()))?;
+        Ok(Principal::internal(login.user).with_tags(tags))
+    }
+
+    fn has_user(&self, name: &str) -> bool {
+        self.users().iter().any(|user| user.name == name)
+    }
+
+    fn accepts_internal_users(&self, _: bool) -> bool {
+        true
+    }
+
+    fn has_external_backends(&self) -> bool {
+        false
+    }
+
+    fn single_sign_on(&self) -> &SingleSignOn {
+        static SETTINGS: LazyLock<SingleSignOn> = LazyLock::new(SingleSignOn::default);
+        &SETTINGS
+    }
+
+    async fn authorize(&self, _: &Principal, _: &Check<'_>) -> Result<(), AdminError> {
+        Err(AdminError::NotFound)
+    }
+
+    async fn may_bind_topic(&self, _: &Principal, _: &str, _: &str, _: &str) -> Result<(), AdminError> {
+        Ok(())
+    }
+
+    async fn explain_access(&self, _: Chain, _: Login<'_>, _: &[Check<'_>]) -> Explanation {
+        let user = Err("no backend accepts the user".to_owned());
+        Explanation { login: Vec::new(), user, tags: Vec::new(), expires_at: None, checks: Vec::new() }
+    }
+
+    async fn clear_auth_cache(&self) -> Result<Vec<String>, AdminError> {
+        self.record_change("clear the authentication cache".to_owned());
+        Ok(Vec::new())
+    }
+}
