@@ -31,6 +31,8 @@ enum Operator {
     /// List, set and clear users' topic permissions.
     #[command(subcommand)]
     TopicPermissions(operator::TopicPermissions),
+    /// Explain which backend accepts or refuses a user, and by which rule; exits with 1 if access is refused.
+    ExplainAccess(operator::ExplainAccessArguments),
     /// List, set and clear limits of virtual hosts and users.
     #[command(subcommand)]
     Limits(operator::Limits),
@@ -75,6 +77,7 @@ impl Command {
             Operator::Vhosts(command) => operator::vhosts(&command),
             Operator::Permissions(command) => operator::permissions(&command),
             Operator::TopicPermissions(command) => operator::topic_permissions(&command),
+            Operator::ExplainAccess(arguments) => operator::explain_access(&arguments),
             Operator::Limits(command) => operator::limits(&command),
             Operator::Parameters(command) => operator::parameters(&command),
             Operator::Policies(command) => operator::policies(&command),

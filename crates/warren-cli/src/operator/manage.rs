@@ -353,7 +353,7 @@ fn list_table(response: &Value, fields: &[&'static str]) -> Table {
     table
 }
 
-fn read_password(file: &Path) -> Result<String, Failure> {
+pub(super) fn read_password(file: &Path) -> Result<String, Failure> {
     let text = read_text(file)?;
     let line = text.lines().next().unwrap_or_default();
     if line.is_empty() {

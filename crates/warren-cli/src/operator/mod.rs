@@ -6,6 +6,7 @@
 pub(crate) mod api;
 mod backup;
 mod doctor;
+pub(crate) mod explain_access;
 mod failure;
 pub(crate) mod local;
 mod manage;
@@ -32,6 +33,7 @@ pub(crate) use self::api::Failure;
 use self::api::{Api, decode};
 pub(crate) use self::backup::{BackupArguments, RestoreArguments, backup, restore};
 pub(crate) use self::doctor::{DoctorArguments, doctor};
+pub(crate) use self::explain_access::{ExplainAccessArguments, explain_access};
 pub(crate) use self::manage::{
     Definitions, Permissions, Policies, Users, Vhosts, definitions, permissions, policies, read_text,
     split_tags, users, vhosts, write_private,

@@ -3,11 +3,13 @@
 use std::io::BufRead as _;
 
 use serde_json::{Value, json};
-use warren_api::{PasswordHash, User, UserRequest};
+use warren_api::{
+    AccessExplanation, ClearedAuthCache, ExplainAccessRequest, PasswordHash, User, UserRequest,
+};
 
 use super::parameters::parse;
-use crate::operator::api::{Failure, encode};
-use crate::operator::print_stdout;
+use crate::operator::api::{Failure, WriteMethod, decode, encode};
+use crate::operator::{explain_access, print_stdout};
 use crate::rabbit::command::{Action, CTL, CTL_AND_DIAGNOSTICS, Command, UNLIMITED_ARITY};
 use crate::rabbit::command_line::{CommandLine, Kind, flag};
 use crate::rabbit::error::{CommandError, EX_DATAERR, EX_NOUSER, EX_SOFTWARE};
@@ -77,6 +79,16 @@ pub(crate) const COMMANDS: &[Command] = &[
         banner: "Authenticating user \"{0}\" ...",
         about: "Checks a user's password",
         action: Action::OnNode(authenticate),
+    },
+    Command {
+        name: "clear_auth_backend_cache",
+        tools: CTL,
+        usage: "",
+        arity: (0, 0),
+        flags: &[],
+        banner: "Clearing the authentication cache on all nodes ...",
+        about: "Clears the cache of the authentication backends on all nodes",
+        action: Action::OnNode(clear_auth_cache),
     },
     Command {
         name: "list_users",
@@ -232,12 +244,34 @@ fn set_tags(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
 fn authenticate(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let user = line.argument(0);
     let password = password(line)?;
-    // In basic authentication, the user name ends at the first colon.
-    if !user.contains(':') && node.api.authenticates(&format!("{user}:{password}"))? {
+    let request = ExplainAccessRequest {
+        user: user.to_owned(),
+        password: Some(password.clone()),
+        ..Default::default()
+    };
+    let is_accepted = match node.api.post::<AccessExplanation>(explain_access::PATH, &request) {
+        Ok(explanation) => explanation.allowed,
+        // Older nodes lack the route, and it is only for administrators. In basic authentication, the user name
+        // ends at the first colon.
+        Err(Failure::NotFound { .. } | Failure::AccessDenied(_)) => {
+            !user.contains(':') && node.api.authenticates(&format!("{user}:{password}"))?
+        }
+        Err(failure) => return Err(failure.into()),
+    };
+    if is_accepted {
         return Ok(Output::Text("Success".to_owned()));
     }
     let text = format!("Error: failed to authenticate user \"{user}\"\nuser '{user}' - invalid credentials");
     Err(CommandError::Failed { code: EX_DATAERR, text })
+}
+
+fn clear_auth_cache(_line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
+    let cleared: ClearedAuthCache =
+        decode(node.api.request(WriteMethod::Delete, "/api/warren/auth-cache", &Value::Null)?)?;
+    Ok(match cleared.unreachable_nodes.join(", ") {
+        nodes if nodes.is_empty() => Output::Done,
+        nodes => Output::Notice(format!("These nodes did not respond and may still have entries: {nodes}")),
+    })
 }
 
 fn list(_line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
