@@ -5,6 +5,8 @@ mod amqp10;
 #[cfg(test)]
 mod tests;
 
+pub use warren_tls::ServerNameIndication;
+
 use std::fmt;
 
 use percent_encoding::percent_decode_str;
@@ -97,17 +99,6 @@ pub struct TlsOptions {
     pub depth: Option<usize>,
     /// The name that is sent to the server, and that its certificate must have.
     pub server_name: ServerNameIndication,
-}
-
-/// The value of `server_name_indication`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ServerNameIndication {
-    /// The URI's host is used as the server name.
-    Host,
-    /// The given name is used instead of the URI's host.
-    Name(String),
-    /// No name is sent or checked. The certificate chain is still verified.
-    Disabled,
 }
 
 /// The location of a broker.

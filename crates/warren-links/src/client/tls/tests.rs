@@ -1,8 +1,12 @@
 //! TLS handshakes in memory, with certificates that the tests issue.
 
+use std::sync::Arc;
+
 use base64::Engine as _;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SigningKey as _};
-use rustls::pki_types::{PrivateKeyDer, ServerName};
+use rustls::crypto::ring;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ServerConfig, SupportedProtocolVersion, version};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -44,7 +48,7 @@ fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
 /// Reissues a certificate as X.509 v1 with the same names and key. rcgen cannot issue v1 certificates.
 fn as_v1(chain: &Chain, signer: &Issuer<'_, KeyPair>, not_after: &[u8]) -> Chain {
     const ECDSA_WITH_SHA256: &[u8] = &[0x30, 10, 6, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
-    let leaf = verifier::parse(&chain[0]).unwrap();
+    let leaf = x509_parser::parse_x509_certificate(&chain[0]).unwrap().1;
     let validity = der(0x30, &[&der(0x17, &[b"200101000000Z"]), &der(0x17, &[not_after])]);
     let (issuer, subject) = (leaf.issuer().as_raw(), leaf.subject().as_raw());
     let signed =
@@ -132,7 +136,7 @@ async fn a_server_is_verified_according_to_the_uri() {
 fn an_unusable_file_is_refused_with_the_cause_and_without_its_contents() {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name);
-    std::fs::File::create(at("huge")).unwrap().set_len(files::FILE_MAX_BYTES + 1).unwrap();
+    std::fs::File::create(at("huge")).unwrap().set_len(warren_tls::FILE_MAX_BYTES + 1).unwrap();
     rustix::fs::mkfifoat(rustix::fs::CWD, at("pipe"), rustix::fs::Mode::RWXU).unwrap();
     std::fs::write(at("secret"), "-----BEGIN hunter2\n").unwrap();
     let (certificate, issuer) = certificate_authority("client", None);

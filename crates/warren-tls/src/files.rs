@@ -12,10 +12,8 @@ use rustix::fs::{Mode, OFlags};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::uri::Secret;
-
 /// Maximum size of a PEM file. An operating system's CA bundle is about 250 kB.
-pub(super) const FILE_MAX_BYTES: u64 = 4 << 20;
+pub const FILE_MAX_BYTES: u64 = 4 << 20;
 
 pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let pem = read(path)?;
@@ -24,7 +22,7 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
     if found.is_empty() { Err("it contains no PEM certificate".to_owned()) } else { Ok(found) }
 }
 
-pub(super) fn private_key(path: &Path, password: Option<&Secret>) -> Result<PrivateKeyDer<'static>, String> {
+pub(super) fn private_key(path: &Path, password: Option<&str>) -> Result<PrivateKeyDer<'static>, String> {
     let pem = read(path)?;
     if pem.contains("Proc-Type: 4,ENCRYPTED") {
         return Err("the key uses legacy PEM encryption; convert it with `openssl pkcs8 -topk8`".to_owned());
@@ -33,12 +31,12 @@ pub(super) fn private_key(path: &Path, password: Option<&Secret>) -> Result<Priv
         return PrivateKeyDer::from_pem_slice(pem.as_bytes())
             .map_err(|_| "it contains no PEM key".to_owned());
     };
-    let password = password.ok_or("the key is encrypted; set password in the URI's query")?;
+    let password = password.ok_or("the key is encrypted; set the option `password`")?;
     let encoded: String = rest.split('-').next().unwrap_or_default().split_whitespace().collect();
     let der = STANDARD.decode(encoded).map_err(|_| "it is not valid PEM")?;
     let encrypted = EncryptedPrivateKeyInfoRef::try_from(der.as_slice())
         .map_err(|_| "the key is malformed, or its encryption scheme is not supported")?;
-    let key = encrypted.decrypt(password.reveal()).map_err(|_| "the password does not decrypt the key")?;
+    let key = encrypted.decrypt(password).map_err(|_| "the password does not decrypt the key")?;
     Ok(PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into()))
 }
 

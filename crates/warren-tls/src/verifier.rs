@@ -11,7 +11,7 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 use x509_parser::certificate::X509Certificate;
 use x509_parser::x509::X509Version;
 
-use crate::uri::{ServerNameIndication, TlsOptions};
+use crate::{Options, ServerNameIndication};
 
 /// Verifies a server's certificate, and that the server holds the matching private key.
 #[derive(Debug)]
@@ -30,18 +30,24 @@ pub(super) struct Trust {
     /// Maximum number of intermediate certificates.
     depth: usize,
     checks_name: bool,
+    /// The name to check instead of the host's.
+    name: Option<ServerName<'static>>,
 }
 
 impl Trust {
     /// Builds the trust settings. Returns `None` if none of the certificates is a usable trust anchor.
-    pub(super) fn new(ca_certificates: Vec<CertificateDer<'static>>, options: &TlsOptions) -> Option<Self> {
+    pub(super) fn new(ca_certificates: Vec<CertificateDer<'static>>, options: Options<'_>) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         let (added, _) = roots.add_parsable_certificates(ca_certificates.iter().cloned());
         (added > 0).then(|| Self {
             roots,
             private_cas: if options.cacertfile.is_some() { ca_certificates } else { Vec::new() },
             depth: options.depth.unwrap_or(usize::MAX),
-            checks_name: options.server_name != ServerNameIndication::Disabled,
+            checks_name: *options.server_name != ServerNameIndication::Disabled,
+            name: match options.server_name {
+                ServerNameIndication::Name(name) => name.clone().try_into().ok(),
+                ServerNameIndication::Host | ServerNameIndication::Disabled => None,
+            },
         })
     }
 
@@ -86,7 +92,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(trust) = &self.trust else { return Ok(ServerCertVerified::assertion()) };
-        let leaf = parse(certificate)?;
+        let (leaf, name) = (parse(certificate)?, trust.name.as_ref().unwrap_or(name));
         let intermediates = intermediates.get(..trust.depth).unwrap_or(intermediates);
         let name_check = if leaf.version() == X509Version::V1 {
             trust.verify_v1(&leaf, now, self.algorithms.all)?;
