@@ -110,9 +110,11 @@ impl<'a> Check<'a> {
             Target::Resource { kind, name, permission } => {
                 Target::Resource { kind: *kind, name: own(name), permission: *permission }
             }
-            Target::Topic { exchange, routing_key, permission } => {
-                Target::Topic { exchange: own(exchange), routing_key: own(routing_key), permission: *permission }
-            }
+            Target::Topic { exchange, routing_key, permission } => Target::Topic {
+                exchange: own(exchange),
+                routing_key: own(routing_key),
+                permission: *permission,
+            },
         };
         Check { vhost: own(&self.vhost), target }
     }
