@@ -8,6 +8,7 @@ use warren_proto::catalogue::AccessPatterns;
 use warren_rpc::tls::{Credentials, Encryption};
 use warren_types::DeduplicationScope;
 
+use crate::events::EventExchange;
 use crate::limits::links::LinkLimits;
 
 /// The cluster name that is used if none was configured when the cluster was formed.
@@ -18,6 +19,8 @@ pub(crate) const DEFAULT_CLUSTER_NAME: &str = "warren";
 pub struct BrokerConfig {
     /// The directory for all data that must survive a restart.
     pub data_dir: PathBuf,
+    /// The authentication backends. Default only the internal user database.
+    pub auth: warren_auth::Backends,
     /// The node's name, shown in listings; unique in the cluster.
     pub node_name: String,
     /// The address on which the node listens for its peers. Default `0.0.0.0:25672`.
@@ -104,6 +107,8 @@ pub struct BrokerConfig {
     pub memory_high_watermark: MemoryWatermark,
     /// Which publishers a resource alarm on this node blocks. Default: only those affected.
     pub alarm_scope: AlarmScope,
+    /// The initial settings of the event exchange. Default `None`, which disables it.
+    pub event_exchange: Option<EventExchange>,
 }
 
 impl BrokerConfig {
@@ -155,6 +160,7 @@ impl Default for BrokerConfig {
     fn default() -> Self {
         Self {
             data_dir: PathBuf::from("warren-data"),
+            auth: warren_auth::Backends::default(),
             node_name: String::from("warren@localhost"),
             cluster_listen: SocketAddr::from(([0, 0, 0, 0], 25672)),
             cluster_advertise: String::from("127.0.0.1:25672"),
@@ -194,6 +200,7 @@ impl Default for BrokerConfig {
             disk_free_limit_bytes: 50_000_000,
             memory_high_watermark: MemoryWatermark::Percent(60),
             alarm_scope: AlarmScope::default(),
+            event_exchange: None,
         }
     }
 }

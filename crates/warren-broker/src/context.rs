@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
-use warren_catalogue::{Access, Applied, Resource};
+use warren_catalogue::Applied;
 use warren_proto::catalogue::Command;
 use warren_proto::operate::ProcessStats;
 use warren_raft::{CatalogueHandle, LeaderMap, ProposeError, RaftNode};
@@ -19,13 +19,14 @@ use crate::client::claims::Claims;
 use crate::client::consuming::stream_readers::StreamReaders;
 use crate::client::registry::{ClientEvent, Clients};
 use crate::config::{BrokerConfig, DEFAULT_CLUSTER_NAME};
+use crate::events::Events;
 use crate::limits::alarms::Alarms;
 use crate::limits::publish_memory::PublishMemory;
 use crate::link_reports::LinkReports;
 use crate::node::process;
 use crate::node::stall_detector::StallDetector;
 use crate::queues::hosts::Hosts;
-use crate::queues::internal::{InternalQueues, check_not_internal};
+use crate::queues::internal::InternalQueues;
 use crate::session::handle::Sessions;
 use crate::streams::state::Streams;
 
@@ -60,8 +61,11 @@ pub struct Broker {
     started: Instant,
     stall_detector: StallDetector,
     audit: Audit,
+    events: Events,
     links: LinkReports,
     listener_protocols: parking_lot::Mutex<Vec<String>>,
+    /// The last request to clear the authentication cache that this node has carried out.
+    auth_cache_generation: parking_lot::Mutex<Option<String>>,
     this: OnceLock<Weak<Broker>>,
 }
 
@@ -89,6 +93,7 @@ impl Broker {
         hosts: Arc<Hosts>,
     ) -> Arc<Self> {
         let alarms = Alarms::new(&config);
+        let events = Events::new(config.event_exchange.clone());
         let publish_memory = PublishMemory::new(alarms.resources().memory_limit);
         let broker = Arc::new(Self {
             config,
@@ -111,8 +116,10 @@ impl Broker {
             started: Instant::now(),
             stall_detector: StallDetector::default(),
             audit: Audit::default(),
+            events,
             links: LinkReports::default(),
             listener_protocols: parking_lot::Mutex::default(),
+            auth_cache_generation: parking_lot::Mutex::default(),
             this: OnceLock::new(),
         });
         broker.this.get_or_init(|| Arc::downgrade(&broker));
@@ -135,6 +142,10 @@ impl Broker {
         &self.audit
     }
 
+    pub(crate) fn events(&self) -> &Events {
+        &self.events
+    }
+
     /// Returns the source of status reports for this node's shovels and federation links.
     pub(crate) fn links(&self) -> &LinkReports {
         &self.links
@@ -143,6 +154,10 @@ impl Broker {
     /// The protocols of this node's open listeners, which it reports to other nodes.
     pub(crate) fn listener_protocols(&self) -> &parking_lot::Mutex<Vec<String>> {
         &self.listener_protocols
+    }
+
+    pub(crate) fn auth_cache_generation(&self) -> &parking_lot::Mutex<Option<String>> {
+        &self.auth_cache_generation
     }
 
     /// Returns the name that identifies this cluster to other brokers. This is the configured name if there
@@ -256,6 +271,7 @@ impl Broker {
     /// Returns the error for the client if the catalogue rejects the change, or 541 if the metadata group
     /// does not respond in time.
     pub(crate) async fn change(&self, mut command: Command) -> Result<Applied, AmqpError> {
+        self.check_not_event_exchange(&command)?;
         if let Command::DeclareQueue(declare) = &mut command {
             let scope = self.catalogue().read().default_deduplication_scope();
             let scope = scope.unwrap_or(self.config.deduplication_scope);
@@ -332,44 +348,6 @@ impl Broker {
         result
     }
 
-    /// Checks that the user has the given permission on a resource.
-    ///
-    /// # Errors
-    /// Returns 403 if access is refused.
-    pub(crate) fn check_access(
-        &self,
-        user: &str,
-        vhost: &str,
-        access: Access,
-        resource: Resource<'_>,
-    ) -> Result<(), AmqpError> {
-        if let Resource::Queue(name) = resource {
-            check_not_internal(vhost, name)?;
-        }
-        self.catalogue().read().check_access(user, vhost, access, resource)
-    }
-
-    /// Checks that the user has at least one permission on a resource, as passive declarations require.
-    ///
-    /// # Errors
-    /// Returns 403 if the user has no configure, read or write permission on the resource.
-    pub(crate) fn check_any_access(
-        &self,
-        user: &str,
-        vhost: &str,
-        resource: Resource<'_>,
-    ) -> Result<(), AmqpError> {
-        let catalogue = self.catalogue().read();
-        let configure = catalogue.check_access(user, vhost, Access::Configure, resource);
-        if configure.is_ok()
-            || catalogue.check_access(user, vhost, Access::Read, resource).is_ok()
-            || catalogue.check_access(user, vhost, Access::Write, resource).is_ok()
-        {
-            return Ok(());
-        }
-        configure
-    }
-
     /// Returns whether the node is shutting down and closing its client connections.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
@@ -413,9 +391,14 @@ impl Broker {
         self.catalogue().read().global_parameter(name).map(str::to_owned)
     }
 
-    /// Returns whether the catalogue has recorded this node's current incarnation.
+    /// Returns whether the catalogue has everything that this node records when it starts.
     pub(crate) fn is_announced(&self) -> bool {
         let catalogue = self.catalogue().read();
+        self.is_start_recorded(&catalogue) && !self.awaits_event_exchange(&catalogue)
+    }
+
+    /// Returns whether the catalogue has recorded this node's current incarnation.
+    pub(crate) fn is_start_recorded(&self, catalogue: &warren_catalogue::Catalogue) -> bool {
         catalogue.node(self.node).is_some_and(|node| node.incarnation == self.incarnation)
     }
 
@@ -430,21 +413,6 @@ impl Broker {
     /// Returns whether this node runs the host's queues.
     pub(crate) fn serves(&self, host: QueueHost) -> bool {
         self.queue_leader(host) == Some(self.node)
-    }
-
-    /// Checks the user's topic permissions for a routing key.
-    ///
-    /// # Errors
-    /// Returns 403 if the topic permissions deny access to the routing key.
-    pub(crate) fn check_topic_access(
-        &self,
-        user: &str,
-        vhost: &str,
-        exchange: &str,
-        access: Access,
-        routing_key: &str,
-    ) -> Result<(), AmqpError> {
-        self.catalogue().read().check_topic_access(user, vhost, exchange, access, routing_key)
     }
 
     /// Closes every connection gracefully with 320, and refuses connections that are still being opened.

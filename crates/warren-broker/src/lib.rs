@@ -6,11 +6,13 @@
 //! - [`client`], [`session`], [`queues`], [`streams`], [`limits`], [`node`] and [`operator`] are the node's components,
 //!   and [`context`] holds their shared state.
 
+pub mod access;
 pub mod audit;
 pub mod client;
 mod clock;
 mod config;
 mod context;
+mod events;
 mod limits;
 mod link_reports;
 mod mailbox;
@@ -21,10 +23,12 @@ mod random;
 mod session;
 mod streams;
 
+pub use access::Principal;
 pub use client::Client;
 pub use client::streams::StreamClient;
 pub use config::{AlarmScope, BrokerConfig, Mechanisms, MemoryWatermark};
 pub use context::Broker;
+pub use events::{EventExchange, EventProtocol};
 pub use limits::alarms::AlarmSet;
 
 pub use limits::links::{FileRule, HostRule, LinkLimits};
@@ -39,6 +43,7 @@ pub use node::{
 pub use operator::topology::Topology;
 pub use operator::{BacklogQueue, LinkedQueue, Put, admin};
 pub use queues::journal::{JournalEntry, Journals};
+pub use warren_auth as auth;
 pub use warren_catalogue::AWAITS_BACKLOG;
 pub use warren_proto::catalogue::AccessPatterns;
 

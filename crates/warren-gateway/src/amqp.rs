@@ -8,6 +8,7 @@ use tracing::info;
 use warren_amqp::{ConnectionConfig, External, Machine};
 use warren_amqp10::Value;
 use warren_broker::audit::Protocol;
+use warren_broker::auth::{Chain, Login};
 use warren_broker::client::login::LoginError;
 use warren_broker::client::{Mode, Peer};
 use warren_broker::{Broker, BrokerConfig, Client};
@@ -169,9 +170,11 @@ pub(crate) async fn serve_peer(
         // If password logins are disabled, hiding EXTERNAL from an unknown user would leave the client with
         // no mechanism.
         Ok(_) if !settings.machine.plain && !settings.machine.amqplain => External::Offered,
+        // Other backends may know the user, and are not asked before the client tries to log in.
+        Ok(_) if !is_local && !broker.config().auth.is_internal_only(Chain::Messaging) => External::Offered,
         Ok(user) => {
             unusable_certificate = broker
-                .admit_user(user.clone(), peer.origin)
+                .log_in_internally(Login { user, password: None, origin: &peer.origin.into() })
                 .err()
                 .filter(|_| settings.allows_external && !is_local);
             if unusable_certificate.is_some() { External::Hidden } else { External::Offered }

@@ -73,6 +73,8 @@ reasons! {
     QuotaExceeded = 0x97;
     /// An operator has closed the connection.
     AdministrativeAction = 0x98;
+    /// The client's token has expired.
+    MaximumConnectTime = 0xA0;
     /// Retained messages are not supported.
     RetainNotSupported = 0x9a;
     /// The QoS is not supported.
@@ -119,6 +121,7 @@ impl Reason {
             | Self::TopicAliasInvalid
             | Self::PacketTooLarge
             | Self::AdministrativeAction
+            | Self::MaximumConnectTime
             | Self::RetainNotSupported
             | Self::QosNotSupported
             | Self::SharedSubscriptionsNotSupported => 3,

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use warren_broker::admin::AdminError;
+use warren_broker::auth::{Chain, Login};
 use warren_broker::{Broker, BrokerConfig, Node};
 use warren_management::{ImportError as ImportFailure, Management};
 use warren_types::text;
@@ -157,7 +158,11 @@ pub(crate) async fn import_in_background(management: Management, document: Vec<u
 /// usually assumes that they replace it.
 pub(crate) fn warn_about_guest(broker: &Broker) {
     // An address from the documentation range stands for any remote client.
-    if broker.authenticate("guest", b"guest", std::net::Ipv4Addr::new(192, 0, 2, 1).into()).is_ok() {
+    let origin = std::net::IpAddr::from([192, 0, 2, 1]).into();
+    let login = Login { user: "guest", password: Some(b"guest"), origin: &origin };
+    if broker.config().auth.names(Chain::Messaging).contains(&"internal")
+        && broker.log_in_internally(login).is_ok()
+    {
         tracing::warn!(
             "the user guest still exists after the import, and can log in from other hosts with its default \
              password; delete it with `rabbitmqctl delete_user guest`"

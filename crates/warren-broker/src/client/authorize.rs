@@ -1,6 +1,6 @@
 //! All permission checks for a connection. Every request passes [`Caller::authorize`] before it has any
 //! effect. Every publish passes [`authorize_exchange`] and [`authorize_topic`] before the router caches its
-//! route, and that cache is cleared whenever the catalogue changes.
+//! route, and that cache is cleared whenever the catalogue or the user's permissions change.
 //!
 //! Stream protocol clients use streams by name, without an exchange, and pass [`authorize_stream`] instead.
 //!
@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use warren_auth::Check;
 use warren_catalogue::{
     Access, Catalogue, ExchangeKind, Resource, check_exchange_deletable, check_not_default_exchange,
     check_queue_name, is_stream, no_exchange, no_queue,
@@ -17,6 +18,7 @@ use warren_types::request::{Binding, REPLY_QUEUE, Request, is_reply_queue};
 use warren_types::{AmqpError, QueueSpec, ReplyCode};
 
 use super::caller::Caller;
+use crate::access::{Gate, resource_check, topic_check};
 use crate::queues::internal::check_not_internal;
 
 impl Caller {
@@ -24,38 +26,43 @@ impl Caller {
     ///
     /// # Errors
     /// Returns 403 if access is refused, or the parse error if the exchange type is unknown.
-    pub(super) fn authorize(&self, request: &Request, generated_name: Option<&str>) -> Result<(), AmqpError> {
+    pub(super) async fn authorize(
+        &self,
+        request: &Request,
+        generated_name: Option<&str>,
+    ) -> Result<(), AmqpError> {
         let is_reply = |name: &str| name == REPLY_QUEUE || is_reply_queue(name);
         match request {
             Request::ExchangeDeclare(declare) if declare.passive => {
                 check_not_default_exchange(&declare.name)?;
-                self.require_any(Resource::Exchange(&declare.name))
+                self.require_any(Resource::Exchange(&declare.name)).await
             }
             Request::ExchangeDeclare(declare) => {
                 ExchangeKind::parse(&declare.kind)?;
                 check_not_default_exchange(&declare.name)?;
-                self.require(Access::Configure, Resource::Exchange(&declare.name))
+                self.require(Access::Configure, Resource::Exchange(&declare.name)).await
             }
             Request::ExchangeDelete(delete) => {
                 check_exchange_deletable(&self.vhost, &delete.name)?;
-                self.require(Access::Configure, Resource::Exchange(&delete.name))
+                self.require(Access::Configure, Resource::Exchange(&delete.name)).await
             }
             Request::ExchangeBind(binding) | Request::ExchangeUnbind(binding) => {
-                self.require(Access::Write, Resource::Exchange(&binding.destination))?;
+                self.require(Access::Write, Resource::Exchange(&binding.destination)).await?;
                 check_not_default_exchange(&binding.destination)?;
-                self.authorize_source(&binding.source, &binding.routing_key)
+                self.authorize_source(&binding.source, &binding.routing_key).await
             }
             // Direct reply-to needs no permission: the queue's name cannot be guessed.
             Request::QueueDeclare(declare) if is_reply(&declare.name) => Ok(()),
             Request::Consume(consume) if consume.queue == REPLY_QUEUE => Ok(()),
             Request::QueueDeclare(declare) if declare.passive => {
-                self.require_any(Resource::Queue(&declare.name))
+                self.require_any(Resource::Queue(&declare.name)).await
             }
             Request::QueueDeclare(declare) => {
                 if generated_name.is_none() {
                     check_queue_name(&declare.name)?;
                 }
                 self.require(Access::Configure, Resource::Queue(generated_name.unwrap_or(&declare.name)))
+                    .await
             }
             Request::QueueBind(binding) | Request::QueueUnbind(binding) if is_reply(&binding.queue) => {
                 Err(AmqpError::new(
@@ -63,12 +70,16 @@ impl Caller {
                     "cannot bind or unbind to a volatile (direct reply-to) queue",
                 ))
             }
-            Request::QueueBind(binding) | Request::QueueUnbind(binding) => self.authorize_binding(binding),
-            Request::QueueDelete(delete) => self.require(Access::Configure, Resource::Queue(&delete.queue)),
-            Request::QueuePurge(purge) => self.require(Access::Read, Resource::Queue(&purge.queue)),
-            Request::Consume(consume) => self.require(Access::Read, Resource::Queue(&consume.queue)),
-            Request::Get(get) => self.require(Access::Read, Resource::Queue(&get.queue)),
-            Request::Link(request) => self.authorize_link(request, generated_name),
+            Request::QueueBind(binding) | Request::QueueUnbind(binding) => {
+                self.authorize_binding(binding).await
+            }
+            Request::QueueDelete(delete) => {
+                self.require(Access::Configure, Resource::Queue(&delete.queue)).await
+            }
+            Request::QueuePurge(purge) => self.require(Access::Read, Resource::Queue(&purge.queue)).await,
+            Request::Consume(consume) => self.require(Access::Read, Resource::Queue(&consume.queue)).await,
+            Request::Get(get) => self.require_get(&get.queue).await,
+            Request::Link(request) => self.authorize_link(request, generated_name).await,
             // These requests act on consumers, deliveries and publishes that were authorized earlier.
             Request::Cancel(_) | Request::Recover(_) | Request::TxCommit(_) | Request::UpdateSecret(_) => {
                 Ok(())
@@ -76,60 +87,104 @@ impl Caller {
         }
     }
 
-    fn authorize_link(&self, request: &LinkRequest, generated_name: Option<&str>) -> Result<(), AmqpError> {
+    async fn authorize_link(
+        &self,
+        request: &LinkRequest,
+        generated_name: Option<&str>,
+    ) -> Result<(), AmqpError> {
         match request {
             LinkRequest::CheckTarget { exchange, .. } => {
-                self.require(Access::Write, Resource::Exchange(exchange))
+                self.require(Access::Write, Resource::Exchange(exchange)).await
             }
             LinkRequest::Consume { consume, .. } if consume.queue == REPLY_QUEUE => Ok(()),
             LinkRequest::Consume { consume, .. } => {
-                self.require(Access::Read, Resource::Queue(&consume.queue))
+                self.require(Access::Read, Resource::Queue(&consume.queue)).await
             }
             LinkRequest::DeclareTemporary(_) => {
-                self.require(Access::Configure, Resource::Queue(generated_name.unwrap_or_default()))
+                self.require(Access::Configure, Resource::Queue(generated_name.unwrap_or_default())).await
             }
-            LinkRequest::DescribeQueue(name) => self.require_any(Resource::Queue(name)),
+            LinkRequest::DescribeQueue(name) => self.require_any(Resource::Queue(name)).await,
             LinkRequest::ListBindings(BindingPath { source, destination, is_to_queue, .. }) => {
-                self.require_any(Resource::Exchange(source))?;
+                self.require_any(Resource::Exchange(source)).await?;
                 self.require_any(if *is_to_queue {
                     Resource::Queue(destination)
                 } else {
                     Resource::Exchange(destination)
                 })
+                .await
             }
         }
     }
 
-    pub(super) fn authorize_binding(&self, binding: &Binding) -> Result<(), AmqpError> {
-        self.require(Access::Write, Resource::Queue(&binding.queue))?;
-        self.authorize_source(&binding.exchange, &binding.routing_key)
+    pub(super) async fn authorize_binding(&self, binding: &Binding) -> Result<(), AmqpError> {
+        self.require(Access::Write, Resource::Queue(&binding.queue)).await?;
+        self.authorize_source(&binding.exchange, &binding.routing_key).await
     }
 
     /// Checks that a new queue or exchange may forward messages to a dead-letter or alternate exchange. As in
     /// RabbitMQ, redeclaring an existing queue or exchange does not need this permission, so the code that
     /// handles the declaration calls this method directly.
-    pub(super) fn authorize_forwarding(
+    pub(super) async fn authorize_forwarding(
         &self,
         from: Resource<'_>,
         to_exchange: &str,
     ) -> Result<(), AmqpError> {
-        self.require(Access::Read, from)?;
-        self.require(Access::Write, Resource::Exchange(to_exchange))
+        self.require(Access::Read, from).await?;
+        self.require(Access::Write, Resource::Exchange(to_exchange)).await
     }
 
-    pub(super) fn require(&self, access: Access, resource: Resource<'_>) -> Result<(), AmqpError> {
-        self.broker.check_access(&self.user, &self.vhost, access, resource)
+    pub(super) async fn require(&self, access: Access, resource: Resource<'_>) -> Result<(), AmqpError> {
+        if let Resource::Queue(name) = resource {
+            check_not_internal(&self.vhost, name)?;
+        }
+        self.decide(&resource_check(&self.vhost, access, resource)).await
     }
 
-    fn require_any(&self, resource: Resource<'_>) -> Result<(), AmqpError> {
-        self.broker.check_any_access(&self.user, &self.vhost, resource)
+    /// Like [`Self::require`], but uses a backend's earlier grant, because a client may fetch message after message.
+    async fn require_get(&self, queue: &str) -> Result<(), AmqpError> {
+        check_not_internal(&self.vhost, queue)?;
+        let check = resource_check(&self.vhost, Access::Read, Resource::Queue(queue));
+        match self.principal.is_granted(&check) {
+            true => self.principal.check_local(&self.broker.catalogue().read(), &check),
+            false => self.decide(&check).await,
+        }
     }
 
-    fn authorize_source(&self, exchange: &str, routing_key: &str) -> Result<(), AmqpError> {
+    /// Checks that the user has at least one permission on a resource, as passive declarations require.
+    async fn require_any(&self, resource: Resource<'_>) -> Result<(), AmqpError> {
+        let require = async |access| self.decide(&resource_check(&self.vhost, access, resource)).await;
+        let configure = require(Access::Configure).await;
+        if configure.is_ok() || require(Access::Read).await.is_ok() || require(Access::Write).await.is_ok() {
+            return Ok(());
+        }
+        configure
+    }
+
+    async fn authorize_source(&self, exchange: &str, routing_key: &str) -> Result<(), AmqpError> {
         check_not_default_exchange(exchange)?;
-        self.require(Access::Read, Resource::Exchange(exchange))?;
-        let (catalogue, Self { user, vhost, client_id, .. }) = (self.broker.catalogue().read(), self);
-        catalogue.check_client_topic_access(user, vhost, exchange, Access::Read, routing_key, client_id)
+        self.require(Access::Read, Resource::Exchange(exchange)).await?;
+        // The binding is made by the metadata group, which may know a topic exchange that this node does not yet.
+        if !self.principal.is_internal()
+            && self.broker.catalogue().read().exchange(&self.vhost, exchange).is_none()
+        {
+            self.broker.linearize_miss().await?;
+        }
+        let check =
+            topic_check(&self.broker.catalogue().read(), &self.vhost, Access::Read, exchange, routing_key);
+        match check {
+            Some(check) => self.decide(&check).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn decide(&self, check: &Check<'_>) -> Result<(), AmqpError> {
+        self.principal.check_local(&self.broker.catalogue().read(), check)?;
+        // Boxed, so that the requests of other users stay small.
+        if self.principal.has_remote_rules() {
+            Box::pin(self.principal.check_remote(check)).await
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -140,11 +195,19 @@ impl Caller {
 /// not exist.
 pub(super) fn authorize_exchange(
     catalogue: &Catalogue,
-    user: &str,
+    gate: &mut Gate,
     vhost: &str,
     exchange: &str,
 ) -> Result<(), AmqpError> {
-    catalogue.check_access(user, vhost, Access::Write, Resource::Exchange(exchange))?;
+    gate.check(catalogue, &resource_check(vhost, Access::Write, Resource::Exchange(exchange)))?;
+    check_publishable(catalogue, vhost, exchange)
+}
+
+/// Checks that an exchange accepts publishes.
+///
+/// # Errors
+/// Returns 403 if the exchange is internal, or 404 if it does not exist.
+pub(super) fn check_publishable(catalogue: &Catalogue, vhost: &str, exchange: &str) -> Result<(), AmqpError> {
     if catalogue.exchange(vhost, exchange).ok_or_else(|| no_exchange(vhost, exchange))?.internal {
         let text = format!("cannot publish to internal exchange '{exchange}' in vhost '{vhost}'");
         return Err(AmqpError::new(ReplyCode::AccessRefused, text));
@@ -158,13 +221,13 @@ pub(super) fn authorize_exchange(
 /// Returns 403 if the user's topic permissions forbid any of the keys.
 pub(super) fn authorize_topic(
     catalogue: &Catalogue,
-    (user, vhost, client_id): (&str, &str, &str),
+    gate: &mut Gate,
+    vhost: &str,
     exchange: &str,
     keys: &[&str],
 ) -> Result<(), AmqpError> {
-    keys.iter().try_for_each(|key| {
-        catalogue.check_client_topic_access(user, vhost, exchange, Access::Write, key, client_id)
-    })
+    let mut checks = keys.iter().map_while(|key| topic_check(catalogue, vhost, Access::Write, exchange, key));
+    checks.try_for_each(|check| gate.check(catalogue, &check))
 }
 
 /// Checks that a user has the given access to a stream, and returns the stream.
@@ -173,12 +236,25 @@ pub(super) fn authorize_topic(
 /// Returns 403 if the user lacks the permission, or 404 if there is no stream with this name.
 pub(super) fn authorize_stream<'a>(
     catalogue: &'a Catalogue,
-    (user, vhost): (&str, &str),
+    gate: &mut Gate,
+    vhost: &str,
     access: Access,
     name: &str,
 ) -> Result<&'a Arc<QueueSpec>, AmqpError> {
     check_not_internal(vhost, name)?;
-    catalogue.check_access(user, vhost, access, Resource::Queue(name))?;
+    gate.check(catalogue, &resource_check(vhost, access, Resource::Queue(name)))?;
+    find_stream(catalogue, vhost, name)
+}
+
+/// Looks up a stream that the user has been authorized for.
+///
+/// # Errors
+/// Returns 404 if there is no stream with this name.
+pub(super) fn find_stream<'a>(
+    catalogue: &'a Catalogue,
+    vhost: &str,
+    name: &str,
+) -> Result<&'a Arc<QueueSpec>, AmqpError> {
     catalogue
         .queue(vhost, name)
         .filter(|spec| is_stream(&spec.arguments))

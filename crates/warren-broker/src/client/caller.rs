@@ -8,6 +8,7 @@ use warren_types::request::is_reply_queue;
 use warren_types::{AmqpError, ConnectionId, ExclusiveOwner, QueueSpec, ReplyCode};
 
 use super::registry::ClientEvent;
+use crate::access::Principal;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
 
@@ -17,6 +18,8 @@ pub(crate) struct Caller {
     pub(crate) broker: Arc<Broker>,
     pub(crate) connection: ConnectionId,
     pub(crate) user: Arc<str>,
+    /// Decides the permissions of `user`.
+    pub(crate) principal: Principal,
     pub(crate) vhost: Arc<str>,
     /// The protocol's client identifier; empty if it has none.
     pub(crate) client_id: Arc<str>,
@@ -31,23 +34,6 @@ impl Caller {
             incarnation: self.broker.incarnation(),
             connection: self.connection,
         }
-    }
-
-    /// Rechecks the user after `connection.update-secret`. Internal users have no expiring secret, so the new
-    /// secret is not verified, as in RabbitMQ.
-    ///
-    /// # Errors
-    /// Returns 530, which closes the connection, if the user was deleted or has lost access to the virtual
-    /// host.
-    pub(super) fn recheck(&self) -> Result<(), AmqpError> {
-        let catalogue = self.broker.catalogue().read();
-        if catalogue.user(&self.user).is_none() {
-            return Err(AmqpError::new(
-                ReplyCode::NotAllowed,
-                "New secret was refused by one of the backends",
-            ));
-        }
-        catalogue.vhost_access(&self.user, &self.vhost)
     }
 
     /// Looks up a queue by name. A miss is confirmed by a linearizable read before it is reported to the

@@ -64,6 +64,18 @@ impl Client {
         }
     }
 
+    /// Routes the remaining publishes. Those that this node's catalogue cannot route, or that a backend has not
+    /// granted in time, are dropped, since there is no client left to notify.
+    async fn route_last_publishes(&mut self, until: Instant) {
+        loop {
+            self.route(&View::Current, &mut Vec::new());
+            let Some(gate) = self.publisher.as_mut().map(|publisher| publisher.gate()) else { return };
+            let Some(request) = gate.ask() else { return };
+            let Ok(decision) = tokio::time::timeout_at(until, request).await else { return };
+            gate.record(decision);
+        }
+    }
+
     /// Closes the connection. Routes its remaining publishes, requeues its deliveries and deletes its
     /// exclusive queues. Returns once all of these operations have been sent to the hosts.
     pub async fn close(&mut self) {
@@ -79,11 +91,10 @@ impl Client {
                 self.push(Publish { number: 0, mandatory: false, ..publish });
             }
         }
-        // Publishes that this node's catalogue cannot route are dropped, since there is no client left to
-        // notify.
-        self.route(&View::Current, &mut Vec::new());
-        self.count_channels(0);
         let until = Instant::now() + PUBLISH_DRAIN_TIMEOUT;
+        self.route_last_publishes(until).await;
+        self.count_channels(0);
+        self.event_source = None;
         let mut late = Vec::new();
         while let Some((session, mut input)) = self.outbox.0.pop_front() {
             let place = async {

@@ -15,6 +15,7 @@ use super::login::LoginAttempt;
 use super::publishing::publish::Routed;
 use super::publishing::publisher::View;
 use super::{Client, Mode};
+use crate::access::RemoteDecision;
 use crate::limits::publish_memory::MemoryPermit;
 
 /// The maximum number of commands in the backlog of a sequential connection.
@@ -35,6 +36,8 @@ pub(super) enum Completion {
     Route(View),
     /// The catalogue was refreshed for this command.
     Retry(View),
+    /// A backend has decided a permission check, and routing continues with the second field.
+    Decided(Box<(RemoteDecision, Completion)>),
     /// The wait for a memory permit has ended. Holds `None` if the node is stopping.
     MemoryPermit(Option<MemoryPermit>),
     /// All publishes are stored.
@@ -174,7 +177,7 @@ impl Client {
     fn run(&mut self, command: Command, events: &mut Vec<Event>) {
         match command {
             Command::Authenticate(credentials) => {
-                let attempt = self.authenticate(credentials);
+                let attempt = self.authenticate(credentials, None);
                 self.suspend(async move { Completion::Login(Box::new(attempt.await)) });
             }
             Command::OpenVhost(vhost) => {
@@ -234,6 +237,7 @@ impl Client {
             Command::Abort => self.abort(),
             Command::CountChannels(count) => {
                 self.count_channels(count);
+                self.request_channels(events);
                 events.extend(self.changed_channel_quota().map(Event::ChannelQuota));
             }
             Command::Backpressure(backpressure) => self.scheduler.backpressure = backpressure,
@@ -248,6 +252,7 @@ impl Client {
     /// Runs a command that may need an up-to-date catalogue. If it does, refreshes the catalogue and
     /// schedules a retry.
     fn run_with_view(&mut self, command: Command, view: View, events: &mut Vec<Event>) {
+        let current = view.clone();
         let retry = match command {
             Command::CheckPublish(publish) => {
                 self.check_publish(publish, view, events).map(Command::CheckPublish)
@@ -263,7 +268,7 @@ impl Client {
         };
         if let Some(command) = retry {
             self.scheduler.retry = Some(Box::new(command));
-            self.refresh_catalogue(Completion::Retry);
+            self.prepare_retry(current, Completion::Retry);
         }
     }
 
@@ -278,6 +283,13 @@ impl Client {
                     self.run_with_view(*command, view, events);
                 }
             }
+            Completion::Decided(decided) => {
+                let (decision, then) = *decided;
+                if let Some(publisher) = &mut self.publisher {
+                    publisher.gate().record(decision);
+                }
+                self.on_completion(then, events);
+            }
             Completion::MemoryPermit(permit) => self.take_memory_permit(permit),
             Completion::Stored => self.take_confirms(events),
             Completion::Resume => {}
@@ -287,6 +299,16 @@ impl Client {
     /// Holds back ordered commands until `operation` has completed.
     pub(super) fn suspend(&mut self, operation: impl Future<Output = Completion> + Send + 'static) {
         self.scheduler.pending = Some(Box::pin(operation));
+    }
+
+    /// Waits for what routing lacks: a backend's decision, or else an up-to-date catalogue.
+    fn prepare_retry(&mut self, view: View, then: fn(View) -> Completion) {
+        match self.publisher.as_mut().and_then(|publisher| publisher.gate().ask()) {
+            Some(request) => {
+                self.suspend(async move { Completion::Decided(Box::new((request.await, then(view)))) })
+            }
+            None => self.refresh_catalogue(then),
+        }
     }
 
     /// Brings this node's catalogue up to date after a lookup failed to find an exchange or a queue.
@@ -309,7 +331,7 @@ impl Client {
     fn route_batch(&mut self, view: &View, events: &mut Vec<Event>) {
         match self.route(view, events) {
             Routed::All => {}
-            Routed::NeedsRefresh => self.refresh_catalogue(Completion::Route),
+            Routed::NeedsRefresh => self.prepare_retry(view.clone(), Completion::Route),
             Routed::Pause(pause) => self.suspend(async move {
                 tokio::time::sleep(pause).await;
                 Completion::Resume
@@ -329,6 +351,7 @@ impl Client {
         }
         self.return_deliveries(&closed.unsettled, ReturnReason::Failed);
         self.return_deliveries(&closed.unsent, ReturnReason::NeverDelivered);
+        self.request_channels(events);
     }
 
     /// Discards the contents of a closed channel's commit if the commit has not started yet. The commit still

@@ -1,38 +1,23 @@
 //! Authenticates users by password or certificate, and checks their access to virtual hosts.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::debug;
+use warren_auth::{Chain, Check, Login, Origin};
 use warren_types::connection::{Credentials, Event, LoginRefusal};
 use warren_types::{AmqpError, Condition, ReplyCode};
 
 use super::Client;
 use super::caller::Caller;
 use super::publishing::publisher::Publisher;
+pub use crate::access::LoginError;
+use crate::access::Principal;
 use crate::context::{Broker, PARTITIONED_REASON};
 use crate::limits::connection_limits;
 
 /// How long a login waits for the node to finish starting. This is shorter than the handshake timeout.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(8);
-
-/// The reason why a login failed. It is logged but not sent to the client.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum LoginError {
-    /// The client presented no certificate.
-    #[error("connection peer presented no TLS (x.509) certificate")]
-    NoCertificate,
-    /// The certificate contains no user name.
-    #[error("no name found")]
-    NoName,
-    /// The user may only connect from a loopback address.
-    #[error("user '{0}' can only connect via localhost")]
-    LoopbackOnly(String),
-    /// The user does not exist, or the password is wrong.
-    #[error("{0}")]
-    Credentials(#[from] warren_catalogue::AuthError),
-}
 
 /// Why a client cannot use its virtual host.
 #[derive(Clone, Debug)]
@@ -47,7 +32,7 @@ pub enum OpenError {
 pub(super) struct LoginAttempt {
     pub(super) mechanism: &'static str,
     pub(super) user: String,
-    pub(super) result: Result<(), LoginError>,
+    pub(super) result: Result<Principal, LoginError>,
 }
 
 impl Client {
@@ -58,55 +43,69 @@ impl Client {
     /// Returns [`OpenError`] if the login is refused or the virtual host cannot be opened. The client may try
     /// again.
     pub async fn open(&mut self, credentials: Credentials, vhost: &str) -> Result<(), OpenError> {
-        let attempt = self.authenticate(credentials).await;
+        let attempt = self.authenticate(credentials, Some(vhost)).await;
         self.record_login(&attempt);
         attempt.result.map_err(OpenError::Login)?;
         let opened = self.open_vhost(vhost).await;
         self.on_vhost_opened(opened).map_err(OpenError::Vhost)
     }
 
+    /// Verifies credentials. `vhost` is set for protocols that name the virtual host together with them.
     pub(super) fn authenticate(
         &self,
         credentials: Credentials,
+        vhost: Option<&str>,
     ) -> impl Future<Output = LoginAttempt> + Send + use<> {
-        let (broker, from) = (Arc::clone(&self.caller.broker), self.origin);
-        let certified_user = self.certified_user.clone();
+        let Caller { broker, client_id, .. } = &self.caller;
+        let client_id = (!client_id.is_empty()).then(|| client_id.to_string());
+        let origin = Origin { vhost: vhost.map(str::to_owned), client_id, ..self.origin.into() };
+        let (broker, certified_user) = (Arc::clone(broker), self.certified_user.clone());
+        let is_vouched_for = self.is_in_process && matches!(credentials, Credentials::Certificate);
         async move {
             if !broker.wait_until_announced().await {
                 debug!("no contact with a majority; checking a login against a possibly stale catalogue");
             }
             let mechanism = credentials.mechanism();
-            let (result, user) = match credentials {
-                Credentials::Password { user, password, .. } => {
-                    (broker.authenticate(&user, &password, from), user)
-                }
-                Credentials::Anonymous => {
+            let (user, password) = match (credentials, certified_user) {
+                (Credentials::Password { user, password, .. }, _) => (user, Some(password)),
+                (Credentials::Anonymous, _) => {
                     let (user, password) = broker.config().anonymous_login.clone().unwrap_or_default();
-                    (broker.authenticate(&user, password.as_bytes(), from), user)
+                    (user, Some(password.into_bytes()))
                 }
-                Credentials::Certificate => {
-                    let user = certified_user.clone().unwrap_or_default();
-                    (certified_user.and_then(|user| broker.admit_user(user, from)).map(drop), user)
+                (Credentials::Certificate, Ok(user)) => (user, None),
+                (Credentials::Certificate, Err(error)) => {
+                    return LoginAttempt { mechanism, user: String::new(), result: Err(error) };
                 }
             };
+            let login = Login { user: &user, password: password.as_deref(), origin: &origin };
+            let result = match is_vouched_for {
+                true => broker.log_in_internally(login),
+                false => broker.log_in(Chain::Messaging, login).await,
+            };
+            // A token names its user, whatever name the client has claimed.
+            let user = result.as_ref().map_or(user, |principal| principal.name().to_owned());
             LoginAttempt { mechanism, user, result }
         }
     }
 
     pub(super) fn on_login(&mut self, attempt: LoginAttempt) -> Event {
         self.record_login(&attempt);
-        let result = attempt.result.map_err(|error| match error {
+        let result = attempt.result.map(drop).map_err(|error| match error {
             LoginError::LoopbackOnly(_) => LoginRefusal::LoopbackOnly,
-            LoginError::NoCertificate | LoginError::NoName | LoginError::Credentials(_) => {
-                LoginRefusal::BadCredentials
-            }
+            LoginError::NoCertificate
+            | LoginError::NoName
+            | LoginError::Credentials(_)
+            | LoginError::Refused(_)
+            | LoginError::BackendFailed(_) => LoginRefusal::BadCredentials,
         });
         Event::Authenticated { user: attempt.user, result }
     }
 
     fn record_login(&mut self, LoginAttempt { mechanism, user, result }: &LoginAttempt) {
         self.audit_login(mechanism, user, result.as_ref().err());
-        if result.is_ok() {
+        if let Ok(principal) = result {
+            self.caller.principal = principal.clone();
+            self.watch_expiry();
             self.caller.user = Arc::from(user.as_str());
             (*mechanism).clone_into(&mut self.entry.info.lock().mechanism);
         }
@@ -139,40 +138,6 @@ impl Client {
 }
 
 impl Broker {
-    /// Whether the user may set `user-id` to another user's name.
-    pub(crate) fn may_impersonate(&self, user: &str) -> bool {
-        let catalogue = self.catalogue().read();
-        catalogue.user(user).is_some_and(|user| user.tags.iter().any(|tag| tag == "impersonator"))
-    }
-
-    /// Authenticates a user by password.
-    ///
-    /// # Errors
-    /// Returns [`LoginError`] if the credentials are invalid or the user may not connect from this address.
-    pub fn authenticate(&self, user: &str, password: &[u8], from: IpAddr) -> Result<(), LoginError> {
-        self.catalogue().read().authenticate(user, password)?;
-        self.check_origin(user, from)
-    }
-
-    /// Admits a user that was authenticated by other means, such as a certificate.
-    ///
-    /// # Errors
-    /// Returns [`LoginError`] if the user does not exist or may not connect from this address.
-    pub fn admit_user(&self, user: String, from: IpAddr) -> Result<String, LoginError> {
-        if self.catalogue().read().user(&user).is_none() {
-            return Err(warren_catalogue::AuthError::UnknownUser(user).into());
-        }
-        self.check_origin(&user, from)?;
-        Ok(user)
-    }
-
-    fn check_origin(&self, user: &str, from: IpAddr) -> Result<(), LoginError> {
-        if self.config().is_loopback_only(user) && !from.to_canonical().is_loopback() {
-            return Err(LoginError::LoopbackOnly(user.to_owned()));
-        }
-        Ok(())
-    }
-
     /// Waits until the cluster has recorded this node's start. Until then its catalogue may be stale or
     /// empty, and the exclusive queues of its previous run may still exist. Returns false on a timeout.
     pub async fn wait_until_announced(&self) -> bool {
@@ -197,7 +162,8 @@ impl Broker {
         if self.alarms().own().has(Condition::Partitioned) {
             return Err(AmqpError::new(ReplyCode::ConnectionForced, PARTITIONED_REASON));
         }
-        let open = || self.catalogue().read().vhost_access(&caller.user, &caller.vhost);
+        let check = Check::vhost(&caller.vhost);
+        let open = || caller.principal.check_local(&self.catalogue().read(), &check);
         if open().is_err() {
             self.linearize().await?;
             if !self.catalogue().read().has_vhost(&caller.vhost) {
@@ -205,6 +171,6 @@ impl Broker {
             }
         }
         let elsewhere = connection_limits::check_connection(self, &caller.user, &caller.vhost).await?;
-        open().map(|()| elsewhere)
+        self.authorize(&caller.principal, &check).await.map(|()| elsewhere)
     }
 }

@@ -14,6 +14,7 @@ mod close;
 mod commands;
 pub(crate) mod consuming;
 mod events;
+mod expiry;
 mod links;
 pub mod login;
 mod memory;
@@ -29,11 +30,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio_util::task::AbortOnDropHandle;
 use warren_proto::operate::{ChannelInfo, ConnectionInfo, SocketStats, TlsInfo};
 use warren_types::link::LinkRequest;
 use warren_types::request::{Get, Publish, Reply, Request};
 use warren_types::{AckMode, AmqpError, ChannelNumber, QueueHost, ReplyCode, SubscriptionId};
 
+pub use self::expiry::CREDENTIAL_EXPIRED;
 pub use self::registry::ClientEntry;
 
 use self::caller::Caller;
@@ -54,6 +57,7 @@ use self::requests::dead_letter_barrier::DeadLetterBarrier;
 use self::requests::in_flight::Requests;
 use self::requests::performed::{Effect, RequestResult};
 use self::stats::traffic::Counters;
+use crate::access::Principal;
 use crate::audit::Protocol;
 use crate::clock;
 use crate::context::Broker;
@@ -102,6 +106,10 @@ pub struct Client {
     name: String,
     origin: IpAddr,
     certified_user: Result<String, LoginError>,
+    /// Whether the client runs in this process, and `certified_user` is an internal user that the node vouches for.
+    is_in_process: bool,
+    /// Closes the connection when its token expires.
+    expiry: Option<AbortOnDropHandle<()>>,
     exceeds_limit: bool,
     entry: Arc<ClientEntry>,
     scheduler: Scheduler,
@@ -133,6 +141,10 @@ pub struct Client {
     protocol_traffic: Option<Arc<Counters>>,
     /// Whether the client has claimed its identifier.
     has_claimed: bool,
+    /// Present while the connection is open and the event exchange is enabled.
+    event_source: Option<Box<stats::event_source::EventSource>>,
+    /// Identifies the client in the audit log and in events. Created by its first request.
+    actor: std::sync::OnceLock<Arc<crate::audit::Actor>>,
 }
 
 impl Client {
@@ -140,6 +152,7 @@ impl Client {
     #[must_use]
     pub fn connect(broker: &Arc<Broker>, peer: Peer) -> Self {
         let Peer { protocol, mode, name, origin, tls, certified_user, exceeds_limit } = peer;
+        let is_in_process = tls.is_none() && certified_user.is_ok();
         let id = broker.clients().next_id();
         let mailbox = Arc::new(Mailbox::new());
         let info = ConnectionInfo {
@@ -174,6 +187,7 @@ impl Client {
                 broker: Arc::clone(broker),
                 connection: id,
                 user: Arc::from(""),
+                principal: Principal::internal(""),
                 vhost: Arc::from(""),
                 client_id: Arc::from(""),
                 mailbox,
@@ -188,6 +202,8 @@ impl Client {
             orphaned: Vec::new(),
             mode,
             certified_user,
+            is_in_process,
+            expiry: None,
             exceeds_limit,
             scheduler: Scheduler::default(),
             requests: Requests::default(),
@@ -206,6 +222,8 @@ impl Client {
             owns_queues: false,
             protocol_traffic: None,
             has_claimed: false,
+            event_source: None,
+            actor: std::sync::OnceLock::new(),
         }
     }
 
@@ -219,6 +237,12 @@ impl Client {
     #[must_use]
     pub fn entry(&self) -> &Arc<ClientEntry> {
         &self.entry
+    }
+
+    /// The user that the client has logged in as.
+    #[must_use]
+    pub fn principal(&self) -> &Principal {
+        &self.caller.principal
     }
 
     /// Sets the protocol's client identifier, which topic permissions can refer to.
@@ -260,7 +284,7 @@ impl Client {
             };
             RequestResult { _permit: place, ..requests::perform(caller, request, subscription).await }
         };
-        (subscription, performed)
+        (subscription, self.actor().perform(performed))
     }
 
     /// If the request starts a direct reply-to consumer, checks that the channel may have one.

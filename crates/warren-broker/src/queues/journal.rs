@@ -17,6 +17,7 @@ use warren_types::{
     QueueHost, QueueSpec, ReplyCode, SessionPublish,
 };
 
+use crate::access::Principal;
 use crate::client::publishing::router::Router;
 use crate::client::registry::await_confirms;
 use crate::client::requests::ask::{ask, unexpected};
@@ -63,6 +64,10 @@ impl Drop for Registration<'_> {
 
 #[allow(clippy::missing_errors_doc, reason = "described at the type")]
 impl Journals {
+    /// The user name for a message that was authorized while its client was connected. An older node
+    /// finds no such user, and refuses the message.
+    pub const AUTHORIZED_USER: &str = "";
+
     /// Creates a handle for a virtual host, which does not have to exist.
     #[must_use]
     pub fn new(broker: &Arc<Broker>, vhost: &str) -> Self {
@@ -340,7 +345,11 @@ impl Journals {
 
     fn router(&self, user: &str, client_id: &str) -> Router {
         let broker = Arc::clone(&self.broker);
-        Router::new(Arc::clone(&self.vhost), user.into(), client_id.into(), move |host| broker.serves(host))
+        let principal = match user {
+            Self::AUTHORIZED_USER => Principal::authorized(),
+            user => Principal::internal(user).with_client_id(Some(client_id)),
+        };
+        Router::new(Arc::clone(&self.vhost), principal, move |host| broker.serves(host))
     }
 
     async fn send(&self, publishes: Vec<(QueueHost, SessionPublish)>) -> Result<bool, AmqpError> {

@@ -16,6 +16,7 @@ use warren_types::{
 
 use super::consumer_timeout::{consumer_timeout_ms, timeout_argument_ms};
 use super::credit::CreditRequests;
+use crate::access::resource_check;
 use crate::audit::Protocol;
 use crate::client::requests::performed::{Effect, RequestResult};
 use crate::client::{Client, Mode};
@@ -138,6 +139,7 @@ impl Client {
                 self.timeouts.watch(queue, timeout_ms);
                 let ack_mode = if info.ack_required { AckMode::Manual } else { AckMode::Automatic };
                 let timeout_ms = timeout_argument_ms(&info.arguments);
+                self.report_consumer(subscription, channel, &info);
                 self.consumers.listing_info.insert(subscription, *info);
                 let consumer = Consumer {
                     channel,
@@ -218,6 +220,7 @@ impl Client {
             publisher.disable_direct_reply(subscription);
         }
         self.consumers.listing_info.remove(&subscription);
+        self.report_consumer_removed(subscription);
         let consumer = self.consumers.registered.remove(&subscription)?;
         if consumer.reads_stream {
             self.caller.broker.stream_readers().end(subscription);
@@ -262,8 +265,8 @@ impl Client {
         let catalogue = self.caller.broker.catalogue().read();
         let may_read = |queue| {
             catalogue.queue_by_id(queue).is_none_or(|spec| {
-                let (user, vhost) = (&self.caller.user, &self.caller.vhost);
-                catalogue.check_access(user, vhost, Access::Read, Resource::Queue(&spec.name)).is_ok()
+                let check = resource_check(&self.caller.vhost, Access::Read, Resource::Queue(&spec.name));
+                self.caller.principal.check_local(&catalogue, &check).is_ok()
             })
         };
         // A direct reply-to consumer needs no permission.

@@ -63,7 +63,10 @@ pub(crate) fn inspect(
 /// Returns 406 if the user-id names another user and the caller is not an impersonator.
 pub(crate) fn check_user(caller: &Caller, message: &Message) -> Result<(), AmqpError> {
     match Properties::new(&message.properties).user_id_bytes() {
-        Some(user) if user != caller.user.as_bytes() && !caller.broker.may_impersonate(&caller.user) => {
+        Some(user)
+            if user != caller.user.as_bytes()
+                && !caller.principal.may_impersonate(&caller.broker.catalogue().read()) =>
+        {
             let user = String::from_utf8_lossy(user);
             Err(AmqpError::new(
                 ReplyCode::PreconditionFailed,

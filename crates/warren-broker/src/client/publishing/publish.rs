@@ -23,8 +23,8 @@ pub(in crate::client) enum Routed {
     /// All publishes were sent, but a queue's consumers cannot keep up, so the publisher must pause for the
     /// given duration.
     Pause(Duration),
-    /// The next publish's exchange or queue is missing from this node's catalogue. The caller must refresh
-    /// the catalogue and route again.
+    /// The next publish's exchange or queue is missing from this node's catalogue, or a backend must be asked
+    /// about its permissions. The caller must see to that and route again.
     NeedsRefresh,
 }
 

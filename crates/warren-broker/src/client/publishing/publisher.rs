@@ -15,6 +15,7 @@ use warren_types::{
 use super::confirms::Confirms;
 use super::inspect::{check_user, inspect, is_plain};
 use super::router::{Route, Router};
+use crate::access::Gate;
 use crate::audit::Protocol;
 use crate::client::caller::Caller;
 use crate::client::requests::dead_letter_barrier::DeadLetterBarrier;
@@ -121,8 +122,8 @@ pub(crate) struct Publisher {
 pub(crate) enum Routing {
     /// The whole batch is routed.
     Done,
-    /// The next publish's exchange or queue is missing from this node's catalogue. The caller must refresh
-    /// the catalogue and route again.
+    /// The next publish's exchange or queue is missing from this node's catalogue, or a backend must be asked
+    /// about its permissions. The caller must see to that and route again.
     NeedsRefresh,
 }
 
@@ -130,8 +131,7 @@ impl Publisher {
     pub(crate) fn new(caller: &Caller, protocol: Protocol) -> Self {
         let broker = Arc::downgrade(&caller.broker);
         let is_local = move |host| broker.upgrade().is_some_and(|broker| broker.serves(host));
-        let [vhost, user, client_id] = [&caller.vhost, &caller.user, &caller.client_id].map(Arc::clone);
-        let router = Router::new(vhost, user, client_id, is_local);
+        let router = Router::new(Arc::clone(&caller.vhost), caller.principal.clone(), is_local);
         Self {
             router,
             batch: Vec::new(),
@@ -243,13 +243,20 @@ impl Publisher {
         Ok(route)
     }
 
-    /// Checks the exchange and topic permissions for a message without publishing it.
-    pub(crate) fn authorize(&mut self, caller: &Caller, message: &Message) -> Result<(), AmqpError> {
+    /// Checks the exchange and topic permissions for a message without publishing it. Returns `None` if a backend
+    /// must be asked.
+    pub(crate) fn authorize(&mut self, caller: &Caller, message: &Message) -> Option<Result<(), AmqpError>> {
         self.refresh(caller);
-        match self.router.cached(message) {
+        let result = match self.router.cached(message) {
             Some(_) => Ok(()),
             None => self.router.resolve(&caller.broker.catalogue().read(), message, &[]).map(drop),
-        }
+        };
+        self.gate().ask().is_none().then_some(result)
+    }
+
+    /// The gate that checks the permissions of publishes.
+    pub(crate) fn gate(&mut self) -> &mut Gate {
+        &mut self.router.gate
     }
 
     /// Clears cached routes if the catalogue has changed.
@@ -355,8 +362,9 @@ impl Publisher {
             // Routing modifies the properties. Keep the originals in case routing has to be retried.
             let properties = (!is_plain(&publish.message)).then(|| publish.message.properties.clone());
             let mut route = self.route_one(caller, &mut publish);
-            if is_miss(&route) {
-                match view {
+            let is_undecided = route.is_err() && self.router.gate.is_undecided();
+            if is_undecided || is_miss(&route) {
+                match if is_undecided { &View::MaybeStale } else { view } {
                     View::MaybeStale => {
                         if let Some(properties) = properties {
                             publish.message.properties = properties;
@@ -404,6 +412,7 @@ impl Publisher {
                 }
             }
         }
+        self.router.gate.finish();
         Routing::Done
     }
 }

@@ -11,6 +11,7 @@ use warren_message::Properties;
 use warren_raft::CatalogueHandle;
 use warren_types::{AMQPValue, AmqpError, Message, QueueHost, QueueId, SessionPublish, ShortStr};
 
+use crate::access::{Gate, Principal};
 use crate::client::authorize::{authorize_exchange, authorize_stream, authorize_topic};
 use crate::queues::delay::MessageVariants;
 use crate::queues::internal::is_internal_target;
@@ -61,9 +62,10 @@ impl Route {
 /// Resolves and caches routes for one connection's user and virtual host.
 pub(crate) struct Router {
     vhost: Arc<str>,
-    user: Arc<str>,
-    client_id: Arc<str>,
+    pub(crate) gate: Gate,
     revision: u64,
+    /// The principal's generation when the cache was last cleared.
+    generation: u64,
     last: Option<(ShortStr, ShortStr, Arc<Route>)>,
     routes: HashMap<(ShortStr, ShortStr), Arc<Route>>,
     /// Cached routes for MQTT topics that contain dots, keyed by exchange and topic.
@@ -78,15 +80,14 @@ pub(crate) struct Router {
 impl Router {
     pub(crate) fn new(
         vhost: Arc<str>,
-        user: Arc<str>,
-        client_id: Arc<str>,
+        principal: Principal,
         is_local: impl Fn(QueueHost) -> bool + Send + Sync + 'static,
     ) -> Self {
         Self {
             vhost,
-            user,
-            client_id,
+            gate: Gate::new(principal),
             revision: 0,
+            generation: 0,
             last: None,
             routes: HashMap::new(),
             dotted_topic_routes: HashMap::new(),
@@ -96,11 +97,13 @@ impl Router {
         }
     }
 
-    /// Clears the cache if the catalogue's revision has changed, and returns whether it has.
+    /// Clears the cache if the catalogue's revision or the user's permissions have changed, and returns whether
+    /// it did.
     pub(crate) fn refresh(&mut self, revision: u64) -> bool {
-        let changed = self.revision != revision;
+        let generation = self.gate.principal().generation();
+        let changed = (self.revision, self.generation) != (revision, generation);
         if changed {
-            self.revision = revision;
+            (self.revision, self.generation) = (revision, generation);
             self.last = None;
             self.routes.clear();
             self.dotted_topic_routes.clear();
@@ -136,7 +139,7 @@ impl Router {
         if self.allowed.contains_key(message.exchange.bytes()) {
             return Ok(());
         }
-        authorize_exchange(catalogue, &self.user, &self.vhost, exchange)?;
+        authorize_exchange(catalogue, &mut self.gate, &self.vhost, exchange)?;
         self.allowed.insert(copied(message.exchange.bytes()), ());
         Ok(())
     }
@@ -157,7 +160,7 @@ impl Router {
         let mut set = RouteSet::default();
         let key = message.routing_key.to_string_lossy();
         let keys: Vec<&str> = std::iter::once(&*key).chain(extra.iter().map(String::as_str)).collect();
-        authorize_topic(catalogue, (&self.user, &self.vhost, &self.client_id), exchange, &keys)?;
+        authorize_topic(catalogue, &mut self.gate, &self.vhost, exchange, &keys)?;
         let headers = || Properties::new(&message.properties).headers();
         let property = |property| hashed_property(message, property);
         let input = RouteInput {
@@ -205,8 +208,13 @@ impl Router {
             return Ok(Arc::clone(route));
         }
         let catalogue = catalogue.read();
-        let spec =
-            authorize_stream(&catalogue, (&self.user, &self.vhost), Access::Write, &name.to_string_lossy())?;
+        let spec = authorize_stream(
+            &catalogue,
+            &mut self.gate,
+            &self.vhost,
+            Access::Write,
+            &name.to_string_lossy(),
+        )?;
         check_upgraded(&catalogue)?;
         let route =
             Route { unroutable: false, targets: vec![(spec.host, vec![spec.id])], immediate_count: 1 };

@@ -12,7 +12,7 @@ use warren_types::{AmqpError, ChannelNumber, DeliveryRef, Message, PublishToken,
 
 use crate::client::Client;
 
-use super::publisher::{HostBatch, View, is_miss};
+use super::publisher::{HostBatch, Publisher, View, is_miss};
 use super::router::Route;
 use crate::session::handle::SessionInput;
 
@@ -107,6 +107,11 @@ impl Client {
         // Routing modifies the properties. Keep the originals in case routing has to be retried.
         let properties = publish.message.properties.clone();
         let route = publisher.route_one(&self.caller, &mut publish);
+        if publisher.gate().is_undecided() {
+            publish.message.properties = properties;
+            return Some(publish);
+        }
+        publisher.gate().finish();
         let error = match (view, route) {
             (View::MaybeStale, route) if is_miss(&route) => {
                 publish.message.properties = properties;
@@ -162,6 +167,10 @@ impl Client {
         events: &mut Vec<Event>,
     ) -> CommitStatus {
         let mut routed = self.transactions.take(channel, opening);
+        if self.needs_backend(channel, opening, &commit, &routed) {
+            self.transactions.restore_routes(channel, opening, routed);
+            return CommitStatus::NeedsRefresh(commit);
+        }
         match view {
             View::MaybeStale if self.has_routing_miss(channel, opening, &commit, &routed) => {
                 self.transactions.restore_routes(channel, opening, routed);
@@ -193,6 +202,7 @@ impl Client {
             let route = match route {
                 Ok(route) => route,
                 Err(error) => {
+                    publisher.gate().finish();
                     self.audit_access_error("commit", Some(&error));
                     return CommitStatus::Done(Err(error));
                 }
@@ -212,6 +222,7 @@ impl Client {
             }
         }
         if let Some(publisher) = &mut self.publisher {
+            publisher.gate().finish();
             publisher.add_to_totals(self.caller.broker.clients().traffic(), self.protocol_traffic.as_deref());
         }
         self.trace_published();
@@ -230,6 +241,20 @@ impl Client {
         CommitStatus::Sent(CommitHandle(committed))
     }
 
+    /// Returns whether a backend must be asked about any publish that has not been routed yet.
+    fn needs_backend(
+        &mut self,
+        channel: ChannelNumber,
+        opening: u32,
+        commit: &TxCommit,
+        routed: &[Option<Routed>],
+    ) -> bool {
+        self.caller.principal.has_remote_rules()
+            && self.any_unrouted(channel, opening, commit, routed, |publisher, _| {
+                publisher.gate().is_undecided()
+            })
+    }
+
     /// Returns whether this node's catalogue lacks an exchange or a queue for any publish that has not been
     /// routed yet.
     fn has_routing_miss(
@@ -239,6 +264,18 @@ impl Client {
         commit: &TxCommit,
         routed: &[Option<Routed>],
     ) -> bool {
+        self.any_unrouted(channel, opening, commit, routed, |_, route| is_miss(route))
+    }
+
+    /// Routes the publishes that have not been routed yet, without effect, until `test` returns true.
+    fn any_unrouted(
+        &mut self,
+        channel: ChannelNumber,
+        opening: u32,
+        commit: &TxCommit,
+        routed: &[Option<Routed>],
+        test: fn(&mut Publisher, &Result<Arc<Route>, AmqpError>) -> bool,
+    ) -> bool {
         let Some(publisher) = &mut self.publisher else { return false };
         publisher.refresh(&self.caller);
         let is_routed = |place: usize| routed.get(place).is_some_and(Option::is_some);
@@ -246,7 +283,8 @@ impl Client {
             let TxPublish { mandatory, message } = kept;
             let message = message.clone();
             let mut publish = Publish { channel, opening, number: 0, mandatory: *mandatory, message };
-            is_miss(&publisher.route_one(&self.caller, &mut publish))
+            let route = publisher.route_one(&self.caller, &mut publish);
+            test(publisher, &route)
         })
     }
 

@@ -150,7 +150,7 @@ async fn declare_active(
         broker.catalogue().read().adapt_to_default_type(&mut command);
         let arguments = stored(&command);
         if let Some(AMQPValue::LongString(exchange)) = arguments.inner().get("x-dead-letter-exchange") {
-            caller.authorize_forwarding(Resource::Queue(&name), &exchange.to_string())?;
+            caller.authorize_forwarding(Resource::Queue(&name), &exchange.to_string()).await?;
         }
         check_new_queue(&command, &arguments)?;
         validate_queue_arguments(vhost, &name, &arguments)?;

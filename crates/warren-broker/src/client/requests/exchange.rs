@@ -44,7 +44,7 @@ pub(in crate::client) async fn declare(
     if known.is_none() {
         check_exchange_name(&record.name)?;
         if let Some(AMQPValue::LongString(alternate)) = record.arguments.inner().get("alternate-exchange") {
-            caller.authorize_forwarding(Resource::Exchange(&record.name), &alternate.to_string())?;
+            caller.authorize_forwarding(Resource::Exchange(&record.name), &alternate.to_string()).await?;
         }
     }
     broker.change(Command::DeclareExchange { vhost: vhost.to_string(), exchange: record }).await?;

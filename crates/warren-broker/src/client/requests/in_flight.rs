@@ -165,6 +165,7 @@ impl Client {
                 self.apply_result(channel, &mut performed);
                 events.push(Event::Response { channel, tag, reply: performed.reply });
                 if rechecks_access {
+                    self.watch_expiry();
                     for (subscription, channel) in self.forbidden_consumers() {
                         self.unsubscribe(subscription);
                         events.push(match self.entry.uses_links() {

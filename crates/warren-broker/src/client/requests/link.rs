@@ -11,7 +11,7 @@ use warren_types::{AMQPValue, AmqpError, FieldTable, QueueHost, QueueSpec, Reply
 use super::ask::counts;
 use super::performed::RequestResult;
 use super::{consume, declare, exchange};
-use crate::client::authorize::authorize_exchange;
+use crate::client::authorize::check_publishable;
 use crate::client::caller::Caller;
 use crate::context::Broker;
 
@@ -77,7 +77,7 @@ async fn check_target(caller: &Caller, exchange: &str, queue: Option<String>) ->
     }
     let catalogue = caller.broker.catalogue().read();
     check_upgraded(&catalogue)?;
-    authorize_exchange(&catalogue, &caller.user, &caller.vhost, exchange).map(|()| Reply::Done)
+    check_publishable(&catalogue, &caller.vhost, exchange).map(|()| Reply::Done)
 }
 
 /// Looks up a queue, which may be exclusive to another connection.

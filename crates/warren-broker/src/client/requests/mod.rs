@@ -40,7 +40,7 @@ pub(crate) async fn perform(caller: Caller, request: Request, subscription: Subs
         },
         _ => None,
     };
-    if let Err(error) = caller.authorize(&request, generated_name.as_deref()) {
+    if let Err(error) = caller.authorize(&request, generated_name.as_deref()).await {
         return Err(error).into();
     }
     match request {
@@ -63,8 +63,10 @@ pub(crate) async fn perform(caller: Caller, request: Request, subscription: Subs
             Box::pin(link::perform(&caller, *request, generated_name, subscription)).await
         }
         Request::Get(get) => get::get(&caller, get).await.into(),
-        Request::UpdateSecret(_) => {
-            RequestResult::with(caller.recheck().map(|()| Reply::Done), Effect::Rechecked)
+        Request::UpdateSecret(update) => {
+            let renewed =
+                Box::pin(caller.principal.renew(&caller.broker, &update.secret, &caller.vhost)).await;
+            RequestResult::with(renewed.map(|()| Reply::Done), Effect::Rechecked)
         }
         // `in_flight` handles these requests, since they need the connection's own state.
         Request::Cancel(_) | Request::Recover(_) | Request::TxCommit(_) => {

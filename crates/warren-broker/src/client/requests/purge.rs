@@ -17,7 +17,10 @@ pub(in crate::client) async fn purge(caller: &Caller, name: &str) -> Result<Repl
     let spec = caller.queue(name).await?;
     stream::refuse("queue.purge", &spec)?;
     match ask(&caller.broker, &spec, SessionRequest::Purge { queue: spec.id }).await? {
-        SessionResponse::Purged(count) => Ok(Reply::Purged(count)),
+        SessionResponse::Purged(count) => {
+            crate::audit::log_purge(&spec, count);
+            Ok(Reply::Purged(count))
+        }
         other => Err(unexpected(&other)),
     }
 }

@@ -1,5 +1,9 @@
 //! Up-front permission checks and bulk binding changes, for protocols that have subscriptions.
 
+use std::future::{Ready, ready};
+use std::sync::Arc;
+
+use futures_util::future::{BoxFuture, Either};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use warren_catalogue::{Access, Resource};
 use warren_proto::catalogue::{BindingRecord, Command, Destination};
@@ -7,6 +11,10 @@ use warren_types::request::Binding;
 use warren_types::{AmqpError, Message};
 
 use crate::client::Client;
+use crate::client::publishing::router::Router;
+
+/// The result of a permission check, which is ready at once unless a backend must be asked.
+type Authorization = Either<Ready<Result<(), AmqpError>>, BoxFuture<'static, Result<(), AmqpError>>>;
 
 /// The maximum number of binding changes that one connection proposes concurrently.
 const PROPOSALS_MAX: usize = 128;
@@ -17,32 +25,64 @@ impl Client {
     ///
     /// # Errors
     /// Returns 403 if access is refused, or 404 if the exchange does not exist.
-    pub fn authorize_publish(&mut self, message: &Message) -> Result<(), AmqpError> {
-        match &mut self.publisher {
-            Some(publisher) => publisher.authorize(&self.caller, message),
-            None => Err(AmqpError::new(warren_types::ReplyCode::AccessRefused, "no virtual host is open")),
+    pub fn authorize_publish(&mut self, message: &Message) -> Authorization {
+        let Some(publisher) = &mut self.publisher else {
+            let error = AmqpError::new(warren_types::ReplyCode::AccessRefused, "no virtual host is open");
+            return Either::Left(ready(Err(error)));
+        };
+        if let Some(result) = publisher.authorize(&self.caller, message) {
+            return Either::Left(ready(result));
+        }
+        let (caller, message) = (self.caller.clone(), message.clone());
+        Either::Right(Box::pin(async move {
+            let mut router = Router::new(Arc::clone(&caller.vhost), caller.principal.clone(), |_| false);
+            loop {
+                let result = router.resolve(&caller.broker.catalogue().read(), &message, &[]);
+                let Some(request) = router.gate.ask() else { return result.map(drop) };
+                let decision = request.await;
+                router.gate.record(decision);
+            }
+        }))
+    }
+
+    /// Checks, for each binding, that the client may create it and consume from its queue. A result is 403 if the
+    /// user lacks a required permission.
+    pub fn authorize_subscriptions(
+        &self,
+        bindings: Vec<Binding>,
+    ) -> impl Future<Output = Vec<Result<(), AmqpError>>> + Send + use<> {
+        let caller = self.caller.clone();
+        async move {
+            let mut results = Vec::with_capacity(bindings.len());
+            for binding in &bindings {
+                results.push(match caller.authorize_binding(binding).await {
+                    Ok(()) => caller.require(Access::Read, Resource::Queue(&binding.queue)).await,
+                    refused => refused,
+                });
+            }
+            results
         }
     }
 
-    /// Checks that the client may create this binding and consume from its queue.
-    ///
-    /// # Errors
-    /// Returns 403 if the user lacks a required permission.
-    pub fn authorize_subscription(&self, binding: &Binding) -> Result<(), AmqpError> {
-        self.caller.authorize_binding(binding)?;
-        self.caller.require(Access::Read, Resource::Queue(&binding.queue))
-    }
-
-    /// Checks that the client may consume from an existing queue, or may delete it if `deletes` is true.
-    /// Succeeds if the queue does not exist.
+    /// Checks that the client may consume from those of the queues that exist, or may delete them if `deletes` is
+    /// true.
     ///
     /// # Errors
     /// Returns 403 if the user lacks the required permission.
-    pub fn authorize_takeover(&self, queue: &str, deletes: bool) -> Result<(), AmqpError> {
-        if self.caller.local_queue(queue).is_none_or(|spec| spec.exclusive.is_some()) {
-            return Ok(());
+    pub fn authorize_takeover(
+        &self,
+        queues: Vec<String>,
+        deletes: bool,
+    ) -> impl Future<Output = Result<(), AmqpError>> + Send + use<> {
+        let (caller, access) = (self.caller.clone(), if deletes { Access::Configure } else { Access::Read });
+        async move {
+            for queue in &queues {
+                if caller.local_queue(queue).is_some_and(|spec| spec.exclusive.is_none()) {
+                    caller.require(access, Resource::Queue(queue)).await?;
+                }
+            }
+            Ok(())
         }
-        self.caller.require(if deletes { Access::Configure } else { Access::Read }, Resource::Queue(queue))
     }
 
     /// Creates the bindings in `add`, removes those in `remove`, and waits until all connected nodes have
@@ -59,11 +99,11 @@ impl Client {
         remove: Vec<(Binding, Option<String>)>,
     ) -> impl Future<Output = Result<(), AmqpError>> + Send + use<> {
         let caller = self.caller.clone();
-        async move {
+        self.actor().perform(async move {
             let (mut binds, mut unbinds) = (Vec::new(), Vec::new());
             for (bindings, records) in [(add, &mut binds), (remove, &mut unbinds)] {
                 for (binding, alias) in bindings {
-                    caller.authorize_binding(&binding)?;
+                    caller.authorize_binding(&binding).await?;
                     caller.local_queue(&binding.queue).map_or(Ok(()), |spec| caller.check_owner(&spec))?;
                     let Binding { queue, exchange: source, routing_key, arguments } = binding;
                     let (vhost, destination) = (caller.vhost.to_string(), Destination::Queue(queue));
@@ -80,6 +120,6 @@ impl Client {
             }
             caller.broker.wait_for_catalogue_sync().await;
             Ok(())
-        }
+        })
     }
 }

@@ -37,6 +37,7 @@ impl Client {
             }
             info.client_properties = client_properties;
         });
+        self.report_opened();
     }
 
     pub(in crate::client) fn on_describe(
@@ -57,6 +58,7 @@ impl Client {
 
     /// Sends the channels, with their consumers and counters, to the operator that is waiting for them.
     pub(in crate::client) fn describe(&mut self, channels: &[connection::ChannelInfo]) {
+        self.report_channels(channels);
         let Some(reply) = self.pending_describes.pop() else { return };
         let describe = |channel: &connection::ChannelInfo| {
             let (total, recent, recent_ms) = self.channel_counts(ChannelNumber(channel.number));

@@ -1,6 +1,7 @@
 //! The broker's session for a connection of the stream protocol. It wraps a [`Client`], which logs in, publishes and
 //! applies the node's limits as for any other protocol, and adds publishers, subscriptions and the protocol's requests.
 
+mod offsets;
 mod outcome;
 mod requests;
 mod subscriptions;
@@ -12,29 +13,26 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tracing::info;
-use warren_catalogue::Access;
+use warren_catalogue::{Access, Resource};
 use warren_proto::stream::{Owner, Publisher};
-use warren_types::chunk::{REFERENCE_MAX_BYTES, StoredOffset};
-use warren_types::connection::{Event, SINGLE_CHANNEL};
+use warren_types::QueueSpec;
+use warren_types::connection::Event;
 use warren_types::stream::{StreamCommand, StreamError, StreamEvent, StreamReply, StreamRequest};
-use warren_types::{AmqpError, PublishToken, QueueSpec, ReplyCode, SessionPublish, ShortStr};
 
+use self::offsets::{HeldOffset, HeldOffsets};
 use self::outcome::{Outcome, Refusal};
 use self::subscriptions::Subscriptions;
-use super::authorize::authorize_stream;
+use super::authorize::find_stream;
 use super::commands::Task;
 use super::events::await_task;
 use super::{Client, ClientEntry, Peer};
+use crate::access::{LoginError, resource_check};
 use crate::context::Broker;
-use crate::session::handle::SessionInput;
-use crate::streams::state::{Listing, check_upgraded};
+use crate::streams::state::Listing;
 
 /// The minimum interval between checks that the connection's streams still exist and may still be used. Without it,
 /// every change of the catalogue would wake every connection.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// The number of inputs that may wait for a session before stored offsets are dropped. Only a connection that an alarm
-/// blocks can reach it, because any other one is no longer read.
-const OUTBOX_MAX: usize = 4096;
 
 /// The broker's session for one connection of the stream protocol. Its methods correspond to those of [`Client`].
 pub struct StreamClient {
@@ -47,6 +45,7 @@ pub struct StreamClient {
     listing: Arc<Mutex<Listing>>,
     /// Completes when the connection's streams must be checked again.
     next_check: Option<Task<()>>,
+    held_offsets: HeldOffsets,
     /// The events of `client` that have not been passed on yet.
     client_events: Vec<Event>,
 }
@@ -65,6 +64,7 @@ impl StreamClient {
             publishers: BTreeMap::new(),
             listing,
             next_check: None,
+            held_offsets: HeldOffsets::default(),
             client_events: Vec::new(),
         }
     }
@@ -80,11 +80,7 @@ impl StreamClient {
             StreamCommand::Connection(command) => self.client.submit(command, &mut self.client_events),
             StreamCommand::Request(request) => self.start_request(*request),
             StreamCommand::StoreOffset { stream, reference, offset } => {
-                let stored = StoredOffset { reference: reference.as_bytes(), offset, is_producer: false };
-                if let Err(error) = self.store_offset(&stream, stored) {
-                    self.client.audit_access_error("store offset", Some(&error));
-                    tracing::debug!(connection = %self.client.name, reason = %error.text, "offset not stored");
-                }
+                self.submit_offset(HeldOffset { stream, reference, offset });
             }
             StreamCommand::CountPublishes(id, counts) => {
                 self.client.count_confirms(counts.confirmed);
@@ -102,17 +98,6 @@ impl StreamClient {
         events.extend(self.client_events.drain(..).map(StreamEvent::Connection));
     }
 
-    /// Raises a producer's last publishing id without publishing, for a stream that is copied from another broker.
-    ///
-    /// # Errors
-    /// Returns 403 without write permission, 404 if there is no such stream, or 406 if the name is too long.
-    pub fn raise_sequence(&mut self, stream: &str, reference: &str, id: u64) -> Result<(), AmqpError> {
-        self.store_offset(
-            stream,
-            StoredOffset { reference: reference.as_bytes(), offset: id, is_producer: true },
-        )
-    }
-
     /// Waits for events or a change of [`Self::has_capacity`]. Chunks and confirms stay queued unless
     /// `accepts_deliveries` is true. This method is cancel safe.
     pub async fn wait(&mut self, events: &mut Vec<StreamEvent>, accepts_deliveries: bool) {
@@ -124,9 +109,9 @@ impl StreamClient {
             // Only a producer's sequence depends on the chunks that an alarm holds back.
             let may_overtake =
                 self.client.is_blocked() && self.client.outbox.is_empty() && !self.is_sequence_query;
-            let is_sent = is_routed || may_overtake;
+            let is_sent = (is_routed || may_overtake) && self.held_offsets.is_empty();
             let is_held_back = !self.client.outbox.is_empty() && self.client.is_blocked();
-            if self.client.outbox.is_empty() {
+            if self.client.outbox.is_empty() && self.held_offsets.is_empty() {
                 self.subscriptions.hand_over();
             }
             let has_chunks = accepts_deliveries && self.subscriptions.has_deliverable();
@@ -134,6 +119,7 @@ impl StreamClient {
                 biased;
                 () = self.client.wait(&mut self.client_events, accepts_deliveries) => {}
                 result = await_task(&mut self.request), if is_sent => self.finish_request(result, events),
+                decision = await_task(&mut self.held_offsets.request) => self.release_offsets(decision),
                 () = await_task(&mut self.next_check) => self.check_streams(events),
                 update = self.subscriptions.next_update() => self.subscriptions.on_update(update, events),
                 () = std::future::ready(()), if has_chunks => {}
@@ -153,7 +139,7 @@ impl StreamClient {
     /// Returns whether the connection may submit publishes, offsets and requests.
     #[must_use]
     pub fn has_capacity(&self) -> bool {
-        self.client.has_capacity()
+        self.client.has_capacity() && self.held_offsets.is_empty()
     }
 
     /// Records how many bytes of received messages the protocol layer is buffering.
@@ -179,6 +165,7 @@ impl StreamClient {
             // A super stream must not be left half created or half deleted. A membership that results will expire.
             tokio::spawn(async move { drop(request.await) });
         }
+        self.drain_offsets().await;
         self.subscriptions.remove_all();
         self.client.close().await;
         self.subscriptions.hand_over();
@@ -191,10 +178,18 @@ impl StreamClient {
         self.is_sequence_query = matches!(request, StreamRequest::QueryPublisherSequence { .. });
         self.request = Some(match request {
             StreamRequest::UpdateSecret(credentials) => {
-                let attempt = self.client.authenticate(credentials);
-                Box::pin(async move { Ok(Outcome::Login(attempt.await)) })
+                let attempt = self.client.authenticate(credentials, None);
+                Box::pin(async move {
+                    let mut attempt = attempt.await;
+                    if let Ok(new) = &attempt.result
+                        && let Err(error) = caller.principal.replace(&caller.broker, new, &caller.vhost).await
+                    {
+                        attempt.result = Err(LoginError::Refused(error.text));
+                    }
+                    Ok(Outcome::Login(attempt))
+                })
             }
-            request => Box::pin(requests::perform(caller, request)),
+            request => Box::pin(self.client.actor().perform(requests::perform(caller, request))),
         });
     }
 
@@ -228,9 +223,8 @@ impl StreamClient {
             Outcome::Reply(reply) => return Ok(reply),
             Outcome::Login(attempt) => {
                 self.client.audit_login(attempt.mechanism, &attempt.user, attempt.result.as_ref().err());
-                if attempt.result.is_err() || *attempt.user != *caller.user || caller.recheck().is_err() {
-                    return Err(StreamError::AccessRefused);
-                }
+                attempt.result.map_err(|_| StreamError::AccessRefused)?;
+                self.client.watch_expiry();
             }
             Outcome::Publisher { id, reference, spec } => {
                 let listed = Publisher {
@@ -242,7 +236,12 @@ impl StreamClient {
                 self.listing.lock().publishers.insert(id, listed);
                 self.publishers.insert(id, spec);
             }
-            Outcome::Subscription(subscription) => self.subscriptions.add(*subscription),
+            Outcome::Subscription(subscription) => {
+                let source = self.client.event_source.as_ref();
+                let events =
+                    source.map(|source| source.connection.add_consumer(0, &subscription.as_consumer()));
+                self.subscriptions.add(*subscription, events);
+            }
         }
         Ok(StreamReply::Done)
     }
@@ -252,41 +251,17 @@ impl StreamClient {
         self.listing.lock().publishers.remove(&id);
     }
 
-    /// Sends an offset to its stream. It bypasses the publisher, so that an alarm does not block a consumer.
-    fn store_offset(&mut self, stream: &str, stored: StoredOffset<'_>) -> Result<(), AmqpError> {
-        let caller = &self.client.caller;
-        let access = if stored.is_producer { Access::Write } else { Access::Read };
-        let (host, queue) = {
-            let catalogue = caller.broker.catalogue().read();
-            let spec = authorize_stream(&catalogue, (&caller.user, &caller.vhost), access, stream)?;
-            check_upgraded(&catalogue)?;
-            (spec.host, spec.id)
-        };
-        if stored.reference.len() > REFERENCE_MAX_BYTES {
-            return Err(AmqpError::new(ReplyCode::PreconditionFailed, "the name is longer than 255 bytes"));
-        }
-        if self.client.outbox.0.len() >= OUTBOX_MAX {
-            return Err(AmqpError::new(
-                ReplyCode::ResourceError,
-                "the stream's leader is not accepting writes",
-            ));
-        }
-        let message = stored.into_message(ShortStr::default());
-        let token =
-            PublishToken { connection: caller.connection, channel: SINGLE_CHANNEL, opening: 0, number: 0 };
-        let publish = SessionPublish { queues: vec![queue], message, ..SessionPublish::default() };
-        self.client.send(host, SessionInput::publish(vec![(token, publish)]));
-        Ok(())
-    }
-
     /// Ends the publishers and subscriptions whose stream was deleted, or whose user has lost access to it.
     fn check_streams(&mut self, events: &mut Vec<StreamEvent>) {
         let (caller, mut ended) = (self.client.caller.clone(), BTreeMap::<_, (Vec<u8>, Vec<u8>)>::new());
         let revision = {
             let catalogue = caller.broker.catalogue().read();
             let is_lost = |spec: &QueueSpec, access| {
-                let current = authorize_stream(&catalogue, (&caller.user, &caller.vhost), access, &spec.name);
-                !current.is_ok_and(|current| current.id == spec.id)
+                // A backend's server is only asked when a publisher or subscription starts, and as chunks are routed.
+                let check = resource_check(&caller.vhost, access, Resource::Queue(&spec.name));
+                caller.principal.check_local(&catalogue, &check).is_err()
+                    || !find_stream(&catalogue, &caller.vhost, &spec.name)
+                        .is_ok_and(|current| current.id == spec.id)
             };
             for (id, spec) in self.publishers.iter().filter(|(_, spec)| is_lost(spec, Access::Write)) {
                 ended.entry(spec.name.to_string()).or_default().0.push(*id);

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use warren_proto::operate::ConsumerInfo;
 use warren_types::stream::{StreamError, StreamReply, Subscription};
+use warren_types::table::{AMQPValue, FieldTable, ShortString};
 use warren_types::{AmqpError, QueueSpec, ReplyCode};
 
 use crate::client::login::LoginAttempt;
@@ -24,6 +26,28 @@ pub(super) struct NewSubscription {
     pub(super) offset: u64,
     /// The membership of a single active consumer, and the stream's index in its super stream.
     pub(super) member: Option<(Member, Option<u32>)>,
+}
+
+impl NewSubscription {
+    /// Describes the subscription for the event exchange.
+    pub(super) fn as_consumer(&self) -> ConsumerInfo {
+        let mut arguments = FieldTable::default();
+        for (key, value) in &self.parameters.properties {
+            if let Ok(key) = ShortString::try_new(key.as_str()) {
+                arguments.insert(key, AMQPValue::LongString(value.as_str().into()));
+            }
+        }
+        ConsumerInfo {
+            tag: format!("stream.subid-{}", self.parameters.id),
+            queue: self.spec.name.to_string(),
+            ack_required: false,
+            exclusive: false,
+            prefetch: 0,
+            arguments,
+            session: 0,
+            subscription: 0,
+        }
+    }
 }
 
 /// A request that has failed. The protocol tells the client only the code, so the cause is logged.

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use warren_catalogue::Access;
+use warren_catalogue::{Access, Resource};
 use warren_proto::stream::status_request::Extra;
 use warren_types::stream::{StreamError, StreamReply, StreamRequest, StreamStats, Subscription};
-use warren_types::{AmqpError, QueueSpec, ReplyCode};
+use warren_types::{AmqpError, QueueSpec};
 
 use super::outcome::{NewSubscription, Outcome, Refusal};
 use super::topology;
-use crate::client::authorize::authorize_stream;
+use crate::client::authorize::find_stream;
 use crate::client::caller::Caller;
 use crate::streams::member::Member;
 use crate::streams::state::check_upgraded;
@@ -69,32 +69,39 @@ pub(super) async fn perform(caller: Caller, request: StreamRequest) -> Result<Ou
     Ok(Outcome::Reply(reply))
 }
 
-fn find_local(caller: &Caller, access: Access, name: &str) -> Result<Arc<QueueSpec>, AmqpError> {
-    authorize_stream(&caller.broker.catalogue().read(), (&caller.user, &caller.vhost), access, name).cloned()
+fn find_local(caller: &Caller, name: &str) -> Result<Arc<QueueSpec>, AmqpError> {
+    find_stream(&caller.broker.catalogue().read(), &caller.vhost, name).cloned()
 }
 
 /// Authorizes access to a stream and looks it up. A miss is confirmed by a linearizable read.
 async fn find(caller: &Caller, access: Access, name: &str) -> Result<Arc<QueueSpec>, AmqpError> {
-    if find_local(caller, access, name).is_err_and(|error| error.code == ReplyCode::NotFound) {
+    caller.require(access, Resource::Queue(name)).await?;
+    if find_local(caller, name).is_err() {
         caller.broker.linearize_miss().await?;
     }
-    find_local(caller, access, name)
+    find_local(caller, name)
 }
 
 async fn metadata(caller: &Caller, mut streams: Vec<String>) -> StreamReply {
     let mut seen = BTreeSet::new();
     streams.retain(|name| seen.insert(name.clone()));
-    let check = |name: &str| match find_local(caller, Access::Read, name) {
-        Err(error) if error.code == ReplyCode::AccessRefused => find_local(caller, Access::Write, name),
-        found => found,
+    let mut authorized = Vec::with_capacity(streams.len());
+    for name in streams {
+        let result = topology::require_use(caller, Resource::Queue(&name)).await;
+        authorized.push((name, result));
+    }
+    let is_missing =
+        |(name, result): &(String, Result<_, _>)| result.is_ok() && find_local(caller, name).is_err();
+    let is_current = !authorized.iter().any(is_missing) || caller.broker.linearize_miss().await.is_ok();
+    let describe = |(name, result): (String, Result<(), AmqpError>)| {
+        let found =
+            result.and_then(|()| find_local(caller, &name)).map_err(|error| Refusal::from(error).code);
+        match found {
+            Err(StreamError::NotFound) if !is_current => (name, Err(StreamError::NotAvailable)),
+            found => (name, found.map(drop)),
+        }
     };
-    let is_missing = |name: &String| check(name).is_err_and(|error| error.code == ReplyCode::NotFound);
-    let is_current = !streams.iter().any(is_missing) || caller.broker.linearize_miss().await.is_ok();
-    let result = |name: &str| match check(name).map_err(|error| Refusal::from(error).code) {
-        Err(StreamError::NotFound) if !is_current => Err(StreamError::NotAvailable),
-        found => found.map(drop),
-    };
-    StreamReply::Metadata(streams.into_iter().map(|name| (name.clone(), result(&name))).collect())
+    StreamReply::Metadata(authorized.into_iter().map(describe).collect())
 }
 
 async fn subscribe(caller: &Caller, parameters: Subscription) -> Result<Outcome, Refusal> {

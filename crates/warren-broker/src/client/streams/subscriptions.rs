@@ -17,6 +17,7 @@ use warren_types::stream::{ChunkFilter, DeliveredChunk, Payload, StreamEvent, St
 
 use super::outcome::NewSubscription;
 use crate::context::Broker;
+use crate::events::connection::ConsumerEvents;
 use crate::streams::chunks::{Read, ReadOptions};
 use crate::streams::reader::Reader;
 use crate::streams::state::{ListedConsumer, Listing};
@@ -71,6 +72,7 @@ struct Subscription {
     credit: u64,
     reading: Option<Reading>,
     group: Option<Membership>,
+    _events: Option<ConsumerEvents>,
 }
 
 struct Reading {
@@ -132,7 +134,8 @@ impl Subscriptions {
         self.queued_bytes
     }
 
-    pub(super) fn add(&mut self, NewSubscription { parameters, spec, offset, member }: NewSubscription) {
+    pub(super) fn add(&mut self, subscription: NewSubscription, events: Option<ConsumerEvents>) {
+        let NewSubscription { parameters, spec, offset, member } = subscription;
         let (id, credit) = (parameters.id, parameters.credit.into());
         let consumer = Consumer {
             id: id.into(),
@@ -169,6 +172,7 @@ impl Subscriptions {
                 credit,
                 reading: None,
                 group,
+                _events: events,
             },
         );
         if starts {

@@ -29,7 +29,7 @@ pub(super) async fn create(
     mut arguments: FieldTable,
 ) -> Result<StreamReply, Refusal> {
     check_name(&name)?;
-    caller.require(Access::Configure, Resource::Queue(&name))?;
+    caller.require(Access::Configure, Resource::Queue(&name)).await?;
     // This node may not know yet that another one has just created or deleted the stream.
     caller.broker.linearize().await?;
     let existing = caller.local_queue(&name);
@@ -63,7 +63,7 @@ pub(super) async fn create_super_stream(
     if partitions.iter().any(|(_, key)| key.len() > NAME_MAX_BYTES) {
         return Err(Refusal::invalid("a binding key is longer than 255 bytes"));
     }
-    authorize_super_stream(caller, name, &streams)?;
+    authorize_super_stream(caller, name, &streams).await?;
     caller.broker.linearize().await?;
     if has_exchange(caller, name) || streams.iter().any(|stream| caller.local_queue(stream).is_some()) {
         await_creation(caller, name, &streams).await;
@@ -80,32 +80,41 @@ pub(super) async fn create_super_stream(
 }
 
 pub(super) async fn delete_super_stream(caller: &Caller, name: &str) -> Result<StreamReply, Refusal> {
-    caller.require(Access::Configure, Resource::Exchange(name))?;
+    caller.require(Access::Configure, Resource::Exchange(name)).await?;
     let streams = partitions(caller, name).await?;
-    authorize_super_stream(caller, name, &streams)?;
+    authorize_super_stream(caller, name, &streams).await?;
     remove_super_stream(caller, name, &streams).await?;
     Ok(StreamReply::Done)
 }
 
 pub(super) async fn list_partitions(caller: &Caller, name: &str) -> Result<StreamReply, Refusal> {
-    let require_use = |resource: Resource<'_>| {
-        caller.require(Access::Read, resource).or_else(|_| caller.require(Access::Write, resource))
-    };
-    require_use(Resource::Exchange(name))?;
+    require_use(caller, Resource::Exchange(name)).await?;
     let streams = partitions(caller, name).await?;
-    streams.iter().try_for_each(|stream| require_use(Resource::Queue(stream)))?;
+    for stream in &streams {
+        require_use(caller, Resource::Queue(stream)).await?;
+    }
     Ok(StreamReply::Streams(streams))
 }
 
+/// Checks that the user may read from or write to a resource.
+pub(super) async fn require_use(caller: &Caller, resource: Resource<'_>) -> Result<(), AmqpError> {
+    match caller.require(Access::Read, resource).await {
+        Ok(()) => Ok(()),
+        Err(_) => caller.require(Access::Write, resource).await,
+    }
+}
+
 pub(super) async fn route(caller: &Caller, name: &str, key: &str) -> Result<StreamReply, Refusal> {
-    caller.require(Access::Write, Resource::Exchange(name))?;
+    caller.require(Access::Write, Resource::Exchange(name)).await?;
     caller.broker.linearize_miss().await?;
     let streams: Vec<String> = {
         let (catalogue, mut routes) = (caller.broker.catalogue().read(), RouteSet::default());
         catalogue.route(&caller.vhost, name, RouteInput::new(&[key], &|| None), &mut routes)?;
         routes.iter().filter_map(|(_, queue)| Some(catalogue.queue_by_id(queue)?.name.to_string())).collect()
     };
-    streams.iter().try_for_each(|stream| caller.require(Access::Write, Resource::Queue(stream)))?;
+    for stream in &streams {
+        caller.require(Access::Write, Resource::Queue(stream)).await?;
+    }
     Ok(StreamReply::Streams(streams))
 }
 
@@ -183,13 +192,14 @@ fn check_name(name: &str) -> Result<(), Refusal> {
 }
 
 /// Checks all permissions in advance, so that a refusal has no effect.
-fn authorize_super_stream(caller: &Caller, name: &str, streams: &[String]) -> Result<(), AmqpError> {
-    caller.require(Access::Configure, Resource::Exchange(name))?;
-    caller.require(Access::Read, Resource::Exchange(name))?;
-    streams.iter().try_for_each(|stream| {
-        caller.require(Access::Configure, Resource::Queue(stream))?;
-        caller.require(Access::Write, Resource::Queue(stream))
-    })
+async fn authorize_super_stream(caller: &Caller, name: &str, streams: &[String]) -> Result<(), AmqpError> {
+    caller.require(Access::Configure, Resource::Exchange(name)).await?;
+    caller.require(Access::Read, Resource::Exchange(name)).await?;
+    for stream in streams {
+        caller.require(Access::Configure, Resource::Queue(stream)).await?;
+        caller.require(Access::Write, Resource::Queue(stream)).await?;
+    }
+    Ok(())
 }
 
 async fn declare_super_stream(

@@ -6,14 +6,15 @@ mod requests;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use warren_broker::client::CREDENTIAL_EXPIRED;
 use warren_broker::client::ClientEntry;
 use warren_broker::{Broker, Client, InjectedBug, is_bug_injected};
 use warren_mqtt::Reason;
 use warren_mqtt::connection::{Action, Connection, Delivery, Event, Failure, Outcome, Response};
 use warren_mqtt::stored::names;
-use warren_mqtt::stored::will::StoredWill;
 use warren_types::connection::{self, Command, Deliveries};
 use warren_types::request::{Publish, Reply, ReturnReason};
 use warren_types::{DeliveryRef, ReplyCode};
@@ -42,7 +43,7 @@ struct LoggedIn {
     store: Arc<Store>,
     id: Arc<str>,
     has_assigned_id: bool,
-    will: Option<(u64, Arc<StoredWill>)>,
+    will: Option<requests::OwnWill>,
     /// Pending operations that need no ordering relative to the channel's publishes and requests.
     tasks: FuturesUnordered<Task<Option<Event>>>,
     channel_events: Vec<connection::Event>,
@@ -138,6 +139,15 @@ impl LoggedIn {
         self.channel.submit(command, &mut self.channel_events);
     }
 
+    /// Reports an event at once if it is ready, and otherwise from a later call to `wait`.
+    fn report(&mut self, event: impl Future<Output = Event> + Send + 'static, events: &mut Vec<Event>) {
+        let mut task: Task<Option<Event>> = Box::pin(event.map(Some));
+        match (&mut task).now_or_never() {
+            Some(event) => events.extend(event),
+            None => self.tasks.push(task),
+        }
+    }
+
     fn submit(&mut self, action: Action, settings: &Settings, events: &mut Vec<Event>) {
         match action {
             Action::Publish(number @ 1.., message) if is_bug_injected(InjectedBug::PubackEarly) => {
@@ -176,18 +186,26 @@ impl LoggedIn {
                     .push(Box::pin(async move { recorded.await.then_some(Event::Settled(id, delivery)) }));
             }
             Action::Authorize(message) => {
-                events
-                    .push(Event::Authorized(self.channel.authorize_publish(&message).map_err(Failure::from)));
+                let authorized = self.channel.authorize_publish(&message);
+                self.report(
+                    authorized.map(|result| Event::Authorized(result.map_err(Failure::from))),
+                    events,
+                );
             }
             Action::Retain(mut messages) => {
-                let mut authorized = Vec::with_capacity(messages.len());
-                messages.retain(|message| {
-                    authorized.push(self.channel.authorize_publish(message).map_err(Failure::from));
-                    authorized.last().is_some_and(Result::is_ok)
-                        || is_bug_injected(InjectedBug::RetainUnauthorized)
-                });
+                let checks: Vec<_> =
+                    messages.iter().map(|message| self.channel.authorize_publish(message)).collect();
                 let store = Arc::clone(&self.store);
                 self.tasks.push(Box::pin(async move {
+                    let mut authorized = Vec::with_capacity(checks.len());
+                    for check in checks {
+                        authorized.push(check.await.map_err(Failure::from));
+                    }
+                    let mut results = authorized.iter();
+                    messages.retain(|_| {
+                        results.next().is_some_and(Result::is_ok)
+                            || is_bug_injected(InjectedBug::RetainUnauthorized)
+                    });
                     let mut stored = store.retained.put(messages).await.into_iter();
                     let results = authorized
                         .into_iter()
@@ -265,6 +283,9 @@ fn translate(event: connection::Event, events: &mut Vec<Event>) {
         }
         Broker::Close { error, .. } if error.code == ReplyCode::ResourceError => {
             close(Reason::QuotaExceeded, &error.text)
+        }
+        Broker::Close { error, .. } if error.text == CREDENTIAL_EXPIRED => {
+            close(Reason::MaximumConnectTime, &error.text)
         }
         Broker::Close { error, .. } => close(Reason::AdministrativeAction, &error.text),
         Broker::Disconnect => close(Reason::QuotaExceeded, "the client is not reading its messages"),

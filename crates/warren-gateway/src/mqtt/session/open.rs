@@ -76,4 +76,5 @@ fn describe(channel: &mut Client, connect: &Connect, id: &str, socket: &Socket) 
         info.heartbeat_s = connect.keep_alive_s;
         info.client_properties = properties;
     });
+    channel.report_opened();
 }

@@ -1,7 +1,9 @@
 //! Executes the state machine's requests.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use tracing::info;
 use warren_broker::{InjectedBug, Journals, is_bug_injected};
 use warren_mqtt::Reason;
 use warren_mqtt::connection::{Event, Failure, LogWrite, Request, Response, StoredQueue, StoredSession};
@@ -15,6 +17,15 @@ use warren_types::{AmqpError, Message, ReplyCode};
 use super::LoggedIn;
 use crate::mqtt::groups::has_persistent_member;
 use crate::mqtt::settings::Settings;
+
+/// The will of a connected client.
+pub(super) struct OwnWill {
+    /// Its number in this node's log.
+    number: u64,
+    will: Arc<StoredWill>,
+    /// False while a backend decides about the will, and after a refusal.
+    is_authorized: Arc<AtomicBool>,
+}
 
 impl LoggedIn {
     pub(super) fn request(
@@ -49,17 +60,20 @@ impl LoggedIn {
                 }
             }
             Request::Authorize(bindings) => {
-                let client = &self.channel;
-                respond(Ok(Response::Authorized(
-                    bindings.iter().map(|binding| client.authorize_subscription(binding)).collect(),
-                )));
+                let results = self.channel.authorize_subscriptions(bindings);
+                self.report(
+                    async move { Event::Response(tag, Ok(Response::Authorized(results.await))) },
+                    events,
+                );
             }
             // A client that may not use the session must not disconnect its owner either.
             Request::AuthorizeSession { clean_start } => {
-                let (client, queues) = (&self.channel, names::session_queues(&id));
-                let result =
-                    queues.iter().take(2).try_for_each(|queue| client.authorize_takeover(queue, clean_start));
-                respond(result.map(|()| Response::Done));
+                let queues = names::session_queues(&id).into_iter().take(2).collect();
+                let result = self.channel.authorize_takeover(queues, clean_start);
+                self.report(
+                    async move { Event::Response(tag, result.await.map(|()| Response::Done)) },
+                    events,
+                );
             }
             Request::OpenSession { clean_start } => {
                 self.open_session(tag, clean_start, settings.config.exchange.clone());
@@ -82,26 +96,10 @@ impl LoggedIn {
                     async move { store.retained.matching(filters).await.map(Response::Retained) },
                 );
             }
-            Request::StoreWill(message, delay_s) => {
-                let will = Arc::new(StoredWill {
-                    user: self.channel.entry().user(),
-                    client_id: id.to_string(),
-                    delay_s,
-                    message,
-                });
-                let number = self.channel.broker().next_number();
-                self.will = Some((number, Arc::clone(&will)));
-                let (on_taken, taken) = tokio::sync::oneshot::channel();
-                // Close the connection if another node takes over its will, because subscribers may then see
-                // the client as offline. The client announces itself again when it reconnects.
-                self.tasks.push(Box::pin(async move {
-                    let text = "another node has taken over this connection's will";
-                    taken.await.ok().map(|()| Event::Close(Failure::new(Reason::ServerUnavailable, text)))
-                }));
-                self.finish(tag, async move { store.store_will(number, &will, on_taken).await });
-            }
+            Request::StoreWill(message, delay_s) => self.store_will(tag, message, delay_s),
             Request::EndWill(delay_s) => {
-                let Some((number, will)) = self.will.take() else { return respond(Ok(Response::Done)) };
+                let own = self.will.take().filter(|own| own.is_authorized.load(Ordering::Relaxed));
+                let Some(OwnWill { number, will, .. }) = own else { return respond(Ok(Response::Done)) };
                 self.finish(tag, async move {
                     store.end_will(number, Arc::unwrap_or_clone(will), delay_s).await;
                     Ok(())
@@ -133,9 +131,46 @@ impl LoggedIn {
         self.respond(tag, async move { work.await.map(|()| Response::Done) });
     }
 
+    /// Stores the will. An internal user's will is authorized when it is published. Any other user's credentials end
+    /// with the connection, so theirs is authorized now, and is not stored if it is refused.
+    fn store_will(&mut self, tag: u64, message: Message, delay_s: u32) {
+        let principal = self.channel.principal();
+        let (user, authorized) = match principal.is_internal()
+            && principal.name() != Journals::AUTHORIZED_USER
+        {
+            true => (principal.name().to_owned(), None),
+            false => (Journals::AUTHORIZED_USER.to_owned(), Some(self.channel.authorize_publish(&message))),
+        };
+        let will = Arc::new(StoredWill { user, client_id: self.id.to_string(), delay_s, message });
+        let (number, store) = (self.channel.broker().next_number(), Arc::clone(&self.store));
+        let is_authorized = Arc::new(AtomicBool::new(authorized.is_none()));
+        self.will =
+            Some(OwnWill { number, will: Arc::clone(&will), is_authorized: Arc::clone(&is_authorized) });
+        let (on_taken, taken) = tokio::sync::oneshot::channel();
+        // Close the connection if another node takes over its will, because subscribers may then see
+        // the client as offline. The client announces itself again when it reconnects.
+        self.tasks.push(Box::pin(async move {
+            let text = "another node has taken over this connection's will";
+            taken.await.ok().map(|()| Event::Close(Failure::new(Reason::ServerUnavailable, text)))
+        }));
+        self.finish(tag, async move {
+            if let Some(authorized) = authorized {
+                if let Err(error) = authorized.await {
+                    info!(
+                        client = will.client_id,
+                        error = error.text,
+                        "will refused; it will not be published"
+                    );
+                    return Ok(());
+                }
+                is_authorized.store(true, Ordering::Relaxed);
+            }
+            store.store_will(number, &will, on_taken).await
+        });
+    }
+
     fn open_session(&mut self, tag: u64, clean_start: bool, exchange: String) {
-        let (queues, own_will) =
-            (names::session_queues(&self.id), self.will.as_ref().map(|(number, _)| *number));
+        let (queues, own_will) = (names::session_queues(&self.id), self.will.as_ref().map(|own| own.number));
         let claimed = self.channel.claim(!clean_start);
         let (store, id, is_new) = (Arc::clone(&self.store), Arc::clone(&self.id), self.has_assigned_id);
         self.respond(tag, async move {

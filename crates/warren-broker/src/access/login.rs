@@ -1,0 +1,101 @@
+//! Runs logins through the authentication backends.
+
+use std::net::IpAddr;
+
+use warren_auth::{Chain, Check, InternalUsers, Login, LoginStep, Refusal};
+use warren_catalogue::AuthError;
+use warren_types::AmqpError;
+
+use super::Principal;
+use crate::context::Broker;
+
+/// The reason why a login failed. It is logged but not sent to the client.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum LoginError {
+    /// The client presented no certificate.
+    #[error("connection peer presented no TLS (x.509) certificate")]
+    NoCertificate,
+    /// The certificate contains no user name.
+    #[error("no name found")]
+    NoName,
+    /// The user may only connect from a loopback address.
+    #[error("user '{0}' can only connect via localhost")]
+    LoopbackOnly(String),
+    /// The internal user does not exist, or the password is wrong.
+    #[error("{0}")]
+    Credentials(#[from] AuthError),
+    /// Every backend has refused the login. The text has each one's reason.
+    #[error("{0}")]
+    Refused(String),
+    /// No backend has accepted the login, and at least one has failed, so the credentials may be valid.
+    #[error("{0}")]
+    BackendFailed(String),
+}
+
+impl LoginError {
+    fn from_steps(steps: &[LoginStep]) -> Self {
+        let describe = |step: &LoginStep| Some(format!("{}: {}", step.backend, step.result.as_ref().err()?));
+        let text = steps.iter().filter_map(describe).collect::<Vec<_>>().join("; ");
+        match steps.iter().any(|step| matches!(step.result, Err(Refusal::Fault(_)))) {
+            true => Self::BackendFailed(text),
+            false => Self::Refused(text),
+        }
+    }
+}
+
+impl InternalUsers for Broker {
+    fn authenticate(&self, user: &str, password: Option<&[u8]>) -> Result<Vec<String>, String> {
+        self.internal_tags(user, password).map_err(|error| error.to_string())
+    }
+}
+
+impl Broker {
+    /// Authenticates a user with the backends of `chain`. Cancel safe.
+    ///
+    /// # Errors
+    /// Returns [`LoginError`] if no backend accepts the user, or if the user may not connect from this address.
+    pub async fn log_in(&self, chain: Chain, login: Login<'_>) -> Result<Principal, LoginError> {
+        let backends = &self.config().auth;
+        if backends.is_internal_only(chain) {
+            return self.log_in_internally(login);
+        }
+        let mut steps = Vec::new();
+        let identity = backends.log_in(chain, login, self, &mut steps).await;
+        let identity = identity.ok_or_else(|| LoginError::from_steps(&steps))?;
+        self.check_origin(&identity.name, login.origin.address)?;
+        Ok(Principal::new(identity, login.origin))
+    }
+
+    /// Authenticates a user with the internal database, whatever the configured backends are.
+    ///
+    /// # Errors
+    /// Returns [`LoginError`] if the credentials are invalid or the user may not connect from this address.
+    pub fn log_in_internally(&self, login: Login<'_>) -> Result<Principal, LoginError> {
+        let tags = self.internal_tags(login.user, login.password)?;
+        self.check_origin(login.user, login.origin.address)?;
+        Ok(Principal::internal(login.user).with_tags(tags).with_client_id(login.origin.client_id.as_deref()))
+    }
+
+    /// Decides a permission check. A backend that needs a request is asked every time. Cancel safe.
+    ///
+    /// # Errors
+    /// Returns 530 for a virtual host that does not exist or is refused, and 403 for anything else that is refused.
+    pub async fn authorize(&self, principal: &Principal, check: &Check<'_>) -> Result<(), AmqpError> {
+        principal.check_local(&self.catalogue().read(), check)?;
+        principal.check_remote(check).await
+    }
+
+    fn internal_tags(&self, user: &str, password: Option<&[u8]>) -> Result<Vec<String>, AuthError> {
+        let catalogue = self.catalogue().read();
+        password.map_or(Ok(()), |password| catalogue.authenticate(user, password))?;
+        let record = catalogue.user(user).ok_or_else(|| AuthError::UnknownUser(user.to_owned()))?;
+        Ok(record.tags.clone())
+    }
+
+    pub(super) fn check_origin(&self, user: &str, from: IpAddr) -> Result<(), LoginError> {
+        if self.config().is_loopback_only(user) && !from.to_canonical().is_loopback() {
+            return Err(LoginError::LoopbackOnly(user.to_owned()));
+        }
+        Ok(())
+    }
+}

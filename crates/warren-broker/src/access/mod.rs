@@ -1,0 +1,15 @@
+//! Decides who a client is and what they may access, with the backends of `warren-auth` and the catalogue's users.
+//!
+//! This module does not know which permissions an operation needs; `client::authorize` does.
+
+mod explain;
+mod gate;
+mod grants;
+mod login;
+mod principal;
+
+pub use self::explain::{CheckExplanation, CheckStep, Explanation};
+pub(crate) use self::gate::{Gate, RemoteDecision};
+pub use self::login::LoginError;
+pub use self::principal::Principal;
+pub(crate) use self::principal::{resource_check, topic_check};

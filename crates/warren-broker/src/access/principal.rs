@@ -1,0 +1,384 @@
+//! A user who has logged in, and the source of their permissions.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use parking_lot::{Mutex, RwLock};
+use tokio::time::Instant;
+use warren_auth::{Check, Identity, Login, Member, Origin, Permission, Refusal, ResourceKind, Rules, Target};
+use warren_catalogue::{Access, Catalogue, ExchangeKind, Resource};
+use warren_types::{AmqpError, ReplyCode};
+
+use super::grants::{Grants, Lookup};
+use crate::context::Broker;
+
+/// A user who has logged in. Clones share a renewed token.
+#[derive(Clone)]
+pub struct Principal {
+    name: Arc<str>,
+    source: Source,
+}
+
+#[derive(Clone)]
+enum Source {
+    /// The catalogue has the user's current permissions. The tags are those at login.
+    Internal {
+        tags: Arc<[String]>,
+        client_id: Arc<str>,
+    },
+    External(Arc<External>),
+    /// The operation was authorized while its user was connected.
+    Authorized,
+}
+
+struct External {
+    identity: RwLock<Arc<Identity>>,
+    origin: Origin,
+    has_remote_rules: bool,
+    grants: Mutex<Grants>,
+}
+
+impl fmt::Debug for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Principal").field(&self.name).finish()
+    }
+}
+
+impl Principal {
+    pub(super) fn new(identity: Identity, origin: &Origin) -> Self {
+        if identity.is_internal {
+            return Self::internal(&identity.name)
+                .with_tags(identity.tags)
+                .with_client_id(origin.client_id.as_deref());
+        }
+        let name = identity.name.as_str().into();
+        let external = External {
+            has_remote_rules: identity.authorizers.iter().any(|(_, rules)| matches!(rules, Rules::Remote(_))),
+            identity: RwLock::new(Arc::new(identity)),
+            origin: origin.clone(),
+            grants: Mutex::new(Grants::new(Instant::now())),
+        };
+        Self { name, source: Source::External(Arc::new(external)) }
+    }
+
+    /// Returns the internal user of this name, without tags.
+    #[must_use]
+    pub fn internal(name: &str) -> Self {
+        Self {
+            name: name.into(),
+            source: Source::Internal { tags: Arc::default(), client_id: Arc::default() },
+        }
+    }
+
+    /// Returns a principal that passes every check, for an operation that has been authorized already.
+    pub(crate) fn authorized() -> Self {
+        Self { name: Arc::default(), source: Source::Authorized }
+    }
+
+    /// Sets an internal user's tags.
+    #[must_use]
+    pub fn with_tags(mut self, new: Vec<String>) -> Self {
+        if let Source::Internal { tags, .. } = &mut self.source {
+            *tags = new.into();
+        }
+        self
+    }
+
+    /// Sets the client identifier that an internal user's topic permissions can refer to.
+    pub(crate) fn with_client_id(mut self, id: Option<&str>) -> Self {
+        if let (Source::Internal { client_id, .. }, Some(id)) = (&mut self.source, id) {
+            *client_id = id.into();
+        }
+        self
+    }
+
+    /// The user's name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The user's tags as of the login or the last renewal.
+    #[must_use]
+    pub fn tags(&self) -> Vec<String> {
+        match &self.source {
+            Source::Internal { tags, .. } => tags.to_vec(),
+            Source::External(external) => external.identity.read().tags.clone(),
+            Source::Authorized => Vec::new(),
+        }
+    }
+
+    /// When the user's token expires.
+    #[must_use]
+    pub fn expires_at(&self) -> Option<SystemTime> {
+        self.external()?.identity.read().expires_at
+    }
+
+    /// Whether the internal database alone has authenticated the user and decides their permissions.
+    #[must_use]
+    pub fn is_internal(&self) -> bool {
+        matches!(self.source, Source::Internal { .. })
+    }
+
+    /// Whether the internal database alone decides the user's permissions, whichever backend authenticated them.
+    #[must_use]
+    pub fn has_internal_permissions(&self) -> bool {
+        let is_internal = |(_, rules): &(Member, Rules)| matches!(rules, Rules::Internal);
+        self.external().map_or(self.is_internal(), |external| {
+            external.identity.read().authorizers.iter().all(is_internal)
+        })
+    }
+
+    /// Whether checks need requests to a backend's server.
+    #[must_use]
+    pub fn has_remote_rules(&self) -> bool {
+        self.external().is_some_and(|external| external.has_remote_rules)
+    }
+
+    /// Whether the user may set `user-id` to another user's name.
+    pub(crate) fn may_impersonate(&self, catalogue: &Catalogue) -> bool {
+        let has_tag = |tags: &[String]| tags.iter().any(|tag| tag == "impersonator");
+        match self.external() {
+            Some(external) => has_tag(&external.identity.read().tags),
+            None => catalogue.user(&self.name).is_some_and(|user| has_tag(&user.tags)),
+        }
+    }
+
+    /// Returns a number that changes whenever earlier decisions must be checked again, other than because the
+    /// catalogue has changed.
+    pub(crate) fn generation(&self) -> u64 {
+        match self.external() {
+            None => 0,
+            Some(external) if external.has_remote_rules => {
+                external.grants.lock().generation_at(Instant::now())
+            }
+            Some(external) => external.grants.lock().generation(),
+        }
+    }
+
+    /// Invalidates earlier decisions.
+    pub(crate) fn forget_decisions(&self) {
+        self.external().iter().for_each(|external| external.grants.lock().clear());
+    }
+
+    /// Applies the rules that need no I/O. If the user has remote rules, [`Self::check_remote`] must follow.
+    pub(crate) fn check_local(&self, catalogue: &Catalogue, check: &Check<'_>) -> Result<(), AmqpError> {
+        let external = match &self.source {
+            Source::Internal { client_id, .. } => {
+                return check_internal(catalogue, &self.name, client_id, check);
+            }
+            Source::External(external) => external,
+            Source::Authorized => return Ok(()),
+        };
+        if check.target == Target::Vhost && !catalogue.has_vhost(&check.vhost) {
+            return catalogue.vhost_access(&self.name, &check.vhost);
+        }
+        let identity = external.identity.read();
+        if identity.expires_at.is_some_and(|at| at <= SystemTime::now()) {
+            return Err(self.refused(check, ""));
+        }
+        let client_id = external.origin.client_id.as_deref().unwrap_or_default();
+        identity.authorizers.iter().try_for_each(|(member, rules)| match rules {
+            Rules::Internal => check_internal(catalogue, &self.name, client_id, check),
+            Rules::Local(rules) => match rules.check(check, &external.origin) {
+                Ok(_) => Ok(()),
+                Err(refusal) => Err(self.refused_by(check, member, &refusal)),
+            },
+            Rules::Remote(_) => Ok(()),
+        })
+    }
+
+    /// Asks the backends' servers, and remembers a grant. Cancel safe.
+    pub(crate) async fn check_remote(&self, check: &Check<'_>) -> Result<(), AmqpError> {
+        let Some(external) = self.external().filter(|external| external.has_remote_rules) else {
+            return Ok(());
+        };
+        match external.ask(check).await {
+            Ok(()) => {
+                external.grants.lock().insert(check, Instant::now());
+                Ok(())
+            }
+            Err((member, refusal)) => {
+                if !matches!(refusal, Refusal::Fault(_)) {
+                    external.grants.lock().revoke(check);
+                }
+                Err(self.refused_by(check, &member, &refusal))
+            }
+        }
+    }
+
+    /// Returns whether the remote rules, if any, have granted a check that has been in use since. Such a grant is
+    /// confirmed in the background, so that messages never wait for a backend.
+    pub(crate) fn is_granted(&self, check: &Check<'_>) -> bool {
+        let Some(external) = self.external().filter(|external| external.has_remote_rules) else {
+            return true;
+        };
+        let lookup = external.grants.lock().lookup(check, Instant::now());
+        if lookup == Lookup::Reconfirm {
+            let (external, check) = (Arc::clone(external), check.to_static());
+            tokio::spawn(async move {
+                match external.ask(&check).await {
+                    // As in RabbitMQ, an outage of the backend does not interrupt a running publisher.
+                    Ok(()) | Err((_, Refusal::Fault(_))) => {
+                        external.grants.lock().confirm(&check, Instant::now())
+                    }
+                    Err(_) => external.grants.lock().revoke(&check),
+                }
+            });
+        }
+        lookup != Lookup::Missing
+    }
+
+    /// Replaces the user's token. Other users have no expiring secret, so theirs is not verified, as in RabbitMQ.
+    ///
+    /// # Errors
+    /// Returns 530 if the token is refused, or if the user was deleted or has no access to `vhost`.
+    pub(crate) async fn renew(&self, broker: &Broker, secret: &[u8], vhost: &str) -> Result<(), AmqpError> {
+        let error = |text: &str| AmqpError::new(ReplyCode::NotAllowed, text);
+        let refused = || error("New secret was refused by one of the backends");
+        let identity = self.external().map(|external| (external, Arc::clone(&external.identity.read())));
+        match identity {
+            Some((external, identity)) if identity.has_token => {
+                let origin = &external.origin;
+                let login = Login { user: &self.name, password: Some(secret), origin };
+                match identity.renew(login, broker).await {
+                    Ok(renewed) => self.replace(broker, &Self::new(renewed, origin), vhost).await,
+                    Err(refusal) => {
+                        tracing::info!(user = ?self.name, reason = ?refusal.to_string(), "new token refused");
+                        Err(if matches!(refusal, Refusal::Fault(_)) {
+                            error("Secret update failed")
+                        } else {
+                            refused()
+                        })
+                    }
+                }
+            }
+            None if broker.catalogue().read().user(&self.name).is_none() => Err(refused()),
+            Some(_) | None => broker.authorize(self, &Check::vhost(vhost)).await,
+        }
+    }
+
+    /// Continues with the credentials of a new login.
+    ///
+    /// # Errors
+    /// Returns 530, and changes nothing, if `new` is another user or has no access to `vhost`.
+    pub(crate) async fn replace(&self, broker: &Broker, new: &Self, vhost: &str) -> Result<(), AmqpError> {
+        let identity = |principal: &Self| principal.external().map(|one| Arc::clone(&one.identity.read()));
+        let is_same_user = match (identity(self), identity(new)) {
+            (Some(old), Some(new)) => old.is_same_user(&new),
+            (None, None) => self.name == new.name,
+            (Some(_), None) | (None, Some(_)) => false,
+        };
+        if !is_same_user {
+            return Err(AmqpError::new(
+                ReplyCode::NotAllowed,
+                "New secret was refused by one of the backends",
+            ));
+        }
+        broker.authorize(new, &Check::vhost(vhost)).await?;
+        if let (Some(external), Some(identity)) = (self.external(), identity(new)) {
+            *external.identity.write() = identity;
+            self.forget_decisions();
+        }
+        Ok(())
+    }
+
+    fn external(&self) -> Option<&Arc<External>> {
+        match &self.source {
+            Source::External(external) => Some(external),
+            Source::Internal { .. } | Source::Authorized => None,
+        }
+    }
+
+    fn refused_by(&self, check: &Check<'_>, member: &Member, refusal: &Refusal) -> AmqpError {
+        let detail = match refusal {
+            Refusal::Denied(reason) => {
+                tracing::debug!(user = ?self.name, backend = member.name(), ?reason, "access refused");
+                String::new()
+            }
+            Refusal::Disclosed(reason) => format!(" by backend {}: {reason}", member.module()),
+            Refusal::Fault(error) => format!(", backend {} returned an error: {error}", member.module()),
+        };
+        self.refused(check, &detail)
+    }
+
+    pub(super) fn refused(&self, check: &Check<'_>, detail: &str) -> AmqpError {
+        let code =
+            if check.target == Target::Vhost { ReplyCode::NotAllowed } else { ReplyCode::AccessRefused };
+        AmqpError::new(code, format!("{check} refused for user '{}'{detail}", self.name))
+    }
+}
+
+impl External {
+    async fn ask(&self, check: &Check<'_>) -> Result<(), (Member, Refusal)> {
+        let identity = Arc::clone(&self.identity.read());
+        for (member, rules) in &identity.authorizers {
+            if let Rules::Remote(rules) = rules
+                && let Err(refusal) = rules.check(check, &identity.tags, &self.origin).await
+            {
+                member.report(&refusal);
+                return Err((member.clone(), refusal));
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn check_internal(
+    catalogue: &Catalogue,
+    user: &str,
+    client_id: &str,
+    Check { vhost, target }: &Check<'_>,
+) -> Result<(), AmqpError> {
+    let access = |permission: &Permission| match permission {
+        Permission::Configure => Access::Configure,
+        Permission::Write => Access::Write,
+        Permission::Read => Access::Read,
+    };
+    match target {
+        Target::Vhost => catalogue.vhost_access(user, vhost),
+        Target::Resource { kind: ResourceKind::Exchange, name, permission } => {
+            catalogue.check_access(user, vhost, access(permission), Resource::Exchange(name))
+        }
+        Target::Resource { kind: ResourceKind::Queue, name, permission } => {
+            catalogue.check_access(user, vhost, access(permission), Resource::Queue(name))
+        }
+        Target::Topic { exchange, routing_key, permission } => catalogue.check_client_topic_access(
+            user,
+            vhost,
+            exchange,
+            access(permission),
+            routing_key,
+            client_id,
+        ),
+    }
+}
+
+/// Returns the check for access to an exchange or a queue.
+pub(crate) fn resource_check<'a>(vhost: &'a str, access: Access, resource: Resource<'a>) -> Check<'a> {
+    match resource {
+        Resource::Exchange(name) => Check::resource(vhost, permission(access), ResourceKind::Exchange, name),
+        Resource::Queue(name) => Check::resource(vhost, permission(access), ResourceKind::Queue, name),
+    }
+}
+
+/// Returns the check for a routing key, or `None` unless the exchange is a topic exchange.
+pub(crate) fn topic_check<'a>(
+    catalogue: &Catalogue,
+    vhost: &'a str,
+    access: Access,
+    exchange: &'a str,
+    routing_key: &'a str,
+) -> Option<Check<'a>> {
+    let is_topic = catalogue.exchange(vhost, exchange).is_some_and(|found| found.kind == ExchangeKind::Topic);
+    is_topic.then(|| Check::topic(vhost, permission(access), exchange, routing_key))
+}
+
+fn permission(access: Access) -> Permission {
+    match access {
+        Access::Configure => Permission::Configure,
+        Access::Write => Permission::Write,
+        Access::Read => Permission::Read,
+    }
+}
