@@ -237,7 +237,7 @@ def test_a_transaction_is_authorized(node):
     client.publish(1, "", queue, b"1")
     client.publish(1, "amq.topic", queue, b"2")
     client.call(1, "tx.commit")
-    assert [got.body for got in client.get_all(1, queue)] == [b"1", b"2"]
+    assert client.get_all(1, queue) == [b"1", b"2"]
     client.publish(1, "amq.topic", queue, headers={"CC": ["no"]})
     assert refusal(client).startswith("write access to topic 'no'")
 
@@ -254,7 +254,8 @@ def test_mqtt_sends_the_client_id_and_checks_retained_messages_and_wills(node):
             user=user, password="secret", will=(f"{topic}/{name}", "gone")
         )
         client.publish(f"{topic}/{name}", b"retained", qos=1, retain=1)
-        assert client.expect(mqtt.PUBACK).reason == {"no": 0x87, "yes": 0}[name]
+        reply = client.recv()
+        assert (reply.kind, reply.reason) == {"no": (mqtt.DISCONNECT, 0x87), "yes": (mqtt.PUBACK, 0)}[name]
         client.abort()
     received = [(packet.topic, packet.payload) for packet in watcher.messages(2)]
     assert received == [(f"{topic}/yes", b"retained"), (f"{topic}/yes", b"gone")]
