@@ -39,6 +39,7 @@ pub use membership::check::is_removal_error;
 pub use membership::rejoin::check_rejoin;
 pub use membership::seeds::Seeds;
 pub use metadata::catalogue::CatalogueHandle;
+pub use metadata::observer::CommandObserver;
 pub use node::RaftNode;
 pub use options::{DefaultUser, RaftOptions};
 pub use replication::follower_reads::FOLLOW_INTERVAL;

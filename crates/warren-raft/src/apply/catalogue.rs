@@ -109,11 +109,13 @@ impl CatalogueMachine {
                 Kind::Record => return Err(fatal(Malformed("a record in the metadata group"))),
                 Kind::Command => {
                     let command = Command::decode(entry.payload.data()).map_err(fatal)?;
-                    Response::Outcome(self.handle.apply(&command))
+                    Response::Outcome(self.handle.apply(&command, entry.payload.data()))
                 }
                 Kind::Commands => {
                     let commands = pending_commands::decode(entry.payload.data()).map_err(fatal)?;
-                    Response::Outcomes(commands.iter().map(|command| self.handle.apply(command)).collect())
+                    let outcomes =
+                        commands.iter().map(|(command, encoded)| self.handle.apply(command, encoded));
+                    Response::Outcomes(outcomes.collect())
                 }
             };
             inner.progress.applied = Some(entry.log_id);

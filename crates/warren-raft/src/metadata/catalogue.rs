@@ -1,12 +1,15 @@
 //! Read access to the catalogue for the rest of the node.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 use warren_catalogue::Catalogue;
 use warren_proto::catalogue::{Applied, Command};
-use warren_types::{AmqpError, LogIndex, QueueId};
+use warren_types::{AmqpError, LogIndex, NodeId, QueueId};
+
+use crate::metadata::observer::{CommandObserver, Proposer};
 
 /// A handle to this node's copy of the catalogue. All reads are local. Cheap to clone.
 #[derive(Clone)]
@@ -18,6 +21,7 @@ struct Inner {
     applied: watch::Sender<LogIndex>,
     /// Queues deleted since the list was last taken.
     deleted: Mutex<Vec<QueueId>>,
+    observer: OnceLock<(Proposer, Box<dyn CommandObserver>)>,
 }
 
 impl CatalogueHandle {
@@ -28,6 +32,7 @@ impl CatalogueHandle {
             revision: watch::Sender::new(0),
             applied: watch::Sender::new(LogIndex(0)),
             deleted: Mutex::default(),
+            observer: OnceLock::new(),
         }))
     }
 
@@ -68,7 +73,26 @@ impl CatalogueHandle {
         let _reached = applied.wait_for(|now| *now >= index).await;
     }
 
-    pub(crate) fn apply(&self, command: &Command) -> Result<Applied, AmqpError> {
+    /// Sets the observer of the commands that this run of the node proposes. Only the first call has an effect.
+    pub fn observe(&self, node: NodeId, incarnation: u64, observer: Box<dyn CommandObserver>) {
+        self.0.observer.get_or_init(|| (Proposer::new(node, incarnation), observer));
+    }
+
+    /// Encodes a command that this node proposes, and marks it if it is to be observed.
+    pub(crate) fn encode(&self, command: &Command) -> Bytes {
+        let mark =
+            self.0.observer.get().and_then(|(proposer, observer)| Some((proposer, observer.label(command)?)));
+        match mark {
+            Some((proposer, label)) => proposer.mark(command.encode(), &label),
+            None => command.encode(),
+        }
+    }
+
+    /// Applies a command. `encoded` is the command as it is stored in the log.
+    pub(crate) fn apply(&self, command: &Command, encoded: &[u8]) -> Result<Applied, AmqpError> {
+        let observer = self.0.observer.get();
+        let on_change = observer
+            .and_then(|(proposer, observer)| observer.before_apply(command, proposer.label_of(encoded)?));
         let (outcome, revision) = {
             let mut catalogue = self.0.catalogue.write();
             let outcome = catalogue.apply(command);
@@ -78,6 +102,10 @@ impl CatalogueHandle {
             && !applied.deleted_queues.is_empty()
         {
             self.0.deleted.lock().extend_from_slice(&applied.deleted_queues);
+        }
+        // The proposer waits for the revision, so the observer has finished before the client gets a response.
+        if let Some(on_change) = on_change.filter(|_| revision != self.current_revision()) {
+            on_change();
         }
         self.set_revision(revision);
         outcome

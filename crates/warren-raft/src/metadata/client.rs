@@ -57,7 +57,8 @@ pub(crate) async fn propose(
     deadline: Duration,
 ) -> Result<Result<Applied, AmqpError>, ProposeError> {
     let until = Instant::now() + deadline;
-    let request = LeaderRequest::Propose { encoded: command.encode(), visibility: command.into() };
+    let request =
+        LeaderRequest::Propose { encoded: shared.catalogue.encode(command), visibility: command.into() };
     match call_leader(shared, &request, until).await? {
         LeaderResponse::Outcome(Ok(applied)) => {
             let seen = shared.catalogue.wait_for(applied.revision);

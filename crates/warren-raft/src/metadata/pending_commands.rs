@@ -65,18 +65,18 @@ pub(crate) fn encode(commands: &[Bytes]) -> Bytes {
     out.freeze()
 }
 
-/// Decodes the commands in an entry that was created by [`encode`].
+/// Decodes the commands in an entry that was created by [`encode`]. Returns each with its encoding.
 ///
 /// # Errors
 /// Returns [`Malformed`] if the entry is truncated or contains an invalid command.
-pub(crate) fn decode(mut entry: &[u8]) -> Result<Vec<Command>, Malformed> {
+pub(crate) fn decode(mut entry: &[u8]) -> Result<Vec<(Command, &[u8])>, Malformed> {
     const MALFORMED: Malformed = Malformed("an entry of several commands");
     let mut commands = Vec::new();
     while !entry.is_empty() {
         let (length, rest) = entry.split_first_chunk::<4>().ok_or(MALFORMED)?;
         let length = usize::try_from(u32::from_le_bytes(*length)).map_err(|_| MALFORMED)?;
         let (command, rest) = rest.split_at_checked(length).ok_or(MALFORMED)?;
-        commands.push(Command::decode(command).map_err(|_| MALFORMED)?);
+        commands.push((Command::decode(command).map_err(|_| MALFORMED)?, command));
         entry = rest;
     }
     Ok(commands)
@@ -106,7 +106,8 @@ mod tests {
     fn a_batch_of_commands_round_trips() {
         let commands = [command("a"), command(""), command(&"v".repeat(300))];
         let encoded = encode(&commands.iter().map(Command::encode).collect::<Vec<_>>());
-        assert_eq!(decode(&encoded).unwrap(), commands);
+        let decoded = decode(&encoded).unwrap().into_iter().map(|(command, _)| command);
+        assert_eq!(decoded.collect::<Vec<_>>(), commands);
         for end in 1..encoded.len() {
             // Decoding a truncated entry must return only complete commands or an error, and must not panic.
             assert!(decode(&encoded[..end]).map_or(true, |commands| commands.len() < 3), "{end}");
