@@ -14,6 +14,7 @@ mod binding_key;
 mod deduplication;
 mod effective_policy;
 mod equivalence;
+mod event_exchange;
 mod invariant;
 mod kinds;
 mod lookup;
@@ -40,6 +41,7 @@ pub use deduplication::store_default_scope;
 pub use equivalence::{
     DeclaredQueue, check_exchange_equivalence, check_exclusive_access, check_queue_equivalence,
 };
+pub use event_exchange::{EVENT_EXCHANGE, event_exchange};
 pub use kinds::{
     QueueKind, adapt_to_default_type, check_consumer_arguments, check_new_queue, consumer_priority,
     default_type,
@@ -67,3 +69,6 @@ pub const AMQP_10_FORMAT: u32 = 4;
 
 /// The first log format version in which nodes store streams in segment files, and understand chunks.
 pub const STREAMS_FORMAT: u32 = 5;
+
+/// The first log format version in which nodes accept the declaration of the event exchange.
+pub const EVENT_EXCHANGE_FORMAT: u32 = 6;

@@ -256,6 +256,11 @@ impl Catalogue {
         self.queue_index.hosted_on_after(host, after)
     }
 
+    /// Returns the exclusive queues of a connection.
+    pub fn queues_of_owner(&self, owner: ExclusiveOwner) -> impl Iterator<Item = &Arc<QueueSpec>> {
+        self.queue_index.owned_by(owner).into_iter().filter_map(|queue| self.queue_index.get(queue))
+    }
+
     /// The total number of queues.
     #[must_use]
     pub fn queue_count(&self) -> usize {
@@ -281,6 +286,12 @@ impl Catalogue {
             .and_then(|(name, vhost)| Some((name, vhost, vhost.bound_queue(queue)?)))
             .into_iter()
             .flat_map(|(name, vhost, bound)| vhost.incoming_records(name, &bound.incoming))
+    }
+
+    /// Returns whether this exchange is the source of a binding.
+    #[must_use]
+    pub fn has_bindings(&self, vhost: &str, name: &str) -> bool {
+        self.exchange_entry(vhost, name).is_some_and(|(.., exchange)| !exchange.outgoing.is_empty())
     }
 
     /// Returns the bindings whose source is this exchange.

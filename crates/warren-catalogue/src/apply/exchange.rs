@@ -8,6 +8,7 @@ use warren_types::{AmqpError, QueueSpec, ReplyCode};
 use super::Effect;
 use crate::arguments::validate_exchange_arguments;
 use crate::equivalence::check_exchange_equivalence;
+use crate::event_exchange::event_exchange;
 use crate::names::{
     amqp_error, check_exchange_deletable, check_exchange_name, check_length, check_not_default_exchange,
     exchange_resource, history_queue_name, no_vhost,
@@ -22,12 +23,15 @@ impl Catalogue {
         declared: &ExchangeRecord,
     ) -> Result<Effect, AmqpError> {
         check_not_default_exchange(&declared.name)?;
+        let is_event_exchange = *declared == event_exchange() && self.supports_event_exchange();
         let state = self.vhosts.get_mut(vhost).ok_or_else(|| no_vhost(vhost))?;
         if let Some(existing) = state.exchanges.get(declared.name.as_str()) {
             check_exchange_equivalence(vhost, &existing.record, declared)?;
             return Ok(Effect::unchanged());
         }
-        check_exchange_name(&declared.name)?;
+        if !is_event_exchange {
+            check_exchange_name(&declared.name)?;
+        }
         check_length("exchange name", &declared.name)?;
         delayed::check(declared)?;
         validate_exchange_arguments(vhost, &declared.name, &declared.arguments)?;

@@ -1,0 +1,75 @@
+//! The event exchange, which is the only exchange with a reserved name that a command can create.
+
+use warren_proto::catalogue::{ExchangeKind, ExchangeRecord};
+use warren_types::FieldTable;
+
+use crate::EVENT_EXCHANGE_FORMAT;
+use crate::state::Catalogue;
+
+/// The name of the event exchange.
+pub const EVENT_EXCHANGE: &str = "amq.rabbitmq.event";
+
+/// Returns the definition of the event exchange.
+#[must_use]
+pub fn event_exchange() -> ExchangeRecord {
+    ExchangeRecord {
+        name: EVENT_EXCHANGE.to_owned(),
+        kind: ExchangeKind::Topic,
+        durable: true,
+        auto_delete: false,
+        internal: true,
+        arguments: FieldTable::default(),
+    }
+}
+
+impl Catalogue {
+    /// Returns whether the event exchange can be declared.
+    ///
+    /// Older releases refuse its name when they apply the command. This release must do the same while such a node
+    /// is a member, and when it replays their logs, or the catalogues would diverge.
+    #[must_use]
+    pub fn supports_event_exchange(&self) -> bool {
+        // A member that has not started yet has not reported its format.
+        let mut formats =
+            self.nodes().filter(|node| node.incarnation > 0).map(|node| node.log_format).peekable();
+        formats.peek().is_some() && formats.all(|format| format >= EVENT_EXCHANGE_FORMAT)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_proto::catalogue::{Command, Duty, NodeState};
+    use warren_types::NodeId;
+
+    use super::*;
+
+    fn accepts(formats: &[u32], exchange: ExchangeRecord) -> bool {
+        let mut catalogue = Catalogue::new();
+        for (id, log_format) in (1..).map(NodeId).zip(formats.iter().copied()) {
+            let (name, address) = (id.to_string(), String::new());
+            let duty = Duty::Full;
+            let node = NodeState {
+                id,
+                name,
+                address,
+                zone: None,
+                http_address: None,
+                incarnation: 1,
+                duty,
+                log_format,
+            };
+            catalogue.nodes.insert(id, node);
+        }
+        catalogue.apply(&Command::CreateVhost { name: "/".to_owned() }).unwrap();
+        catalogue.apply(&Command::DeclareExchange { vhost: "/".to_owned(), exchange }).is_ok()
+    }
+
+    #[test]
+    fn the_event_exchange_is_accepted_only_once_every_node_is_upgraded() {
+        let (old, new) = (EVENT_EXCHANGE_FORMAT - 1, EVENT_EXCHANGE_FORMAT);
+        assert!(accepts(&[new, new], event_exchange()));
+        assert!(!accepts(&[new, old], event_exchange()));
+        assert!(!accepts(&[], event_exchange()));
+        assert!(!accepts(&[new], ExchangeRecord { internal: false, ..event_exchange() }));
+    }
+}
