@@ -111,6 +111,15 @@ def test_the_stream_plugin_opens_its_listener_and_disconnects_its_clients_when_d
     assert not is_open(host.stream)
 
 
+def test_the_event_exchange_is_enabled_without_a_restart(host):
+    host.start()
+    assert host("rabbitmq-plugins is_enabled rabbitmq_event_exchange").status == 69
+    assert "amq.rabbitmq.event" not in host("rabbitmqctl list_exchanges").out
+    assert host("rabbitmq-plugins enable rabbitmq_event_exchange").status == 0
+    assert host("rabbitmq-plugins is_enabled rabbitmq_event_exchange").status == 0
+    assert "amq.rabbitmq.event" in host("rabbitmqctl list_exchanges").out
+
+
 def test_plugins_are_written_to_the_file_and_open_and_close_their_listeners(host):
     assert host("rabbitmq-plugins enable rabbitmq_prometheus").status == 0, "no node runs, as in a Dockerfile"
     assert host("rabbitmq-plugins enable rabbitmq_stomp rabbitmq_top").status == 69

@@ -1,9 +1,11 @@
-//! The audit log, which records logins, refused requests and changes made by operators. Entries are log lines
-//! with the target `warren::audit` and have the same fields for every protocol. Any client can cause refused
-//! requests, so their log lines are rate-limited and their counters are bounded.
+//! The audit log, which records logins, refused requests, changes made by operators, and changes to queues and
+//! exchanges. Entries are log lines with the target `warren::audit` and have the same fields for every protocol. Any
+//! client can cause refused requests, so their log lines are rate-limited and their counters are bounded.
 
+mod actor;
 mod attempts;
 mod throttle;
+mod topology;
 
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -13,6 +15,9 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use tracing::info;
 use warren_proto::operate::Attempt;
+
+pub use self::actor::Actor;
+pub(crate) use self::topology::{TopologyChange, log_purge};
 
 use self::attempts::Attempts;
 use self::throttle::{Throttle, Verdict};

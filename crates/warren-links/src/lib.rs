@@ -12,6 +12,7 @@ mod assign;
 pub mod client;
 mod cluster;
 mod desired;
+mod events;
 mod federation;
 mod fields;
 mod headers;

@@ -18,6 +18,7 @@ use warren_types::NodeId;
 use crate::assign::{assign, unassigned};
 use crate::cluster::Cluster;
 use crate::desired::{DesiredLink, desired_links, parameter_id};
+use crate::events::LinkEvents;
 use crate::lease::{Lease, TAKEOVER_DELAY};
 use crate::pump::LinkContext;
 use crate::records::{self, Id, Records, RunnerState};
@@ -194,7 +195,9 @@ impl Supervisor {
     }
 
     fn start_link(&mut self, id: Id, token: String, link: DesiredLink) {
-        let status = Arc::new(link.status());
+        let events =
+            LinkEvents { broker: Arc::clone(self.cluster.local.broker()), id: id.short().to_owned() };
+        let status = Arc::new(link.status().with_events(events));
         self.statuses.lock().insert(id.clone(), Arc::clone(&status));
         let (stop, deleted) = (CancellationToken::new(), CancellationToken::new());
         let context = LinkContext {
@@ -220,7 +223,9 @@ impl Supervisor {
             .collect();
         let mut updates = Vec::new();
         for id in ended {
-            self.statuses.lock().remove(&id);
+            if let Some(status) = self.statuses.lock().remove(&id) {
+                status.set_removed();
+            }
             let Some(running) = self.running.remove(&id) else { continue };
             let is_reassigned =
                 records.assignments.get(&id).is_some_and(|assignment| assignment.token != running.token);

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
 use tokio::time::Instant;
 
+use crate::events::LinkEvents;
 use crate::pump::Side;
 
 /// The duration after which a pending request to a broker is reported as the cause of a stall.
@@ -69,6 +70,7 @@ pub(crate) struct Status {
     bytes: AtomicU64,
     unroutable: AtomicU64,
     state: Mutex<State>,
+    events: Option<LinkEvents>,
 }
 
 impl Status {
@@ -85,7 +87,23 @@ impl Status {
             ends: Map::new(),
         };
         let (messages, bytes, unroutable) = Default::default();
-        Self { kind, static_fields, messages, bytes, unroutable, state: Mutex::new(state) }
+        Self { kind, static_fields, messages, bytes, unroutable, state: Mutex::new(state), events: None }
+    }
+
+    /// Publishes the link's transitions to the event exchange.
+    pub(crate) fn with_events(self, events: LinkEvents) -> Self {
+        Self { events: Some(events), ..self }
+    }
+
+    /// Reports that the link has ended on this node.
+    pub(crate) fn set_removed(&self) {
+        self.publish(LinkEvents::publish_removal);
+    }
+
+    fn publish(&self, publish: fn(&LinkEvents, &Map<String, Value>)) {
+        if let Some(events) = self.events.as_ref().filter(|events| events.broker.has_event_bindings()) {
+            publish(events, &self.report(""));
+        }
     }
 
     fn transition(&self, phase: Phase, change: impl FnOnce(&mut State)) {
@@ -95,6 +113,8 @@ impl Status {
         state.flow = Flow::Running;
         state.request = None;
         change(&mut state);
+        drop(state);
+        self.publish(LinkEvents::publish_status);
     }
 
     /// Reports that the link is connecting. The cause of the last failure stays visible, because an attempt can

@@ -41,6 +41,7 @@ const DISK_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: CancellationToken) {
     let (mut checks, mut wait, mut health) = (0_u32, None, Health::default());
     let (mut last, mut pending_query) = (Instant::now(), None);
+    let mut reported = Conditions::default();
     loop {
         // The first check runs immediately, so alarms are in effect by the time the node is ready.
         if let Some(wait) = wait
@@ -98,6 +99,7 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
                 broker.disconnect_all_clients();
             }
         }
+        broker.publish_alarm_events(&mut reported, now);
     }
 }
 

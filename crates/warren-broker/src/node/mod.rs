@@ -254,6 +254,7 @@ impl Node {
             Arc::clone(&hosts),
         );
 
+        crate::events::start(&broker, &running);
         let (deletions, to_delete) = mpsc::channel(DELETIONS_MAX);
         let dead_letters = Arc::new(Mailbox::new());
         let losses = Arc::new(DropReporter::new(Arc::clone(broker.clients().traffic())));
@@ -409,6 +410,7 @@ impl Node {
                 let deadline = self.broker.close_connections(SHUTDOWN_REASON);
                 self.connections.close();
                 self.connections.wait().await;
+                let _late = tokio::time::timeout_at(deadline, self.broker.flush_events()).await;
                 // A client that does not use confirms may have disconnected before its publishes were stored.
                 if tokio::time::timeout_at(deadline, self.broker.publishes_confirmed()).await.is_err() {
                     warn!("timed out waiting for unconfirmed publishes to be stored");

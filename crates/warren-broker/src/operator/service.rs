@@ -375,7 +375,10 @@ impl Admin for Operator {
         crate::queues::internal::check_not_internal(vhost, name)?;
         stream::refuse("queue.purge", &spec)?;
         match self.ask(spec.host, SessionRequest::Purge { queue: spec.id }).await {
-            Some(SessionResponse::Purged(count)) => Ok(count),
+            Some(SessionResponse::Purged(count)) => {
+                crate::audit::log_purge(&spec, count);
+                Ok(count)
+            }
             Some(SessionResponse::NoQueue) => Err(AdminError::NotFound),
             Some(_) | None => {
                 Err(AdminError::Unavailable(String::from("timed out waiting for the queue's leader")))

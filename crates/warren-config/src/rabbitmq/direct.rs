@@ -38,6 +38,8 @@ const KEY_MAPPINGS: &[(&str, &str, Conversion)] = &[
     ("default_user", "default_user", Identity),
     ("default_pass", "default_password", Identity),
     ("default_vhost", "default_vhost", Identity),
+    ("event_exchange.vhost", "event_exchange_vhost", Identity),
+    ("event_exchange.protocol", "event_exchange_protocol", Identity),
     ("default_permissions.configure", "default_permissions_configure", Identity),
     ("default_permissions.write", "default_permissions_write", Identity),
     ("default_permissions.read", "default_permissions_read", Identity),
@@ -196,6 +198,12 @@ pub(super) fn translate(translation: &mut Translation) {
     {
         let origin = plugins.origin.clone();
         translation.set("deduplication_scope", "queue", &origin);
+    }
+    if let Some(plugins) = translation.plugins.as_ref()
+        && plugins.contains("rabbitmq_event_exchange")
+    {
+        let origin = plugins.origin.clone();
+        translation.set("event_exchange", "true", &origin);
     }
 }
 

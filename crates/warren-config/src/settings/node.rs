@@ -47,6 +47,24 @@ pub(super) const RESOURCES: &[Setting] = &[
          or all in the cluster, as in RabbitMQ",
     ),
     scalar(
+        "event_exchange",
+        "true|false",
+        Some("false"),
+        "Publish broker events to the exchange amq.rabbitmq.event",
+    ),
+    scalar(
+        "event_exchange_vhost",
+        "NAME",
+        None,
+        "Virtual host of the event exchange; default_vhost if unset",
+    ),
+    scalar(
+        "event_exchange_protocol",
+        "amqp_0_9_1|amqp_1_0",
+        Some("amqp_0_9_1"),
+        "Message format of events: AMQP 0-9-1 headers, or AMQP 1.0 message annotations",
+    ),
+    scalar(
         "cache_bytes",
         "BYTES",
         Some("134217728"),

@@ -20,7 +20,7 @@ const DEFINITION_KINDS: [&str; 9] = [
     "queues",
     "bindings",
 ];
-/// Built-in RabbitMQ exchanges that Warren does not have.
+/// The exchanges in which RabbitMQ reports on itself. Their bindings are not migrated.
 pub(super) const EVENT_EXCHANGES: [&str; 2] = ["amq.rabbitmq.event", "amq.rabbitmq.log"];
 
 /// One object to import.

@@ -1,0 +1,45 @@
+//! Identifies the user on whose behalf a task changes the catalogue.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Requester, truncate};
+
+tokio::task_local! {
+    static CURRENT: Arc<Actor>;
+}
+
+/// The user who requested an operation, as recorded in the audit log and in events.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Actor {
+    pub(super) protocol: String,
+    pub(super) from: Option<IpAddr>,
+    pub(crate) user: String,
+    pub(super) connection: Option<String>,
+}
+
+impl Actor {
+    /// Creates the actor for an authenticated client or operator.
+    #[must_use]
+    pub fn new(requester: &Requester<'_>) -> Arc<Self> {
+        Arc::new(Self {
+            protocol: requester.protocol.as_str().to_owned(),
+            from: requester.address(),
+            user: truncate(requester.user).to_owned(),
+            connection: requester.connection.map(|name| truncate(name).to_owned()),
+        })
+    }
+
+    /// Attributes the changes that `operation` makes to this actor. The changes made by tasks that it spawns are
+    /// attributed to the broker.
+    pub fn perform<F: Future>(self: Arc<Self>, operation: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(self, operation)
+    }
+
+    /// Returns the actor of the running operation, or `None` if the broker itself started it.
+    pub(crate) fn current() -> Option<Arc<Self>> {
+        CURRENT.try_with(Arc::clone).ok()
+    }
+}

@@ -1,0 +1,122 @@
+//! Declares the event exchange and its virtual host.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tracing::{debug, warn};
+use warren_catalogue::{Catalogue, EVENT_EXCHANGE, check_exchange_name, event_exchange};
+use warren_proto::catalogue::Command;
+use warren_types::AmqpError;
+
+use super::EventExchange;
+use crate::context::Broker;
+
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a reload of the settings waits for the exchange.
+const DECLARE_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Keeps the exchange declared while it is enabled. It is not deleted when it is disabled, because other nodes may
+/// still publish to it.
+pub(super) async fn follow_settings(broker: Arc<Broker>) {
+    let mut changes = broker.events().settings.subscribe();
+    loop {
+        let settings = changes.borrow_and_update().clone();
+        let maintenance = async {
+            match settings {
+                Some(settings) => maintain(&broker, &settings.vhost).await,
+                None => broker.events().has_started.store(true, Ordering::Relaxed),
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            changed = changes.changed() => if changed.is_err() { return },
+            () = maintenance => {}
+        }
+    }
+}
+
+/// Creates the virtual host once, and declares the exchange whenever the virtual host lacks it.
+async fn maintain(broker: &Broker, vhost: &str) {
+    let mut revisions = broker.catalogue().revision();
+    let has_started = &broker.events().has_started;
+    let mut has_had_vhost = false;
+    loop {
+        revisions.mark_unchanged();
+        let (is_current, can_declare, has_vhost) = {
+            let catalogue = broker.catalogue().read();
+            (broker.is_start_recorded(&catalogue), can_declare(&catalogue, vhost), catalogue.has_vhost(vhost))
+        };
+        has_had_vhost |= is_current && has_vhost;
+        let is_incomplete = if has_vhost { can_declare } else { !has_had_vhost };
+        if is_current && is_incomplete {
+            let command = match has_vhost {
+                true => Command::DeclareExchange { vhost: vhost.to_owned(), exchange: event_exchange() },
+                false => Command::CreateVhost { name: vhost.to_owned() },
+            };
+            match broker.raft().propose(command, PROPOSE_TIMEOUT).await {
+                Ok(Ok(_)) => continue,
+                Ok(Err(error)) => {
+                    warn!(vhost, %error, "failed to declare the event exchange");
+                    has_started.store(true, Ordering::Relaxed);
+                }
+                Err(error) => debug!(%error, "failed to declare the event exchange; retrying"),
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+            continue;
+        }
+        if is_current {
+            has_started.store(true, Ordering::Relaxed);
+        }
+        if revisions.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn can_declare(catalogue: &Catalogue, vhost: &str) -> bool {
+    catalogue.exchange(vhost, EVENT_EXCHANGE).is_none() && catalogue.supports_event_exchange()
+}
+
+impl Broker {
+    /// Enables, disables or reconfigures the event exchange on this node, and waits briefly until it is declared.
+    pub async fn configure_event_exchange(&self, settings: Option<EventExchange>) {
+        let settings = settings.map(Arc::new);
+        if self.events().settings() == settings {
+            return;
+        }
+        self.events().settings.send_replace(settings.clone());
+        let Some(settings) = settings else { return };
+        let mut revisions = self.catalogue().revision();
+        let is_missing = || can_declare(&self.catalogue().read(), &settings.vhost);
+        let declared = async { while is_missing() && revisions.changed().await.is_ok() {} };
+        // Without a quorum, the declaration is retried in the background.
+        let _slow = tokio::time::timeout(DECLARE_TIMEOUT, declared).await;
+    }
+
+    /// Returns whether this node is starting and has yet to declare the exchange. Clients bind to it as soon as they
+    /// connect, so they wait until then.
+    pub(crate) fn awaits_event_exchange(&self, catalogue: &Catalogue) -> bool {
+        self.events().settings().is_some_and(|settings| {
+            !self.events().has_started.load(Ordering::Relaxed) && can_declare(catalogue, &settings.vhost)
+        })
+    }
+
+    /// Checks that a user's command does not create the event exchange, which the catalogue would accept.
+    ///
+    /// # Errors
+    /// Returns 403, as for any other reserved name.
+    pub(crate) fn check_not_event_exchange(&self, command: &Command) -> Result<(), AmqpError> {
+        match command {
+            Command::DeclareExchange { vhost, exchange }
+                if exchange.name == EVENT_EXCHANGE
+                    && self.catalogue().read().exchange(vhost, EVENT_EXCHANGE).is_none() =>
+            {
+                check_exchange_name(EVENT_EXCHANGE)
+            }
+            _ => Ok(()),
+        }
+    }
+}

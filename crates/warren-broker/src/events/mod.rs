@@ -1,0 +1,131 @@
+//! The event exchange `amq.rabbitmq.event`, with the routing keys and headers of RabbitMQ's plugin.
+//!
+//! Each event is published by exactly one node: the node that serves the connection, runs the link or raises the
+//! alarm, or the node that proposed the change to the catalogue. Events are built only while the exchange has a
+//! binding, and publishing one never waits.
+
+mod backlog;
+mod cascade;
+mod changes;
+pub(crate) mod connection;
+mod event;
+mod exchange;
+mod observer;
+mod redact;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use serde_json::{Map, Value};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use warren_catalogue::EVENT_EXCHANGE;
+use warren_catalogue::routing::{RouteInput, RouteSet};
+use warren_message::Properties;
+use warren_types::{Condition, Conditions};
+
+use self::backlog::Backlogs;
+use self::event::Event;
+use crate::client::publishing::router::hashed_property;
+use crate::clock;
+use crate::context::Broker;
+use crate::random::random_u64;
+
+/// The settings of the event exchange.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EventExchange {
+    /// The virtual host that contains the exchange.
+    pub vhost: String,
+    /// The format of the messages.
+    pub protocol: EventProtocol,
+}
+
+/// The format of event messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventProtocol {
+    /// AMQP 0-9-1, with the event's details in headers.
+    Amqp091,
+    /// AMQP 1.0, with the event's details in message annotations.
+    Amqp10,
+}
+
+/// A node's state for the event exchange.
+pub(crate) struct Events {
+    /// The current settings, or `None` while the exchange is disabled.
+    settings: watch::Sender<Option<Arc<EventExchange>>>,
+    backlogs: Backlogs,
+    /// Whether this node has finished its first attempt to declare the exchange.
+    has_started: AtomicBool,
+}
+
+impl Events {
+    pub(crate) fn new(settings: Option<EventExchange>) -> Self {
+        Self {
+            settings: watch::Sender::new(settings.map(Arc::new)),
+            backlogs: Backlogs::default(),
+            has_started: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn settings(&self) -> Option<Arc<EventExchange>> {
+        self.settings.borrow().clone()
+    }
+}
+
+/// Starts observing this node's changes to the catalogue, and declares the exchange if it is enabled.
+pub(crate) fn start(broker: &Arc<Broker>, running: &CancellationToken) {
+    let observer = Box::new(observer::Observer(broker.this()));
+    broker.catalogue().observe(broker.node(), broker.incarnation(), observer);
+    tokio::spawn(running.clone().run_until_cancelled_owned(exchange::follow_settings(Arc::clone(broker))));
+}
+
+impl Broker {
+    /// Returns whether the event exchange is enabled and has a binding. The catalogue must not be locked.
+    #[must_use]
+    pub fn has_event_bindings(&self) -> bool {
+        let settings = self.events().settings();
+        settings.is_some_and(|settings| self.catalogue().read().has_bindings(&settings.vhost, EVENT_EXCHANGE))
+    }
+
+    /// Publishes an event about a shovel or a federation link. Credentials are removed from the fields.
+    pub fn publish_link_event(&self, key: &'static str, fields: &Map<String, Value>) {
+        self.publish_event(|| {
+            fields.iter().fold(Event::new(key), |event, (name, value)| event.json(name, value))
+        });
+    }
+
+    /// Publishes the changes of this node's memory and disk alarms since they were last `reported`. An alarm that is
+    /// raised during startup is reported once the node knows the current bindings.
+    pub(crate) fn publish_alarm_events(&self, reported: &mut Conditions, now: Conditions) {
+        if *reported == now || !self.is_announced() {
+            return;
+        }
+        let before = std::mem::replace(reported, now);
+        for (condition, source) in [(Condition::LowMemory, "memory"), (Condition::LowDisk, "disk")] {
+            if before.has(condition) != now.has(condition) {
+                let key = if now.has(condition) { "alarm.set" } else { "alarm.cleared" };
+                let node = &self.config().node_name;
+                self.publish_event(|| Event::new(key).text("source", source).text("node", node));
+            }
+        }
+    }
+
+    /// Builds and publishes an event if the exchange has a binding. The catalogue must not be locked.
+    fn publish_event(&self, build: impl FnOnce() -> Event) {
+        let Some(settings) = self.events().settings().filter(|_| self.has_event_bindings()) else {
+            return;
+        };
+        let Some(message) = build().into_message(settings.protocol, clock::now()) else { return };
+        let keys = [message.routing_key.as_str()];
+        let headers = || Properties::new(&message.properties).headers();
+        let property = |property| hashed_property(&message, property);
+        let input =
+            RouteInput { property: &property, random: &random_u64, ..RouteInput::new(&keys, &headers) };
+        let mut routes = RouteSet::default();
+        let routed = self.catalogue().read().route(&settings.vhost, EVENT_EXCHANGE, input, &mut routes);
+        // The virtual host may have been deleted in the meantime.
+        if routed.is_ok() {
+            self.enqueue_event(&message, &routes);
+        }
+    }
+}
