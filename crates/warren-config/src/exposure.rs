@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use super::origin::Origin;
+use super::rabbitmq::Auth;
 use super::settings::{Privacy, Setting};
 use super::sources::Sources;
 
@@ -26,22 +27,20 @@ const CONTAINER_SECRET_DIRS: &[&str] = &["/run/secrets", "/var/run/secrets"];
 const KUBERNETES_DATA_DIR: &str = "..data";
 
 /// Returns one warning for each world-readable file that holds a secret.
-pub(super) fn warnings(sources: &Sources, variables: &BTreeMap<String, String>) -> Vec<String> {
+pub(super) fn warnings(sources: &Sources, auth: &Auth, variables: &BTreeMap<String, String>) -> Vec<String> {
     let mut files: Vec<PathBuf> = Vec::new();
+    for origin in &auth.secret_origins {
+        files.extend(file_of(origin, variables));
+    }
     for (key, given) in &sources.given {
         if SECRET_FILE_SETTINGS.contains(key) {
             files.extend(given.values.iter().filter(|value| !value.is_empty()).map(PathBuf::from));
         }
-        if Setting::find(key).is_none_or(|setting| setting.privacy == Privacy::Public) {
-            continue;
-        }
-        match &given.origin {
-            Origin::File { path, .. } => files.push(path.clone()),
-            // A variable whose name ends in `_FILE` holds the path of the secret.
-            Origin::Variable(name) if name.ends_with("_FILE") => {
-                files.extend(variables.get(name).map(PathBuf::from));
-            }
-            Origin::Variable(_) | Origin::Default | Origin::Flag(_) => {}
+        // `auth_config` is masked as a whole, but does not always hold a secret.
+        if *key != "auth_config"
+            && Setting::find(key).is_some_and(|setting| setting.privacy == Privacy::Secret)
+        {
+            files.extend(file_of(&given.origin, variables));
         }
     }
     files.sort();
@@ -52,6 +51,16 @@ pub(super) fn warnings(sources: &Sources, variables: &BTreeMap<String, String>) 
             format!("{0} holds a secret and is world-readable; run `chmod o-rwx {0}`", file.display())
         })
         .collect()
+}
+
+/// Returns the file that a value was read from.
+fn file_of(origin: &Origin, variables: &BTreeMap<String, String>) -> Option<PathBuf> {
+    match origin {
+        Origin::File { path, .. } => Some(path.clone()),
+        // A variable whose name ends in `_FILE` holds the path of the secret.
+        Origin::Variable(name) if name.ends_with("_FILE") => variables.get(name).map(PathBuf::from),
+        Origin::Variable(_) | Origin::Default | Origin::Flag(_) => None,
+    }
 }
 
 /// Whether all users can read the file and traverse its parent directories.

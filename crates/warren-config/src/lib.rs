@@ -4,6 +4,7 @@
 
 mod access;
 mod amqp10;
+mod event_exchange;
 mod exposure;
 mod mqtt;
 mod origin;
@@ -91,6 +92,8 @@ pub struct ServerConfig {
     pub default_user_sync: Option<warren_broker::CredentialFiles>,
     /// The name of the StatefulSet that this node's pod belongs to.
     pub kubernetes_statefulset: Option<String>,
+    /// The entries of the authentication chains. `enabled_plugins` can change them.
+    pub auth_chains: String,
     /// The format of log lines.
     pub log_format: LogFormat,
     /// The log level, or a filter by target.
@@ -124,6 +127,7 @@ pub fn load(
     let mut sources = Sources::read(config, flags, process, host_name);
     let data_dir = Reader::new(&sources).path("data_dir", default_data_dir);
     let adoption = sources.adopt_cluster_keys(&data_dir);
+    let auth = sources.build_auth(process.variables);
     let mut reader = Reader::new(&sources);
     let (mut config, warnings) = read_all(&mut reader, host_name);
     if let Some(files) = &mut config.default_user_sync {
@@ -137,9 +141,11 @@ pub fn load(
     }
     let (effective, mut errors) = reader.finish();
     errors.splice(0..0, sources.errors.iter().cloned());
-    let printed = print(&sources, &effective);
-    let exposed = exposure::warnings(&sources, process.variables);
-    let warnings = sources.warnings.into_iter().chain(warnings).chain(exposed).collect();
+    let printed = print(&sources, &effective) + &auth.printed;
+    let exposed = exposure::warnings(&sources, &auth, process.variables);
+    (config.broker.auth, config.auth_chains) = (auth.backends, auth.chains);
+    errors.extend(auth.errors);
+    let warnings = [sources.warnings, auth.warnings, warnings, exposed].concat();
     LoadedConfig { config, errors, warnings, file: sources.file, printed, adoption }
 }
 
@@ -327,6 +333,8 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         ),
         cluster_name: reader.optional_text("cluster_name"),
         loopback_users: reader.texts("loopback_users"),
+        // `load` sets the backends.
+        auth: warren_auth::Backends::default(),
         auth_mechanisms: access::auth_mechanisms(reader),
         default_vhost: reader.name("default_vhost", &defaults.default_vhost),
         anonymous_login: anonymous_login(reader),
@@ -372,6 +380,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
             &[("affected", AlarmScope::Affected), ("cluster", AlarmScope::Cluster)],
             AlarmScope::Affected,
         ),
+        event_exchange: event_exchange::read(reader, &defaults.default_vhost),
     };
     let config = ServerConfig {
         broker,
@@ -399,6 +408,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         load_definitions_skip_if_unchanged: reader.boolean("load_definitions_skip_if_unchanged", false),
         default_user_sync: reader.boolean("default_user_sync", false).then(Default::default),
         kubernetes_statefulset: reader.optional_text("kubernetes_statefulset"),
+        auth_chains: String::new(),
         log_format: reader.choice(
             "log_format",
             &[("text", LogFormat::Text), ("json", LogFormat::Json)],
@@ -406,7 +416,8 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         ),
         log_level: reader.log_level("log_level"),
     };
-    // `Sources` has already applied this setting. Reading it adds it to the printed configuration.
+    // `Sources` has already applied these settings. Reading them adds them to the printed configuration.
+    reader.optional_text("auth_config");
     reader.texts("ignore_rabbitmq_keys");
     (config, cluster.warnings.into_iter().chain(password_warning).collect())
 }

@@ -4,11 +4,16 @@ use std::collections::BTreeSet;
 
 /// The plugins' names, as in `enabled_plugins`.
 pub const BUILT_IN_PLUGINS: &[&str] = &[
-    "rabbitmq_auth_backend_cache",
     "rabbitmq_amqp1_0",
+    "rabbitmq_auth_backend_cache",
+    "rabbitmq_auth_backend_http",
+    "rabbitmq_auth_backend_internal_loopback",
+    "rabbitmq_auth_backend_ldap",
+    "rabbitmq_auth_backend_oauth2",
     "rabbitmq_auth_mechanism_ssl",
     "rabbitmq_consistent_hash_exchange",
     "rabbitmq_delayed_message_exchange",
+    "rabbitmq_event_exchange",
     "rabbitmq_federation",
     "rabbitmq_federation_management",
     "rabbitmq_management",

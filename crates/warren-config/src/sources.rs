@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use toml::de::{DeTable, DeValue};
 
 use super::origin::{ConfigError, Origin, RawValue};
-use super::rabbitmq::{self, AdoptedSettings, ClusterKeys, Output, RejectedKey};
+use super::rabbitmq::{self, AdoptedSettings, Auth, AuthKeys, ClusterKeys, Output, RejectedKey, is_within};
 use super::settings::{Arity, SETTINGS, Setting, suggestion};
 use super::text_file::{read_lines, read_text};
 
@@ -52,6 +52,7 @@ pub(crate) struct Sources {
     /// Settings whose value only replaces the default, and does not count as an explicit choice.
     pub(crate) replaced_defaults: BTreeSet<&'static str>,
     cluster_keys: ClusterKeys,
+    auth_keys: AuthKeys,
 }
 
 impl Sources {
@@ -94,6 +95,16 @@ impl Sources {
     pub(crate) fn adopt_cluster_keys(&mut self, data_dir: &Path) -> AdoptedSettings {
         let Self { given, replaced_defaults, errors, warnings, cluster_keys, .. } = self;
         std::mem::take(cluster_keys).apply(data_dir, Output { given, replaced_defaults, errors, warnings })
+    }
+
+    /// Builds the authentication backends from RabbitMQ's keys and `auth_config`.
+    pub(crate) fn build_auth(&mut self, variables: &BTreeMap<String, String>) -> Auth {
+        let keys = std::mem::take(&mut self.auth_keys);
+        keys.build(self.given.get("auth_config"), &self.ignored_keys(), variables)
+    }
+
+    fn ignored_keys(&self) -> Vec<String> {
+        self.given.get("ignore_rabbitmq_keys").map(|given| given.values.clone()).unwrap_or_default()
     }
 
     fn read_file(&mut self, path: PathBuf) {
@@ -144,18 +155,14 @@ impl Sources {
             self.given.insert(key, given);
         }
         (self.errors, self.warnings) = (translation.errors, translation.warnings);
-        (self.file, self.cluster_keys) = (translation.file, cluster_keys);
+        (self.file, self.cluster_keys, self.auth_keys) = (translation.file, cluster_keys, translation.auth);
         translation.rejected_keys
     }
 
     fn report(&mut self, rejected_keys: Vec<RejectedKey>) {
-        let ignored =
-            self.given.get("ignore_rabbitmq_keys").map(|given| given.values.clone()).unwrap_or_default();
+        let ignored = self.ignored_keys();
         for RejectedKey { key, origin, reason } in rejected_keys {
-            let covers = |root: &String| {
-                key.strip_prefix(root.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-            };
-            if ignored.iter().any(covers) {
+            if ignored.iter().any(|root| is_within(&key, root)) {
                 self.warnings
                     .push(format!("{origin}: ignoring {key}, because it is listed in ignore_rabbitmq_keys"));
             } else {
@@ -229,6 +236,11 @@ impl Sources {
 
 fn unknown_key(name: &str, suggested: Option<&str>) -> String {
     match suggested {
+        _ if ["auth_backends", "auth_cache", "auth_http", "auth_ldap", "auth_oauth2"].contains(&name) => {
+            format!(
+                "unknown key {name:?}; put the keys of the authentication backends in the text of auth_config"
+            )
+        }
         Some(suggested) => format!("unknown key {name:?}; did you mean {suggested:?}?"),
         None => format!("unknown key {name:?}; `warren server --help` lists all settings"),
     }

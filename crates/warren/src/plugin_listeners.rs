@@ -1,11 +1,13 @@
 //! Opens and closes listeners while the node runs, for `rabbitmq-plugins`, `rabbitmqctl stop_app` and related commands.
-//! [`warren_config::reload`] describes the protocol. No other setting is reloaded.
+//! [`warren_config::reload`] describes the protocol. The only other settings that are reloaded are those
+//! of the event exchange.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use warren_broker::BrokerConfig;
+use warren_broker::{Broker, EventExchange};
 use warren_config::reload::{self, LISTENERS_SUSPENDED, RELOAD_FILE, SUSPENSION_FILE, replace_file};
 use warren_config::{LoadedConfig, ServerConfig};
 use warren_gateway::{ActiveListener, Gateway, WebSockets};
@@ -29,12 +31,14 @@ pub(crate) struct PluginListeners {
     is_suspended: bool,
     /// The result of [`startup_settings`] for the running node.
     startup_settings: String,
+    /// The settings of the event exchange as of the last reload.
+    event_exchange: Option<EventExchange>,
 }
 
 impl PluginListeners {
     pub(crate) fn new(
         management: Management,
-        config: &BrokerConfig,
+        config: &ServerConfig,
         http_limits: [usize; 2],
         http_stop: CancellationToken,
     ) -> std::io::Result<Self> {
@@ -46,9 +50,10 @@ impl PluginListeners {
             http_stop,
             hangup,
             applied: read_file(),
-            data_dir: config.data_dir.clone(),
+            data_dir: config.broker.data_dir.clone(),
             is_suspended: false,
             startup_settings: startup_settings(config),
+            event_exchange: config.broker.event_exchange.clone(),
         })
     }
 
@@ -64,11 +69,17 @@ impl PluginListeners {
     }
 
     /// Reloads the listeners on every SIGHUP. `load` reads the configuration.
-    pub(crate) async fn follow(mut self, load: impl Fn() -> LoadedConfig, services: WebSockets) {
+    pub(crate) async fn follow(
+        mut self,
+        load: impl Fn() -> LoadedConfig,
+        services: WebSockets,
+        broker: Arc<Broker>,
+    ) {
         let request = self.data_dir.join(RELOAD_FILE);
         while self.hangup.recv().await.is_some() {
             let is_requested = request.exists();
             let result = self.reload(is_requested, &load, &services);
+            broker.configure_event_exchange(self.event_exchange.clone()).await;
             if let Err(error) = &result {
                 tracing::error!(error, "failed to reload the listeners");
             }
@@ -99,7 +110,8 @@ impl PluginListeners {
         if let Some(error) = loaded.errors.first() {
             return Err(error.to_string());
         }
-        let needs_restart = startup_settings(&loaded.config.broker) != self.startup_settings;
+        let needs_restart = startup_settings(&loaded.config) != self.startup_settings;
+        self.event_exchange.clone_from(&loaded.config.broker.event_exchange);
         self.apply(loaded.config, services)?;
         (self.applied, self.is_suspended) = (content, false);
         self.management.set_suspension(None);
@@ -164,8 +176,11 @@ impl PluginListeners {
 
 /// Serializes the settings that depend on `enabled_plugins` but are read only at startup, so that changes to
 /// them can be detected.
-fn startup_settings(config: &BrokerConfig) -> String {
-    format!("{:?} {:?}", config.deduplication_scope, config.auth_mechanisms)
+fn startup_settings(config: &ServerConfig) -> String {
+    format!(
+        "{:?} {:?} {}",
+        config.broker.deduplication_scope, config.broker.auth_mechanisms, config.auth_chains
+    )
 }
 
 fn is_plugin(protocol: &str) -> bool {

@@ -154,7 +154,7 @@ async fn run_node(loaded: LoadedConfig, arguments: &Arguments, spare: &SpareWork
     let http_stop = CancellationToken::new();
     let mut http = JoinSet::new();
     let mut plugins =
-        PluginListeners::new(management.clone(), &config.broker, [http_max, metrics_max], http_stop.clone())
+        PluginListeners::new(management.clone(), &config, [http_max, metrics_max], http_stop.clone())
             .map_err(Failure::Signals)?;
     let https = config.https_tls.clone().map(ServerTls::load).transpose()?;
     let metrics_tls = config.metrics_tls.clone().map(ServerTls::load).transpose()?;
@@ -251,7 +251,7 @@ async fn run_node(loaded: LoadedConfig, arguments: &Arguments, spare: &SpareWork
         plugins.add(listener);
     }
     let arguments = arguments.clone();
-    let reloads = plugins.follow(move || arguments.load(), web_sockets);
+    let reloads = plugins.follow(move || arguments.load(), web_sockets, node.admission().broker);
     tokio::spawn(node.admission().closing.run_until_cancelled_owned(reloads));
     tracing::info!(address = %cluster_listen, "listening for cluster peers");
     management.add_listener("clustering", cluster_listen, None);

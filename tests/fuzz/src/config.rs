@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use warren_config::syntax::conf::{self, Statement};
-use warren_config::syntax::erlang::{self, Term, Value};
+use warren_config::syntax::erlang::{self, Term};
 use warren_config::syntax::{VALUE_MAX_BYTES, env_file};
 
 use crate::mutate::Rng;
@@ -45,20 +45,8 @@ pub fn erlang_seeds() -> Vec<Vec<u8>> {
 /// Checks that a parsed term survives being printed and parsed again.
 pub fn erlang(bytes: &[u8], _: &mut Rng) {
     if let Ok(Some(term)) = erlang::parse(&String::from_utf8_lossy(bytes)) {
-        let written = write(&term);
-        assert_eq!(erlang::parse(&written).ok().flatten().as_ref().map(write), Some(written));
-    }
-}
-
-fn write(term: &Term) -> String {
-    let all = |terms: &[Term]| terms.iter().map(write).collect::<Vec<_>>().join(",");
-    let escape = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace('\'', "\\'");
-    match &term.value {
-        Value::Atom(name) => format!("'{}'", escape(name)),
-        Value::Number(number) => number.clone(),
-        Value::Text(text) => format!("\"{}\"", escape(text)),
-        Value::List(terms) => format!("[{}]", all(terms)),
-        Value::Tuple(terms) => format!("{{{}}}", all(terms)),
+        let written = term.to_string();
+        assert_eq!(erlang::parse(&written).ok().flatten().as_ref().map(Term::to_string), Some(written));
     }
 }
 

@@ -31,11 +31,6 @@ const UNSUPPORTED_KEYS: &[UnsupportedKeys] = &[
     },
     UnsupportedKeys { keys: "trust_store.**", harmless_values: &[], reason: NO_TRUST_STORE },
     UnsupportedKeys {
-        keys: "management.disable_basic_auth",
-        harmless_values: &["false"],
-        reason: "Warren's HTTP API accepts only passwords; close it with http_listen = \"none\"",
-    },
-    UnsupportedKeys {
         keys: "management.login_session_timeout",
         harmless_values: &[],
         reason: "sessions of Warren's management UI always expire after 12 hours of inactivity",
@@ -145,12 +140,12 @@ const IGNORED_KEYS: &[&str] = &[
     // Logs, statistics and labels.
     "log.** log_levels.** log_root collect_statistics collect_statistics_interval management_agent.** motd_file
      product.** product_name product_version server_properties.** reverse_dns_lookups trace_vhosts.** tracing.**
-     track_auth_attempt_source event_exchange.** http_dispatch.access_log_dir",
+     track_auth_attempt_source http_dispatch.access_log_dir",
     // Accepting connections.
     "num_acceptors.** num_tcp_acceptors num_ssl_acceptors num_conns_sups listeners.startup_delay *.num_acceptors.**
      *.num_tcp_acceptors *.num_ssl_acceptors",
-    // Backends, which have no effect unless `auth_backends` names them. `logins` checks that key.
-    "auth_cache.** auth_http.** auth_ldap.** auth_oauth2.** password_hashing_module",
+    // The hashing of new passwords.
+    "password_hashing_module",
     // Features that Warren lacks. Ignoring them grants no access.
     "amqp1_0.** amqp10_client.** default_users.**
      message_interceptors.** incoming_message_interceptors.** channel_interceptor.** exchange_types.**
@@ -169,10 +164,6 @@ const IGNORED_KEYS: &[&str] = &[
      management.rates_mode management.require_auth_for_api_reference management.sample_retention_policies.**
      management.stats_event_max_backlog management.process_stats_gc_timeout management.enable_uaa
      management.uaa_client_id management.uaa_client_secret management.uaa_location
-     management.oauth_authorization_endpoint_params.** management.oauth_client_id management.oauth_client_secret
-     management.oauth_disable_basic_auth management.oauth_enabled management.oauth_initiated_logon_type
-     management.oauth_metadata_url management.oauth_provider_url management.oauth_resource_servers.**
-     management.oauth_response_type management.oauth_scopes management.oauth_token_endpoint_params.**
      prometheus.filter_aggregated_queue_metrics_pattern prometheus.path prometheus.return_per_object_metrics",
     // Streams. RabbitMQ's stream plugin does not read `ssl_cert_login`; clients select SASL EXTERNAL themselves.
     "stream.credits_required_for_unblocking stream.data_dir stream.read_ahead stream.read_ahead_limit

@@ -314,7 +314,7 @@ fn read_conf(translation: &mut Translation, path: &Path, keys: &mut Keys, count:
 }
 
 /// Replaces each `$(NAME)` with the value of that key or environment variable.
-fn expand_references(
+pub(super) fn expand_references(
     value: &str,
     keys: &Keys,
     environment: &BTreeMap<String, String>,

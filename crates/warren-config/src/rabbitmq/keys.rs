@@ -30,6 +30,11 @@ impl Keys {
         self.0.remove(key)
     }
 
+    /// Removes and returns the entries that `is_selected` accepts.
+    pub(super) fn take_if(&mut self, is_selected: impl Fn(&Entry) -> bool) -> Vec<Entry> {
+        self.0.extract_if(.., |_, entry| is_selected(entry)).map(|(_, entry)| entry).collect()
+    }
+
     /// Returns all entries whose key starts with `parent` followed by a dot.
     pub(super) fn descendants(&self, parent: &str) -> impl Iterator<Item = &Entry> {
         // `/` follows `.` in ASCII.
@@ -71,6 +76,11 @@ impl Keys {
     pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.0.values()
     }
+}
+
+/// Whether `key` is `root` or a key below it.
+pub(crate) fn is_within(key: &str, root: &str) -> bool {
+    key.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
 /// Matches a key against a pattern, in which `*` stands for one part and a final `**` for any number of parts.

@@ -8,64 +8,24 @@ use super::translation::Translation;
 const DEFAULT_MECHANISMS: [&str; 3] = ["PLAIN", "AMQPLAIN", "ANONYMOUS"];
 /// Keys whose encrypted value would otherwise be used as the literal password.
 const SECRET_KEYS: &[&str] = &["default_user", "default_pass", "anonymous_login_pass", "stomp.default_pass"];
+pub(super) const ENCRYPTED_VALUE: &str =
+    "Warren cannot decrypt values; pass the secret in a variable, as in `$(NAME)`";
 
 pub(super) fn reject_encrypted_values(translation: &mut Translation) {
     let passwords = super::tls::TLS_OPTION_GROUPS.iter().map(|(prefix, _)| format!("{prefix}.password"));
     for key in SECRET_KEYS.iter().map(|key| (*key).to_owned()).chain(passwords) {
         if let Some(entry) = translation.keys.get(&key).filter(|entry| entry.value.starts_with("encrypted:"))
         {
-            translation.invalid(
-                &entry.clone(),
-                "Warren cannot decrypt values; pass the secret in a variable, as in `$(NAME)`",
-            );
+            translation.invalid(&entry.clone(), ENCRYPTED_VALUE);
         }
     }
 }
 
 pub(super) fn translate(translation: &mut Translation) {
-    backends(translation);
     mechanisms(translation);
     loopback_users(translation);
     default_user_tags(translation);
     anonymous_users(translation);
-}
-
-/// Refuses every authentication backend except `internal`, used directly or through the cache. Ignoring
-/// another backend would silently replace it with the internal user database, which contains `guest`.
-fn backends(translation: &mut Translation) {
-    let mut take = |root: &str| {
-        let entries: Vec<Entry> = translation
-            .keys
-            .get(root)
-            .into_iter()
-            .chain(translation.keys.descendants(root))
-            .cloned()
-            .collect();
-        translation.keys.remove_tree(root);
-        entries
-    };
-    let cached = take("auth_cache.cached_backend");
-    let named = [take("auth_backends"), take("http_dispatch.auth_backends")].concat();
-    // An Erlang tuple names one backend for authentication and others for authorization.
-    let names = |entry: &Entry| -> Vec<String> {
-        entry
-            .value
-            .split(':')
-            .map(|name| name.trim_start_matches("rabbit_auth_backend_").to_owned())
-            .collect()
-    };
-    let uses_cache = named.iter().flat_map(names).any(|name| name == "cache");
-    for entry in named.iter().chain(cached.iter().filter(|_| uses_cache)) {
-        if let Some(name) = names(entry).into_iter().find(|name| name != "internal" && name != "cache") {
-            translation.reject(
-                entry,
-                format!(
-                    "Warren supports only the internal backend; create the users in Warren, and replace {name:?} \
-                     with `internal`"
-                ),
-            );
-        }
-    }
 }
 
 fn mechanisms(translation: &mut Translation) {

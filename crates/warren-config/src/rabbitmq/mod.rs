@@ -3,9 +3,10 @@
 //! Warren never starts with fewer restrictions than the files specify. This is enforced by construction:
 //!
 //! 1. `files` merges every source into one map with the keys of `rabbitmq.conf` (`terms` converts Erlang terms).
-//! 2. `direct`, `listeners`, `tls`, `logins` and `cluster` remove the keys that they implement.
+//! 2. `auth`, `direct`, `listeners`, `tls`, `logins` and `cluster` remove the keys that they implement.
 //! 3. `classification` decides on the remaining keys. A key that it does not list as harmless stops the startup.
 
+mod auth;
 mod classification;
 mod cluster;
 mod direct;
@@ -25,9 +26,11 @@ mod variables;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+pub(crate) use self::auth::{Auth, AuthKeys};
 pub use self::cluster::AdoptedSettings;
 pub(crate) use self::cluster::{ClusterKeys, Output};
 pub use self::files::enabled_plugins_file;
+pub(crate) use self::keys::is_within;
 pub use self::schema::{KeyClass, schema_keys};
 pub(crate) use self::translation::{RejectedKey, Translation};
 
@@ -53,6 +56,7 @@ fn translate(
     // This must run before `tls` and `logins` remove their keys, whose presence enables listeners.
     listeners::translate(translation);
     logins::translate(translation);
+    translation.auth = AuthKeys::take(translation);
     tls::translate(translation);
     direct::translate(translation);
     let cluster = ClusterKeys::take(translation, cookie_files, host_name);

@@ -12,6 +12,8 @@ use crate::origin::Origin;
 pub enum KeyClass {
     /// The key is implemented by these settings.
     Honoured(BTreeSet<&'static str>),
+    /// The key configures the authentication backends, which validate it if they are in use.
+    Authentication,
     /// The key has no effect, and ignoring it grants no access.
     Ignored,
     /// The key prevents startup for the given reason, unless its value imposes no restriction.
@@ -44,15 +46,14 @@ pub fn schema_keys() -> impl Iterator<Item = (&'static str, KeyClass)> {
 }
 
 fn classify(key: &str) -> KeyClass {
+    if super::auth::is_auth_key(key) {
+        return KeyClass::Authentication;
+    }
     let probed = probe(key, PROBE_VALUE);
     if let Some(refusal) = probed.rejected_keys.first() {
-        return KeyClass::Refused(refusal.reason.replace(&format!("{PROBE_VALUE:?}"), "any other backend"));
+        return KeyClass::Refused(refusal.reason.clone());
     }
     if probed.warnings.iter().any(|warning| warning.contains("ignoring keys")) {
-        return KeyClass::Ignored;
-    }
-    // This key is checked together with `auth_backends`, and only if that names the cache.
-    if matches("auth_cache.cached_backend.**", key) {
         return KeyClass::Ignored;
     }
     if let Some((_, settings)) = INDIRECT_KEYS.iter().find(|(pattern, _)| matches(pattern, key)) {

@@ -12,7 +12,6 @@ use crate::syntax::erlang::{Term, Value};
 /// lose the application's prefix.
 const RENAMES: &[(&str, &str)] = &[
     ("rabbit.", ""),
-    ("rabbitmq_auth_backend_", "auth_"),
     ("rabbitmq_", ""),
     ("tcp_listeners", "listeners.tcp"),
     ("ssl_listeners", "listeners.ssl"),
@@ -49,13 +48,13 @@ const RENAMES: &[(&str, &str)] = &[
 
 /// The final segments of keys whose list elements are plain values, even if they look like `{option, Value}`
 /// pairs.
-const VALUE_LIST_KEYS: &[&str] = &["tcp_listeners", "ssl_listeners", "auth_backends", "ciphers"];
+const VALUE_LIST_KEYS: &[&str] = &["tcp_listeners", "ssl_listeners", "ciphers"];
 
 /// Maximum length of a key. Every nested value repeats its key, so the limit keeps memory linear.
 const KEY_MAX_BYTES: usize = 255;
 
 /// A function that returns the origin for a line number.
-type OriginAt<'a> = &'a dyn Fn(usize) -> Origin;
+pub(super) type OriginAt<'a> = &'a dyn Fn(usize) -> Origin;
 
 /// Applies a whole file of the form `[{Application, [{Key, Value}]}]` to `keys`.
 ///
@@ -81,13 +80,16 @@ fn pairs(list: &Term) -> Result<Vec<(&str, &Term)>, SyntaxError> {
 
 /// Sets one key of an application. As in RabbitMQ, the term replaces the key's whole previous value.
 pub(super) fn set(keys: &mut Keys, (application, key): (&str, &str), term: &Term, origin_at: OriginAt<'_>) {
+    if super::auth::set_term(keys, (application, key), term, origin_at) {
+        return;
+    }
     let path = child(application, key);
     let name = rename(&path);
     keys.remove_tree(&name);
     let origin = origin_at(term.line);
     let elements = match &term.value {
         Value::List(elements) | Value::Tuple(elements) => elements.as_slice(),
-        Value::Atom(_) | Value::Number(_) | Value::Text(_) => &[],
+        Value::Atom(_) | Value::Number(_) | Value::Text(_) | Value::Binary(_) => &[],
     };
     match (name.as_str(), &term.value, elements) {
         ("loopback_users" | "default_user_tags", Value::List(_), _) => {
@@ -135,7 +137,7 @@ fn flatten(keys: &mut Keys, path: &str, term: &Term, origin_at: OriginAt<'_>) {
     }
 }
 
-fn child(parent: &str, name: &str) -> String {
+pub(super) fn child(parent: &str, name: &str) -> String {
     let cut = |text: &'_ str| text.chars().take(KEY_MAX_BYTES).collect::<String>();
     cut(&format!("{}.{}", cut(parent), cut(name)))
 }
@@ -157,9 +159,9 @@ fn pair(term: &Term) -> Option<(&str, &Term)> {
 
 /// Formats a term as a `rabbitmq.conf` value. The elements of a tuple are joined with colons, which gives
 /// `host:port` for a listener and `encrypted:...` for an encrypted value.
-fn text(term: &Term) -> String {
+pub(super) fn text(term: &Term) -> String {
     match &term.value {
-        Value::Atom(text) | Value::Number(text) | Value::Text(text) => text.clone(),
+        Value::Atom(text) | Value::Number(text) | Value::Text(text) | Value::Binary(text) => text.clone(),
         Value::List(elements) if elements.is_empty() => "none".to_owned(),
         Value::List(elements) | Value::Tuple(elements) => {
             let mut parts: Vec<String> = elements.iter().map(text).collect();

@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::{Environment, Flags, KeyClass, LoadedConfig, Setting};
 
 /// A root directory with RabbitMQ's files, and the variables of Warren's image.
-struct Image {
+pub(super) struct Image {
     root: tempfile::TempDir,
     variables: BTreeMap<String, String>,
 }
@@ -13,7 +13,7 @@ struct Image {
 impl Image {
     /// Creates an image from `(name, content)` pairs. An upper-case name is a variable, and any other name is
     /// a file below `etc/rabbitmq`.
-    fn new(sources: &[(&str, &str)]) -> Self {
+    pub(super) fn new(sources: &[(&str, &str)]) -> Self {
         let mut image = Self { root: tempfile::tempdir().unwrap(), variables: BTreeMap::new() };
         let root = image.root.path().display().to_string();
         image.add(&[
@@ -25,7 +25,7 @@ impl Image {
         image
     }
 
-    fn add(&mut self, sources: &[(&str, &str)]) {
+    pub(super) fn add(&mut self, sources: &[(&str, &str)]) {
         for (name, text) in sources {
             if name.starts_with(char::is_uppercase) {
                 self.variables.insert((*name).to_owned(), (*text).to_owned());
@@ -41,7 +41,7 @@ impl Image {
         format!("{}/etc/rabbitmq/{name}", self.root.path().display())
     }
 
-    fn load(&self) -> LoadedConfig {
+    pub(super) fn load(&self) -> LoadedConfig {
         let process = Environment { variables: &self.variables, default_file: Path::new("/nowhere") };
         crate::load(None, &Flags::new(), &process, "box")
     }
@@ -53,7 +53,7 @@ impl Image {
         warren_broker::write_data_file(&data_dir, "node-id", "1").unwrap();
     }
 
-    fn errors(&self) -> Vec<String> {
+    pub(super) fn errors(&self) -> Vec<String> {
         let directory = self.path("");
         self.load().errors.iter().map(|error| error.to_string().replace(&directory, "")).collect()
     }
@@ -95,6 +95,7 @@ fn every_key_of_rabbitmqs_schemas_has_its_recorded_class() {
                 );
                 "honoured"
             }
+            KeyClass::Authentication => "auth",
             KeyClass::Ignored => "ignored",
             KeyClass::Refused(reason) if reason.starts_with("unknown") => "unknown",
             KeyClass::Refused(_) => "refused",
@@ -208,16 +209,6 @@ fn an_unsupported_restriction_stops_the_startup_with_its_file_and_line() {
     for (source, text, start) in [
         (
             "rabbitmq.conf",
-            "\nauth_backends.1.authz = http",
-            "rabbitmq.conf:2: auth_backends.1.authz: Warren supports",
-        ),
-        (
-            "rabbitmq.conf",
-            "auth_backends.1 = cache\nauth_cache.cached_backend = ldap",
-            "rabbitmq.conf:2: auth_cache",
-        ),
-        (
-            "rabbitmq.conf",
             "ssl_options.crl_check = peer",
             "rabbitmq.conf:1: ssl_options.crl_check: Warren does",
         ),
@@ -244,11 +235,6 @@ fn an_unsupported_restriction_stops_the_startup_with_its_file_and_line() {
             "rabbitmq.conf:2: cluster_formation.classic_config.nodes.2: the cluster has no secret",
         ),
         ("conf.d/a.conf", "loopback_user.ann = true", "conf.d/a.conf:1: loopback_user.ann: unknown key"),
-        (
-            "rabbitmq.config",
-            "[{rabbit,\n[{auth_backends, [{rabbit_auth_backend_ldap, rabbit_auth_backend_internal}]}]}].",
-            "rabbitmq.config:2: auth_backends.1: Warren supports only the internal backend",
-        ),
         (
             "advanced.config",
             "[{rabbit, [{tcp_listen_options, [{ip, {127,0,0,1}}]}]}].",

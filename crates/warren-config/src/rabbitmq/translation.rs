@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use super::auth::AuthKeys;
 use super::keys::{Entry, Keys};
 use super::plugin_list::PluginList;
 use crate::origin::{ConfigError, Origin, RawValue};
@@ -26,6 +27,7 @@ pub(crate) struct Translation {
     /// The enabled plugins, or `None` if no source lists them.
     pub(super) plugins: Option<PluginList>,
     pub(crate) settings: BTreeMap<&'static str, RawValue>,
+    pub(crate) auth: AuthKeys,
     pub(crate) errors: Vec<ConfigError>,
     pub(crate) rejected_keys: Vec<RejectedKey>,
     pub(crate) warnings: Vec<String>,

@@ -55,6 +55,16 @@ pub(super) const USERS: &[Setting] = &[
         "Restrict the user 'guest' to logins from localhost",
     ),
     list("loopback_users", "USER", Some(""), "Additional users that may log in only from localhost"),
+    Setting {
+        privacy: Privacy::Secret,
+        ..scalar(
+            "auth_config",
+            "TEXT",
+            Some(""),
+            "Authentication backends (OAuth 2.0, LDAP, HTTP), as lines in the format of rabbitmq.conf, such as \
+             'auth_backends.1 = ldap'. Use WARREN_AUTH_CONFIG_FILE to read them from a file",
+        )
+    },
     list(
         "auth_mechanisms",
         "NAME",

@@ -1,5 +1,7 @@
 //! Erlang terms, the format of `advanced.config`, `rabbitmq.config` and `enabled_plugins`.
 
+use std::fmt;
+
 use super::{Cursor, SyntaxError};
 
 /// Maximum nesting of lists, tuples and maps. It bounds the recursion of the parser and of its callers.
@@ -21,12 +23,37 @@ pub enum Value {
     Atom(String),
     /// An integer or a float, in decimal.
     Number(String),
-    /// A string or a binary.
+    /// A string.
     Text(String),
+    /// A binary.
+    Binary(String),
     /// A list. A map becomes a list of pairs.
     List(Vec<Term>),
     /// A tuple.
     Tuple(Vec<Term>),
+}
+
+/// Formats the term in Erlang's syntax, on one line unless a string has several.
+impl fmt::Display for Term {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all = |terms: &[Self]| terms.iter().map(Self::to_string).collect::<Vec<_>>().join(", ");
+        let escape =
+            |text: &str, quote: &str| text.replace('\\', "\\\\").replace(quote, &format!("\\{quote}"));
+        let is_plain = |name: &str| {
+            name != "fun"
+                && name.starts_with(|first: char| first.is_ascii_lowercase())
+                && name.chars().all(|next| next.is_ascii_alphanumeric() || next == '_')
+        };
+        match &self.value {
+            Value::Atom(name) if is_plain(name) => f.write_str(name),
+            Value::Atom(name) => write!(f, "'{}'", escape(name, "'")),
+            Value::Number(number) => f.write_str(number),
+            Value::Text(text) => write!(f, "\"{}\"", escape(text, "\"")),
+            Value::Binary(text) => write!(f, "<<\"{}\">>", escape(text, "\"")),
+            Value::List(terms) => write!(f, "[{}]", all(terms)),
+            Value::Tuple(terms) => write!(f, "{{{}}}", all(terms)),
+        }
+    }
 }
 
 /// Parses a text that holds one term, with or without the final dot. Returns `None` if it holds only
@@ -78,7 +105,7 @@ fn term(cursor: &mut Cursor<'_>, depth: usize) -> Result<Term, SyntaxError> {
         Value::List(sequence(cursor, "}", |cursor| map_entry(cursor, depth + 1))?)
     } else if cursor.eat("<<") {
         let bytes = sequence(cursor, ">>", binary_segment)?.concat();
-        Value::Text(String::from_utf8_lossy(&bytes).into_owned())
+        Value::Binary(String::from_utf8_lossy(&bytes).into_owned())
     } else {
         match next {
             Some('"') => Value::Text(string(cursor)?),
@@ -220,7 +247,7 @@ mod tests {
         match &term.value {
             Value::Atom(name) => format!("'{name}"),
             Value::Number(number) => number.clone(),
-            Value::Text(text) => format!("{text:?}"),
+            Value::Text(text) | Value::Binary(text) => format!("{text:?}"),
             Value::List(terms) => format!("[{}]", all(terms)),
             Value::Tuple(terms) => format!("({})", all(terms)),
         }

@@ -65,12 +65,14 @@ fn rabbitmq_keys() -> String {
     }
     let all: BTreeSet<&str> = classes.values().flatten().copied().collect();
     let (mut honoured, mut refused, mut ignored) = (BTreeSet::new(), BTreeSet::new(), String::new());
+    let mut authentication = String::new();
     for (class, keys) in &classes {
         match class {
             KeyClass::Honoured(settings) => {
                 let settings = code_list(settings.iter().copied());
                 honoured.insert(format!("| {} | {settings} |\n", code_list(keys.iter().copied())));
             }
+            KeyClass::Authentication => authentication = abbreviate(keys, &all),
             KeyClass::Refused(reason) => {
                 refused.insert(format!("| {} | {reason}. |\n", abbreviate(keys, &all)));
             }
@@ -87,6 +89,9 @@ fn rabbitmq_keys() -> String {
          These are the {} keys in the schema files of RabbitMQ 3.8 to 4.3 and its plugins. `$name` stands for any \
          name or number,\nand `*` for all keys with that prefix. A key that is not listed prevents the node from starting.\n\n\
          ### Honoured keys\n\n| RabbitMQ's key | Warren's setting |\n| --- | --- |\n{honoured}\n\
+         ### Authentication keys\n\n\
+         These keys configure the [authentication backends](authentication.md). They can also be set in `auth_config`.\n\n\
+         {authentication}\n\n\
          ### Refused keys\n\n\
          These keys prevent the node from starting, unless their value imposes no restriction or `ignore_rabbitmq_keys` lists them.\n\n\
          | RabbitMQ's key | Reason and remedy |\n| --- | --- |\n{refused}\n\

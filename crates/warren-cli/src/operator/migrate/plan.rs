@@ -317,9 +317,9 @@ impl Plan {
         );
         push_finding(
             &mut self.differences,
-            "Warren has no event exchange or log exchange, so these bindings are not imported",
+            "Bindings to the event exchange and the log exchange are not imported",
             &Vec::from_iter(events),
-            "Their consumers receive no events here.",
+            "Enable event_exchange and bind again after the migration. Warren has no log exchange.",
         );
     }
 
@@ -340,6 +340,13 @@ impl Plan {
         {
             self.differences.push("Retained MQTT messages do not move. Publish them again here.".to_owned());
         }
+        let backends = plugins.iter().filter_map(|name| name.strip_prefix("rabbitmq_auth_backend_"));
+        push_finding(
+            &mut self.differences,
+            "The configuration of these authentication backends does not move",
+            &backends.filter(|name| *name != "cache").collect::<Vec<_>>(),
+            "Give this cluster the same auth_backends and backend keys before clients connect to it.",
+        );
         plugins.retain(|name| !is_built_in(name) && !IRRELEVANT_PLUGINS.contains(name));
         push_finding(
             &mut self.differences,
@@ -475,6 +482,7 @@ mod tests {
             }),
             nodes: vec![
                 json!({ "enabled_plugins": ["rabbitmq_shovel", "rabbitmq_sharding", "rabbitmq_mqtt"] }),
+                json!({ "enabled_plugins": ["rabbitmq_auth_backend_cache", "rabbitmq_auth_backend_ldap"] }),
             ],
             queues: queues.as_array().unwrap().iter().map(Queue::read).collect(),
             bindings: vec![
@@ -486,7 +494,7 @@ mod tests {
             ..Inventory::default()
         };
         let plan = Plan::of(&inventory, None, "u");
-        assert_eq!((plan.queues.len(), plan.messages, plan.nodes), (4, 7, 1));
+        assert_eq!((plan.queues.len(), plan.messages, plan.nodes), (4, 7, 2));
         let differences = plan.differences.join("\n");
         for wanted in [
             "copy is complete: log.",
@@ -495,6 +503,7 @@ mod tests {
             "connected to: amq.gen-1 on prices.",
             "q on amq.rabbitmq.event",
             "Retained MQTT messages",
+            "backends does not move: ldap.",
             "does not support: rabbitmq_sharding.",
         ] {
             assert!(differences.contains(wanted), "{wanted}: {differences}");

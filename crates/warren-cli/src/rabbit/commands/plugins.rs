@@ -23,18 +23,21 @@ const MODE_FLAGS: &[Flag] =
     &[flag("online", Kind::Switch), flag("offline", Kind::Switch), flag("all", Kind::Switch)];
 
 /// Plugins that change a setting which a node reads only at startup.
-const STARTUP_ONLY_PLUGINS: &[&str] = &["rabbitmq_auth_mechanism_ssl", "rabbitmq_message_deduplication"];
-
-/// RabbitMQ plugins that Warren does not support.
-const UNSUPPORTED_PLUGINS: &[&str] = &[
+const STARTUP_ONLY_PLUGINS: &[&str] = &[
+    "rabbitmq_auth_backend_cache",
     "rabbitmq_auth_backend_http",
+    "rabbitmq_auth_backend_internal_loopback",
     "rabbitmq_auth_backend_ldap",
     "rabbitmq_auth_backend_oauth2",
-    "rabbitmq_event_exchange",
-    "rabbitmq_top",
-    "rabbitmq_tracing",
-    "rabbitmq_trust_store",
+    "rabbitmq_auth_mechanism_ssl",
+    "rabbitmq_message_deduplication",
 ];
+
+/// The only plugin without a listener that a running node turns on and off.
+const EVENT_EXCHANGE_PLUGIN: &str = "rabbitmq_event_exchange";
+
+/// RabbitMQ plugins that Warren does not support.
+const UNSUPPORTED_PLUGINS: &[&str] = &["rabbitmq_top", "rabbitmq_tracing", "rabbitmq_trust_store"];
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command {
@@ -153,6 +156,7 @@ impl State {
     /// Whether the plugin's features are available. Built-in plugins without a listener are always available.
     fn is_active(&self, name: &str) -> bool {
         match &self.node {
+            _ if name == EVENT_EXCHANGE_PLUGIN => self.enabled.contains(name),
             _ if !has_listeners(name) => is_built_in(name),
             Some(node) if suspension::current(node).is_none() => is_listening(node, name),
             Some(_) | None => self.enabled.contains(name),
@@ -266,7 +270,11 @@ fn disable(line: &CommandLine) -> Result<Output, CommandError> {
         !line.is_set("all") && with_dependencies(&[(*name).clone()].into()).is_disjoint(&names)
     };
     let output = apply(&state, state.explicit.iter().filter(stays).cloned().collect(), &names)?;
-    for name in names.iter().filter(|name| is_built_in(name) && !has_listeners(name)) {
+    let stays_available = |name: &&String| {
+        let is_removed_from_chain = name.starts_with("rabbitmq_auth_backend_") && state.file.is_some();
+        is_built_in(name) && !has_listeners(name) && !is_removed_from_chain && *name != EVENT_EXCHANGE_PLUGIN
+    };
+    for name in names.iter().filter(stays_available) {
         eprintln!("warning: the features of {name} are built into Warren and remain available");
     }
     Ok(output)
@@ -296,6 +304,12 @@ fn apply(state: &State, explicit: Plugins, requested_plugins: &Plugins) -> Resul
         }
         Some(file) if explicit != state.explicit || !file.exists() => plugin_file::write(file, &explicit)?,
         Some(_) => {}
+        None if started.contains(EVENT_EXCHANGE_PLUGIN) => {
+            return Err(CommandError::failed(format!(
+                "{EVENT_EXCHANGE_PLUGIN} was not enabled, because RABBITMQ_ENABLED_PLUGINS_FILE is not set. Restart the \
+                 node with the setting event_exchange = true."
+            )));
+        }
         None => {
             if let Some((name, _)) = expected.iter().find(|(name, is_on)| state.is_active(name) != *is_on) {
                 return Err(CommandError::failed(format!(
@@ -310,6 +324,9 @@ fn apply(state: &State, explicit: Plugins, requested_plugins: &Plugins) -> Resul
     let live_node = state.node.as_ref().filter(|node| suspension::current(node).is_none());
     if let (Some(node), Some(_)) = (live_node, &state.file) {
         plugin_listeners::reload(node, &expected)?;
+        if requested_plugins.contains(EVENT_EXCHANGE_PLUGIN) || stopped.contains(EVENT_EXCHANGE_PLUGIN) {
+            suspension::reload(node)?;
+        }
         let mut changed = requested_plugins.iter().chain(&stopped);
         if let Some(plugin) = changed.find(|name| STARTUP_ONLY_PLUGINS.contains(&name.as_str()))
             && suspension::reload(node)?
