@@ -8,9 +8,11 @@ pub mod amqp;
 pub mod amqp10;
 pub mod chunk;
 pub mod config;
+pub mod ldap;
 pub mod links;
 pub mod mqtt;
 pub mod mutate;
+pub mod oauth2;
 pub mod records;
 pub mod stomp;
 pub mod stream;
@@ -47,9 +49,14 @@ pub const TARGETS: &[Target] = &[
     Target { name: "stream-split", seeds: chunk::seeds, run: chunk::run },
     Target { name: "uri", seeds: links::uri_seeds, run: links::uri },
     Target { name: "host-rule", seeds: links::host_rule_seeds, run: links::host_rule },
+    Target { name: "oauth2-token", seeds: oauth2::token_seeds, run: oauth2::token },
+    Target { name: "oauth2-key", seeds: oauth2::key_seeds, run: oauth2::key },
+    Target { name: "oauth2-claims", seeds: oauth2::claims_seeds, run: oauth2::claims },
     Target { name: "rabbitmq-conf", seeds: config::conf_seeds, run: config::conf },
     Target { name: "erlang-term", seeds: config::erlang_seeds, run: config::erlang },
     Target { name: "env-file", seeds: config::env_file_seeds, run: config::env_file },
+    Target { name: "ldap-query", seeds: ldap::query_seeds, run: ldap::query },
+    Target { name: "ldap-response", seeds: ldap::response_seeds, run: ldap::response },
     Target { name: "table", seeds: records::table_seeds, run: records::table },
     Target { name: "command", seeds: records::command_seeds, run: records::command },
     Target { name: "catalogue-snapshot", seeds: records::snapshot_seeds, run: records::snapshot },
