@@ -1,0 +1,257 @@
+"""External users in the HTTP API: logins, permissions, UI sessions and links."""
+
+import base64
+import json
+import socket
+import time
+import urllib.error
+import urllib.request
+from contextlib import ExitStack
+
+import pytest
+from http_api_broker import HTTP_SLOTS, PASSWORD, external_cluster, unique
+from kit import amqp
+from kit.auth_server import HANG
+from kit.http import http
+from kit.wait import eventually
+
+UI = {"x-warren-pages": "1"}
+MESSAGE = {"properties": {}, "routing_key": "key", "payload": "x", "payload_encoding": "string"}
+GET = {"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}
+BAD_TOKEN = (401, {"error": "not_authorized", "reason": "Not_Authorized"})
+# Both an internal administrator and a user of the HTTP backend have this name.
+NAMESAKE = f"guest:{PASSWORD}"
+
+
+@pytest.fixture(scope="module")
+def site(binary, tmp_path_factory):
+    with external_cluster(binary, tmp_path_factory.mktemp("api"), size=2) as made:
+        yield made
+
+
+@pytest.fixture
+def node(site):
+    return site.nodes[0]
+
+
+def send(node, method, path, headers, body=None, port=None):
+    """The status, headers and body of the response to a request without default credentials."""
+    data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+    url = f"http://127.0.0.1:{port or node.http_port}{path}"
+    try:
+        response = urllib.request.urlopen(
+            urllib.request.Request(url, data, headers, method=method), timeout=60
+        )
+    except urllib.error.HTTPError as error:
+        response = error
+    with response:
+        return response.status, response.headers, response.read().decode()
+
+
+def bearer(token):
+    return {"Authorization": f"Bearer {token}"}
+
+
+def start_session(node, body=None, headers=None):
+    """The headers of the UI's later requests."""
+    status, head, _ = send(node, "POST", "/api/session", UI | (headers or {}), body)
+    assert status == 200
+    return UI | {"cookie": head["set-cookie"].split(";")[0]}
+
+
+def whoami(node, headers):
+    status, _, body = send(node, "GET", "/api/whoami", headers)
+    return (json.loads(body)["name"], json.loads(body)["tags"]) if status == 200 else status
+
+
+def test_a_token_works_as_a_bearer_token_and_as_a_password(site, node):
+    """Statements 17 and 21."""
+    token = site.provider.token("tag:administrator")
+    assert whoami(node, bearer(token)) == ("alice", ["administrator"])
+    assert http(node, "GET", "/whoami", user=f"guest:{token}")[1]["name"] == "alice"
+    assert http(node, "GET", "/users", headers=bearer(token))[0] == 200
+
+
+def test_refusals_have_rabbitmqs_bodies(site, node):
+    expired = site.provider.token("tag:administrator", lifetime_s=-5)
+    for token in (expired, "garbage"):
+        assert http(node, "GET", "/whoami", headers=bearer(token)) == BAD_TOKEN
+    assert http(node, "GET", "/whoami", user=f"alice:{expired}") == BAD_TOKEN
+    untagged = http(node, "GET", "/whoami", headers=bearer(site.provider.token("read:*/*")))
+    assert untagged == (401, {"error": "not_authorised", "reason": "Not management user"})
+
+
+def test_tags_come_from_the_http_backend(node):
+    """Statement 22."""
+    assert http(node, "GET", "/whoami", user=f"root:{PASSWORD}")[1]["tags"] == ["administrator"]
+    assert http(node, "GET", "/whoami", user="root:wrong")[0] == 401
+
+
+@pytest.mark.parametrize("backend", ["http", "oauth2"])
+def test_the_backend_decides_permissions_and_not_an_internal_namesake(site, node, backend):
+    """Statement 3. The user may use the vhost `team`, names that start with `own` and keys that do."""
+    scopes = ["tag:management", *(f"{kind}:team/own*/own*" for kind in ("configure", "read", "write"))]
+    user = NAMESAKE if backend == "http" else f":{site.provider.token(*scopes, sub='guest')}"
+    own, other = unique("own"), unique("other")
+    for path in (f"/queues/team/{other}", f"/exchanges/team/{other}", f"/queues/%2F/{own}"):
+        assert http(node, "PUT", path, {"durable": True, "type": "topic"})[0] == 201
+
+    def status(method, path, body=None):
+        return http(node, method, path, body, user=user)[0]
+
+    assert [vhost["name"] for vhost in http(node, "GET", "/vhosts", user=user)[1]] == ["team"]
+    assert {queue["vhost"] for queue in http(node, "GET", "/queues", user=user)[1]} == {"team"}
+    assert status("PUT", f"/queues/team/{own}", {"durable": True}) == 201
+    assert status("PUT", f"/exchanges/team/{own}", {"type": "topic"}) == 201
+    assert status("POST", f"/bindings/team/e/{own}/q/{own}", {"routing_key": "own.#"}) == 201
+    assert status("POST", f"/exchanges/team/{own}/publish", MESSAGE | {"routing_key": "own.1"}) == 200
+    assert len(http(node, "POST", f"/queues/team/{own}/get", GET, user=user)[1]) == 1
+    dead_letters = {"durable": True, "arguments": {"x-dead-letter-exchange": other}}
+    for method, path, body in [
+        ("GET", "/users", None),
+        ("PUT", "/users/guest", {"password": "new", "tags": "administrator"}),
+        ("GET", "/user-limits/guest", None),
+        ("GET", f"/queues/%2F/{own}", None),
+        ("DELETE", f"/queues/team/{other}", None),
+        ("DELETE", f"/queues/team/{other}/contents", None),
+        ("POST", f"/queues/team/{other}/get", GET),
+        ("PUT", f"/queues/team/{unique('own')}", dead_letters),
+        ("POST", f"/bindings/team/e/{other}/q/{own}", {"routing_key": "own"}),
+        ("POST", f"/bindings/team/e/{own}/q/{own}", {"routing_key": "#"}),
+        ("POST", f"/exchanges/team/{other}/publish", MESSAGE | {"routing_key": "own"}),
+        ("POST", f"/exchanges/team/{own}/publish", MESSAGE),
+        ("POST", f"/warren/queues/team/{own}/move", {"to": {"exchange": other, "routing_key": "own"}}),
+        ("POST", f"/warren/queues/team/{own}/move", {"to": {"exchange": own, "routing_key": "key"}}),
+    ]:
+        assert status(method, path, body) == 401, (method, path)
+
+
+def test_an_external_administrator_needs_permissions_for_messages_and_grants_none(site, node):
+    token = site.provider.token("tag:administrator", sub="guest")
+    queue, vhost = unique("q"), unique("v")
+    assert http(node, "PUT", f"/queues/%2F/{queue}", {"durable": True}, headers=bearer(token))[0] == 201
+    assert http(node, "POST", f"/queues/%2F/{queue}/get", GET, headers=bearer(token))[0] == 401
+    assert http(node, "POST", "/exchanges/%2F/amq.direct/publish", MESSAGE, headers=bearer(token))[0] == 401
+    assert http(node, "PUT", f"/vhosts/{vhost}", {}, headers=bearer(token))[0] == 201
+    assert http(node, "GET", f"/vhosts/{vhost}/permissions") == (200, [])
+
+
+def test_connections_belong_to_the_internal_user_of_a_shared_name(node):
+    internal = amqp.Client(*node.address).login(vhost="team")
+    external = amqp.Client(*node.address).login("dev", PASSWORD, "team")
+    assert http(node, "GET", "/connections", user=NAMESAKE) == (200, [])
+    assert http(node, "DELETE", "/connections/username/guest", user=NAMESAKE)[0] == 401
+    assert [one["user"] for one in http(node, "GET", "/connections", user=f"dev:{PASSWORD}")[1]] == ["dev"]
+    internal.close()
+    external.close()
+
+
+def test_metrics_accept_external_users(site, node):
+    for tag, expected in [("monitoring", 200), ("management", 401)]:
+        headers = bearer(site.provider.token(f"tag:{tag}"))
+        assert send(node, "GET", "/metrics/per-object", headers, port=node.metrics_port)[0] == expected
+
+
+def test_a_session_works_on_every_node_and_stores_no_readable_password(site):
+    session = start_session(site.nodes[0], {"name": "guest", "password": PASSWORD})
+    for node in site.nodes:
+        assert whoami(node, session) == ("guest", ["management"])
+        assert [one["name"] for one in json.loads(send(node, "GET", "/api/vhosts", session)[2])] == ["team"]
+    files = [path for path in site.nodes[0].data_path.rglob("*") if path.is_file()]
+    stored = b"".join(path.read_bytes() for path in files)
+    assert b"guest (external)" in stored
+    assert PASSWORD.encode() not in stored + site.nodes[0].log_path.read_bytes()
+    assert send(site.nodes[1], "DELETE", "/api/session", session)[0] == 204
+    assert [whoami(node, session) for node in site.nodes] == [401, 401]
+
+
+def test_a_session_follows_the_backend_and_survives_its_outage(site, node):
+    name = site.service.add_user(unique("dev"), PASSWORD, "management")
+    session = start_session(node, {"name": name, "password": PASSWORD})
+    for response, expected in [("allow monitoring", (name, ["monitoring"])), (500, 503), ("deny", 401)]:
+        site.service.users[name] = lambda *_, response=response: response
+        assert http(node, "DELETE", "/warren/auth-cache") == (200, {"unreachable_nodes": []})
+        assert [whoami(one, session) for one in site.nodes] == [expected, expected]
+
+
+def test_a_session_and_its_event_stream_end_when_the_token_expires(site, node):
+    expiry = int(time.time()) + 8
+    session = start_session(node, headers=bearer(site.provider.token("tag:management", exp=expiry)))
+    events = send(node, "GET", "/api/warren/events?get=/whoami", session)[2]
+    assert '"name":"alice"' in events
+    assert time.time() >= expiry
+    assert [whoami(one, session) for one in site.nodes] == [401, 401]
+
+
+def test_only_the_same_users_token_renews_a_session(site, node):
+    session = start_session(node, headers=bearer(site.provider.token("tag:management")))
+    stranger = site.provider.token("tag:administrator", sub="bob")
+    assert send(node, "PUT", "/api/session", session | bearer(stranger))[0] == 401
+    renewed = site.provider.token("tag:monitoring")
+    assert send(node, "PUT", "/api/session", session | bearer(renewed))[0] == 200
+    assert whoami(site.nodes[1], session) == ("alice", ["monitoring"])
+    assert send(node, "PUT", "/api/session", UI | {"cookie": "warren_session=x"} | bearer(renewed))[0] == 401
+
+
+def test_posting_a_token_needs_idp_initiated_logon(site, node):
+    form = f"access_token={site.provider.token('tag:management')}".encode()
+    status, headers, body = send(node, "POST", "/login", {}, form)
+    assert (status, headers["set-cookie"], "idp_initiated" in body) == (400, None, True)
+
+
+def test_an_external_users_shovel_needs_credentials_and_gets_their_permissions(site, node):
+    user = f":{site.provider.token('tag:policymaker', 'read:team/*', sub='guest')}"
+    source, target, forbidden = unique("own"), unique("own"), unique("other")
+    uri = f"amqp://guest:{PASSWORD}@/team"
+
+    def define(name, uri, destination):
+        value = {"src-uri": uri, "src-queue": source, "dest-uri": uri}
+        value |= {"dest-exchange": destination, "dest-exchange-key": "own"}
+        return http(node, "PUT", f"/parameters/shovel/team/{name}", {"value": value}, user=user)
+
+    for path in (f"queues/team/{source}", f"queues/team/{target}", f"exchanges/team/{target}"):
+        assert http(node, "PUT", f"/{path}", {"durable": True, "type": "fanout"})[0] == 201
+    assert http(node, "POST", f"/bindings/team/e/{target}/q/{target}", {})[0] == 201
+    for bare in ("amqp:///team", "amqp://guest@/team"):
+        assert define("bare", bare, target)[0] == 400
+    upstream = {"value": {"uri": uri}}
+    assert http(node, "PUT", "/parameters/federation-upstream/team/up", upstream, user=user)[0] == 400
+
+    assert define("allowed", uri, target)[0] == 201
+    http(node, "POST", "/exchanges/team/amq.default/publish", MESSAGE | {"routing_key": source})
+    eventually(lambda: http(node, "POST", f"/queues/team/{target}/get", GET)[1], "the message is moved")
+    assert http(node, "DELETE", "/parameters/shovel/team/allowed")[0] == 204
+
+    assert http(node, "PUT", f"/exchanges/team/{forbidden}", {"type": "fanout"})[0] == 201
+    assert define("refused", uri, forbidden)[0] == 201
+    http(node, "POST", "/exchanges/team/amq.default/publish", MESSAGE | {"routing_key": source})
+    eventually(lambda: "refused for user 'guest'" in str(http(node, "GET", "/shovels")[1]), "it is refused")
+    assert http(node, "DELETE", "/parameters/shovel/team/refused")[0] == 204
+
+
+def test_a_hung_backend_leaves_room_for_probes_and_other_users(site, node):
+    """Statement 30. More requests wait for the backend than the listener has connection slots."""
+    site.service.users["hang"] = lambda *_: HANG
+    with ExitStack() as stack:
+        for number in range(HTTP_SLOTS + 10):
+            credentials = base64.b64encode(f"hang:{number}".encode()).decode()
+            client = stack.enter_context(socket.create_connection(("127.0.0.1", node.http_port)))
+            request = f"GET /api/whoami HTTP/1.1\r\nhost: x\r\nauthorization: Basic {credentials}\r\n\r\n"
+            client.sendall(request.encode())
+            eventually(lambda n=number: len(site.service.calls("hang")) > n, "it is asked", every_s=0.005)
+        assert send(node, "GET", "/health/live", {})[0] == 200
+        assert http(node, "GET", "/overview")[0] == 200
+        assert http(node, "GET", "/vhosts", headers=bearer(site.provider.token("tag:management")))[0] == 200
+
+
+def test_disable_basic_auth_leaves_only_bearer_tokens(binary, tmp_path):
+    with external_cluster(binary, tmp_path, settings="management.disable_basic_auth = true") as site:
+        [node], token = site.nodes, site.provider.token("tag:management")
+        disabled = (401, {"error": "not_authorised", "reason": "HTTP access denied: basic auth disabled"})
+        for user in ("guest:guest", f"alice:{token}"):
+            assert http(node, "GET", "/whoami", user=user) == disabled
+        assert send(node, "POST", "/api/login", {}, b"username=guest&password=guest")[0] == 401
+        assert send(node, "POST", "/api/session", UI, {"name": "guest", "password": "guest"})[0] == 401
+        status, headers, _ = send(node, "GET", "/api/whoami", {})
+        assert (status, headers["www-authenticate"]) == (401, None)
+        assert whoami(node, start_session(node, headers=bearer(token))) == ("alice", ["management"])
