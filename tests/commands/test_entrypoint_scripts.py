@@ -120,6 +120,18 @@ def test_the_event_exchange_is_enabled_without_a_restart(host):
     assert "amq.rabbitmq.event" in host("rabbitmqctl list_exchanges").out
 
 
+def test_enabling_the_plugin_of_a_configured_backend_needs_a_restart(host):
+    with open(host.folder / "rabbitmq.conf", "a") as conf:
+        conf.write("auth_backends.1 = internal\nauth_backends.2 = ldap\nauth_ldap.servers.1 = 127.0.0.1\n")
+        conf.write("auth_ldap.other_bind.user_dn = cn=warren\nauth_ldap.other_bind.password = hunter2\n")
+    host.start()
+    assert host("rabbitmq-plugins enable rabbitmq_auth_backend_oauth2").status == 0
+    done = host("rabbitmq-plugins enable rabbitmq_auth_backend_ldap")
+    assert done.status == 69 and "Restart" in done.err, done
+    shown = host("rabbitmqctl environment").out
+    assert "cn=warren" in shown and "hunter2" not in shown
+
+
 def test_plugins_are_written_to_the_file_and_open_and_close_their_listeners(host):
     assert host("rabbitmq-plugins enable rabbitmq_prometheus").status == 0, "no node runs, as in a Dockerfile"
     assert host("rabbitmq-plugins enable rabbitmq_stomp rabbitmq_top").status == 69
