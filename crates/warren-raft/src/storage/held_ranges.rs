@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use warren_rpc::{CallError, Peers};
+use warren_rpc::{CallError, Peers, RpcError};
 use warren_store::{HeldRange, Replica};
 use warren_types::{GroupId, NodeId, Position, QueueId};
 
@@ -12,15 +12,24 @@ use crate::kind;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns what a follower holds. One that runs an older release or does not respond counts as holding nothing.
-pub(crate) async fn ask(peers: &Peers, target: NodeId, group: GroupId) -> BTreeMap<QueueId, HeldRange> {
-    let response =
-        peers.call(target, group, kind::HELD_RANGES, Bytes::new(), TIMEOUT).await.unwrap_or_default();
+/// Returns what a follower holds. One that runs an older release counts as holding nothing.
+///
+/// # Errors
+/// Fails if the follower does not respond. It may be just starting, and would then receive all of its streams again.
+pub(crate) async fn ask(
+    peers: &Peers,
+    target: NodeId,
+    group: GroupId,
+) -> Result<BTreeMap<QueueId, HeldRange>, RpcError> {
+    let response = match peers.call(target, group, kind::HELD_RANGES, Bytes::new(), TIMEOUT).await {
+        Err(RpcError::Remote { error: CallError::NotUnderstood(_), .. }) => Bytes::new(),
+        response => response?,
+    };
     let decode = |numbers: &[[u8; 8]; 4]| {
         let [queue, opened_at, first, end] = numbers.map(u64::from_le_bytes);
         (QueueId(queue), HeldRange { opened_at, first: Position(first), end: Position(end) })
     };
-    response.as_chunks().0.as_chunks().0.iter().map(decode).collect()
+    Ok(response.as_chunks().0.as_chunks().0.iter().map(decode).collect())
 }
 
 /// Responds to [`kind::HELD_RANGES`].

@@ -81,7 +81,7 @@ pub(crate) async fn send(
     let meta = snapshot.meta;
     let mut source = Source::new(snapshot.snapshot).map_err(network_error)?;
     if let Source::Shard(Some(reader)) = &mut source {
-        reader.omit(held_ranges::ask(peers, target, group).await);
+        reader.omit(held_ranges::ask(peers, target, group).await.map_err(transport_error)?);
     }
     let mut random = [0; 8];
     getrandom::fill(&mut random).map_err(network_error)?;
@@ -101,18 +101,21 @@ pub(crate) async fn send(
         let chunk = Chunk { transfer, number, last, vote: *vote, meta: meta.clone(), data };
         let timeout = if last { LAST_CHUNK_TIMEOUT } else { CHUNK_TIMEOUT };
         let response = peers.call(target, group, kind::SNAPSHOT, chunk.encode(), timeout).await;
-        let response = response.map_err(|error| match &error {
-            TransportError::NotConnected(_) | TransportError::Remote { .. } => {
-                StreamingError::Unreachable(Unreachable::from_string(error))
-            }
-            TransportError::Broken { .. } | TransportError::TimedOut(_) => network_error(error),
-        })?;
-        let theirs = wire::decode_vote(response).map_err(network_error)?;
+        let theirs = wire::decode_vote(response.map_err(transport_error)?).map_err(network_error)?;
         // A higher vote means that this node is no longer the leader.
         if last || theirs > *vote {
             return Ok(SnapshotResponse::new(theirs));
         }
         number += 1;
+    }
+}
+
+fn transport_error(error: TransportError) -> StreamingError<Types> {
+    match &error {
+        TransportError::NotConnected(_) | TransportError::Remote { .. } => {
+            StreamingError::Unreachable(Unreachable::from_string(error))
+        }
+        TransportError::Broken { .. } | TransportError::TimedOut(_) => network_error(error),
     }
 }
 
