@@ -1,6 +1,7 @@
 """Assertions that several test modules share."""
 
 import contextlib
+import urllib.request
 
 import pytest
 from kit.stream import Refused
@@ -70,3 +71,10 @@ def segment_bytes(node):
         with contextlib.suppress(FileNotFoundError):
             total += path.stat().st_size
     return total
+
+
+def metrics(node, page=""):
+    """The value of each series on a metrics page."""
+    with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics_port}/metrics{page}") as response:
+        lines = [line.rsplit(" ", 1) for line in response.read().decode().splitlines() if line[0] != "#"]
+    return {series: float(value) for series, value in lines}

@@ -56,7 +56,7 @@ def nodes(request, external, tmp_path_factory):
 @pytest.fixture(scope="session")
 def second_cluster(binary, tmp_path_factory):
     cluster = Cluster(binary, tmp_path_factory.mktemp("disturbed"))
-    with speak_streams(cluster, "--shards", "2", "--alarm-scope", "cluster"):
+    with speak_streams(cluster, "--shards", "3", "--alarm-scope", "cluster"):
         yield cluster
 
 

@@ -17,6 +17,22 @@ def nodes(disturbed):
 
 
 @pytest.fixture
+def stream(disturbed, client, name):
+    """A new stream whose leader stays in place.
+
+    A node that an earlier test stopped takes its shards back about ten seconds after it has returned."""
+    candidates = [client.create(name()) for _ in disturbed.shards()]
+
+    def find():
+        shards = [one for node in disturbed.nodes for one in node.http("/api/warren/shards") if one["shard"]]
+        unsettled = {one["shard"] for one in shards if one["leader"] != one["preferred"]}
+        deputies = {one["leader"] for one in shards if one["shard"] in unsettled}
+        return next((one for one in candidates if disturbed.leader_of(one).name not in deputies), None)
+
+    return eventually(find, "a stream is led by its preferred leader", 60, every_s=0.2)
+
+
+@pytest.fixture
 def roles(disturbed, stream):
     """The stream's leader, then the two other nodes."""
     leader = disturbed.leader_of(stream)

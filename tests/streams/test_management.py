@@ -1,10 +1,10 @@
 """Streams and stream protocol clients in the HTTP API and in the metrics."""
 
-import urllib.request
 from types import SimpleNamespace
 from urllib.parse import quote
 
 import pytest
+from checks import metrics
 from kit.http import http
 from kit.wait import eventually
 
@@ -219,12 +219,6 @@ def test_a_refused_super_stream_leaves_nothing_behind(api, manager, nodes, vhost
     assert [queue["name"] for queue in api("GET", f"/queues/{vhost}")] == ["s-taken"]
     assert http(nodes[0], "GET", f"/exchanges/{vhost}/s")[0] == 404
     assert [request("PUT", path, {"binding-keys": key})[0] for key in "ab"] == [204, 400]
-
-
-def metrics(node, page=""):
-    with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics_port}/metrics{page}") as response:
-        lines = [line.rsplit(" ", 1) for line in response.read().decode().splitlines() if line[0] != "#"]
-    return {series: float(value) for series, value in lines}
 
 
 @pytest.mark.warren_only("the fixtures do not know RabbitMQ's metrics port")

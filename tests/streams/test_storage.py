@@ -3,12 +3,14 @@
 A node moves messages from its log to segment files after every 16 MiB, so most tests publish more than that.
 """
 
+import contextlib
 import socket
 import subprocess
 import time
+from collections import defaultdict
 
 import pytest
-from checks import assert_filled, assert_usable, fill, numbered, segment_bytes, wait_for_offset
+from checks import assert_filled, assert_usable, fill, metrics, numbered, segment_bytes, wait_for_offset
 from kit import amqp
 from kit.amqp10_codec import Message, message
 from kit.http import http
@@ -30,7 +32,23 @@ def first_offset(connection, stream):
 
 
 def segment_inodes(node):
-    return {path.stat().st_ino for path in node.data_path.glob("**/streams/*/*.segment")}
+    """The inodes of each stream's segment files. A file's name starts with the ID of its stream."""
+    inodes = defaultdict(set)
+    for path in node.data_path.glob("**/streams/*/*.segment"):
+        with contextlib.suppress(FileNotFoundError):
+            inodes[path.name.partition("-")[0]].add(path.stat().st_ino)
+    return inodes
+
+
+def log_index(node, kind):
+    """An index in the log of the only shard: `snapshot` (purged), `last_applied` or `last_written`."""
+    return metrics(node, "/per-object").get(f'rabbitmq_raft_log_{kind}_index{{shard="1"}}', 0)
+
+
+def wait_until_applied(follower, leader):
+    written = log_index(leader, "last_written")
+    assert written > 0
+    eventually(lambda: log_index(follower, "last_applied") >= written, "the follower has caught up", 60)
 
 
 def test_retention_by_size_frees_disk_space(own_cluster, connect):
@@ -209,24 +227,31 @@ def test_a_follower_catches_up_from_a_snapshot_and_can_lead(own_cluster, connect
     behind, spare = (node for node in cluster.nodes if node is not leader)
     client = connect(leader)
     idle_end = fill(client.publisher(client.create("idle")), 18)
-    eventually(lambda: segment_bytes(behind) > 16 * MB, "the follower has segment files")
-    idle_inodes = segment_inodes(behind)
     publisher = client.publisher(stream, "p")
     fill(publisher, 2)
     reader = connect(behind)
     assert_filled(reader, stream, 0, 200)
+    wait_until_applied(behind, leader)
+    # A clean shutdown moves all applied messages to segment files.
     behind.stop()
+    assert segment_bytes(behind) > 20 * MB
+    idle_id, idle_inodes = max(segment_inodes(behind).items(), key=lambda item: len(item[1]))
     sample = Sample(client, leader, 2)
-    # The leader keeps 64 MiB of log for a follower that has just gone down.
-    end = fill(publisher, 90)
+    missed = log_index(leader, "last_written")
+    # The leader keeps 64 MiB of log for a follower that has just gone down, and purges only at a checkpoint.
+    end = fill(publisher, 64)
+    while log_index(leader, "snapshot") < missed:
+        assert end < 30_000, "the leader does not purge its log"
+        end = fill(publisher, 4)
     behind.start()
-    eventually(lambda: "installing a snapshot" in behind.log_path.read_text(), "a snapshot is sent", 60)
     behind.wait_ready()
+    wait_until_applied(behind, leader)
+    assert "installing a snapshot group=1" in behind.log_path.read_text()
     eventually(lambda: first_offset(client, stream) == end - 450, "nine chunks remain")
     assert_filled(connect(behind), stream, end - 450, end)
     # The follower keeps the segment files that it had, and does not receive them again.
     assert_filled(connect(behind), "idle", 0, idle_end)
-    assert idle_inodes <= segment_inodes(behind)
+    eventually(lambda: segment_inodes(behind)[idle_id] == idle_inodes, "the idle stream has the same files")
 
     # Only `behind` survives with the last message, so it must win the election.
     spare.kill()
