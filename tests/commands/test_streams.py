@@ -5,6 +5,7 @@ import json
 import pytest
 from kit import cluster as clusters
 from kit import stream
+from kit.http import http
 from kit.wait import eventually
 
 GROUP = {"single-active-consumer": "true", "name": "billing"}
@@ -82,6 +83,19 @@ def test_consumer_groups_and_their_members_are_listed(client, rows, run):
     assert run("rabbitmq-streams list_stream_group_consumers --stream audit").status == 64
 
 
+def test_stream_status_starts_with_the_columns_of_earlier_releases(client, node, rows):
+    """Earlier releases printed what `quorum_status` prints, for any replicated queue."""
+    columns = ["Node Name", "Raft State", "Membership", "Last Log Index", "Last Written", "Last Applied"]
+    columns += ["Commit Index", "Snapshot Index", "Term", "Machine Version"]
+    (status,) = rows(f"stream_status {client.create('replicas')}")
+    assert list(status)[: len(columns)] == columns
+    assert list(status.values())[:3] == ["n1", "leader", "voter"]
+    assert status["Term"] == status["epoch"] and status["Commit Index"] > 0
+
+    assert http(node, "PUT", "/queues/%2F/no-stream", {"durable": True})[0] == 201
+    assert [list(row) for row in rows("stream_status no-stream")] == [columns]
+
+
 def test_a_streams_offsets_and_tracking_data_are_shown(client, rows, run):
     client.create("log")
     assert rows("stream_status log")[0]["committed_offset"] == -1
@@ -144,7 +158,6 @@ def test_deleting_a_super_stream_spares_other_queues_and_streams(client, node, r
     assert run("rabbitmq-streams delete_super_stream clicks").status == 0
     queues = {queue["name"] for queue in node.http("/api/queues")}
     assert {"copy", "unrelated"} <= queues and "clicks-0" not in queues
-    assert "of a classic queue" in run("rabbitmq-streams stream_status copy").err
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ const NOTHING_TO_DO: &str = "There is nothing to do: Warren compacts its Raft lo
 const NO_MANUAL_PLACEMENT: &str = "Warren places replicas automatically, and cannot move those of a single queue. To move replicas, \
                        add a node or run `warren nodes drain NODE`.";
 
-const STATUS_COLUMNS: &[&str] = &[
+pub(super) const STATUS_COLUMNS: &[&str] = &[
     "Node Name",
     "Raft State",
     "Membership",
@@ -199,12 +199,12 @@ pub(crate) const COMMANDS: &[Command] = &[
     unsupported("delete_replica", STREAMS, "[--vhost <vhost>] <stream> <node>"),
 ];
 
-pub(super) fn queue_not_found(line: &CommandLine) -> CommandError {
+fn queue_not_found(line: &CommandLine) -> CommandError {
     let text = format!("queue '{}' was not found in virtual host '{}'", line.argument(0), line.vhost());
     CommandError::Plain { code: EX_DATAERR, text }
 }
 
-fn status(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
+pub(super) fn status(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let path = format!("/api/queues/quorum/{}/{}/status", encode(line.vhost()), encode(line.argument(0)));
     let found: Vec<Value> = match node.api.get_as(&path) {
         Err(Failure::NotFound { .. }) => return Err(queue_not_found(line)),

@@ -1,10 +1,9 @@
 //! Commands that show a stream's replicas, offsets and tracking data.
 
 use serde_json::{Value, json};
-use warren_api::ReplicaStatus;
 
 use super::lists::{list_in_vhost, text};
-use super::queues::queue_not_found;
+use super::queues;
 use crate::operator::api::{Failure, encode};
 use crate::rabbit::command::{Action, Command, STREAMS, Tool};
 use crate::rabbit::command_line::{CommandLine, Kind, flag};
@@ -35,6 +34,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     },
 ];
 
+/// RabbitMQ's columns. They follow those of `quorum_status`, which scripts written for earlier releases read by name
+/// or by position.
 const STATUS_COLUMNS: &[&str] = &[
     "role",
     "node",
@@ -48,50 +49,50 @@ const STATUS_COLUMNS: &[&str] = &[
 ];
 
 fn status(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
-    match queue_type(line, node)?.as_deref() {
-        Some("stream") => {}
-        Some(other) => {
-            return Err(CommandError::failed(format!("Cannot get stream status of a {other} queue")));
-        }
-        None => return Err(queue_not_found(line)),
+    // RabbitMQ rejects other queue types, but earlier releases showed the replicas of any queue.
+    if queue_type(line, node)?.as_deref() != Some("stream") {
+        return queues::status(line, node);
     }
     if line.is_set("tracking") {
         let rows = tracking(line, node, &[("offsets", "offset"), ("writers", "sequence")])?;
         return Ok(Output::Rows(Rows { columns: vec!["type", "reference", "value"], rows, bordered: true }));
     }
-    let mut replicas: Vec<ReplicaStatus> = node.api.get_as(&path("queues/quorum", line, "/status"))?;
-    replicas.sort_by(|one, other| one.node.cmp(&other.node));
-    // The replicas matter most when there is no leader to report the offsets.
-    let offsets = match replicas.iter().any(|replica| replica.state == "leader") {
-        true => node.api.get(&path("stream", line, "/status"))?,
+    let replicas: Vec<Value> = node.api.get_as(&path("queues/quorum", line, "/status"))?;
+    let leads = |replica: &Value| text(replica, "/Raft State") == "leader";
+    // The replicas are shown even without the other values, which a node that runs an older release cannot report.
+    let offsets = match replicas.iter().any(leads) {
+        true => node.api.get(&path("stream", line, "/status")).unwrap_or_default(),
         false => Value::Null,
     };
-    let consumers = list_in_vhost(line, node, "stream/consumers")?;
-    let row = |replica: &ReplicaStatus| {
-        let is_leader = replica.state == "leader";
+    let consumers = list_in_vhost(line, node, "stream/consumers").ok();
+    let row = |replica: &Value| {
+        let (name, is_leader) = (text(replica, "/Node Name"), leads(replica));
         // As in RabbitMQ, an empty stream is at offset -1.
         let of_leader = |key: &str, if_empty: i64| {
             let value = offsets.get(key).filter(|_| is_leader);
             value.map(|value| if value.is_null() { json!(if_empty) } else { value.clone() })
         };
-        let readers = consumers.iter().filter(|consumer| {
+        let is_reader = |consumer: &&Value| {
             text(consumer, "/queue/name") == line.argument(0)
-                && text(consumer, "/connection_details/node") == replica.node
-        });
+                && text(consumer, "/connection_details/node") == name
+        };
         json!({
             "role": if is_leader { "writer" } else { "replica" },
-            "node": replica.node,
-            "epoch": replica.term,
+            "node": name,
+            "epoch": replica.get("Term"),
             "offset": of_leader("last_offset", -1),
             "committed_offset": of_leader("last_offset", -1),
             "committed_chunk_id": of_leader("last_chunk_offset", -1),
             "first_offset": of_leader("first_offset", 0),
-            "readers": readers.count(),
+            "readers": consumers.as_ref().map(|consumers| consumers.iter().filter(is_reader).count()),
             "segments": of_leader("segments", 0),
         })
     };
-    let rows: Vec<Value> = replicas.iter().map(row).collect();
-    Ok(Output::Rows(Rows { bordered: true, ..Rows::select(&rows, STATUS_COLUMNS) }))
+    let added = Rows::select(&replicas.iter().map(row).collect::<Vec<_>>(), STATUS_COLUMNS);
+    let mut table = Rows { bordered: true, ..Rows::select(&replicas, queues::STATUS_COLUMNS) };
+    table.columns.extend(added.columns);
+    table.rows.iter_mut().zip(added.rows).for_each(|(row, cells)| row.extend(cells));
+    Ok(Output::Rows(table))
 }
 
 fn list_tracking(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
