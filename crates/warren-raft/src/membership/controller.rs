@@ -294,23 +294,31 @@ impl Controller {
     /// the shard's replicas since the cluster was formed. Replicas that were added later must wait, because
     /// two replicas that were added together form a majority that never had the third one's log, and
     /// initializing again would start a second log.
+    ///
+    /// While a shard's only replica moves, the record lists just the new node, and the log is on a node that
+    /// it does not list. For such a shard, all nodes must therefore confirm.
     async fn may_initialize(&self, record: &ShardRecord, waited: bool) -> bool {
         let shared = &self.shared;
         let group = GroupId::from(record.shard);
         if shared.tombstones.is_set(group) {
             return false;
         }
-        let mut empty_replicas = 1;
-        for node in record.replicas.iter().filter(|node| **node != shared.options.node) {
+        let mut others: Vec<NodeId> = match record.replicas.len() {
+            1 => shared.catalogue.read().nodes().map(|node| node.id).collect(),
+            _ => record.replicas.clone(),
+        };
+        others.retain(|node| *node != shared.options.node);
+        let (mut empty_replicas, mut all_responded) = (1, true);
+        for node in &others {
             let response =
                 shared.peers.call(*node, group, kind::HAS_LOG, Bytes::new(), HAS_LOG_TIMEOUT).await;
             match response.ok().as_deref() {
-                Some([0]) => empty_replicas += 1,
+                Some([0]) => empty_replicas += usize::from(record.replicas.contains(node)),
                 Some(_) => return false,
-                None => {}
+                None => all_responded = false,
             }
         }
-        if empty_replicas == record.replicas.len() {
+        if all_responded {
             return true;
         }
         if !waited || empty_replicas * 2 <= record.replicas.len() {
@@ -487,7 +495,7 @@ async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> 
         name: shared.options.name.clone(),
         http_address: shared.options.http_address.clone(),
         alive: alive.map(|(node, peer)| (*node, peer.incarnation)).collect(),
-        log_format: warren_catalogue::STREAMS_FORMAT,
+        log_format: warren_catalogue::EVENT_EXCHANGE_FORMAT,
     });
     match client::propose(shared, &command, PROPOSE_TIMEOUT).await {
         Ok(Ok(_)) => true,
