@@ -27,6 +27,7 @@ use crate::kind;
 use crate::membership::bootstrap::{self, DryRun};
 use crate::membership::change;
 use crate::membership::check;
+use crate::membership::rejoin;
 use crate::membership::replica_removal;
 use crate::metadata::client;
 use crate::replication::follower_reads;
@@ -244,13 +245,13 @@ async fn handle_join(
         }
     }
     if dry_run == DryRun(true) {
-        return match replaced_members(shared, &node).await?.is_empty() {
-            true => Err(CallError::Refused(format!(
-                "the cluster has no member named '{}' at {}",
-                node.name, node.address
-            ))),
-            false => Ok(Bytes::new()),
-        };
+        let former = replaced_members(shared, &node).await?;
+        if former.is_empty() {
+            let text = format!("the cluster has no member named '{}' at {}", node.name, node.address);
+            return Err(CallError::Refused(text));
+        }
+        rejoin::check_shards(shared, &former).await.map_err(CallError::Refused)?;
+        return Ok(Bytes::new());
     }
     tracing::info!(node = node.name, address = node.address, "node is joining the cluster");
     shared.peers.set(node.id, &node.address);

@@ -1,6 +1,6 @@
 //! Rebuilds a corrupt store. The node quarantines the store and rejoins under a new node ID, and the other
-//! nodes then rebuild its replicas. This happens only if the cluster has a majority without the node and
-//! agrees to readmit it. Otherwise corrupt data is better than none, and an operator must decide.
+//! nodes then rebuild its replicas. This happens only if every Raft group has a majority without the node, and
+//! the cluster agrees to readmit it. Otherwise corrupt data is better than none, and an operator must decide.
 //!
 //! The old store is deleted once the cluster has removed the old node, because the other nodes then hold all
 //! of its data. Each step is one rename, so the next start can resume after a crash.

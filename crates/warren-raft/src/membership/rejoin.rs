@@ -2,22 +2,24 @@
 
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 use warren_proto::catalogue::NodeRecord;
-use warren_rpc::{ClusterId, Peers};
-use warren_types::GroupId;
+use warren_rpc::{ClusterId, PeerStatus, Peers};
+use warren_types::{GroupId, NodeId, ShardId};
 
+use crate::context::Shared;
 use crate::kind;
-use crate::membership::bootstrap;
+use crate::membership::{bootstrap, change};
 
 /// Timeout for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay after a rejection.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 
-/// Asks the `seeds` until one confirms that `cluster` has a majority and would accept `newcomer` in place of
-/// the node with the same address. This is a dry run, which changes nothing.
+/// Asks the `seeds` until one confirms that `cluster` would accept `newcomer` in place of the node with the
+/// same address, and that every group has a majority without that node. This is a dry run, which changes
+/// nothing.
 ///
 /// `peers` must identify itself as the new node, which has no data and no cluster.
 ///
@@ -74,4 +76,38 @@ async fn query_seed(
         // The connection is not open yet.
         Err(_) => Err(None),
     }
+}
+
+/// Checks that every shard has a leader and a running majority without the `former` members. Only then do
+/// the other nodes hold all committed entries, and only then can they replace a voter.
+///
+/// The leaders report their actual voters. The catalogue lists the intended ones, and during a move those
+/// include nodes that have no data yet and omit nodes that do.
+///
+/// # Errors
+/// Returns a message for the operator that names the other shards.
+pub(crate) async fn check_shards(shared: &Shared, former: &[NodeId]) -> Result<(), String> {
+    let shards: Vec<ShardId> = shared.catalogue.read().shards().map(|record| record.shard).collect();
+    let voters =
+        join_all(shards.iter().map(|shard| change::query_voters(shared, GroupId::from(*shard)))).await;
+    let table = shared.peers.table();
+    let remains = |node: &&NodeId| {
+        !former.contains(*node)
+            && (**node == shared.options.node || table.get(*node).is_some_and(PeerStatus::is_connected))
+    };
+    let at_risk: Vec<String> = shards
+        .iter()
+        .zip(voters)
+        .filter(|(_, voters)| voters.iter().filter(remains).count() * 2 <= voters.len())
+        .map(|(shard, _)| shard.to_string())
+        .collect();
+    if at_risk.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "these shards have no majority without this node, which may hold the only copy of their messages: {}. \
+         Keep its data directory. If other nodes are down, start them and then restart this node. If none \
+         are down or they are lost, the shards cannot be rebuilt: restore the cluster from a backup",
+        at_risk.join(", ")
+    ))
 }
