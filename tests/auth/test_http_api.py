@@ -10,7 +10,7 @@ from contextlib import ExitStack
 
 import pytest
 from http_api_broker import HTTP_SLOTS, PASSWORD, external_cluster, unique
-from kit import amqp
+from kit import amqp, ldap
 from kit.auth_server import HANG
 from kit.http import http
 from kit.wait import eventually
@@ -165,6 +165,26 @@ def test_a_session_works_on_every_node_and_stores_no_readable_password(site):
     assert [whoami(node, session) for node in site.nodes] == [401, 401]
 
 
+def test_an_ldap_session_survives_a_restart_and_checks_permissions_as_the_user(binary, tmp_path):
+    with ldap.Slapd(tmp_path) as slapd, ldap.Proxy(slapd) as proxy:
+        settings = f"""
+auth_backends.4 = ldap
+auth_ldap.servers.1 = 127.0.0.1
+auth_ldap.port = {proxy.port}
+auth_ldap.timeout = 60000
+auth_ldap.user_dn_pattern = uid=${{username}},{ldap.PEOPLE}
+auth_ldap.queries.vhost_access = {{in_group, "cn=vhost-${{vhost}},{ldap.GROUPS}"}}
+auth_ldap.queries.tags = [{{management, {{constant, true}}}}]
+"""
+        with external_cluster(binary, tmp_path, settings=settings) as site:
+            [node] = site.nodes
+            assert http(node, "PUT", "/vhosts/sales", {})[0] == 201
+            session = start_session(node, {"name": "alice", "password": ldap.password("alice")})
+            node.restart(*node.options)
+            vhosts = json.loads(send(node, "GET", "/api/vhosts", session)[2])
+            assert [vhost["name"] for vhost in vhosts] == ["sales"]
+
+
 def test_a_session_follows_the_backend_and_survives_its_outage(site, node):
     name = site.service.add_user(unique("dev"), PASSWORD, "management")
     session = start_session(node, {"name": name, "password": PASSWORD})
@@ -179,7 +199,8 @@ def test_a_session_and_its_event_stream_end_when_the_token_expires(site, node):
     session = start_session(node, headers=bearer(site.provider.token("tag:management", exp=expiry)))
     events = send(node, "GET", "/api/warren/events?get=/whoami", session)[2]
     assert '"name":"alice"' in events
-    assert time.time() >= expiry
+    # The stream sends something at most every two seconds.
+    assert time.time() >= expiry and events.count("\n\n") <= 5
     assert [whoami(one, session) for one in site.nodes] == [401, 401]
 
 

@@ -176,6 +176,7 @@ READ = [
     "/deprecated-features",
     "/deprecated-features/used",
     "/auth",
+    "/session/methods",
     "/auth/attempts/n1",
     "/auth/attempts/n1/source",
     "/auth/hash_password/secret",

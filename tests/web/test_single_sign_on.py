@@ -52,7 +52,7 @@ management.oauth_resource_servers.3.oauth_provider_url = {issuer}/portal
 def site(binary, tmp_path_factory):
     """A node below a path prefix, and the provider that it trusts."""
     if not (MODULES / "node_modules/oidc-provider").is_dir():
-        pytest.skip("oidc-provider is not installed; `./warren.sh check` installs it")
+        pytest.skip("oidc-provider is not installed; `./warren.sh test` installs it")
     directory = tmp_path_factory.mktemp("sso")
     authority, cluster, port = Authority(directory), Cluster(binary, directory, 1), free_port()
     [node], portal_key = cluster.nodes, Key("RS256", kid="portal")

@@ -116,7 +116,9 @@ pub(crate) fn document(table: &[Route]) -> Value {
 }
 
 fn operation(generator: &mut SchemaGenerator, route: &Route, method: &str, path: &str) -> Value {
-    let words = path.split(|c: char| !c.is_alphanumeric()).filter(|word| !["", "api"].contains(word));
+    // `/login` would otherwise get the same ID as `/api/login`.
+    let name = if path == "/login" { "/ui/login" } else { path };
+    let words = name.split(|c: char| !c.is_alphanumeric()).filter(|word| !["", "api"].contains(word));
     let tag = path.split('/').find(|segment| !["", "api", "warren"].contains(segment));
     let mut operation = Map::from_iter([
         ("operationId".into(), std::iter::once(method).chain(words).collect::<Vec<_>>().join("_").into()),
