@@ -77,7 +77,7 @@ impl Evaluator<'_> {
     fn select<'q>(&self, branches: &'q [Branch]) -> Result<&'q Query, Failure> {
         for Branch { variable, value, query } in branches {
             match self.variables.get(variable) {
-                Some(actual) if actual == value => return Ok(query),
+                Some(actual) if Some(actual) == value.as_deref() => return Ok(query),
                 Some(_) => {}
                 None => return Err(Failure::Undefined(format!("the variable {variable} is not set"))),
             }

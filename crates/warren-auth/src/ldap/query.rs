@@ -4,7 +4,7 @@ use fancy_regex::{Regex, RegexBuilder};
 use ldap3::Scope;
 
 use super::template::{Template, Variables};
-use super::term::Term;
+use super::term::Term::{self, Atom, Binary, List, Text, Tuple};
 
 /// Bounds the time that one match can take.
 const BACKTRACK_MAX: usize = 50_000;
@@ -46,7 +46,8 @@ pub(super) enum Kind {
 /// A branch of a `for` query. It applies if the variable has the value.
 pub(super) struct Branch {
     pub(super) variable: String,
-    pub(super) value: String,
+    /// `None` if the branch never applies.
+    pub(super) value: Option<String>,
     pub(super) query: Query,
 }
 
@@ -74,24 +75,24 @@ impl Query {
         };
         let all = |terms: &[Term]| terms.iter().map(Self::from_term).collect::<Result<_, _>>();
         let kind = match (name, arguments) {
-            ("constant", [Term::Atom(value)]) if value == "true" || value == "false" => {
+            ("constant", [Atom(value)]) if value == "true" || value == "false" => {
                 Kind::Constant(value == "true")
             }
-            ("exists", [Term::Text(dn)]) => Kind::Exists(Template(dn.clone())),
-            ("in_group", [Term::Text(group), rest @ ..]) if rest.len() <= 1 => {
+            ("exists", [Text(dn) | Binary(dn)]) => Kind::Exists(Template(dn.clone())),
+            ("in_group", [Text(group) | Binary(group), rest @ ..]) if rest.len() <= 1 => {
                 Kind::InGroup { group: Template(group.clone()), attribute: member_attribute(rest.first())? }
             }
-            ("in_group_nested", [Term::Text(group), rest @ ..]) if rest.len() <= 2 => Kind::InGroupNested {
-                group: Template(group.clone()),
-                attribute: member_attribute(rest.first())?,
-                scope: rest.get(1).map_or(Ok(Scope::Subtree), scope)?,
-            },
-            ("not", [query]) => Kind::Not(Box::new(Self::from_term(query)?)),
-            ("and", [Term::List(queries)]) => Kind::And(all(queries)?),
-            ("or", [Term::List(queries)]) => Kind::Or(all(queries)?),
-            ("for", [Term::List(branches)]) => {
-                Kind::For(branches.iter().map(branch).collect::<Result<_, _>>()?)
+            ("in_group_nested", [Text(group) | Binary(group), rest @ ..]) if rest.len() <= 2 => {
+                Kind::InGroupNested {
+                    group: Template(group.clone()),
+                    attribute: member_attribute(rest.first())?,
+                    scope: rest.get(1).map_or(Ok(Scope::Subtree), scope)?,
+                }
             }
+            ("not", [query]) => Kind::Not(Box::new(Self::from_term(query)?)),
+            ("and", [List(queries)]) => Kind::And(all(queries)?),
+            ("or", [List(queries)]) => Kind::Or(all(queries)?),
+            ("for", [List(branches)]) => Kind::For(branches.iter().map(branch).collect::<Result<_, _>>()?),
             ("equals", [left, right]) => Kind::Equals(value(left)?, value(right)?),
             ("match", [subject, regex]) => Kind::Match(value(subject)?, pattern(regex)?),
             _ => {
@@ -110,9 +111,9 @@ impl Query {
     /// Reads a list of `{Tag, Query}` pairs.
     pub(super) fn tags_from_term(term: &Term) -> Result<Vec<(String, Self)>, String> {
         let invalid = |found: &Term| format!("expected [{{Tag, Query}}, ...], found {found}");
-        let Term::List(pairs) = term else { return Err(invalid(term)) };
+        let List(pairs) = term else { return Err(invalid(term)) };
         let pair = |pair| match items(pair) {
-            [Term::Atom(tag) | Term::Text(tag), query] => Ok((tag.clone(), Self::from_term(query)?)),
+            [Atom(tag) | Text(tag) | Binary(tag), query] => Ok((tag.clone(), Self::from_term(query)?)),
             _ => Err(invalid(pair)),
         };
         pairs.iter().map(pair).collect()
@@ -120,17 +121,17 @@ impl Query {
 }
 
 fn items(term: &Term) -> &[Term] {
-    if let Term::Tuple(items) = term { items } else { &[] }
+    if let Tuple(items) = term { items } else { &[] }
 }
 
 fn operator(term: &Term) -> Option<(&str, &[Term])> {
-    if let [Term::Atom(name), arguments @ ..] = items(term) { Some((name, arguments)) } else { None }
+    if let [Atom(name), arguments @ ..] = items(term) { Some((name, arguments)) } else { None }
 }
 
 fn member_attribute(term: Option<&Term>) -> Result<String, String> {
     match term {
         None => Ok("member".into()),
-        Some(Term::Text(name)) => attribute_name(name),
+        Some(Text(name) | Binary(name)) => attribute_name(name),
         Some(other) => Err(format!("expected an attribute name in double quotes, found {other}")),
     }
 }
@@ -154,22 +155,52 @@ fn scope(term: &Term) -> Result<Scope, String> {
 }
 
 fn branch(term: &Term) -> Result<Branch, String> {
-    let [Term::Atom(variable), Term::Atom(value) | Term::Text(value), query] = items(term) else {
+    let [Atom(variable), value @ (Atom(_) | Text(_) | Binary(_)), query] = items(term) else {
         return Err(format!("expected {{Variable, Value, Query}} in a for query, found {term}"));
     };
     if !Variables::NAMES.contains(&variable.as_str()) {
         let names = Variables::NAMES.join(", ");
         return Err(format!("unknown variable {variable:?} in a for query; expected one of: {names}"));
     }
-    Ok(Branch { variable: variable.clone(), value: value.clone(), query: Query::from_term(query)? })
+    Ok(Branch {
+        variable: variable.clone(),
+        value: branch_value(variable, value).cloned(),
+        query: Query::from_term(query)?,
+    })
+}
+
+/// RabbitMQ compares terms, so a value of another type than the variable's never matches.
+fn branch_value<'a>(variable: &str, value: &'a Term) -> Option<&'a String> {
+    match (variable, value) {
+        ("resource" | "permission", Atom(value)) | ("user_dn", Text(value)) => Some(value),
+        ("resource" | "permission" | "user_dn", _) => None,
+        (_, Binary(value)) => Some(value),
+        _ => None,
+    }
+}
+
+/// Describes the branches of `for` queries that never apply.
+pub(super) fn unreachable_branches(term: &Term) -> Vec<String> {
+    let (List(children) | Tuple(children)) = term else { return Vec::new() };
+    let mut found: Vec<_> = children.iter().flat_map(unreachable_branches).collect();
+    if let Some(("for", [List(branches)])) = operator(term) {
+        for branch in branches {
+            if let [Atom(variable), value, _] = items(branch)
+                && branch_value(variable, value).is_none()
+            {
+                found.push(format!("{{{variable}, {value}, ...}}"));
+            }
+        }
+    }
+    found
 }
 
 fn value(term: &Term) -> Result<Value, String> {
     match (term, operator(term)) {
-        (Term::Text(text), _) | (_, Some(("string", [Term::Text(text)]))) => {
+        (Text(text) | Binary(text), _) | (_, Some(("string", [Text(text) | Binary(text)]))) => {
             Ok(Value::Text(Template(text.clone())))
         }
-        (_, Some(("attribute", [Term::Text(dn), Term::Text(attribute)]))) => {
+        (_, Some(("attribute", [Text(dn) | Binary(dn), Text(attribute) | Binary(attribute)]))) => {
             Ok(Value::Attribute { dn: Template(dn.clone()), attribute: attribute_name(attribute)? })
         }
         _ => Err(format!("expected a string, {{string, Text}} or {{attribute, DN, Name}}, found {term}")),

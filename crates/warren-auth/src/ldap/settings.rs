@@ -92,8 +92,13 @@ fn read_query<T>(
     has_group_base: bool,
     convert: fn(&Term) -> Result<T, String>,
 ) -> Option<T> {
-    let parsed = term::parse(&keys.take(key)?).and_then(|term| Ok((convert(&term)?, term.to_string())));
-    let (query, text) = parsed.map_err(|problem| keys.error(key, problem)).ok()?;
+    let parsed = term::parse(&keys.take(key)?).and_then(|term| Ok((convert(&term)?, term)));
+    let (query, term) = parsed.map_err(|problem| keys.error(key, problem)).ok()?;
+    for branch in query::unreachable_branches(&term) {
+        let advice = r#"write a name as <<"name">>, and a permission or resource type without quotes"#;
+        keys.warn(key, format!("the branch {branch} never applies; {advice}"));
+    }
+    let text = term.to_string();
     if !has_group_base && text.contains("{in_group_nested,") {
         keys.warn(key, "in_group_nested grants nothing until auth_ldap.group_lookup_base is set");
     }

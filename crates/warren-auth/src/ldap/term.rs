@@ -10,8 +10,10 @@ pub const DEPTH_MAX: usize = 64;
 pub enum Term {
     /// `name` or `'name'`.
     Atom(String),
-    /// `"text"` or `<<"text">>`.
+    /// `"text"`.
     Text(String),
+    /// `<<"text">>`.
+    Binary(String),
     /// `[a, b]`.
     List(Vec<Term>),
     /// `{a, b}`.
@@ -54,7 +56,7 @@ impl<'a> Parser<'a> {
             if (self.eat("/") && !self.eat("utf8")) || !self.eat(">>") {
                 return Err("expected `>>`".into());
             }
-            Ok(Term::Text(text))
+            Ok(Term::Binary(text))
         } else if self.rest.starts_with('"') {
             self.strings().map(Term::Text)
         } else if self.rest.starts_with(|first: char| first.is_ascii_lowercase()) {
@@ -163,6 +165,11 @@ impl fmt::Display for Term {
             Self::Atom(name) if needs_quotes(name) => write_quoted(f, name, '\''),
             Self::Atom(name) => f.write_str(name),
             Self::Text(text) => write_quoted(f, text, '"'),
+            Self::Binary(text) => {
+                f.write_str("<<")?;
+                write_quoted(f, text, '"')?;
+                f.write_str(">>")
+            }
             Self::List(items) => write_items(f, '[', items, ']'),
             Self::Tuple(items) => write_items(f, '{', items, '}'),
         }
@@ -206,7 +213,7 @@ mod tests {
         for (text, expected) in [
             ("{constant,true}.", "{constant, true}"),
             (" % why\n{'or', [ ]} . % done", "{'or', []}"),
-            (r#"[<<"é"/utf8>>, <<>>, "a" "%b", 'A b']"#, r#"["é", "", "a%b", 'A b']"#),
+            (r#"[<<"é"/utf8>>, <<>>, "a" "%b", 'A b']"#, r#"[<<"é">>, <<"">>, "a%b", 'A b']"#),
             (r#""\x41\x{42}\103\s\.\\\"\n""#, r#""ABC .\\\"\x0a""#),
         ] {
             assert_eq!(parse(text).unwrap().to_string(), expected, "{text}");

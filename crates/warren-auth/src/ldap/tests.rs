@@ -55,7 +55,7 @@ async fn a_failure_never_becomes_a_grant() {
         (r#"{'not', {equals, "a", {attribute, "error", "cn"}}}"#, "rejected"),
         (r#"{'not', {match, {attribute, "no", "cn"}, "a"}}"#, "undefined"),
         (r#"{'not', {for, [{permission, write, {constant, true}}]}}"#, "undefined"),
-        (r#"{'not', {for, [{routing_key, "k", {constant, false}}]}}"#, "undefined"),
+        (r#"{'not', {for, [{routing_key, <<"k">>, {constant, false}}]}}"#, "undefined"),
         (r#"{'or', [{exists, "down"}, {constant, true}]}"#, "unavailable"),
         (r#"{'or', [{exists, "error"}, {exists, "yes"}]}"#, "true"),
     ] {
@@ -85,6 +85,16 @@ async fn a_verdict_names_the_subquery_that_decided_it() {
     assert_eq!(evaluate(granted, "uid=ann").await, ("true", r#"{in_group, "yes"}"#.into()));
     let refused = r#"{'and', [{constant, true}, {in_group, "no"}]}"#;
     assert_eq!(evaluate(refused, "uid=ann").await, ("false", r#"{in_group, "no"}"#.into()));
+}
+
+#[tokio::test]
+async fn a_branch_with_a_string_for_a_name_never_applies_and_causes_a_warning() {
+    let query = r#"{for, [{name, "ann-q", {constant, true}}, {name, <<"ann-q">>, {constant, false}}]}"#;
+    assert_eq!(evaluate(query, "uid=ann").await.0, "false");
+    let mut keys = Keys::from_iter([("auth_ldap.servers.1", "localhost"), (RESOURCE_ACCESS, query)]);
+    assert!(LdapBackend::from_keys(&mut keys).is_some());
+    assert_eq!(keys.warnings.len(), 1);
+    assert!(keys.warnings[0].problem.starts_with(r#"the branch {name, "ann-q", ...} never applies"#));
 }
 
 #[test]
