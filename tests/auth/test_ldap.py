@@ -74,6 +74,12 @@ def may_declare(node, user, queue):
     return reply.name == "queue.declare-ok"
 
 
+def explain(node, user, *arguments):
+    path = node.directory / "password"
+    path.write_text(password(user))
+    return node.ask("explain-access", user, "--password-file", str(path), *arguments)
+
+
 def test_only_the_right_password_logs_in(node):
     """Statement 26."""
     assert log_in(node, "alice") == 200
@@ -179,6 +185,15 @@ def test_the_tag_queries_open_the_http_api(node):
     assert http(node, "GET", "/whoami", user=f"carol:{password('carol')}")[0] == 401
 
 
+@not_on_rabbitmq("uses Warren's command")
+def test_an_explanation_names_the_query_that_decided(node):
+    rule = f'auth_ldap.queries.vhost_access: {{in_group, "cn=vhost-${{vhost}},{GROUPS}"}}'
+    for user, expected, text in (("alice", 0, rule), ("bob", 1, f"{rule} is false")):
+        status, output = explain(node, user, "--vhost", "sales")
+        assert status == expected, output
+        assert text in output
+
+
 def test_connections_are_reused_and_replaced(node, proxy):
     assert log_in(node, "alice") == 200
     proxy.disconnect()
@@ -201,10 +216,9 @@ def test_connections_are_reused_and_replaced(node, proxy):
     ids=["empty", "not LDAP", "huge", "wrong operation", "not UTF-8"],
 )
 def test_a_malformed_response_refuses_the_login_without_a_panic(node, proxy, respond, reason):
-    start = node.log_path.stat().st_size
     proxy.faults[b"uid=dave"] = respond
     assert log_in(node, "dave") == 403
-    eventually(lambda: reason.encode() in node.log_path.read_bytes()[start:], "the reason is logged")
+    assert reason in explain(node, "dave")[1]
     assert b"panicked" not in node.log_path.read_bytes()
     assert log_in(node, "alice") == 200
 
@@ -214,9 +228,9 @@ def test_the_debug_log_contains_no_password(node):
     assert log_in(node, "erin") == 200
     assert log_in(node, "erin", "password-of-a-typo") == 403
     assert http(node, "GET", "/whoami", user=f"alice:{password('alice')}")[0] == 200
-    eventually(lambda: "invalidCredentials" in node.log_path.read_text(), "the refusal is logged")
+    refusal = f'name="uid=erin,{PEOPLE}" code=49'
+    eventually(lambda: refusal in node.log_path.read_text(), "the bind is logged")
     log = node.log_path.read_text()
-    assert "LDAP bind completed" in log
     assert "password-of-" not in log
     assert str(list(b"password-of-"))[1:-1] not in log
 
