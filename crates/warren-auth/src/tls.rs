@@ -19,6 +19,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "honor_ecc_order",
     "hostname_verification",
     "log_alert",
+    "log_level",
     "reuse_sessions",
     "secure_renegotiate",
 ];
@@ -36,6 +37,9 @@ impl ClientTls {
         WITHOUT_EFFECT.iter().for_each(|name| drop(keys.take(&key(name))));
         if keys.take(&key("crl_check")).is_some_and(|check| check != "false") {
             keys.error(&key("crl_check"), "Warren does not check certificate revocation lists");
+        }
+        if !keys.take_list(&key("ciphers")).is_empty() {
+            keys.warn(&key("ciphers"), "has no effect; Warren offers only AES-GCM and ChaCha20-Poly1305");
         }
         let [cacertfile, certfile, keyfile, password] =
             ["cacertfile", "certfile", "keyfile", "password"].map(|name| keys.take(&key(name)));
