@@ -249,6 +249,28 @@ def test_the_server_reads_numbers_as_the_values_give_them(render, binary, tmp_pa
     assert [read[key] for key in config] == ["0.45", 2**33, 0, "text"]
 
 
+def test_the_authentication_backends_get_their_keys_and_their_secret(render, binary, tmp_path):
+    (tmp_path / "password").write_text("hunter2\n")
+    keys = (
+        "auth_backends.1 = ldap\nauth_ldap.servers.1 = localhost\nauth_ldap.other_bind.user_dn = cn=warren\n"
+        f"auth_ldap.other_bind.password = $(<{tmp_path}/password)\n"
+    )
+    values = {"auth": {"backendSecret": "directory"}, "config": {"auth_config": keys}}
+    jsonschema.validate(values, json.loads((CHART / "values.schema.json").read_text()))
+    objects = render(values)
+    validate(objects)
+    pod = named(objects)["StatefulSet/warren"]["spec"]["template"]["spec"]
+    volume = {"name": "warren-auth", "secret": {"secretName": "directory", "defaultMode": 0o440}}
+    assert volume in pod["volumes"]
+    mount = {"name": "warren-auth", "mountPath": "/run/secrets/warren-auth", "readOnly": True}
+    assert mount in pod["containers"][0]["volumeMounts"]
+    file = tmp_path / "warren.toml"
+    file.write_text(named(objects)["ConfigMap/warren-config"]["data"]["warren.toml"])
+    command = [binary, "server", "--check-config", "--config", file, "--cluster-secret", "0123456789abcdef"]
+    printed = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    assert 'auth_backends.1 = "ldap"' in printed and "hunter2" not in printed
+
+
 @pytest.mark.parametrize("rbac", [True, False])
 def test_another_replica_count_restarts_no_pod(render, rbac):
     one, five = (pod_of(render({"replicaCount": count, "rbac": {"create": rbac}})) for count in (1, 5))

@@ -31,6 +31,9 @@ auth:
   clusterSecret: ""
   # An existing Secret with the keys username, password and cluster-secret. Replaces the three values above.
   existingSecret: ""
+  # An existing Secret with the passwords, keys and CA certificates of the authentication backends. It is mounted at
+  # /run/secrets/warren-auth, for use in config.auth_config. Restart the pods after a change.
+  backendSecret: ""
   tls:
     # Enables AMQPS on port 5671 and HTTPS on port 15671.
     enabled: false
@@ -47,6 +50,17 @@ config:
   # stream_listen: "0.0.0.0:5552"
   # stream_advertised_host: mq.example.com
   # stream_advertised_port: 5552
+  # Authentication backends. The administrator above can log in only if the chain has `internal`.
+  # auth_config: |
+  #   auth_backends.1 = ldap
+  #   auth_backends.2 = internal
+  #   auth_ldap.servers.1 = ldap.example.com
+  #   auth_ldap.use_starttls = true
+  #   auth_ldap.ssl_options.cacertfile = /run/secrets/warren-auth/ca.crt
+  #   auth_ldap.dn_lookup_attribute = uid
+  #   auth_ldap.dn_lookup_base = ou=people,dc=example,dc=com
+  #   auth_ldap.dn_lookup_bind.user_dn = cn=warren,dc=example,dc=com
+  #   auth_ldap.dn_lookup_bind.password = $(</run/secrets/warren-auth/ldap-password)
 
 # Definitions in RabbitMQ's JSON format, imported at startup.
 loadDefinition:

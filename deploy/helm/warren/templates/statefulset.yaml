@@ -164,6 +164,11 @@ spec:
               mountPath: /run/secrets/warren-tls
               readOnly: true
             {{- end }}
+            {{- if .Values.auth.backendSecret }}
+            - name: warren-auth
+              mountPath: /run/secrets/warren-auth
+              readOnly: true
+            {{- end }}
             {{- if .Values.loadDefinition.enabled }}
             - name: definitions
               mountPath: /run/secrets/warren-definitions
@@ -198,6 +203,12 @@ spec:
         - name: tls
           secret:
             secretName: {{ required "auth.tls.existingSecret: the name of a Secret of type kubernetes.io/tls" .Values.auth.tls.existingSecret }}
+            defaultMode: 0440
+        {{- end }}
+        {{- with .Values.auth.backendSecret }}
+        - name: warren-auth
+          secret:
+            secretName: {{ . }}
             defaultMode: 0440
         {{- end }}
         {{- if .Values.loadDefinition.enabled }}
