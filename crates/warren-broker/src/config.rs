@@ -8,7 +8,6 @@ use warren_proto::catalogue::AccessPatterns;
 use warren_rpc::tls::{Credentials, Encryption};
 use warren_types::DeduplicationScope;
 
-use crate::events::EventExchange;
 use crate::limits::links::LinkLimits;
 
 /// The cluster name that is used if none was configured when the cluster was formed.
@@ -135,6 +134,24 @@ pub struct Mechanisms {
 impl Mechanisms {
     /// All mechanisms that Warren supports.
     pub const ALL: Self = Self { plain: true, amqplain: true, external: true, anonymous: true };
+}
+
+/// The settings of the event exchange.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EventExchange {
+    /// The virtual host that contains the exchange.
+    pub vhost: String,
+    /// The format of the messages.
+    pub protocol: EventProtocol,
+}
+
+/// The format of event messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventProtocol {
+    /// AMQP 0-9-1, with the event's details in headers.
+    Amqp091,
+    /// AMQP 1.0, with the event's details in message annotations.
+    Amqp10,
 }
 
 /// Which publishers a resource alarm blocks.

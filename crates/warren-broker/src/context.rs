@@ -19,7 +19,7 @@ use crate::client::claims::Claims;
 use crate::client::consuming::stream_readers::StreamReaders;
 use crate::client::registry::{ClientEvent, Clients};
 use crate::config::{BrokerConfig, DEFAULT_CLUSTER_NAME};
-use crate::events::Events;
+use crate::events::state::Events;
 use crate::limits::alarms::Alarms;
 use crate::limits::publish_memory::PublishMemory;
 use crate::link_reports::LinkReports;

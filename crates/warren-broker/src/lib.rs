@@ -26,9 +26,8 @@ mod streams;
 pub use access::Principal;
 pub use client::Client;
 pub use client::streams::StreamClient;
-pub use config::{AlarmScope, BrokerConfig, Mechanisms, MemoryWatermark};
+pub use config::{AlarmScope, BrokerConfig, EventExchange, EventProtocol, Mechanisms, MemoryWatermark};
 pub use context::Broker;
-pub use events::{EventExchange, EventProtocol};
 pub use limits::alarms::AlarmSet;
 
 pub use limits::links::{FileRule, HostRule, LinkLimits};

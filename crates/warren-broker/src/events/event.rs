@@ -7,7 +7,8 @@ use warren_message::amqp10::{Published, Value, descriptor, from_field, from_tabl
 use warren_types::table::{self, FieldArray, ShortString};
 use warren_types::{AMQPValue, FieldTable, Message, ShortStr, UnixMillis};
 
-use super::{EventProtocol, redact};
+use super::redact;
+use crate::config::EventProtocol;
 
 /// RabbitMQ's user name for the broker's own actions.
 pub(super) const INTERNAL_USER: &str = "rmq-internal";

@@ -9,7 +9,7 @@ use warren_catalogue::{Catalogue, EVENT_EXCHANGE, check_exchange_name, event_exc
 use warren_proto::catalogue::Command;
 use warren_types::AmqpError;
 
-use super::EventExchange;
+use crate::config::EventExchange;
 use crate::context::Broker;
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -12,65 +12,23 @@ mod event;
 mod exchange;
 mod observer;
 mod redact;
+mod sender;
+pub(crate) mod state;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use serde_json::{Map, Value};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use warren_catalogue::EVENT_EXCHANGE;
 use warren_catalogue::routing::{RouteInput, RouteSet};
 use warren_message::Properties;
 use warren_types::{Condition, Conditions};
 
-use self::backlog::Backlogs;
 use self::event::Event;
 use crate::client::publishing::router::hashed_property;
 use crate::clock;
 use crate::context::Broker;
 use crate::random::random_u64;
-
-/// The settings of the event exchange.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EventExchange {
-    /// The virtual host that contains the exchange.
-    pub vhost: String,
-    /// The format of the messages.
-    pub protocol: EventProtocol,
-}
-
-/// The format of event messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EventProtocol {
-    /// AMQP 0-9-1, with the event's details in headers.
-    Amqp091,
-    /// AMQP 1.0, with the event's details in message annotations.
-    Amqp10,
-}
-
-/// A node's state for the event exchange.
-pub(crate) struct Events {
-    /// The current settings, or `None` while the exchange is disabled.
-    settings: watch::Sender<Option<Arc<EventExchange>>>,
-    backlogs: Backlogs,
-    /// Whether this node has finished its first attempt to declare the exchange.
-    has_started: AtomicBool,
-}
-
-impl Events {
-    pub(crate) fn new(settings: Option<EventExchange>) -> Self {
-        Self {
-            settings: watch::Sender::new(settings.map(Arc::new)),
-            backlogs: Backlogs::default(),
-            has_started: AtomicBool::new(false),
-        }
-    }
-
-    pub(crate) fn settings(&self) -> Option<Arc<EventExchange>> {
-        self.settings.borrow().clone()
-    }
-}
 
 /// Starts observing this node's changes to the catalogue, and declares the exchange if it is enabled.
 pub(crate) fn start(broker: &Arc<Broker>, running: &CancellationToken) {
