@@ -56,6 +56,8 @@ pub(in crate::rabbitmq) fn set_term(
                 writer.link(&format!("{path}.{number}"), link);
             }
         }
+        // An empty chain admits nobody, so it must not become the default chain.
+        ("auth_backends", _) => writer.set(&path, text(term), term),
         ("cached_backend", _) => writer.link(&path, term),
         ("key_config", _) if prefix == "auth_oauth2." => writer.key_config(term),
         _ if name.starts_with("queries.") && !is_encrypted(term) => writer.set(&path, term.to_string(), term),

@@ -114,6 +114,17 @@ fn a_query_may_span_lines_in_rabbitmq_conf() {
 }
 
 #[test]
+fn tls_options_that_cannot_grant_access_are_accepted() {
+    let options = "auth_ldap.use_ssl = true\nauth_ldap.ssl_options.verify = verify_none\n\
+        auth_ldap.ssl_options.fail_if_no_peer_cert = false\nauth_ldap.ssl_options.ciphers.1 = AES256-SHA";
+    let image = Image::new(&[("rabbitmq.conf", &format!("{LDAP_THEN_INTERNAL}{options}"))]);
+    assert_eq!(chain(&image), ["ldap", "internal"]);
+    assert!(
+        image.load().warnings[0].contains("rabbitmq.conf:7: auth_ldap.ssl_options.ciphers: has no effect")
+    );
+}
+
+#[test]
 fn an_invalid_key_is_reported_with_its_file_and_line() {
     let ldap = |terms| format!("[{{rabbitmq_auth_backend_ldap,\n[{terms}]}}].");
     let oauth2 = |options| {
