@@ -56,7 +56,7 @@ pub(super) const RESOURCES: &[Setting] = &[
         "event_exchange_vhost",
         "NAME",
         None,
-        "Virtual host of the event exchange; default_vhost if unset",
+        "Virtual host of the event exchange [default: default_vhost]",
     ),
     scalar(
         "event_exchange_protocol",
