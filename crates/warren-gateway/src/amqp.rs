@@ -17,6 +17,7 @@ use warren_rpc::network::Wire;
 use warren_types::AMQPValue;
 
 use crate::amqp_port::AmqpPort;
+use crate::config::login_frame_max;
 use crate::config::{Amqp10Config, CertificateNameSource, GatewayConfig};
 use crate::driver;
 use crate::socket::Socket;
@@ -64,6 +65,7 @@ impl Settings {
         // A connection may always hold one message of the largest size.
         let machine = ConnectionConfig {
             max_held_bytes: machine.max_held_bytes.max(broker.max_message_size_bytes),
+            initial_frame_max: login_frame_max(machine.initial_frame_max, broker),
             ..machine
         };
         Self {
@@ -112,6 +114,7 @@ impl Settings {
             links_max: self.amqp10.links_max,
             message_max_bytes: config.max_message_size,
             incomplete_max_bytes: config.max_held_bytes,
+            handshake_frame_max_bytes: config.initial_frame_max,
             handshake_timeout: self.handshake_timeout,
         }
     }

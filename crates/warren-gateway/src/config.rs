@@ -195,3 +195,13 @@ impl Default for GatewayConfig {
         }
     }
 }
+
+/// Returns the maximum frame size before a login. An external backend may take a token as the password, and a token
+/// that lists a user's groups can be far larger than the usual limit.
+pub(crate) fn login_frame_max(usual: u32, broker: &warren_broker::BrokerConfig) -> u32 {
+    const TOKEN_FRAME_MAX_BYTES: u32 = 64 << 10;
+    match broker.auth.is_internal_only(warren_broker::auth::Chain::Messaging) {
+        true => usual,
+        false => usual.max(TOKEN_FRAME_MAX_BYTES),
+    }
+}

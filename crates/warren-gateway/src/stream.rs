@@ -13,6 +13,7 @@ use warren_types::connection::Step;
 use warren_types::stream::{StreamCommand, StreamEvent};
 use warren_types::{AMQPValue, DeliveryRef};
 
+use crate::config::login_frame_max;
 use crate::config::{CertificateNameSource, GatewayConfig};
 use crate::driver::{self, Buffers, Now, Session, SharedOutput};
 use crate::socket::Socket;
@@ -44,7 +45,7 @@ impl Settings {
         Self {
             machine: warren_stream::Settings {
                 frame_max: stream.frame_max,
-                initial_frame_max: stream.initial_frame_max,
+                initial_frame_max: login_frame_max(stream.initial_frame_max, broker),
                 heartbeat_s: stream.heartbeat_s,
                 max_unconfirmed: stream.max_unconfirmed,
                 max_super_stream_partitions: stream.max_super_stream_partitions,

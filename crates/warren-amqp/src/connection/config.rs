@@ -14,6 +14,8 @@ pub struct ConnectionConfig {
     pub channel_max: u16,
     /// The maximum frame size in bytes, including overhead; 0 is unlimited. Default 131072.
     pub frame_max: u32,
+    /// The maximum frame size before one has been negotiated. Default 8192.
+    pub initial_frame_max: u32,
     /// Heartbeat interval proposed to clients, in seconds. Default 60.
     pub heartbeat_s: u16,
     /// The maximum message body size in bytes. Default 16 MiB.
@@ -51,6 +53,7 @@ impl Default for ConnectionConfig {
             server_properties: server_properties(RABBITMQ_VERSION, env!("CARGO_PKG_VERSION"), "warren"),
             channel_max: 2047,
             frame_max: 131_072,
+            initial_frame_max: crate::frame::INITIAL_FRAME_MAX,
             heartbeat_s: 60,
             max_message_size: 16 * 1024 * 1024,
             consumers_per_channel: None,

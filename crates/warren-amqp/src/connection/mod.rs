@@ -27,7 +27,7 @@ use waiting_channels::WaitingChannels;
 use crate::action::{Action, Mechanism};
 use crate::channel::{Channel, Context, SentDelivery};
 use crate::error::{Fault, MethodId};
-use crate::frame::{self, Frame, INITIAL_FRAME_MAX, method_id, next_frame};
+use crate::frame::{self, Frame, method_id, next_frame};
 use warren_types::request::Settlement;
 
 /// Maximum number of deliveries that one [`Action::Settle`] collects from several frames.
@@ -210,9 +210,9 @@ impl Connection {
     #[must_use]
     pub fn new(config: Arc<ConnectionConfig>) -> Self {
         Self {
+            limits: Limits { channel_max: 0, frame_max: config.initial_frame_max, heartbeat_s: 0 },
             config,
             phase: Phase::AwaitingHeader,
-            limits: Limits { channel_max: 0, frame_max: INITIAL_FRAME_MAX, heartbeat_s: 0 },
             heartbeat: Heartbeat::new(0),
             user: String::new(),
             vhost: String::new(),

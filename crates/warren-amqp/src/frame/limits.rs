@@ -9,7 +9,7 @@ pub const FRAME_OVERHEAD: u32 = 8;
 /// The smallest `frame_max` that may be negotiated (0-9-1's frame-min-size). RabbitMQ requires 8192 since
 /// 4.1, which rejects clients that request 4096, such as amqplib before 0.10.6.
 pub const FRAME_MIN: u32 = 4096;
-/// The `frame_max` in force until one is negotiated.
+/// The default for the `frame_max` that is in force until one is negotiated.
 pub const INITIAL_FRAME_MAX: u32 = 8192;
 /// The maximum body size that a content header may announce, regardless of the configuration: 512 MiB.
 pub const BODY_MAX: u64 = warren_types::BODY_MAX_BYTES as u64;

@@ -12,8 +12,6 @@ use crate::Symbol;
 use crate::frame::{self, AMQP_HEADER, MIN_MAX_FRAME_SIZE, SASL_HEADER};
 use crate::performative::{Open, Performative, SaslChallenge, SaslMechanisms, SaslOutcome};
 
-/// The maximum frame size before the connection is open.
-const HANDSHAKE_FRAME_MAX_BYTES: u32 = 8192;
 /// The shortest idle timeout that a client may ask for.
 const IDLE_TIMEOUT_MIN_MS: u32 = 1000;
 const SASL_OK: u8 = 0;
@@ -50,7 +48,7 @@ impl Machine {
         let before = input.len();
         let next = match stage {
             Handshake::SaslHeader | Handshake::AmqpHeader => Ok(self.on_header(stage, input, out)),
-            stage => match frame::decode(input, HANDSHAKE_FRAME_MAX_BYTES) {
+            stage => match frame::decode(input, self.context.settings.handshake_frame_max_bytes) {
                 Ok(frame) => match frame.and_then(|frame| frame.performative) {
                     Some(performative) => self.on_handshake_frame(&stage, performative, out),
                     None => Ok(stage),

@@ -76,6 +76,8 @@ pub struct Settings {
     pub message_max_bytes: u64,
     /// The maximum total size of incomplete messages in bytes.
     pub incomplete_max_bytes: u64,
+    /// The maximum frame size before the connection is open.
+    pub handshake_frame_max_bytes: u32,
     /// The time within which the client must open the connection.
     pub handshake_timeout: Duration,
 }
@@ -94,6 +96,7 @@ impl Default for Settings {
             links_max: 256,
             message_max_bytes: 16 << 20,
             incomplete_max_bytes: 256 << 20,
+            handshake_frame_max_bytes: 8192,
             handshake_timeout: Duration::from_secs(10),
         }
     }
