@@ -1,8 +1,8 @@
 """The HTTP backend in a chain, and behind the cache.
 
 "Statement N" in a docstring is a testable statement of the authentication reference. With
-`RABBITMQ_HTTP_AUTH=AMQP,HTTP,SERVICE`, a list of ports, they run against RabbitMQ 4.3 on this host instead. It needs
-`PLAIN` or `CACHED` as its configuration, and `AuthServer.settings` for the port SERVICE.
+`RABBITMQ_HTTP_AUTH=AMQP,HTTP,SERVICE`, a list of ports, they run against RabbitMQ 4.3 on this host instead.
+It needs `PLAIN` or `CACHED` as its configuration, and `AuthServer.settings` for the port SERVICE.
 """
 
 import contextlib
@@ -298,6 +298,56 @@ def test_stream_clients_are_checked_for_requests_and_stored_offsets(node):
         with pytest.raises(stream.Refused) as refused:
             request(denied)
         assert refused.value.code == code
+
+
+@warren_only
+def test_an_idle_stream_publisher_and_link_do_not_depend_on_the_backend(node):
+    verdict = ["allow"]
+    user = node.service.add_user(unique(), check=lambda *_: verdict[0])
+    client = stream.Connection(("127.0.0.1", node.stream_port)).login(user=user, password="secret")
+    publisher = client.publisher(name := client.create(unique()), "p")
+    sender = amqp10.Connection(node.address).login(user, "secret").session().sender(f"/queues/{name}")
+    channel = connect(node, user)
+    channel.publish_confirmed(1, "", name, b"")
+    verdict[0] = 503
+    # Other grants lapse after 5 s without use.
+    time.sleep(5.1)
+    channel.publish(1, "", name)
+    assert "returned an error" in refusal(channel)
+    publisher.store(b"a")
+    sender.store(message(b"b"))
+
+
+@warren_only
+def test_acks_behind_a_hung_check_are_not_lost_when_the_connection_ends(node):
+    user = node.service.add_user(unique(), check=lambda path, _: HANG if path == "topic" else "allow")
+    owner = connect(node, "guest", "guest")
+    owner.declare(1, queue := unique(), durable=True)
+    owner.publish_confirmed(1, "", queue, b"a")
+    client = connect(node, user)
+    tag = client.get(1, queue).delivery_tag
+    ack = amqp.frame(amqp.FRAME_METHOD, 1, amqp.encode_method("basic.ack", delivery_tag=tag))
+    client.send_bytes(b"".join(client.publish_bytes(1, "amq.topic", f"{key}") for key in range(400)) + ack)
+    eventually(lambda: len(node.service.calls(user, "topic")) > 1, "several checks hang at once")
+    client.abort()
+    eventually(lambda: owner.ready(1, queue) == 1, "the refused publish discards the ack, and requeues")
+
+
+@warren_only
+def test_a_client_whose_will_cannot_be_checked_is_refused(node):
+    address, topic = ("127.0.0.1", node.mqtt_port), unique()
+    user = node.service.add_user(unique(), check=lambda path, _: 503 if path == "topic" else "allow")
+    connack = mqtt.Client(address, 5, unique()).connect(user=user, password="secret", will=(topic, "gone"))
+    assert connack.reason == 0x88
+
+
+@warren_only
+def test_a_token_as_the_user_name_is_not_logged(binary, tmp_path):
+    """It has its own node, because a node logs only the first few refusals from an address."""
+    with warren(binary, tmp_path, "") as node:
+        assert not logs_in(node, "eyJhbGciOiJub25lIn0.e30.c2lnbmF0dXJl", "x")
+        eventually(lambda: "(a token)" in node.log_path.read_text(), "the refusal is logged")
+        assert "c2lnbmF0dXJl" not in node.log_path.read_text()
 
 
 @warren_only

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 from kit import amqp10, mqtt, stomp, stream
+from kit.amqp10_codec import message
 from kit.stream_codec import Code
 from kit.tokens import FULL_ACCESS, Key
 from kit.wait import eventually
@@ -141,8 +142,11 @@ def test_amqp10_refused_renewal_closes_the_connection(node, token, change):
 def test_amqp10_renewal_ends_a_session_that_lost_a_permission(node, token):
     session = connect_amqp10(node, token())
     publishing = session.connection.session()
-    publishing.sender("/exchanges/amq.direct")
+    sender = publishing.sender("/exchanges/amq.direct")
     renew_amqp10(session, token(*NO_WRITE))
+    if not RABBITMQ:
+        # Warren checks a sender again at its next message.
+        sender.send(message(b""))
     assert publishing.ended().condition == "amqp:unauthorized-access"
     session.connection.abort()
 

@@ -1,7 +1,8 @@
 //! The HTTP backend, which sends every login and permission check to a web service.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -9,16 +10,20 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
+use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
+use tokio::sync::Semaphore;
 
 use crate::backend::{Account, Backend, Login, Origin, RemoteRules, Rules};
 use crate::check::{Check, Decision, Refusal, Target};
-use crate::fetch::HttpClient;
+use crate::fetch::{FetchError, HttpClient};
 use crate::keys::Keys;
 use crate::tls::ClientTls;
 
 /// RabbitMQ waits for 15 s. By then a client's handshake has timed out, and the next backend could not help it.
 const DEFAULT_TIMEOUT_MS: u64 = 5000;
+/// Maximum number of requests in flight about one user name, which is a quarter of the client's limit.
+const USER_REQUESTS_MAX: usize = 128;
 /// Maximum length of a reason from the service, in characters. A reply text has room for 255 bytes.
 const REASON_MAX_CHARS: usize = 200;
 
@@ -35,6 +40,9 @@ struct Service {
     resource: Endpoint,
     topic: Endpoint,
     discloses_reasons: bool,
+    timeout: Duration,
+    /// Limits the requests about one user name, so that its slow requests leave room for other users.
+    shares: Mutex<HashMap<String, Weak<Semaphore>>>,
 }
 
 /// One of the service's four URLs.
@@ -79,6 +87,8 @@ impl HttpBackend {
             resource: resource?,
             topic: topic?,
             discloses_reasons,
+            timeout,
+            shares: Mutex::default(),
         })))
     }
 }
@@ -93,7 +103,7 @@ impl Backend for HttpBackend {
         ];
         let mut parameters = vec![("username", user.as_bytes())];
         parameters.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value?))));
-        match self.0.call(&self.0.user, &parameters).await? {
+        match self.0.call(&self.0.user, user, &parameters).await? {
             Verdict::Allow { tags } => {
                 let rules = UserRules { service: Arc::clone(&self.0), user: user.to_owned() };
                 let rules = Rules::Remote(Arc::new(rules));
@@ -147,7 +157,7 @@ impl RemoteRules for UserRules {
             }
         };
         let parameters = parameters.into_iter().map(|(name, value)| (name, value.as_bytes())).collect();
-        match service.call(endpoint, &parameters).await? {
+        match service.call(endpoint, user, &parameters).await? {
             Verdict::Allow { tags } if tags.is_empty() => {
                 Ok(Cow::Owned(format!("{} responded with allow", endpoint.key)))
             }
@@ -161,7 +171,24 @@ impl RemoteRules for UserRules {
 }
 
 impl Service {
-    async fn call(&self, endpoint: &Endpoint, parameters: &Parameters<'_>) -> Result<Verdict, Refusal> {
+    fn share(&self, user: &str) -> Arc<Semaphore> {
+        let mut shares = self.shares.lock();
+        shares.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
+            if shares.len() == shares.capacity() {
+                shares.retain(|_, share| share.strong_count() > 0);
+            }
+            let share = Arc::new(Semaphore::new(USER_REQUESTS_MAX));
+            shares.insert(user.to_owned(), Arc::downgrade(&share));
+            share
+        })
+    }
+
+    async fn call(
+        &self,
+        endpoint: &Endpoint,
+        user: &str,
+        parameters: &Parameters<'_>,
+    ) -> Result<Verdict, Refusal> {
         let encode = |(name, value): &(&str, &[u8])| {
             format!("{name}={}", form_urlencoded::byte_serialize(value).collect::<String>())
         };
@@ -178,7 +205,13 @@ impl Service {
             request.uri(format!("{}{separator}{form}", endpoint.url)).body(Bytes::new())
         };
         let request = request.map_err(|_| endpoint.fault("the URL is too long; use http_method = post"))?;
-        let response = self.client.send(request).await.map_err(|error| endpoint.fault(error))?;
+        let share = self.share(user);
+        let response = tokio::time::timeout(self.timeout, async {
+            let _permit = share.acquire().await;
+            self.client.send(request).await
+        });
+        let response = response.await.unwrap_or(Err(FetchError::Timeout(self.timeout)));
+        let response = response.map_err(|error| endpoint.fault(error))?;
         if ![StatusCode::OK, StatusCode::CREATED].contains(&response.status) {
             return Err(endpoint.fault(format!("status {}", response.status.as_u16())));
         }

@@ -113,12 +113,16 @@ impl Audit {
                 return;
             }
         }
-        let (reason, request) = (reason.to_string(), truncate(request));
+        let user = loggable_name(requester.user);
+        let (mut reason, request) = (reason.to_string(), truncate(request));
+        if user != requester.user {
+            reason = reason.replace(requester.user, user);
+        }
         info!(
             target: "warren::audit",
             protocol = requester.protocol.as_str(),
             from = requester.address().map(tracing::field::display),
-            user = truncate(requester.user),
+            user = truncate(user),
             connection = requester.connection,
             request,
             code,
@@ -157,6 +161,11 @@ impl Audit {
     pub fn reset_attempts(&self) {
         *self.0.attempts.lock() = Attempts::default();
     }
+}
+
+/// Hides a token that a client has sent as its user name.
+pub(crate) fn loggable_name(user: &str) -> &str {
+    if user.starts_with("eyJ") && user.contains('.') { "(a token)" } else { user }
 }
 
 fn truncate(text: &str) -> &str {

@@ -7,7 +7,7 @@ use warren_auth::{
 };
 use warren_catalogue::Catalogue;
 
-use super::principal::check_internal;
+use super::checks::check_internal;
 use crate::context::Broker;
 
 /// The decisions about a login and some checks.

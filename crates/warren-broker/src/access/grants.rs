@@ -27,9 +27,16 @@ pub(super) enum Lookup {
 }
 
 struct Grant {
-    used_at: Instant,
+    /// `None` for a grant that is kept even while it is not used.
+    used_at: Option<Instant>,
     /// `None` while a confirmation is in flight.
     confirmed_at: Option<Instant>,
+}
+
+impl Grant {
+    fn is_live(&self, now: Instant) -> bool {
+        self.used_at.is_none_or(|at| now.duration_since(at) < IDLE_MAX)
+    }
 }
 
 pub(super) struct Grants {
@@ -56,10 +63,10 @@ impl Grants {
 
     pub(super) fn lookup(&mut self, check: &Check<'_>, now: Instant) -> Lookup {
         let grant = self.grants.get_mut(&check.to_static());
-        let Some(grant) = grant.filter(|grant| now.duration_since(grant.used_at) < IDLE_MAX) else {
+        let Some(grant) = grant.filter(|grant| grant.is_live(now)) else {
             return Lookup::Missing;
         };
-        grant.used_at = now;
+        grant.used_at = grant.used_at.and(Some(now));
         match grant.confirmed_at.take_if(|at| now.duration_since(*at) >= RECONFIRM_AFTER) {
             Some(_) => Lookup::Reconfirm,
             None => Lookup::Granted,
@@ -68,12 +75,22 @@ impl Grants {
 
     pub(super) fn insert(&mut self, check: &Check<'_>, now: Instant) {
         if now.duration_since(self.pruned_at) >= IDLE_MAX {
-            self.grants.retain(|_, grant| now.duration_since(grant.used_at) < IDLE_MAX);
+            self.grants.retain(|_, grant| grant.is_live(now));
             self.pruned_at = now;
         }
         // When the table is full, the grants that are in it stay, since they are in use.
         if self.grants.len() < GRANTS_MAX {
-            self.grants.insert(check.to_static(), Grant { used_at: now, confirmed_at: Some(now) });
+            let grant = self
+                .grants
+                .entry(check.to_static())
+                .or_insert(Grant { used_at: Some(now), confirmed_at: None });
+            *grant = Grant { used_at: grant.used_at.and(Some(now)), confirmed_at: Some(now) };
+        }
+    }
+
+    pub(super) fn keep(&mut self, check: &Check<'_>) {
+        if let Some(grant) = self.grants.get_mut(&check.to_static()) {
+            grant.used_at = None;
         }
     }
 
@@ -110,6 +127,16 @@ mod tests {
         grants.confirm(&check, at(14));
         let lookups = [18, 20, 25].map(|seconds| grants.lookup(&check, at(seconds)));
         assert_eq!(lookups, [Lookup::Granted, Lookup::Reconfirm, Lookup::Missing]);
+    }
+
+    #[test]
+    fn a_kept_grant_does_not_lapse() {
+        let (now, check) = (Instant::now(), Check::vhost("/"));
+        let mut grants = Grants::new(now);
+        grants.insert(&check, now);
+        grants.keep(&check);
+        grants.insert(&check, now);
+        assert_eq!(grants.lookup(&check, now + 100 * IDLE_MAX), Lookup::Reconfirm);
     }
 
     #[test]

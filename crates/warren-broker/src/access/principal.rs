@@ -5,13 +5,20 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use warren_auth::{Check, Identity, Login, Member, Origin, Permission, Refusal, ResourceKind, Rules, Target};
-use warren_catalogue::{Access, Catalogue, ExchangeKind, Resource};
+use warren_auth::{Check, Identity, Login, Member, Origin, Refusal, Rules, Target};
+use warren_catalogue::Catalogue;
 use warren_types::{AmqpError, ReplyCode};
 
+use super::checks::check_internal;
 use super::grants::{Grants, Lookup};
 use crate::context::Broker;
+
+/// Maximum number of concurrent requests to a backend about one connection's messages, and as many in the background.
+pub(super) const REQUESTS_MAX: usize = 16;
+/// The part of an error's text that reports a backend's failure, as in RabbitMQ.
+const FAULT_TEXT: &str = " returned an error: ";
 
 /// A user who has logged in. Clones share a renewed token.
 #[derive(Clone)]
@@ -37,6 +44,8 @@ struct External {
     origin: Origin,
     has_remote_rules: bool,
     grants: Mutex<Grants>,
+    /// Limits the confirmations that run in the background.
+    confirmations: Arc<Semaphore>,
 }
 
 impl fmt::Debug for Principal {
@@ -58,6 +67,7 @@ impl Principal {
             identity: RwLock::new(Arc::new(identity)),
             origin: origin.clone(),
             grants: Mutex::new(Grants::new(Instant::now())),
+            confirmations: Arc::new(Semaphore::new(REQUESTS_MAX)),
         };
         Self { name, source: Source::External(Arc::new(external)) }
     }
@@ -216,8 +226,11 @@ impl Principal {
         };
         let lookup = external.grants.lock().lookup(check, Instant::now());
         if lookup == Lookup::Reconfirm {
-            let (external, check) = (Arc::clone(external), check.to_static());
+            let permit = Arc::clone(&external.confirmations).acquire_owned();
+            let (external, check) = (Arc::downgrade(external), check.to_static());
             tokio::spawn(async move {
+                let _permit = permit.await;
+                let Some(external) = external.upgrade() else { return };
                 match external.ask(&check).await {
                     // As in RabbitMQ, an outage of the backend does not interrupt a running publisher.
                     Ok(()) | Err((_, Refusal::Fault(_))) => {
@@ -230,6 +243,11 @@ impl Principal {
         lookup != Lookup::Missing
     }
 
+    /// Keeps a grant even while it is not used.
+    pub(crate) fn keep_grant(&self, check: &Check<'_>) {
+        self.external().iter().for_each(|external| external.grants.lock().keep(check));
+    }
+
     /// Replaces the user's token. Other users have no expiring secret, so theirs is not verified, as in RabbitMQ.
     ///
     /// # Errors
@@ -237,7 +255,7 @@ impl Principal {
     pub(crate) async fn renew(&self, broker: &Broker, secret: &[u8], vhost: &str) -> Result<(), AmqpError> {
         let error = |text: &str| AmqpError::new(ReplyCode::NotAllowed, text);
         let refused = || error("New secret was refused by one of the backends");
-        let identity = self.external().map(|external| (external, Arc::clone(&external.identity.read())));
+        let identity = self.external().zip(self.identity());
         match identity {
             Some((external, identity)) if identity.has_token => {
                 let origin = &external.origin;
@@ -264,24 +282,31 @@ impl Principal {
     /// # Errors
     /// Returns 530, and changes nothing, if `new` is another user or has no access to `vhost`.
     pub(crate) async fn replace(&self, broker: &Broker, new: &Self, vhost: &str) -> Result<(), AmqpError> {
-        let identity = |principal: &Self| principal.external().map(|one| Arc::clone(&one.identity.read()));
-        let is_same_user = match (identity(self), identity(new)) {
-            (Some(old), Some(new)) => old.is_same_user(&new),
-            (None, None) => self.name == new.name,
-            (Some(_), None) | (None, Some(_)) => false,
-        };
-        if !is_same_user {
+        if !self.is_same_user(new) {
             return Err(AmqpError::new(
                 ReplyCode::NotAllowed,
                 "New secret was refused by one of the backends",
             ));
         }
         broker.authorize(new, &Check::vhost(vhost)).await?;
-        if let (Some(external), Some(identity)) = (self.external(), identity(new)) {
+        if let (Some(external), Some(identity)) = (self.external(), new.identity()) {
             *external.identity.write() = identity;
             self.forget_decisions();
         }
         Ok(())
+    }
+
+    /// Returns whether both are the same user of the same backends.
+    pub(crate) fn is_same_user(&self, other: &Self) -> bool {
+        match (self.identity(), other.identity()) {
+            (Some(own), Some(other)) => own.is_same_user(&other),
+            (None, None) => self.name == other.name,
+            (Some(_), None) | (None, Some(_)) => false,
+        }
+    }
+
+    fn identity(&self) -> Option<Arc<Identity>> {
+        self.external().map(|external| Arc::clone(&external.identity.read()))
     }
 
     fn external(&self) -> Option<&Arc<External>> {
@@ -298,7 +323,7 @@ impl Principal {
                 String::new()
             }
             Refusal::Disclosed(reason) => format!(" by backend {}: {reason}", member.module()),
-            Refusal::Fault(error) => format!(", backend {} returned an error: {error}", member.module()),
+            Refusal::Fault(error) => format!(", backend {}{FAULT_TEXT}{error}", member.module()),
         };
         self.refused(check, &detail)
     }
@@ -325,60 +350,8 @@ impl External {
     }
 }
 
-pub(super) fn check_internal(
-    catalogue: &Catalogue,
-    user: &str,
-    client_id: &str,
-    Check { vhost, target }: &Check<'_>,
-) -> Result<(), AmqpError> {
-    let access = |permission: &Permission| match permission {
-        Permission::Configure => Access::Configure,
-        Permission::Write => Access::Write,
-        Permission::Read => Access::Read,
-    };
-    match target {
-        Target::Vhost => catalogue.vhost_access(user, vhost),
-        Target::Resource { kind: ResourceKind::Exchange, name, permission } => {
-            catalogue.check_access(user, vhost, access(permission), Resource::Exchange(name))
-        }
-        Target::Resource { kind: ResourceKind::Queue, name, permission } => {
-            catalogue.check_access(user, vhost, access(permission), Resource::Queue(name))
-        }
-        Target::Topic { exchange, routing_key, permission } => catalogue.check_client_topic_access(
-            user,
-            vhost,
-            exchange,
-            access(permission),
-            routing_key,
-            client_id,
-        ),
-    }
-}
-
-/// Returns the check for access to an exchange or a queue.
-pub(crate) fn resource_check<'a>(vhost: &'a str, access: Access, resource: Resource<'a>) -> Check<'a> {
-    match resource {
-        Resource::Exchange(name) => Check::resource(vhost, permission(access), ResourceKind::Exchange, name),
-        Resource::Queue(name) => Check::resource(vhost, permission(access), ResourceKind::Queue, name),
-    }
-}
-
-/// Returns the check for a routing key, or `None` unless the exchange is a topic exchange.
-pub(crate) fn topic_check<'a>(
-    catalogue: &Catalogue,
-    vhost: &'a str,
-    access: Access,
-    exchange: &'a str,
-    routing_key: &'a str,
-) -> Option<Check<'a>> {
-    let is_topic = catalogue.exchange(vhost, exchange).is_some_and(|found| found.kind == ExchangeKind::Topic);
-    is_topic.then(|| Check::topic(vhost, permission(access), exchange, routing_key))
-}
-
-fn permission(access: Access) -> Permission {
-    match access {
-        Access::Configure => Permission::Configure,
-        Access::Write => Permission::Write,
-        Access::Read => Permission::Read,
-    }
+/// Returns whether access was refused because a backend failed, rather than because it said no.
+#[must_use]
+pub fn is_backend_fault(error: &AmqpError) -> bool {
+    error.text.contains(FAULT_TEXT)
 }

@@ -18,7 +18,7 @@ use warren_types::request::{Binding, REPLY_QUEUE, Request, is_reply_queue};
 use warren_types::{AmqpError, QueueSpec, ReplyCode};
 
 use super::caller::Caller;
-use crate::access::{Gate, resource_check, topic_check};
+use crate::access::{Gate, Principal, resource_check, topic_check};
 use crate::queues::internal::check_not_internal;
 
 impl Caller {
@@ -94,7 +94,14 @@ impl Caller {
     ) -> Result<(), AmqpError> {
         match request {
             LinkRequest::CheckTarget { exchange, .. } => {
-                self.require(Access::Write, Resource::Exchange(exchange)).await
+                self.require(Access::Write, Resource::Exchange(exchange)).await?;
+                // As in RabbitMQ, an attached link does not depend on the backend.
+                self.principal.keep_grant(&resource_check(
+                    &self.vhost,
+                    Access::Write,
+                    Resource::Exchange(exchange),
+                ));
+                Ok(())
             }
             LinkRequest::Consume { consume, .. } if consume.queue == REPLY_QUEUE => Ok(()),
             LinkRequest::Consume { consume, .. } => {
@@ -226,23 +233,32 @@ pub(super) fn authorize_topic(
     exchange: &str,
     keys: &[&str],
 ) -> Result<(), AmqpError> {
-    let mut checks = keys.iter().map_while(|key| topic_check(catalogue, vhost, Access::Write, exchange, key));
-    checks.try_for_each(|check| gate.check(catalogue, &check))
+    let mut result = Ok(());
+    for check in keys.iter().map_while(|key| topic_check(catalogue, vhost, Access::Write, exchange, key)) {
+        result = result.and(gate.check(catalogue, &check));
+        // If a backend must be asked, it is asked about all keys at once.
+        if result.is_err() && !gate.is_undecided() {
+            break;
+        }
+    }
+    result
 }
 
-/// Checks that a user has the given access to a stream, and returns the stream.
+/// Checks that a stream publisher or subscription still has its access, and returns the stream. As in RabbitMQ, a
+/// backend's server was asked when it started, and is not asked again: refusing one chunk during an outage would
+/// leave a gap that deduplication hides.
 ///
 /// # Errors
-/// Returns 403 if the user lacks the permission, or 404 if there is no stream with this name.
+/// Returns 403 if the user has lost the permission, or 404 if there is no stream with this name.
 pub(super) fn authorize_stream<'a>(
     catalogue: &'a Catalogue,
-    gate: &mut Gate,
+    principal: &Principal,
     vhost: &str,
     access: Access,
     name: &str,
 ) -> Result<&'a Arc<QueueSpec>, AmqpError> {
     check_not_internal(vhost, name)?;
-    gate.check(catalogue, &resource_check(vhost, access, Resource::Queue(name)))?;
+    principal.check_local(catalogue, &resource_check(vhost, access, Resource::Queue(name)))?;
     find_stream(catalogue, vhost, name)
 }
 

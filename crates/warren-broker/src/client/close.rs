@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 use tracing::debug;
+use tracing::warn;
 use warren_types::connection::Command;
 use warren_types::request::Publish;
 
@@ -19,6 +20,9 @@ const PUBLISH_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a closing connection waits for the deliveries that are in flight to it. The session's next connection
 /// waits twice as long for this one to end.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the last publishes of a session wait for a backend. With `PAUSE_TIMEOUT`, this is less than the session's
+/// next connection waits, so they cannot be stored after that connection's publishes.
+const CLAIMED_CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl Client {
     /// Waits until every publish sent so far is stored or rejected, including publishes that need no confirm.
@@ -66,13 +70,21 @@ impl Client {
 
     /// Routes the remaining publishes. Those that this node's catalogue cannot route, or that a backend has not
     /// granted in time, are dropped, since there is no client left to notify.
-    async fn route_last_publishes(&mut self, until: Instant) {
+    async fn route_last_publishes(&mut self) {
+        let until =
+            Instant::now() + if self.has_claimed { CLAIMED_CHECK_TIMEOUT } else { PUBLISH_DRAIN_TIMEOUT };
         loop {
             self.route(&View::Current, &mut Vec::new());
             let Some(gate) = self.publisher.as_mut().map(|publisher| publisher.gate()) else { return };
             let Some(request) = gate.ask() else { return };
-            let Ok(decision) = tokio::time::timeout_at(until, request).await else { return };
-            gate.record(decision);
+            match tokio::time::timeout_at(until, request).await {
+                Ok(decisions) => gate.record(decisions),
+                Err(_) => {
+                    warn!(connection = %self.name, "dropping a closed connection's unauthorized publishes: the backend is too slow");
+                    // The batch is still routed, because it also holds acks.
+                    gate.give_up();
+                }
+            }
         }
     }
 
@@ -91,8 +103,8 @@ impl Client {
                 self.push(Publish { number: 0, mandatory: false, ..publish });
             }
         }
+        self.route_last_publishes().await;
         let until = Instant::now() + PUBLISH_DRAIN_TIMEOUT;
-        self.route_last_publishes(until).await;
         self.count_channels(0);
         self.event_source = None;
         let mut late = Vec::new();

@@ -15,7 +15,7 @@ use super::login::LoginAttempt;
 use super::publishing::publish::Routed;
 use super::publishing::publisher::View;
 use super::{Client, Mode};
-use crate::access::RemoteDecision;
+use crate::access::RemoteDecisions;
 use crate::limits::publish_memory::MemoryPermit;
 
 /// The maximum number of commands in the backlog of a sequential connection.
@@ -36,8 +36,8 @@ pub(super) enum Completion {
     Route(View),
     /// The catalogue was refreshed for this command.
     Retry(View),
-    /// A backend has decided a permission check, and routing continues with the second field.
-    Decided(Box<(RemoteDecision, Completion)>),
+    /// A backend has decided some permission checks, and routing continues with the second field.
+    Decided(Box<(RemoteDecisions, Completion)>),
     /// The wait for a memory permit has ended. Holds `None` if the node is stopping.
     MemoryPermit(Option<MemoryPermit>),
     /// All publishes are stored.

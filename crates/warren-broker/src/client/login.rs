@@ -13,6 +13,7 @@ use super::caller::Caller;
 use super::publishing::publisher::Publisher;
 pub use crate::access::LoginError;
 use crate::access::Principal;
+use crate::audit::loggable_name;
 use crate::context::{Broker, PARTITIONED_REASON};
 use crate::limits::connection_limits;
 
@@ -83,7 +84,12 @@ impl Client {
                 false => broker.log_in(Chain::Messaging, login).await,
             };
             // A token names its user, whatever name the client has claimed.
-            let user = result.as_ref().map_or(user, |principal| principal.name().to_owned());
+            let name = result.as_ref().map_or_else(|_| loggable_name(&user), Principal::name).to_owned();
+            let result = result.map_err(|error| match name == user {
+                true => error,
+                false => LoginError::Refused(error.to_string().replace(&user, &name)),
+            });
+            let user = name;
             LoginAttempt { mechanism, user, result }
         }
     }

@@ -48,6 +48,9 @@ impl Machine {
                 let streams: Vec<_> = streams.into_iter().map(|stream| (stream, Err(error))).collect();
                 return self.write_metadata(to, &streams, out);
             }
+            (Pending::UpdateSecret, Err(StreamError::PreconditionFailed)) => {
+                return self.refuse_later(to, Code::CANNOT_CHANGE_USER);
+            }
             (Pending::UpdateSecret, Err(_)) => return self.refuse_later(to, Code::AUTHENTICATION_FAILED),
             (
                 Pending::DeclarePublisher { .. }

@@ -373,6 +373,9 @@ impl Publisher {
                         self.batch.extend(entries);
                         self.bytes = self.batch.iter().map(BatchEntry::message_bytes).sum();
                         self.closed = closed;
+                        if is_undecided {
+                            self.collect_undecided(caller);
+                        }
                         return Routing::NeedsRefresh;
                     }
                     View::Current => {}
@@ -414,6 +417,17 @@ impl Publisher {
         }
         self.router.gate.finish();
         Routing::Done
+    }
+
+    /// Has the gate note the checks of the rest of the batch, so that the backend gets them together.
+    fn collect_undecided(&mut self, caller: &Caller) {
+        for entry in self.batch.iter().skip(1) {
+            if let BatchEntry::Publish(Publish { message, .. }) = entry
+                && self.router.cached(message).is_none()
+            {
+                let _decided_later = self.router.resolve(&caller.broker.catalogue().read(), message, &[]);
+            }
+        }
     }
 }
 

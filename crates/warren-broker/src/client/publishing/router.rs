@@ -210,7 +210,7 @@ impl Router {
         let catalogue = catalogue.read();
         let spec = authorize_stream(
             &catalogue,
-            &mut self.gate,
+            self.gate.principal(),
             &self.vhost,
             Access::Write,
             &name.to_string_lossy(),

@@ -8,9 +8,9 @@ use futures_util::stream::FuturesUnordered;
 use warren_types::connection::Event;
 use warren_types::link::LinkEvent;
 use warren_types::request::{Reply, Request, ReturnReason, TxCommit};
-use warren_types::{AmqpError, ChannelNumber, SubscriptionId};
+use warren_types::{AmqpError, ChannelNumber, ReplyCode, SubscriptionId};
 
-use super::performed::RequestResult;
+use super::performed::{Effect, RequestResult};
 use crate::client::publishing::publisher::View;
 use crate::client::publishing::transactions::CommitStatus;
 use crate::client::{Client, Undo};
@@ -37,6 +37,8 @@ pub(in crate::client) struct Requests {
     running: FuturesUnordered<std::pin::Pin<Box<dyn Future<Output = FinishedRequest> + Send>>>,
     /// Results that are held back until the client reads its earlier responses.
     finished: VecDeque<FinishedRequest>,
+    /// Whether a request in flight may have been authorized with a token that has since been replaced.
+    overlaps_renewal: bool,
 }
 
 impl Requests {
@@ -161,11 +163,21 @@ impl Client {
     ) {
         match outcome {
             Outcome::RequestResult(mut performed) => {
+                if let (Effect::Rechecked, Err(refused), true) =
+                    (&performed.effect, &performed.reply, self.entry.uses_links())
+                {
+                    // In AMQP 1.0, the response could only end the session that made the request.
+                    let error = AmqpError::new(ReplyCode::AccessRefused, refused.text.clone());
+                    return events.push(Event::Close { error, grace: None, is_shutdown: false });
+                }
                 let rechecks_access = performed.rechecks_access();
                 self.apply_result(channel, &mut performed);
                 events.push(Event::Response { channel, tag, reply: performed.reply });
                 if rechecks_access {
                     self.watch_expiry();
+                }
+                if rechecks_access || self.requests.overlaps_renewal {
+                    self.requests.overlaps_renewal = !self.requests.is_empty();
                     for (subscription, channel) in self.forbidden_consumers() {
                         self.unsubscribe(subscription);
                         events.push(match self.entry.uses_links() {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tracing::info;
-use warren_catalogue::{Access, Resource};
+use warren_catalogue::Access;
 use warren_proto::stream::{Owner, Publisher};
 use warren_types::QueueSpec;
 use warren_types::connection::Event;
@@ -22,11 +22,10 @@ use warren_types::stream::{StreamCommand, StreamError, StreamEvent, StreamReply,
 use self::offsets::{HeldOffset, HeldOffsets};
 use self::outcome::{Outcome, Refusal};
 use self::subscriptions::Subscriptions;
-use super::authorize::find_stream;
+use super::authorize::authorize_stream;
 use super::commands::Task;
 use super::events::await_task;
 use super::{Client, ClientEntry, Peer};
-use crate::access::{LoginError, resource_check};
 use crate::context::Broker;
 use crate::streams::state::Listing;
 
@@ -180,11 +179,16 @@ impl StreamClient {
             StreamRequest::UpdateSecret(credentials) => {
                 let attempt = self.client.authenticate(credentials, None);
                 Box::pin(async move {
-                    let mut attempt = attempt.await;
-                    if let Ok(new) = &attempt.result
-                        && let Err(error) = caller.principal.replace(&caller.broker, new, &caller.vhost).await
-                    {
-                        attempt.result = Err(LoginError::Refused(error.text));
+                    let attempt = attempt.await;
+                    if let Ok(new) = &attempt.result {
+                        if !caller.principal.is_same_user(new) {
+                            return Err(Refusal::invalid("the new credentials belong to another user"));
+                        }
+                        let replaced = caller.principal.replace(&caller.broker, new, &caller.vhost).await;
+                        replaced.map_err(|error| Refusal {
+                            code: StreamError::AccessRefused,
+                            cause: Some(error),
+                        })?;
                     }
                     Ok(Outcome::Login(attempt))
                 })
@@ -257,11 +261,9 @@ impl StreamClient {
         let revision = {
             let catalogue = caller.broker.catalogue().read();
             let is_lost = |spec: &QueueSpec, access| {
-                // A backend's server is only asked when a publisher or subscription starts, and as chunks are routed.
-                let check = resource_check(&caller.vhost, access, Resource::Queue(&spec.name));
-                caller.principal.check_local(&catalogue, &check).is_err()
-                    || !find_stream(&catalogue, &caller.vhost, &spec.name)
-                        .is_ok_and(|current| current.id == spec.id)
+                let current =
+                    authorize_stream(&catalogue, &caller.principal, &caller.vhost, access, &spec.name);
+                !current.is_ok_and(|current| current.id == spec.id)
             };
             for (id, spec) in self.publishers.iter().filter(|(_, spec)| is_lost(spec, Access::Write)) {
                 ended.entry(spec.name.to_string()).or_default().0.push(*id);

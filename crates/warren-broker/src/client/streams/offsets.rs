@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use warren_catalogue::Access;
+use warren_catalogue::{Access, Resource};
 use warren_types::chunk::{REFERENCE_MAX_BYTES, StoredOffset};
 use warren_types::connection::SINGLE_CHANNEL;
 use warren_types::{AmqpError, PublishToken, ReplyCode, SessionPublish, ShortStr};
 
 use super::StreamClient;
-use crate::access::{Gate, RemoteDecision};
+use crate::access::{Gate, RemoteDecisions, resource_check};
 use crate::client::authorize::authorize_stream;
 use crate::client::commands::Task;
 use crate::session::handle::SessionInput;
@@ -32,7 +32,7 @@ pub(super) struct HeldOffset {
 #[derive(Default)]
 pub(super) struct HeldOffsets {
     offsets: VecDeque<HeldOffset>,
-    pub(super) request: Option<Task<RemoteDecision>>,
+    pub(super) request: Option<Task<RemoteDecisions>>,
 }
 
 impl HeldOffsets {
@@ -60,7 +60,7 @@ impl StreamClient {
         }
     }
 
-    pub(super) fn release_offsets(&mut self, decision: RemoteDecision) {
+    pub(super) fn release_offsets(&mut self, decision: RemoteDecisions) {
         let mut gate = Gate::new(self.client.caller.principal.clone());
         gate.record(decision);
         self.held_offsets.request = None;
@@ -104,7 +104,11 @@ impl StreamClient {
         let access = if stored.is_producer { Access::Write } else { Access::Read };
         let (host, queue) = {
             let catalogue = caller.broker.catalogue().read();
-            let spec = authorize_stream(&catalogue, gate, &caller.vhost, access, stream)?;
+            let is_subscribed = || self.subscriptions.streams().any(|(_, spec)| *spec.name == *stream);
+            if caller.principal.has_remote_rules() && (stored.is_producer || !is_subscribed()) {
+                gate.check(&catalogue, &resource_check(&caller.vhost, access, Resource::Queue(stream)))?;
+            }
+            let spec = authorize_stream(&catalogue, &caller.principal, &caller.vhost, access, stream)?;
             check_upgraded(&catalogue)?;
             (spec.host, spec.id)
         };

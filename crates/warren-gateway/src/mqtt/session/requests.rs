@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tracing::info;
+use warren_broker::access::is_backend_fault;
 use warren_broker::{InjectedBug, Journals, is_bug_injected};
 use warren_mqtt::Reason;
 use warren_mqtt::connection::{Event, Failure, LogWrite, Request, Response, StoredQueue, StoredSession};
@@ -100,7 +101,14 @@ impl LoggedIn {
             Request::EndWill(delay_s) => {
                 let own = self.will.take().filter(|own| own.is_authorized.load(Ordering::Relaxed));
                 let Some(OwnWill { number, will, .. }) = own else { return respond(Ok(Response::Done)) };
+                let is_rechecked = delay_s.is_some() && self.channel.principal().has_remote_rules();
+                let recheck = is_rechecked.then(|| self.channel.authorize_publish(&will.message));
                 self.finish(tag, async move {
+                    let is_revoked = match recheck {
+                        Some(recheck) => recheck.await.is_err_and(|error| !is_backend_fault(&error)),
+                        None => false,
+                    };
+                    let delay_s = delay_s.filter(|_| !is_revoked);
                     store.end_will(number, Arc::unwrap_or_clone(will), delay_s).await;
                     Ok(())
                 });
@@ -155,15 +163,21 @@ impl LoggedIn {
         }));
         self.finish(tag, async move {
             if let Some(authorized) = authorized {
-                if let Err(error) = authorized.await {
-                    info!(
-                        client = will.client_id,
-                        error = error.text,
-                        "will refused; it will not be published"
-                    );
-                    return Ok(());
+                match authorized.await {
+                    Ok(()) => is_authorized.store(true, Ordering::Relaxed),
+                    // The client must not stay connected in the belief that it has a will.
+                    Err(error) if is_backend_fault(&error) => {
+                        return Err(AmqpError::new(ReplyCode::InternalError, error.text));
+                    }
+                    Err(error) => {
+                        info!(
+                            client = will.client_id,
+                            error = error.text,
+                            "will refused; it will not be published"
+                        );
+                        return Ok(());
+                    }
                 }
-                is_authorized.store(true, Ordering::Relaxed);
             }
             store.store_will(number, &will, on_taken).await
         });

@@ -1,0 +1,64 @@
+//! Converts between the catalogue's permissions and the backends' checks.
+
+use warren_auth::{Check, Permission, ResourceKind, Target};
+use warren_catalogue::{Access, Catalogue, ExchangeKind, Resource};
+use warren_types::AmqpError;
+
+/// Decides a check with the permissions of the internal user `user`.
+pub(super) fn check_internal(
+    catalogue: &Catalogue,
+    user: &str,
+    client_id: &str,
+    Check { vhost, target }: &Check<'_>,
+) -> Result<(), AmqpError> {
+    let access = |permission: &Permission| match permission {
+        Permission::Configure => Access::Configure,
+        Permission::Write => Access::Write,
+        Permission::Read => Access::Read,
+    };
+    match target {
+        Target::Vhost => catalogue.vhost_access(user, vhost),
+        Target::Resource { kind: ResourceKind::Exchange, name, permission } => {
+            catalogue.check_access(user, vhost, access(permission), Resource::Exchange(name))
+        }
+        Target::Resource { kind: ResourceKind::Queue, name, permission } => {
+            catalogue.check_access(user, vhost, access(permission), Resource::Queue(name))
+        }
+        Target::Topic { exchange, routing_key, permission } => catalogue.check_client_topic_access(
+            user,
+            vhost,
+            exchange,
+            access(permission),
+            routing_key,
+            client_id,
+        ),
+    }
+}
+
+/// Returns the check for access to an exchange or a queue.
+pub(crate) fn resource_check<'a>(vhost: &'a str, access: Access, resource: Resource<'a>) -> Check<'a> {
+    match resource {
+        Resource::Exchange(name) => Check::resource(vhost, permission(access), ResourceKind::Exchange, name),
+        Resource::Queue(name) => Check::resource(vhost, permission(access), ResourceKind::Queue, name),
+    }
+}
+
+/// Returns the check for a routing key, or `None` unless the exchange is a topic exchange.
+pub(crate) fn topic_check<'a>(
+    catalogue: &Catalogue,
+    vhost: &'a str,
+    access: Access,
+    exchange: &'a str,
+    routing_key: &'a str,
+) -> Option<Check<'a>> {
+    let is_topic = catalogue.exchange(vhost, exchange).is_some_and(|found| found.kind == ExchangeKind::Topic);
+    is_topic.then(|| Check::topic(vhost, permission(access), exchange, routing_key))
+}
+
+fn permission(access: Access) -> Permission {
+    match access {
+        Access::Configure => Permission::Configure,
+        Access::Write => Permission::Write,
+        Access::Read => Permission::Read,
+    }
+}
