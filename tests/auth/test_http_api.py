@@ -12,8 +12,11 @@ import pytest
 from http_api_broker import HTTP_SLOTS, PASSWORD, external_cluster, unique
 from kit import amqp, ldap
 from kit.auth_server import HANG
+from kit.certificates import Authority
 from kit.http import http
+from kit.tokens import Provider
 from kit.wait import eventually
+from oauth2_broker import warren
 
 UI = {"x-warren-pages": "1"}
 MESSAGE = {"properties": {}, "routing_key": "key", "payload": "x", "payload_encoding": "string"}
@@ -77,6 +80,8 @@ def test_refusals_have_rabbitmqs_bodies(site, node):
     for token in (expired, "garbage"):
         assert http(node, "GET", "/whoami", headers=bearer(token)) == BAD_TOKEN
     assert http(node, "GET", "/whoami", user=f"alice:{expired}") == BAD_TOKEN
+    assert http(node, "GET", "/whoami", user=f"{expired}:")[0] == 401
+    assert "eyJ" not in node.log_path.read_text()
     untagged = http(node, "GET", "/whoami", headers=bearer(site.provider.token("read:*/*")))
     assert untagged == (401, {"error": "not_authorised", "reason": "Not management user"})
 
@@ -248,6 +253,22 @@ def test_an_external_users_shovel_needs_credentials_and_gets_their_permissions(s
     http(node, "POST", "/exchanges/team/amq.default/publish", MESSAGE | {"routing_key": source})
     eventually(lambda: "refused for user 'guest'" in str(http(node, "GET", "/shovels")[1]), "it is refused")
     assert http(node, "DELETE", "/parameters/shovel/team/refused")[0] == 204
+
+
+def test_a_shovel_cannot_log_in_as_an_internal_user_that_the_chain_excludes(binary, tmp_path):
+    with Provider(Authority(tmp_path)) as provider:
+        settings = f"auth_backends.1 = oauth2\n{provider.settings()}"
+        with warren(binary, tmp_path, settings) as node:
+            owner = bearer(provider.token("tag:policymaker", "tag:monitoring", "read:%2F/own"))
+            uri = "amqp://guest:guest@/%2F"
+            value = {"src-uri": uri, "src-queue": "payroll", "dest-uri": uri, "dest-queue": "own"}
+            assert http(node, "PUT", "/parameters/shovel/%2F/s", {"value": value}, headers=owner)[0] == 201
+
+            def reason():
+                return http(node, "GET", "/shovels", headers=owner)[1][0].get("reason", "")
+
+            eventually(lambda: "login refused" in reason(), "the login is refused")
+            assert http(node, "GET", "/queues", headers=owner) == (200, [])
 
 
 def test_a_hung_backend_leaves_room_for_probes_and_other_users(site, node):

@@ -61,12 +61,12 @@ pub(crate) fn has_vhost_access(admin: &dyn Admin, user: &str, vhost: &str) -> bo
     admin.permissions().iter().any(|one| one.user == user && one.vhost == vhost)
 }
 
-/// Returns whether a local URI has credentials that only an external backend can verify. The link then logs in
-/// with them like any client, and its permissions are not known before it runs.
-pub(crate) fn has_external_user(admin: &dyn Admin, uri: &AmqpUri) -> bool {
-    let password = uri.password.as_ref().map(Secret::reveal).filter(|password| !password.is_empty());
-    let (Some(user), Some(password)) = (&uri.user, password) else { return false };
-    admin.has_external_backends() && admin.login(user, password.as_bytes()).is_none()
+/// Returns whether a link logs in with its local URI's credentials like any client, so that its permissions are not
+/// known before it runs. With external backends, only the chain can tell whether a password is valid, even an
+/// internal user's.
+pub(crate) fn uses_backends(admin: &dyn Admin, uri: &AmqpUri) -> bool {
+    let has_password = uri.password.as_ref().is_some_and(|password| !password.reveal().is_empty());
+    uri.user.is_some() && has_password && admin.has_external_backends()
 }
 
 /// Returns the internal user that a link logs in as on this cluster. This is the URI's user if the link's owner may
@@ -87,7 +87,8 @@ pub(crate) fn local_user(
     let user = match &uri.user {
         Some(user) if user != owner => {
             let password = uri.password.as_ref().map(Secret::reveal).unwrap_or_default();
-            let has_password = || admin.login(user, password.as_bytes()).is_some();
+            let has_password =
+                || !admin.has_external_backends() && admin.login(user, password.as_bytes()).is_some();
             if !owner.is_empty() && !is_administrator(owner) && !has_password() {
                 let reason = format!("user \"{owner}\" may not log in as \"{user}\"");
                 // Audit the failure. Otherwise setting a parameter would be a way to guess passwords without
@@ -167,7 +168,7 @@ impl Cluster {
                 }
             };
             let mut options = amqp10::options(uri, &identity.vhost, &identity.name);
-            if uri.endpoint == Endpoint::Local && has_external_user(self.admin.as_ref(), uri) {
+            if uri.endpoint == Endpoint::Local && uses_backends(self.admin.as_ref(), uri) {
                 options.credentials = amqp10::plain_credentials(uri);
             }
             amqp10::Connection::open(stream, options, timeout).await
@@ -182,9 +183,9 @@ impl Cluster {
 
     async fn connect_local(&self, uri: &AmqpUri, identity: &Identity) -> Result<Connection, ClientError> {
         let vhost = uri.vhost.as_deref().unwrap_or(&identity.vhost);
-        let is_external = has_external_user(self.admin.as_ref(), uri);
+        let is_plain = uses_backends(self.admin.as_ref(), uri);
         let login = Login {
-            mechanisms: vec![if is_external { Mechanism::Plain } else { Mechanism::External }],
+            mechanisms: vec![if is_plain { Mechanism::Plain } else { Mechanism::External }],
             vhost: vhost.to_owned(),
             timeout: LOCAL_LOGIN_TIMEOUT,
             // An in-process connection needs no heartbeats.
@@ -197,7 +198,7 @@ impl Cluster {
     /// Opens an in-process connection on which the EXTERNAL mechanism logs in as the link's user.
     fn local_stream(&self, uri: &AmqpUri, identity: &Identity) -> Result<Box<dyn Stream>, ClientError> {
         let vhost = uri.vhost.as_deref().unwrap_or(&identity.vhost);
-        let user = match has_external_user(self.admin.as_ref(), uri) {
+        let user = match uses_backends(self.admin.as_ref(), uri) {
             // The link logs in with PLAIN. No user has the empty name, so EXTERNAL would fail.
             true => String::new(),
             false => {

@@ -16,7 +16,7 @@ use warren_types::table::AMQPValue;
 
 use self::definition::{UPSTREAM, UPSTREAM_PATTERN, UPSTREAM_SET, Upstream, UpstreamSelector, Upstreams};
 use crate::client::ClientError;
-use crate::cluster::{Cluster, Identity, has_external_user, local_user};
+use crate::cluster::{Cluster, Identity, local_user, uses_backends};
 use crate::pump::{AckMode, End, LinkContext, Side};
 use crate::reconnect::AttemptOutcome;
 use crate::records::Id;
@@ -144,7 +144,7 @@ pub(crate) fn permission_error(admin: &dyn Admin, owner: &str, value: &Value) ->
     if !owner.is_empty() && admin.has_external_backends() && !admin.has_user(owner) {
         return Some("only internal users and administrators can define federation upstreams".to_owned());
     }
-    let local = uris.iter().filter(|uri| uri.endpoint == Endpoint::Local && !has_external_user(admin, uri));
+    let local = uris.iter().filter(|uri| uri.endpoint == Endpoint::Local && !uses_backends(admin, uri));
     let mut refusals = local.filter_map(|uri| {
         // Without a path, the vhost is that of the federated object.
         local_user(admin, uri, owner, uri.vhost.as_deref()?).err()

@@ -5,7 +5,7 @@ use warren_amqp10::address::Address;
 use warren_broker::admin::Admin;
 
 use super::definition::{Definition, Destination, Source};
-use crate::cluster::{Permission, has_external_user, has_permission, local_user};
+use crate::cluster::{Permission, has_permission, local_user, uses_backends};
 use crate::uri::{AmqpUri, Endpoint};
 
 /// The name of the default exchange in permission checks.
@@ -53,7 +53,7 @@ pub(super) fn check(admin: &dyn Admin, owner: &str, definition: &Definition) -> 
                 check_address(admin, owner, uri, (address, Permission::Write), declares)?;
             }
             // The exchange depends on the message, so only vhost access is checked.
-            Destination::OriginalExchange(_) if has_external_user(admin, uri) => {}
+            Destination::OriginalExchange(_) if uses_backends(admin, uri) => {}
             Destination::OriginalExchange(_) => drop(local_user(admin, uri, owner, vhost_of(uri))?),
         }
     }
@@ -112,7 +112,7 @@ fn require(
     name: &str,
     kind: &str,
 ) -> Result<(), String> {
-    if has_external_user(admin, uri) {
+    if uses_backends(admin, uri) {
         return Ok(());
     }
     let vhost = vhost_of(uri);
