@@ -158,7 +158,7 @@ def test_the_password_form_works_beside_single_sign_on(page, site):
     ],
 )
 def test_a_portal_on_another_site_can_post_a_token(page, site, claims, text):
-    token = site.portal_key.token(aud="portal", **claims)
+    token = site.portal_key.token(aud="portal", groups=["group"] * 2000, **claims)
     form = f'<form method="post" action="{site.ui}login"><button name="access_token" value="{token}">Open'
     page.route(f"{site.issuer}/portal", lambda route: route.fulfill(content_type="text/html", body=form))
     page.goto(site.ui)

@@ -13,7 +13,7 @@ use warren_broker::auth::{Check, Login, Origin, Permission, ResourceKind};
 use warren_types::AMQPValue;
 
 use crate::audit;
-use crate::credentials::Credentials;
+use crate::credentials::{Credentials, is_jwt};
 use crate::error::ApiError;
 use crate::external::External;
 use crate::server::peer::Peer;
@@ -93,6 +93,11 @@ impl Caller {
                 Self::known(admin, principal, peer)
             }
             Err(LoginError::LoopbackOnly(_)) => Err(loopback_only()),
+            // A client may send its token as the user name by mistake, and the reason would quote it too.
+            Err(_) if is_jwt(audit_name) => {
+                "(token)".clone_into(audit_name);
+                Err(credentials.refusal())
+            }
             Err(error) => {
                 if admin.has_external_backends() {
                     admin.audit().refused(

@@ -56,8 +56,12 @@ impl Credentials {
 
     /// Returns the error for a login with these credentials that no backend accepted.
     pub(crate) fn refusal(&self) -> ApiError {
-        // A JWT starts with `{"` in base64.
-        let is_token = self.name.is_none() || (self.secret.starts_with("eyJ") && self.secret.contains('.'));
+        let is_token = self.name.is_none() || is_jwt(&self.secret);
         if is_token { ApiError::TokenRefused } else { ApiError::LoginFailed }
     }
+}
+
+/// Returns whether a text looks like a JWT, which starts with `{"` in base64.
+pub(crate) fn is_jwt(text: &str) -> bool {
+    text.starts_with("eyJ") && text.contains('.')
 }

@@ -21,6 +21,8 @@ const BODY_MAX_BYTES: usize = 1024 * 1024;
 const LARGE_BODY_MAX_BYTES: usize = 20 * 1024 * 1024;
 /// Maximum size of a login request's body, which is read before the client is authenticated.
 const LOGIN_MAX_BYTES: usize = 8 * 1024;
+/// Maximum size of a form with an access token, which can list hundreds of groups. A header can be as large.
+const TOKEN_FORM_MAX_BYTES: usize = 64 * 1024;
 /// The error message for a body that was JSON-encoded twice.
 const DOUBLE_ENCODED_ERROR: &str =
     "invalid payload: the request body JSON-decoded to a string. Is the input doubly-JSON-encoded?";
@@ -41,6 +43,8 @@ pub(crate) enum BodyKind {
     Ignored,
     /// URL-encoded credentials.
     LoginForm,
+    /// A URL-encoded access token.
+    TokenForm,
     /// Credentials in JSON.
     LoginJson,
     Json,
@@ -55,6 +59,7 @@ impl BodyKind {
         match self {
             Self::Ignored => 0,
             Self::LoginForm | Self::LoginJson => LOGIN_MAX_BYTES,
+            Self::TokenForm => TOKEN_FORM_MAX_BYTES,
             Self::Json => BODY_MAX_BYTES,
             Self::Message | Self::Definitions => LARGE_BODY_MAX_BYTES,
         }
@@ -85,7 +90,7 @@ pub(crate) async fn read(
     let permit = if may_be_large { Some(large_body_permit().await?) } else { None };
     let bytes = read_bytes(body, kind.max_bytes()).await?;
     let object = match (kind, content_type.and_then(|value| value.to_str().ok()).and_then(boundary)) {
-        (BodyKind::LoginForm, _) => parse_form(&bytes),
+        (BodyKind::LoginForm | BodyKind::TokenForm, _) => parse_form(&bytes),
         (BodyKind::Definitions, Some(boundary)) => {
             let missing = || ApiError::BadRequest("the form has no part named file".to_owned());
             parse(find_file_part(&bytes, &boundary).ok_or_else(missing)?)

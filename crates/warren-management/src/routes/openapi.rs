@@ -132,7 +132,7 @@ fn operation(generator: &mut SchemaGenerator, route: &Route, method: &str, path:
         operation.insert("security".into(), json!([]));
     }
     if let Some(request) = route.description.request {
-        let is_form = route.body == BodyKind::LoginForm;
+        let is_form = matches!(route.body, BodyKind::LoginForm | BodyKind::TokenForm);
         let media_type = if is_form { "application/x-www-form-urlencoded" } else { "application/json" };
         operation.insert(
             "requestBody".into(),

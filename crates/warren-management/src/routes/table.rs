@@ -170,7 +170,7 @@ pub(crate) static API: &[Route] = routes! {
     POST "/api/session/token" [Public] LoginJson(ProviderTokenRequest) Data -> Object(ProviderTokens)
         => Handler::SignOn(SignOnAction::RequestTokens);
     /// Start a management UI session with a token that the provider posts
-    POST "/login" [Public] LoginForm(TokenLoginRequest) Data -> Redirect
+    POST "/login" [Public] TokenForm(TokenLoginRequest) Data -> Redirect
         => Handler::SignOn(SignOnAction::PostedToken);
     /// Get the authenticated user
     GET "/api/whoami" [Management] Ignored Read -> Object(CurrentUser) => call!(|api| Ok(api.who_am_i()));

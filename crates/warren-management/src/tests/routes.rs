@@ -213,7 +213,7 @@ fn take_audit_log() -> String {
 }
 
 fn is_login(route: &Route) -> bool {
-    matches!(route.body, BodyKind::LoginForm | BodyKind::LoginJson)
+    matches!(route.body, BodyKind::LoginForm | BodyKind::TokenForm | BodyKind::LoginJson)
 }
 
 #[tokio::test]
@@ -293,7 +293,8 @@ fn the_tables_follow_the_access_policy() {
             let sign_on = ["/api/session/methods", "/api/session/challenge", "/api/session/token"];
             let is_public =
                 pattern.contains("/health") || logins.contains(&pattern) || sign_on.contains(&pattern);
-            assert!(is_public && body.max_bytes() <= 8192, "{context}");
+            let max_bytes = if pattern == "/login" { 65536 } else { 8192 };
+            assert!(is_public && body.max_bytes() <= max_bytes, "{context}");
         }
         if pattern.contains("{vhost}") && role != Role::Administrator {
             assert!(
