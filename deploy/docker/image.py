@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""image.py ROOT VERSION FILE: packs the files of an image as `docker load` takes them.
+"""image.py ROOT VERSION FILE [ARCHITECTURE]: packs the files of an image as `docker load` takes them.
 
 The Dockerfile says what the image is, so that neither an engine nor a registry is needed to make one."""
 
@@ -18,6 +18,8 @@ from pathlib import Path
 
 DOCKERFILE = Path(__file__).with_name("Dockerfile")
 MACHINES = {"x86_64": "amd64", "aarch64": "arm64"}
+# The values of `e_machine` in an ELF header.
+ELF_MACHINES = {"amd64": 62, "arm64": 183}
 
 
 def nanoseconds(text: str) -> int:
@@ -60,6 +62,19 @@ def described(dockerfile: str, version: str) -> dict[str, object]:
     return config | {"Env": environment, "Labels": labels}
 
 
+def check_architecture(root: Path, architecture: str) -> None:
+    """Exits if a program or library is built for another architecture."""
+    if architecture not in ELF_MACHINES:
+        return
+    for path in root.rglob("*"):
+        if path.is_symlink() or not path.is_file():
+            continue
+        with path.open("rb") as file:
+            header = file.read(20)
+        if header[:4] == b"\x7fELF" and int.from_bytes(header[18:], "little") != ELF_MACHINES[architecture]:
+            sys.exit(f"{path} is not built for {architecture}")
+
+
 def layer(root: Path, made: int) -> bytes:
     """All files, owned by root, with the same octets whenever they are the same."""
     packed = io.BytesIO()
@@ -80,12 +95,14 @@ def layer(root: Path, made: int) -> bytes:
 def main() -> None:
     """Writes the archive."""
     root, version, target = Path(sys.argv[1]), sys.argv[2], Path(sys.argv[3])
+    architecture = sys.argv[4] if len(sys.argv) > 4 else MACHINES.get(platform.machine(), platform.machine())
+    check_architecture(root, architecture)
     made = int(os.environ.get("SOURCE_DATE_EPOCH", "0"))
     files = layer(root, made)
     content = hashlib.sha256(files).hexdigest()
     config = json.dumps(
         {
-            "architecture": MACHINES.get(platform.machine(), platform.machine()),
+            "architecture": architecture,
             "os": "linux",
             "created": datetime.fromtimestamp(made, UTC).isoformat().replace("+00:00", "Z"),
             "config": described(DOCKERFILE.read_text(), version),

@@ -1,16 +1,41 @@
 #!/bin/sh
-# rootfs.sh PROGRAM DIRECTORY: the image's files: the program, the C library that it needs, and a shell for health
-# checks and for looking around. Needs apt-get and dpkg-deb, and no rights.
+# rootfs.sh PROGRAM DIRECTORY [arm64]: writes the image's files: the program, the C library, and a shell for health
+# checks and debugging. Needs apt-get and dpkg-deb, but not root.
+#
+# With `arm64`, it builds an arm64 image on another architecture, which also needs qemu-user. It then exits with status 3
+# if it fails to download the arm64 packages.
 set -eu
-program=$1 root=$2
+program=$1 root=$2 foreign=${3:-}
 here=$(dirname "$0")
 mkdir -p "$root"
 root=$(cd "$root" && pwd)
 
 parts=$(mktemp -d)
 trap 'rm -rf "$parts"' EXIT
-# apt gives what it fetches to a user of its own, who may not write here.
-(cd "$parts" && apt-get -qq -o APT::Sandbox::User=root download libc6 libgcc-s1 busybox-static bash-static)
+# apt's own download user cannot write to this directory.
+apt_get() { (cd "$parts" && apt-get -qq -o APT::Sandbox::User=root "$@"); }
+download() { apt_get "$@" download libc6 libgcc-s1 busybox-static bash-static; }
+case $foreign in
+    '')
+        emulator='env'
+        download
+        ;;
+    arm64)
+        emulator=qemu-aarch64
+        # Separate package lists leave the host's apt and dpkg configuration unchanged.
+        mkdir -p "$parts/apt/lists/partial"
+        : >"$parts/apt/status"
+        set -- -o APT::Architecture=arm64 -o APT::Architectures=arm64 -o Acquire::Languages=none \
+            -o Dir::State::Lists="$parts/apt/lists" -o Dir::State::status="$parts/apt/status" -o Dir::Cache="$parts/apt"
+        # An unrelated source may have no arm64 packages, so only the download has to succeed.
+        apt_get "$@" update || true
+        download "$@" || exit 3
+        ;;
+    *)
+        echo "unsupported architecture '$foreign'" >&2
+        exit 2
+        ;;
+esac
 for package in "$parts"/*.deb; do dpkg-deb --extract "$package" "$parts/all"; done
 
 # /lib and the like are links, as in Debian itself.
@@ -26,7 +51,8 @@ for folder in lib64 usr/lib64; do
 done
 cp "$parts"/all/*bin/busybox "$root/usr/bin/" 2>/dev/null || cp "$parts/all/usr/bin/busybox" "$root/usr/bin/"
 # Entrypoint scripts use all kinds of tools, and `kubectl cp` needs tar.
-for command in $("$root/usr/bin/busybox" --list); do
+applets=$("$emulator" "$root/usr/bin/busybox" --list)
+for command in $applets; do
     [ -e "$root/usr/bin/$command" ] || ln -s busybox "$root/usr/bin/$command"
 done
 rm -f "$root/usr/bin/bash"
