@@ -11,6 +11,8 @@ RUN=$ROOT/.warren
 NODES=3
 SEEDS=127.0.0.1:25672,127.0.0.1:25673,127.0.0.1:25674
 cd "$ROOT"
+# shellcheck source=deploy/package/architectures.sh
+. deploy/package/architectures.sh
 
 say() { printf '%s\n' "$*"; }
 die() { printf 'warren.sh: %s\n' "$*" >&2; exit 1; }
@@ -98,7 +100,7 @@ need_rocksdb() {
 # crates apart only by the age of their files, and an older clone would get what a newer one has made.
 own_builds() {
     [ "$(cat "$1/built-from" 2>/dev/null)" != "$ROOT" ] || return 0
-    rm -rf "$1"/*/.fingerprint/{warren,bindgen,base2histogram}-*
+    rm -rf "$1"/{*,*-linux-gnu/*}/.fingerprint/{warren,bindgen,base2histogram}-*
     mkdir -p "$1"
     printf '%s\n' "$ROOT" >"$1/built-from"
 }
@@ -348,6 +350,28 @@ need_rabbitmq() {
     [ -d "$root" ] || say "RabbitMQ is not available: failed to download Debian's package"
 }
 
+# Debian's OpenLDAP server for tests/auth. It is unpacked, not installed, so no service starts. Where that fails, the
+# LDAP tests are skipped.
+need_slapd() {
+    local root=$CACHE/slapd download=$CACHE/slapd.download libraries
+    command -v apt-get >/dev/null || { say "slapd is not available: this system has no apt-get"; return 0; }
+    # The second attempt follows an update of the package lists, which may be missing or stale.
+    for _ in 1 2; do
+        [ ! -d "$root" ] || break
+        say "downloading slapd"
+        rm -rf "$download" && mkdir -p "$download"
+        if (cd "$download" && apt-get download -qq -o APT::Sandbox::User=root slapd); then
+            dpkg-deb -R "$download"/slapd_*.deb "$download/root" && mv "$download/root" "$root"
+        else
+            (as_root apt-get update -qq) || break
+        fi
+    done
+    rm -rf "$download"
+    [ -d "$root" ] || { say "slapd is not available: failed to download Debian's package"; return 0; }
+    mapfile -t libraries < <(grep '^Depends:' "$root/DEBIAN/control" | grep -oE 'lib(ldap|ltdl|sasl|wrap)[^ ,]*')
+    (need_packages "${libraries[@]}") || say "failed to install the libraries of slapd"
+}
+
 # Formatting, clippy, and the same for Python, shell and the web pages.
 lint() {
     need_packages shellcheck
@@ -402,7 +426,9 @@ run_tests() {
     need_amqp10_clients
     need_stream_clients
     need_browser
+    need_web_tools
     need_rabbitmq
+    need_slapd
     step "the binary" build
     # These suites mostly wait and tolerate a busy machine, so they run while the compiler uses the idle CPU time.
     local directory background suite
@@ -418,7 +444,7 @@ run_tests() {
     collect_suites "$directory"
     rm -rf "$directory"
     step "the crates' tests" cargo test --locked --workspace --exclude warren-simulation --no-fail-fast
-    for suite in tests/{conformance,amqp10,streams,mqtt,stomp,commands,tutorials,interop,links,web}; do
+    for suite in tests/{conformance,auth,amqp10,streams,mqtt,stomp,commands,tutorials,interop,links,web}; do
         step "$suite" suites "$suite"
     done
     printf '\n== summary\n'
@@ -522,10 +548,46 @@ simulate() {
     exec "$CARGO_TARGET_DIR/simulation/warren-simulation" "$@"
 }
 
+# Installs as much of the arm64 cross toolchain as it can. build.sh reports what is still missing.
+need_arm64_toolchain() {
+    [ -n "$(missing_cross_tool arm64)" ] || return 0
+    if command -v apt-get >/dev/null; then (need_packages g++-aarch64-linux-gnu qemu-user) || true; fi
+    if ! has_rust_std arm64 && command -v rustup >/dev/null; then rustup target add "$(rust_target arm64)" || true; fi
+}
+
+# package [ARCHITECTURE...]
 package() {
+    check_architectures "$@" || exit 2
     need_cargo
+    if [[ $(native_architecture) != arm64 && ($# = 0 || " $* " == *" arm64 "*) ]]; then need_arm64_toolchain; fi
     own_builds "$CACHE/package"
-    exec "$ROOT/deploy/package/build.sh"
+    exec "$ROOT/deploy/package/build.sh" "$@"
+}
+
+# arm64 [PYTEST_OPTION...]: runs the tutorials and the stored-data check against the arm64 release under qemu-user.
+arm64() {
+    local version archive directory status=0
+    version=$(awk -F'"' '/^version/ { print $2; exit }' Cargo.toml)
+    archive=dist/warren-$version-aarch64-linux.tar.gz
+    [ -f "$archive" ] || die "$archive is missing: run ./warren.sh package"
+    need_packages qemu-user libc6-arm64-cross libgcc-s1-arm64-cross
+    need_venv venv requirements.txt
+    need_venv venv-pika-0.13 requirements-pika-0.13.txt
+    need_venv venv-pika-0.10 requirements-pika-0.10.txt
+    need_amqp10_clients
+    need_stream_clients
+    directory=$(mktemp -d)
+    tar -xzf "$archive" -C "$directory" --strip-components 1
+    # Unlike a binfmt handler, a wrapper needs no root and changes nothing on the host.
+    cat >"$directory/warren" <<'TEXT'
+#!/bin/sh
+exec qemu-aarch64 -L /usr/aarch64-linux-gnu "${0%/*}/bin/warren" "$@"
+TEXT
+    chmod +x "$directory/warren"
+    # The tutorials come last, because their shared cluster runs until the end, and is expensive to emulate.
+    WARREN_BIN=$directory/warren suites tests/upgrade/test_stored.py tests/tutorials "$@" || status=$?
+    rm -rf "$directory"
+    return "$status"
 }
 
 usage() {
@@ -540,7 +602,7 @@ usage() {
 ./warren.sh unit        run the Rust tests of one crate: ./warren.sh unit warren-queue --lib
 ./warren.sh suite       run Python tests against the debug binary: ./warren.sh suite tests/mqtt -k will
 ./warren.sh schema      regenerate the files that are derived from the settings
-./warren.sh package     build a release in dist/: a static binary, a Debian package and a container image
+./warren.sh package     build archives, Debian packages and images in dist/: ./warren.sh package [amd64] [arm64]
 ./warren.sh bench       run the load generator: ./warren.sh bench run --help
 
 These longer suites are not part of `test`:
@@ -549,6 +611,7 @@ These longer suites are not part of `test`:
 ./warren.sh chaos       inject faults into real clusters, as root: ./warren.sh chaos --list
 ./warren.sh overload    flood clusters with abusive clients: ./warren.sh overload --full -k NAME
 ./warren.sh kubernetes  test the Helm chart and the Kustomize base on a real Kubernetes, as root
+./warren.sh arm64       test the arm64 release in dist/ under qemu-user
 TEXT
 }
 
@@ -562,7 +625,8 @@ case ${1:-help} in
     unit) shift; unit "$@" ;;
     suite) shift; need_cargo; need_venv venv requirements.txt; build; suites "$@" ;;
     clean) clean ;;
-    package) package ;;
+    package) shift; package "$@" ;;
+    arm64) shift; arm64 "$@" ;;
     bench) shift; bench "$@" ;;
     chaos) shift; chaos "$@" ;;
     overload) shift; overload "$@" ;;

@@ -190,7 +190,7 @@ clean_root() {
 # The Debian package as an administrator has it: installed, used, upgraded under load, removed, purged.
 check_package() {
     local suite=$1 package root=$scratch/$1 pid began=$SECONDS
-    package=$(find dist -name 'warren_*.deb' | head -n 1)
+    package=$(find dist -name "warren_*_$(dpkg --print-architecture).deb" | head -n 1)
     [[ -n $package ]] || { skip "package on $suite" 'dist/ has none: ./warren.sh package'; return; }
     clean_root "$suite" || { bad "debootstrap $suite: $(tail -n 1 "$scratch/log")"; return; }
     cp "$package" "$root/warren.deb"

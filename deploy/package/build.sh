@@ -1,80 +1,165 @@
 #!/usr/bin/env bash
-# ./warren.sh package: writes a release into dist/: the program in a tar.gz, a Debian package and an image. It has
-# RocksDB and the C++ library inside and needs nothing but the C library, of this system's version or later.
+# build.sh [ARCHITECTURE...], for ./warren.sh package: writes a release into dist/. Each architecture gets a tar.gz, a
+# Debian package and an image, and one OCI image covers them all. The binary links RocksDB and the C++ library
+# statically, and needs only the C library, of this system's version or later.
+#
+# Without arguments, it builds for this machine, and for arm64 if the cross tools are installed. For faster trial builds:
+#   CARGO_PROFILE_RELEASE_*                      override the optimization settings
+#   WARREN_ROCKSDB_AMD64, WARREN_ROCKSDB_ARM64   name a writable directory with a prebuilt librocksdb.a
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+# shellcheck source=deploy/package/architectures.sh
+. deploy/package/architectures.sh
 CACHE=${WARREN_CACHE:-$HOME/.cache/warren}
 CARGO_DEB=3.8.0
+# The exit status of rootfs.sh if apt has no packages for the architecture.
+NO_PACKAGES=3
 
 say() { printf '%s\n' "$*"; }
 version=$(awk -F'"' '/^version/ { print $2; exit }' Cargo.toml)
-machine=$(uname -m)
+native=$(native_architecture)
 # The names under which the program does what RabbitMQ's tools do.
 commands=(rabbitmqctl rabbitmq-diagnostics rabbitmq-plugins rabbitmq-queues rabbitmq-server rabbitmq-streams rabbitmq-upgrade)
-name=warren-$version-$machine-linux
-# Whoever builds the same commit gets the same octets.
+# Makes the archives reproducible.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || date +%s)
 export SOURCE_DATE_EPOCH
+export CARGO_TARGET_DIR=$CACHE/package
+# Link-time optimization doubles the build time, and saves an eighth of the CPU time per message.
+export CARGO_PROFILE_RELEASE_LTO=${CARGO_PROFILE_RELEASE_LTO:-fat}
+export CARGO_PROFILE_RELEASE_CODEGEN_UNITS=${CARGO_PROFILE_RELEASE_CODEGEN_UNITS:-1}
+export CARGO_PROFILE_RELEASE_DEBUG=${CARGO_PROFILE_RELEASE_DEBUG:-line-tables-only}
 
-rocksdb=$(deploy/package/rocksdb.sh)
-# The linker takes the first libstdc++ that it finds, and here this is one to link in.
-cp "$("${CXX:-c++}" -print-file-name=libstdc++.a)" "$rocksdb/"
-say "building warren $version"
-target=$CACHE/package
-# Made over all crates at once: twice the time, and an eighth less CPU for each message.
-export CARGO_PROFILE_RELEASE_LTO=fat CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1
-export CARGO_PROFILE_RELEASE_DEBUG=line-tables-only
-ROCKSDB_LIB_DIR=$rocksdb ROCKSDB_STATIC=1 CARGO_TARGET_DIR=$target cargo build --release --locked -p warren
+# select_architecture ARCHITECTURE: sets the variables that the functions below read.
+select_architecture() {
+    architecture=$1
+    stage=$CARGO_TARGET_DIR/stage/$architecture
+    if [ "$architecture" = "$native" ]; then
+        triplet='' target=() emulator=() output=$CARGO_TARGET_DIR/release
+    else
+        triplet=$(gnu_triplet "$architecture")
+        target=(--target "$(rust_target "$architecture")")
+        emulator=("qemu-$(machine_of "$architecture")" -L "/usr/$triplet")
+        output=$CARGO_TARGET_DIR/$(rust_target "$architecture")/release
+    fi
+}
 
-stage=$target/stage
-rm -rf "$stage"
-mkdir -p "$stage"/{completions,man} dist
-objcopy --only-keep-debug "$target/release/warren" "$stage/warren.debug"
-objcopy --strip-unneeded --add-gnu-debuglink="$stage/warren.debug" "$target/release/warren" "$stage/warren"
-for shell in bash zsh fish; do "$stage/warren" completions $shell >"$stage/completions/warren.$shell"; done
-"$stage/warren" manual-pages "$stage/man"
-gzip -9n "$stage"/man/*
+compile() {
+    local prebuilt=WARREN_ROCKSDB_${architecture^^} compiler=${CXX:-c++} environment=() rocksdb linker
+    if [ -n "$triplet" ]; then
+        compiler=$triplet-g++
+        linker=CARGO_TARGET_$(rust_target "$architecture" | tr a-z- A-Z_)_LINKER
+        # Build scripts find the cross compiler by its name, unless these variables name the native one.
+        environment=(-u CC -u CXX -u AR "$linker=$triplet-gcc")
+    fi
+    rocksdb=${!prebuilt:-$(deploy/package/rocksdb.sh "$triplet")}
+    # The linker takes the first libstdc++ that it finds, so a static one goes first in its search path.
+    cp "$("$compiler" -print-file-name=libstdc++.a)" "$rocksdb/"
+    say "building warren $version for $architecture"
+    env "${environment[@]}" ROCKSDB_LIB_DIR="$rocksdb" ROCKSDB_STATIC=1 \
+        cargo build --release --locked -p warren "${target[@]}"
+}
 
-pack() { # DIRECTORY: writes dist/DIRECTORY.tar.gz
+stage_files() {
+    local objcopy=${triplet:+$triplet-}objcopy shell
+    rm -rf "$stage"
+    mkdir -p "$stage"/{completions,man}
+    "$objcopy" --only-keep-debug "$output/warren" "$stage/warren.debug"
+    "$objcopy" --strip-unneeded --add-gnu-debuglink="$stage/warren.debug" "$output/warren" "$stage/warren"
+    for shell in bash zsh fish; do
+        "${emulator[@]}" "$stage/warren" completions $shell >"$stage/completions/warren.$shell"
+    done
+    "${emulator[@]}" "$stage/warren" manual-pages "$stage/man"
+    gzip -9n "$stage"/man/*
+}
+
+# pack DIRECTORY: writes dist/DIRECTORY.tar.gz.
+pack() {
     tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -C "$stage" -c "$1" |
         gzip -9n >"dist/$1.tar.gz"
 }
-mkdir -p "$stage/$name"/{bin,share,systemd}
-cp "$stage/warren" "$stage/$name/bin/"
-for command in "${commands[@]}"; do
-    ln -s warren "$stage/$name/bin/$command"
-done
-cp -r "$stage/completions" "$stage/man" "$stage/$name/share/"
-cp deploy/systemd/* "$stage/$name/systemd/"
-cp deploy/package/warren.toml LICENSE README.md "$stage/$name/"
-pack "$name"
-mkdir "$stage/$name-debug"
-cp "$stage/warren.debug" "$stage/$name-debug/"
-pack "$name-debug"
 
-if command -v dpkg-deb >/dev/null; then
-    tool=$CACHE/tools/bin/cargo-deb
-    [ "$("$tool" --version 2>/dev/null)" = "$CARGO_DEB" ] ||
+write_archives() {
+    local name command
+    name=warren-$version-$(machine_of "$architecture")-linux
+    mkdir -p "$stage/$name"/{bin,share,systemd}
+    cp "$stage/warren" "$stage/$name/bin/"
+    for command in "${commands[@]}"; do
+        ln -s warren "$stage/$name/bin/$command"
+    done
+    cp -r "$stage/completions" "$stage/man" "$stage/$name/share/"
+    cp deploy/systemd/* "$stage/$name/systemd/"
+    cp deploy/package/warren.toml LICENSE README.md "$stage/$name/"
+    pack "$name"
+    mkdir "$stage/$name-debug"
+    cp "$stage/warren.debug" "$stage/$name-debug/"
+    pack "$name-debug"
+}
+
+write_debian_package() {
+    command -v dpkg-deb >/dev/null || { skipped+=("the $architecture Debian package: dpkg-deb is missing"); return; }
+    local tool=$CACHE/tools/bin/cargo-deb suffix=$architecture command
+    [ -n "$triplet" ] || suffix=$(dpkg --print-architecture)
+    [[ $("$tool" --version 2>/dev/null) == *"$CARGO_DEB" ]] ||
         CARGO_TARGET_DIR=$CACHE/tools/target cargo install --quiet --locked --root "$CACHE/tools" \
             --version "$CARGO_DEB" cargo-deb
     # Its assets are named relative to the target directory.
-    rm -rf "$target/release/package"
-    mkdir -p "$target/release/package/rabbitmq"
-    cp -r "$stage"/{warren,completions,man} "$target/release/package/"
+    rm -rf "$output/package"
+    mkdir -p "$output/package/rabbitmq"
+    cp -r "$stage"/{warren,completions,man} "$output/package/"
     for command in "${commands[@]}"; do
-        ln -s ../../../bin/warren "$target/release/package/rabbitmq/$command"
+        ln -s ../../../bin/warren "$output/package/rabbitmq/$command"
     done
-    CARGO_TARGET_DIR=$target "$tool" --quiet --no-build --no-strip --locked -p warren \
-        --output "dist/warren_${version}_$(dpkg --print-architecture).deb"
-else
-    say "no Debian package: dpkg-deb is missing"
-fi
-if command -v apt-get >/dev/null; then
-    deploy/docker/rootfs.sh "$stage/warren" "$stage/image"
-    python3 deploy/docker/image.py "$stage/image" "$version" "dist/warren-$version-image.tar.gz"
-else
-    say "no image: apt-get is missing; deploy/docker/Dockerfile makes it"
-fi
+    "$tool" --quiet --no-build --no-strip --locked -p warren "${target[@]}" --output "dist/warren_${version}_$suffix.deb"
+}
+
+write_image() {
+    command -v apt-get >/dev/null ||
+        { skipped+=("the $architecture image: apt-get is missing; use deploy/docker/Dockerfile"); return; }
+    local file=dist/warren-$version-image${triplet:+-$architecture}.tar.gz status=0
+    deploy/docker/rootfs.sh "$stage/warren" "$stage/image" ${triplet:+"$architecture"} || status=$?
+    if [ $status = $NO_PACKAGES ]; then
+        skipped+=("the $architecture image: failed to download $architecture packages from apt's sources")
+        return
+    fi
+    [ $status = 0 ] || exit $status
+    python3 deploy/docker/image.py "$stage/image" "$version" "$file" "$architecture"
+    images+=("$file")
+}
+
+check_architectures "$@" || exit 2
+architectures=() images=() skipped=()
+for candidate in $(default_architectures); do
+    [[ $# = 0 || " $* " == *" $candidate "* ]] || continue
+    reason=
+    [ "$candidate" = "$native" ] || reason=$(missing_cross_tool "$candidate")
+    if [ -z "$reason" ]; then
+        architectures+=("$candidate")
+    elif [ $# = 0 ]; then
+        skipped+=("$candidate: $reason")
+    else
+        say "failed to build for $candidate: $reason" >&2
+        exit 1
+    fi
+done
+
+for candidate in "${architectures[@]}"; do
+    select_architecture "$candidate"
+    compile
+    stage_files
+done
+
+# Otherwise SHA256SUMS would list an earlier commit's files for an architecture that is not built now.
+mkdir -p dist
+rm -f dist/warren[-_]"$version"[-_]*
+for candidate in "${architectures[@]}"; do
+    select_architecture "$candidate"
+    write_archives
+    write_debian_package
+    write_image
+done
+[ ${#images[@]} = 0 ] || python3 deploy/docker/oci.py "dist/warren-$version-oci.tar" "${images[@]}"
+
 cd dist
 sha256sum -- "warren"*"$version"* >SHA256SUMS
 ls -l
+for reason in "${skipped[@]}"; do say "skipped $reason"; done

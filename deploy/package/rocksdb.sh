@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds the RocksDB that Cargo.lock names, once, and prints the folder of its librocksdb.a. For machines whose
-# own RocksDB is missing or too old, and for packages, which have it inside.
+# own RocksDB is missing or too old, and for packages, which have it inside. With a GNU triplet as its argument
+# (aarch64-linux-gnu), it cross-compiles.
 #
 # Several source files are compiled as one: most of the time would go into reading the same headers 340 times.
 # Files that do not go together are compiled alone.
@@ -8,11 +9,13 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 CACHE=${WARREN_CACHE:-$HOME/.cache/warren}
 CXX=${CXX:-c++}
+triplet=${1:-}
+[ -z "$triplet" ] || CXX=$triplet-g++
 TOGETHER=12
 
 crate=$(awk '/^name = "librocksdb-sys"/ { getline; gsub(/[^0-9.+]/, ""); print }' Cargo.lock)
 version=${crate#*+}
-folder=$CACHE/rocksdb-$version
+folder=$CACHE/rocksdb-$version${triplet:+-$triplet}
 if [ -s "$folder/librocksdb.a" ]; then
     echo "$folder"
     exit
@@ -72,7 +75,7 @@ if ! wait "$builder"; then
     say "RocksDB does not build; everything that was said: $build/errors.log"
     exit 1
 fi
-find "$build" -name '*.o' -print0 | sort -z | xargs -0 ar crs "$folder/librocksdb.a.new"
+find "$build" -name '*.o' -print0 | sort -z | xargs -0 "${triplet:+$triplet-}ar" crs "$folder/librocksdb.a.new"
 mv "$folder/librocksdb.a.new" "$folder/librocksdb.a"
 rm -rf "$build"
 echo "$folder"
