@@ -109,6 +109,24 @@ def test_a_backslash_in_a_user_name_is_not_an_escape(node):
     assert log_in(node, "al\\69ce", password("alice")) == 403
 
 
+@not_on_rabbitmq("RabbitMQ does not check for whitespace")
+def test_a_user_name_with_outer_whitespace_never_reaches_the_server(node, proxy):
+    assert [log_in(node, name, password("bob")) for name in ("bob ", " bob", "bob\t", "bob\xa0")] == [403] * 4
+    assert not proxy.saw("bob")
+
+
+@not_on_rabbitmq("RabbitMQ does not distinguish denials from faults")
+@pytest.mark.parametrize(("code", "is_fault"), [(49, False), (80, True)], ids=["invalidCredentials", "other"])
+def test_a_refused_bind_as_the_user_denies_a_check(node, proxy, code, is_fault):
+    client = amqp.Client(*node.address).login("bob", password("bob"))
+    proxy.faults[b"uid=bob"] = ldap.result(BIND_RESPONSE, code)
+    client.send(client.channel(1), "queue.declare", queue="bob-1", exclusive=True)
+    closed = client.expect("channel.close", 1, reply_code=403)
+    client.abort()
+    assert proxy.injected
+    assert ("returned an error" in closed.reply_text) == is_fault, closed
+
+
 def test_a_group_opens_a_vhost(node):
     """Statement 28."""
     assert log_in(node, "alice", vhost="sales") == 200

@@ -198,3 +198,21 @@ def test_a_refused_starttls_does_not_fall_back_to_plaintext(start, slapd):
         assert log_in(node, "alice") == 403
         assert proxy.injected
         assert not proxy.saw("alice")
+
+
+@not_on_rabbitmq("RabbitMQ may escape the name")
+def test_the_default_pattern_sends_the_user_name_unchanged(start, slapd):
+    with ldap.Proxy(slapd) as proxy:
+        node = start(LDAP_FIRST, ADMINS_ONLY, port=proxy.port)
+        codes = [log_in(node, f"uid={user},{PEOPLE}", password(user)) for user in ("alice", "bob")]
+        assert codes == [200, 530]
+        for name in "jo+ops@example.com", "CORP\\jo+ops", "Doe, Jo":
+            assert log_in(node, name, "secret") == 403
+            assert proxy.saw(name)
+
+
+@not_on_rabbitmq("depends on how Warren escapes the name")
+def test_a_full_dn_does_not_bypass_the_lookup(start):
+    node = start(LDAP_FIRST, lookup("uid"), service_account("dn_lookup_bind"))
+    assert log_in(node, "alice") == 200
+    assert log_in(node, SERVICE, password("service")) == 403

@@ -5,6 +5,10 @@ use ldap3::Scope;
 
 use crate::check::Refusal;
 
+/// The result codes with which servers refuse an account or its password: constraintViolation (locked),
+/// noSuchObject, invalidDNSyntax, inappropriateAuthentication, invalidCredentials and unwillingToPerform (disabled).
+pub(super) const BIND_REFUSALS: [u32; 6] = [19, 32, 34, 48, 49, 53];
+
 /// Why a search or a query has no result. None of these means "false", so `not` cannot turn one into a grant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Failure {
@@ -17,13 +21,18 @@ pub(super) enum Failure {
     /// There is no usable connection, so the whole operation fails.
     #[error("{0}")]
     Unavailable(String),
+    /// The server refused the account that runs the searches, so the whole operation fails.
+    #[error("{0}")]
+    BindRefused(String),
 }
 
 impl From<Failure> for Refusal {
     fn from(failure: Failure) -> Self {
         match failure {
             Failure::Undefined(reason) => Self::Denied(reason),
-            Failure::Rejected(reason) | Failure::Unavailable(reason) => Self::Fault(reason),
+            Failure::Rejected(reason) | Failure::Unavailable(reason) | Failure::BindRefused(reason) => {
+                Self::Fault(reason)
+            }
         }
     }
 }

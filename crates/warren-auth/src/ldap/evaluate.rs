@@ -65,7 +65,7 @@ impl Evaluator<'_> {
             let verdict = self.evaluate(query).await;
             match &verdict.result {
                 Ok(value) if *value == decisive => return verdict,
-                Err(Failure::Unavailable(_)) => return verdict,
+                Err(Failure::Unavailable(_) | Failure::BindRefused(_)) => return verdict,
                 Err(Failure::Rejected(_)) => fallback = verdict,
                 Err(Failure::Undefined(_)) if fallback.result.is_ok() => fallback = verdict,
                 Ok(_) | Err(Failure::Undefined(_)) => {}

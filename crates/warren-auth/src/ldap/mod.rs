@@ -19,7 +19,7 @@ use async_trait::async_trait;
 use ldap3::Scope;
 
 use self::connection::{Credentials, describe};
-use self::directory::{Directory, Failure, Search, equality};
+use self::directory::{BIND_REFUSALS, Directory, Failure, Search, equality};
 use self::evaluate::{Evaluator, Verdict};
 use self::pool::Session;
 use self::settings::{Lookup, RESOURCE_ACCESS, Settings, TOPIC_ACCESS, VHOST_ACCESS};
@@ -27,10 +27,6 @@ use self::template::Variables;
 use crate::backend::{Account, Backend, Login, Origin, RemoteRules, Rules};
 use crate::check::{Check, Decision, Refusal, Target};
 use crate::keys::Keys;
-
-/// The result codes with which servers refuse an account or its password: constraintViolation (locked),
-/// noSuchObject, invalidDNSyntax, inappropriateAuthentication, invalidCredentials and unwillingToPerform (disabled).
-const BIND_REFUSALS: [u32; 6] = [19, 32, 34, 48, 49, 53];
 
 pub(crate) struct LdapBackend {
     settings: Arc<Settings>,
@@ -57,17 +53,26 @@ impl LdapBackend {
         let settings = &*self.settings;
         if let Some(lookup @ Lookup { bind: Some(account), .. }) = &settings.lookup {
             session.search_as(account);
-            let credentials = Credentials { name: self.look_up(session, lookup, variables).await?, password };
+            // RabbitMQ falls back to the pattern too, and Active Directory accepts such names in a bind. A full DN
+            // would select an entry outside of the lookup's base.
+            let found = self.look_up(session, lookup, variables).await?;
+            let name = found.unwrap_or_else(|| settings.user_dn_pattern.confined_dn(variables));
+            let credentials = Credentials { name, password };
             verify(session, &credentials).await?;
             return Ok((credentials.name.clone(), credentials));
         }
         let pattern = settings.user_bind_pattern.as_ref().unwrap_or(&settings.user_dn_pattern);
         let credentials = Credentials { name: pattern.dn(variables), password };
         verify(session, &credentials).await?;
-        let dn = match &settings.lookup {
+        let found = match &settings.lookup {
             Some(lookup) => self.look_up(session, lookup, variables).await?,
-            None => settings.user_dn_pattern.dn(variables),
+            None => None,
         };
+        // The client may choose its whole DN only if the bind has verified that DN.
+        let dn = found.unwrap_or_else(|| match settings.user_dn_pattern.dn(variables) {
+            dn if dn == credentials.name => dn,
+            _ => settings.user_dn_pattern.confined_dn(variables),
+        });
         Ok((dn, credentials))
     }
 
@@ -83,7 +88,7 @@ impl LdapBackend {
                 "a login without a password needs auth_ldap.other_bind to be anon or a service account";
             return Err(Refusal::Denied(reason.into()));
         };
-        let dn = match &self.settings.lookup {
+        let found = match &self.settings.lookup {
             Some(lookup) => {
                 session.search_as(lookup.bind.as_ref().unwrap_or(account));
                 self.look_up(session, lookup, variables).await?
@@ -91,10 +96,10 @@ impl LdapBackend {
             None => {
                 // The login has to fail while the directory is down, so that the chain continues.
                 verify(session, account).await.map_err(|refusal| Refusal::Fault(refusal.to_string()))?;
-                self.settings.user_dn_pattern.dn(variables)
+                None
             }
         };
-        Ok((dn, account.clone()))
+        Ok((found.unwrap_or_else(|| self.settings.user_dn_pattern.dn(variables)), account.clone()))
     }
 
     async fn look_up(
@@ -102,15 +107,14 @@ impl LdapBackend {
         session: &mut Session<'_>,
         lookup: &Lookup,
         variables: &Variables<'_>,
-    ) -> Result<String, Refusal> {
+    ) -> Result<Option<String>, Refusal> {
         let pattern = &self.settings.user_dn_pattern;
         let filter = equality(&lookup.attribute, &pattern.text(variables));
         let search = Search { base: &lookup.base, scope: Scope::Subtree, filter: &filter, attribute: None };
         let found = session.search(search).await.map_err(|failure| Refusal::Fault(failure.to_string()))?;
         match found.as_slice() {
-            [entry] if !entry.dn.is_empty() => Ok(entry.dn.clone()),
-            // RabbitMQ falls back to the pattern too, and Active Directory accepts such names in a bind.
-            [] => Ok(pattern.dn(variables)),
+            [entry] if !entry.dn.is_empty() => Ok(Some(entry.dn.clone())),
+            [] => Ok(None),
             _ => Err(Refusal::Denied(format!("the DN lookup found {} entries for the user", found.len()))),
         }
     }
@@ -127,7 +131,9 @@ impl LdapBackend {
             match evaluator.evaluate(query).await.result {
                 Ok(true) if !tags.contains(tag) => tags.push(tag.clone()),
                 Ok(_) => {}
-                Err(failure @ Failure::Unavailable(_)) => return Err(failure.into()),
+                Err(failure @ (Failure::Unavailable(_) | Failure::BindRefused(_))) => {
+                    return Err(failure.into());
+                }
                 Err(Failure::Undefined(reason) | Failure::Rejected(reason)) => {
                     tracing::debug!(user = ?variables.username, tag, reason, "LDAP tag query failed");
                 }
@@ -154,6 +160,10 @@ impl Backend for LdapBackend {
         // This also keeps bearer tokens, which come without a name, from reaching the directory.
         if login.user.is_empty() || login.user.contains('\0') {
             return Err(Refusal::Denied("the user name is empty or contains a NUL character".into()));
+        }
+        // The directory ignores these spaces, so they would give one account many names.
+        if login.user.trim() != login.user {
+            return Err(Refusal::Denied("the user name starts or ends with whitespace".into()));
         }
         let settings = &self.settings;
         let variables = Variables { username: login.user, user_dn: None, origin: login.origin, check: None };
@@ -209,6 +219,10 @@ impl RemoteRules for UserRules {
             Ok(false) => Err(Refusal::Denied(format!("{key}: {query} is false"))),
             Err(Failure::Undefined(reason)) => {
                 Err(Refusal::Denied(format!("{key}: {query} is undefined: {reason}")))
+            }
+            // The user has been deleted or disabled, or has a new password. A fault would keep earlier grants alive.
+            Err(Failure::BindRefused(reason)) if settings.other_bind.is_none() => {
+                Err(Refusal::Denied(reason))
             }
             Err(failure) => Err(failure.into()),
         }

@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
 use super::connection::{Connection, Credentials, describe};
-use super::directory::{Directory, Entry, Failure, Search};
+use super::directory::{BIND_REFUSALS, Directory, Entry, Failure, Search};
 use super::transport::Server;
 
 /// One user name can occupy this fraction of the pool, so that its hung requests leave room for other users.
@@ -164,7 +164,12 @@ impl Directory for Session<'_> {
             let result = self.bind(credentials).await?;
             if result.rc != 0 {
                 let reason = format!("LDAP bind as {:?} failed: {}", credentials.name, describe(&result));
-                return Err(Failure::Unavailable(reason));
+                let is_refused = BIND_REFUSALS.contains(&result.rc);
+                return Err(if is_refused {
+                    Failure::BindRefused(reason)
+                } else {
+                    Failure::Unavailable(reason)
+                });
             }
         }
         let Some((connection, _)) = &mut self.connection else {

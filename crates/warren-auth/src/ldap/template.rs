@@ -1,7 +1,5 @@
 //! Fills `${variable}` patterns, and escapes each value for the place where it is used.
 
-use std::borrow::Cow;
-
 use crate::backend::Origin;
 use crate::check::{Check, Target};
 
@@ -72,16 +70,21 @@ impl Template {
         self.fill(|name, written| variables.get(name).unwrap_or(written).to_owned())
     }
 
-    /// Fills a DN or a bind name, with values escaped according to RFC 4514.
+    /// Fills a DN or a bind name. If the user name is the whole pattern, it may be a DN itself.
     pub(super) fn dn(&self, variables: &Variables<'_>) -> String {
-        self.fill(|name, written| match (name, variables.get(name), variables.logon_name()) {
-            ("user_dn", Some(dn), _) => dn.to_owned(),
-            // Active Directory accepts `DOMAIN\user` in place of a DN. Inside a DN, the backslash would start an
-            // escape sequence.
-            ("username", _, Some((domain, user))) if !self.0.contains('=') => {
-                format!("{}\\{}", ldap3::dn_escape(domain), ldap3::dn_escape(user))
+        if self.0 == "${username}" { variables.username.to_owned() } else { self.confined_dn(variables) }
+    }
+
+    /// Fills a DN or a bind name so that no value can add a component to it. Values are escaped according to
+    /// RFC 4514. In a name that is not a DN, such as `user@domain` or `DOMAIN\user`, escapes have no meaning, so
+    /// only a value that would turn the name into a DN is escaped.
+    pub(super) fn confined_dn(&self, variables: &Variables<'_>) -> String {
+        let is_dn = self.0.contains('=') || self.0.contains("${user_dn}");
+        self.fill(|name, written| match variables.get(name) {
+            Some(value) if name != "user_dn" && (is_dn || value.contains('=')) => {
+                ldap3::dn_escape(value).into_owned()
             }
-            (_, value, _) => value.map_or(Cow::Borrowed(written), ldap3::dn_escape).into_owned(),
+            value => value.unwrap_or(written).to_owned(),
         })
     }
 
@@ -152,7 +155,12 @@ mod tests {
             ("uid=${username},${user_dn}", "${user_dn}", "uid=${user_dn},cn=a,dc=x"),
             ("uid=${ad_user},ou=${ad_domain}", r"CORP\a+b", r"uid=a\2bb,ou=CORP"),
             ("${username}", r"CORP\alice", r"CORP\alice"),
-            ("${username}", "uid=a,dc=x", r"uid\3da\2cdc\3dx"),
+            ("${username}", "uid=a,dc=x", "uid=a,dc=x"),
+            ("${username}", "Doe, Jo", "Doe, Jo"),
+            ("${username}@corp", "jo+ops", "jo+ops@corp"),
+            (r"CORP\${ad_user}", r"x\jo+ops", r"CORP\jo+ops"),
+            ("${username}@corp", "uid=a,dc=x", r"uid\3da\2cdc\3dx@corp"),
+            ("${user_dn}${username}", ",y", r"cn=a,dc=x\2cy"),
             ("${ad_user}@x${", "alice", "${ad_user}@x${"),
         ] {
             let variables = Variables { username, user_dn: Some("cn=a,dc=x"), origin: &origin, check: None };

@@ -38,7 +38,7 @@ async fn evaluate(text: &str, user_dn: &str) -> (&'static str, String) {
         Ok(false) => "false",
         Err(Failure::Undefined(_)) => "undefined",
         Err(Failure::Rejected(_)) => "rejected",
-        Err(Failure::Unavailable(_)) => "unavailable",
+        Err(Failure::Unavailable(_) | Failure::BindRefused(_)) => "unavailable",
     };
     (result, verdict.query.to_owned())
 }
