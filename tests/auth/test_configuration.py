@@ -25,7 +25,9 @@ ADVANCED = """
    {extra_scopes_source, <<"roles">>},
    {scope_aliases, #{<<"api://orders.admin">> => [<<"rabbitmq.configure:*/orders-*">>,
                                                   <<"rabbitmq.tag:monitoring">>]}},
-   {resource_servers, #{<<"mq.example.com">> => [{scope_prefix, <<"mq.">>}]}},
+   {resource_servers, #{<<"mq.example.com">> => [{scope_prefix, <<"mq.">>}],
+                        <<"heir">> => [{scope_prefix, <<"rabbitmq.">>}],
+                        <<"bare">> => [{scope_prefix, <<"rabbitmq.">>}, {scope_aliases, #{}}]}},
    {key_config, [{signing_keys, #{
      <<"key.1">> => {pem, <<"@PEM@">>},
      <<"secret">> => {map, #{<<"kty">> => <<"MAC">>, <<"alg">> => <<"HS256">>, <<"value">> => <<"@SECRET@">>}}
@@ -73,6 +75,13 @@ def test_an_alias_grants_its_scopes_and_no_others(node):
     assert whoami(node, token) == ("alice", ["monitoring"])
     assert may_declare(node, token, "orders-1")
     assert not may_declare(node, token, "invoices-1")
+
+
+def test_an_empty_map_of_aliases_overrides_the_top_level_ones(node):
+    tokens = [
+        PEM_KEY.token("tag:management", aud=aud, roles=["api://orders.admin"]) for aud in ("heir", "bare")
+    ]
+    assert [whoami(node, token)[1] for token in tokens] == [["management", "monitoring"], ["management"]]
 
 
 def test_a_resource_server_has_its_own_prefix(node):

@@ -112,7 +112,15 @@ fn override_settings(keys: &mut Keys, prefix: &str, server: &mut ResourceServer)
         server.username_claims = claims;
     }
     let aliases = aliases(keys, &key("scope_aliases"));
-    if !aliases.is_empty() {
+    // An empty value stands for an empty map in advanced.config, which overrides the top-level aliases.
+    let whole = keys.take(&key("scope_aliases"));
+    if whole.as_ref().is_some_and(|value| !value.is_empty()) {
+        keys.error(
+            &key("scope_aliases"),
+            "expected a map of aliases, or keys of the form scope_aliases.ALIAS",
+        );
+    }
+    if whole.is_some() || !aliases.is_empty() {
         server.aliases = aliases;
     }
 }

@@ -84,6 +84,20 @@ impl KeyCache {
         }
     }
 
+    /// Starts a fetch in the background after a published key failed to verify a token, because the provider may
+    /// have replaced the key without changing its ID. It runs only while the whole burst is available, so that
+    /// forged tokens leave the rest for unknown IDs.
+    pub(super) fn check_for_replacement(self: &Arc<Self>, id: &Option<String>) {
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        if state.keys.contains_key(id)
+            && state.in_flight().is_none()
+            && state.burst_restored_at.is_none_or(|at| at <= now)
+        {
+            state.burst_restored_at = Some(now + FETCH_INTERVAL);
+            self.start(&mut state);
+        }
+    }
+
     /// Joins or starts a fetch, unless the key has arrived or the rate limit applies.
     fn start_for_login(self: &Arc<Self>, id: &Option<String>) -> Option<watch::Receiver<()>> {
         let (mut state, now) = (self.state.lock(), Instant::now());

@@ -27,7 +27,12 @@ impl Provider {
         }
         let id = token.key_id.clone().or_else(|| self.default_key.clone());
         match (self.keys(&id).await?, id) {
-            (Some(keys), _) => Ok(token.verify(&keys)?),
+            (Some(keys), id) => token.verify(&keys).map_err(|refusal| {
+                if let Some(jwks) = &self.jwks {
+                    jwks.check_for_replacement(&id);
+                }
+                refusal.into()
+            }),
             (None, Some(id)) => {
                 let id: String = id.chars().take(64).collect();
                 Err(Refusal::Denied(format!("the token's signing key {id:?} is unknown")))

@@ -54,6 +54,11 @@ impl Scope {
             .find(|known| known.as_str() == permission)?;
         let mut parts = path.split('/').map(|part| Pattern::parse(part, syntax, claims));
         let (vhost, name, routing_key) = (parts.next()??, parts.next()?, parts.next().flatten());
+        // The exchange interprets a binding key, so there a claim's `*` would be a wildcard after all.
+        let routing_key = routing_key.filter(|_| {
+            permission != Permission::Read
+                || !path.rsplit_once('/').is_some_and(|(_, key)| inserts_topic_wildcard(key, claims))
+        });
         parts.next().is_none().then(|| Self {
             rule: format!("scope {scope}"),
             permission,
@@ -80,4 +85,10 @@ impl Scope {
         };
         covers_target && self.vhost.matches(vhost, vhost)
     }
+}
+
+/// Returns whether the pattern refers to a claim that contains the word `*` or `#`.
+fn inserts_topic_wildcard(pattern: &str, claims: &Claims) -> bool {
+    let values = pattern.split('{').skip(1).filter_map(|rest| claims.get(rest.split_once('}')?.0)?.as_str());
+    values.flat_map(|value| value.split('.')).any(|word| matches!(word, "*" | "#"))
 }

@@ -65,6 +65,19 @@ fn wildcard_scopes_grant_what_they_name() {
 }
 
 #[test]
+fn a_claim_cannot_put_a_wildcard_into_a_binding_key() {
+    for (syntax, path) in [(Syntax::Wildcard, "*/x/{sub}.*"), (Syntax::Regex, r".*/x/{sub}\..*")] {
+        for (sub, may_bind) in [("bob", true), ("b*", true), ("*", false), ("#", false), ("a.*", false)] {
+            let (read, write, key) = (format!("read:{path}"), format!("write:{path}"), format!("{sub}.a"));
+            let scopes = Scopes::parse([&*read, &*write], syntax, &object(json!({ "sub": sub })));
+            let grants =
+                |permission| scopes.check(&Check::topic("/", permission, "x", &key), &origin()).is_ok();
+            assert_eq!((grants(Read), grants(Write)), (may_bind, true), "{path}: {sub}");
+        }
+    }
+}
+
+#[test]
 fn regex_scopes_match_whole_names() {
     let backtracking = "a".repeat(60);
     let cases = [

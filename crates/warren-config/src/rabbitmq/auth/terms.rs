@@ -39,7 +39,9 @@ pub(in crate::rabbitmq) fn set_term(
         ("rabbitmq_auth_backend_http", _) => ("auth_http.", key),
         ("rabbitmq_auth_backend_ldap", _) => ("auth_ldap.", ldap_name(key)),
         ("rabbitmq_auth_backend_oauth2", _) => ("auth_oauth2.", oauth2_name(key)),
-        ("rabbitmq_management", _) if key.starts_with("oauth_") => ("management.", key),
+        ("rabbitmq_management", _) if key.starts_with("oauth_") || key == "login_session_timeout" => {
+            ("management.", key)
+        }
         _ => return false,
     };
     let path = format!("{prefix}{name}");
@@ -128,6 +130,8 @@ impl Writer<'_> {
                 self.set(&format!("{path}.password"), text(password), password);
             }
             ("additional_scopes_key" | "oauth_scopes", _, None) => self.set(path, words(term), term),
+            // A resource server with an empty map must not inherit the top-level aliases.
+            ("scope_aliases", _, Some(aliases)) if aliases.is_empty() => self.set(path, "", term),
             ("scope_aliases", _, Some(aliases)) => {
                 for ((alias, scopes), number) in aliases.into_iter().zip(1..) {
                     self.set(&format!("{path}.{number}.alias"), alias, scopes);
