@@ -1,6 +1,7 @@
 """Signing keys from files and from providers that rotate them, fail or hang."""
 
 import contextlib
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
@@ -16,7 +17,35 @@ pytestmark = warren_only
 
 FILES = dict(rsa="RS256", pkcs1="PS256", p256="ES256", p384="ES384", ed25519="EdDSA", certificate="ES256")
 # Each name is a resource server with its own provider, so that the tests do not share a key cache.
-PROVIDERS = ("idle", "direct", "tenant", "flooded", "failing", "hung", "plain", "untrusted", "unverified")
+PROVIDERS = (
+    "idle",
+    "direct",
+    "tenant",
+    "flooded",
+    "rekeyed",
+    "failing",
+    "hung",
+    "plain",
+    "untrusted",
+    "unverified",
+)
+# The host name and purpose of each self-signed certificate that is its own `cacertfile`.
+SELF_SIGNED = {
+    "pinned": ("localhost", "serverAuth"),
+    "misnamed": ("other.example", "serverAuth"),
+    "client": ("localhost", "clientAuth"),
+}
+
+
+def self_signed(directory, name):
+    """Stands in for an `Authority` whose own certificate is the server's."""
+    (host, purpose), path, key = SELF_SIGNED[name], directory / f"{name}.crt", directory / f"{name}.key"
+    command = (
+        f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN={name} "
+        f"-addext subjectAltName=DNS:{host} -addext extendedKeyUsage={purpose}"
+    )
+    subprocess.run([*command.split(), "-keyout", key, "-out", path], check=True, capture_output=True)
+    return SimpleNamespace(path=path, issue=lambda *_: (path, key))
 
 
 @pytest.fixture(scope="module")
@@ -32,12 +61,13 @@ def setup(binary, tmp_path_factory):
 
     with contextlib.ExitStack() as stack:
         providers, lines = {}, []
-        for name in PROVIDERS:
-            providers[name] = stack.enter_context(Provider(stranger if name.startswith("un") else authority))
+        for name in (*PROVIDERS, *SELF_SIGNED):
+            trusted = self_signed(directory, name) if name in SELF_SIGNED else authority
+            providers[name] = stack.enter_context(Provider(stranger if name.startswith("un") else trusted))
             lines += [
                 f"resource_servers.{name}.oauth_provider_id = {name}",
                 f"oauth_providers.{name}.issuer = {providers[name].issuer}/",
-                f"oauth_providers.{name}.https.cacertfile = {authority.path}",
+                f"oauth_providers.{name}.https.cacertfile = {trusted.path}",
             ]
         lines += [f"signing_keys.{name} = {directory / name}.pem" for name in files]
         lines += [
@@ -116,6 +146,22 @@ def test_keys_need_https_with_a_trusted_certificate(setup):
     assert login(setup, "plain") == 403
     for reason in "invalid peer certificate", "no jwks_uri that starts with https://":
         eventually(lambda: reason in setup.node.log_path.read_text(), f"the log says {reason!r}")
+
+
+def test_a_self_signed_certificate_in_cacertfile_needs_the_right_name_and_purpose(setup):
+    assert {name: login(setup, name) for name in SELF_SIGNED} == {
+        "pinned": 200,
+        "misnamed": 403,
+        "client": 403,
+    }
+
+
+def test_a_new_key_with_a_known_id_replaces_the_old_one(setup):
+    [old] = setup.rekeyed.keys
+    assert login(setup, "rekeyed") == 200
+    setup.rekeyed.keys = [Key(kid=old.kid)]
+    eventually(lambda: login(setup, "rekeyed") == 200, "the node has the new key")
+    assert login(setup, "rekeyed", old) == 403
 
 
 def test_a_flood_of_unknown_key_ids_is_limited_and_does_not_block_a_rotation(setup):

@@ -1,6 +1,7 @@
 //! Verifies a server's certificate as RabbitMQ's client does. rustls verifies the chain. Beyond what rustls
 //! accepts, a private CA may identify a host by its common name, and may issue X.509 v1 certificates, which
-//! `openssl x509 -req` produced by default before OpenSSL 3.2.
+//! `openssl x509 -req` produced by default before OpenSSL 3.2. A certificate that is itself in `cacertfile` needs
+//! no chain.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -65,13 +66,7 @@ impl Trust {
         now: UnixTime,
         algorithms: &[&dyn SignatureVerificationAlgorithm],
     ) -> Result<(), CertificateError> {
-        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        if now < leaf.validity().not_before.timestamp() {
-            return Err(CertificateError::NotValidYet);
-        }
-        if now > leaf.validity().not_after.timestamp() {
-            return Err(CertificateError::Expired);
-        }
+        check_validity(leaf, now)?;
         let has_signed = |ca: X509Certificate<'_>| {
             ca.subject().as_raw() == leaf.issuer().as_raw()
                 && matches!(ca.name_constraints(), Ok(None))
@@ -97,6 +92,14 @@ impl ServerCertVerifier for Verifier {
         let name_check = if leaf.version() == X509Version::V1 {
             trust.verify_v1(&leaf, now, self.algorithms.all)?;
             Err(CertificateError::NotValidForName.into())
+        } else if trust.private_cas.iter().any(|trusted| trusted == certificate) {
+            // `openssl req -x509` marks a self-signed certificate as a CA, which rustls refuses for a server.
+            check_validity(&leaf, now)?;
+            if !leaf.extended_key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth))
+            {
+                return Err(CertificateError::InvalidPurpose.into());
+            }
+            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)
         } else {
             let parsed = ParsedCertificate::try_from(certificate)?;
             verify_server_cert_signed_by_trust_anchor(
@@ -164,6 +167,17 @@ pub(super) fn parse<'a>(
         Ok(([], parsed)) => Ok(parsed),
         Ok(_) | Err(_) => Err(CertificateError::BadEncoding),
     }
+}
+
+fn check_validity(leaf: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
+    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    if now < leaf.validity().not_before.timestamp() {
+        return Err(CertificateError::NotValidYet);
+    }
+    if now > leaf.validity().not_after.timestamp() {
+        return Err(CertificateError::Expired);
+    }
+    Ok(())
 }
 
 fn is_signed_by(
