@@ -358,3 +358,16 @@ def test_no_password_is_logged(node):
     log = node.log_path.read_text()
     assert "authentication backend failed" in log
     assert "hunter2x" not in log
+
+
+@warren_only
+def test_a_fault_postpones_the_resumption_of_an_mqtt_session(node):
+    user, address = node.service.add_user(unique()), ("127.0.0.1", node.mqtt_port)
+    options = {"user": user, "password": "secret", "clean": False, "session_expiry": 60}
+    owner = mqtt.Client(address, 5, user).open(**options)
+    assert owner.subscribe("a/#", qos=1) == [1]
+    owner.disconnect()
+    node.service.add_user(user, check=lambda path, _: 503 if path == "topic" else "allow")
+    assert mqtt.Client(address, 5, user).connect(**options).reason == 0x88
+    node.service.add_user(user)
+    mqtt.Client(address, 5, user).open(**options).disconnect()

@@ -164,6 +164,32 @@ def test_mqtt_login_and_permissions(node, token, version):
         assert client.gone() == (NOT_AUTHORIZED if version == 5 and not RABBITMQ else None)
 
 
+@warren_only
+@pytest.mark.parametrize("topic_filter", ["secret/#", "secret/+/a.b", "$share/group/secret/#"])
+def test_mqtt_resumes_a_session_only_with_permission_for_its_subscriptions(node, token, topic_filter):
+    client_id, address = unique(), ("127.0.0.1", node.mqtt_port)
+
+    def connect_with(keys, clean=False):
+        scopes = [f"{access}:*/mqtt-*" for access in ("configure", "write", "read")]
+        client, password = mqtt.Client(address, 5, client_id), token(*scopes, f"read:*/amq.topic/{keys}")
+        return client, client.connect(user="", password=password, clean=clean, session_expiry=60).reason
+
+    owner, _ = connect_with("*")
+    assert owner.subscribe(topic_filter, qos=1) == [1]
+    assert connect_with("public.*")[1] == NOT_AUTHORIZED
+    owner.ping()
+    owner.disconnect()
+    with connect_mqtt(node, token(), 5) as publisher:
+        publisher.store("secret/x/a.b", b"queued")
+    # This scope covers the filter, but not the additional binding that a filter with a dot has.
+    resumed, reason = connect_with("secret.*.a.b" if "+" in topic_filter else "secret.#")
+    assert (reason, resumed.message().payload) == (0, b"queued")
+    resumed.disconnect()
+    fresh, reason = connect_with("public.*", clean=True)
+    assert reason == 0
+    fresh.disconnect()
+
+
 def test_stomp_login_and_permissions(node, token):
     refused = stomp.Client.tcp(node.stomp_port)
     refused.send("CONNECT", accept_version="1.2", login="", passcode=token(forged=True))

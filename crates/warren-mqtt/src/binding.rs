@@ -2,10 +2,12 @@
 //! The binding key encodes the topic filter, and the arguments hold the subscription options in RabbitMQ's
 //! format.
 
+use warren_types::request::Binding;
 use warren_types::table::integer;
 use warren_types::{AMQPValue, FieldTable};
 
 use crate::packet::{Qos, RetainHandling, SubscribeOptions, Version};
+use crate::stored::names;
 use crate::subscriptions::Subscription;
 use crate::topic::{self, Sparkplug};
 
@@ -97,6 +99,20 @@ pub(crate) fn to_subscription(
     };
     let id = number("id").filter(|id| (1..1 << 28).contains(id));
     Some((filter, Subscription { options: granted, id }))
+}
+
+/// Returns the binding that SUBSCRIBE authorized for a binding of a session's queue. For a shared subscription, that
+/// is the binding of the group's queue. Returns `None` for an alias, which its subscription's permission covers.
+#[must_use]
+pub fn binding_to_authorize(stored: &Binding, sparkplug: Sparkplug) -> Option<Binding> {
+    let (filter, _) = to_subscription(&stored.routing_key, &stored.arguments, Qos::AtMostOnce, sparkplug)?;
+    let shared = topic::parse_shared(&filter).ok().flatten();
+    let shared_key = shared.and_then(|(_, inner)| topic::binding_key(inner.as_bytes(), sparkplug).ok());
+    let (queue, routing_key) = match shared_key {
+        Some(key) => (names::group_queue(&filter), key.to_string_lossy().into_owned()),
+        None => (stored.queue.clone(), stored.routing_key.clone()),
+    };
+    Some(Binding { queue, exchange: stored.exchange.clone(), routing_key, arguments: FieldTable::default() })
 }
 
 fn filter_of(key: &str, sparkplug: Sparkplug) -> String {

@@ -27,6 +27,7 @@ pub mod topic;
 mod window;
 mod wire;
 
+pub use binding::binding_to_authorize;
 pub use convert::{Outbound, Received, Sender};
 pub use decode::{FILTERS_MAX, decode};
 pub use error::DecodeError;

@@ -2,6 +2,7 @@
 
 mod open;
 mod requests;
+mod resume;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -44,6 +45,8 @@ struct LoggedIn {
     id: Arc<str>,
     has_assigned_id: bool,
     will: Option<requests::OwnWill>,
+    /// Set while an external user resumes a session.
+    authorized_bindings: Option<Box<resume::AuthorizedBindings>>,
     /// Pending operations that need no ordering relative to the channel's publishes and requests.
     tasks: FuturesUnordered<Task<Option<Event>>>,
     channel_events: Vec<connection::Event>,

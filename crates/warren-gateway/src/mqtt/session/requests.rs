@@ -71,10 +71,16 @@ impl LoggedIn {
             Request::AuthorizeSession { clean_start } => {
                 let queues = names::session_queues(&id).into_iter().take(2).collect();
                 let result = self.channel.authorize_takeover(queues, clean_start);
-                self.report(
-                    async move { Event::Response(tag, result.await.map(|()| Response::Done)) },
-                    events,
-                );
+                let subscriptions = (!clean_start && !self.channel.principal().is_internal())
+                    .then(|| self.authorize_stored_subscriptions(settings));
+                let authorized = async move {
+                    result.await?;
+                    if let Some(subscriptions) = subscriptions {
+                        subscriptions.await?;
+                    }
+                    Ok(Response::Done)
+                };
+                self.report(async move { Event::Response(tag, authorized.await) }, events);
             }
             Request::OpenSession { clean_start } => {
                 self.open_session(tag, clean_start, settings.config.exchange.clone());
@@ -185,6 +191,7 @@ impl LoggedIn {
 
     fn open_session(&mut self, tag: u64, clean_start: bool, exchange: String) {
         let (queues, own_will) = (names::session_queues(&self.id), self.will.as_ref().map(|own| own.number));
+        let authorized = self.authorized_bindings.take();
         let claimed = self.channel.claim(!clean_start);
         let (store, id, is_new) = (Arc::clone(&self.store), Arc::clone(&self.id), self.has_assigned_id);
         self.respond(tag, async move {
@@ -205,6 +212,9 @@ impl LoggedIn {
                     bindings: journals.broker().queue_bindings(&queue, Some(&exchange)),
                 })
             });
+            if let Some(authorized) = authorized {
+                authorized.check_unchanged(&session)?;
+            }
             if let [_, _, log @ Some(_)] = &mut session.queues
                 && !clean_start
             {
