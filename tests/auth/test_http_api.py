@@ -297,3 +297,16 @@ def test_disable_basic_auth_leaves_only_bearer_tokens(binary, tmp_path):
         status, headers, _ = send(node, "GET", "/api/whoami", {})
         assert (status, headers["www-authenticate"]) == (401, None)
         assert whoami(node, start_session(node, headers=bearer(token))) == ("alice", ["management"])
+
+
+def test_login_session_timeout_limits_the_age_of_a_session(binary, tmp_path):
+    with warren(binary, tmp_path, "management.login_session_timeout = 2\n") as node:
+        session = start_session(node, {"name": "guest", "password": "guest"})
+        time.sleep(1)
+        status, headers, _ = send(node, "PUT", "/api/session", session)
+        assert status == 200
+        assert 60 < int(headers["set-cookie"].rpartition("Max-Age=")[2]) < 120
+        for minutes, expected in [(2, ("guest", ["administrator"])), (0, 401)]:
+            (tmp_path / "rabbitmq.conf").write_text(f"management.login_session_timeout = {minutes}\n")
+            node.restart(*node.options)
+            assert whoami(node, session) == expected

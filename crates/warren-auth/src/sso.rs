@@ -1,4 +1,4 @@
-//! The management UI's login settings: `management.oauth_*` and `management.disable_basic_auth`.
+//! The management UI's login settings: `management.oauth_*`, `disable_basic_auth` and `login_session_timeout`.
 //!
 //! The browser obtains the tokens, and the OAuth 2.0 backend verifies them. This module contacts a provider only
 //! for a client with a secret, which must not reach the browser.
@@ -15,6 +15,7 @@ use crate::tls::ClientTls;
 
 const BACKEND: &str = "auth_oauth2";
 const ENABLED: &str = "management.oauth_enabled";
+const SESSION_TIMEOUT: &str = "management.login_session_timeout";
 const RESOURCE_SERVERS: &str = "management.oauth_resource_servers";
 const DISCOVERY_PATH: &str = ".well-known/openid-configuration";
 /// Timeout for each request to a provider.
@@ -25,6 +26,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub struct SingleSignOn {
     /// Whether the HTTP API refuses user names and passwords.
     pub disables_basic_auth: bool,
+    /// The time after a login at which a UI session ends, even if it is in use.
+    pub session_max_age: Option<Duration>,
     /// The single sign-on options. It is empty unless `management.oauth_enabled` is set.
     pub providers: Vec<SignOnProvider>,
     hides_password_form: bool,
@@ -83,6 +86,11 @@ impl SingleSignOn {
     /// of them too.
     pub(crate) fn from_keys(keys: &mut Keys) -> Self {
         let disables_basic_auth = keys.boolean("management.disable_basic_auth").unwrap_or(false);
+        let minutes = keys.parse::<u32>(SESSION_TIMEOUT, "a number of minutes");
+        if minutes == Some(0) {
+            keys.warn(SESSION_TIMEOUT, "is 0, so sessions of the management UI expire immediately");
+        }
+        let session_max_age = minutes.map(|minutes| Duration::from_secs(u64::from(minutes) * 60));
         let is_enabled = keys.boolean(ENABLED).unwrap_or(false);
         let hides_form = keys.boolean("management.oauth_disable_basic_auth").unwrap_or(true);
         let defaults = ClientSettings::from_keys(keys, "management", ClientSettings::default());
@@ -113,7 +121,12 @@ impl SingleSignOn {
         if is_enabled && providers.is_empty() {
             keys.warn(ENABLED, "single sign-on is off, because no resource server is configured for it");
         }
-        Self { disables_basic_auth, hides_password_form: hides_form && !providers.is_empty(), providers }
+        Self {
+            disables_basic_auth,
+            session_max_age,
+            hides_password_form: hides_form && !providers.is_empty(),
+            providers,
+        }
     }
 
     /// Returns whether the UI shows its form for a user name and a password.

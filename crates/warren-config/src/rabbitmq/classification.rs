@@ -31,11 +31,6 @@ const UNSUPPORTED_KEYS: &[UnsupportedKeys] = &[
     },
     UnsupportedKeys { keys: "trust_store.**", harmless_values: &[], reason: NO_TRUST_STORE },
     UnsupportedKeys {
-        keys: "management.login_session_timeout",
-        harmless_values: &[],
-        reason: "sessions of Warren's management UI always expire after 12 hours of inactivity",
-    },
-    UnsupportedKeys {
         keys: "management.restrictions.**",
         harmless_values: &["false", "none"],
         reason: "Warren's HTTP API cannot be restricted for administrators; withhold the tag instead",

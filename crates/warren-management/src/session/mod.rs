@@ -18,7 +18,7 @@ use warren_broker::access::LoginError;
 use warren_broker::admin::{AUTH_CACHE_PARAMETER, Admin};
 
 pub(crate) use self::store::PARAMETER_PREFIX;
-use self::store::{Proof, Session, Store, evict_from_catalogue, now_s};
+use self::store::{LIFETIME_S, Proof, Session, Store, evict_from_catalogue, latest_end_s, now_s};
 use crate::auth::Caller;
 use crate::credentials::Credentials;
 use crate::error::ApiError;
@@ -33,8 +33,6 @@ const COOKIE: &str = "warren_session";
 const UI_HEADER: &str = "x-warren-pages";
 /// The header in which a proxy reports that the client uses TLS.
 const FORWARDED_PROTO: &str = "x-forwarded-proto";
-/// The lifetime of a session that the UI does not renew, in seconds. It covers a working day.
-const LIFETIME_S: u64 = 12 * 3_600;
 
 /// The operations on `/api/session`.
 #[derive(Clone, Copy, Debug)]
@@ -170,7 +168,8 @@ impl Sessions {
             // The cookie must belong to a session. Accepting only credentials would let a user create or take
             // over any cookie.
             (SessionAction::Renew, Some(token)) => {
-                let (mut caller, mut proof) = self.owner(admin, token, peer, user).await?;
+                let (mut caller, Session { mut proof, started_s, .. }) =
+                    self.owner(admin, token, peer, user).await?;
                 if let (Some(credentials), Proof::Sealed(_)) = (bearer, &proof) {
                     let renewed = Caller::login(admin, &credentials, peer, user).await?;
                     if renewed.qualified_name() != caller.qualified_name() {
@@ -179,7 +178,7 @@ impl Sessions {
                     proof = new_proof(admin, &renewed, token, &credentials)?;
                     caller = renewed;
                 }
-                let cookie = self.save(admin, token, &caller, proof).await;
+                let cookie = self.save(admin, token, &caller, proof, started_s).await;
                 (caller, cookie)
             }
             (SessionAction::LogOut, Some(token)) => {
@@ -207,16 +206,28 @@ impl Sessions {
         evict_from_catalogue(admin, &caller.qualified_name()).await;
         let token = new_token()?;
         let proof = new_proof(admin, &caller, &token, credentials)?;
-        let cookie = self.save(admin, &token, &caller, proof).await;
+        let cookie = self.save(admin, &token, &caller, proof, now_s()).await;
         Ok((caller, cookie))
     }
 
     /// Stores a session and returns its cookie.
-    async fn save(&self, admin: &dyn Admin, token: &str, caller: &Caller, proof: Proof) -> String {
+    async fn save(
+        &self,
+        admin: &dyn Admin,
+        token: &str,
+        caller: &Caller,
+        proof: Proof,
+        started_s: u64,
+    ) -> String {
         let remaining = caller.external().and_then(|external| external.remaining());
         let lifetime_s = remaining.map_or(LIFETIME_S, |remaining| LIFETIME_S.min(remaining.as_secs() + 1));
-        let session =
-            Session { user: caller.qualified_name().into(), proof, expires_s: now_s() + lifetime_s };
+        let lifetime_s = lifetime_s.min(latest_end_s(admin, started_s).saturating_sub(now_s()));
+        let session = Session {
+            user: caller.qualified_name().into(),
+            proof,
+            started_s,
+            expires_s: now_s() + lifetime_s,
+        };
         self.store.insert(admin, &parameter_name(token), session).await;
         cookie(token, lifetime_s)
     }
@@ -227,7 +238,7 @@ impl Sessions {
         token: &str,
         peer: Peer,
         user: &mut String,
-    ) -> Result<(Caller, Proof), ApiError> {
+    ) -> Result<(Caller, Session), ApiError> {
         let session = self.store.find(admin, &parameter_name(token)).ok_or(ApiError::NoCredentials)?;
         user.clone_from(&session.user);
         let caller = match &session.proof {
@@ -245,7 +256,7 @@ impl Sessions {
             return Err(ApiError::NoCredentials);
         }
         user.clone_from(&caller.name);
-        Ok((caller, session.proof))
+        Ok((caller, session))
     }
 
     /// Repeats the login of an external user's session, unless this node has done so recently.

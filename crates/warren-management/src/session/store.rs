@@ -12,6 +12,8 @@ use crate::error::ApiError;
 
 /// The name prefix of the global parameters that store sessions. No request can read or set them.
 pub(crate) const PARAMETER_PREFIX: &str = "internal_session_";
+/// The lifetime of a session that the UI does not renew, in seconds. It covers a working day.
+pub(super) const LIFETIME_S: u64 = 12 * 3_600;
 /// Maximum number of sessions per user. There is no global limit, because one user's logins must not end or
 /// prevent another user's session.
 const SESSIONS_PER_USER_MAX: usize = 100;
@@ -21,6 +23,8 @@ pub(super) struct Session {
     /// The user's [qualified name](crate::auth::Caller::qualified_name).
     pub(super) user: String,
     pub(super) proof: Proof,
+    /// The time of the login, which a renewal does not change.
+    pub(super) started_s: u64,
     pub(super) expires_s: u64,
 }
 
@@ -40,11 +44,15 @@ pub(super) struct Store(Mutex<BTreeMap<String, Session>>);
 
 impl Session {
     fn to_value(&self) -> Value {
-        let Self { user, proof, expires_s } = self;
+        let Self { user, proof, started_s, expires_s } = self;
         match proof {
-            Proof::PasswordDigest(digest) => json!({ "user": user, "password": digest, "until": expires_s }),
+            Proof::PasswordDigest(digest) => {
+                json!({ "user": user, "password": digest, "since": started_s, "until": expires_s })
+            }
             // Older releases cannot parse this form, so they treat the session as unknown.
-            Proof::Sealed(sealed) => json!({ "user": user, "sealed": sealed, "until": expires_s }),
+            Proof::Sealed(sealed) => {
+                json!({ "user": user, "sealed": sealed, "since": started_s, "until": expires_s })
+            }
         }
     }
 
@@ -53,7 +61,11 @@ impl Session {
         let text = |key: &str| Some(value.get(key)?.as_str()?.to_owned());
         let proof =
             text("password").map(Proof::PasswordDigest).or_else(|| text("sealed").map(Proof::Sealed))?;
-        Some(Self { user: text("user")?, proof, expires_s: value.get("until")?.as_u64()? })
+        let expires_s = value.get("until")?.as_u64()?;
+        // Older releases do not store the login time, so their sessions count from the last renewal.
+        let started_s =
+            value.get("since").and_then(Value::as_u64).unwrap_or(expires_s.saturating_sub(LIFETIME_S));
+        Some(Self { user: text("user")?, proof, started_s, expires_s })
     }
 }
 
@@ -61,7 +73,9 @@ impl Store {
     pub(super) fn find(&self, admin: &dyn Admin, name: &str) -> Option<Session> {
         let local = self.local().get(name).cloned();
         let replicated = || Session::parse(&admin.global_parameter(name)?);
-        local.or_else(replicated).filter(|session| session.expires_s > now_s())
+        local
+            .or_else(replicated)
+            .filter(|session| session.expires_s.min(latest_end_s(admin, session.started_s)) > now_s())
     }
 
     pub(super) async fn insert(&self, admin: &dyn Admin, name: &str, session: Session) {
@@ -130,6 +144,11 @@ fn sessions_to_evict(
     evicted.into_iter().map(|(name, _)| name).collect()
 }
 
+/// Returns when a session reaches the age that `management.login_session_timeout` allows.
+pub(super) fn latest_end_s(admin: &dyn Admin, started_s: u64) -> u64 {
+    admin.single_sign_on().session_max_age.map_or(u64::MAX, |age| started_s.saturating_add(age.as_secs()))
+}
+
 pub(super) fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
@@ -139,11 +158,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_session_of_an_older_release_counts_from_its_last_renewal() {
+        let stored = json!({ "user": "ann", "password": "digest", "until": LIFETIME_S + 7 });
+        let session = Session::parse(&stored.to_string()).unwrap();
+        assert_eq!((session.started_s, session.expires_s), (7, LIFETIME_S + 7));
+    }
+
+    #[test]
     fn a_login_evicts_only_expired_sessions_and_the_same_users_oldest() {
         let session = |user: &str, expires_s: u64| {
             (
                 format!("{user}{expires_s}"),
-                Session { user: user.to_owned(), proof: Proof::Sealed(String::new()), expires_s },
+                Session {
+                    user: user.to_owned(),
+                    proof: Proof::Sealed(String::new()),
+                    started_s: 0,
+                    expires_s,
+                },
             )
         };
         let mut all = vec![session("ann", 10), session("ann", 11)];

@@ -58,7 +58,9 @@ pub(crate) struct Auth {
 
 /// Whether a key belongs to a backend or to the chain.
 pub(super) fn is_auth_key(key: &str) -> bool {
-    chain::root_of(key).is_some() || key == "management.disable_basic_auth" || backend_of(key).is_some()
+    chain::root_of(key).is_some()
+        || matches!(key, "management.disable_basic_auth" | "management.login_session_timeout")
+        || backend_of(key).is_some()
 }
 
 fn backend_of(key: &str) -> Option<&'static str> {
