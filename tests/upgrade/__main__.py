@@ -22,6 +22,7 @@ from . import (
     stored,
     stored_amqp10,
     stored_deduplication,
+    stored_events,
     stored_links,
     stored_protocols,
     stored_startup,
@@ -38,6 +39,7 @@ PARTS = (
     stored_startup,
     stored_amqp10,
     stored_streams,
+    stored_events,
     stored_timers,
     stored_protocols,
 )
@@ -48,7 +50,7 @@ def keep_stored(binary: Path, name: str) -> None:
         # The Erlang cookie serves as the cluster secret.
         cluster = single(binary, directory, secured=False)
         node = cluster.nodes[0]
-        node.variables |= stored_startup.FIRST_START | stored_timers.FIRST_START
+        node.variables |= stored_startup.FIRST_START | stored_timers.FIRST_START | stored_events.FIRST_START
         cleanup.enter_context(cluster)
         for part in PARTS:
             part.fill(node)

@@ -7,15 +7,18 @@ import pytest
 from kit import amqp10, stream
 from kit.amqp10_codec import message
 from kit.cluster import Cluster, free_port
+from kit.events import EXCHANGE
+from kit.http import http
 from kit.stream_codec import Code
 from kit.wait import eventually
 
-from . import surface
+from . import stored_events, surface
 from .stored import connect
 from .stored_streams import client_of, publish_over_amqp, publisher_of, read, read_over_amqp
 
 OLD_BINARY = os.environ.get("WARREN_OLD_BIN")
 ADDRESS = amqp10.queue_address("orders")
+EVENT_EXCHANGE = {"type": "topic", "durable": True, "internal": True}
 
 pytestmark = pytest.mark.skipif(not OLD_BINARY, reason="set WARREN_OLD_BIN to the binary of an older release")
 
@@ -160,3 +163,28 @@ def test_an_old_release_refuses_converted_streams_and_leaves_them_intact(binary,
             node.start()
         cluster.wait_ready()
         assert read(first, "orders", 1) == [(0, b"kept")]
+
+
+def test_the_event_exchange_waits_for_the_last_node_and_survives_a_downgrade(binary, tmp_path):
+    skip_if_old_release_has("event_exchange", "the event exchange")
+
+    def has_exchange(node):
+        return http(node, "GET", f"/exchanges/%2F/{EXCHANGE}")[0] == 200
+
+    with Cluster(OLD_BINARY, tmp_path) as cluster:
+        first = cluster.nodes[0]
+        cluster.binary = Path(binary)
+        for node in cluster.nodes:
+            assert not has_exchange(first)
+            node.restart("--event-exchange=true")
+        eventually(lambda: all(map(has_exchange, cluster.nodes)), "every node has the exchange")
+        stored_events.fill(first)
+
+        for node in reversed(cluster.nodes):
+            downgrade(node)
+            for client_node in cluster.nodes:
+                with connect(client_node) as connection:
+                    connection.channel().queue_declare(f"{node.name}-{client_node.name}", durable=True)
+                assert http(client_node, "PUT", f"/exchanges/%2F/{EXCHANGE}", EVENT_EXCHANGE)[0] == 204
+        assert all(map(has_exchange, cluster.nodes))
+        assert [name for name, right, _ in stored_events.inspect(first) if not right] == []

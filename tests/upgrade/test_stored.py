@@ -14,6 +14,7 @@ from . import (
     stored,
     stored_amqp10,
     stored_deduplication,
+    stored_events,
     stored_links,
     stored_protocols,
     stored_startup,
@@ -37,6 +38,10 @@ FORMATS = {
     "0ec8774": {
         stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
         stored_startup: 5, stored_amqp10: 14, stored_streams: 8,
+    },
+    "d1e4cd3": {
+        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
+        stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3,
     },
 }  # fmt: skip
 
@@ -84,6 +89,7 @@ def test_a_backup_of_the_build_is_restored(opened, build):
         *stored_protocols.inspect(node),
         *(stored_amqp10.inspect(node) if stored_amqp10 in FORMATS[build] else ()),
         *(stored_streams.inspect(node) if stored_streams in FORMATS[build] else ()),
+        *(stored_events.inspect(node) if stored_events in FORMATS[build] else ()),
     ]
     assert [(name, seen) for name, right, seen in findings if not right] == []
 
@@ -130,6 +136,7 @@ DAMAGE = {
         "amqp10-dead: bodies in AMQP 0-9-1",
     ],
     "/queues/%2F/stream-trimmed": ["stream-trimmed: starts at its trimmed head"],
+    "/queues/%2F/events/contents": ["event exchange: queued event"],
 }
 
 
