@@ -7,6 +7,7 @@
 //! 3. `classification` decides on the remaining keys. A key that it does not list as harmless stops the startup.
 
 mod auth;
+mod auth_terms;
 mod classification;
 mod cluster;
 mod direct;
@@ -26,13 +27,13 @@ mod variables;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-pub(crate) use self::auth::{Auth, AuthKeys};
+pub(crate) use self::auth::Auth;
 pub use self::cluster::AdoptedSettings;
 pub(crate) use self::cluster::{ClusterKeys, Output};
 pub use self::files::enabled_plugins_file;
 pub(crate) use self::keys::is_within;
 pub use self::schema::{KeyClass, schema_keys};
-pub(crate) use self::translation::{RejectedKey, Translation};
+pub(crate) use self::translation::{AuthKeys, RejectedKey, Translation};
 
 /// Reads and translates all of RabbitMQ's sources. `named` is the argument of `--config`, if that is one of
 /// RabbitMQ's files.

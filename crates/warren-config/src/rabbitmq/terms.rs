@@ -80,7 +80,7 @@ fn pairs(list: &Term) -> Result<Vec<(&str, &Term)>, SyntaxError> {
 
 /// Sets one key of an application. As in RabbitMQ, the term replaces the key's whole previous value.
 pub(super) fn set(keys: &mut Keys, (application, key): (&str, &str), term: &Term, origin_at: OriginAt<'_>) {
-    if super::auth::set_term(keys, (application, key), term, origin_at) {
+    if super::auth_terms::set_term(keys, (application, key), term, origin_at) {
         return;
     }
     let path = child(application, key);

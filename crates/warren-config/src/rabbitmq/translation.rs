@@ -1,12 +1,19 @@
 //! The state of a translation: the remaining keys, and the results so far.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use super::auth::AuthKeys;
 use super::keys::{Entry, Keys};
 use super::plugin_list::PluginList;
 use crate::origin::{ConfigError, Origin, RawValue};
+
+/// The keys of the authentication backends, before they are validated.
+#[derive(Debug, Default)]
+pub(crate) struct AuthKeys {
+    pub(super) keys: Keys,
+    /// The backends whose plugin is missing from the list of enabled plugins.
+    pub(super) disabled: BTreeSet<&'static str>,
+}
 
 /// An unsupported key, variable or plugin. It prevents startup unless the operator lists it in
 /// `ignore_rabbitmq_keys`.

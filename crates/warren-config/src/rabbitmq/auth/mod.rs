@@ -3,19 +3,17 @@
 //! `warren-auth` interprets the keys. This module knows only which backend each of them belongs to.
 
 mod chain;
-mod terms;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use warren_auth::{Backends, KeyError};
 
-pub(super) use self::terms::set_term;
 use super::files::expand_references;
 use super::keys::{Entry, Keys, is_within};
 use super::logins::ENCRYPTED_VALUE;
-use super::translation::Translation;
+use super::translation::{AuthKeys, Translation};
 use crate::origin::{ConfigError, Origin, RawValue};
 use crate::syntax::conf::{self, Statement};
 
@@ -33,14 +31,6 @@ const PLUGIN_BACKENDS: [&str; 5] = ["cache", "http", "internal_loopback", "ldap"
 
 /// Parts of keys whose values are secret.
 const SECRET_KEY_PARTS: &[&str] = &["password", "secret", ".ssl_options.key."];
-
-/// The keys of the backends, before they are validated.
-#[derive(Debug, Default)]
-pub(crate) struct AuthKeys {
-    keys: Keys,
-    /// The backends whose plugin is missing from the list of enabled plugins.
-    disabled: BTreeSet<&'static str>,
-}
 
 /// The configured backends, and the problems with their keys.
 #[derive(Debug, Default)]

@@ -2,8 +2,8 @@
 //!
 //! A term of an unexpected shape becomes a key that no backend knows, and so prevents startup.
 
-use crate::rabbitmq::keys::Keys;
-use crate::rabbitmq::terms::{OriginAt, child, text};
+use super::keys::Keys;
+use super::terms::{OriginAt, child, text};
 use crate::syntax::erlang::{Term, Value};
 
 /// The options of `key_config` that `rabbitmq.conf` has below `https`.
@@ -23,7 +23,7 @@ const HOSTNAME_VERIFICATION: &str = "ssl_options.hostname_verification";
 
 /// Sets one key of an application, and returns `false` if it does not belong to the backends. As in RabbitMQ,
 /// the term replaces the key's whole previous value.
-pub(in crate::rabbitmq) fn set_term(
+pub(super) fn set_term(
     keys: &mut Keys,
     (application, key): (&str, &str),
     term: &Term,
