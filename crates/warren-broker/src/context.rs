@@ -271,7 +271,9 @@ impl Broker {
     /// Returns the error for the client if the catalogue rejects the change, or 541 if the metadata group
     /// does not respond in time.
     pub(crate) async fn change(&self, mut command: Command) -> Result<Applied, AmqpError> {
-        self.check_not_event_exchange(&command)?;
+        if let Some(outcome) = self.redeclare_event_exchange(&command) {
+            return outcome;
+        }
         if let Command::DeclareQueue(declare) = &mut command {
             let scope = self.catalogue().read().default_deduplication_scope();
             let scope = scope.unwrap_or(self.config.deduplication_scope);

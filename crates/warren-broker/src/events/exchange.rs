@@ -5,8 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tracing::{debug, warn};
-use warren_catalogue::{Catalogue, EVENT_EXCHANGE, check_exchange_name, event_exchange};
-use warren_proto::catalogue::Command;
+use warren_catalogue::{
+    Catalogue, EVENT_EXCHANGE, check_exchange_equivalence, check_exchange_name, event_exchange,
+};
+use warren_proto::catalogue::{Applied, Command};
 use warren_types::AmqpError;
 
 use crate::config::EventExchange;
@@ -104,19 +106,17 @@ impl Broker {
         })
     }
 
-    /// Checks that a user's command does not create the event exchange, which the catalogue would accept.
-    ///
-    /// # Errors
-    /// Returns 403, as for any other reserved name.
-    pub(crate) fn check_not_event_exchange(&self, command: &Command) -> Result<(), AmqpError> {
-        match command {
-            Command::DeclareExchange { vhost, exchange }
-                if exchange.name == EVENT_EXCHANGE
-                    && self.catalogue().read().exchange(vhost, EVENT_EXCHANGE).is_none() =>
-            {
-                check_exchange_name(EVENT_EXCHANGE)
-            }
-            _ => Ok(()),
+    /// Returns the outcome of a user's declaration of the event exchange, or `None` for any other command. Such a
+    /// declaration is never proposed, because the catalogue accepts it in any virtual host.
+    pub(crate) fn redeclare_event_exchange(&self, command: &Command) -> Option<Result<Applied, AmqpError>> {
+        let Command::DeclareExchange { vhost, exchange } = command else { return None };
+        if exchange.name != EVENT_EXCHANGE {
+            return None;
         }
+        let checked = match self.catalogue().read().exchange(vhost, EVENT_EXCHANGE) {
+            Some(existing) => check_exchange_equivalence(vhost, existing, exchange),
+            None => check_exchange_name(EVENT_EXCHANGE),
+        };
+        Some(checked.map(|()| Applied::default()))
     }
 }
