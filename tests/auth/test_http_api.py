@@ -3,9 +3,11 @@
 import base64
 import json
 import socket
+import threading
 import time
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
@@ -217,6 +219,27 @@ def test_only_the_same_users_token_renews_a_session(site, node):
     assert send(node, "PUT", "/api/session", session | bearer(renewed))[0] == 200
     assert whoami(site.nodes[1], session) == ("alice", ["monitoring"])
     assert send(node, "PUT", "/api/session", UI | {"cookie": "warren_session=x"} | bearer(renewed))[0] == 401
+
+
+def test_a_renewal_in_flight_does_not_undo_a_logout(site, node):
+    name = site.service.add_user(unique("dev"), PASSWORD, "management")
+    session = start_session(node, {"name": name, "password": PASSWORD})
+    asked, logged_out = threading.Event(), threading.Event()
+
+    def respond_after_the_logout(*_):
+        asked.set()
+        logged_out.wait(60)
+        return "allow management"
+
+    site.service.users[name] = respond_after_the_logout
+    assert http(node, "DELETE", "/warren/auth-cache")[0] == 200
+    with ThreadPoolExecutor(1) as pool:
+        renewal = pool.submit(send, node, "PUT", "/api/session", session)
+        assert asked.wait(60)
+        assert send(site.nodes[1], "DELETE", "/api/session", session)[0] == 204
+        logged_out.set()
+        assert renewal.result()[0] == 401
+    assert [whoami(one, session) for one in site.nodes] == [401, 401]
 
 
 def test_posting_a_token_needs_idp_initiated_logon(site, node):

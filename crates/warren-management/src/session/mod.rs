@@ -179,6 +179,7 @@ impl Sessions {
                     caller = renewed;
                 }
                 let cookie = self.save(admin, token, &caller, proof, started_s).await;
+                self.store.check_not_logged_out(admin, &parameter_name(token)).await?;
                 (caller, cookie)
             }
             (SessionAction::LogOut, Some(token)) => {

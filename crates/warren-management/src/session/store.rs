@@ -17,6 +17,8 @@ pub(super) const LIFETIME_S: u64 = 12 * 3_600;
 /// Maximum number of sessions per user. There is no global limit, because one user's logins must not end or
 /// prevent another user's session.
 const SESSIONS_PER_USER_MAX: usize = 100;
+/// How long a logout is remembered, in seconds. It exceeds the timeouts of a renewal that is in flight.
+const LOGOUT_MARKER_LIFETIME_S: u64 = 600;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Session {
@@ -56,6 +58,11 @@ impl Session {
         }
     }
 
+    fn to_record(&self, name: &str) -> ParameterRecord {
+        let value = self.to_value().to_string();
+        ParameterRecord { vhost: None, component: String::new(), name: name.to_owned(), value }
+    }
+
     fn parse(json: &str) -> Option<Self> {
         let value: Value = serde_json::from_str(json).ok()?;
         let text = |key: &str| Some(value.get(key)?.as_str()?.to_owned());
@@ -79,13 +86,7 @@ impl Store {
     }
 
     pub(super) async fn insert(&self, admin: &dyn Admin, name: &str, session: Session) {
-        let record = ParameterRecord {
-            vhost: None,
-            component: String::new(),
-            name: name.to_owned(),
-            value: session.to_value().to_string(),
-        };
-        if admin.ready().is_ok() && admin.set_parameter(record).await.is_ok() {
+        if admin.ready().is_ok() && admin.set_parameter(session.to_record(name)).await.is_ok() {
             // A stale local copy would outlive a logout on another node.
             self.local().remove(name);
             admin.wait_for_catalogue_sync().await;
@@ -102,16 +103,38 @@ impl Store {
     pub(super) async fn remove(&self, admin: &dyn Admin, name: &str) -> Result<(), ApiError> {
         // A session that was renewed during a partition is stored both locally and in the catalogue.
         self.local().remove(name);
-        if self.find(admin, name).is_some() {
+        if let Some(session) = self.find(admin, name) {
+            // The marker has the form of a session, so that it is evicted like one. No cookie maps to its name.
+            let expires_s = now_s() + LOGOUT_MARKER_LIFETIME_S;
+            let marker = Session { proof: Proof::Sealed(String::new()), expires_s, ..session };
+            admin.set_parameter(marker.to_record(&logout_marker(name))).await?;
             admin.clear_parameter(None, "", name).await?;
             admin.wait_for_catalogue_sync().await;
         }
         Ok(())
     }
 
+    /// Removes a session that a renewal has just stored, if a logout overtook the renewal on any node. A logout
+    /// whose marker is not visible yet removes the session itself.
+    ///
+    /// # Errors
+    /// Returns 401 if the user has logged out.
+    pub(super) async fn check_not_logged_out(&self, admin: &dyn Admin, name: &str) -> Result<(), ApiError> {
+        if admin.global_parameter(&logout_marker(name)).is_none() {
+            return Ok(());
+        }
+        self.remove(admin, name).await?;
+        Err(ApiError::NoCredentials)
+    }
+
     fn local(&self) -> MutexGuard<'_, BTreeMap<String, Session>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns the name of the parameter that records a session's logout.
+fn logout_marker(name: &str) -> String {
+    format!("{name}.ended")
 }
 
 pub(super) async fn evict_from_catalogue(admin: &dyn Admin, user: &str) {
