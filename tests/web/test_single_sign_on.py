@@ -169,14 +169,15 @@ def test_a_portal_on_another_site_can_post_a_token(page, site, claims, text):
 
 def test_the_client_secret_stays_on_the_node_and_serves_only_users_grants(page, site):
     assert "the-client-secret" not in page.request.get(f"{site.ui}api/session/methods").text()
-    for grant, reason in [
-        ({"grant_type": "client_credentials"}, "grant_type must be"),
-        (
-            {"grant_type": "refresh_token", "refresh_token": "x&grant_type=client_credentials"},
-            "invalid_grant",
-        ),
+    code = {"grant_type": "authorization_code", "code_verifier": "v" * 43}
+    code |= {"code": "x&grant_type=client_credentials", "redirect_uri": site.ui}
+    for grant, status, reason in [
+        ({"grant_type": "client_credentials"}, 400, "grant_type must be"),
+        (code, 400, "invalid_grant"),
+        (code | {"code_verifier": ""}, 400, "code_verifier must not be empty"),
+        ({"grant_type": "refresh_token", "refresh_token": "x"}, 401, ""),
     ]:
         body, headers = {"resource_server": "staging"} | grant, {"x-warren-pages": "1"}
         response = page.request.post(f"{site.ui}api/session/token", data=body, headers=headers)
-        assert response.status == 400
-        assert reason in response.json()["reason"]
+        assert response.status == status
+        assert reason in response.text()

@@ -29,7 +29,8 @@ pub(crate) enum SignOnAction {
 /// Handles one of the operations.
 ///
 /// # Errors
-/// Returns 400 for an invalid request or one that the provider refuses, and 503 if the provider fails.
+/// Returns 400 for an invalid request or one that the provider refuses, 401 for a refresh without a login, and 503
+/// if the provider fails.
 pub(crate) async fn handle(
     management: &Management,
     action: SignOnAction,
@@ -51,6 +52,10 @@ pub(crate) async fn handle(
         }
         SignOnAction::RequestTokens => {
             session::require_ui(&head.headers)?;
+            // Without this check, a leaked refresh token would be usable without the client secret.
+            if body.text("grant_type")? == Some("refresh_token") {
+                management.sessions.caller(admin, head, peer, &mut String::new()).await?;
+            }
             reply::json(StatusCode::OK, &request_tokens(admin, body).await?)
         }
         SignOnAction::PostedToken => start_session(management, head, body, peer).await?,
@@ -93,6 +98,10 @@ async fn request_tokens(admin: &dyn Admin, body: &Object) -> Result<ProviderToke
     body.require_keys(keys)?;
     let field = |key: &&'static str| Ok((*key, body.text(key)?.unwrap_or_default()));
     let form: Vec<_> = keys.iter().map(field).collect::<Result<_, ApiError>>()?;
+    // Providers treat an empty parameter as omitted, so an empty verifier would redeem a code that has no PKCE.
+    if let Some((key, _)) = form.iter().find(|(_, value)| value.is_empty()) {
+        return Err(ApiError::BadRequest(format!("{key} must not be empty")));
+    }
     let tokens = provider.request_tokens(&form).await.map_err(|refusal| match refusal {
         Refusal::Denied(reason) | Refusal::Disclosed(reason) => ApiError::BadRequest(reason),
         Refusal::Fault(reason) => ApiError::Unavailable(reason),
