@@ -11,12 +11,25 @@ use crate::DecodeError;
 use crate::generated::catalogue as pb;
 
 const MESSAGE_NAME: &str = "catalogue command";
+/// The version of the command that declares the event exchange, which is the number of its log format.
+const EVENT_EXCHANGE_VERSION: u32 = 6;
 
 impl Command {
+    /// Returns the format version of this command. Older releases would refuse to declare the event exchange and
+    /// continue with a different catalogue, so that command has a version that stops them.
+    fn version(&self) -> u32 {
+        match self {
+            Self::DeclareExchange { exchange, .. } if exchange.name == "amq.rabbitmq.event" => {
+                EVENT_EXCHANGE_VERSION
+            }
+            _ => wire::VERSION,
+        }
+    }
+
     /// Encodes the command for the log.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        pb::Command { version: wire::VERSION, command: Some(to_wire(self)) }.encode_to_vec().into()
+        pb::Command { version: self.version(), command: Some(to_wire(self)) }.encode_to_vec().into()
     }
 
     /// Decodes the output of [`Command::encode`].
@@ -27,8 +40,11 @@ impl Command {
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let message = pb::Command::decode(bytes)
             .map_err(|error| DecodeError::Malformed { what: MESSAGE_NAME, reason: error.to_string() })?;
-        wire::check_version(MESSAGE_NAME, message.version)?;
-        from_wire(message.command.ok_or(DecodeError::Unknown { what: MESSAGE_NAME })?)
+        let command = message.command.ok_or(DecodeError::Unknown { what: MESSAGE_NAME }).and_then(from_wire);
+        if !command.as_ref().is_ok_and(|command| command.version() == message.version) {
+            wire::check_version(MESSAGE_NAME, message.version)?;
+        }
+        command
     }
 }
 
