@@ -123,9 +123,15 @@ def ids(cluster):
 @pytest.mark.limit(300)
 @pytest.mark.parametrize("way", ["flip", "current", "store", "table", "word"])
 def test_a_node_with_a_damaged_store_is_rebuilt_by_the_others(cluster, way):
-    fill(cluster)
     sick = cluster.nodes[2]
-    eventually(lambda: newest_wal(sick).read_bytes().count(b"100" * 500), "the follower has it, too")
+    # A follower may store both batches in one write, and a corrupt last write looks like a torn one.
+    for bodies in BODIES, [b"last"]:
+        earlier = newest_wal(sick).read_bytes().count(bodies[-1])
+        confirmed(cluster.nodes[0], bodies, "disk")
+        eventually(
+            lambda last=bodies[-1], earlier=earlier: newest_wal(sick).read_bytes().count(last) > earlier,
+            "the follower has it, too",
+        )
     before = ids(cluster)
     if way == "table":
         sick.stop()
