@@ -88,15 +88,15 @@ impl World {
             if let Some(how) = world.find_leaderless_shard() {
                 differs = how;
             }
+            // A slow shutdown can end after the last fault, and the node's restart is then still scheduled.
+            let mut members = world.machines.iter().filter(|machine| !world.spare.contains(&machine.host));
+            if let Some(machine) = members.find(|machine| machine.node().is_none()) {
+                differs = format!("node {} is not up", machine.host);
+            }
             differs.is_empty()
         });
         if !same {
             self.history.violation(format_args!("stuck or different: {differs}"));
-        }
-        for machine in self.machines.iter().filter(|machine| !self.spare.contains(&machine.host)) {
-            if machine.node().is_none() {
-                self.history.violation(format_args!("node {} is not up", machine.host));
-            }
         }
     }
 
