@@ -62,7 +62,7 @@ impl Member {
         }
     }
 
-    /// Authenticates a login, or looks up the user `authorized`, whom another backend has authenticated.
+    /// Authenticates a login. If `authorized` is set, only looks up that already authenticated user.
     async fn account(
         &self,
         authorized: Option<&str>,
@@ -123,7 +123,7 @@ pub struct Identity {
 pub struct LoginStep {
     /// The backend's name.
     pub backend: &'static str,
-    /// Whether the backend only had to look up a user whom another backend had authenticated.
+    /// Whether this step only looked up an already authenticated user.
     pub is_authorization: bool,
     /// The tags that the backend gave the user, or its refusal.
     pub result: Result<Vec<String>, Refusal>,

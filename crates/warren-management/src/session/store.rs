@@ -114,8 +114,8 @@ impl Store {
         Ok(())
     }
 
-    /// Removes a session that a renewal has just stored, if a logout overtook the renewal on any node. A logout
-    /// whose marker is not visible yet removes the session itself.
+    /// Removes a session that a renewal has just stored, if a logout overtook the renewal on any node. If the
+    /// logout's marker is not visible yet, the logout removes the session later.
     ///
     /// # Errors
     /// Returns 401 if the user has logged out.
