@@ -38,6 +38,8 @@ pub enum InjectedBug {
     SkipSync,
     /// A leader treats a record as committed as soon as it has proposed it.
     ConfirmEarly,
+    /// A leader delivers a group's next message before the previous ack is committed.
+    ReleaseGroupEarly,
     /// Replicas do not store a session's last sequence number.
     ForgetSequence,
     /// A leader opens its shard before an entry of its own term is applied.

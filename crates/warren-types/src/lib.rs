@@ -5,6 +5,7 @@
 pub mod chunk;
 mod condition;
 pub mod connection;
+pub mod groups;
 mod ids;
 pub mod link;
 mod message;

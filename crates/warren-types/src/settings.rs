@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use crate::groups::{Grouping, Rate};
+
 /// The behaviour of a queue that has reached its length limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Overflow {
@@ -65,6 +67,11 @@ pub struct DelayedRetry {
     pub min_ms: u64,
     /// The longest delay in milliseconds (`x-delayed-retry-max`).
     pub max_ms: u64,
+    /// The factor by which each delay exceeds the previous one, in thousandths (`x-delayed-retry-multiplier`).
+    /// Without it, the delay grows linearly.
+    pub multiplier_permille: Option<u32>,
+    /// The largest fraction by which a delay is shortened at random, in thousandths (`x-delayed-retry-jitter`).
+    pub jitter_permille: u32,
 }
 
 /// The retention settings of a stream, other than `x-max-length-bytes`.
@@ -123,4 +130,10 @@ pub struct QueueSettings {
     pub single_active_consumer: bool,
     /// Whether the single active consumer is chosen by priority, as in quorum queues.
     pub active_by_priority: bool,
+    /// The settings for message groups, or `None` if the queue has no groups (`x-group-by`).
+    pub grouping: Option<Box<Grouping>>,
+    /// The maximum delivery rate of the whole queue (`x-delivery-rate`).
+    pub delivery_rate: Option<Rate>,
+    /// Whether publishers may replace and cancel messages by their key (`x-message-keys`).
+    pub has_message_keys: bool,
 }
