@@ -15,6 +15,7 @@ mod deduplication;
 mod effective_policy;
 mod equivalence;
 mod event_exchange;
+mod groups;
 mod invariant;
 mod kinds;
 mod lookup;
@@ -72,3 +73,7 @@ pub const STREAMS_FORMAT: u32 = 5;
 
 /// The first log format version in which nodes accept the declaration of the event exchange.
 pub const EVENT_EXCHANGE_FORMAT: u32 = 6;
+
+/// The first log format version in which nodes support message groups, delivery rates, message keys, scheduled
+/// messages, pausing and durable retry delays.
+pub const GROUPS_FORMAT: u32 = 7;

@@ -58,7 +58,13 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
             && overflow == Overflow::RejectPublish
             && text("x-dead-letter-strategy") == Some("at-least-once"),
         delivery_limit,
-        delayed_retry: scope.filter(|_| has_delay).map(|scope| DelayedRetry { scope, min_ms, max_ms }),
+        delayed_retry: scope.filter(|_| has_delay).map(|scope| DelayedRetry {
+            scope,
+            min_ms,
+            max_ms,
+            multiplier_permille: None,
+            jitter_permille: 0,
+        }),
         max_priority: number("x-max-priority").and_then(|value| u8::try_from(value).ok()),
         is_quorum: quorum,
         deduplication: deduplication::settings(arguments),
@@ -74,6 +80,9 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
         },
         single_active_consumer: table.get("x-single-active-consumer") == Some(&AMQPValue::Boolean(true)),
         active_by_priority: quorum,
+        grouping: None,
+        delivery_rate: None,
+        has_message_keys: false,
     }
 }
 
@@ -130,6 +139,9 @@ mod tests {
             stream: None,
             single_active_consumer: true,
             active_by_priority: false,
+            grouping: None,
+            delivery_rate: None,
+            has_message_keys: false,
         };
         assert_eq!(settings, expected);
     }
@@ -181,7 +193,9 @@ mod tests {
         let scope = |word: &str| ("x-delayed-retry-type", AMQPValue::LongString(word.into()));
         let min = ("x-delayed-retry-min", AMQPValue::LongInt(100));
         let max = ("x-delayed-retry-max", AMQPValue::LongInt(300));
-        let retry = |scope, max_ms| Some(DelayedRetry { scope, min_ms: 100, max_ms });
+        let retry = |scope, max_ms| {
+            Some(DelayedRetry { scope, min_ms: 100, max_ms, multiplier_permille: None, jitter_permille: 0 })
+        };
         assert_eq!(
             has_delay("quorum", &[scope("all"), min.clone(), max.clone()]),
             retry(RetryScope::All, 300)
