@@ -2,6 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
+use crate::amqp::headers::{HeaderArguments, Headers};
 use crate::amqp::settings::{Exchange, QueueSettings};
 use crate::amqp::wire::Field;
 use crate::clock::seconds_as_ns;
@@ -93,23 +94,9 @@ impl QueueArguments {
             QueueType::Classic => "classic",
         });
         let kind = kind.map(|kind| Ok(("x-queue-type".to_owned(), Field::Text(kind.to_owned()))));
-        let others = self.argument.iter().map(|text| {
-            let (name, value) = text.split_once('=').ok_or_else(|| {
-                BenchError::Usage(format!("invalid --argument '{text}': expected NAME=VALUE"))
-            })?;
-            Ok((name.to_owned(), parse_field(value)))
-        });
+        let others = self.argument.iter().map(|text| Field::parse_named("--argument", text));
         let arguments = kind.into_iter().chain(others).collect::<Result<_, BenchError>>()?;
         Ok(QueueSettings { durable: self.durable || self.queue_type == Some(QueueType::Quorum), arguments })
-    }
-}
-
-fn parse_field(value: &str) -> Field {
-    match (value, value.parse()) {
-        (_, Ok(number)) => Field::Integer(number),
-        ("true", Err(_)) => Field::Bool(true),
-        ("false", Err(_)) => Field::Bool(false),
-        (text, Err(_)) => Field::Text(text.to_owned()),
     }
 }
 
@@ -120,6 +107,8 @@ pub(crate) struct RunArguments {
     common: CommonArguments,
     #[command(flatten)]
     queue: QueueArguments,
+    #[command(flatten)]
+    headers: HeaderArguments,
     /// Broker URIs for the consumers [default: the same as --uris]
     #[arg(long, value_name = "URI,…", value_delimiter = ',')]
     consumer_uris: Vec<String>,
@@ -185,6 +174,9 @@ pub(crate) struct RunArguments {
     /// Publish without consuming, to build a backlog.
     #[arg(long, conflicts_with = "consume_only")]
     publish_only: bool,
+    /// Publish to the queues that an earlier run left, instead of replacing them.
+    #[arg(long, requires = "publish_only")]
+    append: bool,
     /// Consume without publishing, to drain a backlog. Stops after --messages, or after the initial backlog.
     #[arg(long)]
     consume_only: bool,
@@ -222,6 +214,9 @@ pub(crate) struct Plan {
     pub(crate) queue_prefix: String,
     pub(crate) queue_settings: QueueSettings,
     pub(crate) keep: bool,
+    /// Whether the queues exist already, and keep their messages.
+    pub(crate) append: bool,
+    pub(crate) headers: Headers,
     pub(crate) exchange: Exchange,
     pub(crate) extra_bindings: usize,
     pub(crate) body_bytes: usize,
@@ -309,6 +304,8 @@ impl Plan {
             queue_settings: arguments.queue.settings()?,
             queue_prefix: arguments.queue.queue_prefix,
             keep: arguments.queue.keep || mode == Mode::PublishOnly,
+            append: arguments.append,
+            headers: arguments.headers.headers()?,
             exchange: arguments.exchange,
             extra_bindings: arguments.extra_bindings,
             body_bytes: arguments.size,
@@ -339,7 +336,8 @@ impl Plan {
         Distribution {
             queues: self.queues,
             is_fanout: self.exchange == Exchange::Fanout,
-            in_order: one_consumer,
+            in_order: one_consumer || self.headers.keys.is_some(),
+            keys: self.headers.keys.as_ref().map_or(1, |keys| keys.count),
         }
     }
 
@@ -448,6 +446,10 @@ mod tests {
             "--patience -1",
             "--multi-ack 501",
             "--argument x",
+            "--header x",
+            "--keys 0",
+            "--key-header k",
+            "--append",
             "--uris http://h",
             "--consumer-uris nonsense",
         ] {
@@ -468,10 +470,11 @@ mod tests {
     }
 
     #[test]
-    fn order_is_only_checked_where_a_queue_has_one_consumer() {
+    fn order_is_only_checked_with_keys_or_one_consumer_per_queue() {
         for (line, in_order) in [
             ("", true),
             ("--consumers 2", false),
+            ("--consumers 2 --keys 5", true),
             ("--consumers 2 --queues 2", true),
             ("--consumers 3 --queues 2", false),
         ] {

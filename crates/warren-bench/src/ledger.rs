@@ -24,8 +24,8 @@ pub(crate) struct Counts {
     pub(crate) duplicates: u64,
     /// Duplicates without the `redelivered` flag, which a broker must never send.
     pub(crate) duplicates_unflagged: u64,
-    /// First deliveries that arrived after a later message from the same producer. Only counted if no queue
-    /// has more than one consumer.
+    /// First deliveries that arrived after a later message with the same producer and key. Without keys,
+    /// they are only counted if no queue has more than one consumer.
     pub(crate) out_of_order: u64,
     /// Deliveries of messages that this run did not publish.
     pub(crate) foreign: u64,
@@ -54,8 +54,10 @@ pub(crate) struct Distribution {
     pub(crate) queues: usize,
     /// Whether every queue gets every message. Otherwise each message goes to one queue.
     pub(crate) is_fanout: bool,
-    /// Whether deliveries must be in order, which is the case if no queue has more than one consumer.
+    /// Whether the delivery order is checked: if messages have keys, or no queue has more than one consumer.
     pub(crate) in_order: bool,
+    /// Number of keys that each producer uses in turn, or 1 if messages have no keys.
+    pub(crate) keys: u64,
 }
 
 impl Distribution {
@@ -74,8 +76,8 @@ pub(crate) struct Ledger {
     /// Delivered sequence numbers, indexed by copy and then by producer. A fanout has one copy per queue, and
     /// other exchanges have a single copy.
     received: Vec<Vec<BitSet>>,
-    /// One more than the highest delivered sequence number, by queue and then by producer.
-    highest: Vec<Vec<u64>>,
+    /// One more than the highest delivered sequence number, by queue, producer and key.
+    highest: Vec<Vec<Vec<u64>>>,
     /// The totals.
     pub(crate) counts: Counts,
 }
@@ -130,7 +132,8 @@ impl Ledger {
             self.counts.duplicates += 1;
             self.counts.duplicates_unflagged += u64::from(!redelivered);
         } else if self.distribution.in_order && !redelivered {
-            let highest = entry(entry(&mut self.highest, queue), producer);
+            let key = usize::try_from(stamp.sequence % self.distribution.keys).unwrap_or_default();
+            let highest = entry(entry(entry(&mut self.highest, queue), producer), key);
             if stamp.sequence < *highest {
                 self.counts.out_of_order += 1;
             }
@@ -208,8 +211,8 @@ impl BitSet {
 mod tests {
     use super::*;
 
-    const ROUTED: Distribution = Distribution { queues: 2, is_fanout: false, in_order: true };
-    const FANOUT: Distribution = Distribution { queues: 2, is_fanout: true, in_order: true };
+    const ROUTED: Distribution = Distribution { queues: 2, is_fanout: false, in_order: true, keys: 1 };
+    const FANOUT: Distribution = Distribution { queues: 2, is_fanout: true, in_order: true, keys: 1 };
 
     fn stamp(sequence: u64) -> Option<Stamp> {
         Some(Stamp { run: 1, producer: 3, sequence, sent_ns: 0 })
@@ -280,6 +283,17 @@ mod tests {
         assert_eq!((ledger.counts.foreign, ledger.counts.delivered, ledger.missing()), (3, 0, 1));
         let mut any = Ledger::new(Selection::Any, ROUTED);
         assert!(any.on_delivered(0, other_run, false));
+    }
+
+    #[test]
+    fn with_keys_order_is_checked_per_key() {
+        let mut ledger = confirmed(Distribution { keys: 3, ..ROUTED }, 10);
+        for sequence in [2, 5, 0, 4, 3] {
+            ledger.on_delivered(0, stamp(sequence), false);
+        }
+        assert_eq!(ledger.counts.out_of_order, 0);
+        ledger.on_delivered(0, stamp(1), false);
+        assert_eq!(ledger.counts.out_of_order, 1);
     }
 
     #[test]

@@ -101,7 +101,7 @@ pub fn bench(arguments: Arguments) -> ExitCode {
         Kind::Run(arguments) => {
             Plan::new(arguments.run, Scheme::Amqp).and_then(|plan| match arguments.protocol {
                 AmqpVersion::Amqp091 => run::<Amqp, Amqp>(&plan),
-                AmqpVersion::Amqp10 => run::<Amqp, Amqp10>(&plan),
+                AmqpVersion::Amqp10 => plan.headers.require_none().and_then(|()| run::<Amqp, Amqp10>(&plan)),
             })
         }
         Kind::Stream(arguments) => stream::stream(&arguments),
@@ -142,9 +142,10 @@ pub struct NatsConnections {
 /// Runs the NATS benchmark, prints the report and returns the exit code.
 pub fn nats(command: NatsCommand) -> ExitCode {
     exit_code(match command {
-        NatsCommand::Run(arguments) => {
-            Plan::new(arguments.run, Scheme::Nats).and_then(|plan| run::<Nats, Nats>(&plan))
-        }
+        NatsCommand::Run(arguments) => Plan::new(arguments.run, Scheme::Nats).and_then(|plan| {
+            plan.headers.require_none()?;
+            run::<Nats, Nats>(&plan)
+        }),
         NatsCommand::Connections(arguments) => connections::<Nats>(&arguments.connections),
     })
 }
@@ -165,6 +166,8 @@ fn run<C: Control, D: Protocol>(plan: &Plan) -> Result<ExitCode, BenchError> {
     let began_ns = monotonic_ns();
     let mut control = C::control(plan)?;
     let expected = match plan.mode {
+        // The broker would confirm and drop messages for a missing queue, so check that the queues exist.
+        Mode::PublishOnly if plan.append => C::depth(plan, &mut control).map(|_depth| 0)?,
         Mode::Both | Mode::PublishOnly => {
             C::set_up(plan, &mut control)?;
             0

@@ -5,6 +5,7 @@ pub(crate) mod client;
 pub(crate) mod consumer;
 pub(crate) mod content;
 pub(crate) mod declare;
+pub(crate) mod headers;
 pub(crate) mod publisher;
 pub(crate) mod role;
 pub(crate) mod settings;

@@ -9,7 +9,7 @@ use crate::error::BenchError;
 impl Plan {
     /// Returns the exchange, routing key and properties of messages for queue number `queue`.
     pub(crate) fn envelope(&self, queue: usize) -> Envelope {
-        let (exchange, routing_key, headers) = match self.exchange {
+        let (exchange, routing_key, mut headers) = match self.exchange {
             Exchange::Default => (String::new(), self.queue_name(queue), Vec::new()),
             Exchange::Direct => (self.exchange_name(), key(queue), Vec::new()),
             Exchange::Topic => {
@@ -18,7 +18,16 @@ impl Plan {
             Exchange::Headers => (self.exchange_name(), String::new(), header(queue)),
             Exchange::Fanout => (self.exchange_name(), String::new(), Vec::new()),
         };
-        Envelope { exchange, routing_key, mandatory: self.mandatory, persistent: self.persistent, headers }
+        headers.extend_from_slice(&self.headers.fixed);
+        let keys = self.headers.keys.clone();
+        Envelope {
+            exchange,
+            routing_key,
+            mandatory: self.mandatory,
+            persistent: self.persistent,
+            headers,
+            keys,
+        }
     }
 
     fn exchange_name(&self) -> String {

@@ -1,5 +1,6 @@
 //! A minimal client-side AMQP 0-9-1 codec. Decoding does not allocate, and encoding copies once.
 
+use crate::amqp::headers::{KEY_DIGITS, Keys};
 use crate::message::Message;
 use crate::stamp::{STAMP_BYTES, Stamp, noise};
 
@@ -329,6 +330,8 @@ pub(crate) struct Envelope {
     pub(crate) persistent: bool,
     /// The `headers` property, which is omitted if empty.
     pub(crate) headers: Vec<(String, Field)>,
+    /// One more header, whose value depends on the message.
+    pub(crate) keys: Option<Keys>,
 }
 
 /// The prebuilt frames of a message. Each published message is a copy with its own stamp.
@@ -337,6 +340,8 @@ pub(crate) struct Template {
     frames: Vec<u8>,
     /// Index of the body's first byte in `frames`.
     body_at: usize,
+    /// The keys, and the index of the key's first byte in `frames`.
+    keys: Option<(Keys, usize)>,
 }
 
 impl Template {
@@ -349,16 +354,21 @@ impl Template {
             out.short_string(&envelope.routing_key);
             out.push(u8::from(envelope.mandatory));
         });
+        // The key is the last header, so that it ends where the table ends.
+        let key = envelope.keys.iter().map(|keys| (keys.header.clone(), Field::Text("0".repeat(KEY_DIGITS))));
+        let table: Vec<_> = envelope.headers.iter().cloned().chain(key).collect();
+        let mut table_end = 0;
         put_frame(&mut frames, FRAME_HEADER, channel, |out| {
             const HEADERS: u16 = 1 << 13;
             const DELIVERY_MODE: u16 = 1 << 12;
             out.u16(method::BASIC_PUBLISH.0);
             out.u16(0);
             out.u64(body_bytes as u64);
-            let headers = if envelope.headers.is_empty() { 0 } else { HEADERS };
+            let headers = if table.is_empty() { 0 } else { HEADERS };
             out.u16(headers | if envelope.persistent { DELIVERY_MODE } else { 0 });
-            if !envelope.headers.is_empty() {
-                out.table(&envelope.headers);
+            if !table.is_empty() {
+                out.table(&table);
+                table_end = out.len();
             }
             if envelope.persistent {
                 out.push(2);
@@ -369,17 +379,23 @@ impl Template {
         for part in body.chunks(frame_max.saturating_sub(FRAME_OVERHEAD).max(1)) {
             put_frame(&mut frames, FRAME_BODY, channel, |out| out.extend_from_slice(part));
         }
-        Self { frames, body_at }
+        Self { frames, body_at, keys: envelope.keys.clone().map(|keys| (keys, table_end - KEY_DIGITS)) }
     }
 }
 
 impl Message for Template {
     #[inline]
     fn put(&self, out: &mut Vec<u8>, stamp: Stamp) {
-        let at = out.len() + self.body_at;
+        let start = out.len();
+        let at = start + self.body_at;
         out.extend_from_slice(&self.frames);
         if let Some(target) = out.get_mut(at..at + STAMP_BYTES) {
             target.copy_from_slice(&stamp.to_bytes());
+        }
+        if let Some((keys, key_at)) = &self.keys
+            && let Some(target) = out.get_mut(start + key_at..start + key_at + KEY_DIGITS)
+        {
+            target.copy_from_slice(&keys.key(stamp.sequence));
         }
     }
 }

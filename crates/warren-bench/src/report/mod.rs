@@ -66,6 +66,7 @@ pub(crate) struct Parameters {
     persistent: bool,
     durable: bool,
     arguments: Vec<String>,
+    keys: Option<u64>,
     exchange: String,
     rate: Option<f64>,
     warmup_s: f64,
@@ -212,6 +213,7 @@ impl Parameters {
                 .iter()
                 .map(|(name, value)| format!("{name}={value:?}"))
                 .collect(),
+            keys: plan.headers.keys.as_ref().map(|keys| keys.count),
             exchange: format!("{:?}", plan.exchange).to_lowercase(),
             rate: plan.rate,
             warmup_s: ns_as_seconds(plan.warmup_ns),
