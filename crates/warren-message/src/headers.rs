@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use warren_types::table::{self, TableError};
 use warren_types::{AMQPValue, DeliveryCounts, FieldTable};
 
@@ -71,19 +71,16 @@ pub(super) fn skip_value(rest: &[u8], depth: usize) -> Result<&[u8], TableError>
 
 /// Returns the value of the first field with the given key.
 pub(crate) fn find(entries: &[u8], wanted: &str) -> Option<AMQPValue> {
-    let mut rest = entries;
-    while !rest.is_empty() {
-        let (key, after) = split_key(rest).ok()?;
-        let next = skip_value(after, table::MAX_DEPTH).ok()?;
-        if key == wanted.as_bytes() {
-            // The entry is decoded as a table of its own.
-            let entry = rest.get(..rest.len() - next.len())?;
-            let decoded = table::decode_unprefixed(entry).ok()?;
-            return decoded.inner().get(wanted).cloned();
-        }
-        rest = next;
-    }
-    None
+    let (_, field) = fields(entries).find(|(key, _)| *key == wanted.as_bytes())?;
+    // The entry is decoded as a table of its own.
+    table::decode_unprefixed(entries.get(field)?).ok()?.inner().get(wanted).cloned()
+}
+
+/// Returns the type tag and the encoded value of the first field with the given key.
+pub(crate) fn find_encoded<'a>(entries: &'a [u8], wanted: &str) -> Option<(u8, &'a [u8])> {
+    let (key, field) = fields(entries).find(|(key, _)| *key == wanted.as_bytes())?;
+    let (tag, value) = entries.get(field.start + 1 + key.len()..field.end)?.split_first()?;
+    Some((*tag, value))
 }
 
 /// Returns the properties with the `x-acquired-count` and `x-delivery-count` headers, which RabbitMQ adds to
@@ -102,10 +99,24 @@ pub fn with_counts(properties: &[u8], counts: DeliveryCounts) -> Bytes {
 /// Replaces all headers with the given key by a single header with `value`, or removes them if `value` is
 /// `None`. Malformed properties are returned unchanged.
 pub(crate) fn rewrite(properties: &[u8], key: &str, value: Option<&AMQPValue>) -> Bytes {
-    try_rewrite(properties, key, value).unwrap_or_else(|| Bytes::copy_from_slice(properties))
+    let field = value.map_or(Some(Vec::new()), |value| encode_field(key, value));
+    field
+        .and_then(|field| replace_fields(properties, key, &field))
+        .unwrap_or_else(|| Bytes::copy_from_slice(properties))
 }
 
-fn try_rewrite(properties: &[u8], key: &str, value: Option<&AMQPValue>) -> Option<Bytes> {
+fn encode_field(key: &str, value: &AMQPValue) -> Option<Vec<u8>> {
+    let mut one = FieldTable::default();
+    one.insert(table::ShortString::try_new(key).ok()?, value.clone());
+    let mut encoded = Vec::new();
+    table::encode(&one, &mut encoded);
+    encoded.drain(..4);
+    Some(encoded)
+}
+
+/// Removes all headers with the given key and appends an encoded field, which may be empty. Returns `None` if the
+/// properties are malformed.
+pub(crate) fn replace_fields(properties: &[u8], key: &str, field: &[u8]) -> Option<Bytes> {
     let (flags, list) = if properties.is_empty() { (0, properties) } else { split_flags(properties)? };
     let mut before = 0;
     for (index, kind) in KINDS.iter().enumerate().take(HEADERS) {
@@ -120,28 +131,23 @@ fn try_rewrite(properties: &[u8], key: &str, value: Option<&AMQPValue>) -> Optio
         let (table, tail) = rest.split_at_checked(length_of(Kind::Table, rest)?)?;
         (table.get(4..)?, tail)
     };
-    let mut entries = Vec::with_capacity(old.len() + 32);
-    let mut rest = old;
+    let mut out = Vec::with_capacity(2 + head.len() + 4 + old.len() + field.len() + tail.len());
+    out.put_u16(flags | bit(HEADERS));
+    out.put_slice(head);
+    // The table's length is filled in below.
+    out.put_u32(0);
+    let (start, mut rest) = (out.len(), old);
     while !rest.is_empty() {
         let (name, after) = split_key(rest).ok()?;
         let next = skip_value(after, table::MAX_DEPTH).ok()?;
         if name != key.as_bytes() {
-            entries.extend_from_slice(rest.get(..rest.len() - next.len())?);
+            out.put_slice(rest.get(..rest.len() - next.len())?);
         }
         rest = next;
     }
-    if let Some(value) = value {
-        let mut one = FieldTable::default();
-        one.insert(warren_types::table::ShortString::try_new(key).ok()?, value.clone());
-        let mut encoded = Vec::new();
-        table::encode(&one, &mut encoded);
-        entries.extend_from_slice(encoded.get(4..)?);
-    }
-    let mut out = BytesMut::with_capacity(2 + head.len() + 4 + entries.len() + tail.len());
-    out.put_u16(flags | bit(HEADERS));
-    out.put_slice(head);
-    out.put_u32(u32::try_from(entries.len()).ok()?);
-    out.put_slice(&entries);
+    out.put_slice(field);
+    let length = u32::try_from(out.len() - start).ok()?;
+    out.get_mut(start - 4..start)?.copy_from_slice(&length.to_be_bytes());
     out.put_slice(tail);
-    Some(out.freeze())
+    Some(out.into())
 }

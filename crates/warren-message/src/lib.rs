@@ -4,6 +4,7 @@
 //! - [`Properties`] reads them lazily, [`PropertiesBuilder`] builds new ones.
 //! - [`dead_letter`] builds the message that is published to a dead-letter exchange.
 //! - [`amqp10`] has the AMQP 1.0 message format and its conversions.
+//! - [`scheduling`] reads group keys, message keys and delivery times.
 //! - [`chunk`] converts between the stream protocol's chunks and ordinary messages.
 
 pub mod amqp10;
@@ -17,6 +18,7 @@ mod ordered;
 mod properties;
 mod publish_id;
 mod revival;
+pub mod scheduling;
 mod search;
 mod table_form;
 

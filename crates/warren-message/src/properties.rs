@@ -68,9 +68,15 @@ impl<'a> Properties<'a> {
         Self { flags, list }
     }
 
+    /// Whether the flag of the property at this index is set.
+    #[inline]
+    pub(crate) fn has(&self, index: usize) -> bool {
+        self.flags & bit(index) != 0
+    }
+
     /// Returns the encoded value of the property at index `wanted`, if it is set.
     pub(crate) fn find(&self, wanted: usize) -> Option<&'a [u8]> {
-        if self.flags & bit(wanted) == 0 {
+        if !self.has(wanted) {
             return None;
         }
         let mut rest = self.list;

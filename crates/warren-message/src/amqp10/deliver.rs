@@ -16,6 +16,7 @@ use super::value::Value;
 use crate::Properties;
 use crate::format::{CORRELATION_ID, MESSAGE_ID};
 use crate::life::X_DEATH;
+use crate::scheduling::GROUP_SEQUENCE;
 
 /// The content type with which MQTT clients mark a payload of AMQP 1.0 sections.
 pub const ENCODED_CONTENT_TYPE: &str = "message/vnd.rabbitmq.amqp";
@@ -64,7 +65,7 @@ pub fn encode_delivery(message: &Message, history: History, head: &mut BytesMut)
 
 /// Whether the broker may change this header of a stored message. Its value then replaces the published annotation.
 pub(super) fn is_set_by_broker(key: &str) -> bool {
-    matches!(key, "x-stream-offset" | "x-delay")
+    matches!(key, "x-stream-offset" | "x-delay" | GROUP_SEQUENCE)
         || key.starts_with("x-first-death-")
         || key.starts_with("x-last-death-")
 }

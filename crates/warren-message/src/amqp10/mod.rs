@@ -15,6 +15,7 @@ pub mod descriptor;
 pub mod encode;
 mod fields;
 pub mod filter;
+pub(crate) mod lookup;
 mod publish;
 mod sections;
 #[cfg(test)]

@@ -12,6 +12,7 @@ use super::sections::{
 };
 use super::uri::unescape;
 use super::value::Value;
+use crate::scheduling::{DELIVERY_TIME, ON_DUPLICATE};
 use crate::{OrderedHeaders, PropertiesBuilder};
 
 /// The AMQP 0-9-1 `type` of a message whose body consists of AMQP 1.0 sections.
@@ -19,6 +20,8 @@ pub const ENCODED_BODY_TYPE: &str = "amqp-1.0";
 /// The maximum size of the translated headers. AMQP 0-9-1 sends all properties in one frame, which has 128 KiB by
 /// default, and the broker adds headers of its own.
 const HEADERS_MAX_BYTES: usize = 96 * 1024;
+/// Additional space for headers that queues act on, so that other headers cannot displace them.
+const RESERVED_BYTES: usize = 256;
 
 /// A message from an AMQP 1.0 publisher, before it has an exchange and a routing key.
 #[derive(Clone, Debug, PartialEq)]
@@ -198,8 +201,14 @@ impl Translation {
 
     /// Adds a header, unless it exists already, cannot be converted or does not fit. Returns whether it was added.
     fn push(&mut self, key: &str, value: &Value) -> bool {
-        let fits = |value: &AMQPValue| self.headers.push_within(key, value, HEADERS_MAX_BYTES);
-        self.keys.insert(key.to_owned()) && to_field(value).as_ref().is_some_and(fits)
+        let reserved = if matches!(key, DELIVERY_TIME | ON_DUPLICATE) { RESERVED_BYTES } else { 0 };
+        let field = to_field(value).or(match (key, value) {
+            // This time is out of range for an AMQP 0-9-1 timestamp, but it still schedules the message.
+            (DELIVERY_TIME, Value::Timestamp(ms)) => Some(AMQPValue::LongLongInt(*ms)),
+            _ => None,
+        });
+        let fits = |value: &AMQPValue| self.headers.push_within(key, value, HEADERS_MAX_BYTES + reserved);
+        self.keys.insert(key.to_owned()) && field.as_ref().is_some_and(fits)
     }
 }
 
