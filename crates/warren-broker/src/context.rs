@@ -274,6 +274,7 @@ impl Broker {
         if let Some(outcome) = self.redeclare_event_exchange(&command) {
             return outcome;
         }
+        self.catalogue().read().check_nodes_support(&command)?;
         if let Command::DeclareQueue(declare) = &mut command {
             let scope = self.catalogue().read().default_deduplication_scope();
             let scope = scope.unwrap_or(self.config.deduplication_scope);

@@ -1,6 +1,7 @@
 //! Validates, compares and prints `x-` arguments, with RabbitMQ's type names and error texts. These
 //! checks accept every argument on every queue type; `kinds` has the per-type rules.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 pub(crate) use warren_types::table::{integer, type_name};
@@ -82,6 +83,12 @@ pub(crate) fn queue_type(arguments: &FieldTable) -> &str {
         None | Some("" | "undefined") => "classic",
         Some(declared) => declared,
     }
+}
+
+/// Returns a copy of a table without these keys.
+pub(crate) fn without(keys: &[&str], table: &FieldTable) -> FieldTable {
+    let kept = table.inner().iter().filter(|(key, _)| !keys.contains(&key.as_str()));
+    FieldTable::from(kept.map(|(key, value)| (key.clone(), value.clone())).collect::<BTreeMap<_, _>>())
 }
 
 /// Compares two values, ignoring the width of integers and floats. 1 and 1.0 are different.

@@ -1,11 +1,15 @@
-//! The policies in effect for queues and exchanges.
+//! The policies and settings in effect for queues and exchanges.
 
 use warren_proto::catalogue::PolicyRecord;
-use warren_types::{FieldTable, QueueSpec};
+use warren_types::{FieldTable, QueueSettings, QueueSpec};
 
-use crate::arguments::queue_type;
+use crate::arguments::{queue_type, without};
+use crate::groups::arguments::GROUP_BY;
+use crate::groups::conflicts::{unusable_arguments, usable_arguments};
+use crate::groups::upgrade::gated_arguments;
 use crate::policy::EffectivePolicy;
 use crate::policy_keys::with_policy;
+use crate::settings::queue_settings;
 use crate::state::Catalogue;
 
 impl Catalogue {
@@ -19,7 +23,8 @@ impl Catalogue {
     /// the virtual host.
     #[must_use]
     pub fn queue_policy(&self, queue: &QueueSpec) -> EffectivePolicy<'_> {
-        self.vhosts.get(&queue.vhost).map(|vhost| vhost.policies.for_queue(queue)).unwrap_or_default()
+        let vhost = self.vhosts.get(&queue.vhost);
+        vhost.map(|vhost| vhost.policies.for_queue(queue, self.supports_groups())).unwrap_or_default()
     }
 
     /// Returns the policies in effect for an exchange. Each call matches the name against every policy of the
@@ -30,9 +35,52 @@ impl Catalogue {
     }
 
     /// A queue's arguments merged with its policies. If both set a key, RabbitMQ's precedence rule
-    /// for that key decides.
+    /// for that key decides. Arguments that cannot take effect are left out; see [`Self::policy_conflict`].
     #[must_use]
     pub fn effective_arguments(&self, queue: &QueueSpec) -> FieldTable {
-        with_policy(&queue.arguments, &self.queue_policy(queue).definition, queue_type(&queue.arguments))
+        let merged = self.merged_arguments(queue);
+        let suspended: Vec<&str> = if !self.supports_groups() {
+            gated_arguments(&merged).collect()
+        } else if merged.contains_key(GROUP_BY) && self.awaits_backlog(queue).is_some() {
+            vec![GROUP_BY]
+        } else {
+            Vec::new()
+        };
+        if suspended.is_empty() { merged } else { without(&suspended, &merged) }
+    }
+
+    /// Returns the settings that a queue's leader acts on.
+    #[must_use]
+    pub fn queue_settings(&self, queue: &QueueSpec) -> QueueSettings {
+        let awaits = self.awaits_backlog(queue);
+        QueueSettings {
+            awaits_backlog: awaits == Some(true),
+            is_linked: awaits.is_some(),
+            ..queue_settings(&self.effective_arguments(queue))
+        }
+    }
+
+    /// Returns a sentence that explains why a policy or an argument of the queue is not in effect, or `None` if
+    /// there is no conflict. Of several conflicts, it describes the first.
+    #[must_use]
+    pub fn policy_conflict(&self, queue: &QueueSpec) -> Option<String> {
+        let supports_groups = self.supports_groups();
+        if let Some(conflict) = self.vhosts.get(&queue.vhost)?.policies.conflict(queue, supports_groups) {
+            return Some(conflict);
+        }
+        if let Some((key, cause)) = unusable_arguments(&queue.arguments).next() {
+            return Some(format!("The argument {key} is ignored: {cause}."));
+        }
+        if !supports_groups {
+            let key = gated_arguments(&self.merged_arguments(queue)).next()?;
+            return Some(format!("The setting {key} has no effect until {}.", self.upgrade_condition()));
+        }
+        (self.awaits_backlog(queue).is_some() && self.merged_arguments(queue).contains_key(GROUP_BY))
+            .then(|| "Message groups are not applied until the queue's migration has finished.".to_owned())
+    }
+
+    fn merged_arguments(&self, queue: &QueueSpec) -> FieldTable {
+        let policy = self.queue_policy(queue).definition;
+        with_policy(&usable_arguments(&queue.arguments), &policy, queue_type(&queue.arguments))
     }
 }

@@ -6,6 +6,7 @@ use warren_types::{AMQPValue, AmqpError, ExclusiveOwner, FieldTable, QueueSpec, 
 
 use crate::arguments::ALTERNATE_EXCHANGE;
 use crate::arguments::{QUEUE_TYPE, format_value, queue_type, same_value, type_name};
+use crate::groups;
 use crate::kinds::QueueKind;
 use crate::names::{amqp_error, exchange_resource, queue_resource};
 
@@ -44,6 +45,13 @@ pub fn check_queue_equivalence(existing: &QueueSpec, declared: &DeclaredQueue<'_
             check_field(key, &resource, received, current)?;
         } else {
             check_argument(key, &resource, declared.arguments, &existing.arguments)?;
+        }
+    }
+    if QueueKind::of(&existing.arguments) != QueueKind::Stream {
+        for key in groups::arguments::ARGUMENTS {
+            if !groups::arguments::is_equivalent(key, declared.arguments, &existing.arguments) {
+                check_argument(key, &resource, declared.arguments, &existing.arguments)?;
+            }
         }
     }
     Ok(())

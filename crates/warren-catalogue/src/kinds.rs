@@ -2,15 +2,15 @@
 //! is proposed, never when it is applied, because replaying the log of an earlier release must
 //! accept whatever that release accepted.
 
-use std::collections::BTreeMap;
-
 use warren_proto::catalogue::DeclareQueue;
 use warren_types::{AMQPValue, AmqpError, FieldTable, QueueSpec, ReplyCode};
 
 use crate::arguments::{
     self, DEAD_LETTER_EXCHANGE, QUEUE_TYPE, check_name_argument, check_not_negative, checked_integer,
-    integer, queue_type,
+    integer, queue_type, without,
 };
+use crate::groups::arguments::{ARGUMENTS as GROUP_ARGUMENTS, GROUP_BY, LINEAR_RETRY_ARGUMENTS};
+use crate::groups::conflicts::refused_argument;
 use crate::names::{amqp_error, queue_resource};
 
 /// The type of a queue.
@@ -41,6 +41,10 @@ const CLASSIC_ARGUMENTS: &[&str] = &[
     "x-queue-leader-locator",
     // RabbitMQ 4.3 dropped this argument for classic queues. Warren keeps it.
     "x-consumer-timeout",
+    // RabbitMQ supports delayed retries only on quorum queues.
+    "x-delayed-retry-type",
+    "x-delayed-retry-min",
+    "x-delayed-retry-max",
 ];
 
 const QUORUM_ARGUMENTS: &[&str] = &[
@@ -121,7 +125,7 @@ impl QueueKind {
             [CLASSIC_ARGUMENTS, QUORUM_ARGUMENTS, STREAM_ARGUMENTS].iter().any(|keys| keys.contains(&key))
         };
         match self {
-            Self::Stream if key == DEDUPLICATION_ARGUMENT => true,
+            Self::Stream if key == DEDUPLICATION_ARGUMENT || GROUP_ARGUMENTS.contains(&key) => true,
             Self::Classic | Self::Quorum | Self::Stream => known(key) && !self.arguments().contains(&key),
         }
     }
@@ -139,7 +143,8 @@ pub fn default_type(default: &str, durable: bool, exclusive: bool, auto_delete: 
 ///
 /// First, arguments that have no effect are dropped. If the default type still refuses the declaration, the
 /// queue becomes a classic queue, provided that classic queues support all of its arguments. Priorities then
-/// work as the client expects. Otherwise it becomes a quorum queue with that type's built-in priorities.
+/// work as the client expects. Otherwise it becomes a quorum queue with that type's built-in priorities, unless
+/// it has groups, which would ignore them.
 pub fn adapt_to_default_type(default: &str, declare: &mut DeclareQueue) {
     let DeclareQueue { name, durable, exclusive, auto_delete, arguments, .. } = declare;
     let kind = match default_type(default, *durable, exclusive.is_some(), *auto_delete) {
@@ -153,17 +158,17 @@ pub fn adapt_to_default_type(default: &str, declare: &mut DeclareQueue) {
     let refuses = |kind: QueueKind, arguments: &FieldTable| {
         arguments.inner().keys().any(|key| kind.is_unsupported(key.as_str()))
     };
-    let without = |keys: &[&str], arguments: &FieldTable| {
-        let kept = arguments.inner().iter().filter(|(key, _)| !keys.contains(&key.as_str()));
-        FieldTable::from(kept.map(|(key, value)| (key.clone(), value.clone())).collect::<BTreeMap<_, _>>())
-    };
     let rest = without(IGNORED_ARGUMENTS, arguments);
+    // A client that asks for RabbitMQ's delayed retries expects the quorum queue that it would get there.
+    let expects_quorum = kind == QueueKind::Quorum
+        && !name.is_empty()
+        && LINEAR_RETRY_ARGUMENTS.iter().any(|key| arguments.contains_key(key));
     // Only classic queues can be server-named.
     if !name.is_empty() && !refuses(kind, &rest) {
         *arguments = rest;
-    } else if !refuses(QueueKind::Classic, arguments) {
+    } else if !expects_quorum && !refuses(QueueKind::Classic, arguments) {
         arguments.insert(QUEUE_TYPE.into(), AMQPValue::LongString("classic".into()));
-    } else if kind == QueueKind::Quorum {
+    } else if kind == QueueKind::Quorum && !arguments.contains_key(GROUP_BY) {
         *arguments = without(&["x-max-priority"], &rest);
     }
 }
@@ -177,6 +182,8 @@ pub fn adapt_to_default_type(default: &str, declare: &mut DeclareQueue) {
 /// - An invalid value: `invalid arg 'x-expires' for queue 'q' in vhost '/': {value_zero,0}`.
 /// - An argument of another queue type: `invalid arg 'x-expires' for queue 'q' in vhost '/' of queue type
 ///   rabbit_stream_queue`.
+/// - Arguments that cannot be combined: `invalid arg 'x-group-rate' for queue 'q' in vhost '/': it requires
+///   x-group-by`.
 /// - A quorum queue or stream that is transient, exclusive or auto-delete: `invalid property 'non-durable'
 ///   for queue 'q' in vhost '/'`.
 pub fn check_new_queue(declare: &DeclareQueue, arguments: &FieldTable) -> Result<(), AmqpError> {
@@ -198,6 +205,9 @@ pub fn check_new_queue(declare: &DeclareQueue, arguments: &FieldTable) -> Result
     }
     if let Some(key) = arguments.inner().keys().find(|key| kind.is_unsupported(key.as_str())) {
         return refused(format!("invalid arg '{key}' for {} of queue type {}", resource(), kind.module()));
+    }
+    if let Some((key, cause)) = refused_argument(arguments) {
+        return refused(format!("invalid arg '{key}' for {}: {cause}", resource()));
     }
     if kind == QueueKind::Classic {
         return Ok(());

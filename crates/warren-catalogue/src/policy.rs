@@ -2,7 +2,7 @@
 //!
 //! Of the policies that match an object's name and kind, only the one with the highest priority
 //! applies. Ties go to the first by name. Operator policies are selected separately, in the same
-//! way.
+//! way. A policy that does not fit a queue's type or arguments is skipped, and the next one applies.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,11 @@ use warren_proto::catalogue::{ApplyTo, PolicyRecord};
 use warren_types::{AmqpError, FieldTable, QueueSpec, ReplyCode};
 
 use crate::access::Pattern;
-use crate::arguments::queue_type;
+use crate::arguments::{queue_type, without};
+use crate::groups::arguments::{CONCURRENCY, first_policy_key, policy_key};
+use crate::groups::conflicts::{self, usable_arguments};
 use crate::names::{amqp_error, is_hidden};
-use crate::policy_keys::{check_definition, merge, supports_all_keys};
+use crate::policy_keys::{check_definition, is_linear_retry_key, merge, unsupported_key};
 
 /// The policies that apply to one queue or exchange.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -23,6 +25,14 @@ pub struct EffectivePolicy<'a> {
     pub operator_policy: Option<&'a str>,
     /// The merged definition of both policies.
     pub definition: FieldTable,
+}
+
+/// The reason why a policy does not apply to a queue.
+enum Mismatch {
+    /// The policy is meant for other queues.
+    OtherQueues,
+    /// The policy seems to be meant for the queue, so the queue reports this cause.
+    Conflict(String),
 }
 
 /// A policy with its compiled pattern.
@@ -58,7 +68,9 @@ impl Policy {
         Ok(Self { record, pattern })
     }
 
-    fn applies_to_queue(&self, name: &str, queue_type: &str) -> bool {
+    /// Returns why the policy does not apply to a queue, or `None` if it does.
+    fn mismatch(&self, queue: &QueueSpec, supports_groups: bool) -> Option<Mismatch> {
+        let (queue_type, definition) = (queue_type(&queue.arguments), &self.record.definition);
         let kind = match self.record.apply_to {
             ApplyTo::All | ApplyTo::Queues => true,
             ApplyTo::Exchanges => false,
@@ -66,7 +78,29 @@ impl Policy {
             ApplyTo::QuorumQueues => queue_type == "quorum",
             ApplyTo::Streams => queue_type == "stream",
         };
-        kind && self.pattern.matches(name) && supports_all_keys(&self.record.definition, queue_type)
+        if !kind || !self.pattern.matches(&queue.name) {
+            return Some(Mismatch::OtherQueues);
+        }
+        if let Some(key) = unsupported_key(&self.record, queue_type) {
+            return Some(match first_policy_key(definition) {
+                Some(_) => Mismatch::Conflict(format!("{queue_type} queues do not support {key}")),
+                None => Mismatch::OtherQueues,
+            });
+        }
+        // Older nodes skip this policy, and all nodes must select the same one.
+        if !supports_groups
+            && queue_type == "classic"
+            && first_policy_key(definition).is_none()
+            && definition.inner().keys().any(|key| is_linear_retry_key(key.as_str()))
+        {
+            let cause = "classic queues support delayed retries only once every node is upgraded";
+            return Some(Mismatch::Conflict(cause.to_owned()));
+        }
+        // An operator policy only sets limits, which a queue must not be able to evade through a conflict.
+        if self.record.operator {
+            return None;
+        }
+        conflicts::with_arguments(definition, &queue.arguments).map(Mismatch::Conflict)
     }
 
     fn applies_to_exchange(&self, name: &str) -> bool {
@@ -113,37 +147,65 @@ impl Policies {
     }
 
     pub(crate) fn for_exchange(&self, name: &str) -> EffectivePolicy<'_> {
-        self.matching(|policy| policy.applies_to_exchange(name))
+        let applies = |policy: &Policy| policy.applies_to_exchange(name);
+        combine(self.select(false, applies), self.select(true, applies))
     }
 
-    pub(crate) fn for_queue(&self, queue: &QueueSpec) -> EffectivePolicy<'_> {
-        // Policies do not apply to the queues in which the broker keeps its own state.
-        if is_hidden(&queue.name) || crate::is_internal(&queue.name) {
+    pub(crate) fn for_queue(&self, queue: &QueueSpec, supports_groups: bool) -> EffectivePolicy<'_> {
+        if is_exempt(queue) {
             return EffectivePolicy::default();
         }
-        let queue_type = queue_type(&queue.arguments);
-        self.matching(|policy| policy.applies_to_queue(&queue.name, queue_type))
+        let applies = |policy: &Policy| policy.mismatch(queue, supports_groups).is_none();
+        let user = self.select(false, applies);
+        let mut effective = combine(user, self.select(true, applies));
+        // The default concurrency of 1 is the strictest, so an operator's limit must not replace it.
+        let concurrency = policy_key(CONCURRENCY);
+        if effective.definition.contains_key(concurrency)
+            && user.is_none_or(|user| !user.definition.contains_key(concurrency))
+            && !usable_arguments(&queue.arguments).contains_key(CONCURRENCY)
+        {
+            effective.definition = without(&[concurrency], &effective.definition);
+        }
+        effective
     }
 
-    fn matching(&self, matches: impl Fn(&Policy) -> bool) -> EffectivePolicy<'_> {
-        let first = |operator: bool| {
-            let matching = self.by_kind(operator).values().filter(|policy| matches(policy));
-            let mut found: Option<&PolicyRecord> = None;
-            for policy in matching {
-                if found.is_none_or(|found| policy.record.priority > found.priority) {
-                    found = Some(&policy.record);
-                }
-            }
-            found
-        };
-        let (user, operator) = (first(false), first(true));
-        EffectivePolicy {
-            policy: user.map(|policy| policy.name.as_str()),
-            operator_policy: operator.map(|policy| policy.name.as_str()),
-            definition: merge(
-                user.map(|policy| &policy.definition),
-                operator.map(|policy| &policy.definition),
-            ),
+    /// Returns a sentence about the policy that would apply to a queue if it did not conflict with it.
+    pub(crate) fn conflict(&self, queue: &QueueSpec, supports_groups: bool) -> Option<String> {
+        if is_exempt(queue) {
+            return None;
         }
+        let mismatch = |policy: &Policy| policy.mismatch(queue, supports_groups);
+        [(false, "Policy"), (true, "Operator policy")].into_iter().find_map(|(operator, kind)| {
+            let best =
+                self.select(operator, |policy| !matches!(mismatch(policy), Some(Mismatch::OtherQueues)))?;
+            let Mismatch::Conflict(cause) = mismatch(self.by_kind(operator).get(&best.name)?)? else {
+                return None;
+            };
+            Some(format!("{kind} '{}' is not applied: {cause}.", best.name))
+        })
+    }
+
+    /// Returns the matching policy with the highest priority.
+    fn select(&self, operator: bool, matches: impl Fn(&Policy) -> bool) -> Option<&PolicyRecord> {
+        let mut found: Option<&PolicyRecord> = None;
+        for policy in self.by_kind(operator).values().filter(|policy| matches(policy)) {
+            if found.is_none_or(|found| policy.record.priority > found.priority) {
+                found = Some(&policy.record);
+            }
+        }
+        found
+    }
+}
+
+/// Policies do not apply to the queues in which the broker keeps its own state.
+fn is_exempt(queue: &QueueSpec) -> bool {
+    is_hidden(&queue.name) || crate::is_internal(&queue.name)
+}
+
+fn combine<'a>(user: Option<&'a PolicyRecord>, operator: Option<&'a PolicyRecord>) -> EffectivePolicy<'a> {
+    EffectivePolicy {
+        policy: user.map(|policy| policy.name.as_str()),
+        operator_policy: operator.map(|policy| policy.name.as_str()),
+        definition: merge(user.map(|policy| &policy.definition), operator.map(|policy| &policy.definition)),
     }
 }

@@ -1,6 +1,7 @@
 //! Policy keys: their valid values, the queue types that support them, and how user policies,
 //! operator policies and arguments are merged.
 
+use warren_proto::catalogue::{ApplyTo, PolicyRecord};
 use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode};
 
 use crate::arguments::{
@@ -8,6 +9,8 @@ use crate::arguments::{
     OVERFLOW_MODES, bytes, check_max_age, integer, term,
 };
 use crate::deduplication::{self, SCOPES};
+use crate::groups;
+use crate::groups::arguments::{LINEAR_RETRY_ARGUMENTS, first_policy_key, policy_key};
 use crate::names::amqp_error;
 
 /// The valid values of a key.
@@ -19,6 +22,8 @@ enum Check {
     Anything,
     OneOf(&'static [&'static str]),
     Age,
+    /// The values of the argument of the same name in [`groups::arguments`].
+    Groups,
 }
 
 /// The precedence rule for a key that is set in two places.
@@ -32,6 +37,10 @@ enum Rule {
     Max,
     /// The smaller value wins. A negative value means no limit, and loses to any limit.
     MinOrNone,
+    /// The smaller value wins. 0 means no limit, and loses to any limit.
+    MinOrZero,
+    /// The smaller value wins. The values may be fractions.
+    MinFraction,
 }
 
 struct Key {
@@ -62,8 +71,8 @@ const fn key(
 }
 
 const KEYS: &[Key] = {
-    use Check::{Age, Anything, Boolean, Integer, OneOf, Text};
-    use Rule::{First, Max, Min, MinOrNone, Second};
+    use Check::{Age, Anything, Boolean, Groups, Integer, OneOf, Text};
+    use Rule::{First, Max, Min, MinFraction, MinOrNone, MinOrZero, Second};
     &[
         key("message-ttl", "message TTL", Integer(0, MAX), "cq", Some(Min), Min),
         key("expires", "queue expiry", Integer(1, MAX), "cq", Some(Min), Min),
@@ -77,6 +86,15 @@ const KEYS: &[Key] = {
         key("delayed-retry-type", "delayed retry type", OneOf(DELAYED_RETRY_TYPES), "q", Some(First), Second),
         key("delayed-retry-min", "delayed retry minimum", Integer(0, MAX), "q", Some(Max), Min),
         key("delayed-retry-max", "delayed retry maximum", Integer(0, MAX), "q", Some(Min), Min),
+        key("delayed-retry-multiplier", "delayed retry multiplier", Groups, "cq", Some(First), MinFraction),
+        key("delayed-retry-jitter", "delayed retry jitter", Groups, "cq", Some(First), MinFraction),
+        key("group-by", "group key source", Groups, "cq", None, First),
+        key("group-concurrency", "group concurrency", Groups, "cq", Some(MinOrZero), MinOrZero),
+        key("group-rate", "group rate", Groups, "cq", Some(MinFraction), MinFraction),
+        key("group-max-length", "maximum group length", Groups, "cq", Some(Min), Min),
+        key("group-on-failure", "group failure mode", Groups, "cq", None, First),
+        key("delivery-rate", "delivery rate", Groups, "cq", Some(MinFraction), MinFraction),
+        key("message-keys", "message keys flag", Groups, "cq", None, First),
         // Since 4.3, RabbitMQ supports this key only for quorum queues. Warren keeps it for classic
         // queues.
         key("consumer-timeout", "consumer timeout", Integer(0, MAX), "cq", None, Min),
@@ -159,9 +177,7 @@ pub(crate) fn deduplication_key(definition: &FieldTable) -> Option<&'static str>
 /// Returns a 406 error (`Validation failed`, followed by the reason) if the definition is empty, or has an
 /// unsupported key or an invalid value.
 pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Result<(), AmqpError> {
-    let failed = |reason: String| {
-        Err(amqp_error(ReplyCode::PreconditionFailed, format!("Validation failed\n\n{reason}\n")))
-    };
+    let failed = |reason: String| Err(validation_error(&reason));
     if definition.inner().is_empty() {
         return failed("no policy provided".to_owned());
     }
@@ -181,6 +197,12 @@ pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Resul
             Check::Anything => true,
             Check::OneOf(words) => text().is_some_and(|text| words.contains(&text)),
             Check::Age => check_max_age(value, definition).is_ok(),
+            Check::Groups => match groups::arguments::check(&format!("x-{name}"), value) {
+                Ok(()) => true,
+                Err(cause) => {
+                    return failed(format!("{} is not a valid value for {name}: {cause}", term(value)));
+                }
+            },
         };
         if !valid {
             return failed(format!("{} is not a valid {}", term(value), key.description));
@@ -195,17 +217,35 @@ pub(crate) fn check_definition(definition: &FieldTable, operator: bool) -> Resul
     if min.zip(max).is_some_and(|(min, max)| max < min) {
         return failed("delayed-retry-max is smaller than delayed-retry-min".to_owned());
     }
-    Ok(())
+    groups::conflicts::contradiction(definition).map_or(Ok(()), failed)
 }
 
-/// Whether a queue type supports all keys of a policy. A policy applies only to queues whose type does.
-pub(crate) fn supports_all_keys(definition: &FieldTable, queue_type: &str) -> bool {
-    definition.inner().keys().all(|name| {
-        // Keys for exchanges are ignored for queues.
-        find(name.as_str()).is_none_or(|key| {
-            key.types.is_empty() || queue_type.chars().next().is_some_and(|letter| key.types.contains(letter))
-        })
-    })
+/// Builds the error for a policy that is refused.
+pub(crate) fn validation_error(reason: &str) -> AmqpError {
+    amqp_error(ReplyCode::PreconditionFailed, format!("Validation failed\n\n{reason}\n"))
+}
+
+/// Returns the first key of a policy that a queue type does not support. Such a policy does not apply to the queue.
+pub(crate) fn unsupported_key(policy: &PolicyRecord, queue_type: &str) -> Option<&'static str> {
+    // Keys for exchanges are ignored for queues.
+    let keys = policy.definition.inner().keys().filter_map(|name| find(name.as_str()));
+    let mut keys = keys.filter(|key| !key.types.is_empty());
+    let is_supported = |key: &Key| {
+        queue_type.chars().next().is_some_and(|letter| key.types.contains(letter))
+            || (queue_type == "classic" && is_linear_retry_key(key.name) && retries_on_classic_queues(policy))
+    };
+    keys.find(|key| !is_supported(key)).map(|key| key.name)
+}
+
+/// Returns whether `name` is one of RabbitMQ's keys for delayed retries.
+pub(crate) fn is_linear_retry_key(name: &str) -> bool {
+    LINEAR_RETRY_ARGUMENTS.iter().any(|argument| policy_key(argument) == name)
+}
+
+/// In RabbitMQ and in earlier releases, a policy with delayed retries skips classic queues. It must keep skipping
+/// them, unless it shows that it is meant for them.
+fn retries_on_classic_queues(policy: &PolicyRecord) -> bool {
+    policy.apply_to == ApplyTo::ClassicQueues || first_policy_key(&policy.definition).is_some()
 }
 
 /// Merges a user policy with an operator policy.
@@ -248,16 +288,20 @@ pub(crate) fn with_policy(arguments: &FieldTable, policy: &FieldTable, queue_typ
 fn pick<'a>(rule: Rule, first: &'a AMQPValue, second: &'a AMQPValue) -> &'a AMQPValue {
     // Values that are not numbers cannot be compared, so the first wins unless the rule picks the
     // second.
-    let (Some(one), Some(other)) = (integer(first), integer(second)) else {
-        return if rule == Rule::Second { second } else { first };
-    };
+    let integers = integer(first).zip(integer(second));
     let takes_first = match rule {
         Rule::First => true,
         Rule::Second => false,
-        Rule::Min => one <= other,
-        Rule::Max => one >= other,
-        Rule::MinOrNone if one < 0 || other < 0 => one >= other,
-        Rule::MinOrNone => one <= other,
+        Rule::Min => integers.is_none_or(|(one, other)| one <= other),
+        Rule::Max => integers.is_none_or(|(one, other)| one >= other),
+        Rule::MinOrNone => {
+            integers.is_none_or(|(one, other)| if one < 0 || other < 0 { one >= other } else { one <= other })
+        }
+        Rule::MinOrZero => integers.is_none_or(|(one, other)| other == 0 || (one != 0 && one <= other)),
+        Rule::MinFraction => {
+            let numbers = groups::arguments::number(first).zip(groups::arguments::number(second));
+            numbers.is_none_or(|(one, other)| one <= other)
+        }
     };
     if takes_first { first } else { second }
 }

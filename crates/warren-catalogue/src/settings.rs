@@ -8,13 +8,16 @@ use warren_types::{
 
 use crate::arguments::{QUEUE_TYPE, bytes, integer, is_stream, parse_max_age_ms};
 use crate::deduplication;
+use crate::groups::arguments::{JITTER, MULTIPLIER, delivery_rate, grouping, has_message_keys, permille};
 use crate::routing::history;
 
 /// The default delivery limit of a quorum queue.
 const QUORUM_DELIVERY_LIMIT: u64 = 20;
+/// The default of `x-delayed-retry-max` for a queue with a multiplier: one day.
+const BACKOFF_MAX_MS: u64 = 86_400_000;
 
 /// Derives a queue's settings from validated arguments. Values of the wrong type are ignored,
-/// because no declaration accepts them.
+/// because no declaration accepts them. [`crate::Catalogue::queue_settings`] also applies the policies.
 #[must_use]
 pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
     let table = arguments.inner();
@@ -34,15 +37,6 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
         Some(Some(limit)) => u64::try_from(limit).ok(),
         Some(None) | None => quorum.then_some(QUORUM_DELIVERY_LIMIT),
     };
-    let scope = match text("x-delayed-retry-type") {
-        Some("all") => Some(RetryScope::All),
-        Some("failed") => Some(RetryScope::Failed),
-        Some("returned") => Some(RetryScope::Returned),
-        Some(_) | None => None,
-    };
-    let min_ms = number("x-delayed-retry-min").unwrap_or_default();
-    let max_ms = number("x-delayed-retry-max").unwrap_or(min_ms);
-    let has_delay = quorum && min_ms > 0 && max_ms > 0;
     QueueSettings {
         awaits_backlog: false,
         is_linked: false,
@@ -58,13 +52,7 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
             && overflow == Overflow::RejectPublish
             && text("x-dead-letter-strategy") == Some("at-least-once"),
         delivery_limit,
-        delayed_retry: scope.filter(|_| has_delay).map(|scope| DelayedRetry {
-            scope,
-            min_ms,
-            max_ms,
-            multiplier_permille: None,
-            jitter_permille: 0,
-        }),
+        delayed_retry: delayed_retry(arguments),
         max_priority: number("x-max-priority").and_then(|value| u8::try_from(value).ok()),
         is_quorum: quorum,
         deduplication: deduplication::settings(arguments),
@@ -80,10 +68,28 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
         },
         single_active_consumer: table.get("x-single-active-consumer") == Some(&AMQPValue::Boolean(true)),
         active_by_priority: quorum,
-        grouping: None,
-        delivery_rate: None,
-        has_message_keys: false,
+        grouping: grouping(arguments),
+        delivery_rate: delivery_rate(arguments),
+        has_message_keys: has_message_keys(arguments),
     }
+}
+
+fn delayed_retry(arguments: &FieldTable) -> Option<DelayedRetry> {
+    let table = arguments.inner();
+    let number = |key: &str| table.get(key).and_then(integer).and_then(|value| u64::try_from(value).ok());
+    let min_ms = number("x-delayed-retry-min").filter(|min_ms| *min_ms > 0 && !is_stream(arguments))?;
+    let (multiplier_permille, jitter) = (permille(arguments, MULTIPLIER), permille(arguments, JITTER));
+    let scope = match table.get("x-delayed-retry-type").and_then(bytes) {
+        Some(b"all") => RetryScope::All,
+        Some(b"failed") => RetryScope::Failed,
+        Some(b"returned") => RetryScope::Returned,
+        None if multiplier_permille.is_some() || jitter.is_some() => RetryScope::All,
+        Some(_) | None => return None,
+    };
+    let default_max_ms = if multiplier_permille.is_some() { min_ms.max(BACKOFF_MAX_MS) } else { min_ms };
+    let max_ms = number("x-delayed-retry-max").unwrap_or(default_max_ms);
+    let jitter_permille = jitter.unwrap_or_default();
+    (max_ms > 0).then_some(DelayedRetry { scope, min_ms, max_ms, multiplier_permille, jitter_permille })
 }
 
 #[cfg(test)]
@@ -184,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn delayed_retry_applies_to_quorum_queues_that_enable_it() {
+    fn delayed_retry_applies_to_queues_that_enable_it() {
         let has_delay = |kind: &str, entries: &[(&str, AMQPValue)]| {
             let mut all = vec![("x-queue-type", AMQPValue::LongString(kind.into()))];
             all.extend(entries.iter().cloned());
@@ -204,7 +210,8 @@ mod tests {
         assert_eq!(has_delay("quorum", &[scope("returned"), min.clone()]), retry(RetryScope::Returned, 100));
         assert_eq!(has_delay("quorum", &[scope("disabled"), min.clone(), max.clone()]), None);
         assert_eq!(has_delay("quorum", &[scope("all"), max]), None, "for how long?");
-        assert_eq!(has_delay("classic", &[scope("all"), min]), None);
+        assert_eq!(has_delay("classic", &[scope("all"), min.clone()]), retry(RetryScope::All, 100));
+        assert_eq!(has_delay("stream", &[scope("all"), min]), None);
     }
 
     #[test]

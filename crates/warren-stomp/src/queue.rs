@@ -22,7 +22,7 @@ enum Kind {
 
 /// The headers that become queue arguments. Other `x-` headers do not, because many applications set them on
 /// messages.
-const ARGUMENTS: [(&str, Kind); 32] = [
+const ARGUMENTS: [(&str, Kind); 41] = [
     ("x-queue-type", Kind::Text),
     ("x-message-ttl", Kind::Number),
     ("x-expires", Kind::Number),
@@ -55,6 +55,16 @@ const ARGUMENTS: [(&str, Kind); 32] = [
     ("x-delayed-retry-type", Kind::Text),
     ("x-delayed-retry-min", Kind::Number),
     ("x-delayed-retry-max", Kind::Number),
+    // Arguments that may be fractions accept a number as text.
+    ("x-delayed-retry-multiplier", Kind::Text),
+    ("x-delayed-retry-jitter", Kind::Text),
+    ("x-delivery-rate", Kind::Text),
+    ("x-group-rate", Kind::Text),
+    ("x-group-by", Kind::Text),
+    ("x-group-concurrency", Kind::Number),
+    ("x-group-max-length", Kind::Number),
+    ("x-group-on-failure", Kind::Text),
+    ("x-message-keys", Kind::Flag),
 ];
 
 /// Whether a subscription asks for a queue that outlives its connection.

@@ -2,6 +2,7 @@
 //! The task feeds inputs from sessions and from Raft to the leader's state machine, and executes the state
 //! machine's outputs.
 
+mod ages;
 mod inspect;
 mod liveness;
 
@@ -14,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
-use warren_catalogue::{Catalogue, STREAMS_FORMAT, is_internal, is_stream, queue_settings};
+use warren_catalogue::{Catalogue, STREAMS_FORMAT, is_internal, is_stream};
 use warren_proto::session::LeaderFrame;
 use warren_proto::shard::{AppliedRecord, OpeningState, Record};
 use warren_queue::{
@@ -201,9 +202,7 @@ struct Directory<'a>(&'a Catalogue, QueueHost);
 impl Directory<'_> {
     /// Returns the queue's effective settings, from its arguments and policies.
     fn effective(&self, spec: &QueueSpec) -> QueueSettings {
-        let settings = queue_settings(&self.0.effective_arguments(spec));
-        let awaits = self.0.awaits_backlog(spec);
-        QueueSettings { awaits_backlog: awaits == Some(true), is_linked: awaits.is_some(), ..settings }
+        self.0.queue_settings(spec)
     }
 }
 
@@ -422,7 +421,8 @@ impl HostTask {
     fn execute(&mut self, output: Output, responses: &mut Vec<Input>) {
         match output {
             Output::Record(record) => self.record(record, responses),
-            Output::Send(key, frame) => {
+            Output::Send(key, mut frame) => {
+                self.add_oldest_ready_times(&mut frame);
                 if let Some(ResponseSender(responses)) = self.sessions.get(&key) {
                     // If the session has ended, a `HostInput::Gone` reports that separately.
                     let _gone = responses.push(frame);

@@ -1,18 +1,19 @@
 //! Applies the commands that set and clear policies.
 
 use warren_proto::catalogue::PolicyRecord;
-use warren_types::{AmqpError, ReplyCode};
+use warren_types::AmqpError;
 
 use super::Effect;
 use crate::DEDUPLICATION_POLICIES_FORMAT;
-use crate::names::{amqp_error, check_name, no_vhost};
+use crate::names::{check_name, no_vhost};
 use crate::policy::Policy;
-use crate::policy_keys::deduplication_key;
+use crate::policy_keys::{deduplication_key, validation_error};
 use crate::state::Catalogue;
 
 impl Catalogue {
     pub(super) fn set_policy(&mut self, record: &PolicyRecord) -> Result<Effect, AmqpError> {
         self.check_all_nodes_accept(record)?;
+        self.check_nodes_support_policy(record)?;
         let vhost = self.vhosts.get_mut(record.vhost.as_str()).ok_or_else(|| no_vhost(&record.vhost))?;
         check_name("policy name", &record.name)?;
         let known = vhost.policies.get(record.operator, &record.name);
@@ -36,8 +37,7 @@ impl Catalogue {
         let Some(old) = started.find(|node| node.log_format < DEDUPLICATION_POLICIES_FORMAT) else {
             return Ok(());
         };
-        let reason = format!("{key} cannot be used until node {} is upgraded", old.name);
-        Err(amqp_error(ReplyCode::PreconditionFailed, format!("Validation failed\n\n{reason}\n")))
+        Err(validation_error(&format!("{key} cannot be used until node {} is upgraded", old.name)))
     }
 
     pub(super) fn clear_policy(&mut self, vhost: &str, name: &str, operator: bool) -> Effect {

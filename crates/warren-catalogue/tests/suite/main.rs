@@ -5,6 +5,7 @@ mod access;
 mod delayed;
 mod explain;
 mod golden;
+mod groups;
 mod history;
 mod lifecycle;
 mod limits;
