@@ -5,6 +5,7 @@ mod attempts;
 mod claims;
 mod connections;
 mod counts;
+mod groups;
 mod messages;
 mod node_status;
 mod process_stats;
@@ -15,6 +16,7 @@ mod traffic;
 use bytes::Bytes;
 use prost::Message as _;
 use warren_types::QueueId;
+use warren_types::groups::{GroupList, GroupQuery, QueueControl, ScheduledAction};
 
 use self::connections::{connection_from_wire, connection_to_wire};
 use crate::DecodeError;
@@ -26,6 +28,7 @@ pub use self::connections::{
     ChannelInfo, ConnectionInfo, ConsumerInfo, PeerCertificate, SocketStats, TlsInfo,
 };
 pub use self::counts::{ChannelCounts, ExchangeFlow};
+pub use self::groups::Refusal;
 pub use self::messages::{Browse, Browsed, BrowsedMessage, MessageState, Move, MoveTo, Moved, Removal};
 pub use self::node_status::{NodeStatus, ReplicaLag};
 pub use self::process_stats::ProcessStats;
@@ -103,6 +106,29 @@ pub enum OperatorRequest {
     Links,
     /// Get the node's listeners, and the replication lag in the groups that it leads.
     NodeStatus,
+    /// Pause or resume a queue that the node hosts, or act on one of its message groups.
+    Control {
+        /// The queue.
+        queue: QueueId,
+        /// The command.
+        control: QueueControl,
+    },
+    /// List the message groups of a queue that the node hosts.
+    Groups {
+        /// The queue.
+        queue: QueueId,
+        /// The groups to list.
+        query: GroupQuery,
+    },
+    /// Delete a message that is scheduled or waits for a retry, or make it ready.
+    ActOnScheduled {
+        /// The queue.
+        queue: QueueId,
+        /// The message's number.
+        number: u64,
+        /// The action.
+        action: ScheduledAction,
+    },
 }
 
 /// Selects a set of connections.
@@ -133,11 +159,11 @@ pub enum Reply {
     Attempts(Vec<Attempt>),
     /// Response to `Browse`.
     Browsed(Browsed),
-    /// Response to `Remove`.
+    /// Response to `Remove` and `ActOnScheduled`.
     Removed(Removal),
     /// Response to `Move`.
     Moved(Moved),
-    /// Response to `Browse`, `Remove`, `Move` and `Release` if the node does not host the queue.
+    /// Response to any request about one queue if the node does not host the queue.
     NotServed,
     /// Response to `Exchanges`.
     Exchanges(Vec<ExchangeFlow>),
@@ -147,6 +173,17 @@ pub enum Reply {
     Links(Vec<String>),
     /// Response to `NodeStatus`.
     NodeStatus(NodeStatus),
+    /// Response to `Control`, once the command is committed.
+    Controlled {
+        /// The number of messages that a purge removed.
+        purged: u64,
+        /// Whether the purge is incomplete and must be repeated.
+        has_more: bool,
+    },
+    /// Response to `Groups`.
+    Groups(GroupList),
+    /// Response to `Control` and `Groups` if the queue's leader cannot execute the request.
+    Refused(Refusal),
 }
 
 /// The response to `Release`: the state of a queue whose backlog is being migrated from another broker.
@@ -215,6 +252,13 @@ impl OperatorRequest {
             }
             Self::NodeStatus => Wire::NodeStatus(wire::NodeStatus::default()),
             Self::Links => Wire::Links(wire::Links::default()),
+            Self::Control { queue, control } => Wire::Control(groups::control_to_wire(*queue, control)),
+            Self::Groups { queue, query } => Wire::ListGroups(groups::query_to_wire(*queue, query)),
+            Self::ActOnScheduled { queue, number, action } => Wire::ActOnScheduled(wire::ActOnScheduled {
+                queue: queue.0,
+                number: *number,
+                deliver: *action == ScheduledAction::DeliverNow,
+            }),
         };
         wire::OperatorRequest { request: Some(request) }.encode_to_vec().into()
     }
@@ -259,6 +303,17 @@ impl OperatorRequest {
             }
             Wire::NodeStatus(_) => Self::NodeStatus,
             Wire::Links(_) => Self::Links,
+            Wire::Control(control) => {
+                Self::Control { queue: QueueId(control.queue), control: groups::control_from_wire(control)? }
+            }
+            Wire::ListGroups(list) => {
+                Self::Groups { queue: QueueId(list.queue), query: groups::query_from_wire(list)? }
+            }
+            Wire::ActOnScheduled(act) => Self::ActOnScheduled {
+                queue: QueueId(act.queue),
+                number: act.number,
+                action: if act.deliver { ScheduledAction::DeliverNow } else { ScheduledAction::Delete },
+            },
         })
     }
 }
@@ -302,6 +357,11 @@ impl Reply {
             }),
             Self::NodeStatus(status) => Wire::NodeStatus(status.to_wire()),
             Self::Links(reports) => Wire::Links(wire::Links { reports: reports.clone() }),
+            Self::Controlled { purged, has_more } => {
+                Wire::Controlled(wire::Controlled { purged: *purged, has_more: *has_more })
+            }
+            Self::Groups(list) => Wire::Groups(groups::list_to_wire(list)),
+            Self::Refused(refusal) => Wire::Refused(refusal.to_wire()),
         };
         wire::Reply { reply: Some(reply) }.encode_to_vec().into()
     }
@@ -347,6 +407,9 @@ impl Reply {
             }
             Wire::NodeStatus(status) => Self::NodeStatus(NodeStatus::from_wire(status)),
             Wire::Links(links) => Self::Links(check_item_count(links.reports)?),
+            Wire::Controlled(wire::Controlled { purged, has_more }) => Self::Controlled { purged, has_more },
+            Wire::Groups(list) => Self::Groups(groups::list_from_wire(list)?),
+            Wire::Refused(refused) => Self::Refused(Refusal::from_wire(refused)?),
         })
     }
 }

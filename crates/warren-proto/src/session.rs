@@ -456,6 +456,14 @@ pub struct Detail {
     pub head_timestamp: Option<u64>,
     /// When a message last entered or left the queue, in Unix milliseconds; 0 if never under this leader.
     pub active_at: u64,
+    /// Whether an operator has paused the queue.
+    pub is_paused: bool,
+    /// When the oldest ready message entered the queue, in Unix milliseconds; 0 if no message is ready.
+    pub oldest_ready_at: u64,
+    /// The number of message groups.
+    pub groups: u64,
+    /// The number of messages that have yet to be assigned to groups.
+    pub ungrouped: u64,
 }
 
 counters! {

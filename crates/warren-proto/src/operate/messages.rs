@@ -24,6 +24,8 @@ pub struct Browse {
     pub search: Bytes,
     /// Maximum number of bytes of each body in the response.
     pub body_max: u64,
+    /// Whether to return only scheduled messages.
+    pub scheduled_only: bool,
 }
 
 /// The response to [`Browse`].
@@ -50,6 +52,8 @@ pub struct BrowsedMessage {
     pub message: Message,
     /// Size of the whole body.
     pub body_bytes: u64,
+    /// When a delayed message becomes ready.
+    pub due_at: Option<UnixMillis>,
 }
 
 /// The state of a message in its queue.
@@ -133,12 +137,14 @@ impl Browse {
             count: self.count,
             search: self.search.clone(),
             body_max: self.body_max,
+            scheduled_only: self.scheduled_only,
         }
     }
 
     pub(super) fn from_wire(browse: wire::Browse) -> Self {
-        let wire::Browse { queue, from, from_time_ms, count, search, body_max } = browse;
-        Self { queue: QueueId(queue), from, from_time: from_time_ms.map(UnixMillis), count, search, body_max }
+        let wire::Browse { queue, from, from_time_ms, count, search, body_max, scheduled_only } = browse;
+        let (queue, from_time) = (QueueId(queue), from_time_ms.map(UnixMillis));
+        Self { queue, from, from_time, count, search, body_max, scheduled_only }
     }
 }
 
@@ -173,6 +179,7 @@ impl BrowsedMessage {
             body: self.message.body.clone(),
             body_bytes: self.body_bytes,
             format: self.message.format.0.into(),
+            due_at_ms: self.due_at.map(|time| time.0),
         }
     }
 
@@ -192,7 +199,14 @@ impl BrowsedMessage {
             format: crate::error::message_format(MESSAGE_NAME, browsed.format)?,
         };
         let (number, redelivered, body_bytes) = (browsed.number, browsed.redelivered, browsed.body_bytes);
-        Ok(Self { number, state, redelivered, message, body_bytes })
+        Ok(Self {
+            number,
+            state,
+            redelivered,
+            message,
+            body_bytes,
+            due_at: browsed.due_at_ms.map(UnixMillis),
+        })
     }
 }
 
@@ -274,6 +288,7 @@ mod tests {
             count: 4,
             search: Bytes::from_static(b"x"),
             body_max: u64::MAX,
+            scheduled_only: true,
         };
         let to = MoveTo::Exchange { name: String::new(), routing_key: "q".to_owned() };
         let moving = |to| Move {
@@ -299,6 +314,7 @@ mod tests {
             redelivered: true,
             message: Message { body: Bytes::from_static(b"b"), ..Message::default() },
             body_bytes: 9,
+            due_at: (state == MessageState::Delayed).then_some(UnixMillis(10)),
         };
         let messages =
             [MessageState::Ready, MessageState::Unacked, MessageState::Delayed].map(browsed).to_vec();

@@ -254,6 +254,10 @@ fn counts_to_wire(counts: &Counts) -> wire::Counts {
             capacity: counts.detail.capacity,
             head_timestamp: counts.detail.head_timestamp,
             active_at_ms: counts.detail.active_at,
+            is_paused: counts.detail.is_paused,
+            oldest_ready_at_ms: counts.detail.oldest_ready_at,
+            groups: counts.detail.groups,
+            ungrouped: counts.detail.ungrouped,
         }),
     }
 }
@@ -277,6 +281,10 @@ fn counts_from_wire(counts: &wire::Counts) -> Counts {
             capacity: detail.capacity,
             head_timestamp: detail.head_timestamp,
             active_at: detail.active_at_ms,
+            is_paused: detail.is_paused,
+            oldest_ready_at: detail.oldest_ready_at_ms,
+            groups: detail.groups,
+            ungrouped: detail.ungrouped,
         }),
     }
 }

@@ -192,6 +192,10 @@ fn every_kind_of_leader_frame_survives_a_round_trip() {
             capacity: 20,
             head_timestamp: Some(21),
             active_at: 22,
+            is_paused: true,
+            oldest_ready_at: 23,
+            groups: 24,
+            ungrouped: 25,
         },
     };
     for response in [
