@@ -19,7 +19,7 @@ pub(crate) mod lookup;
 mod publish;
 mod sections;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub mod uri;
 mod value;
 

@@ -1,4 +1,4 @@
-//! Tests of the codec and the conversions, and the fixtures that they share with the tests of the filters.
+//! Tests of the codec and the conversions, and the fixtures that they share with other tests.
 
 mod codec;
 mod conversion;
@@ -68,11 +68,11 @@ pub(super) fn values() -> BoxedStrategy<Value> {
     recursive.boxed()
 }
 
-pub(super) fn short(text: &str) -> Option<ShortStr> {
+pub(crate) fn short(text: &str) -> Option<ShortStr> {
     Some(ShortStr::try_from(text).unwrap())
 }
 
-pub(super) fn text(text: &str) -> AMQPValue {
+pub(crate) fn text(text: &str) -> AMQPValue {
     AMQPValue::LongString(text.into())
 }
 
@@ -80,15 +80,15 @@ pub(super) fn string_map(entries: &[(&str, Value)]) -> Value {
     Value::Map(entries.iter().map(|(key, value)| (Value::string(*key), value.clone())).collect())
 }
 
-pub(super) fn symbol_map(entries: &[(&str, Value)]) -> Value {
+pub(crate) fn symbol_map(entries: &[(&str, Value)]) -> Value {
     Value::Map(entries.iter().map(|(key, value)| (Value::symbol(*key), value.clone())).collect())
 }
 
-pub(super) fn application(entries: &[(&str, Value)]) -> Value {
+pub(crate) fn application(entries: &[(&str, Value)]) -> Value {
     Value::described(APPLICATION_PROPERTIES, string_map(entries))
 }
 
-pub(super) fn data(bytes: &[u8]) -> Value {
+pub(crate) fn data(bytes: &[u8]) -> Value {
     Value::described(DATA, Value::Binary(bytes.to_vec()))
 }
 
@@ -101,12 +101,12 @@ fn store(published: Published) -> Message {
 }
 
 /// Returns the stored form of a message from an AMQP 1.0 publisher.
-pub(super) fn publish(sections: &[Value]) -> Message {
+pub(crate) fn publish(sections: &[Value]) -> Message {
     store(Published::parse(&encoded(sections)).unwrap())
 }
 
 /// Returns the stored form of a message from an AMQP 0-9-1 publisher.
-pub(super) fn amqp_091(builder: &PropertiesBuilder, headers: &[(&str, AMQPValue)], body: &[u8]) -> Message {
+pub(crate) fn amqp_091(builder: &PropertiesBuilder, headers: &[(&str, AMQPValue)], body: &[u8]) -> Message {
     let mut ordered = OrderedHeaders::default();
     headers.iter().for_each(|(key, value)| ordered.push(key, value));
     Message {
@@ -129,6 +129,6 @@ fn decode_all(mut bytes: &[u8]) -> Vec<Value> {
 }
 
 /// Returns the sections that an AMQP 1.0 consumer receives on the first delivery.
-pub(super) fn deliver(message: &Message) -> Vec<Value> {
+pub(crate) fn deliver(message: &Message) -> Vec<Value> {
     decode_all(&delivery(message, History::default()))
 }
