@@ -1,10 +1,14 @@
 //! A small AMQP 0-9-1 client for the simulation, which shares no code with the broker.
 
+mod connection;
+
 use std::io;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use warren_rpc::network::Wire;
+
+pub(crate) use self::connection::{Connection, SEND_INTERVAL};
 
 /// The heartbeat interval in seconds. A connection that is silent for twice as long is abandoned.
 pub(crate) const HEARTBEAT_S: u16 = 4;
@@ -25,6 +29,7 @@ pub(crate) enum Event {
         redelivered: bool,
         /// The message's offset, if the queue is a stream.
         offset: Option<u64>,
+        properties: Arguments,
         body: Vec<u8>,
     },
     /// `basic.return`.
@@ -75,12 +80,19 @@ impl Arguments {
 }
 
 impl Arguments {
-    /// Returns the value of `x-stream-offset`, found by searching the message's headers for that name.
-    fn stream_offset(&self) -> Option<u64> {
-        const NAME: &[u8] = b"\x0fx-stream-offsetl";
-        let rest = self.bytes.get(self.at..)?;
-        let at = rest.windows(NAME.len()).position(|window| window == NAME)?;
-        Some(Self { bytes: rest.get(at + NAME.len()..)?.to_vec(), at: 0 }.longlong())
+    /// Returns the value of a message's 64-bit header.
+    pub(crate) fn number_header(&self, name: &str) -> Option<u64> {
+        self.find_header(name)?.strip_prefix(b"l")?.first_chunk().copied().map(u64::from_be_bytes)
+    }
+
+    pub(crate) fn has_header(&self, name: &str) -> bool {
+        self.find_header(name).is_some()
+    }
+
+    /// Searches a message's properties for the header's name, and returns the bytes that follow it.
+    fn find_header(&self, name: &str) -> Option<&[u8]> {
+        let (rest, name) = (self.bytes.get(self.at..)?, Method(Vec::new()).shortstr(name).0);
+        rest.get(rest.windows(name.len()).position(|window| window == name)? + name.len()..)
     }
 }
 
@@ -89,7 +101,10 @@ impl Arguments {
 pub(crate) enum Value {
     True,
     Number(u64),
+    Double(f64),
     Text(&'static str),
+    /// A text that consists of `k` and this number.
+    Key(u64),
 }
 
 /// A builder for a method frame's payload.
@@ -126,6 +141,12 @@ impl Method {
         self
     }
 
+    fn longstr(mut self, value: &str) -> Self {
+        self = self.long(value.len() as u32);
+        self.0.extend(value.as_bytes());
+        self
+    }
+
     /// Appends an empty table.
     pub(crate) fn table(self) -> Self {
         self.long(0)
@@ -145,11 +166,9 @@ fn table(arguments: &[(&str, Value)]) -> Vec<u8> {
         table = match value {
             Value::True => table.octet(b't').octet(1),
             Value::Number(number) => table.octet(b'l').longlong(*number),
-            Value::Text(text) => {
-                let mut table = table.octet(b'S').long(text.len() as u32);
-                table.0.extend(text.as_bytes());
-                table
-            }
+            Value::Double(number) => table.octet(b'd').longlong(number.to_bits()),
+            Value::Text(text) => table.octet(b'S').longstr(text),
+            Value::Key(number) => table.octet(b'S').longstr(&format!("k{number}")),
         };
     }
     Method(Vec::new()).long(table.0.len() as u32).0.into_iter().chain(table.0).collect()
@@ -333,15 +352,13 @@ impl Client {
                 self.was_shut_down |= (class, method) == (10, 50)
                     && arguments.bytes.windows(10).any(|text| text == b"'shutdown'");
                 match (class, method) {
-                    (60, 60) => {
-                        arguments.shortstr();
+                    (60, 60 | 71) => {
+                        if method == 60 {
+                            arguments.shortstr();
+                        }
                         let (tag, redelivered) = (arguments.longlong(), arguments.octet() != 0);
-                        let event = Event::Message { tag, redelivered, offset: None, body: Vec::new() };
-                        self.content = Some((event, u64::MAX));
-                    }
-                    (60, 71) => {
-                        let (tag, redelivered) = (arguments.longlong(), arguments.octet() != 0);
-                        let event = Event::Message { tag, redelivered, offset: None, body: Vec::new() };
+                        let (offset, properties, body) = Default::default();
+                        let event = Event::Message { tag, redelivered, offset, properties, body };
                         self.content = Some((event, u64::MAX));
                     }
                     (60, 50) => self.content = Some((Event::Returned { body: Vec::new() }, u64::MAX)),
@@ -352,12 +369,12 @@ impl Client {
             2 => {
                 let mut header = Arguments { bytes: payload, at: 4 };
                 let size = header.longlong();
-                let place = header.stream_offset();
                 let (mut event, left) =
                     self.content.take().ok_or_else(|| protocol_error("a header without a method"))?;
                 debug_assert_eq!(left, u64::MAX, "two headers");
-                if let Event::Message { offset, .. } = &mut event {
-                    *offset = place;
+                if let Event::Message { offset, properties, .. } = &mut event {
+                    *offset = header.number_header("x-stream-offset");
+                    *properties = header;
                 }
                 if size == 0 {
                     return Ok(Some(event));

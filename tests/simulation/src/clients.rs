@@ -41,6 +41,8 @@ pub(crate) enum ClientProtocol {
     Mqtt,
     Amqp10,
     Streams,
+    /// AMQP 0-9-1 clients of queues with message groups.
+    Groups,
 }
 
 impl ClientProtocol {
@@ -51,6 +53,7 @@ impl ClientProtocol {
             Self::Mqtt => Some("--mqtt"),
             Self::Amqp10 => Some("--amqp10"),
             Self::Streams => Some("--streams"),
+            Self::Groups => Some("--groups"),
         }
     }
 }

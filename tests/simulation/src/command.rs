@@ -29,10 +29,12 @@ CLIENTS (by default AMQP 0-9-1, and MQTT and STOMP in a fifth of the seeds):
     --mqtt          MQTT and STOMP clients
     --amqp10        AMQP 1.0 clients; without a THEME, a short run with dense faults
     --streams       stream protocol clients; without a THEME, a short run with dense faults
+    --groups        clients of queues with message groups; without a THEME, a short run with dense faults
 BUG: skip-sync, confirm-early, forget-sequence, serve-early, count-untaken, close-early
     with --mqtt: puback-early, skip-session-log, ignore-publish-id, forget-session, skip-lost-wills, skip-will-delay,
     stale-retained, retain-unauthorized
-    with --streams: forget-producers, forget-stored-offsets, serve-uncommitted";
+    with --streams: forget-producers, forget-stored-offsets, serve-uncommitted
+    with --groups: release-group-early";
 
 /// The CPU time after which a run counts as hung. Wall-clock time would fail runs on a busy machine.
 const MAX_CPU_TIME: Duration = Duration::from_secs(300);
@@ -77,6 +79,7 @@ fn arguments() -> Option<Arguments> {
             "--mqtt" => found.protocol = ClientProtocol::Mqtt,
             "--amqp10" => found.protocol = ClientProtocol::Amqp10,
             "--streams" => found.protocol = ClientProtocol::Streams,
+            "--groups" => found.protocol = ClientProtocol::Groups,
             "--plant" => found.plant = Some(given.next()?),
             _ => return None,
         }
@@ -350,6 +353,7 @@ fn plant(bug: Option<&str>) -> Result<(), String> {
         Some("forget-producers") => InjectedBug::ForgetProducers,
         Some("forget-stored-offsets") => InjectedBug::ForgetStoredOffsets,
         Some("serve-uncommitted") => InjectedBug::ServeUncommitted,
+        Some("release-group-early") => InjectedBug::ReleaseGroupEarly,
         Some(other) => return Err(format!("unknown bug: {other}")),
     });
     Ok(())

@@ -8,6 +8,7 @@ mod streams;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -124,12 +125,18 @@ struct FaultTimeline {
     quiet_since: Option<u64>,
     /// Earlier fault-free periods.
     quiet_periods: Vec<(u64, u64)>,
-    /// When a fault last affected each machine.
-    last_fault_ms: BTreeMap<Host, u64>,
+    /// When faults affected each machine, in ascending order.
+    affected: BTreeMap<Host, Vec<u64>>,
     /// When each machine's processes ended.
     died: BTreeMap<Host, Vec<u64>>,
     /// When graceful shutdowns began.
     stopped: BTreeMap<Host, Vec<u64>>,
+}
+
+impl FaultTimeline {
+    fn last_fault_ms(&self, host: Host) -> Option<u64> {
+        self.affected.get(&host)?.last().copied()
+    }
 }
 
 /// Everything that clients saw. Cheap to clone.
@@ -370,8 +377,15 @@ impl History {
             of.quiet_periods.push((since, now));
         }
         for host in hosts {
-            of.last_fault_ms.insert(*host, now);
+            of.affected.entry(*host).or_default().push(now);
         }
+    }
+
+    /// Whether a fault affected the machine in this period.
+    pub(crate) fn had_fault(&self, host: Host, period_ms: RangeInclusive<u64>) -> bool {
+        let inner = self.0.lock();
+        let times = inner.fault_timeline.affected.get(&host).map(Vec::as_slice).unwrap_or_default();
+        times.get(times.partition_point(|at| at < period_ms.start())).is_some_and(|at| period_ms.contains(at))
     }
 
     pub(crate) fn died(&self, host: Host) {

@@ -6,6 +6,7 @@ mod clients;
 mod command;
 mod disk;
 mod faults;
+mod groups;
 mod history;
 mod kinds;
 mod machine;

@@ -2,6 +2,7 @@
 
 mod amqp10;
 mod degraded_network;
+mod groups;
 mod moves;
 mod protocols;
 mod streams;
@@ -12,9 +13,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use self::groups::GroupRun;
 use self::streams::StreamRun;
 use crate::clients::{ClientContext, ClientProtocol, Consumer, Controls, Publisher};
 use crate::faults::{Fault, MembershipChanges, Nemesis, Theme};
+use crate::groups::GroupWorkload;
 use crate::history::History;
 use crate::kinds::Kind;
 use crate::machine::{Crash, Machine, Plan, Shortage, Turn};
@@ -52,7 +55,7 @@ pub(crate) struct Outcome {
     pub(crate) faults: u64,
     pub(crate) confirmed: u64,
     pub(crate) deliveries: u64,
-    /// How often the run reached each notable code path. Only runs with stream clients count these.
+    /// How often the run reached each notable code path. Only runs with streams or groups count these.
     pub(crate) counters: Vec<(String, u64)>,
 }
 
@@ -65,6 +68,8 @@ struct World {
     workload: Option<Workload>,
     /// The stream protocol clients, which replace the AMQP clients if they are selected.
     streams: Option<StreamRun>,
+    /// The clients of queues with message groups, which also replace the AMQP clients.
+    groups: Option<GroupRun>,
     clients: NodeRuntime,
     machines: Vec<Machine>,
     rng: Rng,
@@ -112,10 +117,11 @@ pub(crate) fn run(
     let has_mqtt = match protocol {
         ClientProtocol::Any => theme == Theme::Any && crate::protocols::is_default_for(seed),
         ClientProtocol::Mqtt => true,
-        ClientProtocol::Amqp10 | ClientProtocol::Streams => false,
+        ClientProtocol::Amqp10 | ClientProtocol::Streams | ClientProtocol::Groups => false,
     };
     let has_streams = protocol == ClientProtocol::Streams;
-    let is_short = (protocol == ClientProtocol::Amqp10 || has_streams) && theme == Theme::Any;
+    let has_groups = protocol == ClientProtocol::Groups;
+    let is_short = (protocol == ClientProtocol::Amqp10 || has_streams || has_groups) && theme == Theme::Any;
     let theme = match theme.or_random(&mut rng) {
         // The other themes need long runs.
         _ if is_short => Theme::Any,
@@ -131,7 +137,7 @@ pub(crate) fn run(
     };
     let spare = if moves == MembershipChanges::None { 0 } else { 1 + rng.index(2) };
     let replication = if moves == MembershipChanges::None { nodes as u32 } else { 3 };
-    let shards = 1 + rng.range(0, 3) as u32;
+    let shards = 1 + rng.range(0, if has_groups { 2 } else { 3 }) as u32;
     let ports: &[_] =
         if has_mqtt { &[(Protocol::Mqtt, Port::Mqtt), (Protocol::Stomp, Port::Stomp)] } else { &[] };
     let mut plan = Plan { nodes, shards, replication, checkpoints: Plan::checkpoints(&mut rng), ports };
@@ -139,7 +145,7 @@ pub(crate) fn run(
         plan = streams::adapt_plan(plan, theme, &mut rng);
     }
     let nodes = plan.nodes;
-    let queues = if has_streams { 0 } else { 1 + rng.index(if is_short { 3 } else { 4 }) };
+    let queues = if has_streams || has_groups { 0 } else { 1 + rng.index(if is_short { 3 } else { 4 }) };
     let kinds: Arc<[Kind]> = Kind::random(&mut rng, queues).into();
     let max_confirm_ms = match theme {
         Theme::OneUnhealthy => MAX_CONFIRM_LATENCY_MS,
@@ -167,6 +173,7 @@ pub(crate) fn run(
         history,
         workload: has_mqtt.then(|| Workload::new(context.clone())),
         streams: has_streams.then(|| StreamRun::new(StreamWorkload::new(context.clone()))),
+        groups: has_groups.then(|| GroupRun::new(GroupWorkload::new(context.clone(), &mut rng))),
         context,
         clients: NodeRuntime::new()?,
         machines,
@@ -191,11 +198,14 @@ pub(crate) fn run(
         faults: 0,
     };
     world.run_scenario(plan);
-    let (confirmed, deliveries) = match (&world.workload, &world.streams) {
-        (Some(workload), _) => workload.ledger().counts(),
-        (None, Some(run)) => run.workload.ledger().counts(),
-        (None, None) => world.history.counts(),
+    let (confirmed, deliveries) = match (&world.workload, &world.streams, &world.groups) {
+        (Some(workload), ..) => workload.ledger().counts(),
+        (_, Some(run), _) => run.workload.ledger().counts(),
+        (.., Some(run)) => run.workload.ledger().counts(),
+        (None, None, None) => world.history.counts(),
     };
+    let stream_counters = world.streams.as_ref().map(|run| run.workload.ledger().counters());
+    let group_counters = world.groups.as_ref().map(|run| run.workload.ledger().counters());
     Ok(Outcome {
         violations: world.history.violations(),
         hash: world.trace.hash(),
@@ -204,7 +214,7 @@ pub(crate) fn run(
         faults: world.faults,
         confirmed,
         deliveries,
-        counters: world.streams.as_ref().map(|run| run.workload.ledger().counters()).unwrap_or_default(),
+        counters: stream_counters.or(group_counters).unwrap_or_default(),
     })
 }
 
@@ -225,6 +235,10 @@ impl World {
         self.end_faults();
         if let Some(workload) = self.workload.clone() {
             self.finish_workload(&workload);
+            return self.check_replicas_converge(plan.shards);
+        }
+        if let Some(workload) = self.group_workload() {
+            self.finish_groups(&workload);
             return self.check_replicas_converge(plan.shards);
         }
         if let Some(workload) = self.stream_workload() {
@@ -264,6 +278,7 @@ impl World {
         self.trace.set_now(now);
         self.heal_expired(now);
         self.poll_streams(now);
+        self.poll_groups(now);
         self.net.deliver();
         for host in 1..=self.machines.len() {
             if self.paused_until.contains_key(&host) {
@@ -342,11 +357,12 @@ impl World {
     fn form_cluster(&mut self) -> bool {
         let declared = Arc::new(Mutex::new(false));
         let (context, rng, done) = (self.context.clone(), self.rng.fork(), Arc::clone(&declared));
-        let streams = self.stream_workload();
+        let (streams, groups) = (self.stream_workload(), self.group_workload());
         self.clients.spawn(async move {
-            match streams {
-                Some(workload) => workload.create_streams(rng).await,
-                None => context.declare(rng).await,
+            match (streams, groups) {
+                (Some(workload), _) => workload.create_streams(rng).await,
+                (None, Some(workload)) => workload.declare(rng).await,
+                (None, None) => context.declare(rng).await,
             }
             *done.lock() = true;
         });
@@ -362,6 +378,9 @@ impl World {
         }
         if let Some(workload) = self.stream_workload() {
             return workload.start(&self.clients, &mut self.rng);
+        }
+        if let Some(workload) = self.group_workload() {
+            return self.start_group_clients(&workload);
         }
         if self.protocol == ClientProtocol::Amqp10 {
             return self.start_amqp10_clients();
@@ -393,6 +412,7 @@ impl World {
         if self.is_short {
             return match self.stream_workload() {
                 Some(workload) => self.inject_stream_faults(&workload),
+                None if self.groups.is_some() => self.inject_group_faults(),
                 None => self.inject_dense_faults(),
             };
         }

@@ -219,7 +219,7 @@ impl Consumer {
 
     pub(super) fn take(&self, event: Event, session: u64) -> io::Result<Option<(u64, MessageId)>> {
         match event {
-            Event::Message { tag, redelivered, offset, body } => {
+            Event::Message { tag, redelivered, offset, body, .. } => {
                 let id = self.context.history.delivered(session, redelivered, offset, &body);
                 Ok(id.map(|id| (tag, id)))
             }

@@ -72,6 +72,6 @@ impl History {
 
     /// Whether a fault has affected the machine at or after `since_ms`.
     pub(crate) fn had_fault_since(&self, host: Host, since_ms: u64) -> bool {
-        self.0.lock().fault_timeline.last_fault_ms.get(&host).is_some_and(|at| *at >= since_ms)
+        self.0.lock().fault_timeline.last_fault_ms(host).is_some_and(|at| at >= since_ms)
     }
 }

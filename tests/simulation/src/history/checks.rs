@@ -133,14 +133,14 @@ impl Inner {
     /// the broker gave the message to another client. Such a delivery cannot be recalled.
     pub(super) fn may_be_late(&self, session: u64, now: u64) -> bool {
         let host = self.sessions.get(&session).map(|of| of.host);
-        let last_fault_ms = host.and_then(|host| self.fault_timeline.last_fault_ms.get(&host));
+        let last_fault_ms = host.and_then(|host| self.fault_timeline.last_fault_ms(host));
         last_fault_ms.is_some_and(|last_fault_ms| last_fault_ms.saturating_add(IN_FLIGHT_MS) >= now)
     }
 
     /// Whether the broker had no reason to consider the session disconnected.
     fn is_certainly_connected(&self, session: u64, since: u64) -> bool {
         let Some(of) = self.sessions.get(&session) else { return false };
-        let last_fault_ms = self.fault_timeline.last_fault_ms.get(&of.host).copied().unwrap_or_default();
+        let last_fault_ms = self.fault_timeline.last_fault_ms(of.host).unwrap_or_default();
         of.ended.is_none() && last_fault_ms.saturating_add(QUIET_PERIOD_MS) < since
     }
 }

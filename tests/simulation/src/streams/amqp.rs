@@ -3,62 +3,29 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use tokio::time::{Duration, Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::ledger::Start;
 use super::{Phase, Stream, StreamWorkload, invalid, within};
-use crate::amqp::{Client, Event, HEARTBEAT_S, Method, Publish, Value};
+use crate::amqp::{Connection, Event, Method, Publish, SEND_INTERVAL, Value};
 use crate::history::MessageId;
-use crate::network::Host;
 use crate::rng::Rng;
 
 const STREAM: Stream = Stream::Events;
 const CONSUMER: &str = "amqp-consumer";
 const WINDOW: usize = 8;
-const SEND_INTERVAL: Duration = Duration::from_secs(1);
-const READ_TIMEOUT: Duration = Duration::from_secs(2 * HEARTBEAT_S as u64);
 
-/// A connection that sends and expects heartbeats.
-struct Connection {
-    client: Client,
-    host: Host,
-    last_read: Instant,
-    last_heartbeat: Instant,
-}
-
-impl Connection {
-    async fn open(workload: &StreamWorkload, name: &str, rng: &mut Rng) -> Self {
-        let (host, client) = workload.context.connect(rng).await;
-        workload.record(format_args!("{name}: connected to node {host}"));
-        Self { client, host, last_read: Instant::now(), last_heartbeat: Instant::now() }
-    }
-
-    /// Returns the next event, or `None` after a heartbeat or at `deadline`.
-    async fn next(&mut self, deadline: Instant) -> io::Result<Option<Event>> {
-        if self.last_heartbeat.elapsed() >= SEND_INTERVAL {
-            self.last_heartbeat = Instant::now();
-            self.client.send_heartbeat().await?;
-        }
-        let Ok(event) = timeout_at(deadline, self.client.next()).await else {
-            let is_silent = self.last_read.elapsed() >= READ_TIMEOUT;
-            return if is_silent { Err(io::ErrorKind::TimedOut.into()) } else { Ok(None) };
-        };
-        self.last_read = Instant::now();
-        match event? {
-            Event::Heartbeat => Ok(None),
-            Event::Method { class: 10, method: 50, mut arguments } => {
-                Err(io::Error::other(format!("closed: {} {}", arguments.short(), arguments.shortstr())))
-            }
-            event => Ok(Some(event)),
-        }
-    }
+async fn connect(workload: &StreamWorkload, name: &str, rng: &mut Rng) -> Connection {
+    let (host, client) = workload.context.connect(rng).await;
+    workload.record(format_args!("{name}: connected to node {host}"));
+    Connection::new(client, host)
 }
 
 pub(super) async fn publish(workload: StreamWorkload, publisher: u32, mut rng: Rng) {
     workload.ledger().producer_started(publisher);
     let mut id = MessageId { publisher, connection: 0, number: 0 };
     while workload.phase() < Phase::Finishing {
-        let mut connection = Connection::open(&workload, "amqp-publisher", &mut rng).await;
+        let mut connection = connect(&workload, "amqp-publisher", &mut rng).await;
         id.connection += 1;
         if let Err(error) = publish_on(&workload, &mut connection, id, &mut rng).await {
             workload.record_error("amqp-publisher", &error);
@@ -118,7 +85,7 @@ async fn publish_on(
 pub(super) async fn consume(workload: StreamWorkload, mut rng: Rng) {
     workload.ledger().consumer_started(CONSUMER, STREAM);
     loop {
-        let mut connection = Connection::open(&workload, CONSUMER, &mut rng).await;
+        let mut connection = connect(&workload, CONSUMER, &mut rng).await;
         if let Err(error) = consume_on(&workload, &mut connection, &mut rng).await {
             workload.record_error(CONSUMER, &error);
         }

@@ -57,9 +57,10 @@ impl World {
     /// Delays a fault until shortly after the next publish. Publishers are idle most of the time, so a fault at a
     /// random time would rarely interrupt a commit or a delivery.
     pub(super) fn await_publish_in_flight(&mut self) {
-        let published = |world: &Self| match &world.streams {
-            Some(run) => run.workload.ledger().published_count(),
-            None => world.history.amqp10_progress().published,
+        let published = |world: &Self| match (&world.streams, &world.groups) {
+            (Some(run), _) => run.workload.ledger().published_count(),
+            (None, Some(run)) => run.workload.ledger().published_count(),
+            (None, None) => world.history.amqp10_progress().published,
         };
         let before = published(self);
         self.until(MAX_FAULT_DELAY_MS, |world| published(world) > before);
