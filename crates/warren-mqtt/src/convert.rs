@@ -22,6 +22,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use warren_message::amqp10::uri::unescape;
 use warren_message::amqp10::{ENCODED_BODY_TYPE, ENCODED_CONTENT_TYPE};
+use warren_message::scheduling::{GROUP_SEQUENCE, ON_DUPLICATE};
 use warren_message::{
     EXPIRATION_MAX_MS, OrderedHeaders, Properties as AmqpProperties, PropertiesBuilder, scalar_text,
 };
@@ -356,7 +357,16 @@ fn user_properties(properties: &AmqpProperties<'_>) -> Vec<(Text, Text)> {
         let texts: Vec<Text> =
             list.as_slice().iter().filter_map(scalar_text).map(|text| Text::from(text.as_str())).collect();
         let (pairs, _) = texts.as_chunks::<2>();
-        return pairs.iter().map(|[name, value]| (name.clone(), value.clone())).collect();
+        let mut user: Vec<_> = pairs.iter().map(|[name, value]| (name.clone(), value.clone())).collect();
+        // The list is as it was published, but a queue may since have removed one header and set the other.
+        if !properties.has_any_header(&[ON_DUPLICATE]) {
+            user.retain(|(name, _)| name.as_str() != ON_DUPLICATE);
+        }
+        if let Some(sequence) = properties.integer_header(GROUP_SEQUENCE) {
+            user.retain(|(name, _)| name.as_str() != GROUP_SEQUENCE);
+            user.push((Text::from(GROUP_SEQUENCE), Text::from(sequence.to_string().as_str())));
+        }
+        return user;
     }
     let headers = properties.ordered_headers().into_iter();
     let others = headers.filter(|(name, _)| name != DEDUPLICATION_KEY && !is_reserved(name));
@@ -420,6 +430,23 @@ mod tests {
         );
         assert_eq!(seen.extra_routing_keys(), Ok(vec![]), "a user property named CC does not route");
         assert_eq!(seen.expiration(), Some("10000"));
+    }
+
+    #[test]
+    fn user_properties_show_the_changes_of_a_queue_even_if_a_name_is_repeated() {
+        let pair = |name: &str, value: &str| (Text::from(name), Text::from(value));
+        for others in [vec![pair("a", "1")], vec![pair("a", "1"), pair("a", "2")]] {
+            let user = [&[pair(ON_DUPLICATE, "drop"), pair(GROUP_SEQUENCE, "99")], &others[..]].concat();
+            let properties = Properties { user, ..Properties::default() };
+            let mut message = sent("a", Qos::AtLeastOnce, false, Some(&properties));
+            assert_eq!(received(&message, 0).properties, properties);
+            warren_message::scheduling::remove_on_duplicate(&mut message);
+            warren_message::scheduling::set_group_sequence(&mut message, 7);
+            assert_eq!(
+                received(&message, 0).properties.user,
+                [others, vec![pair(GROUP_SEQUENCE, "7")]].concat()
+            );
+        }
     }
 
     #[test]
