@@ -4,6 +4,7 @@
 
 mod body;
 pub(crate) mod checkpoint;
+mod record_time;
 pub(crate) mod segment_store;
 pub(crate) mod snapshot;
 pub(crate) mod state;

@@ -49,6 +49,16 @@ impl ShardState {
         (first, Position(queue.meta.next), queue.live_bytes)
     }
 
+    /// Returns the time of the run that holds a queue's first live message at or after `position`.
+    pub(crate) fn time_at(&self, id: QueueId, position: Position) -> Option<UnixMillis> {
+        let queue = self.queues.get(&id)?;
+        let run = queue.runs.iter_from(position.0).find(|run| {
+            let (first, last) = (run.first.max(position.0), run.last());
+            queue.settled.in_range(first, last).next() != Some((first, last))
+        });
+        run.map(|run| run.time)
+    }
+
     /// Returns the first position of a queue's first run that is not older than `since`.
     pub(crate) fn first_run_since(&self, id: QueueId, since: UnixMillis) -> Option<Position> {
         self.queues.get(&id)?.runs.iter().find(|run| run.time >= since).map(|run| Position(run.first))

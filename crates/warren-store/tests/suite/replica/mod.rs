@@ -10,7 +10,7 @@ use std::path::Path;
 use bytes::Bytes;
 use warren_proto::shard::{Op, Record};
 use warren_store::{LogEntry, Replica, Store, StoreError};
-use warren_types::{LogIndex, Position, QueueId, ShardId, Term};
+use warren_types::{LogIndex, Position, QueueId, ShardId, Term, UnixMillis};
 
 use crate::kit::{G, Q1, Q2, append, crash_image, enqueue, entry, open, ranges, record, settle, wait};
 
@@ -138,6 +138,26 @@ fn messages_are_loaded_from_the_log_in_order_and_in_pieces() {
     assert_eq!((messages.len(), end), (1, false));
     world.ops([settle(Q1, &[(2, 3)]), Op::Return { queue: Q1, ranges: ranges(&[(4, 4)]) }]);
     assert_eq!(world.load(Q1), [(1, 0, Bytes::from("a")), (4, 1, Bytes::from("d"))]);
+}
+
+#[test]
+fn the_time_at_a_position_is_that_of_the_next_live_message() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut world = TestReplica::open(dir.path());
+    for (time, seq) in [(10, 1), (20, 3), (30, 5)] {
+        let ops = vec![enqueue(1, seq, &[(&[Q1], "a"), (&[Q1], "b")])];
+        world.record(&Record { time: UnixMillis(time), ops });
+    }
+    world.ops([settle(Q1, &[(2, 3), (6, 6)])]);
+    let times = |world: &TestReplica| {
+        [0, 1, 2, 3, 4, 5, 6, 7].map(|at| world.replica.time_at(Q1, Position(at)).map_or(0, |time| time.0))
+    };
+    assert_eq!(times(&world), [10, 10, 20, 20, 20, 30, 0, 0]);
+    world.checkpoint(4);
+    drop(world);
+    let world = TestReplica::open(dir.path());
+    assert_eq!(times(&world), [10, 10, 20, 20, 20, 30, 0, 0]);
+    assert_eq!(world.replica.time_at(Q2, Position(1)), None);
 }
 
 #[test]

@@ -113,6 +113,9 @@ fn check(world: &TestReplica, model: &[StoredMessage], stored_offset: Option<u64
             );
             assert_eq!(Chunk::parse(&found.trailer).unwrap().crc, chunk.crc);
         }
+        let time = world.replica.time_at(Q1, stored.position).unwrap();
+        assert!(time <= stored.time, "{time:?} at {:?}", stored.position);
+        assert!(time == stored.time || world.replica.stream_bounds(Q1).segments > 0);
         let first = model.iter().find(|other| other.time >= stored.time).map(|first| first.position);
         assert_eq!(world.replica.seek_stream(Q1, UnixMillis(stored.time.0 - 1)).unwrap(), first);
     }
