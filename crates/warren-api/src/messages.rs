@@ -108,6 +108,10 @@ pub struct BrowsedMessage {
     pub payload_bytes: u64,
     /// Whether `payload` is only the start of the body.
     pub truncated: bool,
+    /// When a delayed message becomes ready, as Unix time in milliseconds. Null for other messages.
+    pub due_at: Option<u64>,
+    /// The value of the `x-message-key` header. Null if there is none.
+    pub message_key: Option<String>,
 }
 
 /// A request to move or copy messages. Exactly one of `to` and `to_origin` must be set.

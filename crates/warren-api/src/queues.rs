@@ -36,7 +36,7 @@ pub struct Queue {
     pub members: Vec<String>,
     /// The members that are running.
     pub online: Vec<String>,
-    /// The queue's state: `running`, `minority` or `down`.
+    /// The queue's state: `running`, `paused`, `minority` or `down`.
     pub state: String,
     /// The name of the policy that applies.
     pub policy: Option<String>,
@@ -44,6 +44,20 @@ pub struct Queue {
     pub operator_policy: Option<String>,
     /// The merged definition of the policy and the operator policy.
     pub effective_policy_definition: Table,
+    /// The reason why a policy or an argument is not in effect. Absent if there is no conflict.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy_conflict: Option<String>,
+    /// Where the group key comes from, such as `header:tenant`. Absent if the queue has no message groups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_by: Option<String>,
+    /// Number of message groups. Absent if the queue has no message groups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub groups: Option<u64>,
+    /// Messages that have yet to be assigned to groups, after a change of `group_by` or of the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub messages_ungrouped: Option<u64>,
+    /// The time since the oldest ready message arrived, in milliseconds. Null if no message is ready.
+    pub oldest_message_age_ms: Option<u64>,
     /// Number of consumers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consumers: Option<u64>,
@@ -205,6 +219,16 @@ pub struct QueueSummary {
     pub policy: Option<String>,
     /// Whether the queue has a dead-letter exchange.
     pub dead_letters: bool,
+    /// Whether an operator has paused the queue.
+    pub paused: bool,
+    /// The reason why a policy or an argument is not in effect. Absent if there is no conflict.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policy_conflict: Option<String>,
+    /// Where the group key comes from, such as `header:tenant`. Absent if the queue has no message groups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_by: Option<String>,
+    /// The time since the oldest ready message arrived, in milliseconds. Null if no message is ready.
+    pub oldest_message_age_ms: Option<u64>,
     /// Number of replicas.
     pub replicas: u64,
     /// Number of replicas on running nodes.
