@@ -3,6 +3,7 @@
 import os
 import shutil
 import uuid
+from pathlib import Path
 
 import pytest
 from kit import amqp
@@ -14,6 +15,8 @@ from playwright.sync_api import expect, sync_playwright
 # What the browser would ask of the rest of the world.
 QUIET = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"]
 DESK, PHONE = {"width": 1440, "height": 900}, {"width": 390, "height": 844}
+# Where axe-core is: warren.sh installs it.
+AXE = os.environ.get("WARREN_WEB", Path.home() / ".cache/warren/web")
 
 
 @pytest.fixture(scope="session")
@@ -27,6 +30,14 @@ def chromium():
         browser = playwright.chromium.launch(executable_path=path, args=QUIET)
         yield browser
         browser.close()
+
+
+@pytest.fixture(scope="session")
+def axe():
+    path = Path(AXE) / "node_modules/axe-core/axe.min.js"
+    if not path.exists():
+        pytest.skip("no axe-core: ./warren.sh test installs it")
+    return path.read_text()
 
 
 @pytest.fixture(scope="session")

@@ -1,8 +1,5 @@
 """Everybody can use the pages: by keyboard, with a screen reader, in the dark, on a phone."""
 
-import os
-from pathlib import Path
-
 import pytest
 from conftest import PHONE
 from playwright.sync_api import expect
@@ -25,16 +22,6 @@ ADDRESSES = {
     "links": "links",
     "parameters": "parameters",
 }
-# Where axe-core is: warren.sh installs it.
-AXE = os.environ.get("WARREN_WEB", Path.home() / ".cache/warren/web")
-
-
-@pytest.fixture(scope="session")
-def axe():
-    path = Path(AXE) / "node_modules/axe-core/axe.min.js"
-    if not path.exists():
-        pytest.skip("no axe-core: ./warren.sh test installs it")
-    return path.read_text()
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])

@@ -63,9 +63,22 @@ export function duration(ms) {
 export function time(ms) {
   if (!ms) return UNKNOWN;
   const date = new Date(ms);
+  // A publisher can schedule a message beyond the range of `Date`.
+  if (Number.isNaN(date.getTime())) return "far in the future";
   const isToday = date.toDateString() === new Date().toDateString();
   return isToday ? date.toLocaleTimeString("en-GB") : date.toLocaleString("en-GB");
 }
+
+/** Formats the time that is left until a message is due.
+ * @param {number | null | undefined} ms since the Unix epoch */
+export function dueIn(ms) {
+  if (!ms || Number.isNaN(new Date(ms).getTime())) return "";
+  return ms > Date.now() ? `in ${duration(ms - Date.now())}` : "due";
+}
+
+/** Escapes control and formatting characters, which would be invisible or would reorder the text around them.
+ * @param {string} text */
+export const escapeInvisible = (text) => text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (character) => `\\u{${character.codePointAt(0)?.toString(16)}}`);
 
 /** @param {number} number
  * @param {string} item

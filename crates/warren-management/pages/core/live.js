@@ -75,7 +75,10 @@ export class Live {
     if (!reset && paths.join("\n") === this.#paths.join("\n")) return;
     const known = new Map(this.#paths.map((path, index) => [path, this.responses[index]]));
     // A filter changes a path but not the shape of its response. Another tab can watch different resources.
-    const resource = (/** @type {string | undefined} */ path) => path?.split(/[/?]/)[1];
+    const resource = (path = "") => {
+      const [, kind, , , part] = path.replace(/\?.*/s, "").split("/");
+      return `${kind}/${part}`;
+    };
     this.responses = paths.map((path, index) => known.get(path) ?? (reset || resource(path) !== resource(this.#paths[index]) ? undefined : this.responses[index]));
     this.#paths = paths;
     this.#restart();

@@ -27,6 +27,12 @@ export function bar(part, whole, { warn = 0.8, label }) {
   </svg>`;
 }
 
+/** A banner for a condition that affects the whole page.
+ * @param {Severity} severity
+ * @param {string} title
+ * @param {unknown} text */
+export const notice = (severity, title, text) => html`<div class="notice ${severity}" role="status">${state(severity, title)}<p>${text}</p></div>`;
+
 /** The placeholder for an empty list.
  * @param {unknown} title
  * @param {unknown} [hint]

@@ -19,6 +19,20 @@ export const SETTINGS = /** @type {[name: string, description: string, isNumber:
   ["dead-letter-routing-key", "Replacement routing key for dead-lettered messages", false],
   ["delivery-limit", "Number of failed deliveries after which a message is dropped or dead-lettered", true],
 ]);
+/** Settings for message groups, rate limits, message keys and retries. */
+export const DELIVERY_SETTINGS = /** @type {typeof SETTINGS} */ ([
+  ["group-by", "Where a message's group key comes from: routing-key, header:NAME or property:NAME", false],
+  ["group-concurrency", "Maximum number of unacknowledged messages per group. The default of 1 keeps strict order; 0 is unlimited", true],
+  ["group-rate", "Maximum deliveries per second for each group", true],
+  ["group-max-length", "Maximum number of ready messages per group", true],
+  ["group-on-failure", "What a group does after a message fails: continue, or hold until an operator resumes it", false],
+  ["delivery-rate", "Maximum deliveries per second for the whole queue", true],
+  ["message-keys", "If true, publishers can drop, replace or cancel messages by their x-message-key header", false],
+  ["delayed-retry-min", "Delay before the first retry, in milliseconds", true],
+  ["delayed-retry-max", "Maximum retry delay, in milliseconds", true],
+  ["delayed-retry-multiplier", "Factor by which the retry delay grows with each attempt, from 1 to 1000", true],
+  ["delayed-retry-jitter", "Maximum fraction by which a retry delay is randomly shortened, from 0 to 1", true],
+]);
 const ONLY_ARGUMENTS = /** @type {typeof SETTINGS} */ ([
   ["single-active-consumer", "If true, deliver to one consumer at a time", false],
   ["max-priority", "Maximum priority", true],
@@ -87,7 +101,7 @@ export async function createQueue(context, vhost) {
         </select>
       </label>
       <label class="check"><input type="checkbox" name="durable" checked /> Durable</label>
-      ${tableField("Arguments", "arguments", [...SETTINGS, ...ONLY_ARGUMENTS], "x-")}
+      ${tableField("Arguments", "arguments", [...SETTINGS, ...ONLY_ARGUMENTS, ...DELIVERY_SETTINGS], "x-")}
     `,
     action: "Add queue",
     run: async (values) => {

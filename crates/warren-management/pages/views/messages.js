@@ -21,6 +21,8 @@ import { download } from "./definitions.js";
  * @property {"string" | "base64"} payload_encoding
  * @property {number} payload_bytes
  * @property {boolean} truncated
+ * @property {number | null} [due_at] when a delayed message becomes ready
+ * @property {string | null} [message_key]
  */
 
 const PAGE_SIZE = 20;
@@ -59,6 +61,18 @@ export function body(message) {
   return showControlCharacters(text);
 }
 
+/** Asks for confirmation, and makes a delayed message ready.
+ * @param {string} queuePath the queue's path in the HTTP API
+ * @param {number} position */
+export const deliverNow = (queuePath, position) =>
+  openDialog({
+    title: "Deliver this message now?",
+    body: html`<p>The message becomes ready before its due time. Pauses and rate limits still apply.</p>`,
+    action: "Deliver now",
+    run: () => send("POST", `${queuePath}/scheduled/${position}/deliver`, {}),
+    done: "Message is ready for delivery",
+  });
+
 export class Messages {
   /** @type {Message[]} */ #list = [];
   /** @type {number | null} */ #next = null;
@@ -71,6 +85,7 @@ export class Messages {
   /** @type {import("../app.js").Context} */ #here;
   /** @type {string} */ #name;
   /** @type {string} */ #path;
+  /** @type {string} */ #queuePath;
 
   /** @param {import("../app.js").Context} context
    * @param {string} vhost
@@ -78,6 +93,7 @@ export class Messages {
   constructor(context, vhost, name) {
     [this.#here, this.#name] = [context, name];
     this.#path = path("warren", "queues", vhost, name);
+    this.#queuePath = path("queues", vhost, name);
   }
 
   /** @param {number | null} [from] the position at which the previous page ended */
@@ -136,7 +152,7 @@ export class Messages {
   /** @param {Message} message
    * @param {boolean} isStream */
   #message(message, isStream) {
-    const { position, properties, payload_bytes, truncated } = message;
+    const { position, properties, payload_bytes, truncated, due_at } = message;
     const { headers = {}, ...others } = properties;
     const select = (/** @type {Event} */ event) => {
       if (/** @type {HTMLInputElement} */ (event.target).checked) this.#selected.add(position);
@@ -149,9 +165,11 @@ export class Messages {
         ${isStream ? nothing : html`<input type="checkbox" aria-label="select message ${position}" .checked=${this.#selected.has(position)} @change=${select} />`}
         <b>#${position}</b>
         ${isStream ? nothing : state(severities[message.state], message.state)}
+        ${due_at ? html`<span class="note">until ${time(due_at)}</span>` : nothing}
         ${message.redelivered ? badge("redelivered") : nothing}
         <span class="way">${message.exchange || "(AMQP default)"} → <code>${message.routing_key}</code></span>
         <small>${bytes(payload_bytes)}${others.timestamp ? `, ${time(others.timestamp * 1000)}` : ""}</small>
+        ${due_at ? html`<button class="quiet" aria-label="deliver now: message ${position}" @click=${() => this.#deliver(position)}>Deliver now</button>` : nothing}
         <button class="quiet" @click=${() => this.#save(message)}>Download</button>
         ${isStream ? nothing : html`<button class="quiet" aria-label="delete message ${position}" @click=${() => this.#delete(position)}>Delete</button>`}
       </header>
@@ -197,6 +215,11 @@ export class Messages {
   async #delete(position) {
     const succeeded = await openDialog({ title: `Delete message #${position}?`, action: "Delete", danger: true, run: () => send("DELETE", `${this.#path}/messages/${position}`), done: "Message deleted" });
     if (succeeded) void this.#load();
+  }
+
+  /** @param {number} position */
+  async #deliver(position) {
+    if (await deliverNow(this.#queuePath, position)) void this.#load();
   }
 
   /** @param {number[] | undefined} positions

@@ -3,17 +3,19 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { send } from "../core/api.js";
-import { bytes, change, count, formatValue, rate } from "../core/format.js";
+import { bytes, change, count, duration, formatValue, plural, rate } from "../core/format.js";
 import { exchangeInPath, href, path } from "../core/route.js";
 import { Samples } from "../core/samples.js";
-import { openDialog } from "../ui/dialog.js";
-import { badge, card, empty, facts, head, loaded, state, tabs } from "../ui/parts.js";
+import { openDialog, reportResult } from "../ui/dialog.js";
+import { badge, card, empty, facts, head, loaded, notice, state, tabs } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 import { consumerColumns, consumerKey } from "./consumers.js";
+import { Groups } from "./groups.js";
 import { Messages } from "./messages.js";
 import { ranges } from "./overview.js";
 import { publishDialog } from "./publish.js";
 import { features } from "./queues.js";
+import { Scheduled } from "./scheduled.js";
 import { streamPaths, streamTab } from "./streams.js";
 
 /** @typedef {import("../app.js").Context} Context */
@@ -40,7 +42,8 @@ const POLICY_FIRST = { quorum: ["overflow", "delayed-retry-type"], stream: ["max
 function overridesArgument(type, name, argument, policy) {
   if (POLICY_FIRST[type]?.includes(name)) return true;
   if (typeof argument !== "number" || typeof policy !== "number") return false;
-  // The stricter limit applies, and a negative one means unlimited.
+  // The stricter limit applies. A concurrency of 0 means unlimited, and so does any negative limit.
+  if (name === "group-concurrency") return policy > 0 && (argument === 0 || policy < argument);
   return policy >= 0 && (argument < 0 || policy < argument);
 }
 
@@ -74,6 +77,8 @@ export function queue(context) {
   const apiPath = path("queues", vhost, name);
   const samples = new Samples(apiPath, DEPTH, RATES, context.refresh);
   const messages = new Messages(context, vhost, name);
+  const groups = new Groups(context, apiPath);
+  const scheduled = new Scheduled(context, apiPath);
   const tab = () => context.route.params.get("tab") ?? "overview";
   const remove = async () => {
     const succeeded = await openDialog({
@@ -90,18 +95,63 @@ export function queue(context) {
     const succeeded = await openDialog({ title: `Purge all ready messages from ${name}?`, action: "Purge", danger: true, run: () => send("DELETE", `${apiPath}/contents`), done: "Queue purged" });
     if (succeeded) context.reload();
   };
+  const pause = async () => {
+    const succeeded = await openDialog({
+      title: `Pause queue ${name}?`,
+      body: html`<p>Consumers receive no messages until the queue is resumed. The queue still accepts messages and acknowledgements.</p>`,
+      action: "Pause",
+      run: () => send("PUT", `${apiPath}/pause`, {}),
+      done: "Queue paused",
+    });
+    if (succeeded) context.reload();
+  };
+  const resume = async () => {
+    if (await reportResult(send("PUT", `${apiPath}/resume`, {}), "Queue resumed")) context.reload();
+  };
+  /** @param {any} queue */
+  const pauseButton = (queue) => {
+    if (!queue?.name || queue.type === "stream") return nothing;
+    return queue.state === "paused" ? html`<button class="main" @click=${resume}>Resume</button>` : html`<button @click=${pause}>Pause …</button>`;
+  };
+  /** @param {any} queue */
+  const tabBar = (queue) => {
+    const all = /** @type {[name: string, label: string, isShown: boolean][]} */ ([
+      ["overview", "Overview", true],
+      ["stream", "Offsets and lag", queue?.type === "stream"],
+      ["groups", "Groups", Boolean(queue?.group_by)],
+      ["messages", "Messages", true],
+      ["scheduled", "Scheduled", true],
+    ]);
+    const shown = all.filter(([name, , isShown]) => isShown || name === tab());
+    return tabs(shown.map(([name, label]) => ({ name, label, href: href(context.route.parts, name === "overview" ? {} : { tab: name }) })), tab());
+  };
+  /** @param {any} queue
+   * @param {any[]} responses */
+  const content = (queue, responses) => {
+    if (tab() === "scheduled") return scheduled.view(queue);
+    scheduled.invalidate();
+    if (tab() === "groups") return groups.view(queue, responses[0]);
+    if (tab() === "messages") return messages.view(queue);
+    return tab() === "stream" ? streamTab(responses) : overview(queue, responses);
+  };
+  const tabPaths = () => {
+    if (tab() === "overview") return [`${apiPath}/bindings`, path("policies", vhost), path("operator-policies", vhost)];
+    if (tab() === "groups") return [groups.watched()];
+    return tab() === "stream" ? streamPaths(vhost, name) : [];
+  };
   return {
     title: name,
-    watches: () => [apiPath, ...(tab() === "overview" ? [`${apiPath}/bindings`, path("policies", vhost), path("operator-policies", vhost)] : tab() === "stream" ? streamPaths(vhost, name) : [])],
+    watches: () => [apiPath, ...tabPaths()],
     update: ([queue]) => queue?.name && samples.add(queue),
     view: ([queue, ...others]) => html`
       ${head(name, {
         above: html`<a href=${href(["queues"])}>Queues</a> in ${vhost}`,
-        note: queue?.name ? html`${badge(queue.type)} ${features({ ...queue, dead_letters: false })} ${members(queue)}` : nothing,
-        tools: html`<button @click=${() => publishDialog(context, vhost, "", name)}>Publish message …</button><button @click=${purge}>Purge …</button><button class="danger" @click=${remove}>Delete …</button>`,
+        note: queue?.name ? html`${badge(queue.type)} ${features({ ...queue, dead_letters: false, policy_conflict: null })} ${members(queue)}` : nothing,
+        tools: html`<button @click=${() => publishDialog(context, vhost, "", name)}>Publish message …</button>${pauseButton(queue)}<button @click=${purge}>Purge …</button><button class="danger" @click=${remove}>Delete …</button>`,
       })}
-      ${tabs([{ name: "overview", label: "Overview", href: href(context.route.parts) }, ...(queue?.type === "stream" ? [{ name: "stream", label: "Offsets and lag", href: href(context.route.parts, { tab: "stream" }) }] : []), { name: "messages", label: "Messages", href: href(context.route.parts, { tab: "messages" }) }], tab())}
-      ${loaded(queue, () => (tab() === "messages" ? messages.view(queue) : tab() === "stream" ? streamTab(others) : overview(queue, others)))}
+      ${queue?.name ? notices(queue) : nothing}
+      ${tabBar(queue)}
+      ${loaded(queue, () => content(queue, others))}
     `,
   };
 
@@ -114,6 +164,8 @@ export function queue(context) {
         ["Ready", count(queue.messages_ready)],
         ["Unacked", count(queue.messages_unacknowledged)],
         ...(queue.messages_delayed ? [/** @type {[string, string]} */ (["Delayed", count(queue.messages_delayed)])] : []),
+        ["Oldest ready message", duration(queue.oldest_message_age_ms)],
+        ...(queue.group_by ? [/** @type {[string, string]} */ (["Groups", count(queue.groups)])] : []),
         ["Message bytes", bytes(queue.message_bytes)],
         ["Consumers", count(queue.consumers)],
       ])}
@@ -173,6 +225,13 @@ export function queue(context) {
     if (succeeded) context.reload();
   }
 }
+
+/** Banners that explain why the queue is not delivering, or is ignoring a policy. @param {any} queue */
+const notices = ({ state, messages_ungrouped, policy_conflict }) => html`
+  ${state === "paused" ? notice("warn", "Paused", "Consumers receive no messages until the queue is resumed. It still accepts new messages.") : nothing}
+  ${policy_conflict ? notice("warn", "Policy conflict", policy_conflict) : nothing}
+  ${messages_ungrouped > 0 ? notice("calm", "Regrouping", `${plural(messages_ungrouped, "message")} left to assign to groups. Deliveries resume automatically, and group counts are incomplete until then.`) : nothing}
+`;
 
 /** The queue's leader and replica count. @param {any} queue */
 const members = ({ leader, members, online }) =>

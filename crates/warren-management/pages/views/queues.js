@@ -3,7 +3,7 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { send } from "../core/api.js";
-import { bytes, change, count, rate, plural } from "../core/format.js";
+import { bytes, change, count, duration, rate, plural } from "../core/format.js";
 import { href, path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
 import { badge, empty, head, loaded, state } from "../ui/parts.js";
@@ -17,6 +17,7 @@ const FILTERS = /** @type {[name: string, label: string][]} */ ([
   ["unconsumed", "Backlog without consumers"],
   ["no_consumer", "No consumers"],
   ["dead_letters", "Has DLX"],
+  ["paused", "Paused"],
   ["unknown", "Unavailable"],
 ]);
 
@@ -26,16 +27,14 @@ const isGrowing = ({ type, messages_ready, messages_details, message_stats }) =>
   type !== "stream" && messages_ready > 0 && messages_details?.rate > Math.max(0.05, 0.1 * (message_stats?.publish_details.rate ?? 0));
 
 /** @param {any} queue */
-export const queueState = (queue) =>
-  queue.messages === undefined
-    ? state("bad", "Unavailable")
-    : queue.online < queue.replicas
-      ? state("warn", `${queue.online} of ${queue.replicas} replicas`)
-      : isGrowing(queue)
-        ? state("warn", "Growing")
-        : queue.message_stats?.publish_details.rate > 0.05 || queue.message_stats?.deliver_get_details.rate > 0.05
-          ? state("good", "Running")
-          : state("idle", "Idle");
+export function queueState(queue) {
+  if (queue.messages === undefined) return state("bad", "Unavailable");
+  if (queue.paused) return state("warn", "Paused");
+  if (queue.online < queue.replicas) return state("warn", `${queue.online} of ${queue.replicas} replicas`);
+  if (isGrowing(queue)) return state("warn", "Growing");
+  const isActive = queue.message_stats?.publish_details.rate > 0.05 || queue.message_stats?.deliver_get_details.rate > 0.05;
+  return isActive ? state("good", "Running") : state("idle", "Idle");
+}
 
 /** Badges for a queue's declared properties. @param {any} queue */
 export const features = (queue) => html`
@@ -43,18 +42,21 @@ export const features = (queue) => html`
   ${queue.auto_delete ? badge("auto-delete", "Deleted when its last consumer is cancelled") : nothing}
   ${queue.exclusive ? badge("exclusive", "Owned by one connection") : nothing}
   ${queue.dead_letters ? badge("DLX", "Has a dead letter exchange") : nothing}
+  ${queue.group_by ? badge("grouped", `Grouped by ${queue.group_by}`) : nothing}
   ${queue.policy ? badge(queue.policy, "Policy") : nothing}
+  ${queue.policy_conflict ? html`<span title=${queue.policy_conflict}>${state("warn", "Policy conflict")}</span>` : nothing}
 `;
 
 /** @type {import("../ui/table.js").Column<any>[]} */
 const COLUMNS = [
-  { key: "name", label: "Name", sort: "name", cell: (queue) => html`<a href=${href(["queues", queue.vhost, queue.name])} title=${queue.name}><b>${queue.name}</b></a>${queue.vhost === "/" ? nothing : html`<small>${queue.vhost}</small>`}` },
+  { key: "name", label: "Name", sort: "name", cell: (queue) => html`<a href=${href(["queues", queue.vhost, queue.name])} title=${queue.name}><b>${queue.name}</b></a>${queue.vhost === "/" ? nothing : html`<small>${queue.vhost}</small>`}${queue.paused ? html`<div class="narrow">${state("warn", "Paused")}</div>` : nothing}` },
   { key: "type", label: "Type", sort: "type", wide: true, cell: (queue) => queue.type },
   { key: "features", label: "Features", wide: true, cell: features },
   { key: "state", label: "State", wide: true, cell: queueState },
   { key: "messages", label: "Total", number: true, sort: "messages", cell: (queue) => count(queue.messages) },
   { key: "ready", label: "Ready", number: true, wide: true, hidden: true, sort: "messages_ready", cell: (queue) => count(queue.messages_ready) },
   { key: "unacked", label: "Unacked", number: true, wide: true, sort: "messages_unacknowledged", cell: (queue) => count(queue.messages_unacknowledged) },
+  { key: "age", label: "Oldest", number: true, wide: true, sort: "oldest_message_age_ms", cell: (queue) => duration(queue.oldest_message_age_ms) },
   { key: "growth", label: "Growth", number: true, sort: "messages_details.rate", cell: (queue) => html`<span class=${isGrowing(queue) ? "grows" : "steady"}>${change(queue.messages_details?.rate)}</span>` },
   { key: "in", label: "Incoming", number: true, wide: true, sort: "message_stats.publish_details.rate", cell: (queue) => rate(queue.message_stats?.publish_details.rate) },
   { key: "out", label: "Deliver / get", number: true, wide: true, sort: "message_stats.deliver_get_details.rate", cell: (queue) => rate(queue.message_stats?.deliver_get_details.rate) },
