@@ -144,3 +144,26 @@ fn each_planted_stream_bug_is_found_by_its_check() {
         assert!((first..first + 200).any(|seed| run(seed).contains(check)), "{bug} was not found");
     }
 }
+
+#[test]
+fn message_groups_keep_their_guarantees() {
+    let mut report = String::new();
+    for seed in ["1", "2", "3"] {
+        let run = simulation(&["run", "--seed", seed, "--groups"]);
+        assert!(run.status.success(), "{}", text(&run));
+        report += &text(&run);
+    }
+    // The report omits the counters that are zero.
+    for counter in ["FailoversInFlight=", "Redeliveries=", "Ordered=", "Replaced=", "Cancelled="] {
+        assert!(report.contains(counter), "{counter} is missing: {report}");
+    }
+}
+
+#[test]
+fn a_group_that_is_released_before_the_ack_is_committed_loses_its_order() {
+    // A code change alters every run, so several seeds are tried.
+    let run = |seed: u64| {
+        text(&simulation(&["run", "--seed", &seed.to_string(), "--groups", "--plant", "release-group-early"]))
+    };
+    assert!((1..101).any(|seed| run(seed).contains("order:")), "release-group-early was not found");
+}
