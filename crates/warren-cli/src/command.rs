@@ -17,8 +17,15 @@ enum Operator {
     Status(Connection),
     /// List, drain, remove or replace nodes.
     Nodes(operator::NodesArguments),
-    /// List queues with their message counts, consumers and leaders.
+    /// List, pause and resume queues.
+    #[command(alias = "queue")]
     Queues(operator::QueuesArguments),
+    /// List, pause, resume, purge and limit a queue's message groups.
+    #[command(subcommand)]
+    Groups(operator::Groups),
+    /// List a queue's scheduled messages, and delete one or deliver it now.
+    #[command(subcommand)]
+    Scheduled(operator::Scheduled),
     /// List, add, change and delete users.
     #[command(subcommand)]
     Users(operator::Users),
@@ -73,6 +80,8 @@ impl Command {
             Operator::Status(connection) => operator::status(&connection),
             Operator::Nodes(arguments) => operator::nodes(&arguments),
             Operator::Queues(arguments) => operator::queues(&arguments),
+            Operator::Groups(command) => operator::groups(&command),
+            Operator::Scheduled(command) => operator::scheduled(&command),
             Operator::Users(command) => operator::users(&command),
             Operator::Vhosts(command) => operator::vhosts(&command),
             Operator::Permissions(command) => operator::permissions(&command),

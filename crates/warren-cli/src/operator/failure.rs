@@ -48,6 +48,14 @@ impl Failure {
         }
     }
 
+    /// Replaces the request's path in a "not found" error with a description of the object.
+    pub(crate) fn naming(mut self, object: String) -> Self {
+        if let Self::NotFound { path, .. } = &mut self {
+            *path = object;
+        }
+        self
+    }
+
     /// Whether the node's certificate was issued by a CA that the command does not trust.
     pub(crate) fn is_unknown_ca(&self) -> bool {
         matches!(self, Self::Unreachable { reason, .. } if reason.contains("UnknownIssuer"))

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args};
 use serde_json::json;
-use warren_api::{BrowseResult, MoveRequest, MoveResult, MoveTarget};
+use warren_api::{BrowseResult, BrowsedMessage, MoveRequest, MoveResult, MoveTarget};
 
 use super::api::{Failure, decode, encode};
 use super::manage::VhostOption;
@@ -109,10 +109,15 @@ fn table(result: &BrowseResult) -> Table {
             message.exchange.clone(),
             message.routing_key.clone(),
             message.payload_bytes.to_string(),
-            message.payload.chars().take(PAYLOAD_PREVIEW_CHARS).collect(),
+            payload_preview(message),
         ]);
     }
     table
+}
+
+/// Returns the start of a message's payload, for a table.
+pub(super) fn payload_preview(message: &BrowsedMessage) -> String {
+    message.payload.chars().take(PAYLOAD_PREVIEW_CHARS).collect()
 }
 
 /// Runs `warren move`.

@@ -8,11 +8,14 @@ mod backup;
 mod doctor;
 pub(crate) mod explain_access;
 mod failure;
+mod groups;
 pub(crate) mod local;
 mod manage;
 mod messages;
 mod migrate;
 mod nodes;
+mod queues;
+mod scheduled;
 mod settings;
 pub(crate) mod socket;
 mod status;
@@ -34,6 +37,7 @@ use self::api::{Api, decode};
 pub(crate) use self::backup::{BackupArguments, RestoreArguments, backup, restore};
 pub(crate) use self::doctor::{DoctorArguments, doctor};
 pub(crate) use self::explain_access::{ExplainAccessArguments, explain_access};
+pub(crate) use self::groups::{Groups, groups};
 pub(crate) use self::manage::{
     Definitions, Permissions, Policies, Users, Vhosts, definitions, permissions, policies, read_text,
     split_tags, users, vhosts, write_private,
@@ -41,10 +45,12 @@ pub(crate) use self::manage::{
 pub(crate) use self::messages::{BrowseArguments, MoveArguments, browse, move_messages};
 pub(crate) use self::migrate::{Migrate, migrate};
 pub(crate) use self::nodes::{NodeOperation, NodesArguments, nodes};
+pub(crate) use self::queues::{QueuesArguments, queues};
+pub(crate) use self::scheduled::{Scheduled, scheduled};
 pub(crate) use self::settings::{
     Limits, Parameters, TopicPermissions, limits, parameters, topic_permissions,
 };
-pub(crate) use self::status::{QueuesArguments, queues, status};
+pub(crate) use self::status::status;
 pub(crate) use self::top::{TopArguments, top};
 
 /// The URL to use if no node is given and none is found on this machine.

@@ -1,25 +1,14 @@
-//! `warren status` and `warren queues`.
+//! `warren status`.
 
-use clap::Args;
 use serde::Deserialize;
 use serde_json::json;
-use warren_api::{Node, Overview, Queue, Shard};
+use warren_api::{Node, Overview, Shard};
 
-use super::api::{Failure, encode};
+use super::api::Failure;
 use super::nodes::nodes_table;
 use super::table::{Table, or_dash};
 use super::{Connection, pluralize};
 use crate::escape::escaped;
-
-/// The arguments of `warren queues`.
-#[derive(Debug, Args)]
-pub(crate) struct QueuesArguments {
-    /// List only the queues in this virtual host.
-    #[arg(long, short = 'p', value_name = "NAME")]
-    vhost: Option<String>,
-    #[command(flatten)]
-    connection: Connection,
-}
 
 #[derive(Deserialize)]
 struct Status {
@@ -94,45 +83,10 @@ fn format_lag(shard: &Shard) -> String {
     if behind.is_empty() { "0".to_owned() } else { behind.join(", ") }
 }
 
-/// Runs `warren queues`.
-pub(crate) fn queues(arguments: &QueuesArguments) -> Result<(), Failure> {
-    let QueuesArguments { vhost, connection } = arguments;
-    let path = match vhost {
-        Some(vhost) => format!("/api/queues/{}", encode(vhost)),
-        None => "/api/queues".to_owned(),
-    };
-    connection.print(connection.api()?.get(&path)?, |queues: Vec<Queue>| queues_table(&queues).to_string())
-}
-
-fn queues_table(queues: &[Queue]) -> Table {
-    let mut table = Table::new(&["vhost", "name", "ready", "unacked", "consumers", "leader"], 2);
-    for queue in queues {
-        table.row([
-            queue.vhost.clone(),
-            queue.name.clone(),
-            or_dash(queue.messages_ready),
-            or_dash(queue.messages_unacknowledged),
-            or_dash(queue.consumers),
-            or_dash(queue.leader.as_ref()),
-        ]);
-    }
-    table
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::operator::api::decode;
-
-    #[test]
-    fn the_queue_table_has_one_row_per_queue() {
-        let queue = json!({ "vhost": "/", "name": "hello", "messages_ready": 3, "messages_unacknowledged": 1,
-            "consumers": 2, "leader": "warren@a" });
-        assert_eq!(
-            queues_table(&[decode(queue).unwrap()]).plain(),
-            "vhost\tname\tready\tunacked\tconsumers\tleader\n/\thello\t3\t1\t2\twarren@a\n"
-        );
-    }
 
     #[test]
     fn only_followers_that_are_behind_are_listed() {

@@ -65,6 +65,8 @@ pub(super) fn run_all(snapshot: &Snapshot) -> Vec<Problem> {
         blocked_connections,
         low_disk_space,
         replication_lag,
+        paused_queues,
+        policy_conflicts,
         unread_dead_letters,
         growing_queues,
         unroutable_messages,
@@ -184,6 +186,30 @@ fn replication_lag(snapshot: &Snapshot) -> Option<Problem> {
     Some(Problem::new(
         format!("Replicas are lagging behind their leaders: {nodes}."),
         "Check the disk and the network of these nodes. A replica cannot become the leader until it has caught up",
+    ))
+}
+
+/// Names a queue, with its virtual host unless that is the default one.
+fn qualified_name(queue: &Queue) -> String {
+    if queue.vhost == "/" { queue.name.clone() } else { format!("{} in vhost {}", queue.name, queue.vhost) }
+}
+
+fn paused_queues(snapshot: &Snapshot) -> Option<Problem> {
+    let queues = join(snapshot.queues.iter().filter(|queue| queue.state == "paused").map(qualified_name))?;
+    Some(Problem::new(
+        format!("Queues are paused: {queues}."),
+        "Their consumers receive no messages until you run `warren queues resume QUEUE`",
+    ))
+}
+
+fn policy_conflicts(snapshot: &Snapshot) -> Option<Problem> {
+    let queues = join(snapshot.queues.iter().filter_map(|queue| {
+        let reason = queue.policy_conflict.as_deref()?.trim_end_matches('.');
+        Some(format!("{} ({reason})", qualified_name(queue)))
+    }))?;
+    Some(Problem::new(
+        format!("Queues have a policy conflict: {queues}."),
+        "Change the policy's definition, or narrow its pattern so that it does not match these queues",
     ))
 }
 

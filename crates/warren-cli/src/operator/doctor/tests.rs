@@ -66,6 +66,13 @@ const FAULTS: &[(Fault, &str)] = &[
     (|cluster| cluster.connections[0].state = "blocked".to_owned(), "blocked by an alarm: 1 -> 2 (user ann)"),
     (|cluster| cluster.nodes[0].disk_free = 1500, "close to the alarm threshold: a."),
     (|cluster| cluster.shards[0].lag = parsed!({ "b": 50_000 }), "b by 50000 entries"),
+    (|cluster| cluster.queues[0].state = "paused".to_owned(), "Queues are paused: work."),
+    (
+        |cluster| {
+            cluster.queues.push(parsed!({ "vhost": "v", "name": "jobs", "policy_conflict": "a cause." }))
+        },
+        "policy conflict: jobs in vhost v (a cause).",
+    ),
     (|cluster| cluster.queues[0].consumers = Some(0), "growing and have no consumers: work (5 messages)"),
     (
         |cluster| {

@@ -1,0 +1,139 @@
+//! `warren queues`: lists, pauses and resumes queues.
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use warren_api::Queue;
+
+use super::Connection;
+use super::api::{Failure, encode};
+use super::manage::VhostOption;
+use super::table::{Table, or_dash};
+
+/// The arguments of `warren queues`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct QueuesArguments {
+    #[command(subcommand)]
+    command: Option<Queues>,
+    #[command(flatten)]
+    list: ListArguments,
+}
+
+#[derive(Debug, Subcommand)]
+enum Queues {
+    /// List queues with their message counts, consumers and leaders (the default).
+    List(ListArguments),
+    /// Stop a queue's deliveries until it is resumed.
+    ///
+    /// The queue still accepts messages and acknowledgements, and its consumers stay subscribed. The pause survives
+    /// restarts. Streams cannot be paused.
+    Pause(QueueTarget),
+    /// Resume a paused queue's deliveries.
+    Resume(QueueTarget),
+}
+
+#[derive(Debug, Args)]
+struct ListArguments {
+    /// List only the queues in this virtual host.
+    #[arg(long, short = 'p', value_name = "NAME")]
+    vhost: Option<String>,
+    /// Also show each queue's state, delayed messages, message groups, and the age of its oldest ready message.
+    #[arg(long)]
+    wide: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// The queue that a command applies to, and the node to send the command to.
+#[derive(Debug, Args)]
+pub(crate) struct QueueTarget {
+    /// The queue's name.
+    queue: String,
+    #[command(flatten)]
+    location: VhostOption,
+    #[command(flatten)]
+    pub(super) connection: Connection,
+}
+
+impl QueueTarget {
+    /// Returns the path of one of the queue's resources, such as `groups`.
+    pub(super) fn path(&self, resource: &str) -> String {
+        format!("/api/queues/{}/{}/{resource}", encode(&self.location.vhost), encode(&self.queue))
+    }
+
+    /// Names the queue in a "not found" error, instead of the request's path.
+    pub(super) fn explain(&self, failure: Failure) -> Failure {
+        failure.naming(self.description())
+    }
+
+    pub(super) fn description(&self) -> String {
+        format!("queue '{}' in vhost '{}'", self.queue, self.location.vhost)
+    }
+}
+
+/// Runs `warren queues`.
+pub(crate) fn queues(arguments: &QueuesArguments) -> Result<(), Failure> {
+    let (target, action) = match &arguments.command {
+        None => return list(&arguments.list),
+        Some(Queues::List(arguments)) => return list(arguments),
+        Some(Queues::Pause(target)) => (target, "pause"),
+        Some(Queues::Resume(target)) => (target, "resume"),
+    };
+    target.connection.api()?.put(&target.path(action), &json!({})).map_err(|failure| target.explain(failure))
+}
+
+fn list(arguments: &ListArguments) -> Result<(), Failure> {
+    let ListArguments { vhost, wide, connection } = arguments;
+    let path = match vhost {
+        Some(vhost) => format!("/api/queues/{}", encode(vhost)),
+        None => "/api/queues".to_owned(),
+    };
+    connection.print(connection.api()?.get(&path)?, |queues: Vec<Queue>| table(&queues, *wide).to_string())
+}
+
+fn table(queues: &[Queue], is_wide: bool) -> Table {
+    let mut columns = vec!["vhost", "name", "ready", "unacked", "consumers", "leader"];
+    if is_wide {
+        columns.extend(["state", "delayed", "groups", "oldest s"]);
+    }
+    let mut table = Table::new(&columns, 2);
+    for queue in queues {
+        let cells = [
+            queue.vhost.clone(),
+            queue.name.clone(),
+            or_dash(queue.messages_ready),
+            or_dash(queue.messages_unacknowledged),
+            or_dash(queue.consumers),
+            or_dash(queue.leader.as_ref()),
+            queue.state.clone(),
+            or_dash(queue.messages_delayed),
+            or_dash(queue.groups),
+            or_dash(queue.oldest_message_age_ms.map(|age_ms| age_ms / 1000)),
+        ];
+        table.row(cells.into_iter().take(columns.len()));
+    }
+    table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::operator::api::decode;
+
+    #[test]
+    fn the_queue_table_has_one_row_per_queue() {
+        let queue = json!({ "vhost": "/", "name": "hello", "messages_ready": 3, "messages_unacknowledged": 1,
+            "consumers": 2, "leader": "warren@a", "state": "paused", "messages_delayed": 4,
+            "oldest_message_age_ms": 61_900 });
+        let queues = [decode(queue).unwrap()];
+        assert_eq!(
+            table(&queues, false).plain(),
+            "vhost\tname\tready\tunacked\tconsumers\tleader\n/\thello\t3\t1\t2\twarren@a\n"
+        );
+        assert_eq!(
+            table(&queues, true).plain(),
+            "vhost\tname\tready\tunacked\tconsumers\tleader\tstate\tdelayed\tgroups\toldest s\n\
+             /\thello\t3\t1\t2\twarren@a\tpaused\t4\t-\t61\n"
+        );
+    }
+}

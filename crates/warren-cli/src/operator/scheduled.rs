@@ -1,0 +1,106 @@
+//! `warren scheduled`: lists a queue's scheduled messages, and deletes one or delivers it early.
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use warren_api::{BrowseResult, BrowsedMessage};
+
+use super::api::{Failure, WriteMethod, decode};
+use super::messages::payload_preview;
+use super::queues::QueueTarget;
+use super::table::{Table, or_dash};
+use super::{Output, print_json, print_stdout};
+
+/// The command line of `warren scheduled`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Scheduled {
+    /// List a queue's scheduled messages with their due times and message keys.
+    List {
+        /// Start at this position [default: the first message]
+        #[arg(long, value_name = "POSITION")]
+        from: Option<u64>,
+        /// Maximum number of messages to show.
+        #[arg(long, value_name = "NUMBER", default_value_t = 20)]
+        count: u64,
+        #[command(flatten)]
+        queue: QueueTarget,
+    },
+    /// Delete a message that is scheduled or is waiting for a retry.
+    Delete(MessageTarget),
+    /// Make a message that is scheduled or is waiting for a retry ready now.
+    Deliver(MessageTarget),
+}
+
+/// The message that a command applies to.
+#[derive(Debug, Args)]
+pub(crate) struct MessageTarget {
+    #[command(flatten)]
+    queue: QueueTarget,
+    /// The message's position, as shown by `warren scheduled list` or `warren browse`.
+    #[arg(help_heading = None::<&str>)]
+    position: u64,
+}
+
+/// Runs `warren scheduled`.
+pub(crate) fn scheduled(command: &Scheduled) -> Result<(), Failure> {
+    let (MessageTarget { queue, position }, method, action) = match command {
+        Scheduled::List { from, count, queue } => return list(queue, *from, *count),
+        Scheduled::Delete(target) => (target, WriteMethod::Delete, ""),
+        Scheduled::Deliver(target) => (target, WriteMethod::Post, "/deliver"),
+    };
+    let path = queue.path(&format!("scheduled/{position}{action}"));
+    let result = queue.connection.api()?.change(method, &path, &json!({}));
+    result
+        .map_err(|failure| failure.naming(format!("scheduled message {position} of {}", queue.description())))
+}
+
+fn list(queue: &QueueTarget, from: Option<u64>, count: u64) -> Result<(), Failure> {
+    let mut path = queue.path(&format!("scheduled?count={count}"));
+    if let Some(from) = from {
+        path += &format!("&from={from}");
+    }
+    let response = queue.connection.api()?.get(&path).map_err(|failure| queue.explain(failure))?;
+    if queue.connection.output == Output::Json {
+        return print_json(&response);
+    }
+    let result: BrowseResult = decode(response)?;
+    print_stdout(&table(&result.messages).to_string());
+    if let Some(next) = result.next {
+        eprintln!("more messages follow: continue with --from {next}");
+    }
+    Ok(())
+}
+
+fn table(messages: &[BrowsedMessage]) -> Table {
+    let columns = ["position", "due", "message key", "routing key", "bytes", "payload"];
+    let mut table = Table::new(&columns, columns.len());
+    for message in messages {
+        table.row([
+            message.position.to_string(),
+            or_dash(message.due_at.map(format_time)),
+            or_dash(message.message_key.as_ref()),
+            message.routing_key.clone(),
+            message.payload_bytes.to_string(),
+            payload_preview(message),
+        ]);
+    }
+    table
+}
+
+/// Formats a Unix time in UTC, to the second. A time after the year 9999 is shown in milliseconds.
+fn format_time(unix_ms: u64) -> String {
+    let time = i64::try_from(unix_ms / 1000).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
+    time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_else(|| unix_ms.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_due_time_can_be_shown() {
+        assert_eq!(format_time(1_797_904_800_999), "2026-12-22T02:00:00Z");
+        assert_eq!(format_time(u64::MAX), "18446744073709551615");
+    }
+}
