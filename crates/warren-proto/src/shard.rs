@@ -12,6 +12,13 @@ use warren_types::{LogIndex, Message, Position, PositionRange, QueueId, SessionI
 
 pub use self::stream::{REFERENCES_MAX, References, StreamPoint, StreamState};
 
+/// Returns whether `queue` is one of the lanes that hold a queue's groups, message keys, pauses and retry delays.
+/// Releases before log format 7 would misread them, so they must be kept from reading any data with such a lane.
+#[must_use]
+pub fn is_side_lane(queue: QueueId) -> bool {
+    (0x201..=0x203).contains(&(queue.0 >> 48))
+}
+
 /// One Raft entry of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Record {

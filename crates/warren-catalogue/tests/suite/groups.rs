@@ -228,6 +228,19 @@ fn new_settings_are_refused_until_the_last_node_is_upgraded() {
 }
 
 #[test]
+fn a_policy_that_older_releases_refuse_has_a_version_that_stops_them() {
+    let keys = "group-by group-concurrency group-rate group-max-length group-on-failure delivery-rate \
+                message-keys delayed-retry-multiplier delayed-retry-jitter max-length delayed-retry-min";
+    let catalogue = cluster(GROUPS_FORMAT - 1);
+    for key in keys.split_whitespace() {
+        let command = Command::SetPolicy(policy("p", 0, &format!("{key}=1")));
+        let version = if catalogue.check_nodes_support(&command).is_err() { 7 } else { 1 };
+        assert_eq!(command.encode()[..2], [0x08, version], "{key}");
+        assert_eq!(Command::decode(&command.encode()), Ok(command));
+    }
+}
+
+#[test]
 fn arguments_from_an_older_release_take_effect_with_the_last_upgrade() {
     let arguments = "x-group-by=routing-key x-delayed-retry-type=all x-delayed-retry-min=5";
     let mut catalogue = with_queue(GROUPS_FORMAT - 1, arguments);

@@ -13,14 +13,33 @@ use crate::generated::catalogue as pb;
 const MESSAGE_NAME: &str = "catalogue command";
 /// The version of the command that declares the event exchange, which is the number of its log format.
 const EVENT_EXCHANGE_VERSION: u32 = 6;
+/// The version of a command that sets a policy with one of [`GROUPS_POLICY_KEYS`].
+const GROUPS_VERSION: u32 = 7;
+/// The policy keys that log format 7 has added.
+const GROUPS_POLICY_KEYS: &[&str] = &[
+    "group-by",
+    "group-concurrency",
+    "group-rate",
+    "group-max-length",
+    "group-on-failure",
+    "delivery-rate",
+    "message-keys",
+    "delayed-retry-multiplier",
+    "delayed-retry-jitter",
+];
 
 impl Command {
-    /// Returns the format version of this command. Older releases would refuse to declare the event exchange and
-    /// continue with a different catalogue, so that command has a version that stops them.
+    /// Returns the format version of this command. Older releases would refuse the event exchange and unknown policy
+    /// keys, and continue with a different catalogue, so those commands have a version that stops them.
     fn version(&self) -> u32 {
         match self {
             Self::DeclareExchange { exchange, .. } if exchange.name == "amq.rabbitmq.event" => {
                 EVENT_EXCHANGE_VERSION
+            }
+            Self::SetPolicy(policy)
+                if GROUPS_POLICY_KEYS.iter().any(|key| policy.definition.contains_key(key)) =>
+            {
+                GROUPS_VERSION
             }
             _ => wire::VERSION,
         }

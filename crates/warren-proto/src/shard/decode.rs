@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use warren_types::{Message, Position, PositionRange, QueueId, SessionId, ShortStr, UnixMillis};
 
-use super::encode::VERSION;
+use super::encode::{SIDE_LANE_VERSION, VERSION};
 use super::{Enqueue, EnqueuedMessage, Op, Record, SettleReason, StreamPoint};
 use crate::DecodeError;
 use crate::error::message_format;
@@ -26,7 +26,7 @@ impl Record {
             .map_err(|error| DecodeError::Malformed { what: "shard record", reason: error.to_string() })?;
         match record.version {
             0 => return Err(DecodeError::Field { what: "shard record", field: "version" }),
-            VERSION => {}
+            VERSION | SIDE_LANE_VERSION => {}
             found => {
                 return Err(DecodeError::Version { what: "shard record", found, known: VERSION });
             }

@@ -5,10 +5,13 @@ use bytes::{BufMut, Bytes, BytesMut};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 use warren_types::{PositionRange, QueueId};
 
-use super::{Enqueue, EnqueuedMessage, Op, Record, SettleReason};
+use super::{Enqueue, EnqueuedMessage, Op, Record, SettleReason, is_side_lane};
 
-/// The version that this code writes, and the newest that it reads.
+/// The version of the records that every release reads.
 pub(super) const VERSION: u32 = 1;
+/// The version of a record that writes to a side lane, which is the number of its log format. The encoding is the
+/// same, but older releases stop at it.
+pub(super) const SIDE_LANE_VERSION: u32 = 7;
 
 impl Record {
     /// Encodes the record as `warren.shard.v1.Record`, with one allocation of the exact size and
@@ -16,11 +19,12 @@ impl Record {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let op_sizes: Vec<usize> = self.ops.iter().map(op_size).collect();
-        let size = uint_size(u64::from(VERSION))
+        let version = u64::from(self.version());
+        let size = uint_size(version)
             + uint_size(self.time.0)
             + op_sizes.iter().map(|size| nested_size(*size)).sum::<usize>();
         let mut out = BytesMut::with_capacity(size);
-        put_uint(1, u64::from(VERSION), &mut out);
+        put_uint(1, version, &mut out);
         put_uint(2, self.time.0, &mut out);
         for (op, size) in self.ops.iter().zip(op_sizes) {
             put_nested(3, size, &mut out);
@@ -28,6 +32,15 @@ impl Record {
         }
         debug_assert_eq!(out.len(), size, "the computed size is wrong");
         out.freeze()
+    }
+
+    fn version(&self) -> u32 {
+        // Only the leader's own session writes to side lanes, so publishers' messages need no check.
+        let writes_side_lane = |op: &Op| {
+            matches!(op, Op::Enqueue(enqueue) if enqueue.session.0 == 0
+                && enqueue.messages.iter().flat_map(|message| &message.queues).copied().any(is_side_lane))
+        };
+        if self.ops.iter().any(writes_side_lane) { SIDE_LANE_VERSION } else { VERSION }
     }
 }
 

@@ -189,6 +189,20 @@ fn empty_range_is_omitted_on_encode_and_rejected_on_decode() {
 }
 
 #[test]
+fn only_a_record_that_writes_to_a_side_lane_has_version_7() {
+    for (lane, version) in [(0, 1), (0x200, 1), (0x201, 7), (0x203, 7), (0x8201, 1)] {
+        let queues = vec![QueueId(lane << 48 | 1)];
+        let messages = vec![EnqueuedMessage { seq: 1, queues, message: Message::default() }];
+        let enqueue = Enqueue { session: SessionId(0), last_seq: 1, messages };
+        let record = Record { time: UnixMillis(1), ops: vec![Op::Enqueue(enqueue)] };
+        let bytes = record.encode();
+        assert!(bytes.starts_with(&[0x08, version]), "lane {lane:#x}");
+        assert_eq!(Record::decode_generated(bytes.clone()).as_ref(), Ok(&record));
+        assert_eq!(Record::decode(bytes), Ok(record));
+    }
+}
+
+#[test]
 fn unknown_versions_and_operations_are_refused() {
     let cases: &[(&[u8], DecodeError)] = &[
         (&[], DecodeError::Field { what: "shard record", field: "version" }),

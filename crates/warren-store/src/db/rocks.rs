@@ -18,6 +18,8 @@ const STATE: &str = "state";
 /// opening the database. They would ignore the streams and reuse their offsets, and a marker that they took for
 /// corruption would make them discard the store.
 const STREAMS_MARKER: &str = "streams_need_log_format_5";
+/// Like [`STREAMS_MARKER`], for a checkpoint that includes a side lane (`warren_proto::shard::is_side_lane`).
+const GROUPS_MARKER: &str = "groups_need_log_format_7";
 
 /// A database to which a column family can be added while it is shared.
 pub(crate) type Db = DBWithThreadMode<MultiThreaded>;
@@ -54,7 +56,8 @@ fn files_to_copy(files: u64, live: u64, free: u64) -> u64 {
 /// The node's RocksDB instance.
 pub(crate) struct Rocks {
     db: Db,
-    has_streams: Mutex<bool>,
+    /// The markers that exist.
+    markers: Mutex<Vec<&'static str>>,
     /// Whether there may be deleted bodies that the reclaimer has not counted. These come from before the
     /// last restart, from state that a snapshot replaced, or from an aborted snapshot.
     pub(crate) has_uncounted_garbage: AtomicBool,
@@ -73,24 +76,32 @@ impl Rocks {
             let reason = "it was written by an early build that kept the log in RocksDB".to_owned();
             return Err(StoreError::Disk { what: "open the database", reason });
         }
-        let has_streams = known.iter().any(|family| family == STREAMS_MARKER);
-        families.extend(has_streams.then(|| ColumnFamilyDescriptor::new(STREAMS_MARKER, Options::default())));
+        let mut markers = vec![STREAMS_MARKER, GROUPS_MARKER];
+        markers.retain(|marker| known.iter().any(|family| family == marker));
+        families
+            .extend(markers.iter().map(|marker| ColumnFamilyDescriptor::new(*marker, Options::default())));
         let db = Db::open_cf_descriptors(&database_options(options), dir, families)
             .map_err(StoreError::disk("open the database"))?;
-        let rocks =
-            Self { db, has_streams: Mutex::new(has_streams), has_uncounted_garbage: AtomicBool::new(true) };
+        let rocks = Self { db, markers: Mutex::new(markers), has_uncounted_garbage: AtomicBool::new(true) };
         rocks.state()?;
         Ok(rocks)
     }
 
     /// Durably marks the database as one that has streams; see [`STREAMS_MARKER`].
     pub(crate) fn mark_streams(&self) -> Result<(), StoreError> {
-        let mut has_streams = self.has_streams.lock();
-        if !*has_streams {
-            self.db
-                .create_cf(STREAMS_MARKER, &Options::default())
-                .map_err(StoreError::disk("mark the database"))?;
-            *has_streams = true;
+        self.mark(STREAMS_MARKER)
+    }
+
+    /// Durably marks the database as one that has side lanes; see [`GROUPS_MARKER`].
+    pub(crate) fn mark_groups(&self) -> Result<(), StoreError> {
+        self.mark(GROUPS_MARKER)
+    }
+
+    fn mark(&self, marker: &'static str) -> Result<(), StoreError> {
+        let mut markers = self.markers.lock();
+        if !markers.contains(&marker) {
+            self.db.create_cf(marker, &Options::default()).map_err(StoreError::disk("mark the database"))?;
+            markers.push(marker);
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::MutexGuard;
-use warren_proto::shard::{AppliedRecord, OpeningState, Record, StoredMessage};
+use warren_proto::shard::{AppliedRecord, OpeningState, Record, StoredMessage, is_side_lane};
 use warren_types::{GroupId, LogIndex, Message, Position, QueueId, ShardId, Term, UnixMillis};
 
 use crate::StoreError;
@@ -27,7 +27,7 @@ use crate::replica::checkpoint::{BatchBuilder, CheckpointPart};
 use crate::replica::segment_store::HeldRange;
 use crate::replica::snapshot::{SnapshotReader, SnapshotWriter};
 use crate::replica::state::{Inner, LockedState};
-use crate::shard::{ApplyError, LiveSet, PlannedRead};
+use crate::shard::{ApplyError, Change, LiveSet, PlannedRead};
 
 /// Maximum number of times `load` retries when a concurrent checkpoint moves the messages it is about to
 /// read.
@@ -384,6 +384,12 @@ impl Replica {
         part.changes(&changes);
         if !stream_writes.is_empty() {
             self.0.rocks.mark_streams()?;
+        }
+        if changes
+            .iter()
+            .any(|change| matches!(change, Change::PutQueue { queue, .. } if is_side_lane(*queue)))
+        {
+            self.0.rocks.mark_groups()?;
         }
         part.stream_writes(stream_writes);
         for ((unmoved, messages), live) in entries.iter().zip(&live) {

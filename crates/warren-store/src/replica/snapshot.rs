@@ -18,7 +18,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use bytes::Bytes;
 use warren_types::{GroupId, LogIndex, QueueId, Term};
 
-use self::chunks::{ChunkWriter, HEADER, StopReason};
+use self::chunks::{ChunkWriter, HEADER, SIDE_LANES, StopReason};
 use self::streams::{FrozenEntries, StreamsPart};
 use crate::db::keys::{self, KeySpace};
 use crate::db::rocks::{Db, scan};
@@ -205,6 +205,9 @@ impl FrozenReplica<'_> {
         header.extend_from_slice(&meta.term.0.to_le_bytes());
         header.extend_from_slice(&meta.raft_meta);
         chunks.item(HEADER, &[], &header)?;
+        if self.state.has_side_lanes() {
+            chunks.item(SIDE_LANES, &[], &[])?;
+        }
         for change in self.state.as_changes() {
             self.send_state(&change, chunks)?;
         }

@@ -1,5 +1,6 @@
 //! The incremental changes that a checkpoint must write.
 
+use warren_proto::shard::is_side_lane;
 use warren_types::{LogIndex, QueueId, SessionId};
 
 use super::apply::ShardState;
@@ -101,6 +102,11 @@ impl ShardState {
             });
         }
         changes
+    }
+
+    /// Returns whether the state has data that only releases with log format 7 can read.
+    pub(crate) fn has_side_lanes(&self) -> bool {
+        self.queues.keys().copied().any(is_side_lane)
     }
 
     /// Returns the approximate size of the bodies freed in the message store since the last call.

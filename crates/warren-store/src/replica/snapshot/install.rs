@@ -8,7 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use warren_types::{GroupId, LogIndex, Position, QueueId, Term};
 
 use super::SnapshotMeta;
-use super::chunks::{END, FRAME, HEADER, KEEP, VERSION, chunk_checksum};
+use super::chunks::{END, FRAME, HEADER, KEEP, SIDE_LANES, VERSION, chunk_checksum};
 use crate::StoreError;
 use crate::db::keys::KeySpace;
 use crate::db::values::{self, Progress};
@@ -207,6 +207,7 @@ impl SnapshotWriter {
                 );
                 self.stream = Some((queue, meta, appender));
             }
+            (Stage::Receiving(_), SIDE_LANES) => self.replica.rocks.mark_groups()?,
             (Stage::Receiving(_), KEEP) => {
                 self.keep_segments(Position(values::Reader(&value).u64().ok_or_else(bad)?))?
             }

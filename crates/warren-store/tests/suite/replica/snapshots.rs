@@ -224,3 +224,25 @@ proptest! {
         prop_assert_eq!(world.stored(), (0, 0));
     }
 }
+
+#[test]
+fn a_side_lane_marks_the_stores_of_the_sender_and_the_receiver() {
+    fn is_marked(dir: &Path) -> bool {
+        let families = rocksdb::DB::list_cf(&rocksdb::Options::default(), dir).unwrap();
+        families.iter().any(|family| family == "groups_need_log_format_7")
+    }
+    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (mut leader, follower) = (TestReplica::open(from.path()), TestReplica::open(to.path()));
+    for (seq, lane, expected) in [(1, 0x200, false), (2, 0x201, true)] {
+        let queue = QueueId(lane << 48 | 1);
+        leader.ops([enqueue(1, seq, &[(&[queue], "state")])]);
+        leader.checkpoint(seq);
+        let mut writer = follower.replica.snapshot_writer().unwrap();
+        leader.replica.snapshot().unwrap().for_each(|chunk| writer.push(chunk.unwrap()).unwrap());
+        writer.finish().unwrap();
+        assert_eq!(follower.load(queue), leader.load(queue));
+        assert_eq!((is_marked(from.path()), is_marked(to.path())), (expected, expected), "lane {lane:#x}");
+    }
+    drop(leader);
+    assert_eq!(TestReplica::open(from.path()).load(QueueId(0x201 << 48 | 1)).len(), 1);
+}
