@@ -1,5 +1,5 @@
-"""`x-delayed-retry-type`: what comes back to a quorum queue rests before
-it is delivered again (RabbitMQ 4.3)."""
+"""`x-delayed-retry-type`: a returned message is delayed before it is delivered again. RabbitMQ 4.3 supports
+this only on quorum queues."""
 
 import itertools
 import time
@@ -53,6 +53,11 @@ def test_a_rejected_message_rests_and_is_told_apart_from_ready_ones(client, queu
     assert time.monotonic() - began > 0.8
     assert (delivered.body, delivered.redelivered) == (b"m", True)
     assert delivered.content.properties["headers"] == {"x-acquired-count": 1, "x-delivery-count": 1}
+
+
+def test_a_classic_queue_delays_a_returned_message_too(own_broker, client, queue):
+    made = queue(**LONG | {"x-queue-type": "classic", "x-delayed-retry-type": "all"})
+    assert again(client, made) > 0.9
 
 
 def test_what_does_not_rest_comes_at_once(client, queue):

@@ -56,7 +56,7 @@ KNOWN = [
     ("lifecycle.overflow.classic_reject*", "basic.nack", "a single nack without multiple"),
     ("lifecycle.overflow.quorum_reject-publish", "", "ours lets none in too many"),
     ("arguments.queue.*.x-consumer-timeout", "", "4.3 checks it; 4.2 and ours have it on classic queues"),
-    ("arguments.queue.*.x-delayed-retry-*", "", "4.3 has them on quorum queues"),
+    ("arguments.queue.*.x-delayed-retry-*", "", "4.3 has them on quorum queues; ours on classic queues too"),
     ("arguments.queue.*.x-consumer-disconnected-timeout", "", "4.3 has it on quorum queues"),
     ("arguments.queue.*.x-stream-filter-size-bytes", "", "4.x has it on streams"),
     ("arguments.queue.*.x-queue-leader-locator", "", "4.x has it on every type"),

@@ -23,6 +23,7 @@ from . import (
     stored_amqp10,
     stored_deduplication,
     stored_events,
+    stored_groups,
     stored_links,
     stored_protocols,
     stored_startup,
@@ -40,6 +41,7 @@ PARTS = (
     stored_amqp10,
     stored_streams,
     stored_events,
+    stored_groups,
     stored_timers,
     stored_protocols,
 )
@@ -57,6 +59,7 @@ def keep_stored(binary: Path, name: str) -> None:
         # A clean shutdown moves streams to segment files. Only a killed node leaves chunks in its log.
         node.restart(*node.options)
         stored_streams.fill_log(node)
+        stored_groups.fill_log(node)
         backup = Path(directory) / "backup"
         status, said = node.ask("backup", str(backup))
         assert status == 0, said

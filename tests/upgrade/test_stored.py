@@ -15,6 +15,7 @@ from . import (
     stored_amqp10,
     stored_deduplication,
     stored_events,
+    stored_groups,
     stored_links,
     stored_protocols,
     stored_startup,
@@ -90,6 +91,7 @@ def test_a_backup_of_the_build_is_restored(opened, build):
         *(stored_amqp10.inspect(node) if stored_amqp10 in FORMATS[build] else ()),
         *(stored_streams.inspect(node) if stored_streams in FORMATS[build] else ()),
         *(stored_events.inspect(node) if stored_events in FORMATS[build] else ()),
+        *(stored_groups.inspect(node) if stored_groups in FORMATS[build] else ()),
     ]
     assert [(name, seen) for name, right, seen in findings if not right] == []
 
