@@ -58,6 +58,9 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
         OperatorRequest::Browse(_)
         | OperatorRequest::Remove { .. }
         | OperatorRequest::Move(_)
+        | OperatorRequest::Control { .. }
+        | OperatorRequest::Groups { .. }
+        | OperatorRequest::ActOnScheduled { .. }
         | OperatorRequest::Release { .. } => browse::handle_request(broker, question).await,
     }
 }
@@ -107,6 +110,9 @@ pub(crate) async fn process_stats(broker: &Broker) -> Vec<(NodeId, ProcessStats)
         | Reply::NotServed
         | Reply::Links(_)
         | Reply::NodeStatus(_)
+        | Reply::Controlled { .. }
+        | Reply::Groups(_)
+        | Reply::Refused(_)
         | Reply::Exchanges(_) => None,
     }));
     all

@@ -6,6 +6,7 @@ mod census;
 mod check;
 mod clients;
 mod figures;
+mod groups;
 mod links;
 mod logins;
 mod messages;
@@ -16,6 +17,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use warren_types::groups::GroupBy;
 use warren_types::{AmqpError, FieldTable, NodeId, QueueSpec, ShardId};
 
 pub use warren_catalogue::Pattern;
@@ -32,8 +34,9 @@ pub use self::clients::{
 };
 pub use self::figures::{
     COMMIT_BOUNDS_US, ChannelCounts, CommitLatencies, ExchangeFlow, Metrics, NodeMetrics, ProtocolMetrics,
-    SIZE_BOUNDS, Sizes, StoreMetrics, Totals, TotalsByType,
+    SIZE_BOUNDS, Sizes, StoreMetrics, Totals, TotalsByType, WaitTimes,
 };
+pub use self::groups::Groups;
 pub use self::links::{LinkReporter, Links};
 pub use self::logins::{AUTH_CACHE_PARAMETER, Logins};
 pub use self::messages::{
@@ -92,6 +95,10 @@ pub struct QueueInfo {
     pub operator_policy: Option<String>,
     /// The settings of both policies, merged.
     pub effective_policy: FieldTable,
+    /// The reason why a policy or an argument is not in effect.
+    pub policy_conflict: Option<String>,
+    /// Where the group key comes from, if the queue has message groups.
+    pub group_by: Option<GroupBy>,
 }
 
 /// A node of the cluster.
@@ -282,7 +289,19 @@ pub enum AdminError {
 /// The operator interface of a node.
 #[async_trait]
 pub trait Admin:
-    Settings + Clients + Messages + Metrics + Backups + Census + Links + Logins + Streams + Send + Sync + 'static
+    Settings
+    + Clients
+    + Messages
+    + Groups
+    + Metrics
+    + Backups
+    + Census
+    + Links
+    + Logins
+    + Streams
+    + Send
+    + Sync
+    + 'static
 {
     /// This node's name.
     fn node_name(&self) -> String;

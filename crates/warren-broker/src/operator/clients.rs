@@ -70,6 +70,9 @@ impl Clients for Operator {
             | Reply::NotServed
             | Reply::Links(_)
             | Reply::NodeStatus(_)
+            | Reply::Controlled { .. }
+            | Reply::Groups(_)
+            | Reply::Refused(_)
             | Reply::Exchanges(_) => None,
         });
         others.fold(own, |sum, one| Flow {

@@ -33,6 +33,7 @@ impl Metrics for Operator {
             protocols: clients.by_protocol(),
             stream_delivered: self.broker.streams().delivered.load(Ordering::Relaxed),
             commits: sum.commits,
+            waits: sum.waits,
             log: self.broker.raft().store_metrics(),
             shard_commits: hosts
                 .iter()

@@ -20,6 +20,10 @@ impl Messages for Operator {
         let spec = self.find(vhost, queue)?;
         check_not_locked(&spec)?;
         check_not_internal(vhost, queue)?;
+        if look.scheduled_only {
+            // An older leader would ignore the flag.
+            self.check_all_nodes_upgraded()?;
+        }
         match self
             .broker
             .ask_server(&spec, OperatorRequest::Browse(Browse { queue: spec.id, ..look }))
@@ -116,6 +120,6 @@ impl Operator {
     }
 }
 
-fn unexpected(reply: &Reply) -> AdminError {
+pub(super) fn unexpected(reply: &Reply) -> AdminError {
     AdminError::Unavailable(format!("unexpected response from the queue's node: {reply:?}"))
 }

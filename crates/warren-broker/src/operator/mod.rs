@@ -7,6 +7,7 @@ mod census;
 mod clients;
 pub(crate) mod cluster;
 mod figures;
+mod groups;
 mod links;
 mod logins;
 mod messages;
@@ -94,6 +95,11 @@ impl Operator {
         let policy = catalogue.queue_policy(&spec);
         let (user, operator) = (policy.policy.map(str::to_owned), policy.operator_policy.map(str::to_owned));
         let effective_policy = policy.definition;
+        let policy_conflict = catalogue.policy_conflict(&spec);
+        // Few queues have groups, so a long listing does not compute the settings of each queue.
+        let may_have_groups =
+            spec.arguments.contains_key("x-group-by") || effective_policy.contains_key("group-by");
+        let group_by = may_have_groups.then(|| groups::group_by(&catalogue, &spec)).flatten();
         drop(catalogue);
         let online =
             members.iter().copied().filter(|node| cluster::is_reachable(&self.broker, *node)).collect();
@@ -117,6 +123,8 @@ impl Operator {
             policy: user,
             operator_policy: operator,
             effective_policy,
+            policy_conflict,
+            group_by,
         }
     }
 

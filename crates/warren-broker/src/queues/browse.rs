@@ -1,19 +1,22 @@
 //! Answers operators' requests to browse, delete and move the messages in this node's queues.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use warren_proto::operate::{
     Browse, Browsed, BrowsedMessage, MessageState, OperatorRequest, Released, Removal, Reply,
 };
+use warren_proto::shard::StoredMessage;
 use warren_queue::{BacklogState, MessageStatus};
-use warren_types::QueueId;
+use warren_types::{QueueId, UnixMillis};
 
 use super::scan::{CHUNK_MESSAGES, Inspector, Scan, ScannedMessage, WorkLimit, search};
-use super::transfer;
+use super::{control, transfer};
 use crate::context::Broker;
 
 /// The maximum amount of work for one request. Searching a long queue therefore takes many requests.
-const WORK_LIMIT: WorkLimit = WorkLimit { messages: 100_000, bytes: 128 << 20, time: Duration::from_secs(2) };
+pub(super) const WORK_LIMIT: WorkLimit =
+    WorkLimit { messages: 100_000, bytes: 128 << 20, time: Duration::from_secs(2) };
 /// Maximum total body size of a response.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
@@ -32,6 +35,11 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
             }
             None => None,
         },
+        OperatorRequest::Control { queue, control } => control::execute(broker, queue, control).await,
+        OperatorRequest::Groups { queue, query } => control::list_groups(broker, queue, query).await,
+        OperatorRequest::ActOnScheduled { queue, number, action } => {
+            control::act_on_scheduled(broker, queue, number, action).await.map(Reply::Removed)
+        }
         OperatorRequest::List { .. }
         | OperatorRequest::Count { .. }
         | OperatorRequest::Close { .. }
@@ -55,8 +63,11 @@ async fn release(broker: &Broker, queue: QueueId, snapshot: u64) -> Option<Relea
 }
 
 async fn browse(broker: &Broker, browse: Browse) -> Option<Browsed> {
-    let Browse { queue, from, from_time, count, search: wanted, body_max } = browse;
+    let Browse { queue, from, from_time, count, search: wanted, body_max, scheduled_only } = browse;
     let mut scan = Scan::begin(Inspector::new(broker, queue)?, from, WORK_LIMIT).await?;
+    if scheduled_only {
+        scan.skip_unscheduled();
+    }
     if let Some(since) = from_time {
         scan.seek(since).await?;
     }
@@ -69,9 +80,12 @@ async fn browse(broker: &Broker, browse: Browse) -> Option<Browsed> {
         let found = search(read, wanted.clone()).await;
         let positions = found.iter().map(|found| found.stored.position).collect();
         let statuses = scan.inspector.statuses(positions).await?;
+        let due_times = due_times(&scan.inspector, &found, &statuses).await?;
         (looked.next, looked.searched) = (scan.next(), scan.searched());
         for (found, place) in found.into_iter().zip(statuses) {
-            let Some(place) = place else { continue };
+            let is_wanted =
+                |place: &MessageStatus| !scheduled_only || matches!(place, MessageStatus::Delayed);
+            let Some(place) = place.filter(is_wanted) else { continue };
             if looked.messages.len() == count || bytes >= RESPONSE_BYTES_MAX {
                 // The next request starts at this message.
                 let rest = numbers.iter().filter(|number| **number >= found.number).count();
@@ -79,7 +93,8 @@ async fn browse(broker: &Broker, browse: Browse) -> Option<Browsed> {
                 looked.next = Some(found.number);
                 break;
             }
-            let to_browsed = to_browsed(found, place, body_max);
+            let due_at = due_times.get(&found.number).copied();
+            let to_browsed = BrowsedMessage { due_at, ..to_browsed(found, place, body_max) };
             bytes += to_browsed.message.body.len();
             looked.messages.push(to_browsed);
         }
@@ -88,6 +103,20 @@ async fn browse(broker: &Broker, browse: Browse) -> Option<Browsed> {
         }
     }
     Some(looked)
+}
+
+/// Returns the due times of the delayed messages among `found`, by message number.
+async fn due_times(
+    inspector: &Inspector,
+    found: &[ScannedMessage],
+    statuses: &[Option<MessageStatus>],
+) -> Option<HashMap<u64, UnixMillis>> {
+    let delayed =
+        found.iter().zip(statuses).filter(|(_, status)| matches!(status, Some(MessageStatus::Delayed)));
+    let (numbers, messages): (Vec<u64>, Vec<StoredMessage>) =
+        delayed.map(|(found, _)| (found.number, found.stored.clone())).unzip();
+    let times = inspector.due_times(messages).await?;
+    Some(numbers.into_iter().zip(times).filter_map(|(number, time)| Some((number, time?))).collect())
 }
 
 fn to_browsed(found: ScannedMessage, place: MessageStatus, body_max: u64) -> BrowsedMessage {
@@ -100,7 +129,7 @@ fn to_browsed(found: ScannedMessage, place: MessageStatus, body_max: u64) -> Bro
     warren_message::amqp10::to_amqp_091(&mut message);
     let body_bytes = message.body.len() as u64;
     message.body.truncate(usize::try_from(body_max).unwrap_or(usize::MAX));
-    BrowsedMessage { number: found.number, state, redelivered, message, body_bytes }
+    BrowsedMessage { number: found.number, state, redelivered, message, body_bytes, due_at: None }
 }
 
 async fn remove(broker: &Broker, queue: QueueId, number: u64) -> Option<Removal> {

@@ -5,8 +5,11 @@ use std::collections::HashMap;
 
 use tokio::sync::oneshot;
 use warren_proto::shard::StoredMessage;
-use warren_queue::{BacklogState, MessageStatus, QueueLane, TotalsByType};
-use warren_types::{Position, QueueId};
+use warren_queue::{
+    BacklogState, ControlError, Controlled, MessageStatus, QueueLane, TotalsByType, WaitTimes,
+};
+use warren_types::groups::{GroupList, GroupQuery, QueueControl, ScheduledAction};
+use warren_types::{Position, QueueId, UnixMillis};
 
 use super::commits::CommitLatencies;
 
@@ -33,8 +36,36 @@ pub(crate) enum Inspection {
     /// Releases the messages in `snapshot` that the queue held back while waiting for a migrated backlog, and
     /// takes the next snapshot.
     Release { queue: QueueId, snapshot: u64, answer: oneshot::Sender<BacklogState> },
+    /// Pauses or resumes the queue, or acts on one of its groups.
+    Control {
+        queue: QueueId,
+        control: QueueControl,
+        answer: oneshot::Sender<Uncommitted<Result<Controlled, ControlError>>>,
+    },
+    /// Lists the queue's message groups.
+    Groups { queue: QueueId, query: GroupQuery, answer: oneshot::Sender<Result<GroupList, ControlError>> },
+    /// Looks up when each of the messages becomes ready.
+    DueTimes {
+        queue: QueueId,
+        messages: Vec<StoredMessage>,
+        answer: oneshot::Sender<Vec<Option<UnixMillis>>>,
+    },
+    /// Deletes a delayed message or makes it ready. Responds with false if the message is not delayed.
+    ActOnScheduled {
+        queue: QueueId,
+        message: StoredMessage,
+        action: ScheduledAction,
+        answer: oneshot::Sender<Uncommitted<bool>>,
+    },
     /// Returns the totals over all of the host's queues.
     Totals(oneshot::Sender<HostTotals>),
+}
+
+/// The result of a command that the leader has executed, but that may not be committed yet.
+pub(crate) struct Uncommitted<T> {
+    pub(super) result: T,
+    /// Completes once the command is committed, or at once if it was refused. Fails if the host stops first.
+    pub(super) committed: oneshot::Receiver<()>,
 }
 
 /// A host's metrics. Counters never decrease.
@@ -44,6 +75,8 @@ pub(crate) struct HostTotals {
     pub queues: TotalsByType,
     /// The commit latency histogram. Empty for the host of transient queues.
     pub commits: CommitLatencies,
+    /// The histogram of the time from arrival to first delivery.
+    pub waits: WaitTimes,
 }
 
 impl HostTotals {
@@ -53,11 +86,12 @@ impl HostTotals {
         Self {
             queues: self.queues.saturating_add(other.queues),
             commits: self.commits.saturating_add(other.commits),
+            waits: self.waits.saturating_add(other.waits),
         }
     }
 }
 
-/// The callers that are waiting for a message removal to be committed, keyed by ticket number.
+/// The callers that are waiting for a message removal or a command to be committed, keyed by ticket number.
 #[derive(Default)]
 pub(super) struct Removals {
     last: u64,

@@ -207,6 +207,7 @@ impl Journals {
                     count: READ_MAX,
                     search: Bytes::new(),
                     body_max: u64::MAX,
+                    scheduled_only: false,
                 };
                 let looked = match self.broker.ask_server(&spec, OperatorRequest::Browse(look)).await {
                     Ok(Reply::Browsed(looked)) => looked,

@@ -5,6 +5,7 @@ pub(crate) mod batching;
 pub(crate) mod browse;
 pub(crate) mod commits;
 pub(crate) mod consumer_groups;
+pub(crate) mod control;
 pub(crate) mod dead_letter;
 pub(crate) mod dead_letter_job;
 pub(crate) mod delay;

@@ -34,7 +34,10 @@ impl Inspector {
         Some(Self { queue, inputs })
     }
 
-    async fn request<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Inspection) -> Option<T> {
+    pub(super) async fn request<T>(
+        &self,
+        question: impl FnOnce(oneshot::Sender<T>) -> Inspection,
+    ) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         self.inputs.send(HostInput::Inspect(question(answer))).await.ok()?;
         answered.await.ok()
@@ -59,6 +62,14 @@ impl Inspector {
 
     pub(super) async fn statuses(&self, positions: Vec<Position>) -> Option<Vec<Option<MessageStatus>>> {
         self.request(|answer| Inspection::Statuses { queue: self.queue, positions, answer }).await
+    }
+
+    /// Returns when each of the messages becomes ready, or `None` for those that are not delayed.
+    pub(super) async fn due_times(&self, messages: Vec<StoredMessage>) -> Option<Vec<Option<UnixMillis>>> {
+        if messages.is_empty() {
+            return Some(Vec::new());
+        }
+        self.request(|answer| Inspection::DueTimes { queue: self.queue, messages, answer }).await
     }
 
     /// Withholds messages from consumers, skipping any that are not ready. Returns the positions of the
@@ -113,7 +124,10 @@ pub(super) struct Scan {
 impl Scan {
     /// Starts a scan at the first message whose number is at least `from`.
     pub(super) async fn begin(inspector: Inspector, from: u64, limit: WorkLimit) -> Option<Self> {
-        let (parts, _) = inspector.parts().await?;
+        let (mut parts, _) = inspector.parts().await?;
+        // A stream's scheduled messages have no offset yet, so they are numbered like those of a queue.
+        parts.iter_mut().for_each(|part| part.is_stream &= !part.is_scheduled());
+        parts.sort_by_key(QueueLane::start);
         let until = Instant::now() + limit.time;
         Some(Self { inspector, parts: parts.into(), from, limit, searched: 0, bytes: 0, until })
     }
@@ -132,6 +146,11 @@ impl Scan {
         }
         self.from = part.number(Position(low));
         Some(())
+    }
+
+    /// Skips all messages that are not scheduled.
+    pub(super) fn skip_unscheduled(&mut self) {
+        self.parts.retain(|part| part.is_scheduled());
     }
 
     /// Skips all messages before `number`.

@@ -7,7 +7,7 @@ pub use crate::client::stats::protocol_counts::ProtocolMetrics;
 pub use crate::client::stats::sizes::{SIZE_BOUNDS, Sizes};
 pub use crate::queues::commits::{COMMIT_BOUNDS_US, CommitLatencies};
 pub use warren_proto::operate::{ChannelCounts, ExchangeFlow};
-pub use warren_queue::{Totals, TotalsByType};
+pub use warren_queue::{Totals, TotalsByType, WaitTimes};
 pub use warren_store::StoreMetrics;
 
 /// Totals for the queues and clients that this node serves. Counters are 0 when the node starts and never
@@ -30,6 +30,8 @@ pub struct NodeMetrics {
     pub commits: CommitLatencies,
     /// The commit latency of each shard that this node currently leads.
     pub shard_commits: Vec<(ShardId, CommitLatencies)>,
+    /// The time from arrival to first delivery, across all queues that this node has served.
+    pub waits: WaitTimes,
     /// Metrics for the log that all shards share.
     pub log: StoreMetrics,
 }

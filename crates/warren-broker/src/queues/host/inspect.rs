@@ -5,9 +5,9 @@ use tracing::debug;
 use warren_raft::blocking;
 use warren_types::{Position, QueueId};
 
-use super::{Backend, HostTask};
+use super::{Backend, Directory, HostTask};
 use crate::clock;
-use crate::queues::inspection::{Chunk, HostTotals, Inspection};
+use crate::queues::inspection::{Chunk, HostTotals, Inspection, Uncommitted};
 
 impl HostTask {
     pub(super) fn inspect(&mut self, inspection: Inspection) {
@@ -37,6 +37,31 @@ impl HostTask {
                 let state = self.machine.release_held(clock::now(), queue, snapshot);
                 let _gone = answer.send(state.unwrap_or_default());
             }
+            Inspection::Control { queue, control, answer } => {
+                let (ticket, committed) = self.commit_ticket();
+                let catalogue = self.catalogue.read();
+                let directory = Directory(&catalogue, self.host);
+                let result = self.machine.control(clock::now(), &directory, queue, control, ticket);
+                if result.is_err() {
+                    self.removals.done(ticket);
+                }
+                let _gone = answer.send(Uncommitted { result, committed });
+            }
+            Inspection::Groups { queue, query, answer } => {
+                let _gone = answer.send(self.list_groups(queue, &query));
+            }
+            Inspection::DueTimes { queue, messages, answer } => {
+                let times = messages.iter().map(|message| self.machine.due_time(queue, message));
+                let _gone = answer.send(times.collect());
+            }
+            Inspection::ActOnScheduled { queue, message, action, answer } => {
+                let (ticket, committed) = self.commit_ticket();
+                let result = self.machine.act_on_scheduled(clock::now(), queue, message, action, ticket);
+                if !result {
+                    self.removals.done(ticket);
+                }
+                let _gone = answer.send(Uncommitted { result, committed });
+            }
             Inspection::Totals(answer) => {
                 let _gone = answer.send(self.totals());
             }
@@ -44,7 +69,17 @@ impl HostTask {
     }
 
     pub(super) fn totals(&self) -> HostTotals {
-        HostTotals { queues: self.machine.totals(), commits: self.watch.commits }
+        HostTotals {
+            queues: self.machine.totals(),
+            commits: self.watch.commits,
+            waits: self.machine.wait_times(),
+        }
+    }
+
+    /// Returns a ticket for a command, and a receiver that completes once the command is committed.
+    fn commit_ticket(&mut self) -> (u64, oneshot::Receiver<()>) {
+        let (sender, committed) = oneshot::channel();
+        (self.removals.ticket(sender), committed)
     }
 
     /// Reads messages. A disk read runs outside the host's task.

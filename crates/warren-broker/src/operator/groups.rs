@@ -1,0 +1,201 @@
+//! Implements [`Groups`] by sending requests to the node that serves the queue.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use tokio::time::Instant;
+use warren_catalogue::{Catalogue, is_stream};
+use warren_proto::operate::{OperatorRequest, Refusal, Removal, Reply};
+use warren_types::groups::{GroupBy, GroupList, GroupQuery, QueueControl, ScheduledAction};
+use warren_types::{AmqpError, QueueSpec, ReplyCode};
+
+use super::Operator;
+use super::admin::{AdminError, Groups};
+use super::clients::check_not_locked;
+use super::messages::unexpected;
+use crate::queues::internal::check_not_internal;
+
+/// How long a request is retried while the queue's leader is not ready for it, and the delay between attempts.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+#[async_trait]
+impl Groups for Operator {
+    async fn groups(
+        &self,
+        vhost: &str,
+        queue: &str,
+        query: GroupQuery,
+    ) -> Result<(GroupBy, GroupList), AdminError> {
+        let spec = self.find_controllable(vhost, queue)?;
+        let by = self.require_groups(&spec)?;
+        Ok((by, self.list_groups(&spec, query).await?))
+    }
+
+    async fn control_queue(&self, vhost: &str, queue: &str, control: QueueControl) -> Result<(), AdminError> {
+        let spec = self.find_controllable(vhost, queue)?;
+        if !matches!(control, QueueControl::Pause | QueueControl::Resume) {
+            self.require_groups(&spec)?;
+        }
+        self.control(&spec, control).await.map(drop)
+    }
+
+    async fn purge_group(
+        &self,
+        vhost: &str,
+        queue: &str,
+        key: Bytes,
+        purged: &mut u64,
+    ) -> Result<(), AdminError> {
+        let spec = self.find_controllable(vhost, queue)?;
+        self.require_groups(&spec)?;
+        // The number of messages left to purge. Without it, fast publishers could keep the purge running forever.
+        let mut left = None;
+        let mut progress_at = Instant::now();
+        loop {
+            let (count, has_more) = self.control(&spec, QueueControl::PurgeGroup(key.clone())).await?;
+            *purged += count;
+            left = left.map(|left: u64| left.saturating_sub(count));
+            if !has_more || left == Some(0) {
+                return Ok(());
+            }
+            if left.is_none() {
+                left = self.count_waiting(&spec, key.clone()).await?;
+            }
+            if count > 0 {
+                progress_at = Instant::now();
+            } else if progress_at.elapsed() < RETRY_TIMEOUT {
+                tokio::time::sleep(RETRY_DELAY).await;
+            } else {
+                return Err(refusal_error(&spec, Refusal::Loading));
+            }
+        }
+    }
+
+    async fn act_on_scheduled(
+        &self,
+        vhost: &str,
+        queue: &str,
+        number: u64,
+        action: ScheduledAction,
+    ) -> Result<(), AdminError> {
+        let spec = self.find_accessible(vhost, queue)?;
+        self.check_all_nodes_upgraded()?;
+        let request = OperatorRequest::ActOnScheduled { queue: spec.id, number, action };
+        match self.broker.ask_server(&spec, request).await? {
+            Reply::Removed(Removal::Done) => Ok(()),
+            Reply::Removed(Removal::Held | Removal::Gone) => Err(AdminError::NotFound),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+impl Operator {
+    /// Checks that every node supports message groups, pausing and scheduled messages.
+    pub(super) fn check_all_nodes_upgraded(&self) -> Result<(), AdminError> {
+        if self.broker.catalogue().read().supports_groups() { Ok(()) } else { Err(older_nodes_error()) }
+    }
+
+    /// Finds a queue that is neither exclusive nor internal.
+    fn find_accessible(&self, vhost: &str, queue: &str) -> Result<Arc<QueueSpec>, AdminError> {
+        let spec = self.find(vhost, queue)?;
+        check_not_locked(&spec)?;
+        check_not_internal(vhost, queue)?;
+        Ok(spec)
+    }
+
+    /// Finds a queue that can be paused and can have groups.
+    fn find_controllable(&self, vhost: &str, queue: &str) -> Result<Arc<QueueSpec>, AdminError> {
+        let spec = self.find_accessible(vhost, queue)?;
+        if is_stream(&spec.arguments) {
+            return Err(refusal_error(&spec, Refusal::Stream));
+        }
+        self.check_all_nodes_upgraded()?;
+        Ok(spec)
+    }
+
+    fn require_groups(&self, spec: &QueueSpec) -> Result<GroupBy, AdminError> {
+        let catalogue = self.broker.catalogue().read();
+        group_by(&catalogue, spec).ok_or_else(|| match catalogue.policy_conflict(spec) {
+            Some(conflict) => refused(format!("{} has no message groups. {conflict}", describe(spec))),
+            None => refusal_error(spec, Refusal::NotGrouped),
+        })
+    }
+
+    async fn list_groups(&self, spec: &QueueSpec, query: GroupQuery) -> Result<GroupList, AdminError> {
+        match self.ask_leader(spec, OperatorRequest::Groups { queue: spec.id, query }).await? {
+            Reply::Groups(list) => Ok(list),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns the number of a group's messages that a purge would remove, or `None` while the leader is still
+    /// assigning messages to groups.
+    async fn count_waiting(&self, spec: &QueueSpec, key: Bytes) -> Result<Option<u64>, AdminError> {
+        let query = GroupQuery { count: 1, key: Some(key), ..GroupQuery::default() };
+        let list = self.list_groups(spec, query).await?;
+        Ok((list.ungrouped == 0).then(|| list.groups.iter().map(|group| group.ready + group.delayed).sum()))
+    }
+
+    /// Executes a command. Returns the number of purged messages, and whether the purge is incomplete.
+    async fn control(&self, spec: &QueueSpec, control: QueueControl) -> Result<(u64, bool), AdminError> {
+        match self.ask_leader(spec, OperatorRequest::Control { queue: spec.id, control }).await? {
+            Reply::Controlled { purged, has_more } => Ok((purged, has_more)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Sends a request that this node's catalogue allows. The leader may still refuse it for a moment, because it
+    /// is loading the queue or has not applied a catalogue change yet, so a refusal is retried.
+    async fn ask_leader(&self, spec: &QueueSpec, request: OperatorRequest) -> Result<Reply, AdminError> {
+        let deadline = Instant::now() + RETRY_TIMEOUT;
+        loop {
+            let reply = self.broker.ask_server(spec, request.clone()).await?;
+            let Reply::Refused(refusal) = reply else { return Ok(reply) };
+            if matches!(refusal, Refusal::NoQueue | Refusal::Stream) || Instant::now() >= deadline {
+                return Err(refusal_error(spec, refusal));
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Returns where a queue's group keys come from, if it has message groups.
+pub(super) fn group_by(catalogue: &Catalogue, spec: &QueueSpec) -> Option<GroupBy> {
+    catalogue.queue_settings(spec).grouping.map(|grouping| grouping.by)
+}
+
+fn refusal_error(spec: &QueueSpec, refusal: Refusal) -> AdminError {
+    let queue = describe(spec);
+    match refusal {
+        Refusal::NoQueue => AdminError::NotFound,
+        Refusal::Stream => {
+            refused(format!("{queue} is a stream; streams cannot be paused and have no message groups"))
+        }
+        Refusal::NotGrouped => refused(format!(
+            "{queue} has no message groups; set the argument x-group-by or the policy key group-by"
+        )),
+        Refusal::Unsupported => older_nodes_error(),
+        Refusal::Loading => {
+            AdminError::Unavailable(format!("the leader is still loading {queue}; try again later"))
+        }
+    }
+}
+
+fn older_nodes_error() -> AdminError {
+    refused(
+        "some nodes run an older release without message groups, pausing and scheduled messages; \
+         upgrade all nodes first"
+            .to_owned(),
+    )
+}
+
+fn refused(reason: String) -> AdminError {
+    AmqpError::new(ReplyCode::PreconditionFailed, reason).into()
+}
+
+fn describe(spec: &QueueSpec) -> String {
+    format!("queue '{}' in vhost '{}'", spec.name, spec.vhost)
+}
