@@ -222,10 +222,27 @@ READ = [
     "/health/checks/certificate-expiration/1/weeks",
 ]
 
+JOB = {"routing_key": "jobs", "payload": "a", "payload_encoding": "string", "properties": {}}
+SCHEDULED_JOB = JOB | {"properties": {"headers": {"x-opt-delivery-time": 2**42, "x-message-key": "a"}}}
+
 UNMAKE: list[tuple[str, Any]] = [
     ("POST /warren/route", {"vhost": "/", "exchange": "post", "routing_key": "a.b", "headers": {}}),
     ("DELETE /warren/queues/%2F/orders/messages/{position}", None),
     ("POST /warren/queues/%2F/orders/move", {"to": {"exchange": "", "routing_key": "letters"}, "copy": True}),
+    ("PUT /queues/%2F/jobs", {"durable": True, "arguments": {"x-group-by": "routing-key"}}),
+    ("POST /exchanges/%2F/amq.default/publish", JOB),
+    ("POST /exchanges/%2F/amq.default/publish", SCHEDULED_JOB),
+    ("PUT /queues/%2F/jobs/pause", None),
+    ("PUT /queues/%2F/jobs/groups/pause", {"key": "jobs"}),
+    ("PUT /queues/%2F/jobs/groups/limits", {"key": "jobs", "concurrency": 2, "rate": 0.5, "max_length": 9}),
+    ("GET /queues/%2F/jobs", None),
+    ("GET /queues/%2F/jobs/groups", None),
+    ("GET /queues/%2F/jobs/scheduled", None),
+    ("POST /queues/%2F/jobs/scheduled/{scheduled}/deliver", None),
+    ("DELETE /queues/%2F/jobs/scheduled/{scheduled}", None),
+    ("POST /queues/%2F/jobs/groups/purge", {"key": "jobs"}),
+    ("PUT /queues/%2F/jobs/groups/resume", {"key_base64": "am9icw=="}),
+    ("PUT /queues/%2F/jobs/resume", None),
     ("POST /warren/backups", None),
     ("GET /warren/backups/{backup}/catalogue", None),
     ("GET /warren/backups/{backup}/1/1", None),
@@ -273,6 +290,7 @@ REQUESTS = MAKE + [(f"GET {path}", None) for path in READ] + UNMAKE
 LEARNED: dict[str, tuple[str, Callable[[Any], Any]]] = {
     "GET /federation-links": ("link", lambda links: links[0]["id"]),
     "GET /warren/queues/%2F/orders/messages": ("position", lambda page: page["messages"][-1]["position"]),
+    "GET /queues/%2F/jobs/scheduled": ("scheduled", lambda page: page["messages"][0]["position"]),
     "POST /warren/backups": ("backup", lambda begun: begun["id"]),
 }
 

@@ -19,7 +19,7 @@ use crate::request::body::Object;
 use crate::request::{body, query};
 use crate::response::list::ListQuery;
 use crate::response::{render, reply};
-use crate::routes::{ApiHandler, Effect, Handler, Params, Requirement, Resource, Role, Route};
+use crate::routes::{ApiHandler, Effect, Handler, Params, Requirement, Resource, Role, Route, RouteTable};
 use crate::server::peer::Peer;
 use crate::server::slots::evictable_while;
 use crate::{Management, MetricsLogin, prometheus, session, sso};
@@ -27,7 +27,7 @@ use crate::{Management, MetricsLogin, prometheus, session, sso};
 /// Handles a request from `peer` using the routes in `table`.
 pub(crate) async fn respond(
     management: &Management,
-    table: &'static [Route],
+    table: &'static RouteTable,
     peer: Peer,
     request: Request<Body>,
 ) -> Response {
@@ -49,7 +49,7 @@ pub(crate) async fn respond(
 /// Routes, authorizes and runs a request. Sets `user` to the name that the client claims, for the audit log.
 async fn dispatch(
     management: &Management,
-    table: &'static [Route],
+    table: &'static RouteTable,
     peer: Peer,
     head: &Parts,
     body: Body,

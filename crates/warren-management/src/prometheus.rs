@@ -4,6 +4,7 @@
 
 mod global;
 mod links;
+mod message_age;
 mod node;
 mod objects;
 mod pages;
@@ -90,6 +91,7 @@ pub(crate) async fn page(admin: &dyn Admin, view: &View) -> String {
     global::write_publish_metrics(&mut page, &figures, &done, &stream_clients);
     global::write_delivery_metrics(&mut page, &figures);
     global::commits(&mut page, &figures);
+    message_age::write_wait_times(&mut page, &figures.waits);
     raft::log(&mut page, &figures.log);
     loss_metrics(&mut page, &done);
     let process_stats = admin.local_process_stats();

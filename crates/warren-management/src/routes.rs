@@ -1,6 +1,6 @@
 //! Route declarations and path matching.
 //!
-//! Every HTTP route is one row in `routes/table.rs`. `dispatch` enforces a row's requirements before its
+//! Every HTTP route is one row in `routes/table/`. `dispatch` enforces a row's requirements before its
 //! handler runs, and `tests/routes.rs` calls every route as every kind of user.
 
 pub(crate) mod openapi;
@@ -28,6 +28,9 @@ const PATH_MAX_BYTES: usize = 4096;
 const WILDCARD: &str = "*";
 /// Placeholders that hold an exchange name. In a path, the default exchange is written as `amq.default`.
 const EXCHANGE_PLACEHOLDERS: [&str; 3] = ["exchange", "source", "destination"];
+
+/// The routes of one kind of listener, in sections.
+pub(crate) struct RouteTable(&'static [&'static [Route]]);
 
 /// One row of a route table.
 pub(crate) struct Route {
@@ -132,6 +135,12 @@ pub(crate) struct Resource {
     pub(crate) params: Params,
 }
 
+impl RouteTable {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &'static Route> {
+        self.0.iter().copied().flatten()
+    }
+}
+
 impl Route {
     /// Returns whether the response may depend on the vhosts that the user can access. Finding them costs an
     /// external backend one request per vhost, which frequently polled routes avoid.
@@ -166,7 +175,7 @@ impl Resource {
     ///
     /// # Errors
     /// Returns 404 for an unknown path, or 400 for a path that is too long or is not percent-encoded UTF-8.
-    pub(crate) fn find(table: &'static [Route], path: &str) -> Result<Self, ApiError> {
+    pub(crate) fn find(table: &RouteTable, path: &str) -> Result<Self, ApiError> {
         if path.len() > PATH_MAX_BYTES {
             return Err(ApiError::BadRequest(format!("the path is longer than {PATH_MAX_BYTES} bytes")));
         }

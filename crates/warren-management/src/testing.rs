@@ -4,6 +4,7 @@ mod admin;
 mod census;
 mod client;
 mod figures;
+mod groups;
 mod links;
 mod logins;
 mod messages;

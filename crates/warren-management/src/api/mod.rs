@@ -1,4 +1,4 @@
-//! The handlers of the HTTP API, one file per resource. `routes/table.rs` maps requests to them.
+//! The handlers of the HTTP API, one file per resource. `routes/table/` maps requests to them.
 
 mod access;
 mod bindings;

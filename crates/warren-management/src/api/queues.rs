@@ -2,6 +2,7 @@
 
 mod browse;
 mod details;
+mod groups;
 mod messages;
 mod quorum;
 mod search;
@@ -156,6 +157,8 @@ fn describe_queue(queue: &QueueInfo, names: &NodeNames) -> Queue {
         policy: queue.policy.clone(),
         operator_policy: queue.operator_policy.clone(),
         effective_policy_definition: field_table::to_map(&queue.effective_policy),
+        policy_conflict: queue.policy_conflict.clone(),
+        group_by: queue.group_by.as_ref().map(ToString::to_string),
         consumers: queue.consumers.map(u64::from),
         messages,
         messages_details: messages.map(|_| Rate::new(ready_rate + unacked_rate)),
@@ -189,6 +192,7 @@ fn state(queue: &QueueInfo) -> &'static str {
     let majority = queue.online.len() * 2 > queue.members.len();
     match queue.leader {
         _ if !majority => "minority",
+        Some(_) if queue.detail.is_some_and(|detail| detail.is_paused) => "paused",
         Some(_) => "running",
         None => "down",
     }

@@ -185,7 +185,7 @@ pub(super) fn seconds(us: u64) -> String {
 impl Page {
     /// Writes a histogram from non-cumulative bucket counts, the last of which is for `+Inf`. `labels` is empty or
     /// ends with a comma.
-    fn histogram(
+    pub(super) fn histogram(
         &mut self,
         name: &str,
         labels: &str,

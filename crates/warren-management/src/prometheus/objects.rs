@@ -11,7 +11,7 @@ use warren_types::QueueSpec;
 use super::global::{
     DELIVERED_AUTO_ACK, DELIVERED_MANUAL_ACK, FETCHED_AUTO_ACK, FETCHED_MANUAL_ACK, GET_EMPTY,
 };
-use super::{Kind, Page, escape_label, node, raft, streams};
+use super::{Kind, Page, escape_label, message_age, node, raft, streams};
 use crate::api::queue_type;
 use crate::error::ApiError;
 use crate::stats::queues_with_all_consumers;
@@ -194,6 +194,7 @@ fn write_queue_metrics(page: &mut Page, prefix: &str, selection: &Selection, que
             (format!("{},queue_type=\"{}\",membership=\"leader\"", label(queue), escape_label(&kind)), 1)
         });
         page.rows(&format!("{prefix}_queue_info"), "1 for each queue.", Kind::Gauge, rows);
+        message_age::write_per_queue(page, &prefix.replace("rabbitmq", "warren"), queues, label);
     }
     if selection.has("queue_delivery_metrics") {
         let totals: [(&str, &str, QueueValue); 7] = [

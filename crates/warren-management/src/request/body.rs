@@ -217,6 +217,16 @@ impl Object {
         if missing.is_empty() { Ok(()) } else { Err(ApiError::missing(&missing)) }
     }
 
+    /// Checks that the object has no keys other than `known`.
+    ///
+    /// # Errors
+    /// Returns 400 with the first unknown key.
+    pub(crate) fn deny_unknown_keys(&self, known: &[&str]) -> Result<(), ApiError> {
+        let Some(key) = self.members.keys().find(|key| !known.contains(&key.as_str())) else { return Ok(()) };
+        let expected = if known.is_empty() { "no fields".to_owned() } else { known.join(", ") };
+        Err(ApiError::BadRequest(format!("unknown field '{key}'; expected {expected}")))
+    }
+
     /// Returns the value of a key, unless it is absent or null.
     pub(crate) fn get(&self, key: &str) -> Option<&Value> {
         self.members.get(key).filter(|value| !value.is_null())

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use warren_api::{ErrorResponse, Event, HealthCheck, Page};
 
 use super::query_parameters::{COLUMNS, LIST, QueryParameter};
-use super::{Handler, Requirement, Role, Route, placeholder};
+use super::{Handler, Requirement, Role, Route, RouteTable, placeholder};
 use crate::request::body::BodyKind;
 
 /// A function that registers a type's schema and returns a reference to it.
@@ -80,12 +80,12 @@ impl Route {
     }
 }
 
-pub(crate) fn document(table: &[Route]) -> Value {
+pub(crate) fn document(table: &RouteTable) -> Value {
     let mut settings = SchemaSettings::draft2020_12().for_serialize();
     settings.definitions_path = "/components/schemas".into();
     let mut generator = settings.into_generator();
     let mut paths: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
-    for route in table {
+    for route in table.iter() {
         for pattern in route.patterns {
             let path = pattern.trim_end_matches("/*");
             for method in route.methods.iter().map(|method| method.to_lowercase()) {

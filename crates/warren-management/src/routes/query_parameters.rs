@@ -35,7 +35,11 @@ pub(super) const SEARCH_QUEUES: &[QueryParameter] = &[
     SORT_REVERSE,
     ("vhost", "string", "Only queues in this virtual host."),
     ("type", "string", "Only queues of this type."),
-    ("only", "array", "Filters: `grows`, `unconsumed`, `no_consumer`, `dead_letters` or `unknown`."),
+    (
+        "only",
+        "array",
+        "Filters: `grows`, `unconsumed`, `no_consumer`, `dead_letters`, `paused` or `unknown`.",
+    ),
 ];
 
 pub(super) const MESSAGE_HISTORY: &[QueryParameter] = &[
@@ -67,6 +71,22 @@ pub(super) const BROWSE: &[QueryParameter] = &[
     ("count", "integer", "Maximum number of messages: 50 by default, at most 10,000."),
     ("search", "string", "Only messages that contain this text."),
     ("truncate", "integer", "Maximum number of bytes to return of each body."),
+];
+
+pub(super) const SCHEDULED: &[QueryParameter] = &[
+    ("from", "integer", "The position to start at."),
+    ("count", "integer", "Maximum number of messages: 50 by default, at most 10,000."),
+    ("search", "string", "Only messages that contain this text."),
+    ("truncate", "integer", "Maximum number of bytes to return of each body."),
+];
+
+pub(super) const GROUPS: &[QueryParameter] = &[
+    ("sort", "string", "`ready` (the default), `unacked` or `age`. The highest value comes first."),
+    ("count", "integer", "Maximum number of groups: 100 by default, at most 1,000."),
+    ("key", "string", "Only the group with this key. An empty key selects the messages without a key."),
+    ("key_base64", "string", "Like `key`, in base64."),
+    ("prefix", "string", "Only groups whose key starts with this text."),
+    ("state", "string", "Only groups that are `running`, `paused` or `held`."),
 ];
 
 pub(super) const TRACKING: &[QueryParameter] =

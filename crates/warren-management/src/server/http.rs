@@ -23,7 +23,7 @@ use super::peer::Peer;
 use super::slots::{Activity, ProtectedSlot, Slot, Slots};
 use crate::error::ApiError;
 use crate::response::reply;
-use crate::routes::{self, Resource, Route};
+use crate::routes::{self, Resource, RouteTable};
 use crate::{Management, dispatch, pages, session, stats};
 
 /// The path of the WebSocket endpoint for messaging protocols.
@@ -222,7 +222,7 @@ impl Shared {
         Self { management, kind, tls, stop }
     }
 
-    fn routes(&self) -> &'static [Route] {
+    fn routes(&self) -> &'static RouteTable {
         match self.kind {
             ListenerKind::Api => routes::API,
             ListenerKind::Metrics => routes::METRICS,

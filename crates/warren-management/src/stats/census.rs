@@ -52,10 +52,13 @@ struct QueueList {
 pub(crate) struct QueueStats {
     /// Whether the queue's host responded.
     pub(crate) is_known: bool,
+    pub(crate) is_paused: bool,
     pub(crate) consumers: u32,
     pub(crate) ready: u64,
     pub(crate) unacked: u64,
     pub(crate) bytes: u64,
+    /// When the oldest ready message arrived, in Unix milliseconds; 0 if no message is ready.
+    pub(crate) oldest_ready_at: u64,
     /// The publish rate, in messages per second.
     pub(crate) publish: f32,
     pub(crate) deliver: f32,
@@ -68,10 +71,12 @@ impl QueueStats {
         let QueueCounters { publish, deliver, deliver_no_ack, get, get_no_ack, ack, .. } = counts.recent;
         Self {
             is_known: true,
+            is_paused: counts.detail.is_paused,
             consumers: counts.consumers,
             ready: counts.ready,
             unacked: counts.unacked,
             bytes: counts.ready_bytes.saturating_add(counts.unacked_bytes),
+            oldest_ready_at: counts.detail.oldest_ready_at,
             publish: rate(publish),
             deliver: rate(deliver + deliver_no_ack + get + get_no_ack),
             // A message that is delivered with automatic acknowledgement leaves the queue at once.

@@ -11,6 +11,7 @@ use warren_broker::admin::{
     ReplicaLag, ShardInfo, SocketStats, UserInfo,
 };
 use warren_broker::audit::Audit;
+use warren_types::groups::GroupBy;
 use warren_types::{
     AmqpError, ConnectionId, FieldTable, NodeId, QueueHost, QueueId, QueueSpec, ReplyCode, ShardId,
 };
@@ -45,6 +46,10 @@ pub(super) fn queue(
             capacity: 250,
             head_timestamp: Some(1_700_000_000),
             active_at: 1_700_000_000_123,
+            is_paused: false,
+            oldest_ready_at: 1_700_000_000_000,
+            groups: 2,
+            ungrouped: 0,
         }),
         total: counts.map(|_| QueueCounters { publish: 6, deliver: 3, ack: 2, ..QueueCounters::default() }),
         recent: (QueueCounters { publish: 5, ..QueueCounters::default() }, 5_000),
@@ -53,6 +58,8 @@ pub(super) fn queue(
         policy: (name == "hello").then(|| "limit".to_owned()),
         operator_policy: None,
         effective_policy: FieldTable::default(),
+        policy_conflict: None,
+        group_by: (name == "hello").then_some(GroupBy::RoutingKey),
         online: if counts.is_some() { vec![A, B] } else { vec![A] },
     }
 }

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use warren_broker::admin::{
     CommitLatencies, ExchangeFlow, Metrics, NodeMetrics, ProtocolMetrics, QueueCounters, Sizes, StoreMetrics,
-    Totals, TotalsByType, Traffic,
+    Totals, TotalsByType, Traffic, WaitTimes,
 };
 use warren_types::ShardId;
 
@@ -40,6 +40,7 @@ impl Metrics for FakeBroker {
             }],
             stream_delivered: 7,
             commits,
+            waits: WaitTimes::default(),
             shard_commits: vec![(ShardId(1), commits)],
             log: StoreMetrics { log_syncs: 5, log_segments: Some(3), ..StoreMetrics::default() },
         }

@@ -27,6 +27,7 @@ impl Messages for FakeBroker {
                 ..Message::default()
             },
             body_bytes: body.len() as u64,
+            due_at: (state == MessageState::Delayed).then_some(UnixMillis(7)),
         };
         let all = [
             message(1, MessageState::Ready, "grün".as_bytes()),

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use warren_broker::admin::{PermissionInfo, UserInfo};
 
 use crate::request::body::BodyKind;
-use crate::routes::{self, API, Effect, Handler, METRICS, Requirement, Role, Route};
+use crate::routes::{self, API, Effect, Handler, METRICS, Requirement, Role, Route, RouteTable};
 use crate::server::peer::Peer;
 use crate::testing::FakeBroker;
 use crate::{Management, MetricsLogin, dispatch};
@@ -79,7 +79,7 @@ fn is_allowed(user: User, route: &Route) -> bool {
 
 /// One method and path of a route.
 struct Call {
-    table: &'static [Route],
+    table: &'static RouteTable,
     route: &'static Route,
     method: &'static str,
     pattern: &'static str,
@@ -89,7 +89,7 @@ struct Call {
 fn calls() -> Vec<Call> {
     let mut calls = Vec::new();
     for table in [API, METRICS] {
-        for route in table {
+        for route in table.iter() {
             for (&method, &pattern) in
                 route.methods.iter().flat_map(|m| route.patterns.iter().map(move |p| (m, p)))
             {
@@ -121,7 +121,13 @@ fn example_path(pattern: &str) -> String {
 }
 
 /// Returns a body that most routes accept, so that a missing check would cause a visible change.
-fn example_body() -> String {
+fn example_body(path: &str) -> String {
+    // These routes refuse unknown fields.
+    if path.contains("/groups/") {
+        return json!({ "key": "k" }).to_string();
+    } else if path.ends_with("/pause") || path.ends_with("/resume") {
+        return String::new();
+    }
     json!({
         "name": "n", "tags": "", "configure": "", "write": "", "read": "", "exchange": "logs", "value": 1,
         "pattern": "^a", "definition": { "expires": 1 }, "count": 1, "ackmode": "ack_requeue_false",
@@ -163,7 +169,7 @@ impl Node {
         };
     }
 
-    async fn send(&self, table: &'static [Route], method: &str, target: &str, body: String) -> Response {
+    async fn send(&self, table: &'static RouteTable, method: &str, target: &str, body: String) -> Response {
         let mut request = Request::builder().method(method).uri(target).header("x-warren-pages", "1");
         let credentials = match self.user {
             User::Anonymous | User::Operator => None,
@@ -218,12 +224,12 @@ fn is_login(route: &Route) -> bool {
 
 #[tokio::test]
 async fn every_route_admits_exactly_its_users_and_audits_as_declared() {
-    let (users, body) = (users(), example_body());
+    let users = users();
     for Call { table, route, method, path, .. } in calls().iter().filter(|call| !is_login(call.route)) {
         for &user in &users {
             let (node, context) = (Node::new(user), format!("{method} {path} as {user:?}"));
             take_audit_log();
-            let status = node.send(table, method, path, body.clone()).await.status();
+            let status = node.send(table, method, path, example_body(path)).await.status();
             let log = take_audit_log();
             if !is_allowed(user, route) {
                 assert_eq!(status, StatusCode::UNAUTHORIZED, "{context}");
@@ -248,7 +254,7 @@ async fn every_route_admits_exactly_its_users_and_audits_as_declared() {
 #[tokio::test]
 async fn every_handler_gets_the_placeholders_that_it_uses() {
     for Call { table, method, path, .. } in calls() {
-        let response = Node::new(ADMINISTRATOR).send(table, method, &path, example_body()).await;
+        let response = Node::new(ADMINISTRATOR).send(table, method, &path, example_body(&path)).await;
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
         assert!(!String::from_utf8_lossy(&body).contains("no placeholder"), "{method} {path}");
     }
@@ -272,7 +278,7 @@ async fn dry_run_flag_does_not_bypass_the_audit_log() {
         let log_of = async |target: &str| {
             let node = Node::new(ADMINISTRATOR);
             take_audit_log();
-            node.send(table, method, target, example_body()).await;
+            node.send(table, method, target, example_body(path)).await;
             (take_audit_log().contains("changed"), node.changes())
         };
         let (is_logged, changes) = log_of(&format!("{path}?dry_run=true")).await;
@@ -286,7 +292,7 @@ fn the_tables_follow_the_access_policy() {
     for Call { table, route, method, pattern, path } in calls() {
         let Route { role, requirements, body, effect, .. } = *route;
         let context = format!("{method} {pattern}");
-        assert!(seen.insert((table.as_ptr(), method, path)), "{context} is declared twice");
+        assert!(seen.insert((std::ptr::from_ref(table), method, path)), "{context} is declared twice");
         assert!(method != "GET" || (effect, body) == (Effect::Read, BodyKind::Ignored), "{context}");
         if role == Role::Public {
             let logins = ["/login", "/api/login", "/api/session"];

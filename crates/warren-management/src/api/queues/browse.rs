@@ -1,4 +1,4 @@
-//! Browses messages without consuming them, deletes and moves them, and shows how a message would be routed.
+//! Browses messages without consuming them, deletes, delivers and moves them, and shows how a message would be routed.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,6 +8,7 @@ use warren_api::{BrowseResult, MoveResult, RouteResult, Table};
 use warren_broker::admin::{
     Browse, BrowsedMessage, MessageState, MoveRequest, MoveTo, Moved, Removal, properties_table,
 };
+use warren_types::groups::ScheduledAction;
 use warren_types::{QueueId, UnixMillis};
 
 use crate::api::ApiRequest;
@@ -33,7 +34,28 @@ pub(crate) async fn body_permit() -> Result<SemaphorePermit<'static>, ApiError> 
 impl ApiRequest<'_> {
     pub(crate) async fn browse(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
         self.require_declared_queue(vhost, queue)?;
-        let options = Browse {
+        self.read_messages(vhost, queue, self.browse_options()?).await
+    }
+
+    pub(crate) async fn scheduled(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
+        let options = Browse { from_time: None, scheduled_only: true, ..self.browse_options()? };
+        self.read_messages(vhost, queue, options).await
+    }
+
+    pub(crate) async fn act_on_scheduled(
+        &self,
+        vhost: &str,
+        queue: &str,
+        number: &str,
+        action: ScheduledAction,
+    ) -> Result<Reply, ApiError> {
+        let number = number.parse().map_err(|_| ApiError::ObjectNotFound)?;
+        self.admin.act_on_scheduled(vhost, queue, number, action).await?;
+        Ok(Reply::NoContent)
+    }
+
+    fn browse_options(&self) -> Result<Browse, ApiError> {
+        Ok(Browse {
             queue: QueueId(0),
             from: self.query_number("from")?.unwrap_or_default(),
             from_time: self.query_number("from_time")?.map(|time| UnixMillis(time.saturating_mul(1000))),
@@ -41,7 +63,11 @@ impl ApiRequest<'_> {
                 .unwrap_or_default(),
             search: self.query_value("search").unwrap_or_default().as_bytes().to_vec().into(),
             body_max: self.query_number("truncate")?.unwrap_or(u64::MAX),
-        };
+            scheduled_only: false,
+        })
+    }
+
+    async fn read_messages(&self, vhost: &str, queue: &str, options: Browse) -> Result<Reply, ApiError> {
         let permit = body_permit().await?;
         let browsed = self.admin.look(vhost, queue, options).await?;
         let build = move || {
@@ -138,7 +164,7 @@ impl ApiRequest<'_> {
         self.admin.spec(vhost, queue).map(drop).ok_or(ApiError::ObjectNotFound)
     }
 
-    fn query_value(&self, key: &str) -> Option<&str> {
+    pub(super) fn query_value(&self, key: &str) -> Option<&str> {
         self.query.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
     }
 
@@ -164,6 +190,10 @@ fn describe_message(browsed: &BrowsedMessage) -> warren_api::BrowsedMessage {
     };
     let mut properties = field_table::to_map(&properties_table(&browsed.message.properties));
     properties.entry("headers").or_insert_with(|| Table::new().into());
+    let key = properties.get("headers").and_then(|headers| headers.get("x-message-key"));
+    let message_key = key
+        .filter(|key| !key.is_null())
+        .map(|key| key.as_str().map_or_else(|| key.to_string(), str::to_owned));
     let state = match browsed.state {
         MessageState::Ready => "ready",
         MessageState::Unacked => "unacked",
@@ -180,5 +210,7 @@ fn describe_message(browsed: &BrowsedMessage) -> warren_api::BrowsedMessage {
         payload_encoding: encoding.into(),
         payload_bytes: browsed.body_bytes,
         truncated: browsed.body_bytes > body.len() as u64,
+        due_at: browsed.due_at.map(|time| time.0),
+        message_key,
     }
 }

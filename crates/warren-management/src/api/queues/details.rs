@@ -4,6 +4,8 @@ use time::{Duration, OffsetDateTime};
 use warren_api::{GarbageCollection, Queue, Rate};
 use warren_broker::admin::{Detail, QueueInfo};
 
+use crate::stats::age_ms;
+
 /// The time without traffic after which a queue is reported as idle.
 const IDLE_AFTER: Duration = Duration::minutes(1);
 
@@ -12,7 +14,17 @@ pub(crate) fn add(described: &mut Queue, queue: &QueueInfo) {
     let (Some(detail), Some(ready), Some(unacked)) = (queue.detail, queue.ready, queue.unacked) else {
         return;
     };
-    let Detail { loaded, loaded_bytes, capacity, head_timestamp, active_at } = detail;
+    let Detail {
+        loaded,
+        loaded_bytes,
+        capacity,
+        head_timestamp,
+        active_at,
+        oldest_ready_at,
+        groups,
+        ungrouped,
+        is_paused: _,
+    } = detail;
     let ready_bytes = queue.ready_bytes.unwrap_or_default();
     let bytes = ready_bytes.saturating_add(queue.unacked_bytes.unwrap_or_default());
     // Every message of a durable queue is stored, whatever its delivery mode.
@@ -29,6 +41,9 @@ pub(crate) fn add(described: &mut Queue, queue: &QueueInfo) {
     described.consumer_capacity = Some(f64::from(capacity) / 1000.0);
     described.consumer_utilisation = described.consumer_capacity;
     described.head_message_timestamp = Some(head_timestamp);
+    described.oldest_message_age_ms = age_ms(oldest_ready_at);
+    described.groups = queue.group_by.as_ref().map(|_| groups);
+    described.messages_ungrouped = queue.group_by.as_ref().map(|_| ungrouped);
     described.reductions = Some(0);
     described.reductions_details = Some(Rate::default());
     described.garbage_collection = Some(GarbageCollection::default());

@@ -10,7 +10,7 @@ use crate::error::ApiError;
 use crate::field_table;
 use crate::response::list::ListQuery;
 use crate::response::reply::Reply;
-use crate::stats::{QueueEntry, QueueStats, Snapshot};
+use crate::stats::{QueueEntry, QueueStats, Snapshot, age_ms};
 
 /// A function that extracts a numeric sort key from a queue's statistics.
 type Column = fn(&QueueStats) -> f64;
@@ -24,6 +24,7 @@ enum Filter {
     Unconsumed,
     NoConsumer,
     DeadLetters,
+    Paused,
     /// The queue's leader did not respond.
     Unknown,
 }
@@ -35,6 +36,7 @@ impl Filter {
             "unconsumed" => Self::Unconsumed,
             "no_consumer" => Self::NoConsumer,
             "dead_letters" => Self::DeadLetters,
+            "paused" => Self::Paused,
             "unknown" => Self::Unknown,
             other => return Err(ApiError::BadRequest(format!("unknown filter '{other}'"))),
         })
@@ -48,6 +50,11 @@ fn column(name: &str) -> Option<Column> {
         "messages_ready" => |stats| stats.ready as f64,
         "messages_unacknowledged" => |stats| stats.unacked as f64,
         "message_bytes" => |stats| stats.bytes as f64,
+        // The key does not read the clock, because it must not change during the sort.
+        "oldest_message_age_ms" => |stats| match stats.oldest_ready_at {
+            0 => f64::NEG_INFINITY,
+            arrived_at => -(arrived_at as f64),
+        },
         "consumers" => |stats| f64::from(stats.consumers),
         "messages_details.rate" => |stats| f64::from(stats.growth()),
         "message_stats.publish_details.rate" => |stats| f64::from(stats.publish),
@@ -128,6 +135,7 @@ impl Search {
             }
             Filter::NoConsumer => stats.is_known && stats.consumers == 0,
             Filter::DeadLetters => self.snapshot.has_dead_letters(entry),
+            Filter::Paused => stats.is_paused,
             Filter::Unknown => !stats.is_known,
         }
     }
@@ -195,6 +203,10 @@ impl ApiRequest<'_> {
             policy: info.policy,
             dead_letters: spec.arguments.contains_key("x-dead-letter-exchange")
                 || info.effective_policy.contains_key("dead-letter-exchange"),
+            paused: stats.is_paused,
+            policy_conflict: info.policy_conflict,
+            group_by: info.group_by.as_ref().map(ToString::to_string),
+            oldest_message_age_ms: age_ms(stats.oldest_ready_at),
             replicas: info.members.len() as u64,
             online: info.online.len() as u64,
             leader: info.leader.map(|node| names.get(node)),

@@ -1,0 +1,54 @@
+//! Metrics of how long messages wait, and of the pauses and message groups that make them wait.
+
+use warren_broker::admin::{QueueInfo, WaitTimes};
+
+use super::global::seconds;
+use super::{Kind, Page};
+use crate::stats::age_ms;
+
+/// Writes the histogram of the time that messages spend in queues.
+pub(super) fn write_wait_times(page: &mut Page, waits: &WaitTimes) {
+    let name = "warren_queue_wait_seconds";
+    page.write_header(name, "Time from a message's arrival in a queue to its first delivery.", "histogram");
+    let bounds = WaitTimes::BOUNDS_MS.map(ms_as_seconds);
+    page.histogram(name, "", &bounds, waits.counts, &ms_as_seconds(waits.sum_ms));
+}
+
+/// Writes the gauges of each queue whose leader responded.
+pub(super) fn write_per_queue(
+    page: &mut Page,
+    prefix: &str,
+    queues: &[QueueInfo],
+    label: impl Fn(&QueueInfo) -> String,
+) {
+    let known = || queues.iter().filter_map(|queue| Some((queue, queue.detail?)));
+    let ages = known().map(|(queue, detail)| {
+        (format!("{{{}}}", label(queue)), ms_as_seconds(age_ms(detail.oldest_ready_at).unwrap_or(0)))
+    });
+    let help = "Time since the oldest ready message arrived, or 0 if no message is ready.";
+    page.formatted_gauge(&format!("{prefix}_queue_oldest_message_age_seconds"), help, ages);
+    let paused = known().map(|(queue, detail)| (label(queue), detail.is_paused.into()));
+    page.rows(&format!("{prefix}_queue_paused"), "1 while the queue is paused.", Kind::Gauge, paused);
+    let grouped = known().filter(|(queue, _)| queue.group_by.is_some());
+    let groups = grouped.map(|(queue, detail)| (label(queue), detail.groups));
+    let help = "Message groups in a queue that has `x-group-by`.";
+    page.rows(&format!("{prefix}_queue_groups"), help, Kind::Gauge, groups);
+}
+
+fn ms_as_seconds(ms: u64) -> String {
+    let (whole, fraction) = (ms / 1000, seconds(ms % 1000 * 1000));
+    format!("{whole}{}", fraction.trim_start_matches('0'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn milliseconds_are_written_as_seconds() {
+        for (ms, text) in [(0, "0"), (5, "0.005"), (10_000, "10"), (20_500, "20.5")] {
+            assert_eq!(ms_as_seconds(ms), text);
+        }
+        assert_eq!(ms_as_seconds(u64::MAX), "18446744073709551.615");
+    }
+}

@@ -1,0 +1,180 @@
+//! The routes for virtual hosts, users, permissions, limits, policies and parameters.
+
+use warren_api::*;
+
+use crate::routes::Route;
+
+pub(super) static ROUTES: &[Route] = routes! {
+    // Virtual hosts
+    /// List virtual hosts
+    GET "/api/vhosts" [Management] Ignored Read -> List(Vhost) => call!(|api| Ok(api.vhosts().await));
+    /// Get a virtual host
+    GET "/api/vhosts/{vhost}" [Management, Vhost] Ignored Read -> Object(Vhost)
+        => call!(|api, vhost| api.vhost(vhost).await);
+    /// Create or update a virtual host
+    PUT "/api/vhosts/{vhost}" [Administrator] Json(VhostRequest) Audited -> Upserted
+        => call!(|api, vhost| api.put_vhost(vhost).await);
+    /// Delete a virtual host
+    DELETE "/api/vhosts/{vhost}" [Administrator] Ignored Audited -> NoContent
+        => call!(|api, vhost| api.delete_vhost(vhost).await);
+    /// Enable deletion protection
+    POST "/api/vhosts/{vhost}/deletion/protection" [Administrator] Json Audited -> NoContent
+        => call!(|api, vhost| api.set_deletion_protection(vhost, true).await);
+    /// Disable deletion protection
+    DELETE "/api/vhosts/{vhost}/deletion/protection" [Administrator] Ignored Audited -> NoContent
+        => call!(|api, vhost| api.set_deletion_protection(vhost, false).await);
+
+    // Users
+    /// List users
+    GET "/api/users" [Administrator] Ignored Read -> List(User) => call!(|api| api.users());
+    /// List users without permissions
+    GET "/api/users/without-permissions" [Administrator] Ignored Read -> List(User)
+        => call!(|api| api.users_without_permissions());
+    /// Delete several users
+    POST "/api/users/bulk-delete" [Administrator] Json(BulkDeleteRequest) Audited -> NoContent
+        => call!(|api| api.bulk_delete().await);
+    /// Get a user
+    GET "/api/users/{user}" [Administrator] Ignored Read -> Object(User) => call!(|api, user| api.user(user));
+    /// Create or update a user
+    PUT "/api/users/{user}" [Administrator] Json(UserRequest) Audited -> Upserted
+        => call!(|api, user| api.put_user(user).await);
+    /// Delete a user
+    DELETE "/api/users/{user}" [Administrator] Ignored Audited -> NoContent
+        => call!(|api, user| api.delete_user(user).await);
+
+    // Permissions
+    /// List permissions
+    GET "/api/permissions" [Administrator] Ignored Read -> List(Permission) => call!(|api| api.permissions());
+    /// List the permissions in a vhost
+    GET "/api/vhosts/{vhost}/permissions" [Administrator, Vhost] Ignored Read -> List(Permission)
+        => call!(|api, vhost| api.permissions_of_vhost(vhost));
+    /// List a user's permissions
+    GET "/api/users/{user}/permissions" [Administrator] Ignored Read -> List(Permission)
+        => call!(|api, user| api.permissions_of_user(user));
+    /// Get a user's permissions in a vhost
+    GET "/api/permissions/{vhost}/{user}" [Administrator] Ignored Read -> Object(Permission)
+        => call!(|api, vhost, user| api.permission(vhost, user));
+    /// Set a user's permissions in a vhost
+    PUT "/api/permissions/{vhost}/{user}" [Administrator] Json(PermissionRequest) Audited -> Upserted
+        => call!(|api, vhost, user| api.put_permission(vhost, user).await);
+    /// Revoke a user's permissions in a vhost
+    DELETE "/api/permissions/{vhost}/{user}" [Administrator] Ignored Audited -> NoContent
+        => call!(|api, vhost, user| api.delete_permission(vhost, user).await);
+    /// List topic permissions
+    GET "/api/topic-permissions" [Administrator] Ignored Read -> List(TopicPermission)
+        => call!(|api| api.topic_permissions(None, None));
+    /// List the topic permissions in a vhost
+    GET "/api/vhosts/{vhost}/topic-permissions" [Administrator, Vhost] Ignored Read -> List(TopicPermission)
+        => call!(|api, vhost| api.topic_permissions(Some(vhost), None));
+    /// List a user's topic permissions
+    GET "/api/users/{user}/topic-permissions" [Administrator] Ignored Read -> List(TopicPermission)
+        => call!(|api, user| api.topic_permissions(None, Some(user)));
+    /// List a user's topic permissions in a vhost
+    GET "/api/topic-permissions/{vhost}/{user}" [Administrator] Ignored Read -> List(TopicPermission)
+        => call!(|api, vhost, user| api.topic_permission(vhost, user, None));
+    /// Set a user's topic permissions
+    PUT "/api/topic-permissions/{vhost}/{user}" [Administrator] Json(TopicPermissionRequest) Audited
+        -> Upserted => call!(|api, vhost, user| api.put_topic_permission(vhost, user, None).await);
+    /// Revoke a user's topic permissions in a vhost
+    DELETE "/api/topic-permissions/{vhost}/{user}" [Administrator] Ignored Audited -> NoContent
+        => call!(|api, vhost, user| api.delete_topic_permission(vhost, user, None).await);
+    /// List a user's permissions on one topic exchange
+    GET "/api/topic-permissions/{vhost}/{user}/{name}" [Administrator] Ignored Read -> List(TopicPermission)
+        => call!(|api, vhost, user, name| api.topic_permission(vhost, user, Some(name)));
+    /// Set a user's permissions on one topic exchange
+    PUT "/api/topic-permissions/{vhost}/{user}/{name}" [Administrator] Json(TopicPermissionRequest) Audited
+        -> Upserted
+        => call!(|api, vhost, user, name| api.put_topic_permission(vhost, user, Some(name)).await);
+    /// Revoke a user's permissions on one topic exchange
+    DELETE "/api/topic-permissions/{vhost}/{user}/{name}" [Administrator] Ignored Audited -> NoContent
+        => call!(|api, vhost, user, name| api.delete_topic_permission(vhost, user, Some(name)).await);
+
+    // Limits
+    /// List vhost limits
+    GET "/api/vhost-limits" [Management] Ignored Read -> List(VhostLimits)
+        => call!(|api| api.vhost_limits(None));
+    /// List the limits of a vhost
+    GET "/api/vhost-limits/{vhost}" [Management, VhostOrMonitoring] Ignored Read -> List(VhostLimits)
+        => call!(|api, vhost| api.vhost_limits(Some(vhost)));
+    /// Set a vhost limit
+    PUT "/api/vhost-limits/{vhost}/{name}" [Administrator] Json(LimitRequest) Audited -> NoContent
+        => call!(|api, vhost, name| api.set_vhost_limit(vhost, name, true).await);
+    /// Remove a vhost limit
+    DELETE "/api/vhost-limits/{vhost}/{name}" [Administrator] Ignored Audited -> NoContent
+        => call!(|api, vhost, name| api.set_vhost_limit(vhost, name, false).await);
+    /// List user limits
+    GET "/api/user-limits" [Administrator] Ignored Read -> List(UserLimits)
+        => call!(|api| api.user_limits(None));
+    /// List the limits of a user
+    GET "/api/user-limits/{user}" [SelfOrMonitoring] Ignored Read -> List(UserLimits)
+        => call!(|api, user| api.user_limits(Some(user)));
+    /// Set a user limit
+    PUT "/api/user-limits/{user}/{name}" [Administrator] Json(LimitRequest) Audited -> NoContent
+        => call!(|api, user, name| api.set_user_limit(user, name, true).await);
+    /// Remove a user limit
+    DELETE "/api/user-limits/{user}/{name}" [Administrator] Ignored Audited -> NoContent
+        => call!(|api, user, name| api.set_user_limit(user, name, false).await);
+
+    // Policies
+    /// List policies
+    GET "/api/policies" [Management] Ignored Read -> List(Policy) => call!(|api| api.policies(None, false));
+    /// List the policies in a vhost
+    GET "/api/policies/{vhost}" [Management, Vhost] Ignored Read -> List(Policy)
+        => call!(|api, vhost| api.policies(Some(vhost), false));
+    /// Get a policy
+    GET "/api/policies/{vhost}/{name}" [Policymaker, Vhost] Ignored Read -> Object(Policy)
+        => call!(|api, vhost, name| api.policy(vhost, name, false));
+    /// Create or update a policy
+    PUT "/api/policies/{vhost}/{name}" [Policymaker, Vhost] Json(PolicyRequest) Audited -> Upserted
+        => call!(|api, vhost, name| api.put_policy(vhost, name, false).await);
+    /// Delete a policy
+    DELETE "/api/policies/{vhost}/{name}" [Policymaker, Vhost] Ignored Audited -> NoContent
+        => call!(|api, vhost, name| api.delete_policy(vhost, name, false).await);
+    /// List operator policies
+    GET "/api/operator-policies" [Management] Ignored Read -> List(Policy)
+        => call!(|api| api.policies(None, true));
+    /// List the operator policies in a vhost
+    GET "/api/operator-policies/{vhost}" [Management, Vhost] Ignored Read -> List(Policy)
+        => call!(|api, vhost| api.policies(Some(vhost), true));
+    /// Get an operator policy
+    GET "/api/operator-policies/{vhost}/{name}" [Policymaker, Vhost] Ignored Read -> Object(Policy)
+        => call!(|api, vhost, name| api.policy(vhost, name, true));
+    /// Create or update an operator policy
+    PUT "/api/operator-policies/{vhost}/{name}" [Administrator, Vhost] Json(PolicyRequest) Audited -> Upserted
+        => call!(|api, vhost, name| api.put_policy(vhost, name, true).await);
+    /// Delete an operator policy
+    DELETE "/api/operator-policies/{vhost}/{name}" [Administrator, Vhost] Ignored Audited -> NoContent
+        => call!(|api, vhost, name| api.delete_policy(vhost, name, true).await);
+
+    // Parameters. The handlers reserve the component `vhost-limits` for administrators.
+    /// List runtime parameters
+    GET "/api/parameters" [Policymaker] Ignored Read -> List(Parameter)
+        => call!(|api| api.parameters(None, None));
+    /// List a component's parameters
+    GET "/api/parameters/{component}" [Policymaker] Ignored Read -> List(Parameter)
+        => call!(|api, component| api.parameters(Some(component), None));
+    /// List a component's parameters in a vhost
+    GET "/api/parameters/{component}/{vhost}" [Policymaker, Vhost] Ignored Read -> List(Parameter)
+        => call!(|api, component, vhost| api.parameters(Some(component), Some(vhost)));
+    /// Get a parameter
+    GET "/api/parameters/{component}/{vhost}/{name}" [Policymaker, Vhost] Ignored Read -> Object(Parameter)
+        => call!(|api, component, vhost, name| api.parameter(component, vhost, name));
+    /// Set a parameter
+    PUT "/api/parameters/{component}/{vhost}/{name}" [Policymaker, Vhost] Json(ParameterRequest) Audited
+        -> Upserted => call!(|api, component, vhost, name| api.put_parameter(component, vhost, name).await);
+    /// Delete a parameter
+    DELETE "/api/parameters/{component}/{vhost}/{name}" [Policymaker, Vhost] Ignored Audited -> NoContent
+        => call!(|api, component, vhost, name| api.delete_parameter(component, vhost, name).await);
+    /// List global parameters
+    GET "/api/global-parameters" [Policymaker] Ignored Read -> List(GlobalParameter)
+        => call!(|api| api.global_parameters());
+    /// Get a global parameter
+    GET "/api/global-parameters/{name}" [Policymaker] Ignored Read -> Object(GlobalParameter)
+        => call!(|api, name| api.global_parameter(name));
+    /// Set a global parameter
+    PUT "/api/global-parameters/{name}" [Policymaker] Json(ParameterRequest) Audited -> Upserted
+        => call!(|api, name| api.put_global_parameter(name).await);
+    /// Delete a global parameter
+    DELETE "/api/global-parameters/{name}" [Policymaker] Ignored Audited -> NoContent
+        => call!(|api, name| api.delete_global_parameter(name).await);
+};

@@ -1,0 +1,162 @@
+//! The routes for queues and their messages, exchanges and bindings.
+
+use warren_api::*;
+use warren_types::groups::{QueueControl, ScheduledAction};
+
+use crate::api::End;
+use crate::routes::Route;
+
+pub(super) static ROUTES: &[Route] = routes! {
+    // Queues
+    /// List queues
+    GET "/api/queues" | "/api/queues/detailed" [Management] Ignored Read -> List(Queue)
+        => call!(|api| api.queues(None).await);
+    /// Search queues
+    GET "/api/warren/queues" [Management] Ignored Read ?SEARCH_QUEUES -> Object(QueueSearchResult)
+        => call!(|api| api.search_queues().await);
+    /// List the queues in a vhost
+    GET "/api/queues/{vhost}" [Management, Vhost] Ignored Read -> List(Queue)
+        => call!(|api, vhost| api.queues(Some(vhost)).await);
+    /// Get a queue
+    GET "/api/queues/{vhost}/{queue}" [Management, Vhost] Ignored Read ?MESSAGE_HISTORY -> Object(Queue)
+        => call!(|api, vhost, queue| api.queue_with_history(vhost, queue).await);
+    /// Declare a queue
+    PUT "/api/queues/{vhost}/{queue}" [Management, Vhost, Configure] Json(QueueRequest) Topology -> Upserted
+        => call!(|api, vhost, queue| api.put_queue(vhost, queue).await);
+    /// Delete a queue
+    DELETE "/api/queues/{vhost}/{queue}" [Management, Vhost, Configure] Ignored Topology ?DELETE_QUEUE
+        -> NoContent => call!(|api, vhost, queue| api.delete_queue(vhost, queue).await);
+    /// Purge a queue
+    DELETE "/api/queues/{vhost}/{queue}/contents" [Management, Vhost, Purge] Ignored Topology -> NoContent
+        => call!(|api, vhost, queue| api.purge_queue(vhost, queue).await);
+    /// Synchronize a queue; has no effect
+    POST "/api/queues/{vhost}/{queue}/actions" [Management, Vhost] Json(QueueActionRequest) Read -> NoContent
+        => call!(|api, vhost, queue| api.queue_action(vhost, queue).await);
+    /// Get the status of a queue's replicas
+    GET "/api/queues/quorum/{vhost}/{queue}/status" [Management, Vhost] Ignored Read
+        -> ObjectOrFailure(Vec<ReplicaStatus>)
+        => call!(|api, vhost, queue| api.quorum_status(vhost, queue).await);
+
+    // Messages. The broker checks write permissions when it routes a message.
+    /// Fetch messages
+    POST "/api/queues/{vhost}/{queue}/get" [Management, Vhost, Messages] Json(GetRequest) Data
+        -> List(FetchedMessage) => call!(|api, vhost, queue| api.get_messages(vhost, queue).await);
+    /// Publish a message; requires write permission on the exchange
+    POST "/api/exchanges/{vhost}/{exchange}/publish" [Management, Vhost] Message(PublishRequest) Data
+        -> Object(PublishResult) => call!(|api, vhost, exchange| api.publish(vhost, exchange).await);
+    /// Browse messages without consuming them
+    GET "/api/warren/queues/{vhost}/{queue}/messages" [Management, Vhost, Messages] Ignored Read ?BROWSE
+        -> Object(BrowseResult) => call!(|api, vhost, queue| api.browse(vhost, queue).await);
+    /// Delete a message
+    DELETE "/api/warren/queues/{vhost}/{queue}/messages/{position}" [Management, Vhost, Messages] Ignored Data
+        -> NoContent => call!(|api, vhost, queue, position| api.remove_message(vhost, queue, position).await);
+    /// Move or copy messages; requires write permission on the target
+    POST "/api/warren/queues/{vhost}/{queue}/move" [Management, Vhost, Messages] Json(MoveRequest) Data
+        -> Object(MoveResult) => call!(|api, vhost, queue| api.move_messages(vhost, queue).await);
+    // The vhost is in the body, so the handler checks it.
+    /// Show how a message would be routed; requires access to the vhost
+    POST "/api/warren/route" [Management] Json(RouteRequest) Read -> Object(RouteResult)
+        => call!(|api| api.route());
+
+    // Pausing, message groups and scheduled messages. Group keys are message data, like bodies.
+    /// Pause deliveries from a queue
+    PUT "/api/queues/{vhost}/{queue}/pause" [Management, Vhost, Configure] Json Audited -> NoContent
+        => call!(|api, vhost, queue| api.control_queue(vhost, queue, QueueControl::Pause).await);
+    /// Resume deliveries from a queue
+    PUT "/api/queues/{vhost}/{queue}/resume" [Management, Vhost, Configure] Json Audited -> NoContent
+        => call!(|api, vhost, queue| api.control_queue(vhost, queue, QueueControl::Resume).await);
+    /// List a queue's message groups
+    GET "/api/queues/{vhost}/{queue}/groups" [Management, Vhost, Messages] Ignored Read ?GROUPS
+        -> Object(GroupList) => call!(|api, vhost, queue| api.groups(vhost, queue).await);
+    /// Pause a message group
+    PUT "/api/queues/{vhost}/{queue}/groups/pause" [Management, Vhost, Configure] Json(GroupRequest) Audited
+        -> NoContent
+        => call!(|api, vhost, queue| api.control_group(vhost, queue, QueueControl::PauseGroup).await);
+    /// Resume a message group that is paused or held
+    PUT "/api/queues/{vhost}/{queue}/groups/resume" [Management, Vhost, Configure] Json(GroupRequest) Audited
+        -> NoContent
+        => call!(|api, vhost, queue| api.control_group(vhost, queue, QueueControl::ResumeGroup).await);
+    /// Purge a message group
+    POST "/api/queues/{vhost}/{queue}/groups/purge" [Management, Vhost, Purge] Json(GroupRequest) Audited
+        -> Object(GroupPurgeResult) => call!(|api, vhost, queue| api.purge_group(vhost, queue).await);
+    /// Override the limits of a message group
+    PUT "/api/queues/{vhost}/{queue}/groups/limits" [Management, Vhost, Configure] Json(GroupLimitsRequest)
+        Audited -> NoContent => call!(|api, vhost, queue| api.limit_group(vhost, queue).await);
+    /// List scheduled messages
+    GET "/api/queues/{vhost}/{queue}/scheduled" [Management, Vhost, Messages] Ignored Read ?SCHEDULED
+        -> Object(BrowseResult) => call!(|api, vhost, queue| api.scheduled(vhost, queue).await);
+    /// Delete a message that is scheduled or waits for a retry
+    DELETE "/api/queues/{vhost}/{queue}/scheduled/{position}" [Management, Vhost, Purge] Ignored Audited
+        -> NoContent => call!(|api, vhost, queue, position| {
+            api.act_on_scheduled(vhost, queue, position, ScheduledAction::Delete).await
+        });
+    /// Make a message ready that is scheduled or waits for a retry
+    POST "/api/queues/{vhost}/{queue}/scheduled/{position}/deliver" [Management, Vhost, Purge] Ignored Audited
+        -> NoContent => call!(|api, vhost, queue, position| {
+            api.act_on_scheduled(vhost, queue, position, ScheduledAction::DeliverNow).await
+        });
+
+    // Exchanges
+    /// List exchanges
+    GET "/api/exchanges" [Management] Ignored Read -> List(Exchange)
+        => call!(|api| api.exchanges(None).await);
+    /// List the exchanges in a vhost
+    GET "/api/exchanges/{vhost}" [Management, Vhost] Ignored Read -> List(Exchange)
+        => call!(|api, vhost| api.exchanges(Some(vhost)).await);
+    /// Get an exchange
+    GET "/api/exchanges/{vhost}/{exchange}" [Management, Vhost] Ignored Read -> Object(Exchange)
+        => call!(|api, vhost, exchange| api.exchange_with_stats(vhost, exchange).await);
+    /// Declare an exchange
+    PUT "/api/exchanges/{vhost}/{exchange}" [Management, Vhost, Configure] Json(ExchangeRequest) Topology
+        -> Upserted => call!(|api, vhost, exchange| api.put_exchange(vhost, exchange).await);
+    /// Delete an exchange
+    DELETE "/api/exchanges/{vhost}/{exchange}"
+        [Management, Vhost, Configure] Ignored Topology ?DELETE_EXCHANGE -> NoContent
+        => call!(|api, vhost, exchange| api.delete_exchange(vhost, exchange).await);
+
+    // Bindings. The handlers check topic permissions, which depend on the routing key.
+    /// List bindings
+    GET "/api/bindings" [Management] Ignored Read -> List(Binding) => call!(|api| api.bindings(None));
+    /// List the bindings in a vhost
+    GET "/api/bindings/{vhost}" [Management, Vhost] Ignored Read -> List(Binding)
+        => call!(|api, vhost| api.bindings(Some(vhost)));
+    /// List a queue's bindings
+    GET "/api/queues/{vhost}/{queue}/bindings" [Management, Vhost] Ignored Read -> List(Binding)
+        => call!(|api, vhost, queue| api.bindings_of_queue(vhost, queue).await);
+    /// List the bindings from an exchange
+    GET "/api/exchanges/{vhost}/{exchange}/bindings/source" [Management, Vhost] Ignored Read -> List(Binding)
+        => call!(|api, vhost, exchange| api.bindings_of_exchange(vhost, exchange, End::Source));
+    /// List the bindings to an exchange
+    GET "/api/exchanges/{vhost}/{exchange}/bindings/destination" [Management, Vhost] Ignored Read
+        -> List(Binding)
+        => call!(|api, vhost, exchange| api.bindings_of_exchange(vhost, exchange, End::Destination));
+    /// List the bindings between an exchange and a queue
+    GET "/api/bindings/{vhost}/e/{source}/q/{queue}" [Management, Vhost] Ignored Read -> List(Binding)
+        => call!(|api, vhost, source, queue| api.bindings_between(vhost, source, queue, true));
+    /// Bind a queue
+    POST "/api/bindings/{vhost}/e/{source}/q/{queue}" [Management, Vhost, Bind] Json(BindingRequest) Topology
+        -> Created => call!(|api, vhost, source, queue| api.post_binding(vhost, source, queue, true).await);
+    /// Get a queue binding by its `properties_key`
+    GET "/api/bindings/{vhost}/e/{source}/q/{queue}/{key}" [Management, Vhost] Ignored Read -> Object(Binding)
+        => call!(|api, vhost, source, queue, key| api.binding(vhost, source, queue, true, key));
+    /// Unbind a queue
+    DELETE "/api/bindings/{vhost}/e/{source}/q/{queue}/{key}" [Management, Vhost, Bind] Ignored Topology
+        -> NoContent
+        => call!(|api, vhost, source, queue, key| api.delete_binding(vhost, source, queue, true, key).await);
+    /// List the bindings between two exchanges
+    GET "/api/bindings/{vhost}/e/{source}/e/{destination}" [Management, Vhost] Ignored Read -> List(Binding)
+        => call!(|api, vhost, source, destination| api.bindings_between(vhost, source, destination, false));
+    /// Bind an exchange
+    POST "/api/bindings/{vhost}/e/{source}/e/{destination}"
+        [Management, Vhost, Bind] Json(BindingRequest) Topology -> Created
+        => call!(|api, vhost, source, destination| api.post_binding(vhost, source, destination, false).await);
+    /// Get an exchange binding by its `properties_key`
+    GET "/api/bindings/{vhost}/e/{source}/e/{destination}/{key}" [Management, Vhost] Ignored Read
+        -> Object(Binding)
+        => call!(|api, vhost, source, destination, key| api.binding(vhost, source, destination, false, key));
+    /// Unbind an exchange
+    DELETE "/api/bindings/{vhost}/e/{source}/e/{destination}/{key}" [Management, Vhost, Bind] Ignored Topology
+        -> NoContent => call!(|api, vhost, source, destination, key| {
+            api.delete_binding(vhost, source, destination, false, key).await
+        });
+};
