@@ -11,8 +11,9 @@ use warren_proto::session::SessionResponse;
 use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, Record, SettleReason};
 use warren_types::{Message, MessageFormat, Position, PositionRange, QueueId, RequestId, SessionId};
 
-use crate::lane::{LaneId, stored_range};
+use crate::lane::{LaneId, stored, stored_range};
 use crate::positions::PositionSet;
+use crate::queue::SideChanges;
 
 /// The responses that are sent to home nodes once a record is applied.
 #[derive(Debug, Default)]
@@ -90,6 +91,8 @@ pub(crate) struct Batcher {
     /// The last sequence number that was used for [`INTERNAL_SESSION`].
     pub(crate) internal_seq: u64,
     moves: VecDeque<Move>,
+    /// Changes to side lanes. All of them go into the next record.
+    pub(crate) side: SideChanges,
     publishes: VecDeque<PendingPublish>,
     publish_bytes: usize,
     /// Total number of publishes received.
@@ -97,7 +100,7 @@ pub(crate) struct Batcher {
     settles: BTreeMap<(QueueId, u8), (SettleReason, Vec<PositionRange>)>,
     returns: BTreeMap<QueueId, Vec<PositionRange>>,
     ranges: usize,
-    /// Whether any pending settlement is something other than a consumer's ack or reject.
+    /// Whether a message group waits for a pending settlement, or one is not a consumer's ack or reject.
     has_urgent_settlement: bool,
     /// Whether a client is waiting for a settlement to be recorded.
     awaited: bool,
@@ -131,6 +134,8 @@ impl Batcher {
     pub(crate) fn has_ops(&self) -> bool {
         !(self.publishes.is_empty()
             && self.streams.is_empty()
+            && self.side.entries.is_empty()
+            && self.side.removals.is_empty()
             && self.moves.is_empty()
             && self.settles.is_empty()
             && self.returns.is_empty()
@@ -149,7 +154,7 @@ impl Batcher {
             || self.ranges >= FLUSH_THRESHOLD_RANGES
             || self.publishes.len() >= FLUSH_THRESHOLD_PUBLISHES
             || self.publish_bytes >= FLUSH_THRESHOLD_BYTES
-            || !(self.moves.is_empty()
+            || !(self.moves.is_empty() && self.side.entries.is_empty()
                 && self.returns.is_empty()
                 && self.purges.is_empty()
                 && self.used.is_empty()
@@ -184,6 +189,11 @@ impl Batcher {
     /// Records that a client is waiting for the pending settlements.
     pub(crate) fn expedite(&mut self) {
         self.awaited = true;
+    }
+
+    /// Records that a delivery is waiting for the pending settlements, so that they are proposed at once.
+    pub(crate) fn urge(&mut self) {
+        self.has_urgent_settlement = true;
     }
 
     /// Whether a client is waiting for a settlement to be recorded.
@@ -224,6 +234,7 @@ impl Batcher {
         self.used.remove(&queue);
         self.recount();
         self.moves.retain(|moved| !is_same_queue(moved.to));
+        self.side.entries.retain(|(lane, _)| !is_same_queue(*lane));
         self.drops.insert(queue);
     }
 
@@ -242,6 +253,38 @@ impl Batcher {
         key: Option<Bytes>,
     ) {
         self.moves.push_back(Move { from, position, to, message, key });
+    }
+
+    /// Whether the move of the message at this position of the queue has yet to be proposed.
+    pub(crate) fn is_moving(&self, queue: QueueId, position: Position) -> bool {
+        self.find_move(queue, position).is_some()
+    }
+
+    /// Withdraws a move that has not been proposed, and returns its destination and message.
+    pub(crate) fn cancel_move(&mut self, queue: QueueId, position: Position) -> Option<(QueueId, Message)> {
+        let moved = self.moves.remove(self.find_move(queue, position)?)?;
+        Some((moved.to, moved.message))
+    }
+
+    fn find_move(&self, queue: QueueId, position: Position) -> Option<usize> {
+        let lane = Some(LaneId::at(position)).filter(|lane| lane.is_bucket())?;
+        self.moves.iter().position(|moved| moved.from == lane.of(queue) && moved.position == stored(position))
+    }
+
+    /// Appends the operations that record changes to side lanes.
+    pub(crate) fn append_side_changes(&mut self, changes: SideChanges, ops: &mut Vec<Op>) {
+        if !changes.entries.is_empty() {
+            self.internal_seq = self.internal_seq.saturating_add(1);
+            let seq = self.internal_seq;
+            let entry = |(lane, body)| EnqueuedMessage {
+                seq,
+                queues: vec![lane],
+                message: Message { body, ..Message::default() },
+            };
+            let messages = changes.entries.into_iter().map(entry).collect();
+            ops.push(Op::Enqueue(Enqueue { session: INTERNAL_SESSION, last_seq: seq, messages }));
+        }
+        ops.extend(changes.removals);
     }
 
     /// Closes a session and returns its pending publishes, which can no longer be confirmed. Publishes with a
@@ -299,9 +342,13 @@ impl Batcher {
         exists: impl Fn(QueueId) -> bool,
     ) -> (Vec<Op>, Completions) {
         let before = self.publish_bytes;
-        let mut ops = self.take_publishes(limits, exists);
-        ops.splice(..0, self.streams.drain(..));
-        self.completions.bytes = before - self.publish_bytes + self.take_moves(limits, &mut ops);
+        let mut ops = std::mem::take(&mut self.streams);
+        // Moves come before publishes, so that a publish finds the message that it replaces in its new lane.
+        let moved_bytes = self.take_moves(limits, &mut ops);
+        ops.append(&mut self.take_publishes(limits, exists));
+        self.completions.bytes = before - self.publish_bytes + moved_bytes;
+        let side = std::mem::take(&mut self.side);
+        self.append_side_changes(side, &mut ops);
         for ((queue, _), (reason, ranges)) in std::mem::take(&mut self.settles) {
             ops.push(Op::Settle { queue, reason, ranges: merge_ranges(ranges) });
         }

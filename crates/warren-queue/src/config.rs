@@ -65,6 +65,9 @@ pub struct LeaderConfig {
     /// Enables a deliberate bug for testing the simulator, which confirms publishes as soon as they are
     /// proposed. Has no effect in release builds. Default false.
     pub confirm_early: bool,
+    /// Enables a deliberate bug for testing the simulator, which releases a message group before the ack is
+    /// committed. Has no effect in release builds. Default false.
+    pub release_groups_early: bool,
 }
 
 impl LeaderConfig {
@@ -102,6 +105,7 @@ impl LeaderConfig {
             session_expiry_ms: 24 * 3600 * 1000,
             term: Term(0),
             confirm_early: false,
+            release_groups_early: false,
         }
     }
 }

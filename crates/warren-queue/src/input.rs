@@ -6,6 +6,8 @@ use warren_proto::session::HomeFrame;
 use warren_proto::shard::{AppliedRecord, StoredMessage, StreamPoint};
 use warren_types::{NodeId, Position, QueueHost, QueueId, QueueSettings, QueueSpec};
 
+use crate::ReadTicket;
+
 /// Identifies an attached stream. The broker assigns the key, and never reuses it for the same state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionKey(pub u64);
@@ -31,6 +33,14 @@ pub trait QueueDirectory {
         false
     }
 
+    /// Whether every node can read the state that groups, pauses and retries store.
+    fn supports_groups(&self) -> bool {
+        true
+    }
+    /// Whether the queue honours `x-opt-delivery-time`. The broker's own queues do not.
+    fn allows_scheduling(&self, _id: QueueId) -> bool {
+        true
+    }
     /// Returns the settings from the queue's arguments and policies, or `None` if the queue is not in this
     /// catalogue.
     fn settings(&self, id: QueueId) -> Option<Arc<QueueSettings>>;
@@ -70,6 +80,17 @@ pub enum Input {
         /// none.
         messages: Vec<StoredMessage>,
         /// Whether the read reached the end of the queue.
+        end: bool,
+    },
+    /// The response to [`Output::Read`](crate::Output::Read). Every read gets exactly one response.
+    Read {
+        /// The lane's id in the store.
+        lane: QueueId,
+        /// The ticket of the read.
+        ticket: ReadTicket,
+        /// The live messages in the requested ranges, in ascending order.
+        messages: Vec<StoredMessage>,
+        /// Whether all ranges were read completely.
         end: bool,
     },
     /// The response to [`Output::FindHead`](crate::Output::FindHead).

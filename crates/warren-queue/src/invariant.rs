@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::lane::LaneId;
 use crate::queue::{ConsumerKey, Lane, Queue};
+use crate::scheduler::Status;
 use crate::{HostLeader, PositionSet};
 
 /// Number of entries above which a debug build skips the checks, so that it stays usable under
@@ -49,7 +50,10 @@ impl HostLeader {
             .values()
             .map(|queue| {
                 let loaded = |lane: &Lane| lane.window.len() + lane.requeued.len();
-                1 + queue.unacked.len() + queue.lanes().map(loaded).sum::<usize>()
+                let grouped = queue.groups.as_ref().map_or(0, |groups| groups.scheduler.len());
+                1 + usize::try_from(grouped).unwrap_or(MAX_CHECKED_ENTRIES)
+                    + queue.unacked.len()
+                    + queue.lanes().map(loaded).sum::<usize>()
             })
             .sum();
         if entries <= MAX_CHECKED_ENTRIES {
@@ -107,6 +111,7 @@ fn check_queue(queue: &Queue) -> Result<(), String> {
     } else if accounted > queue.live {
         return Err(format!("{accounted} positions accounted for, {} live", queue.live));
     }
+    check_groups(queue)?;
     let mut held: BTreeMap<ConsumerKey, u32> = BTreeMap::new();
     for (position, holder) in queue.unacked.iter() {
         let lane = queue.lanes().find(|lane| lane.id == LaneId::at(position));
@@ -128,6 +133,19 @@ fn check_queue(queue: &Queue) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Checks that the scheduler and the lanes agree on the status of every message.
+fn check_groups(queue: &Queue) -> Result<(), String> {
+    let Some(groups) = queue.groups.as_ref().filter(|groups| !groups.is_loading()) else { return Ok(()) };
+    let mut live = 0;
+    for entry in groups.scheduler.entries_from(warren_types::Position(0)) {
+        let is_live = matches!(entry.status, Status::Ready | Status::InFlight | Status::Delayed);
+        let actual = queue.group_status(entry.position).filter(|status| *status != Status::Leaving);
+        check_equal(&format!("status of {}", entry.position), is_live.then_some(entry.status), actual)?;
+        live += u64::from(is_live);
+    }
+    check_equal("grouped messages", live, queue.live)
 }
 
 fn check_equal<T: PartialEq + std::fmt::Debug>(what: &str, counted: T, found: T) -> Result<(), String> {

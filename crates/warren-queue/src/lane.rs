@@ -34,6 +34,10 @@ impl LaneId {
     pub(crate) const DEFAULT: Self = Self(0);
     /// The lane of the queue's deduplication keys (`queue::deduplication`).
     pub(crate) const KEYS: Self = Self(2 * LOW_PRIORITY_BASE);
+    /// The side lanes (`queue::stored`): the queue's state, its message keys and its group index.
+    pub(crate) const STATE: Self = Self(2 * LOW_PRIORITY_BASE + 1);
+    pub(crate) const MESSAGE_KEYS: Self = Self(2 * LOW_PRIORITY_BASE + 2);
+    pub(crate) const GROUP_INDEX: Self = Self(2 * LOW_PRIORITY_BASE + 3);
     /// The bit mask that extracts a time bucket's number from a lane number.
     pub(crate) const BUCKETS_MASK: u64 = 0x7fff;
     /// The first lane that is served after the default lane.
@@ -85,6 +89,11 @@ impl LaneId {
     /// Whether the lane holds messages that are ready or delivered.
     pub(crate) fn is_ready(self) -> bool {
         self < Self::KEYS
+    }
+
+    /// Whether the lane holds clients' messages, as opposed to the leader's own entries.
+    pub(crate) fn holds_messages(self) -> bool {
+        self.is_ready() || self.is_bucket()
     }
 
     /// Splits a queue id from the log into the queue and the lane.
@@ -146,6 +155,12 @@ pub fn serving_order(position: Position) -> (u16, Position) {
     // On both sides of the default lane, higher lane numbers are served first.
     let rank = if lane < LOW_PRIORITY_BASE { LOW_PRIORITY_BASE - lane } else { u16::MAX - lane };
     (rank, position)
+}
+
+/// Returns a sort key for the order within a message group. A grouped queue adds messages only to its default lane,
+/// so the other lanes hold older messages and come first.
+pub(crate) fn group_order(position: Position) -> (u16, Position) {
+    if LaneId::at(position) == LaneId::DEFAULT { (u16::MAX, position) } else { serving_order(position) }
 }
 
 /// Converts a range of positions in one lane to its range in the log.

@@ -28,6 +28,12 @@ pub struct QueueLane {
 }
 
 impl QueueLane {
+    /// Whether the part holds scheduled or delayed messages.
+    #[must_use]
+    pub fn is_scheduled(&self) -> bool {
+        LaneId::split(self.stored).1.is_bucket()
+    }
+
     /// Converts a stored position in this part to a position in the queue.
     #[must_use]
     pub fn position(&self, read: Position) -> Position {

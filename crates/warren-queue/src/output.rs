@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use warren_proto::session::LeaderFrame;
 use warren_proto::shard::{Record, SettleReason};
-use warren_types::{Message, Position, QueueId, QueueSettings, UnixMillis};
+use warren_types::{Message, Position, PositionRange, QueueId, QueueSettings, UnixMillis};
 
-use crate::SessionKey;
+use crate::{ReadTicket, SessionKey};
 
 /// An output of a [`HostLeader`](crate::HostLeader).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +23,20 @@ pub enum Output {
         queue: QueueId,
         /// The position after which to read live messages.
         after: Position,
+        /// Maximum number of messages to read.
+        max_messages: u32,
+        /// Approximate maximum number of bytes to read; one message is always allowed.
+        max_bytes: u64,
+    },
+    /// Read chosen messages from the store with [`read_ranges`](crate::read_ranges).
+    /// [`Input::Read`](crate::Input::Read) is the response.
+    Read {
+        /// The lane's id in the store.
+        lane: QueueId,
+        /// Identifies the read.
+        ticket: ReadTicket,
+        /// The positions to read, in ascending order.
+        ranges: Vec<PositionRange>,
         /// Maximum number of messages to read.
         max_messages: u32,
         /// Approximate maximum number of bytes to read; one message is always allowed.
@@ -62,7 +76,7 @@ pub enum Output {
         /// Number of messages dropped.
         messages: u64,
     },
-    /// The operator-requested message removal with this ticket has been recorded in the log.
+    /// The operator's message removal or command with this ticket has been recorded in the log.
     Removed(u64),
     /// Throttle the queue's publishers by pausing each of their connections after every read.
     /// Emitted for an in-memory queue that grows although its consumers run at full speed.

@@ -57,6 +57,14 @@ impl PositionSet {
 
     /// Adds a position. Returns false if it was already present.
     pub fn insert(&mut self, position: Position) -> bool {
+        // Most positions extend the last range.
+        if let Some(mut last) = self.ranges.last_entry()
+            && last.get().checked_add(1) == Some(position.0)
+        {
+            *last.get_mut() = position.0;
+            self.count += 1;
+            return true;
+        }
         self.insert_range(PositionRange::one(position)) > 0
     }
 

@@ -10,11 +10,13 @@
 mod attach;
 mod backlog;
 mod consumers;
+mod control;
 mod deduplication;
 mod delay;
 mod frames;
 mod inspect;
 mod lifecycle;
+mod message_keys;
 mod pace;
 mod publish_ids;
 mod readers;
@@ -24,6 +26,7 @@ mod serve;
 mod totals;
 mod transit;
 
+pub use control::{ControlError, Controlled, StoredAt};
 pub use totals::{Totals, TotalsByType};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -37,7 +40,7 @@ use crate::group_commit::GroupCommit;
 use crate::lane::LaneId;
 use crate::queue::{Cache, InFlightLimit, Queue};
 use crate::session::leader::{Session, Sessions};
-use crate::{Input, LeaderConfig, Output, QueueDirectory};
+use crate::{Input, LeaderConfig, Output, QueueDirectory, WaitTimes};
 
 /// The leader's state machine for one host. Feed it a batch of inputs with [`step`](Self::step),
 /// then call [`flush`](Self::flush).
@@ -90,8 +93,8 @@ pub struct HostLeader {
     refused_in_flight: usize,
     /// Sessions with frames that are waiting for the catalogue.
     waiting: BTreeSet<SessionId>,
-    /// Whether any queue has finished loading its deduplication keys since the waiting frames were
-    /// last retried.
+    /// Whether a queue has finished loading its keys, or the claims are in, since the waiting frames were last
+    /// retried.
     keys_newly_loaded: bool,
     /// The deliveries in flight to consumers.
     in_transit: transit::InFlightDeliveries,
@@ -103,6 +106,11 @@ pub struct HostLeader {
     deleted: TotalsByType,
     /// The id of the latest snapshot of messages that are held back during a migration.
     last_snapshot: u64,
+    /// Whether every node can read side lanes, as of the last refresh.
+    supports_groups: bool,
+    /// Whether any queue has had message keys. Records of other hosts need not be checked for them.
+    has_message_keys: bool,
+    wait_times: WaitTimes,
 }
 
 #[derive(Debug)]
@@ -174,6 +182,9 @@ impl HostLeader {
         }
         let until = UnixMillis(now.0.saturating_add(config.claim_grace_ms));
         let mut leader = Self {
+            has_message_keys: queues.values().any(|queue| queue.message_keys.is_some()),
+            supports_groups: false,
+            wait_times: WaitTimes::default(),
             sessions,
             queues,
             cache: Cache::new(config.cache_bytes),
@@ -223,11 +234,7 @@ impl HostLeader {
         if self.refreshed_at.is_none() {
             self.refresh(now, directory);
         }
-        let new = self.keys_newly_loaded || self.refreshed_at != Some(directory.revision());
-        if !self.waiting.is_empty() && new {
-            self.keys_newly_loaded = false;
-            self.resume_waiting(now, directory, outputs);
-        }
+        self.resume_waiting_if_due(now, directory, outputs);
         match input {
             Input::Frame(key, HomeFrame::Attach(attach)) => {
                 self.on_attach(now, directory, key, attach, outputs);
@@ -270,6 +277,14 @@ impl HostLeader {
                     touch(queue, &mut self.touched);
                 }
             }
+            Input::Read { lane, ticket, messages, end } => {
+                let (id, lane) = LaneId::split(lane);
+                if let Some(queue) = self.queues.get_mut(&id) {
+                    queue.on_read((lane, &ticket), (messages, end), now, &mut self.cache);
+                    self.keys_newly_loaded |= lane == LaneId::MESSAGE_KEYS;
+                    touch(queue, &mut self.touched);
+                }
+            }
             Input::HeadFound { queue, head } => self.on_head_found(queue, head),
             Input::DeadLettered { queue, position } => self.on_dead_lettered(queue, position),
             Input::QueueDeleted(queue) => self.on_queue_deleted(queue, outputs),
@@ -278,6 +293,7 @@ impl HostLeader {
         if !self.awaiting_claims.is_empty() {
             self.retry_requests_awaiting_claims(now, directory, outputs);
         }
+        self.resume_waiting_if_due(now, directory, outputs);
     }
 
     /// Ends a batch of inputs: delivers messages, proposes pending operations while there are free
@@ -299,11 +315,8 @@ impl HostLeader {
             sessions.map(|session| session.requests.len() + session.requests_awaiting_claims.len()).sum();
         self.batcher.bytes() >= self.config.max_pending_bytes
             || self.batcher.items() + requests >= self.config.max_pending_ops
-            || self
-                .waiting
-                .iter()
-                .filter_map(|id| self.sessions.by_id.get(id))
-                .any(Session::has_too_many_waiting)
+            // A frame may be waiting for the claims, which are among the frames that would no longer be read.
+|| (self.recovery.as_ref().is_none_or(|recovery| recovery.nodes.is_empty()) && self.waiting.iter().filter_map(|id| self.sessions.by_id.get(id)).any(Session::has_too_many_waiting))
     }
 
     /// Returns the counts of a queue, or `None` if this host has not used it.
@@ -401,6 +414,11 @@ impl HostLeader {
     fn sweep(&mut self, now: UnixMillis, directory: &dyn QueueDirectory, outputs: &mut Vec<Output>) {
         let newest = directory.newest();
         self.queues.values_mut().for_each(Queue::decay);
+        for queue in self.queues.values_mut() {
+            if queue.reset_depth() {
+                touch(queue, &mut self.touched);
+            }
+        }
         self.drop_expired_buckets(now);
         self.trim_windows(now);
         self.check_stream_ages();
@@ -449,6 +467,9 @@ impl HostLeader {
                 queue.configure(settings);
             }
             queue.configured_at = directory.settings_revision();
+            if queue.groups.is_some() {
+                touch(&mut queue, &mut self.touched);
+            }
             self.queues.insert(id, queue);
             if directory.is_on_other_host(id) {
                 self.unannounced.insert(id);

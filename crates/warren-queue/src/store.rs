@@ -104,6 +104,12 @@ impl MemoryStore {
         (loaded, true)
     }
 
+    /// Returns when the first live message at or after `position` was recorded.
+    #[must_use]
+    pub fn time_at(&self, queue: QueueId, position: Position) -> Option<UnixMillis> {
+        self.queues.get(&queue)?.messages.range(position..).next().map(|(_, stored)| stored.time)
+    }
+
     /// Returns the initial state for a new leader.
     #[must_use]
     pub fn opening_state(&self) -> OpeningState {

@@ -71,6 +71,7 @@ fn leader_throughput() {
                     }
                     Output::Send(..)
                     | Output::Load { .. }
+                    | Output::Read { .. }
                     | Output::DeleteQueue { .. }
                     | Output::Pace { .. }
                     | Output::DeliveryLimitDropped { .. }

@@ -3,8 +3,10 @@
 //! machine's outputs.
 
 mod ages;
+mod directory;
 mod inspect;
 mod liveness;
+mod reads;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,17 +17,15 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
-use warren_catalogue::{Catalogue, STREAMS_FORMAT, is_internal, is_stream};
 use warren_proto::session::LeaderFrame;
 use warren_proto::shard::{AppliedRecord, OpeningState, Record};
-use warren_queue::{
-    DeadLetter, HostLeader, Input, LeaderConfig, MemoryStore, Output, QueueDirectory, SessionKey,
-};
-use warren_raft::{CatalogueHandle, Deadline, Proposer, ShardLeadership, blocking};
+use warren_queue::{DeadLetter, HostLeader, Input, LeaderConfig, MemoryStore, Output, SessionKey};
+use warren_raft::{CatalogueHandle, Deadline, Proposer, ShardLeadership};
 use warren_store::Replica;
 use warren_store::simulation::{self, InjectedBug};
-use warren_types::{NodeId, Position, QueueHost, QueueId, QueueSettings, QueueSpec, Term, UnixMillis};
+use warren_types::{NodeId, Position, QueueHost, QueueId, Term, UnixMillis};
 
+use self::directory::Directory;
 use super::batching::BatchingHeuristic;
 use super::commits::CommitLatencyTracker;
 use super::consumer_groups::GroupCoordinator;
@@ -52,8 +52,6 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 const STALL_RECOVERY: Duration = Duration::from_millis(100);
 /// The interval between ticks of the state machine. Its grace periods are measured in seconds.
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
-/// Delay before retrying a read that failed on a corrupt message.
-const CORRUPT_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The node resources that a host's task uses.
 #[derive(Clone)]
@@ -123,6 +121,7 @@ fn start(
         },
         term,
         confirm_early: simulation::is_bug_injected(InjectedBug::ConfirmEarly),
+        release_groups_early: simulation::is_bug_injected(InjectedBug::ReleaseGroupEarly),
         ..LeaderConfig::new(host)
     };
     let (loads, loaded) = mpsc::channel(64);
@@ -194,54 +193,6 @@ struct HostTask {
     applied: mpsc::Receiver<Vec<AppliedRecord>>,
     loaded: mpsc::Receiver<LoadResult>,
     stop: CancellationToken,
-}
-
-/// The state machine's view of the catalogue.
-struct Directory<'a>(&'a Catalogue, QueueHost);
-
-impl Directory<'_> {
-    /// Returns the queue's effective settings, from its arguments and policies.
-    fn effective(&self, spec: &QueueSpec) -> QueueSettings {
-        self.0.queue_settings(spec)
-    }
-}
-
-impl QueueDirectory for Directory<'_> {
-    fn queue(&self, id: QueueId) -> Option<Arc<QueueSpec>> {
-        self.0.queue_by_id(id).cloned()
-    }
-
-    /// Returns whether the queue has moved to another host. Only transient queues move, after their node has
-    /// been unreachable for a long time.
-    fn is_on_other_host(&self, id: QueueId) -> bool {
-        matches!(self.1, QueueHost::Node(_)) && self.0.queue_by_id(id).is_some_and(|spec| spec.host != self.1)
-    }
-
-    fn allows_segments(&self, id: QueueId) -> bool {
-        self.0.queue_by_id(id).is_some_and(|spec| is_stream(&spec.arguments) && !is_internal(&spec.name))
-            && self.0.nodes().all(|node| node.log_format >= STREAMS_FORMAT)
-    }
-
-    fn newest(&self) -> QueueId {
-        QueueId(self.0.next_queue_id().0.saturating_sub(1))
-    }
-
-    fn settings(&self, id: QueueId) -> Option<Arc<QueueSettings>> {
-        self.0.queue_by_id(id).map(|spec| Arc::new(self.effective(spec)))
-    }
-
-    fn revision(&self) -> u64 {
-        self.0.revision()
-    }
-
-    fn settings_revision(&self) -> u64 {
-        self.0.settings_revision()
-    }
-
-    fn expiring_queues(&self, host: QueueHost, after: QueueId) -> Vec<QueueId> {
-        let expiring_queues = |spec: &Arc<QueueSpec>| self.effective(spec).expires_ms.map(|_| spec.id);
-        self.0.queues_of_host_after(host, after).filter_map(expiring_queues).collect()
-    }
 }
 
 /// The event that woke the loop up.
@@ -431,6 +382,9 @@ impl HostTask {
             Output::Load { queue, after, max_messages, max_bytes } => {
                 self.load(queue, after, max_messages, max_bytes, responses);
             }
+            Output::Read { lane, ticket, ranges, max_messages, max_bytes } => {
+                self.read_ranges(lane, ticket, ranges, (max_messages, max_bytes), responses);
+            }
             Output::FindHead { queue, max_bytes, oldest } => {
                 self.find_head(queue, max_bytes, oldest, responses)
             }
@@ -486,77 +440,6 @@ impl HostTask {
             }
             Backend::Memory(store) => responses.push(Input::Applied(vec![store.apply(record)])),
         }
-    }
-
-    fn load(
-        &mut self,
-        queue: QueueId,
-        after: Position,
-        max_messages: u32,
-        max_bytes: u64,
-        responses: &mut Vec<Input>,
-    ) {
-        match &self.backend {
-            Backend::Memory(store) => {
-                let (messages, end) = store.load(queue, after, max_messages, max_bytes);
-                responses.push(Input::Loaded { queue, messages, end });
-            }
-            Backend::Raft { .. } => {
-                let (loader, max_bytes) =
-                    (Arc::clone(&self.loader), usize::try_from(max_bytes).unwrap_or(usize::MAX));
-                self.read_replica(queue, move |replica| {
-                    let (messages, end) =
-                        loader.load(replica, queue, after, max_messages as usize, max_bytes)?;
-                    Ok(Input::Loaded { queue, messages, end })
-                });
-            }
-        }
-    }
-
-    fn find_head(
-        &self,
-        queue: QueueId,
-        max_bytes: Option<u64>,
-        oldest: Option<UnixMillis>,
-        responses: &mut Vec<Input>,
-    ) {
-        match &self.backend {
-            Backend::Raft { replica, .. } if replica.may_exceed_retention(queue, max_bytes, oldest) => {
-                self.read_replica(queue, move |replica| {
-                    Ok(Input::HeadFound { queue, head: replica.find_stream_head(queue, max_bytes, oldest)? })
-                });
-            }
-            Backend::Raft { .. } | Backend::Memory(_) => {
-                responses.push(Input::HeadFound { queue, head: None })
-            }
-        }
-    }
-
-    /// Reads from the replica on another thread, and passes the result to the state machine.
-    fn read_replica(
-        &self,
-        queue: QueueId,
-        read: impl FnOnce(&Replica) -> Result<Input, warren_store::StoreError> + Clone + Send + 'static,
-    ) {
-        let Backend::Raft { replica, .. } = &self.backend else { return };
-        let (replica, loads) = (replica.clone(), self.loads.clone());
-        tokio::spawn(async move {
-            loop {
-                let (from, read) = (replica.clone(), read.clone());
-                // The read is cancelled only if the runtime is shutting down.
-                let Ok(result) = blocking(move || read(&from)).await else { return };
-                let is_tolerated =
-                    result.as_ref().is_err_and(|error| error.is_corruption() && !replica.has_failed());
-                if !is_tolerated || loads.is_closed() {
-                    // The host may have stopped in the meantime.
-                    let _stopped = loads.send((queue, result)).await;
-                    return;
-                }
-                // The corruption is tolerated because no other node can rebuild this one. This queue is blocked until
-                // it is purged or deleted, while other queues continue.
-                tokio::time::sleep(CORRUPT_RETRY_DELAY).await;
-            }
-        });
     }
 
     fn end(self) -> HostTotals {

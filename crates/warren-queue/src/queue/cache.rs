@@ -1,8 +1,9 @@
 //! The cache of queued messages in memory. It has one limit for the whole host; messages that do
 //! not fit are read back from the store.
 
+use bytes::Bytes;
 use warren_proto::shard::StoredMessage;
-use warren_types::{Position, UnixMillis};
+use warren_types::{Message, Position, UnixMillis};
 
 use super::{Lane, Queue, Ready, before, body_size, size_of};
 use crate::DeathReason;
@@ -19,6 +20,8 @@ const LOAD_MESSAGES: u32 = 2048;
 const LOAD_MESSAGES_IDLE: u32 = 32;
 const LOAD_BYTES: u64 = 4 << 20;
 const LOAD_BYTES_MIN: u64 = 64 << 10;
+/// The size above which a message is a large enough part of its record not to be copied.
+const DETACH_MAX_BYTES: usize = 128 << 10;
 
 /// The total size of the loaded messages of a host's queues, and its limit.
 #[derive(Debug)]
@@ -80,7 +83,8 @@ impl Queue {
             lane.loading = Some(request);
             return Some(request);
         }
-        let demand = self.has_demand();
+        // A grouped queue reads its own deliveries.
+        let demand = self.groups.is_none() && self.has_demand();
         let capacity = cache.limit.saturating_sub(cache.used).clamp(LOAD_BYTES_MIN, LOAD_BYTES);
         let max_messages = if demand { LOAD_MESSAGES } else { LOAD_MESSAGES_IDLE };
         let id = if demand { self.next_to_read()? } else { self.lane_with_unloaded_head(now)? };
@@ -155,7 +159,8 @@ impl Queue {
     }
 
     fn load_into_window(&mut self, stored: StoredMessage, now: UnixMillis, cache: &mut Cache) {
-        let expires = self.expires(enqueued_at(&stored, now), &stored.message);
+        let since = enqueued_at(&stored, now);
+        let expires = self.expires(since, &stored.message);
         cache.add(size_of(&stored.message));
         let (position, body) = (stored.position, body_size(&stored.message));
         let failures = self.migrated_delivery_count(position, &stored.message);
@@ -170,6 +175,7 @@ impl Queue {
             position,
             redelivered: failures > 0,
             delivery_count: stored.delivery_count.saturating_add(failures),
+            since,
             expires,
             message: stored.message,
         });
@@ -178,8 +184,9 @@ impl Queue {
         }
     }
 
-    fn load_into_requeued(&mut self, stored: StoredMessage, now: UnixMillis, cache: &mut Cache) {
-        let expires = self.expires(enqueued_at(&stored, now), &stored.message);
+    pub(super) fn load_into_requeued(&mut self, stored: StoredMessage, now: UnixMillis, cache: &mut Cache) {
+        let since = enqueued_at(&stored, now);
+        let expires = self.expires(since, &stored.message);
         cache.add(size_of(&stored.message));
         let position = stored.position;
         if self.unknown_size.remove(position) {
@@ -193,7 +200,7 @@ impl Queue {
             self.counts.insert(position, delivery_count);
         }
         let ready =
-            Ready { position, redelivered: !unseen, delivery_count, expires, message: stored.message };
+            Ready { position, redelivered: !unseen, delivery_count, since, expires, message: stored.message };
         if self.settings.delivery_limit.is_some_and(|limit| u64::from(delivery_count) > limit) {
             // An earlier leader counted these failures, but lost leadership before it removed the
             // message.
@@ -206,7 +213,7 @@ impl Queue {
 
     /// Drops returned positions in this range that the store no longer has. This happens only if the leader
     /// and its store disagree, but waiting for such a message would stall the queue.
-    fn drop_lost(&mut self, lane: LaneId, after: Position, up_to: Position) {
+    pub(super) fn drop_lost(&mut self, lane: LaneId, after: Position, up_to: Position) {
         if up_to <= after {
             return;
         }
@@ -220,6 +227,7 @@ impl Queue {
             debug_assert!(false, "returned but not in the store: {lost:?}");
             self.live = self.live.saturating_sub(lost.count());
             self.unknown_size.take_range(lost);
+            self.report_settled(lost);
         }
     }
 }
@@ -266,4 +274,19 @@ impl Lane {
 /// Returns the time at which the message was enqueued, or `now` if no time was stored.
 fn enqueued_at(stored: &StoredMessage, now: UnixMillis) -> UnixMillis {
     if stored.time == UnixMillis(0) { now } else { stored.time }
+}
+
+/// Copies a small message out of the log record that it is a slice of. A message that waits for its group would
+/// otherwise keep the whole record in memory.
+pub(crate) fn detached(message: Message) -> Message {
+    if message.size() > DETACH_MAX_BYTES {
+        return message;
+    }
+    Message {
+        exchange: message.exchange.detached(),
+        routing_key: message.routing_key.detached(),
+        properties: Bytes::copy_from_slice(&message.properties),
+        body: Bytes::copy_from_slice(&message.body),
+        format: message.format,
+    }
 }

@@ -46,6 +46,7 @@ impl Queue {
     pub(super) fn detail(&self, now: UnixMillis) -> Detail {
         let loaded: u64 = self.lanes().map(|lane| (lane.window.len() + lane.requeued.len()) as u64).sum();
         let head = self.head_lane().peek();
+        let (groups, ungrouped) = self.group_counts();
         Detail {
             loaded,
             // Estimated from the mean size of the ready messages, because summing them would be slow.
@@ -53,6 +54,11 @@ impl Queue {
             capacity: self.capacity.at(now),
             head_timestamp: head.and_then(|ready| Properties::new(&ready.message.properties).timestamp()),
             active_at: self.meter.active_at().0,
+            is_paused: self.is_paused(),
+            // The shell looks this up in the store, which has the times of unloaded messages.
+            oldest_ready_at: 0,
+            groups,
+            ungrouped,
         }
     }
 }

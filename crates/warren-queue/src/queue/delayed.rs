@@ -11,10 +11,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use warren_message::Properties;
+use warren_message::scheduling::delivery_time;
 use warren_proto::shard::{QueueState, StoredMessage};
-use warren_types::{Message, Position, UnixMillis};
+use warren_types::{Message, Position, PositionRange, UnixMillis};
 
 use super::before;
+use crate::PositionSet;
 use crate::lane::LaneId;
 
 /// The base-2 logarithm of a bucket's width in milliseconds, which is about nine minutes. Bucket numbers have
@@ -34,14 +36,8 @@ const MAX_MESSAGES_PER_READ: usize = 512;
 const READ_BYTES: u64 = 4 << 20;
 /// Maximum number of messages read at once to find their due times.
 const MAX_MESSAGES_PER_SCAN: u32 = 4096;
-
-/// Computes a message's due time from the timestamp of its log record and its `x-delay` header.
-fn due_at(recorded: UnixMillis, message: &Message) -> UnixMillis {
-    // A message in a bucket has a delay, and its home node has negated the header to show that the delay is
-    // applied.
-    let delay = Properties::new(&message.properties).integer_header("x-delay").map_or(0, i64::unsigned_abs);
-    UnixMillis(recorded.0.saturating_add(delay))
-}
+/// The longest time that a message stays in one bucket. One that is due later moves to another bucket then.
+const MAX_STAY_MS: u64 = u32::MAX as u64;
 
 #[derive(Debug)]
 enum DueTimes {
@@ -55,6 +51,10 @@ enum DueTimes {
 #[derive(Debug)]
 struct Bucket {
     next: Position,
+    /// The position that the next message gets once all proposed records are applied.
+    predicted: Position,
+    /// The messages that have left under this leader. The store, or a read in flight, may still have them.
+    gone: PositionSet,
     live: u64,
     times: DueTimes,
     /// The number of accepted messages whose record has not been applied yet.
@@ -77,16 +77,52 @@ pub(crate) struct Delayed {
     /// The known due times, in order.
     due: BTreeSet<(UnixMillis, Position)>,
     live: u64,
-    /// The number of due messages that are being moved into the queue.
-    moving: usize,
+    /// The due messages that are being moved into the queue.
+    moving: PositionSet,
     /// When to check next for a bucket to read; `None` means immediately.
     next_scan: Option<UnixMillis>,
 }
 
 impl Delayed {
     /// Returns the lane for a message with this due time.
-    pub(crate) fn lane(due: UnixMillis) -> LaneId {
-        LaneId::bucket(due.0 >> BUCKET_WIDTH_BITS)
+    pub(crate) fn lane(due: UnixMillis, now: UnixMillis) -> LaneId {
+        LaneId::bucket(due.0.min(now.0.saturating_add(MAX_STAY_MS)) >> BUCKET_WIDTH_BITS)
+    }
+
+    /// Computes a message's due time from the timestamp of its log record and its headers.
+    pub(crate) fn due_at(recorded: UnixMillis, message: &Message) -> UnixMillis {
+        delivery_time(message).filter(|time| *time > recorded).unwrap_or_else(|| {
+            // The home node has negated the header to show that the delay is applied.
+            let delay = Properties::new(&message.properties).integer_header("x-delay");
+            UnixMillis(recorded.0.saturating_add(delay.map_or(0, i64::unsigned_abs)))
+        })
+    }
+
+    /// Returns when a message leaves its bucket.
+    pub(crate) fn wake_at(recorded: UnixMillis, message: &Message) -> UnixMillis {
+        Self::due_at(recorded, message).min(UnixMillis(recorded.0.saturating_add(MAX_STAY_MS)))
+    }
+
+    /// Returns the position that the bucket's next message gets once all proposed records are applied.
+    pub(crate) fn predicted(&mut self, lane: LaneId) -> &mut Position {
+        &mut self.bucket(lane).predicted
+    }
+
+    /// Whether a message that was in a bucket under this leader is still waiting there.
+    pub(crate) fn has(&self, position: Position) -> bool {
+        self.buckets.get(&LaneId::at(position)).is_some_and(|bucket| !bucket.gone.contains(position))
+    }
+
+    /// Whether this leader has processed the message's record. The store may be ahead of it.
+    pub(crate) fn is_applied(&self, position: Position) -> bool {
+        self.buckets.get(&LaneId::at(position)).is_some_and(|bucket| position < bucket.next)
+    }
+
+    /// Takes a message out of its bucket before it is due. The caller records its settlement or move. Returns false if
+    /// the message has left already.
+    pub(crate) fn take(&mut self, position: Position, wake_at: UnixMillis) -> bool {
+        self.due.remove(&(wake_at, position));
+        self.buckets.get_mut(&LaneId::at(position)).is_some_and(|bucket| bucket.gone.insert(position))
     }
 
     /// Number of delayed messages.
@@ -109,7 +145,18 @@ impl Delayed {
         let next = lane.position(state.next_position.max(Position(1)));
         self.live += state.live;
         let times = if state.live == 0 { DueTimes::Known } else { DueTimes::Unknown };
-        self.buckets.insert(lane, Bucket { next, live: state.live, times, admitted: 0, loading: false });
+        self.buckets.insert(
+            lane,
+            Bucket {
+                next,
+                predicted: next,
+                gone: PositionSet::new(),
+                live: state.live,
+                times,
+                admitted: 0,
+                loading: false,
+            },
+        );
     }
 
     /// Increments the number of messages in flight to the bucket, or decrements it if `more` is false.
@@ -129,8 +176,8 @@ impl Delayed {
         if matches!(bucket.times, DueTimes::Known) && reads_at > recorded.0 {
             bucket.times = DueTimes::Unknown;
             self.next_scan = self.next_scan.map(|at| at.min(UnixMillis(reads_at)));
-        } else if matches!(bucket.times, DueTimes::Known) {
-            self.due.insert((due_at(recorded, message), position));
+        } else if matches!(bucket.times, DueTimes::Known) && !bucket.gone.contains(position) {
+            self.due.insert((Self::wake_at(recorded, message), position));
         }
         self.live += 1;
     }
@@ -143,7 +190,9 @@ impl Delayed {
         {
             return Some(read);
         }
-        let capacity = MAX_MOVES_IN_FLIGHT.saturating_sub(self.moving).min(MAX_MESSAGES_PER_READ);
+        let capacity = MAX_MOVES_IN_FLIGHT
+            .saturating_sub(usize::try_from(self.moving.count()).unwrap_or(usize::MAX))
+            .min(MAX_MESSAGES_PER_READ);
         let mut due: Vec<Position> =
             self.due.iter().take_while(|(at, _)| *at <= now).take(capacity).map(|(_, at)| *at).collect();
         let lane = LaneId::at(*due.first()?);
@@ -205,25 +254,28 @@ impl Delayed {
             bucket.times = if all { DueTimes::Known } else { DueTimes::Reading(seen) };
             let times = messages
                 .iter()
-                .map(|stored| (due_at(stored.time, &stored.message), lane.position(stored.position)));
-            self.due.extend(times);
+                .map(|stored| (Self::wake_at(stored.time, &stored.message), lane.position(stored.position)));
+            self.due.extend(times.filter(|(_, position)| !bucket.gone.contains(*position)));
             return Vec::new();
         }
         let mut due = Vec::new();
         for stored in messages {
-            let key = (due_at(stored.time, &stored.message), lane.position(stored.position));
+            let key = (Self::wake_at(stored.time, &stored.message), lane.position(stored.position));
             if key.0 <= now && self.due.remove(&key) {
+                bucket.gone.insert(key.1);
+                self.moving.insert(key.1);
                 due.push((key, stored.message));
             }
         }
         due.sort_unstable_by_key(|(key, _)| *key);
-        self.moving += due.len();
+
         due.into_iter().map(|((_, position), message)| (position, message)).collect()
     }
 
-    /// Records that `count` of the bucket's messages were settled in the log.
-    pub(crate) fn moved(&mut self, lane: LaneId, count: u64) {
-        self.moving = self.moving.saturating_sub(usize::try_from(count).unwrap_or(usize::MAX));
+    /// Records that messages of the bucket were settled in the log.
+    pub(crate) fn moved(&mut self, lane: LaneId, ranges: &[PositionRange]) {
+        let count = ranges.iter().map(|range| range.count()).sum();
+        ranges.iter().for_each(|range| drop(self.moving.take_range(lane.range(*range))));
         self.live = self.live.saturating_sub(count);
         let bucket = self.bucket(lane);
         bucket.live = bucket.live.saturating_sub(count);
@@ -259,6 +311,8 @@ impl Delayed {
     fn bucket(&mut self, lane: LaneId) -> &mut Bucket {
         self.buckets.entry(lane).or_insert_with(|| Bucket {
             next: lane.start().next(),
+            predicted: lane.start().next(),
+            gone: PositionSet::new(),
             live: 0,
             times: DueTimes::Known,
             admitted: 0,

@@ -1,32 +1,40 @@
-//! Delayed retries of returned messages (`x-delayed-retry-type`). The messages keep their
-//! positions. The delays are only in this leader's memory, so after a failover the messages are
-//! ready immediately.
+//! Delayed retries of returned messages (`x-delayed-retry-type`). The messages keep their positions. Each due time is
+//! stored with the record of the return, so a new leader continues the delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren_types::{Position, PositionRange, RetryScope, UnixMillis};
+use warren_types::{DelayedRetry, Position, PositionRange, RetryScope, UnixMillis};
 
-use super::{Queue, ReturnMode};
+use super::stored::RetryEntry;
+use super::{Cache, Queue, ReturnMode};
+use crate::scheduler::Status;
 
-/// The retry delay of a returned message.
+/// How long a returned message waits.
 #[derive(Clone, Copy, Debug)]
-struct RetryDelay {
-    /// The end of the delay. It is `None` until the end of the flush in which the message was
-    /// returned.
+pub(super) enum Delay {
+    /// The consumer asked for this many milliseconds.
+    Requested(u64),
+    /// The queue's settings decide.
+    Backoff { failed: bool },
+}
+
+/// A returned message that is waiting.
+#[derive(Clone, Copy, Debug)]
+struct Waiting {
+    /// The end of the delay. It is `None` until the end of the flush in which the message was returned.
     until: Option<UnixMillis>,
-    ms: u64,
-    /// Size of the body.
+    /// Size of the body; 0 if it is unknown.
     size: u32,
 }
 
 /// A queue's returned messages that are waiting for a delayed retry.
 #[derive(Debug, Default)]
 pub(crate) struct DelayedRetries {
-    messages: BTreeMap<Position, RetryDelay>,
+    messages: BTreeMap<Position, Waiting>,
     /// Messages whose delay has started, ordered by the time at which it ends.
     due: BTreeSet<(UnixMillis, Position)>,
     /// Messages whose delay has not begun.
-    unstarted: Vec<Position>,
+    unstarted: Vec<(Position, Delay)>,
 }
 
 impl DelayedRetries {
@@ -36,6 +44,11 @@ impl DelayedRetries {
 
     pub(crate) fn contains(&self, position: Position) -> bool {
         self.messages.contains_key(&position)
+    }
+
+    /// Returns when a message's delay ends.
+    pub(crate) fn until(&self, position: Position) -> Option<UnixMillis> {
+        self.messages.get(&position)?.until
     }
 
     pub(crate) fn positions(&self) -> impl Iterator<Item = Position> {
@@ -48,9 +61,9 @@ impl DelayedRetries {
         all.messages.into_keys()
     }
 
-    pub(super) fn add(&mut self, position: Position, ms: u64, size: u32) {
-        self.messages.insert(position, RetryDelay { until: None, ms, size });
-        self.unstarted.push(position);
+    pub(super) fn add(&mut self, position: Position, delay: Delay, size: u32) {
+        self.messages.insert(position, Waiting { until: None, size });
+        self.unstarted.push((position, delay));
     }
 
     /// Returns the earliest time at which a delay ends.
@@ -58,72 +71,192 @@ impl DelayedRetries {
         self.due.first().map(|(until, _)| *until)
     }
 
-    /// Removes the positions in this range, which a home node has claimed.
+    /// Removes the positions in this range, and returns those that were waiting.
     pub(super) fn take_range(&mut self, range: PositionRange) -> Vec<PositionRange> {
         if self.messages.is_empty() || range.count() == 0 {
             return Vec::new();
         }
         let found: Vec<Position> =
             self.messages.range(range.first..=range.last).map(|(position, _)| *position).collect();
-        found.iter().for_each(|position| self.remove(*position));
+        for position in &found {
+            self.remove(*position);
+        }
         PositionRange::collect(found)
     }
 
-    fn remove(&mut self, position: Position) {
-        if let Some(RetryDelay { until: Some(until), .. }) = self.messages.remove(&position) {
+    fn start(&mut self, position: Position, until: UnixMillis) {
+        self.messages.entry(position).or_insert(Waiting { until: None, size: 0 }).until = Some(until);
+        self.due.insert((until, position));
+    }
+
+    fn remove(&mut self, position: Position) -> Option<Waiting> {
+        let waiting = self.messages.remove(&position)?;
+        if let Some(until) = waiting.until {
             self.due.remove(&(until, position));
         }
-    }
-
-    fn start_delays(&mut self, now: UnixMillis) {
-        for position in std::mem::take(&mut self.unstarted) {
-            let Some(delay) = self.messages.get_mut(&position).filter(|delay| delay.until.is_none()) else {
-                continue;
-            };
-            let until = UnixMillis(now.0.saturating_add(delay.ms));
-            delay.until = Some(until);
-            self.due.insert((until, position));
-        }
-    }
-
-    fn pop_due(&mut self, now: UnixMillis) -> Option<(Position, u32)> {
-        let (_, position) = self.due.first().copied().filter(|(until, _)| *until <= now)?;
-        let size = self.messages.get(&position).map_or(0, |delay| delay.size);
-        self.remove(position);
-        Some((position, size))
+        Some(waiting)
     }
 }
 
 impl Queue {
-    /// Returns the retry delay of a returned message in milliseconds, or `None` if it is ready immediately. A
-    /// message that no client has received is never delayed.
-    pub(super) fn retry_delay_ms(&self, position: Position, mode: ReturnMode) -> Option<u64> {
-        let retry = self.settings.delayed_retry?;
-        let is_delayed = match retry.scope {
+    /// Returns the delay of a returned message, or `None` if it is ready immediately. A message that no client has
+    /// received is never delayed.
+    pub(super) fn retry_delay(&self, mode: ReturnMode) -> Option<Delay> {
+        if let Some(ms) = mode.delay_ms {
+            return Some(Delay::Requested(ms));
+        }
+        let is_delayed = match self.settings.delayed_retry?.scope {
             RetryScope::All => true,
             RetryScope::Failed => mode.failed,
             RetryScope::Returned => !mode.failed,
         };
-        let failures = self.counts.get(&position).copied().unwrap_or_default().max(1);
-        let ms = retry.min_ms.saturating_mul(failures.into()).min(retry.max_ms);
-        (mode.seen && is_delayed).then_some(ms)
+        (mode.seen && is_delayed).then_some(Delay::Backoff { failed: mode.failed })
     }
 
-    /// Starts the delays of messages returned in this flush, and requeues those whose delay is
-    /// over.
-    pub(crate) fn end_retry_delays(&mut self, now: UnixMillis) {
-        if self.retries.messages.is_empty() {
+    /// Starts the delays of messages returned in this flush, and requeues those whose delay is over. `may_store` is
+    /// false while a node could not read stored due times.
+    pub(crate) fn end_retry_delays(&mut self, now: UnixMillis, may_store: bool) {
+        if self.retries.messages.is_empty() || self.is_loading_stored_state() {
             return;
         }
-        self.retries.start_delays(now);
-        while let Some((position, size)) = self.retries.pop_due(now) {
-            let lane = self.lane_at(position);
-            lane.head_expires_at = None;
-            lane.returned.insert(position);
-            if size == 0 {
-                self.unknown_size.insert(position);
+        for (position, delay) in std::mem::take(&mut self.retries.unstarted) {
+            if self.retries.messages.get(&position).is_some_and(|waiting| waiting.until.is_none()) {
+                let retry = self.next_retry(position, delay, now);
+                self.retries.start(position, retry.until);
+                if may_store {
+                    self.stored.get_or_insert_default().set_retry(position, retry);
+                }
             }
-            self.ready_bytes = self.ready_bytes.saturating_add(u64::from(size));
         }
+        while let Some(&(_, position)) = self.retries.due.first().filter(|(until, _)| *until <= now) {
+            self.make_ready(position);
+        }
+    }
+
+    /// Ends a message's delay early.
+    pub(crate) fn end_retry_delay(&mut self, position: Position) {
+        if let Some(stored) = self.stored.as_deref_mut().filter(|stored| !stored.lane.is_loading()) {
+            stored.set_retry(position, RetryEntry { until: UnixMillis(0), ..stored.retry(position) });
+        }
+        self.make_ready(position);
+    }
+
+    /// Continues the delays that an earlier leader stored, once all of them have been read.
+    pub(super) fn restore_retries(&mut self, now: UnixMillis, cache: &mut Cache) {
+        let Some(stored) = self.stored.as_deref().filter(|stored| !stored.lane.is_loading()) else { return };
+        for (position, retry) in stored.retries().collect::<Vec<_>>() {
+            if self.status_of(position).is_none() {
+                self.forget_retries(PositionRange::one(position));
+                continue;
+            }
+            // Size 0 leaves the byte count alone, so read the size first if the message is in memory.
+            let size = self
+                .lane_at(position)
+                .requeued
+                .get(&position)
+                .map_or(0, |ready| super::stored_size(&ready.message));
+            if retry.until > now && (self.withheld.remove(position) || self.take_ready(position, size, cache))
+            {
+                self.retries.start(position, retry.until);
+                self.report_status(position, Status::Delayed);
+            }
+        }
+    }
+
+    /// Removes the stored retries of messages that have left the queue. Returns true if there were any.
+    pub(crate) fn forget_retries(&mut self, range: PositionRange) -> bool {
+        let stored = self.stored.as_deref_mut().filter(|stored| !stored.lane.is_loading());
+        stored.is_some_and(|stored| stored.remove_retries(range, |_| true))
+    }
+
+    fn is_loading_stored_state(&self) -> bool {
+        self.stored.as_ref().is_some_and(|stored| stored.lane.is_loading())
+    }
+
+    fn next_retry(&self, position: Position, delay: Delay, now: UnixMillis) -> RetryEntry {
+        let before = self.stored.as_ref().map(|stored| stored.retry(position)).unwrap_or_default();
+        if before.until > now {
+            // The home node has repeated a return that an earlier leader recorded.
+            return before;
+        }
+        let (attempts, ms) = match (delay, self.settings.delayed_retry) {
+            (Delay::Requested(ms), _) => (before.attempts, ms),
+            (Delay::Backoff { .. }, None) => (before.attempts, 0),
+            (Delay::Backoff { failed }, Some(retry)) => {
+                let counts = failed || retry.multiplier_permille.is_some();
+                let failures = self.counts.get(&position).copied().unwrap_or_default();
+                let attempts = before.attempts.saturating_add(counts.into()).max(failures);
+                (attempts, backoff_ms(retry, attempts.max(1), position.0 ^ now.0.rotate_left(32)))
+            }
+        };
+        RetryEntry { until: UnixMillis(now.0.saturating_add(ms)), attempts }
+    }
+
+    fn make_ready(&mut self, position: Position) {
+        let Some(Waiting { size, .. }) = self.retries.remove(position) else { return };
+        let indexed = || Some(self.groups.as_ref()?.scheduler.entry(position)?.size);
+        let size = if size == 0 { indexed().unwrap_or_default() } else { size };
+        let lane = self.lane_at(position);
+        lane.head_expires_at = None;
+        lane.returned.insert(position);
+        if size == 0 {
+            self.unknown_size.insert(position);
+        }
+        self.ready_bytes = self.ready_bytes.saturating_add(u64::from(size));
+        self.report_status(position, Status::Ready);
+    }
+}
+
+/// Returns the delay after attempt number `attempts`, counted from 1. `seed` decides the jitter.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the conversion saturates")]
+fn backoff_ms(retry: DelayedRetry, attempts: u32, seed: u64) -> u64 {
+    let full = match retry.multiplier_permille {
+        Some(permille) => {
+            let factor = (f64::from(permille) / 1000.0).powi(i32::try_from(attempts - 1).unwrap_or(i32::MAX));
+            (retry.min_ms as f64 * factor) as u64
+        }
+        None => retry.min_ms.saturating_mul(attempts.into()),
+    };
+    let full = full.min(retry.max_ms);
+    let spread = u128::from(full) * u128::from(retry.jitter_permille.min(1000)) / 1000;
+    full - ((spread * u128::from(mix(seed))) >> 64) as u64
+}
+
+/// Scrambles a number with the finalizer of SplitMix64, since this crate has no source of randomness.
+fn mix(seed: u64) -> u64 {
+    let mixed = (seed ^ seed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ mixed >> 31
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn retry(multiplier_permille: Option<u32>, jitter_permille: u32) -> DelayedRetry {
+        DelayedRetry {
+            scope: RetryScope::All,
+            min_ms: 100,
+            max_ms: 1000,
+            multiplier_permille,
+            jitter_permille,
+        }
+    }
+
+    #[test]
+    fn the_delay_grows_linearly_or_exponentially_up_to_the_maximum() {
+        let delays = |multiplier| {
+            [1, 2, 3, 4, 5, u32::MAX].map(|attempt| backoff_ms(retry(multiplier, 0), attempt, 7))
+        };
+        assert_eq!(delays(None), [100, 200, 300, 400, 500, 1000]);
+        assert_eq!(delays(Some(2000)), [100, 200, 400, 800, 1000, 1000]);
+        assert_eq!(delays(Some(1000)), [100; 6]);
+    }
+
+    #[test]
+    fn jitter_spreads_the_delays_of_neighbouring_messages() {
+        let delays: BTreeSet<u64> =
+            (0..1000).map(|seed| backoff_ms(retry(Some(2000), 500), 4, seed)).collect();
+        assert!(delays.len() > 300 && delays.iter().all(|delay| (400..=800).contains(delay)), "{delays:?}");
     }
 }

@@ -5,16 +5,18 @@ use warren_proto::session::Delivery;
 use warren_types::UnixMillis;
 
 use super::{Cache, ConsumerKey, Get, Holder, Queue, Ready, body_size, size_of};
-use crate::DeathReason;
+use crate::{DeathReason, WaitTimes};
 
 /// The deliveries of one flush.
-#[derive(Debug, Default)]
-pub(crate) struct DeliveryBatch {
+#[derive(Debug)]
+pub(crate) struct DeliveryBatch<'a> {
     /// The consumers with a non-empty outbox, without duplicates.
     pub(crate) consumers: Vec<ConsumerKey>,
     /// Completed `basic.get` requests, each with its message (if any) and the number of ready
     /// messages left.
     pub(crate) gets: Vec<(Get, Option<Delivery>, u64)>,
+    /// The host's histogram, to which first deliveries are added.
+    pub(crate) wait_times: &'a mut WaitTimes,
 }
 
 /// The state of the first ready message.
@@ -33,23 +35,29 @@ pub(super) enum Head {
 impl Queue {
     /// Delivers as many messages as possible, in order. Nothing is delivered while messages are withheld
     /// after a leader change, because they come first in the queue.
-    pub(crate) fn deliver(&mut self, now: UnixMillis, cache: &mut Cache, batch: &mut DeliveryBatch) {
+    pub(crate) fn deliver(&mut self, now: UnixMillis, cache: &mut Cache, batch: &mut DeliveryBatch<'_>) {
         self.deliver_round(now, cache, batch);
         if self.consumers.admit_deferred(self.waits_for_mark) {
             self.deliver_round(now, cache, batch);
         }
     }
 
-    fn deliver_round(&mut self, now: UnixMillis, cache: &mut Cache, batch: &mut DeliveryBatch) {
+    fn deliver_round(&mut self, now: UnixMillis, cache: &mut Cache, batch: &mut DeliveryBatch<'_>) {
         self.waits_for_mark = false;
         if !self.withheld.is_empty() {
             return;
         }
+        if self.awaits_stored_state() {
+            self.waits_for_mark =
+                self.ready() > 0 && (!self.gets.is_empty() || self.consumers.has_capacity());
+            return;
+        }
+        if self.groups.is_some() {
+            return self.deliver_groups(now, cache, batch);
+        }
         while !self.gets.is_empty() || self.consumers.has_capacity() {
-            if self.is_held_back() {
-                self.meter.total.get_empty += self.gets.len() as u64;
-                batch.gets.extend(self.gets.drain(..).map(|get| (get, None, 0)));
-                return;
+            if self.is_held_back() || self.is_throttled(now) {
+                return self.answer_gets_empty(batch);
             }
             // If expired messages cannot be removed because too many dead letters are pending, the messages
             // behind them are delivered.
@@ -66,9 +74,7 @@ impl Queue {
                 Head::InWindow | Head::InRequeued | Head::AwaitsMark => self.lane_mut(id).pop(),
                 Head::NotLoaded => return,
                 Head::Empty => {
-                    self.meter.total.get_empty += self.gets.len() as u64;
-                    batch.gets.extend(self.gets.drain(..).map(|get| (get, None, 0)));
-                    return;
+                    return self.answer_gets_empty(batch);
                 }
             };
             let Some(ready) = ready else { return };
@@ -78,15 +84,25 @@ impl Queue {
             }
             cache.remove(size_of(&ready.message));
             self.untrack_expiry(&ready);
-            self.deliver_one(ready, batch);
+            if self.settings.delivery_rate.is_some() {
+                self.rate.record(self.settings.delivery_rate, now);
+            }
+            self.deliver_one(ready, now, batch);
         }
     }
 
-    fn deliver_one(&mut self, mut ready: Ready, batch: &mut DeliveryBatch) {
+    pub(super) fn answer_gets_empty(&mut self, batch: &mut DeliveryBatch<'_>) {
+        self.meter.total.get_empty += self.gets.len() as u64;
+        batch.gets.extend(self.gets.drain(..).map(|get| (get, None, 0)));
+    }
+
+    pub(super) fn deliver_one(&mut self, mut ready: Ready, now: UnixMillis, batch: &mut DeliveryBatch<'_>) {
         let position = ready.position;
         let body = body_size(&ready.message);
         if ready.redelivered {
             self.annotations.apply(position, &mut ready.message);
+        } else {
+            batch.wait_times.record(now.0.saturating_sub(ready.since.0));
         }
         let size = size_of(&ready.message);
         let (redelivered, expires) = (ready.redelivered, ready.expires);

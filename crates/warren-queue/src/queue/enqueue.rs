@@ -4,8 +4,8 @@
 use warren_types::{Message, Position, QueueId, UnixMillis};
 
 use super::policy::NO_EXPIRY;
-use super::{Cache, Queue, Ready, before, body_size, size_of};
-use crate::lane;
+use super::{Cache, Queue, Ready, before, body_size, detached, size_of, stored_size};
+use crate::lane::{self, LaneId};
 
 impl Queue {
     /// Adds a committed message at the position that the log assigned to it. Its TTL starts at `since`. The
@@ -22,6 +22,50 @@ impl Queue {
             self.stream_committed(position, message);
             return;
         }
+        let size = stored_size(&message);
+        match self.classify(&message) {
+            None => self.append(position, message, since, true, cache),
+            Some((key, is_cached)) => {
+                let message = if is_cached { detached(message) } else { message };
+                self.append(position, message, since, is_cached, cache);
+                self.group_committed(position, &key, size);
+            }
+        }
+        if self.message_keys.as_deref_mut().is_some_and(|keys| keys.superseded.remove(position)) {
+            self.remove_waiting(position, size, cache);
+        }
+    }
+
+    /// Counts a message that was accepted into `lane` until its record is applied.
+    pub(crate) fn admit(&mut self, lane: LaneId, message: &Message) {
+        if lane.is_bucket() {
+            self.delayed.get_or_insert_default().admit(lane, true);
+        } else {
+            self.admitted += 1;
+            self.admitted_bytes = self.admitted_bytes.saturating_add(body_size(message));
+            self.group_admitted(message);
+        }
+    }
+
+    /// Undoes [`Self::admit`], because the message was applied or never will be.
+    pub(crate) fn finish_admission(&mut self, lane: LaneId, message: &Message) {
+        if lane.is_bucket() {
+            self.delayed.get_or_insert_default().admit(lane, false);
+        } else if lane.is_ready() && !message.format.is_for_streams() {
+            self.admitted = self.admitted.saturating_sub(1);
+            self.admitted_bytes = self.admitted_bytes.saturating_sub(body_size(message));
+            self.finish_group_admission(message);
+        }
+    }
+
+    fn append(
+        &mut self,
+        position: Position,
+        message: Message,
+        since: UnixMillis,
+        may_cache: bool,
+        cache: &mut Cache,
+    ) {
         self.meter.total.publish += 1;
         let size = size_of(&message);
         self.live += 1;
@@ -49,7 +93,8 @@ impl Queue {
         let lane = self.lane_at(position);
         let is_first = lane.window.is_empty();
         // A waiting consumer takes the first message immediately, so it needs no cache space.
-        let stays = cache.has_capacity(size) || (is_first && self.has_demand());
+        let stays = may_cache
+            && (cache.has_capacity(size) || (is_first && self.groups.is_none() && self.has_demand()));
         let lane = self.lane_at(position);
         if stays {
             cache.add(size);
@@ -59,6 +104,7 @@ impl Queue {
                 position,
                 redelivered: failures > 0,
                 delivery_count: failures,
+                since,
                 expires,
                 message,
             });
@@ -79,12 +125,20 @@ impl Queue {
         if self.stream.is_some() {
             return;
         }
+        let id = self.id;
+        if self.groups.as_ref().is_some_and(|groups| groups.has_started()) {
+            // Any message may be next, so the mark stays at the tail. That also tells a new leader which messages are live.
+            for lane in self.lanes_mut().filter(|lane| before(lane.predicted) > lane.mark_proposed) {
+                lane.mark_proposed = before(lane.predicted);
+                reserve(lane.id.of(id), lane::stored(lane.mark_proposed));
+            }
+            return;
+        }
         let capacity = self.consumers.capacity(1 << 16).saturating_add(self.gets.len() as u64);
         if capacity == 0 && (!piggyback || self.consumers.is_empty()) {
             return;
         }
         let ahead = (!self.consumers.is_empty()).then_some(ahead);
-        let id = self.id;
         for lane in self.lanes_mut() {
             if let Some(up_to) = lane.next_reservation(capacity, ahead, piggyback) {
                 lane.mark_proposed = up_to;

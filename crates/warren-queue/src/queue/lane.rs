@@ -116,7 +116,7 @@ impl Lane {
     }
 
     /// Returns the position of the first ready message, or a lower bound if it is not known yet.
-    pub(super) fn first_ready(&self) -> Position {
+    pub(crate) fn first_ready(&self) -> Position {
         let returned = self.returned.first();
         let read = (self.loaded_to < self.tail()).then(|| self.loaded_to.next());
         let known = [returned, self.first_loaded(), read].into_iter().flatten().min();
@@ -125,7 +125,7 @@ impl Lane {
 
     /// Returns the number of ready messages. This is an overestimate if messages that are not in memory have
     /// expired or been dropped.
-    pub(super) fn ready(&self) -> u64 {
+    pub(crate) fn ready(&self) -> u64 {
         let unread = self.tail().0.saturating_sub(self.loaded_to.0);
         (self.window.len() + self.requeued.len()) as u64 + self.returned.count() + unread
     }
@@ -234,6 +234,36 @@ impl Lane {
         }
     }
 
+    /// Takes a ready message of a grouped queue, if it is in memory.
+    pub(super) fn take_requeued(&mut self, position: Position) -> Option<Ready> {
+        if self.head_expires_at.is_some() && position <= self.first_ready() {
+            self.head_expires_at = None;
+        }
+        self.requeued.remove(&position)
+    }
+
+    /// Lets a grouped queue deliver the messages up to `position` in any order, by treating them as returned. Every
+    /// earlier message must be tracked in memory already. `is_ready` is whether there is a ready message at `position`.
+    pub(super) fn open_up_to(&mut self, position: Position, is_ready: bool) {
+        while let Some(ready) = self.window.pop_front() {
+            self.requeued.insert(ready.position, ready);
+        }
+        if is_ready && position > self.loaded_to {
+            self.returned.insert(position);
+            self.unseen.insert(position);
+        }
+        self.loaded_to = self.loaded_to.max(position);
+        self.delivered_to = self.loaded_to;
+    }
+
+    /// Records that a ready message below the delivered mark has never been delivered.
+    pub(super) fn mark_undelivered(&mut self, position: Position) {
+        match self.requeued.get_mut(&position) {
+            Some(ready) => ready.redelivered = ready.delivery_count > 0,
+            None => drop(self.unseen.insert(position)),
+        }
+    }
+
     /// Records that the delivered mark `up_to` is committed.
     fn reserved(&mut self, up_to: Position) {
         self.mark = self.mark.max(up_to);
@@ -285,7 +315,10 @@ impl Queue {
     pub(crate) fn stored_lanes(&self) -> Vec<LaneId> {
         let buckets = self.delayed.iter().flat_map(|delayed| delayed.lanes());
         let keys = self.window.iter().map(|_| LaneId::KEYS);
-        self.priority_lanes.keys().copied().chain(buckets).chain(keys).collect()
+        let side = [LaneId::STATE, LaneId::GROUP_INDEX, LaneId::MESSAGE_KEYS]
+            .into_iter()
+            .filter(|_| self.has_side_lanes());
+        self.priority_lanes.keys().copied().chain(buckets).chain(keys).chain(side).collect()
     }
 
     /// Returns the first non-empty lane in delivery order, and the state of its first message.

@@ -33,18 +33,24 @@ mod delayed_retry;
 mod deliver;
 mod enqueue;
 mod expiring;
+mod groups;
 mod history;
 mod lane;
+mod message_keys;
 mod meter;
 mod policy;
 mod priority;
 mod publish_ids;
 mod queued_keys;
 mod recover;
+mod remove;
 mod settle;
+mod side_lanes;
+mod stored;
 mod stream;
 mod stream_filter;
 mod stream_log;
+mod throttle;
 mod withdrawn;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -57,18 +63,21 @@ use warren_types::{
 
 pub(crate) use backlog::BacklogHold;
 pub use backlog::BacklogState;
-pub(crate) use cache::{Cache, LoadRequest};
+pub(crate) use cache::{Cache, LoadRequest, detached};
 pub(crate) use consumer::{Consumer, ConsumerKey, Consumers, InFlightLimit, SubscribeContext};
 pub(crate) use deduplication::{DeduplicationWindow, key};
 pub(crate) use delayed::Delayed;
 pub(crate) use delayed_retry::DelayedRetries;
 pub(crate) use deliver::DeliveryBatch;
+pub(crate) use groups::stored_size;
 pub(crate) use history::Browse;
 pub(crate) use lane::Lane;
 pub(crate) use publish_ids::PublishIds;
 pub use queued_keys::reencode_key_record;
 pub(crate) use queued_keys::{KeyOwner, KeyRecord};
 pub(crate) use settle::ReturnMode;
+pub use stored::reencode_side_entry;
+pub(crate) use stored::{KeyEntry, SideChanges};
 pub(crate) use stream::Stream;
 pub use withdrawn::MessageStatus;
 pub(crate) use withdrawn::Withdrawn;
@@ -77,6 +86,7 @@ use crate::DeathReason;
 use crate::held::Held;
 use crate::lane::LaneId;
 use crate::positions::PositionSet;
+use crate::rate_limiter::RateLimiter;
 
 /// The session and consumer that hold an unacknowledged delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,6 +116,8 @@ pub(crate) struct Ready {
     pub(crate) position: Position,
     pub(crate) redelivered: bool,
     pub(crate) delivery_count: u32,
+    /// The time at which the message entered the queue.
+    pub(crate) since: UnixMillis,
     /// The time at which the message expires.
     pub(crate) expires: UnixMillis,
     pub(crate) message: Message,
@@ -194,6 +206,14 @@ pub(crate) struct Queue {
     pub(crate) hold: Option<Box<BacklogHold>>,
     /// The state of a stream, if the queue is one.
     pub(crate) stream: Option<Box<Stream>>,
+    /// The message groups, if the queue has `x-group-by`.
+    pub(crate) groups: Option<Box<groups::Groups>>,
+    /// The keys for replacing and cancelling messages; `None` if no message has had one.
+    pub(crate) message_keys: Option<Box<message_keys::MessageKeys>>,
+    /// The state that a new leader continues from; `None` if the queue has never had any.
+    pub(crate) stored: Option<Box<stored::StoredState>>,
+    /// The queue's last delivery, as far as rate limits need to know it.
+    pub(crate) rate: RateLimiter,
     /// When the queue last had a consumer or a `basic.get`.
     pub(crate) last_used: UnixMillis,
     /// When the queue last had a `basic.get`; 0 if never.
@@ -216,7 +236,10 @@ impl Queue {
 
     /// Whether a consumer or a `basic.get` would take a message now.
     pub(crate) fn has_demand(&mut self) -> bool {
-        self.withheld.is_empty() && (!self.gets.is_empty() || self.consumers.has_capacity())
+        self.withheld.is_empty()
+            && (!self.gets.is_empty() || self.consumers.has_capacity())
+            && !self.is_paused()
+            && self.groups.as_ref().is_none_or(|groups| groups.scheduler.peek().is_some())
     }
 
     pub(crate) fn counts(&self) -> Counts {

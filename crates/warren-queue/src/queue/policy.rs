@@ -25,6 +25,7 @@ impl Queue {
         self.may_expire |= settings.message_ttl_ms.is_some();
         self.settings = settings;
         self.configure_hold();
+        self.configure_groups();
     }
 
     /// The expiry time of a message that was enqueued at `since`.
@@ -46,7 +47,7 @@ impl Queue {
         }
         let kept = if self.settings.keeps_dead_letters { self.dead_letters.len() as u64 } else { 0 };
         let passing = self.ready().saturating_add(self.admitted);
-        let capacity = self.consumers.capacity(passing);
+        let capacity = if self.restricts_deliveries() { 0 } else { self.consumers.capacity(passing) };
         let stays = passing.saturating_sub(capacity);
         let messages = stays.saturating_add(self.retries.len()).saturating_add(kept).saturating_add(1);
         let bytes =
@@ -54,6 +55,7 @@ impl Queue {
         let bytes = bytes.saturating_add(body_size(message));
         self.settings.max_length.is_some_and(|max| messages > max)
             || self.settings.max_length_bytes.is_some_and(|max| bytes > max)
+            || self.group_refuses(message)
     }
 
     /// Removes expired messages. Stops while too many dead letters are in flight.
@@ -83,6 +85,9 @@ impl Queue {
     pub(crate) fn enforce_limits(&mut self, cache: &mut Cache) {
         if self.waits_for_mark {
             return;
+        }
+        if self.groups.is_some() {
+            return self.enforce_group_limits(cache);
         }
         while self.exceeds_limit()
             && self.may_remove()
@@ -121,7 +126,8 @@ impl Queue {
     /// Returns the time at which the queue must next be served, even without new input.
     pub(crate) fn next_timer(&self, now: UnixMillis) -> Option<UnixMillis> {
         let delayed = self.delayed.as_ref().and_then(|delayed| delayed.next_wake(now));
-        self.next_expiry(now).into_iter().chain(delayed).chain(self.retries.next_wake()).min()
+        let delivery = self.restricts_deliveries().then(|| self.next_delivery_wake(now)).flatten();
+        self.next_expiry(now).into_iter().chain(delayed).chain(self.retries.next_wake()).chain(delivery).min()
     }
 
     /// Returns the time at which the next message expires. Messages that have already expired need no timer,
@@ -165,6 +171,7 @@ impl Queue {
         self.ready_bytes = self.ready_bytes.saturating_sub(body_size(&ready.message));
         self.counts.remove(&ready.position);
         self.acquired.remove(&ready.position);
+        self.report_failure(ready.position, reason);
         if self.has_dead_letter_exchange() && (self.dead_letters.is_full() || self.dead_letters.has_unread())
         {
             self.dead_letters.add_unread(ready.position, reason);
@@ -180,6 +187,7 @@ impl Queue {
     pub(crate) fn discard_unread(&mut self, position: Position, reason: DeathReason) {
         self.counts.remove(&position);
         self.acquired.remove(&position);
+        self.report_failure(position, reason);
         if self.has_dead_letter_exchange() {
             self.dead_letters.add_unread(position, reason);
         } else {

@@ -32,7 +32,8 @@ impl Queue {
                 Properties::new(&message.properties).priority().unwrap_or_default().min(max),
             );
         }
-        if !self.settings.is_quorum {
+        // A priority would let a message overtake others of its group.
+        if !self.settings.is_quorum || self.groups.is_some() {
             return LaneId::DEFAULT;
         }
         // The default priority maps to the default lane, because most messages have no priority.

@@ -10,6 +10,8 @@ use super::{Cache, Consumers, Holder, InFlightLimit, Lane, Queue, ReturnMode, be
 use crate::held::{Held, RETURNING_SUBSCRIPTION};
 use crate::lane::LaneId;
 use crate::positions::PositionSet;
+use crate::rate_limiter::RateLimiter;
+use crate::scheduler::Status;
 
 impl Queue {
     /// Creates an empty queue. `uses_delivered_marks` is whether deliveries need a committed delivered mark.
@@ -58,6 +60,10 @@ impl Queue {
             window: None,
             hold: None,
             stream: None,
+            groups: None,
+            message_keys: None,
+            stored: None,
+            rate: RateLimiter::default(),
             last_used: now,
             last_polled: UnixMillis(0),
             meter: super::meter::Meter::default(),
@@ -73,9 +79,16 @@ impl Queue {
             self.delayed.get_or_insert_default().open(id, state);
             return;
         }
-        if id == LaneId::KEYS {
-            self.window.get_or_insert_default().open(state);
-            return;
+        match id {
+            LaneId::KEYS => return self.window.get_or_insert_default().open(state),
+            LaneId::STATE => return self.stored.get_or_insert_default().lane.open(state),
+            LaneId::GROUP_INDEX => return self.stored.get_or_insert_default().index.open(state),
+            LaneId::MESSAGE_KEYS => return self.message_keys.get_or_insert_default().lane.open(state),
+            _ => {}
+        }
+        if state.mark > Position(0) {
+            // The previous leader may have delivered a moment ago, and rate limits must hold across the change.
+            self.rate = RateLimiter::after_delivery_at(self.last_used);
         }
         let withheld: PositionSet = state.maybe_delivered.iter().map(|range| id.range(*range)).collect();
         let next = id.position(state.next_position.max(Position(1)));
@@ -221,11 +234,13 @@ impl Queue {
             let lane = self.lane_at(range.first);
             lane.head_expires_at = None;
             lane.returned.insert_range(range);
+            self.report_released(range);
         }
     }
 
     fn hold(&mut self, session: SessionId, subscription: Option<SubscriptionId>, range: PositionRange) {
         for position in range.iter() {
+            self.report_status(position, Status::InFlight);
             // The client has received the message, so it is `redelivered` if it is returned.
             self.unacked.insert(
                 position,

@@ -7,6 +7,7 @@ use super::dead_letters::DeadLetters;
 use super::{Cache, Holder, Queue, size_of};
 use crate::DeathReason;
 use crate::lane::{stored, stored_range};
+use crate::scheduler::Status;
 
 /// How deliveries are returned.
 #[derive(Clone, Copy, Debug)]
@@ -54,6 +55,7 @@ impl Queue {
             if !queue.acquired.is_empty() {
                 queue.acquired.remove(&position);
             }
+            queue.report_status(position, Status::Settling);
             settled.push(position);
         });
         // The ring yields ascending positions and out-of-order ones are rare, so sorting is seldom
@@ -139,6 +141,9 @@ impl Queue {
         // Unsettled deliveries keep their counts.
         self.acquired.retain(|position, _| keep.contains(*position));
         self.annotations.remove(EVERYTHING, |position| !keep.contains(position));
+        if let Some(stored) = self.stored.as_deref_mut().filter(|stored| !stored.lane.is_loading()) {
+            stored.remove_retries(EVERYTHING, |position| !keep.contains(position));
+        }
         let counts = &mut self.counts;
         let mut ops = Vec::new();
         for lane in std::iter::once(&mut self.default_lane).chain(self.priority_lanes.values_mut()) {
@@ -171,11 +176,12 @@ impl Queue {
         self.live -= purged;
         self.ready_bytes = 0;
         self.unknown_size.clear();
-        Purged {
-            messages: purged + withdrawn + dead.len() as u64,
-            ops,
-            had_dead_letters_in_flight: dead.has_in_flight(),
+        let messages = purged + withdrawn + dead.len() as u64;
+        if messages > 0 {
+            // Finding the groups of the few messages that are left is cheaper than removing all others.
+            self.regroup();
         }
+        Purged { messages, ops, had_dead_letters_in_flight: dead.has_in_flight() }
     }
 
     /// Makes a delivered message ready again, ahead of all undelivered ones. Removes it instead if it has
@@ -198,10 +204,11 @@ impl Queue {
             let acquired = self.acquired.entry(position).or_default();
             *acquired = acquired.saturating_add(1);
         }
-        if let Some(retry_delay_ms) = mode.delay_ms.or_else(|| self.retry_delay_ms(position, mode)) {
-            self.retries.add(position, retry_delay_ms, holder.size);
-            return;
+        if let Some(delay) = self.retry_delay(mode) {
+            self.retries.add(position, delay, holder.size);
+            return self.report_status(position, Status::Delayed);
         }
+        self.report_status(position, Status::Ready);
         let lane = self.lane_at(position);
         lane.head_expires_at = None;
         lane.returned.insert(position);

@@ -11,6 +11,7 @@ use warren_types::{Position, PositionRange, UnixMillis};
 use super::{Cache, Queue, Ready, body_size, size_of};
 use crate::PositionSet;
 use crate::lane::LaneId;
+use crate::scheduler::Status;
 
 /// The status of a message in its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +41,10 @@ impl Withdrawn {
 
     pub(super) fn contains(&self, position: Position) -> bool {
         self.0.contains_key(&position)
+    }
+
+    pub(super) fn positions(&self) -> impl Iterator<Item = Position> {
+        self.0.keys().copied()
     }
 
     /// Drops all messages that an operator is deleting or moving, because the queue is purged. Returns how
@@ -111,6 +116,7 @@ impl Queue {
                     position,
                     redelivered,
                     delivery_count: counted.max(stored.delivery_count),
+                    since,
                     expires: self.expires(since, &stored.message),
                     message: stored.message,
                 }
@@ -122,6 +128,7 @@ impl Queue {
             self.ready_bytes = self.ready_bytes.saturating_sub(body_size(&ready.message));
         }
         self.withdrawn.0.insert(position, ready);
+        self.report_status(position, Status::Leaving);
         true
     }
 
@@ -141,6 +148,7 @@ impl Queue {
         }
         let body = body_size(&ready.message);
         self.live += 1;
+        self.report_status(position, Status::Ready);
         self.ready_bytes = self.ready_bytes.saturating_add(body);
         let expires = ready.expires;
         // A client that has received a later message gets this one out of order, as after a return.

@@ -151,6 +151,7 @@ impl HostLeader {
     }
 
     pub(super) fn release_withheld(&mut self) {
+        self.keys_newly_loaded = true;
         for queue in self.queues.values_mut() {
             queue.consumers.choose_active();
             if !queue.withheld.is_empty() || !queue.consumers.is_empty() {

@@ -30,13 +30,13 @@ pub(super) fn lookup_key(
     queue: &Queue,
     message: &Message,
     round: u32,
-    delay_ms: u32,
+    is_delayed: bool,
     is_backlog: bool,
     now: UnixMillis,
 ) -> KeyLookup {
     if let Some(settings) = queue.queue_scoped_deduplication() {
         // A delayed message is checked when it is due.
-        let Some(key) = key(message, settings).filter(|_| delay_ms == 0) else { return KeyLookup::NoKey };
+        let Some(key) = key(message, settings).filter(|_| !is_delayed) else { return KeyLookup::NoKey };
         return match queue.key_owner(&key, now) {
             _ if queue.is_loading_keys() => KeyLookup::Unknown,
             None => KeyLookup::New(key),

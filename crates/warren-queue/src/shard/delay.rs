@@ -1,12 +1,13 @@
 //! Moves delayed messages from their buckets into their queue when they are due.
 
+use warren_message::scheduling::delivery_time;
 use warren_proto::shard::{SettleReason, StoredMessage};
-use warren_types::{Overflow, PositionRange, QueueId, UnixMillis};
+use warren_types::{Message, Overflow, Position, PositionRange, QueueId, UnixMillis};
 
 use super::deduplication::{self, DueCheck};
 use super::{HostLeader, touch};
 use crate::lane::{self, LaneId};
-use crate::queue::{KeyOwner, body_size};
+use crate::queue::{Delayed, KeyOwner};
 use crate::{DeathReason, Output};
 
 impl HostLeader {
@@ -42,28 +43,46 @@ impl HostLeader {
         touch(queue, &mut self.touched);
         let Some(delayed) = queue.delayed.as_deref_mut() else { return };
         for (position, message) in delayed.loaded(lane, messages, end, now) {
-            let key = match deduplication::check_due(queue, &message, now) {
-                DueCheck::NoKey => None,
-                DueCheck::New(key) => Some(key),
-                DueCheck::Duplicate => {
-                    self.batcher.settle(id, SettleReason::Dropped, vec![PositionRange::one(position)]);
-                    continue;
+            let Some(queue) = self.queues.get_mut(&id) else { return };
+            match delivery_time(&message).filter(|due| *due > now) {
+                // The message is due later than any bucket reached when it was published.
+                Some(due) => {
+                    let to = Delayed::lane(due, now);
+                    queue.admit(to, &message);
+                    self.batcher.move_message(lane.of(id), lane::stored(position), to.of(id), message, None);
                 }
-            };
-            if queue.settings.overflow == Overflow::RejectPublishDeadLetter
-                && queue.has_dead_letter_exchange()
-                && !queue.dead_letters.is_full()
-                && queue.refuses(&message)
-            {
-                queue.dead_letters.add(position, DeathReason::MaxLength, message);
-                continue;
+                None => self.enqueue_due(now, id, position, message),
             }
-            queue.admitted += 1;
-            queue.admitted_bytes = queue.admitted_bytes.saturating_add(body_size(&message));
-            let to = queue.lane_for(&message);
-            let key = key.and_then(|key| queue.claim_key(key, KeyOwner::Due, to, &message, now));
-            self.batcher.move_message(lane.of(id), lane::stored(position), to.of(id), message, key);
         }
+    }
+
+    /// Moves a message that has been taken out of its bucket into the queue.
+    pub(super) fn enqueue_due(&mut self, now: UnixMillis, id: QueueId, position: Position, message: Message) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let key = match deduplication::check_due(queue, &message, now) {
+            DueCheck::NoKey => None,
+            DueCheck::New(key) => Some(key),
+            DueCheck::Duplicate => {
+                return self.batcher.settle(id, SettleReason::Dropped, vec![PositionRange::one(position)]);
+            }
+        };
+        if queue.settings.overflow == Overflow::RejectPublishDeadLetter
+            && queue.has_dead_letter_exchange()
+            && !queue.dead_letters.is_full()
+            && queue.refuses(&message)
+        {
+            return queue.dead_letters.add(position, DeathReason::MaxLength, message);
+        }
+        let to = queue.lane_for(&message);
+        queue.admit(to, &message);
+        let key = key.and_then(|key| queue.claim_key(key, KeyOwner::Due, to, &message, now));
+        self.batcher.move_message(
+            LaneId::at(position).of(id),
+            lane::stored(position),
+            to.of(id),
+            message,
+            key,
+        );
     }
 
     /// Drops the empty buckets of delayed messages whose time range has passed.

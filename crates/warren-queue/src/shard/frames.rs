@@ -138,14 +138,20 @@ impl HostLeader {
         }
     }
 
-    /// Resumes sessions that were blocked on a publish to a queue that was not in this node's catalogue.
+    /// Resumes sessions that were blocked on a publish, if the catalogue has changed or a queue has loaded its keys.
     /// Their later frames were queued behind that publish.
-    pub(super) fn resume_waiting(
+    pub(super) fn resume_waiting_if_due(
         &mut self,
         now: UnixMillis,
         directory: &dyn QueueDirectory,
         outputs: &mut Vec<Output>,
     ) {
+        if self.waiting.is_empty()
+            || !(self.keys_newly_loaded || self.refreshed_at != Some(directory.revision()))
+        {
+            return;
+        }
+        self.keys_newly_loaded = false;
         self.refresh(now, directory);
         for id in std::mem::take(&mut self.waiting) {
             while let Some(session) = self.sessions.by_id.get_mut(&id)
@@ -187,7 +193,18 @@ impl HostLeader {
         } else if let Some(queue) = self.queues.get_mut(&id) {
             let settled = queue.settle(session, ranges, reason == SettleReason::Acked);
             touch(queue, &mut self.touched);
-            if reason == SettleReason::Rejected && queue.has_dead_letter_exchange() {
+            if queue.holds_back_group(&settled) {
+                self.batcher.urge();
+            } else if queue.groups.is_some() {
+                // The group's next message may be on its way.
+                self.batcher.expedite();
+            }
+            if cfg!(debug_assertions) && self.config.release_groups_early && reason == SettleReason::Acked {
+                settled.iter().for_each(|range| queue.report_settled(*range));
+            }
+            if reason == SettleReason::Rejected
+                && (queue.has_dead_letter_exchange() || queue.groups.is_some())
+            {
                 for position in settled.iter().flat_map(|range| range.iter()) {
                     queue.discard_unread(position, DeathReason::Rejected);
                 }

@@ -4,15 +4,18 @@
 use std::ops::Bound;
 
 use warren_message::PublishId;
+use warren_message::scheduling::delivery_time;
 use warren_proto::session::{LeaderFrame, SessionResponse};
 use warren_proto::shard::{EnqueuedMessage, SettleReason};
-use warren_types::{Overflow, Position, PositionRange, QueueId, SessionId, SessionPublish, UnixMillis};
+use warren_types::{
+    Message, Overflow, Position, PositionRange, QueueId, SessionId, SessionPublish, UnixMillis,
+};
 
 use super::deduplication::{self, KeyLookup};
 use super::{HostLeader, touch};
 use crate::batcher::PublishExtras;
 use crate::lane::LaneId;
-use crate::queue::{Delayed, Queue, body_size};
+use crate::queue::{Delayed, Queue};
 use crate::session::leader::Sessions;
 use crate::{DeadLetter, DeathReason, Output, QueueDirectory};
 
@@ -68,11 +71,14 @@ impl HostLeader {
         if self.refreshed_at == revision {
             return;
         }
+        self.supports_groups = directory.supports_groups();
         if self.refreshed_at.is_none() {
             let full = self.queues.iter().filter(|(_, queue)| queue.live > 0 || queue.delayed.is_some());
             self.unexamined = full.map(|(id, _)| *id).collect();
-            // Publishes wait until these keys are read.
-            for queue in self.queues.values_mut().filter(|queue| queue.window.is_some()) {
+            // Publishes and deliveries wait until these keys and side lanes are read.
+            for queue in
+                self.queues.values_mut().filter(|queue| queue.window.is_some() || queue.has_side_lanes())
+            {
                 touch(queue, &mut self.touched);
             }
         }
@@ -163,7 +169,9 @@ impl HostLeader {
     /// queue's next timer.
     pub(super) fn record_removals(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        if !queue.removed.is_empty() {
+        // A failed message stays in the store until its group is held.
+        let must_wait = queue.groups.as_ref().is_some_and(|groups| groups.has_unresolved_failures());
+        if !queue.removed.is_empty() && !must_wait {
             let removed = std::mem::take(&mut queue.removed);
             for same in removed.chunk_by(|(a, _), (b, _)| a == b) {
                 let Some((reason, _)) = same.first() else { continue };
@@ -176,14 +184,14 @@ impl HostLeader {
                 self.batcher.settle(id, reason.settle_reason(), PositionRange::collect(positions));
             }
         }
-        if !queue.dead_letters.is_empty() {
+        if queue.dead_letters.is_empty() {
+            queue.respond_after_dead_letters(&self.sessions, outputs);
+        } else if !must_wait {
             let settings = std::sync::Arc::clone(&queue.settings);
             for mut dead in queue.dead_letters.take_due(id, &settings) {
                 queue.annotations.apply(dead.position, &mut dead.message);
                 outputs.push(Output::DeadLetter(dead));
             }
-        } else {
-            queue.respond_after_dead_letters(&self.sessions, outputs);
         }
         let next = queue.next_timer(now).into_iter().chain(queue.next_head_search()).min();
         if next != queue.timer {
@@ -238,6 +246,10 @@ impl HostLeader {
         if publish_id.is_some() && queues.iter().any(|id| self.is_loading_publish_ids(*id)) {
             return None;
         }
+        if self.has_message_keys && self.awaits_message_keys(queues, message) {
+            return None;
+        }
+        let scheduled_for = delivery_time(message).filter(|due| *due > now && !is_backlog);
         if queues.len() > 1 {
             let mut unknown = |id: &QueueId| {
                 let Some(queue) = self.queue(now, *id, directory) else { return false };
@@ -276,7 +288,11 @@ impl HostLeader {
                 refused |= is_new.is_none();
                 return is_new == Some(true);
             }
-            let key = match deduplication::lookup_key(queue, message, *round, *delay_ms, is_backlog, now) {
+            let delayed_until =
+                (*delay_ms > 0).then(|| UnixMillis(now.0.saturating_add(u64::from(*delay_ms))));
+            let due = scheduled_for.filter(|_| directory.allows_scheduling(*id)).or(delayed_until);
+            let key = match deduplication::lookup_key(queue, message, *round, due.is_some(), is_backlog, now)
+            {
                 KeyLookup::NoKey => None,
                 KeyLookup::New(key) => Some(key),
                 KeyLookup::Duplicate => return false,
@@ -287,7 +303,7 @@ impl HostLeader {
             };
             // Migrated messages are never rejected, because the queue would then wait for its backlog
             // forever.
-            if *delay_ms == 0 && !is_backlog && queue.refuses(message) {
+            if due.is_none() && !is_backlog && queue.refuses(message) && !queue.absorbs(message) {
                 refused = true;
                 let dead_letters = queue.settings.overflow == Overflow::RejectPublishDeadLetter
                     && queue.has_dead_letter_exchange();
@@ -304,15 +320,14 @@ impl HostLeader {
                 }
                 return false;
             }
-            let lane = if *delay_ms > 0 {
-                let lane = Delayed::lane(UnixMillis(now.0.saturating_add(u64::from(*delay_ms))));
-                queue.delayed.get_or_insert_default().admit(lane, true);
-                lane
-            } else {
-                queue.admitted += 1;
-                queue.admitted_bytes = queue.admitted_bytes.saturating_add(body_size(message));
-                if is_backlog { queue.lane_for_backlog(message) } else { queue.lane_for(message) }
+            let lane = match due {
+                Some(due) => Delayed::lane(due, now),
+                None if is_backlog => queue.lane_for_backlog(message),
+                None => queue.lane_for(message),
             };
+            queue.admit(lane, message);
+            let has_message_keys = queue.settings.has_message_keys;
+            self.has_message_keys |= has_message_keys;
             if let Some(stored) = key.and_then(|key| self.record_key(now, (*id, lane), key, message)) {
                 keys.push((LaneId::KEYS.of(*id), stored));
             }
@@ -333,15 +348,14 @@ impl HostLeader {
 
     /// Stops counting an admitted message as pending, because it was applied or never will be.
     pub(super) fn finish_admission(&mut self, message: &EnqueuedMessage) {
-        for id in &message.queues {
-            let (id, lane) = LaneId::split(*id);
-            let Some(queue) = self.queues.get_mut(&id) else { continue };
-            if lane.is_bucket() {
-                queue.delayed.get_or_insert_default().admit(lane, false);
-            } else if lane.is_ready() && !message.message.format.is_for_streams() {
-                queue.admitted = queue.admitted.saturating_sub(1);
-                queue.admitted_bytes = queue.admitted_bytes.saturating_sub(body_size(&message.message));
-            }
+        message.queues.iter().for_each(|lane| self.finish_admission_in(*lane, &message.message));
+    }
+
+    /// Like [`Self::finish_admission`], for one of the message's lanes.
+    pub(super) fn finish_admission_in(&mut self, lane: QueueId, message: &Message) {
+        let (id, lane) = LaneId::split(lane);
+        if let Some(queue) = self.queues.get_mut(&id) {
+            queue.finish_admission(lane, message);
         }
     }
 }

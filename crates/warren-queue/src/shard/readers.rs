@@ -21,7 +21,7 @@ impl HostLeader {
                 LeaderFrame::Deliver { subscription, queue: id, deliveries, active_since: 0, more: false };
             self.sessions.send(session, frame, outputs);
         }
-        for ((session, subscription), limit) in queue.finish_drains() {
+        for ((session, subscription), limit) in queue.finish_drains(now) {
             self.sessions.send(session, LeaderFrame::Drained { subscription, limit }, outputs);
         }
         queue.meter.sample(now);

@@ -25,6 +25,9 @@ impl HostLeader {
             let exists = |queue: QueueId| self.queues.contains_key(&LaneId::split(queue).0);
             let (mut ops, completions) = self.batcher.take(limits, exists);
             self.set_acked_rejection_seq(&mut ops);
+            if self.has_message_keys {
+                self.apply_message_keys(now, &mut ops);
+            }
             let mut piggybacked = self.predict_positions(&mut ops);
             let alone = piggybacked.is_empty();
             piggybacked.append(&mut self.awaiting_mark);
@@ -100,6 +103,11 @@ impl HostLeader {
                             let Some(queue) = self.queues.get_mut(&id) else { continue };
                             if lane == LaneId::KEYS {
                                 queue.assign_key(&mut enqueued.message.body);
+                            } else if lane.is_bucket() {
+                                let predicted = queue.delayed.get_or_insert_default().predicted(lane);
+                                *predicted = predicted.next();
+                            } else if lane == LaneId::STATE || lane == LaneId::GROUP_INDEX {
+                                piggybacked.insert(id);
                             } else if lane.is_ready() && queue.stream.is_none() {
                                 let lane = queue.lane_mut(lane);
                                 lane.predicted = lane.predicted.next();
@@ -162,7 +170,7 @@ impl HostLeader {
                     if let Some(queue) = self.queues.get_mut(&id)
                         && let Some(delayed) = queue.delayed.as_deref_mut()
                     {
-                        delayed.moved(lane, ranges.iter().map(|range| range.count()).sum());
+                        delayed.moved(lane, &ranges);
                         touch(queue, &mut self.touched);
                     }
                 }
@@ -170,11 +178,15 @@ impl HostLeader {
                 // up.
                 Op::Settle { queue, ranges, .. } => {
                     let (id, lane) = LaneId::split(queue);
-                    if let Some(queue) = self.queues.get_mut(&id) {
+                    if let Some(queue) = self.queues.get_mut(&id).filter(|_| lane.is_ready()) {
                         queue.removed_from_store(lane, &ranges);
-                        ranges
-                            .iter()
-                            .for_each(|range| queue.annotations.remove(lane.range(*range), |_| true));
+                        for range in ranges.iter().map(|range| lane.range(*range)) {
+                            queue.annotations.remove(range, |_| true);
+                            queue.report_settled(range);
+                            if queue.forget_retries(range) || queue.groups.is_some() {
+                                touch(queue, &mut self.touched);
+                            }
+                        }
                     }
                 }
                 Op::Reserve { queue, up_to } => {
@@ -234,7 +246,10 @@ impl HostLeader {
                         delayed.committed(lane.position(position), &message, recorded);
                         touch(queue, &mut self.touched);
                     }
-                } else if let Some(message) = copy {
+                } else if lane == LaneId::STATE {
+                    queue.stored.iter_mut().for_each(|stored| stored.committed(position));
+                    touch(queue, &mut self.touched);
+                } else if let Some(message) = copy.filter(|_| lane.is_ready()) {
                     // Use the same time that a later read from the store would return.
                     let since = if recorded == UnixMillis(0) { now } else { recorded };
                     queue.committed(lane.position(position), message, since, &mut self.cache);

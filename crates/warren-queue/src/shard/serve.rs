@@ -32,9 +32,11 @@ impl HostLeader {
             self.serve_stream(now, id, outputs);
             return;
         }
-        queue.end_retry_delays(now);
-        let mut batch = DeliveryBatch::default();
-        if !queue.gets.is_empty() && !queue.consumers.has_capacity() {
+        queue.prepare(now);
+        queue.end_retry_delays(now, self.supports_groups);
+        let mut batch =
+            DeliveryBatch { consumers: Vec::new(), gets: Vec::new(), wait_times: &mut self.wait_times };
+        if !queue.gets.is_empty() && queue.groups.is_none() && !queue.consumers.has_capacity() {
             // Enforce limits first, so that a `basic.get` never returns a message that should be
             // dropped.
             queue.waits_for_mark = false;
@@ -78,7 +80,7 @@ impl HostLeader {
             let frame = LeaderFrame::Deliver { subscription, queue: id, deliveries, active_since, more };
             self.sessions.send(session, frame, outputs);
         }
-        for ((session, subscription), limit) in queue.finish_drains() {
+        for ((session, subscription), limit) in queue.finish_drains(now) {
             self.sessions.send(session, LeaderFrame::Drained { subscription, limit }, outputs);
         }
         for (get, delivery, remaining) in batch.gets {
@@ -86,6 +88,9 @@ impl HostLeader {
                 of.holds_resources = true;
             }
             self.sessions.send(get.session, request::get_reply(get.request, delivery, remaining), outputs);
+        }
+        if queue.has_side_lanes() {
+            queue.drive_side_lanes(&mut self.cache, &mut self.batcher.side, outputs);
         }
         self.load(now, id, outputs);
         self.load_delayed(now, id, outputs);

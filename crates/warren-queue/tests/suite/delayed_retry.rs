@@ -9,7 +9,8 @@ use warren_proto::session::{SessionRequest, SessionResponse};
 use warren_types::{DelayedRetry, QueueSettings, RetryScope};
 
 fn harness(scope: RetryScope) -> Harness {
-    let delayed_retry = Some(DelayedRetry { scope, min_ms: 100, max_ms: 250 });
+    let delayed_retry =
+        Some(DelayedRetry { multiplier_permille: None, jitter_permille: 0, scope, min_ms: 100, max_ms: 250 });
     let settings = QueueSettings { delayed_retry, is_quorum: true, ..QueueSettings::default() };
     let mut directory = Directory::with([1]);
     directory.settings.insert(Q, Arc::new(settings));

@@ -4,6 +4,7 @@
 //! gets more, and may ask for a drain: the queue delivers the messages that it has, and discards the remaining credit.
 
 use warren_proto::session::PREFETCH_PAUSED;
+use warren_types::UnixMillis;
 use warren_types::request::Grant;
 
 use super::{ConsumerKey, Consumers};
@@ -21,6 +22,11 @@ impl Consumers {
             self.draining.insert(key);
         }
         self.refresh(key);
+    }
+
+    /// Whether any consumer may be waiting for a drain to complete.
+    pub(crate) fn is_draining(&self) -> bool {
+        !self.draining.is_empty()
     }
 
     /// Completes the drains of consumers that have used all their credit or can get no more messages now.
@@ -47,7 +53,7 @@ impl Consumers {
 
 impl Queue {
     /// Completes the drains that have nothing left to wait for. Call it after the deliveries have been sent.
-    pub(crate) fn finish_drains(&mut self) -> Vec<(ConsumerKey, u64)> {
+    pub(crate) fn finish_drains(&mut self, now: UnixMillis) -> Vec<(ConsumerKey, u64)> {
         if self.consumers.draining.is_empty() {
             return Vec::new();
         }
@@ -56,8 +62,12 @@ impl Queue {
             return self.consumers.finish_drains(|key| stream.has_unread(key, tail));
         }
         // Messages that an earlier leader may have delivered become ready unless a home node claims them.
-        let is_empty =
-            self.withheld.is_empty() && (matches!(self.head().1, Head::Empty) || self.is_held_back());
+        let is_empty = self.withheld.is_empty()
+            && !self.awaits_stored_state()
+            && match &self.groups {
+                Some(groups) => groups.is_exhausted(),
+                None => matches!(self.head().1, Head::Empty) || self.is_held_back() || self.is_throttled(now),
+            };
         self.consumers.finish_drains(|_| !is_empty)
     }
 }

@@ -261,6 +261,20 @@ impl Harness {
                     self.leader.step(self.now, &self.directory, loaded, &mut outputs);
                     self.handle_outputs(outputs);
                 }
+                Output::Read { lane, ticket, ranges, max_messages, max_bytes } => {
+                    let load =
+                        |after, messages, bytes| Ok::<_, ()>(self.store.load(lane, after, messages, bytes));
+                    let (messages, end) =
+                        warren_queue::read_ranges(&ranges, (max_messages, max_bytes), load).unwrap();
+                    let mut outputs = Vec::new();
+                    self.leader.step(
+                        self.now,
+                        &self.directory,
+                        Input::Read { lane, ticket, messages, end },
+                        &mut outputs,
+                    );
+                    self.handle_outputs(outputs);
+                }
                 Output::DeadLetter(letter) => self.dead_letters.push_back(*letter),
                 Output::DeliveryLimitDropped { queue, messages } => {
                     self.delivery_limit_drops.push((queue, messages))

@@ -159,6 +159,7 @@ impl World {
                 load @ Output::Load { .. } => self.loads.push_back(load),
                 Output::DeadLetter(letter) => panic!("{} has no dead-letter exchange", letter.queue),
                 Output::DeliveryLimitDropped { queue, .. } => panic!("{queue} has no delivery limit"),
+                Output::Read { lane, .. } => panic!("{lane} has no groups or side lanes"),
                 Output::FindHead { queue, .. } => panic!("{queue} is not a stream"),
                 Output::Purged { queue } => panic!("{queue} has no dead letters"),
                 Output::Removed(_) => panic!("no operator removes messages"),

@@ -1,0 +1,64 @@
+//! Answers the state machine's questions about queues from the catalogue.
+
+use std::sync::Arc;
+
+use warren_catalogue::{Catalogue, STREAMS_FORMAT, is_hidden, is_internal, is_stream};
+use warren_queue::QueueDirectory;
+use warren_types::{QueueHost, QueueId, QueueSettings, QueueSpec};
+
+/// The state machine's view of the catalogue.
+pub(super) struct Directory<'a>(pub(super) &'a Catalogue, pub(super) QueueHost);
+
+impl Directory<'_> {
+    /// Returns the queue's effective settings, from its arguments and policies.
+    fn effective(&self, spec: &QueueSpec) -> QueueSettings {
+        self.0.queue_settings(spec)
+    }
+}
+
+impl QueueDirectory for Directory<'_> {
+    fn queue(&self, id: QueueId) -> Option<Arc<QueueSpec>> {
+        self.0.queue_by_id(id).cloned()
+    }
+
+    /// Returns whether the queue has moved to another host. Only transient queues move, after their node has
+    /// been unreachable for a long time.
+    fn is_on_other_host(&self, id: QueueId) -> bool {
+        matches!(self.1, QueueHost::Node(_)) && self.0.queue_by_id(id).is_some_and(|spec| spec.host != self.1)
+    }
+
+    fn allows_segments(&self, id: QueueId) -> bool {
+        self.0.queue_by_id(id).is_some_and(|spec| is_stream(&spec.arguments) && !is_internal(&spec.name))
+            && self.0.nodes().all(|node| node.log_format >= STREAMS_FORMAT)
+    }
+
+    fn supports_groups(&self) -> bool {
+        self.0.supports_groups()
+    }
+
+    fn allows_scheduling(&self, id: QueueId) -> bool {
+        self.0.supports_groups()
+            && self.0.queue_by_id(id).is_some_and(|spec| !is_internal(&spec.name) && !is_hidden(&spec.name))
+    }
+
+    fn newest(&self) -> QueueId {
+        QueueId(self.0.next_queue_id().0.saturating_sub(1))
+    }
+
+    fn settings(&self, id: QueueId) -> Option<Arc<QueueSettings>> {
+        self.0.queue_by_id(id).map(|spec| Arc::new(self.effective(spec)))
+    }
+
+    fn revision(&self) -> u64 {
+        self.0.revision()
+    }
+
+    fn settings_revision(&self) -> u64 {
+        self.0.settings_revision()
+    }
+
+    fn expiring_queues(&self, host: QueueHost, after: QueueId) -> Vec<QueueId> {
+        let expiring_queues = |spec: &Arc<QueueSpec>| self.effective(spec).expires_ms.map(|_| spec.id);
+        self.0.queues_of_host_after(host, after).filter_map(expiring_queues).collect()
+    }
+}

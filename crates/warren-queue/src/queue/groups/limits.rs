@@ -1,0 +1,92 @@
+//! Length limits and purges in a queue with groups.
+
+use warren_message::scheduling::group_key;
+use warren_types::{Message, Overflow, Position};
+
+use crate::DeathReason;
+use crate::queue::{Cache, Queue};
+use crate::scheduler::Status;
+
+/// The maximum number of messages that are dropped or purged in one step, which bounds its time and its record.
+const REMOVALS_MAX: usize = 16_384;
+
+impl Queue {
+    /// Whether the message's group is full.
+    pub(in crate::queue) fn group_refuses(&self, message: &Message) -> bool {
+        let Some(groups) = &self.groups else { return false };
+        let key = group_key(message, &groups.grouping.by);
+        let admitted = groups.admitted.get(&key).copied().unwrap_or_default();
+        let is_served = !self.is_paused() && self.settings.delivery_rate.is_none();
+        let capacity = if is_served { self.consumers.capacity(admitted + 1) } else { 0 };
+        groups.scheduler.room(&key, capacity).is_some_and(|room| room <= admitted)
+    }
+
+    /// Counts an accepted message towards its group's length until it is applied.
+    pub(in crate::queue) fn group_admitted(&mut self, message: &Message) {
+        if let Some(groups) =
+            self.groups.as_deref_mut().filter(|_| self.settings.overflow != Overflow::DropHead)
+        {
+            let key = bytes::Bytes::copy_from_slice(&group_key(message, &groups.grouping.by));
+            *groups.admitted.entry(key).or_default() += 1;
+        }
+    }
+
+    /// Undoes [`Self::group_admitted`].
+    pub(in crate::queue) fn finish_group_admission(&mut self, message: &Message) {
+        let Some(groups) = self.groups.as_deref_mut().filter(|groups| !groups.admitted.is_empty()) else {
+            return;
+        };
+        let key = group_key(message, &groups.grouping.by);
+        match groups.admitted.get_mut(&key) {
+            Some(count) if *count > 1 => *count -= 1,
+            Some(_) | None => drop(groups.admitted.remove(&key)),
+        }
+    }
+
+    /// Drops the oldest messages of groups that are too long, and then those of the queue.
+    ///
+    /// A group waits until a drop is committed. Under a flood it would wait forever, so while consumers are waiting,
+    /// messages are dropped in waves with a delivery in between.
+    pub(in crate::queue) fn enforce_group_limits(&mut self, cache: &mut Cache) {
+        let Some(groups) = self.groups.as_deref() else { return };
+        if self.settings.overflow != Overflow::DropHead
+            || !(groups.scheduler.has_excess() || self.exceeds_limit())
+        {
+            return;
+        }
+        let is_waiting =
+            groups.scheduler.is_dropping() || (groups.serving.needs_fetch && !groups.serving.has_fetched);
+        if is_waiting && (!self.gets.is_empty() || self.consumers.has_capacity()) {
+            return;
+        }
+        for (position, size) in groups.scheduler.excess().take(REMOVALS_MAX).collect::<Vec<_>>() {
+            if !self.may_remove() {
+                return;
+            }
+            self.discard_at(position, size, DeathReason::MaxLength, cache);
+        }
+        for _ in 0..REMOVALS_MAX {
+            let first = self.head_lane().first_ready();
+            let entry = self.groups.as_ref().and_then(|groups| groups.scheduler.entry(first));
+            let size = entry.filter(|entry| entry.status == Status::Ready).map(|entry| entry.size);
+            let Some(size) = size.filter(|_| self.exceeds_limit() && self.may_remove()) else { return };
+            self.discard_at(first, size, DeathReason::MaxLength, cache);
+        }
+    }
+
+    /// Removes the first messages of a group that are ready or wait for a retry. Returns their positions, and whether
+    /// the group has more.
+    pub(crate) fn purge_group(&mut self, key: &[u8], cache: &mut Cache) -> (Vec<Position>, bool) {
+        let Some(scheduler) = self.groups.as_ref().map(|groups| &groups.scheduler) else {
+            return (Vec::new(), false);
+        };
+        // A group without order does not keep its delayed messages in its line.
+        let delayed = self.retries.positions().filter_map(|position| scheduler.entry(position));
+        let waiting = scheduler.waiting(key).chain(delayed.filter(|entry| entry.key == key));
+        let found: Vec<_> = waiting.map(|entry| (entry.position, entry.size)).take(REMOVALS_MAX).collect();
+        let has_more = found.len() == REMOVALS_MAX;
+        let removed =
+            found.into_iter().filter(|(position, size)| self.remove_waiting(*position, *size, cache));
+        (removed.map(|(position, _)| position).collect(), has_more)
+    }
+}

@@ -1,0 +1,72 @@
+//! The keys by which publishers replace and cancel messages (`x-message-key`).
+//!
+//! Each key is an entry in a side lane, written and removed in the same records as its message. A new leader therefore
+//! reads only the entries. `shard::message_keys` decides what a publish does.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use warren_proto::shard::StoredMessage;
+use warren_types::{Position, PositionRange};
+
+use super::stored::{KeyEntry, SideLane};
+use crate::PositionSet;
+
+/// The keys of one queue's messages, including messages that are proposed but not applied.
+#[derive(Debug, Default)]
+pub(crate) struct MessageKeys {
+    pub(crate) lane: SideLane,
+    /// Each message's key, and the position of its entry.
+    by_message: BTreeMap<Position, (KeyEntry, Position)>,
+    by_key: BTreeSet<([u8; 16], Position)>,
+    /// The messages that left the queue while the entries were being read.
+    left_while_loading: PositionSet,
+    /// The messages that were replaced or cancelled before their own record was applied.
+    pub(crate) superseded: PositionSet,
+}
+
+impl MessageKeys {
+    /// Accepts entries that an earlier leader stored.
+    pub(super) fn load(&mut self, entries: &[StoredMessage], end: bool) {
+        self.lane.finish_read(entries, end);
+        for stored in entries {
+            match KeyEntry::decode(&stored.message.body) {
+                Some((message, key)) if !self.left_while_loading.contains(message) => {
+                    self.by_key.insert((key.hash, message));
+                    self.by_message.insert(message, (key, stored.position));
+                }
+                Some(_) | None => self.lane.remove(stored.position),
+            }
+        }
+        if !self.lane.is_loading() {
+            self.left_while_loading.clear();
+        }
+    }
+
+    /// Adds the key of a message that is being proposed.
+    pub(crate) fn add(&mut self, message: Position, key: KeyEntry) {
+        let entry = self.lane.write(key.encode(message));
+        self.by_key.insert((key.hash, message));
+        self.by_message.insert(message, (key, entry));
+    }
+
+    /// Iterates over the messages with this key.
+    pub(crate) fn find(&self, hash: [u8; 16]) -> impl Iterator<Item = (Position, KeyEntry)> {
+        let messages = self.by_key.range((hash, Position(0))..=(hash, Position(u64::MAX)));
+        messages.filter_map(|(_, message)| Some((*message, self.by_message.get(message)?.0)))
+    }
+
+    /// Removes the keys of messages whose settlement is being proposed.
+    pub(crate) fn release(&mut self, messages: PositionRange) {
+        if messages.count() == 0 {
+            return;
+        }
+        if self.lane.is_loading() {
+            self.left_while_loading.insert_range(messages);
+        }
+        for (message, (key, entry)) in self.by_message.extract_if(messages.first..=messages.last, |_, _| true)
+        {
+            self.by_key.remove(&(key.hash, message));
+            self.lane.remove(entry);
+        }
+    }
+}

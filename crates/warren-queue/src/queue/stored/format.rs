@@ -1,0 +1,255 @@
+//! The encoding of the entries in a queue's side lanes (log format 7). Each entry is the body of a message. It starts
+//! with a tag, and its numbers are unsigned LEB128. Bytes after the last known field are ignored.
+
+use std::num::NonZeroU64;
+
+use bytes::Bytes;
+use warren_types::groups::{GroupOverrides, GroupState, Rate};
+use warren_types::{Position, UnixMillis};
+
+use crate::scheduler::GroupControl;
+
+const QUEUE_TAG: u8 = b'q';
+const GROUP_TAG: u8 = b'g';
+const RETRY_TAG: u8 = b'r';
+const KEY_TAG: u8 = b'k';
+const INDEX_TAG: u8 = b'i';
+
+/// The state of the queue as a whole.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct QueueEntry {
+    pub(crate) is_paused: bool,
+    /// The `x-group-by` that the index, the group entries and `depth` refer to; empty without groups.
+    pub(crate) group_by: Bytes,
+    /// The default lane's delivered mark when this grouping began. Any message up to it may have been delivered.
+    pub(crate) floor: Position,
+    /// Above `floor`, only this many messages at the front of each group may have been delivered.
+    pub(crate) depth: u32,
+    /// An exclusive upper bound on the values of `x-group-sequence` so far.
+    pub(crate) sequence_limit: u64,
+}
+
+/// The retries of one message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RetryEntry {
+    /// When the latest delay ends.
+    pub(crate) until: UnixMillis,
+    /// The number of returns that have lengthened the delay.
+    pub(crate) attempts: u32,
+}
+
+/// An entry in the state lane.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum StateEntry {
+    Queue(QueueEntry),
+    Group(Bytes, GroupControl),
+    Retry(Position, RetryEntry),
+}
+
+/// The `x-message-key` of one message, with what is needed to remove that message without reading it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeyEntry {
+    /// The hash of the key, as bytes, because `u128` would add padding.
+    pub(crate) hash: [u8; 16],
+    pub(crate) size: u32,
+    /// When a scheduled message leaves its bucket.
+    pub(crate) wake_at: UnixMillis,
+}
+
+impl StateEntry {
+    pub(crate) fn encode(&self) -> Bytes {
+        match self {
+            Self::Queue(queue) => {
+                let numbers =
+                    [queue.is_paused.into(), queue.floor.0, queue.depth.into(), queue.sequence_limit];
+                encode(QUEUE_TAG, &numbers, &queue.group_by)
+            }
+            Self::Group(key, GroupControl { state, overrides }) => {
+                let state = match state {
+                    GroupState::Running => 0,
+                    GroupState::Paused => 1,
+                    GroupState::Held => 2,
+                };
+                let numbers = [
+                    state,
+                    overrides.concurrency.map_or(0, |limit| u64::from(limit) + 1),
+                    overrides.rate.map_or(0, |rate| rate.0.get()),
+                    overrides.max_length.map_or(0, |limit| limit.saturating_add(1)),
+                ];
+                encode(GROUP_TAG, &numbers, key)
+            }
+            Self::Retry(position, retry) => {
+                encode(RETRY_TAG, &[position.0, retry.until.0, retry.attempts.into()], &[])
+            }
+        }
+    }
+
+    pub(crate) fn decode(body: &[u8]) -> Option<Self> {
+        let (tag, rest) = body.split_first()?;
+        let mut fields = Reader(rest);
+        Some(match *tag {
+            QUEUE_TAG => Self::Queue(QueueEntry {
+                is_paused: fields.number()? != 0,
+                floor: Position(fields.number()?),
+                depth: fields.small_number()?,
+                sequence_limit: fields.number()?,
+                group_by: Bytes::copy_from_slice(fields.bytes()?),
+            }),
+            GROUP_TAG => {
+                let state = match fields.number()? {
+                    0 => GroupState::Running,
+                    1 => GroupState::Paused,
+                    _ => GroupState::Held,
+                };
+                let overrides = GroupOverrides {
+                    concurrency: fields.number()?.checked_sub(1).map(u32::try_from).transpose().ok()?,
+                    rate: NonZeroU64::new(fields.number()?).map(Rate),
+                    max_length: fields.number()?.checked_sub(1),
+                };
+                Self::Group(Bytes::copy_from_slice(fields.bytes()?), GroupControl { state, overrides })
+            }
+            RETRY_TAG => Self::Retry(
+                Position(fields.number()?),
+                RetryEntry { until: UnixMillis(fields.number()?), attempts: fields.small_number()? },
+            ),
+            _ => return None,
+        })
+    }
+}
+
+impl KeyEntry {
+    pub(crate) fn encode(&self, message: Position) -> Bytes {
+        encode(KEY_TAG, &[message.0, self.size.into(), self.wake_at.0], &self.hash)
+    }
+
+    /// Returns the position of the message, and its entry.
+    pub(crate) fn decode(body: &[u8]) -> Option<(Position, Self)> {
+        let mut fields = Reader(body.strip_prefix(&[KEY_TAG])?);
+        let (message, size, wake_at) = (fields.number()?, fields.small_number()?, fields.number()?);
+        let hash = fields.bytes()?.try_into().ok()?;
+        Some((Position(message), Self { hash, size, wake_at: UnixMillis(wake_at) }))
+    }
+}
+
+/// A message in the group index: its position, body size and group key.
+pub(crate) type IndexedMessage<'a> = (Position, u32, &'a [u8]);
+
+/// Encodes a block of the group index. The positions must ascend.
+pub(crate) fn encode_index<'a>(messages: impl Iterator<Item = IndexedMessage<'a>>) -> Bytes {
+    let (mut out, mut last) = (vec![INDEX_TAG], 0);
+    for (position, size, key) in messages {
+        put_fields(&mut out, &[position.0 - last, size.into()], key);
+        last = position.0;
+    }
+    out.into()
+}
+
+pub(crate) fn decode_index(body: &[u8]) -> Option<Vec<IndexedMessage<'_>>> {
+    let mut fields = Reader(body.strip_prefix(&[INDEX_TAG])?);
+    let (mut messages, mut last) = (Vec::new(), 0_u64);
+    while !fields.0.is_empty() {
+        last = last.checked_add(fields.number()?)?;
+        messages.push((Position(last), fields.small_number()?, fields.bytes()?));
+    }
+    Some(messages)
+}
+
+/// Decodes an entry of any side lane and encodes it again, for the fuzzer. Returns `None` if it is malformed.
+#[doc(hidden)]
+#[must_use]
+pub fn reencode_side_entry(body: &[u8]) -> Option<Bytes> {
+    let key = || KeyEntry::decode(body).map(|(message, entry)| entry.encode(message));
+    let index = || decode_index(body).map(|messages| encode_index(messages.into_iter()));
+    StateEntry::decode(body).map(|entry| entry.encode()).or_else(key).or_else(index)
+}
+
+fn encode(tag: u8, numbers: &[u64], bytes: &[u8]) -> Bytes {
+    let mut out = Vec::with_capacity(24 + bytes.len());
+    out.push(tag);
+    put_fields(&mut out, numbers, bytes);
+    out.into()
+}
+
+/// Appends the numbers, and then the bytes with their length.
+fn put_fields(out: &mut Vec<u8>, numbers: &[u64], bytes: &[u8]) {
+    for mut number in numbers.iter().copied().chain([bytes.len() as u64]) {
+        while number >= 0x80 {
+            out.push(number.to_le_bytes()[0] | 0x80);
+            number >>= 7;
+        }
+        out.push(number.to_le_bytes()[0]);
+    }
+    out.extend_from_slice(bytes);
+}
+
+struct Reader<'a>(&'a [u8]);
+
+impl<'a> Reader<'a> {
+    fn number(&mut self) -> Option<u64> {
+        let mut number = 0;
+        for shift in (0..u64::BITS).step_by(7) {
+            let byte = self.0.split_off_first()?;
+            number |= u64::from(byte & 0x7f) << shift;
+            if byte & 0x80 == 0 {
+                return Some(number);
+            }
+        }
+        None
+    }
+
+    fn small_number(&mut self) -> Option<u32> {
+        self.number()?.try_into().ok()
+    }
+
+    fn bytes(&mut self) -> Option<&'a [u8]> {
+        let length = usize::try_from(self.number()?).ok()?;
+        self.0.split_off(..length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn state_entries_have_a_fixed_encoding() {
+        let queue = QueueEntry {
+            is_paused: true,
+            group_by: "routing-key".into(),
+            floor: Position(300),
+            depth: 1,
+            sequence_limit: 5,
+        };
+        let overrides = GroupOverrides { concurrency: Some(0), rate: None, max_length: Some(9) };
+        for (entry, encoded) in [
+            (StateEntry::Queue(queue), &b"q\x01\xac\x02\x01\x05\x0brouting-key"[..]),
+            (
+                StateEntry::Group("a".into(), GroupControl { state: GroupState::Held, overrides }),
+                b"g\x02\x01\x00\x0a\x01a",
+            ),
+            (
+                StateEntry::Retry(Position(7), RetryEntry { until: UnixMillis(8), attempts: 2 }),
+                b"r\x07\x08\x02\x00",
+            ),
+        ] {
+            assert_eq!(entry.encode(), encoded);
+            assert_eq!(StateEntry::decode(encoded), Some(entry));
+        }
+    }
+
+    #[test]
+    fn keys_and_index_blocks_have_a_fixed_encoding() {
+        let key = KeyEntry { hash: *b"0123456789abcdef", size: 3, wake_at: UnixMillis(4) };
+        let encoded = b"k\x02\x03\x04\x100123456789abcdef";
+        assert_eq!(
+            (&key.encode(Position(2))[..], KeyEntry::decode(encoded)),
+            (&encoded[..], Some((Position(2), key)))
+        );
+
+        let messages: Vec<IndexedMessage<'_>> = vec![(Position(5), 1, b"ab"), (Position(7), 128, b"")];
+        let encoded = b"i\x05\x01\x02ab\x02\x80\x01\x00";
+        assert_eq!(encode_index(messages.iter().copied()), encoded[..]);
+        assert_eq!(decode_index(encoded), Some(messages));
+        assert_eq!(decode_index(&encoded[..8]), None);
+    }
+}

@@ -1,0 +1,1 @@
+//! Compares the scheduler with a naive model.
