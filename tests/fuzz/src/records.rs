@@ -196,3 +196,23 @@ pub fn key_record(bytes: &[u8], _: &mut Rng) {
     let is_record = bytes.starts_with(b"q") && bytes.len() >= 17;
     assert_eq!(warren_queue::reencode_key_record(bytes).as_deref(), is_record.then_some(bytes));
 }
+
+/// One entry of each kind in a queue's side lanes.
+#[must_use]
+pub fn side_entry_seeds() -> Vec<Vec<u8>> {
+    let seeds: [&[u8]; 5] = [
+        b"q\x01\xac\x02\x01\x05\x0brouting-key",
+        b"g\x02\x01\x00\x0a\x01a",
+        b"r\x07\x08\x02\x00",
+        b"k\x02\x03\x04\x100123456789abcdef",
+        b"i\x05\x01\x02ab\x02\x80\x01\x00",
+    ];
+    seeds.map(<[u8]>::to_vec).into()
+}
+
+/// Decodes an entry of a side lane. Checks that its encoding decodes to the same entry.
+pub fn side_entry(bytes: &[u8], _: &mut Rng) {
+    if let Some(encoded) = warren_queue::reencode_side_entry(bytes) {
+        assert_eq!(warren_queue::reencode_side_entry(&encoded), Some(encoded));
+    }
+}
