@@ -60,6 +60,22 @@ def test_the_same_definition_again_does_not_restart_the_shovel(here, there, shov
     eventually(lambda: here.state(name, "running")["timestamp"] != before, "the shovel has started anew")
 
 
+@pytest.mark.parametrize("route", ["parameters/shovel", "shovels/vhost", "update"])
+def test_a_deleted_or_changed_shovel_has_stopped_when_the_request_returns(here, there, shovel, name, route):
+    shovel(there, here)
+    here.state(name, "running")
+    client = there.connect()
+    assert client.declare(1, name, passive=True).consumer_count == 1
+    # After a metadata change, the node that runs the shovel briefly defers its reaction to the next one.
+    here.declare(f"{name}-other")
+    if route == "update":
+        assert shovel(there, here, src_queue=f"{name}-other") == 204
+    else:
+        assert here.http("DELETE", f"/{route}/%2F/{name}")[0] == 204
+    assert client.declare(1, name, passive=True).consumer_count == 0
+    client.close()
+
+
 def test_old_spellings_still_work(here, there, shovel, name):
     there.declare(name)
     there.fill(name, *BODIES)

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, Hasher as _};
+use std::time::Duration;
 
 use serde_json::{Map, Value};
 use warren_broker::admin::{Admin, AdminError};
@@ -14,6 +15,11 @@ use crate::uri::{AmqpUri, Endpoint, without_credentials};
 
 /// The components whose parameters define links.
 pub const COMPONENTS: &[&str] = &[shovel::COMPONENT, definition::UPSTREAM, definition::UPSTREAM_SET];
+
+/// How long a request waits for a shovel to stop. A shovel waits up to 3 s for outstanding confirms.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval between two checks of whether a shovel has stopped.
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Whether the component's parameters are internal, and hidden from listings and exports.
 #[must_use]
@@ -151,6 +157,7 @@ pub async fn reports(admin: &dyn Admin) -> Vec<Map<String, Value>> {
     for report in admin.link_reports().await.into_iter().flat_map(|(_, reports)| reports) {
         if let Ok(Value::Object(mut report)) = serde_json::from_str(&report) {
             let link = report.remove("link").and_then(|link| link.as_str().map(str::to_owned));
+            report.remove("revision");
             reports.insert(link.unwrap_or_default(), report);
         }
     }
@@ -170,6 +177,30 @@ pub async fn reports(admin: &dyn Admin) -> Vec<Map<String, Value>> {
         });
     }
     reports.into_values().collect()
+}
+
+/// Waits until no node runs an outdated definition of a shovel that was just changed or deleted. As in RabbitMQ, the
+/// old shovel then takes no message that is published after the response. Does nothing for other components.
+///
+/// The wait is limited, and does not cover nodes that are unreachable or run an older release.
+pub async fn wait_for_old_shovel(admin: &dyn Admin, component: &str, vhost: &str, name: &str) {
+    if component != shovel::COMPONENT {
+        return;
+    }
+    let (id, current) = (parameter_id(component, vhost, name).to_string(), admin.revision());
+    let is_outdated = |report: &String| {
+        let report: Value = serde_json::from_str(report).unwrap_or_default();
+        report.get("link").and_then(Value::as_str) == Some(id.as_str())
+            && report.get("revision").and_then(Value::as_u64).is_some_and(|revision| revision < current)
+    };
+    let waiting = async {
+        while admin.link_reports().await.iter().any(|(_, reports)| reports.iter().any(is_outdated)) {
+            tokio::time::sleep(STOP_POLL_INTERVAL).await;
+        }
+    };
+    if tokio::time::timeout(STOP_TIMEOUT, waiting).await.is_err() {
+        tracing::warn!(vhost, name, "timed out waiting for a changed or deleted shovel to stop");
+    }
 }
 
 /// Restarts a shovel on whichever node runs it. Returns false if it does not exist.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
+use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use warren_broker::admin::{Admin, NodeInfo, ParameterRecord};
@@ -37,7 +37,14 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 const CONCURRENT_WRITES: usize = 32;
 
 /// The statuses of the links that run on this node.
-type Statuses = Arc<Mutex<BTreeMap<Id, Arc<Status>>>>;
+type Statuses = Arc<Mutex<BTreeMap<Id, ReportedLink>>>;
+
+struct ReportedLink {
+    status: Arc<Status>,
+    task: AbortHandle,
+    /// The latest metadata revision at which the running link was known to match its definition.
+    revision: u64,
+}
 
 /// A handle to the task that runs this node's links.
 #[derive(Debug)]
@@ -55,10 +62,13 @@ impl Links {
         admin.report_links(Arc::new(move || {
             let node = weak_admin.upgrade().map(|admin| admin.node_name()).unwrap_or_default();
             let reported = reported.lock();
-            let reports = reported.iter().map(|(id, status)| {
-                let mut report = status.report(&node);
+            let reports = reported.iter().map(|(id, link)| {
+                let mut report = link.status.report(&node);
                 report.insert("id".to_owned(), id.short().into());
                 report.insert("link".to_owned(), id.to_string().into());
+                if !link.task.is_finished() {
+                    report.insert("revision".to_owned(), link.revision.into());
+                }
                 serde_json::Value::Object(report).to_string()
             });
             reports.collect()
@@ -163,6 +173,10 @@ impl Supervisor {
                 && own_assignment(id).is_some_and(|assignment| assignment.token == running.token);
             if !is_same {
                 running.stop.cancel();
+            } else if !running.stop.is_cancelled()
+                && let Some(link) = self.statuses.lock().get_mut(id)
+            {
+                link.revision = metadata.revision;
             }
         }
         let mut first_seen = HashMap::new();
@@ -198,7 +212,6 @@ impl Supervisor {
         let events =
             LinkEvents { broker: Arc::clone(self.cluster.local.broker()), id: id.short().to_owned() };
         let status = Arc::new(link.status().with_events(events));
-        self.statuses.lock().insert(id.clone(), Arc::clone(&status));
         let (stop, deleted) = (CancellationToken::new(), CancellationToken::new());
         let context = LinkContext {
             stop: stop.clone(),
@@ -207,9 +220,11 @@ impl Supervisor {
             deleted: deleted.clone(),
         };
         let fingerprint = link.fingerprint;
-        let future = link.run(self.cluster.clone(), status, context);
+        let future = link.run(self.cluster.clone(), Arc::clone(&status), context);
         let lease = self.lease.token();
         let task = tokio::spawn(lease.clone().run_until_cancelled_owned(future));
+        let reported = ReportedLink { status, task: task.abort_handle(), revision: self.metadata.revision };
+        self.statuses.lock().insert(id.clone(), reported);
         self.running.insert(id, RunningLink { task, stop, deleted, lease, fingerprint, token });
     }
 
@@ -223,8 +238,8 @@ impl Supervisor {
             .collect();
         let mut updates = Vec::new();
         for id in ended {
-            if let Some(status) = self.statuses.lock().remove(&id) {
-                status.set_removed();
+            if let Some(link) = self.statuses.lock().remove(&id) {
+                link.status.set_removed();
             }
             let Some(running) = self.running.remove(&id) else { continue };
             let is_reassigned =

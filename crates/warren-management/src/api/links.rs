@@ -46,6 +46,7 @@ impl ApiRequest<'_> {
         if let Some(definition) = self.shovel_definition(vhost, name) {
             check_deletable(&definition)?;
             self.admin.clear_parameter(Some(vhost), SHOVEL, name).await?;
+            parameters::wait_for_old_shovel(self.admin, SHOVEL, vhost, name).await;
         }
         Ok(Reply::NoContent)
     }

@@ -80,6 +80,9 @@ impl ApiRequest<'_> {
                 let owner = &self.new_link_owner();
                 check_link(links::validate(self.admin, owner, component, name, &value))?;
                 let new = self.set_link(record(Some(vhost), component, name, &value), owner).await;
+                if matches!(new, Ok(false)) {
+                    links::wait_for_old_shovel(self.admin, component, vhost, name).await;
+                }
                 new.map(created).map_err(|error| ApiError::from_put_error(error, "vhost_not_found"))
             }
         }
@@ -100,6 +103,7 @@ impl ApiRequest<'_> {
             Kind::Link => {
                 check_deletable(&parameter.value)?;
                 self.admin.clear_parameter(Some(vhost), component, name).await?;
+                links::wait_for_old_shovel(self.admin, component, vhost, name).await;
             }
         }
         Ok(Reply::NoContent)
