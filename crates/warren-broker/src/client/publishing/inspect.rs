@@ -2,10 +2,13 @@
 //! RabbitMQ's `expiration`, validated user-id and sender-selected distribution. Most messages use none of
 //! these features, and the property flags are enough to detect that.
 
+use warren_catalogue::Catalogue;
+use warren_message::scheduling::{ON_DUPLICATE, check_on_duplicate};
 use warren_message::{Properties, clear_cycle_markers, with_header, with_reply_to};
 use warren_types::request::{Publish, REPLY_QUEUE};
 use warren_types::{AmqpError, Message, ReplyCode, ShortStr};
 
+use super::router::Route;
 use crate::client::caller::Caller;
 
 /// Property flag bits (0-9-1 §4.2.6.1), most significant first.
@@ -13,6 +16,15 @@ const HEADERS: u16 = 1 << 13;
 const REPLY_TO: u16 = 1 << 9;
 const EXPIRATION: u16 = 1 << 8;
 const USER_ID: u16 = 1 << 4;
+
+/// The result of [`inspect`].
+#[derive(Default)]
+pub(crate) struct Inspection {
+    /// The routing keys in `CC` and `BCC`.
+    pub(crate) extra_keys: Vec<String>,
+    /// The error in `x-on-duplicate`, which matters only to queues with message keys. See [`check_keyed_queues`].
+    pub(crate) on_duplicate_error: Option<AmqpError>,
+}
 
 /// Whether the message has no property that needs inspection.
 pub(crate) fn is_plain(message: &Message) -> bool {
@@ -32,7 +44,7 @@ pub(crate) fn is_plain(message: &Message) -> bool {
 pub(crate) fn inspect(
     reply_queue: Option<&ShortStr>,
     publish: &mut Publish,
-) -> Result<Vec<String>, AmqpError> {
+) -> Result<Inspection, AmqpError> {
     if Properties::new(&publish.message.properties).reply_to() == Some(REPLY_QUEUE) {
         let Some(reply_queue) = reply_queue else {
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, "fast reply consumer does not exist"));
@@ -41,8 +53,8 @@ pub(crate) fn inspect(
     }
     let properties = Properties::new(&publish.message.properties);
     properties.expiration_ms()?;
-    if !properties.has_any_header(&["CC", "BCC", "x-death"]) {
-        return Ok(Vec::new());
+    if !properties.has_any_header(&["CC", "BCC", "x-death", ON_DUPLICATE]) {
+        return Ok(Inspection::default());
     }
     let keys = properties.extra_routing_keys()?;
     // Remove the header even if it contains no routing keys.
@@ -54,7 +66,28 @@ pub(crate) fn inspect(
     if let Some(properties) = clear_cycle_markers(&publish.message.properties) {
         publish.message.properties = properties;
     }
-    Ok(keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect())
+    Ok(Inspection {
+        extra_keys: keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect(),
+        on_duplicate_error: check_on_duplicate(&publish.message).err(),
+    })
+}
+
+/// Refuses a message with an unusable `x-on-duplicate` header if any of its queues would act on the header.
+///
+/// # Errors
+/// Returns `error` if the route leads to a queue with message keys.
+pub(crate) fn check_keyed_queues(
+    catalogue: &Catalogue,
+    route: &Route,
+    error: AmqpError,
+) -> Result<(), AmqpError> {
+    let has_message_keys = route
+        .targets
+        .iter()
+        .flat_map(|(_, queues)| queues)
+        .filter_map(|queue| catalogue.queue_by_id(*queue))
+        .any(|spec| catalogue.queue_settings(spec).has_message_keys);
+    if has_message_keys { Err(error) } else { Ok(()) }
 }
 
 /// Validates the message's user-id. As in RabbitMQ, this check comes last, after the topic permissions.

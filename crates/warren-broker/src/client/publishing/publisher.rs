@@ -13,7 +13,7 @@ use warren_types::{
 };
 
 use super::confirms::Confirms;
-use super::inspect::{check_user, inspect, is_plain};
+use super::inspect::{Inspection, check_keyed_queues, check_user, inspect, is_plain};
 use super::router::{Route, Router};
 use crate::access::Gate;
 use crate::audit::Protocol;
@@ -220,12 +220,12 @@ impl Publisher {
             return self.router.resolve_stream(caller.broker.catalogue(), &publish.message.routing_key);
         }
         self.upgrade_check.clone()?;
-        let mut extra = Vec::new();
+        let (mut extra, mut on_duplicate_error) = (Vec::new(), None);
         let plain = is_plain(&publish.message);
         if !plain {
             self.router.allow(&caller.broker.catalogue().read(), &publish.message)?;
             let reply_queue = self.reply_queues.get(&publish.channel).map(|(_, queue)| queue);
-            extra = inspect(reply_queue, publish)?;
+            Inspection { extra_keys: extra, on_duplicate_error } = inspect(reply_queue, publish)?;
         }
         let route = match self.router.cached(&publish.message) {
             // Only MQTT clients have an identifier.
@@ -239,6 +239,9 @@ impl Publisher {
         };
         if !plain {
             check_user(caller, &publish.message)?;
+            if let Some(error) = on_duplicate_error {
+                check_keyed_queues(&caller.broker.catalogue().read(), &route, error)?;
+            }
         }
         Ok(route)
     }
