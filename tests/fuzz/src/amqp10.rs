@@ -6,4 +6,5 @@ pub mod connection;
 pub mod filters;
 pub mod frames;
 pub mod messages;
+pub mod scheduling;
 pub mod values;

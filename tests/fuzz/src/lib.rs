@@ -17,7 +17,7 @@ pub mod records;
 pub mod stomp;
 pub mod stream;
 
-use amqp10::{connection, filters, frames, messages, values};
+use amqp10::{connection, filters, frames, messages, scheduling, values};
 use mutate::Rng;
 
 /// A decoder and its checks.
@@ -40,6 +40,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "amqp10-address", seeds: values::address_seeds, run: values::address },
     Target { name: "amqp10-message", seeds: messages::message_seeds, run: messages::message },
     Target { name: "amqp10-conversion", seeds: messages::conversion_seeds, run: messages::conversion },
+    Target { name: "scheduling-headers", seeds: scheduling::seeds, run: scheduling::run },
     Target { name: "amqp10-sql", seeds: filters::sql_seeds, run: filters::sql },
     Target { name: "amqp10-property-filter", seeds: filters::property_seeds, run: filters::property },
     Target { name: "stomp", seeds: stomp::seeds, run: stomp::run },
@@ -64,6 +65,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "shard-log", seeds: records::log_seeds, run: records::log },
     Target { name: "live-set", seeds: records::live_set_seeds, run: records::live_set },
     Target { name: "key-record", seeds: records::key_record_seeds, run: records::key_record },
+    Target { name: "side-lane-entry", seeds: records::side_entry_seeds, run: records::side_entry },
     Target { name: "home-frame", seeds: records::record_seeds, run: records::home_frame },
     Target { name: "leader-frame", seeds: records::record_seeds, run: records::leader_frame },
 ];
