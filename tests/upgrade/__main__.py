@@ -56,6 +56,9 @@ def keep_stored(binary: Path, name: str) -> None:
         cleanup.enter_context(cluster)
         for part in PARTS:
             part.fill(node)
+        # After the restart, the federation link replaces its exchange, which would queue a second event.
+        for variable in stored_events.FIRST_START:
+            del node.variables[variable]
         # A clean shutdown moves streams to segment files. Only a killed node leaves chunks in its log.
         node.restart(*node.options)
         stored_streams.fill_log(node)
