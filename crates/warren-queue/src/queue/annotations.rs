@@ -1,5 +1,5 @@
 //! The annotations that consumers add to messages with the `modified` outcome. They are applied when a message is
-//! delivered again or dead-lettered. Like retry delays, they are only in this leader's memory.
+//! delivered again or dead-lettered. They are only in this leader's memory.
 
 use std::collections::BTreeMap;
 

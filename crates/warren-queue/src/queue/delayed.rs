@@ -60,6 +60,8 @@ struct Bucket {
     /// The number of accepted messages whose record has not been applied yet.
     admitted: u64,
     loading: bool,
+    /// The value of `next` when the latest read for due times started.
+    scanned_to: Position,
 }
 
 /// A read from a bucket.
@@ -155,6 +157,7 @@ impl Delayed {
                 times,
                 admitted: 0,
                 loading: false,
+                scanned_to: Position(0),
             },
         );
     }
@@ -226,6 +229,7 @@ impl Delayed {
             reading = true;
             if !bucket.loading {
                 (bucket.loading, bucket.times) = (true, DueTimes::Reading(after));
+                bucket.scanned_to = bucket.next;
                 return Some(DelayedRead {
                     after,
                     max_messages: MAX_MESSAGES_PER_SCAN,
@@ -250,7 +254,7 @@ impl Delayed {
         if let DueTimes::Reading(up_to) = bucket.times {
             let seen = messages.last().map_or(up_to, |last| lane.position(last.position));
             // Messages that were applied after the read have higher positions, and are read next.
-            let all = seen.next() >= bucket.next || (end && messages.is_empty());
+            let all = seen.next() >= bucket.next || (end && bucket.scanned_to == bucket.next);
             bucket.times = if all { DueTimes::Known } else { DueTimes::Reading(seen) };
             let times = messages
                 .iter()
@@ -317,6 +321,7 @@ impl Delayed {
             times: DueTimes::Known,
             admitted: 0,
             loading: false,
+            scanned_to: Position(0),
         })
     }
 }

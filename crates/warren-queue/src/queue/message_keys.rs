@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_proto::shard::StoredMessage;
 use warren_types::{Position, PositionRange};
 
-use super::stored::{KeyEntry, SideLane};
+use super::stored::{KeyEntry, SideLane, decode_tombstone, encode_tombstone};
 use crate::PositionSet;
 
 /// The keys of one queue's messages, including messages that are proposed but not applied.
@@ -20,6 +20,8 @@ pub(crate) struct MessageKeys {
     by_key: BTreeSet<([u8; 16], Position)>,
     /// The messages that left the queue while the entries were being read.
     left_while_loading: PositionSet,
+    /// The entries that record such departures for the next leader, in case this one fails before it finds the keys.
+    tombstones: Vec<Position>,
     /// The messages that were replaced or cancelled before their own record was applied.
     pub(crate) superseded: PositionSet,
 }
@@ -29,6 +31,11 @@ impl MessageKeys {
     pub(super) fn load(&mut self, entries: &[StoredMessage], end: bool) {
         self.lane.finish_read(entries, end);
         for stored in entries {
+            if let Some(messages) = decode_tombstone(&stored.message.body) {
+                self.remove_keys(messages, stored.position);
+                self.tombstones.push(stored.position);
+                continue;
+            }
             match KeyEntry::decode(&stored.message.body) {
                 Some((message, key)) if !self.left_while_loading.contains(message) => {
                     self.by_key.insert((key.hash, message));
@@ -39,6 +46,7 @@ impl MessageKeys {
         }
         if !self.lane.is_loading() {
             self.left_while_loading.clear();
+            std::mem::take(&mut self.tombstones).into_iter().for_each(|entry| self.lane.remove(entry));
         }
     }
 
@@ -62,9 +70,15 @@ impl MessageKeys {
         }
         if self.lane.is_loading() {
             self.left_while_loading.insert_range(messages);
+            self.tombstones.push(self.lane.write(encode_tombstone(messages)));
         }
-        for (message, (key, entry)) in self.by_message.extract_if(messages.first..=messages.last, |_, _| true)
-        {
+        self.remove_keys(messages, Position(u64::MAX));
+    }
+
+    /// Removes the keys of these messages whose entries precede `before`.
+    fn remove_keys(&mut self, messages: PositionRange, before: Position) {
+        let range = messages.first..=messages.last;
+        for (message, (key, entry)) in self.by_message.extract_if(range, |_, (_, entry)| *entry < before) {
             self.by_key.remove(&(key.hash, message));
             self.lane.remove(entry);
         }

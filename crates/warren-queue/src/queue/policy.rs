@@ -46,13 +46,17 @@ impl Queue {
             Overflow::RejectPublish | Overflow::RejectPublishDeadLetter => {}
         }
         let kept = if self.settings.keeps_dead_letters { self.dead_letters.len() as u64 } else { 0 };
-        let passing = self.ready().saturating_add(self.admitted);
+        // The new leader of a grouped queue withholds the whole backlog, not just the messages near the head.
+        let withheld = if self.groups.is_some() { self.withheld.count() } else { 0 };
+        let passing = self.ready().saturating_add(self.admitted).saturating_add(withheld);
         let capacity = if self.restricts_deliveries() { 0 } else { self.consumers.capacity(passing) };
         let stays = passing.saturating_sub(capacity);
         let messages = stays.saturating_add(self.retries.len()).saturating_add(kept).saturating_add(1);
         let bytes =
             if stays == 0 { 0 } else { self.estimated_ready_bytes().saturating_add(self.admitted_bytes) };
-        let bytes = bytes.saturating_add(body_size(message));
+        let bytes = bytes
+            .saturating_add(withheld.saturating_mul(self.unknown_size_mean))
+            .saturating_add(body_size(message));
         self.settings.max_length.is_some_and(|max| messages > max)
             || self.settings.max_length_bytes.is_some_and(|max| bytes > max)
             || self.group_refuses(message)

@@ -19,12 +19,13 @@ impl Queue {
     }
 
     /// Applies what the passage of time and completed commits have changed. Call it before the queue is served.
-    pub(crate) fn prepare(&mut self, now: UnixMillis) {
+    /// `may_store` is false while a node could not read the stored state.
+    pub(crate) fn prepare(&mut self, now: UnixMillis, may_store: bool) {
         if self.settings.delivery_rate.is_some() {
             self.rate.clamp(now);
         }
         if self.stored.is_some() {
-            self.prepare_groups(now);
+            self.prepare_groups(now, may_store);
         }
     }
 

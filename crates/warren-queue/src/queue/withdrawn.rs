@@ -57,13 +57,14 @@ impl Withdrawn {
 impl Queue {
     /// Returns the status of a stored message, or `None` if it has left the queue.
     pub(crate) fn status_of(&self, position: Position) -> Option<MessageStatus> {
-        if let Some(stream) = &self.stream {
-            return stream.is_retained(position).then_some(MessageStatus::Ready { redelivered: false });
-        }
         let id = LaneId::at(position);
         if id.is_bucket() || self.retries.contains(position) {
             return Some(MessageStatus::Delayed);
         }
+        if let Some(stream) = &self.stream {
+            return stream.is_retained(position).then_some(MessageStatus::Ready { redelivered: false });
+        }
+
         if let Some(holder) = self.unacked.get(position) {
             return Some(MessageStatus::Unacked { redelivered: holder.redelivered });
         }

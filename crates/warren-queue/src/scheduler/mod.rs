@@ -109,16 +109,29 @@ impl Scheduler {
 
     /// Changes the limits of all groups.
     pub(crate) fn set_limits(&mut self, limits: GroupLimits) {
-        if std::mem::replace(&mut self.limits, limits) != limits {
+        let before = std::mem::replace(&mut self.limits, limits);
+        if before != limits {
             self.refresh_all();
         }
+        if before.concurrency == 0 && limits.concurrency > 0 {
+            self.restore_lines();
+        }
+    }
+
+    /// Lets the groups that are created from now on deliver at once, whatever their rate.
+    pub(crate) fn forget_earlier_deliveries(&mut self) {
+        self.initial_rate = RateLimiter::default();
     }
 
     /// Replaces a group's state and overrides.
     pub(crate) fn set_control(&mut self, key: &[u8], control: GroupControl) {
         let index = self.find_or_create(key);
-        if let Some(group) = self.group_mut(index) {
-            group.control = (control != GroupControl::default()).then(|| Box::new(control));
+        let was_unordered = self.limits_of(index).concurrency == 0;
+        let Some(group) = self.group_mut(index) else { return };
+        group.control = (control != GroupControl::default()).then(|| Box::new(control));
+        let has_blockers = group.total > group.ready + group.in_flight + group.settling;
+        if was_unordered && has_blockers && self.limits_of(index).concurrency > 0 {
+            self.restore_lines();
         }
         self.refresh(index);
     }
@@ -270,6 +283,16 @@ impl Scheduler {
             self.eligible.insert((group.in_flight, group.turn, index));
         } else {
             self.free_group(index);
+        }
+    }
+
+    /// Puts delayed and leaving messages back into their lines, from which a group without order removes them. This
+    /// takes linear time, but is needed only when an operator gives such a group a concurrency limit.
+    fn restore_lines(&mut self) {
+        let slots = self.slots.iter_from(Position(0));
+        let missing = slots.filter(|(_, slot)| slot.status().waits_in_line() && !slot.is_in_line());
+        for (position, slot) in missing.collect::<Vec<_>>() {
+            self.set_status(position, slot.status());
         }
     }
 

@@ -79,7 +79,7 @@ impl HostLeader {
         if !queue.known || queue.stored.as_ref().is_some_and(|stored| stored.lane.is_loading()) {
             return Err(ControlError::Loading);
         }
-        queue.prepare(now);
+        queue.prepare(now, true);
         let mut controlled = Controlled::default();
         let is_done = match control {
             QueueControl::Pause | QueueControl::Resume => {

@@ -190,11 +190,19 @@ impl Queue {
         match on_duplicate(message) {
             Some(OnDuplicate::Cancel) => true,
             Some(OnDuplicate::Drop) => found.any(|(at, _)| self.is_waiting(at)),
-            Some(OnDuplicate::Replace) => {
-                found.any(|(at, _)| !LaneId::at(at).is_bucket() && self.is_waiting(at))
-            }
+            Some(OnDuplicate::Replace) => found.any(|(at, old)| self.makes_room(at, old.size, message)),
             None => false,
         }
+    }
+
+    /// Whether removing the message at `position`, of `size` bytes, makes room for its replacement.
+    fn makes_room(&self, position: Position, size: u32, replacement: &Message) -> bool {
+        let growth = u64::from(stored_size(replacement).saturating_sub(size));
+        let bytes = self.estimated_ready_bytes().saturating_add(self.admitted_bytes).saturating_add(growth);
+        !LaneId::at(position).is_bucket()
+            && self.is_waiting(position)
+            && (growth == 0 || self.settings.max_length_bytes.is_none_or(|max| bytes <= max))
+            && !(self.group_refuses(replacement) && self.is_in_other_group(position, replacement))
     }
 
     /// Whether a message that has a key is scheduled or ready, or will be once its record is applied.

@@ -94,9 +94,10 @@ impl HostLeader {
         match kind {
             SessionRequest::Info { queue, .. }
             | SessionRequest::Purge { queue }
-            | SessionRequest::CheckDelete { queue, .. } => {
-                self.queues.get(queue).is_some_and(|queue| !queue.withheld.is_empty())
-            }
+            | SessionRequest::CheckDelete { queue, .. } => self
+                .queues
+                .get(queue)
+                .is_some_and(|queue| !queue.withheld.is_empty() || queue.is_briefly_loading()),
             SessionRequest::List => {
                 self.recovery.is_some() && self.queues.values().any(|queue| !queue.withheld.is_empty())
             }

@@ -32,7 +32,7 @@ impl HostLeader {
             self.serve_stream(now, id, outputs);
             return;
         }
-        queue.prepare(now);
+        queue.prepare(now, self.supports_groups);
         queue.end_retry_delays(now, self.supports_groups);
         let mut batch =
             DeliveryBatch { consumers: Vec::new(), gets: Vec::new(), wait_times: &mut self.wait_times };
@@ -90,7 +90,7 @@ impl HostLeader {
             self.sessions.send(get.session, request::get_reply(get.request, delivery, remaining), outputs);
         }
         if queue.has_side_lanes() {
-            queue.drive_side_lanes(&mut self.cache, &mut self.batcher.side, outputs);
+            self.drive_side_lanes(id, outputs);
         }
         self.load(now, id, outputs);
         self.load_delayed(now, id, outputs);
@@ -113,6 +113,15 @@ impl HostLeader {
             max_messages: request.max_messages,
             max_bytes: request.max_bytes,
         });
+    }
+
+    fn drive_side_lanes(&mut self, id: QueueId, outputs: &mut Vec<Output>) {
+        if self.queues.get(&id).is_some_and(|queue| queue.needs_cache_space(&self.cache)) {
+            self.unload_idle();
+        }
+        if let Some(queue) = self.queues.get_mut(&id) {
+            queue.drive_side_lanes(&mut self.cache, &mut self.batcher.side, outputs);
+        }
     }
 
     /// Frees cache space for queues that have waiting consumers.

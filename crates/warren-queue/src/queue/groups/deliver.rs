@@ -149,6 +149,12 @@ impl Queue {
         }
     }
 
+    /// Whether the queue is about to read messages for which the cache has little space.
+    pub(crate) fn needs_cache_space(&self, cache: &Cache) -> bool {
+        self.groups.as_ref().is_some_and(|groups| groups.serving.needs_fetch && !groups.serving.is_fetching)
+            && is_crowded(cache)
+    }
+
     /// Starts reading the messages that are next in line, if the very next one is not in memory.
     pub(in crate::queue) fn start_fetch(&mut self, cache: &mut Cache) -> Option<Read> {
         let serving = &mut self.groups.as_deref_mut()?.serving;
@@ -156,7 +162,7 @@ impl Queue {
         if !std::mem::take(&mut serving.needs_fetch) || serving.is_fetching {
             return None;
         }
-        if !cache.has_capacity(cache.limit / 8) {
+        if is_crowded(cache) {
             // The cache may be full of messages whose turn is far away.
             self.unload(cache);
         }
@@ -176,7 +182,8 @@ impl Queue {
         };
         let Some(lane) = self.lane(LaneId::at(first.position)) else { return Vec::new() };
         let round_bytes = (u64::from(first.size) + OVERHEAD_BYTES) * scheduler.group_count().max(1);
-        let per_group = usize::try_from(free_bytes / 2 / round_bytes).unwrap_or(usize::MAX).max(1);
+        let per_group =
+            usize::try_from((free_bytes / 2).max(FETCH_BYTES.0) / round_bytes).unwrap_or(usize::MAX).max(1);
         let (mut wanted, mut budget) = (Vec::new(), free_bytes.clamp(FETCH_BYTES.0, FETCH_BYTES.1));
         for line in scheduler.upcoming().take(FETCH_GROUPS) {
             for (position, size) in line.take(per_group).take_while(|(at, _)| lane.returned.contains(*at)) {
@@ -226,4 +233,8 @@ impl Queue {
         }
         is_due
     }
+}
+
+fn is_crowded(cache: &Cache) -> bool {
+    !cache.has_capacity(cache.limit / 8)
 }

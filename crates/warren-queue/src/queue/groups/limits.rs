@@ -12,13 +12,21 @@ const REMOVALS_MAX: usize = 16_384;
 
 impl Queue {
     /// Whether the message's group is full.
-    pub(in crate::queue) fn group_refuses(&self, message: &Message) -> bool {
+    pub(crate) fn group_refuses(&self, message: &Message) -> bool {
         let Some(groups) = &self.groups else { return false };
         let key = group_key(message, &groups.grouping.by);
         let admitted = groups.admitted.get(&key).copied().unwrap_or_default();
         let is_served = !self.is_paused() && self.settings.delivery_rate.is_none();
         let capacity = if is_served { self.consumers.capacity(admitted + 1) } else { 0 };
         groups.scheduler.room(&key, capacity).is_some_and(|room| room <= admitted)
+    }
+
+    /// Whether the message at `position` is known to be in another group than `message`.
+    pub(crate) fn is_in_other_group(&self, position: Position, message: &Message) -> bool {
+        self.groups.as_ref().is_some_and(|groups| {
+            let entry = groups.scheduler.entry(position);
+            entry.is_some_and(|entry| entry.key != group_key(message, &groups.grouping.by))
+        })
     }
 
     /// Counts an accepted message towards its group's length until it is applied.

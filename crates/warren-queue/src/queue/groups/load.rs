@@ -94,12 +94,13 @@ impl Groups {
 
 impl Queue {
     /// Brings the groups and the stored state up to date. Call it before the queue is served.
-    pub(in crate::queue) fn prepare_groups(&mut self, now: UnixMillis) {
+    pub(in crate::queue) fn prepare_groups(&mut self, now: UnixMillis, may_store: bool) {
         let Some(stored) = self.stored.as_deref_mut().filter(|stored| !stored.lane.is_loading()) else {
             return;
         };
         let Some(groups) = self.groups.as_deref_mut() else {
-            if self.known && !stored.queue().group_by.is_empty() {
+            // The settings have no groups while an older node is a member. The groups' state must outlast that.
+            if self.known && may_store && !stored.queue().group_by.is_empty() {
                 stored.commit_queue(|queue| queue.group_by = Bytes::new());
                 stored.clear_groups();
                 stored.index.clear();
@@ -114,6 +115,12 @@ impl Queue {
         }
     }
 
+    /// Whether a backlog is being grouped that takes only one read. Its length limits apply once that is done.
+    pub(crate) fn is_briefly_loading(&self) -> bool {
+        (1..=u64::from(SCAN_MESSAGES)).contains(&self.live)
+            && self.groups.as_ref().is_some_and(|groups| groups.is_loading())
+    }
+
     fn start_loading(&mut self, now: UnixMillis) {
         let (Some(groups), Some(stored)) = (self.groups.as_deref_mut(), self.stored.as_deref_mut()) else {
             return;
@@ -122,7 +129,8 @@ impl Queue {
         loading.stage = Stage::Committing;
         let (group_by, before) = (Bytes::from(groups.grouping.by.to_string()), stored.queue().clone());
         let is_same = before.group_by == group_by;
-        if is_same && stored.generation == 1 {
+        let is_empty = self.live == 0 && loading.unplaced.is_empty();
+        if is_same && stored.generation == 1 && !is_empty {
             loading.resumed = Some((before.floor, before.depth));
         } else {
             stored.index.clear();
@@ -131,6 +139,9 @@ impl Queue {
             stored.clear_groups();
         }
         stored.groups().for_each(|(key, control)| groups.scheduler.set_control(key, control));
+        if groups.grouping.limits.rate.is_none() {
+            groups.scheduler.forget_earlier_deliveries();
+        }
         let sequence_limit = groups.serving.start_sequence(before.sequence_limit, now);
         let (floor, depth) = (self.default_lane.mark_proposed, groups.initial_depth());
         stored.commit_queue(|queue| {
@@ -139,6 +150,10 @@ impl Queue {
                 (queue.group_by, queue.floor, queue.depth) = (group_by, floor, depth);
             }
         });
+        if is_empty {
+            // There is nothing to read, and the groups' lengths are then known from the first publish on.
+            self.finish_loading();
+        }
     }
 
     fn start_reading(&mut self) {

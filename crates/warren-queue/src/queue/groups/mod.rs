@@ -25,6 +25,7 @@ use self::load::Loading;
 use super::stored::StoredState;
 use super::{MessageStatus, Queue, body_size};
 use crate::DeathReason;
+use crate::rate_limiter::RateLimiter;
 use crate::scheduler::{GroupControl, Scheduler, Status};
 
 /// The number of unloaded messages above which new ones are not cached. They would wait behind the others.
@@ -99,7 +100,12 @@ impl Queue {
     /// Forgets which group each message belongs to, and starts to assign them again.
     pub(super) fn regroup(&mut self) {
         let Some(grouping) = self.settings.grouping.as_deref().cloned() else { return };
-        self.stored.get_or_insert_default().generation += 1;
+        let stored = self.stored.get_or_insert_default();
+        stored.generation += 1;
+        // If an earlier leader had the same groups, it may have served any of them a moment ago.
+        let existed = stored.lane.is_loading()
+            || (stored.generation == 1 && stored.queue().group_by == grouping.by.to_string());
+        let initial_rate = if existed { self.rate } else { RateLimiter::default() };
         let mut loading = Loading::default();
         let held = self.unacked.iter().map(|(position, _)| position);
         let leaving = self.dead_letters.positions().chain(self.withdrawn.positions());
@@ -107,7 +113,7 @@ impl Queue {
             loading.unplaced.insert(position);
         }
         self.groups = Some(Box::new(Groups {
-            scheduler: Scheduler::new(grouping.limits, self.rate, self.last_used),
+            scheduler: Scheduler::new(grouping.limits, initial_rate, self.last_used),
             grouping,
             loading: Some(Box::new(loading)),
             index: IndexWriter::default(),

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 use warren_types::groups::{GroupOverrides, GroupState, Rate};
-use warren_types::{Position, UnixMillis};
+use warren_types::{Position, PositionRange, UnixMillis};
 
 use crate::scheduler::GroupControl;
 
@@ -13,6 +13,7 @@ const QUEUE_TAG: u8 = b'q';
 const GROUP_TAG: u8 = b'g';
 const RETRY_TAG: u8 = b'r';
 const KEY_TAG: u8 = b'k';
+const TOMBSTONE_TAG: u8 = b't';
 const INDEX_TAG: u8 = b'i';
 
 /// The state of the queue as a whole.
@@ -131,6 +132,17 @@ impl KeyEntry {
     }
 }
 
+/// Encodes an entry that cancels the earlier [`KeyEntry`]s of these messages.
+pub(crate) fn encode_tombstone(messages: PositionRange) -> Bytes {
+    encode(TOMBSTONE_TAG, &[messages.first.0, messages.last.0], &[])
+}
+
+pub(crate) fn decode_tombstone(body: &[u8]) -> Option<PositionRange> {
+    let mut fields = Reader(body.strip_prefix(&[TOMBSTONE_TAG])?);
+    let (first, last) = (Position(fields.number()?), Position(fields.number()?));
+    (first <= last).then_some(PositionRange { first, last })
+}
+
 /// A message in the group index: its position, body size and group key.
 pub(crate) type IndexedMessage<'a> = (Position, u32, &'a [u8]);
 
@@ -160,7 +172,8 @@ pub(crate) fn decode_index(body: &[u8]) -> Option<Vec<IndexedMessage<'_>>> {
 pub fn reencode_side_entry(body: &[u8]) -> Option<Bytes> {
     let key = || KeyEntry::decode(body).map(|(message, entry)| entry.encode(message));
     let index = || decode_index(body).map(|messages| encode_index(messages.into_iter()));
-    StateEntry::decode(body).map(|entry| entry.encode()).or_else(key).or_else(index)
+    let tombstone = || decode_tombstone(body).map(encode_tombstone);
+    StateEntry::decode(body).map(|entry| entry.encode()).or_else(key).or_else(tombstone).or_else(index)
 }
 
 fn encode(tag: u8, numbers: &[u64], bytes: &[u8]) -> Bytes {
@@ -245,6 +258,10 @@ mod tests {
             (&key.encode(Position(2))[..], KeyEntry::decode(encoded)),
             (&encoded[..], Some((Position(2), key)))
         );
+
+        let settled = PositionRange { first: Position(2), last: Position(3) };
+        assert_eq!(encode_tombstone(settled), b"t\x02\x03\x00"[..]);
+        assert_eq!(decode_tombstone(b"t\x02\x03\x00"), Some(settled));
 
         let messages: Vec<IndexedMessage<'_>> = vec![(Position(5), 1, b"ab"), (Position(7), 128, b"")];
         let encoded = b"i\x05\x01\x02ab\x02\x80\x01\x00";

@@ -15,7 +15,9 @@ use warren_types::{Position, PositionRange, QueueId};
 
 use self::format::StateEntry;
 pub use self::format::reencode_side_entry;
-pub(crate) use self::format::{KeyEntry, QueueEntry, RetryEntry, decode_index, encode_index};
+pub(crate) use self::format::{
+    KeyEntry, QueueEntry, RetryEntry, decode_index, decode_tombstone, encode_index, encode_tombstone,
+};
 pub(crate) use self::side_lane::{SideChanges, SideLane};
 use crate::lane::LaneId;
 use crate::scheduler::GroupControl;
