@@ -121,13 +121,16 @@ fn delayed_retries_count_for_if_empty_and_are_purged() {
 }
 
 #[test]
-fn a_delayed_retry_is_ready_after_a_failover() {
+fn a_retry_delay_continues_after_a_failover() {
     let mut harness = harness(RetryScope::All);
     harness.subscribe(1, 1, 10);
     harness.publish(1, &["a"]);
     return_deliveries(&mut harness, true);
     harness.fail_over(0, &[1]);
     harness.attach_with(2, 1, 2, vec![consumer(1, 10)], Vec::new());
+    harness.wait(99);
+    assert!(harness.delivered(2, 1).is_empty());
+    harness.wait(1);
     let again = harness.delivered(2, 1);
     assert_eq!(again.len(), 1, "{again:?}");
 }

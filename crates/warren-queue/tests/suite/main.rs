@@ -9,6 +9,7 @@ mod delayed_retry;
 mod deletion;
 mod delivery;
 mod expiring;
+mod groups;
 mod handover;
 mod history;
 mod home;

@@ -125,6 +125,11 @@ pub struct Harness {
     /// All records that were proposed.
     pub records: Vec<Record>,
     pub loads: usize,
+    /// The number of messages that were read from each lane.
+    pub messages_read: BTreeMap<QueueId, usize>,
+    /// Whether the results of `Output::Read` wait in `pending_reads`.
+    pub hold_reads: bool,
+    pub pending_reads: VecDeque<Input>,
     pub deletes: Vec<QueueId>,
     pub paces: Vec<(QueueId, u32)>,
     /// Dead letters that the leader has emitted for publishing.
@@ -161,6 +166,9 @@ impl Harness {
             pending: VecDeque::new(),
             records: Vec::new(),
             loads: 0,
+            messages_read: BTreeMap::new(),
+            hold_reads: false,
+            pending_reads: VecDeque::new(),
             deletes: Vec::new(),
             paces: Vec::new(),
             dead_letters: VecDeque::new(),
@@ -182,6 +190,7 @@ impl Harness {
             }
         }
         self.pending.clear();
+        self.pending_reads.clear();
         let nodes: Vec<NodeId> = nodes.iter().map(|node| NodeId(*node)).collect();
         self.leader = HostLeader::open(self.config.clone(), self.store.opening_state(), &nodes, self.now);
         self.frames.clear();
@@ -256,6 +265,7 @@ impl Harness {
                 Output::Load { queue, after, max_messages, max_bytes } => {
                     self.loads += 1;
                     let (messages, end) = self.store.load(queue, after, max_messages, max_bytes);
+                    *self.messages_read.entry(queue).or_default() += messages.len();
                     let mut outputs = Vec::new();
                     let loaded = Input::Loaded { queue, messages, end };
                     self.leader.step(self.now, &self.directory, loaded, &mut outputs);
@@ -266,13 +276,14 @@ impl Harness {
                         |after, messages, bytes| Ok::<_, ()>(self.store.load(lane, after, messages, bytes));
                     let (messages, end) =
                         warren_queue::read_ranges(&ranges, (max_messages, max_bytes), load).unwrap();
+                    *self.messages_read.entry(lane).or_default() += messages.len();
+                    let read = Input::Read { lane, ticket, messages, end };
+                    if self.hold_reads {
+                        self.pending_reads.push_back(read);
+                        continue;
+                    }
                     let mut outputs = Vec::new();
-                    self.leader.step(
-                        self.now,
-                        &self.directory,
-                        Input::Read { lane, ticket, messages, end },
-                        &mut outputs,
-                    );
+                    self.leader.step(self.now, &self.directory, read, &mut outputs);
                     self.handle_outputs(outputs);
                 }
                 Output::DeadLetter(letter) => self.dead_letters.push_back(*letter),
