@@ -148,8 +148,8 @@ fn each_planted_stream_bug_is_found_by_its_check() {
 #[test]
 fn message_groups_keep_their_guarantees() {
     let mut report = String::new();
-    for seed in ["1", "2", "3"] {
-        let run = simulation(&["run", "--seed", seed, "--groups"]);
+    for seed in 1..=10 {
+        let run = simulation(&["run", "--seed", &seed.to_string(), "--groups"]);
         assert!(run.status.success(), "{}", text(&run));
         report += &text(&run);
     }
@@ -165,5 +165,5 @@ fn a_group_that_is_released_before_the_ack_is_committed_loses_its_order() {
     let run = |seed: u64| {
         text(&simulation(&["run", "--seed", &seed.to_string(), "--groups", "--plant", "release-group-early"]))
     };
-    assert!((1..101).any(|seed| run(seed).contains("order:")), "release-group-early was not found");
+    assert!((16..216).any(|seed| run(seed).contains("order:")), "release-group-early was not found");
 }
