@@ -5,134 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 use warren_message::scheduling::{DELIVERY_TIME, GROUP_SEQUENCE, MESSAGE_KEY, ON_DUPLICATE, group_key};
 use warren_proto::session::{Delivery, HomeFrame, LeaderFrame, SessionRequest, SessionResponse};
 use warren_queue::{ControlError, Input, LeaderConfig};
-use warren_types::groups::{GroupLimits, GroupOverrides, GroupQuery, QueueControl, Rate};
-use warren_types::{
-    AckMode, DelayedRetry, Message, Overflow, Position, PositionRange, QueueSettings, RetryScope, SessionId,
-};
+use warren_types::groups::{GroupLimits, GroupOverrides, GroupQuery, QueueControl};
+use warren_types::{AckMode, Message, Overflow, Position, PositionRange, QueueSettings, SessionId};
 
+use super::steps::{Setup, Step, setup, step};
 use super::{STATE_LANE, grouping, with_headers};
 use crate::kit::*;
-use crate::lifecycle::confirm_dead_letters;
 
-const KEYS: &[&str] = &["", "a", "b", "c"];
 /// The streams of the two sessions, which are also the numbers of their nodes.
 const CONSUMER: u64 = 1;
 const PUBLISHER: u64 = 2;
-
-#[derive(Clone, Debug)]
-enum Step {
-    /// Publishes with values for the headers `x` and `y`, a delay in milliseconds, and an `x-on-duplicate`.
-    Publish(&'static str, &'static str, Option<u64>, Option<&'static str>),
-    Ack(usize),
-    Reject(usize),
-    Requeue(usize),
-    Get,
-    Commit,
-    FinishRead,
-    ConfirmDeadLetters,
-    /// Completes everything that is in flight.
-    Sync,
-    Wait(u64),
-    /// Commits some pending records and replaces the leader. The consumer's node survives or restarts.
-    FailOver {
-        commit: usize,
-        survives: bool,
-    },
-    /// Sets the header to group by, and the concurrency.
-    Regroup(Option<&'static str>, u32),
-    Purge,
-    Control(QueueControl),
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    let key = || select(KEYS).prop_map(bytes::Bytes::from);
-    let limit = |(key, concurrency)| {
-        QueueControl::LimitGroup(key, GroupOverrides { concurrency, ..GroupOverrides::default() })
-    };
-    let control = prop_oneof![
-        select(vec![QueueControl::Pause, QueueControl::Resume, QueueControl::Resume]),
-        key().prop_map(QueueControl::PauseGroup),
-        key().prop_map(QueueControl::ResumeGroup),
-        key().prop_map(QueueControl::PurgeGroup),
-        (key(), prop::option::of(0..3_u32)).prop_map(limit),
-    ];
-    let action = prop::option::weighted(0.3, select(&["drop", "replace", "cancel"][..]));
-    let by = prop::option::weighted(0.85, select(&["x", "y"][..]));
-    prop_oneof![
-        24 => (select(KEYS), select(KEYS), prop::option::weighted(0.15, 1..3000_u64), action)
-            .prop_map(|(x, y, delay, action)| Step::Publish(x, y, delay, action)),
-        10 => (0..4_usize).prop_map(Step::Ack),
-        3 => (0..4_usize).prop_map(Step::Reject),
-        6 => (0..4_usize).prop_map(Step::Requeue),
-        2 => Just(Step::Get),
-        12 => Just(Step::Commit),
-        8 => Just(Step::FinishRead),
-        2 => Just(Step::ConfirmDeadLetters),
-        10 => Just(Step::Sync),
-        6 => select(&[1, 40, 150, 1100, 3500][..]).prop_map(Step::Wait),
-        3 => (0..3_usize, any::<bool>()).prop_map(|(commit, survives)| Step::FailOver { commit, survives }),
-        2 => (by, 0..3_u32).prop_map(|(by, concurrency)| Step::Regroup(by, concurrency)),
-        1 => Just(Step::Purge),
-        4 => control.prop_map(Step::Control),
-    ]
-}
-
-#[derive(Clone, Debug)]
-struct Setup {
-    limits: GroupLimits,
-    holds_on_failure: bool,
-    /// The settings other than the grouping.
-    settings: QueueSettings,
-    prefetch: u32,
-    has_cache: bool,
-}
-
-/// Generates settings. Only if `is_lossy` do they include TTLs and limits that remove messages.
-fn setup(is_lossy: bool, has_message_keys: bool) -> impl Strategy<Value = Setup> {
-    let limit = move |range| {
-        prop::option::weighted(0.4, range).prop_map(move |max: Option<u64>| max.filter(|_| is_lossy))
-    };
-    let rate = prop::option::weighted(0.2, Just(20.0)).prop_map(|rate| rate.and_then(Rate::from_per_second));
-    let limits = (select(&[1, 1, 2, 0][..]), rate, limit(1..4_u64))
-        .prop_map(|(concurrency, rate, max_length)| GroupLimits { concurrency, rate, max_length });
-    let retry = DelayedRetry {
-        scope: RetryScope::All,
-        min_ms: 100,
-        max_ms: 2000,
-        multiplier_permille: Some(2000),
-        jitter_permille: 200,
-    };
-    let overflow = select(&[Overflow::DropHead, Overflow::DropHead, Overflow::RejectPublish][..]);
-    let settings = (limit(1..8), limit(100..5000), limit(0..3), overflow, any::<[bool; 3]>()).prop_map(
-        move |(max_length, message_ttl_ms, delivery_limit, overflow, [retries, dead_letters, is_quorum])| {
-            QueueSettings {
-                max_length,
-                message_ttl_ms,
-                delivery_limit,
-                overflow,
-                delayed_retry: retries.then_some(retry),
-                dead_letter_exchange: dead_letters.then(|| "dlx".into()),
-                is_quorum,
-                has_message_keys,
-                ..QueueSettings::default()
-            }
-        },
-    );
-    (limits, any::<bool>(), settings, 1..8_u32, any::<bool>()).prop_map(
-        |(limits, holds_on_failure, settings, prefetch, has_cache)| Setup {
-            limits,
-            holds_on_failure,
-            settings,
-            prefetch,
-            has_cache,
-        },
-    )
-}
 
 struct World {
     harness: Harness,
@@ -144,7 +30,7 @@ struct World {
     overrides: BTreeMap<bytes::Bytes, Option<u32>>,
     /// The deliveries that the client has not settled, each with its subscription.
     unacked: BTreeMap<Position, (Option<u64>, Message)>,
-    /// The earliest delivery time of each message. A message's body is its index here.
+    /// The earliest delivery time of each message. A message's body starts with its index here.
     due: Vec<u64>,
     /// The messages that were published to the current leader, in order.
     published: Vec<usize>,
@@ -158,7 +44,7 @@ struct World {
 }
 
 fn id_of(message: &Message) -> usize {
-    text(message).parse().unwrap()
+    usize::from_be_bytes(*message.body.first_chunk().unwrap())
 }
 
 fn sequence_of(message: &Message) -> u64 {
@@ -248,8 +134,10 @@ impl World {
                 }
             }
             Step::ConfirmDeadLetters => {
-                self.excuse_dead_letters();
-                confirm_dead_letters(&mut self.harness);
+                while let Some(letter) = self.harness.dead_letters.pop_front() {
+                    self.owed.remove(&id_of(&letter.message));
+                    self.harness.input(Input::DeadLettered { queue: Q, position: letter.position });
+                }
             }
             Step::Sync => self.sync(),
             Step::Wait(ms) => self.harness.wait(ms),
@@ -283,7 +171,10 @@ impl World {
         }
         self.due.push(due);
         self.published.push(id);
-        self.harness.publish_messages(PUBLISHER, vec![with_headers(&id.to_string(), &headers)]);
+        let mut body = id.to_be_bytes().to_vec();
+        body.resize(self.setup.body_bytes, 0);
+        self.harness
+            .publish_messages(PUBLISHER, vec![Message { body: body.into(), ..with_headers("", &headers) }]);
     }
 
     fn fail_over(&mut self, commit: usize, survives: bool) {
@@ -353,13 +244,8 @@ impl World {
         }
     }
 
-    fn excuse_dead_letters(&mut self) {
-        for letter in &self.harness.dead_letters {
-            self.owed.remove(&id_of(&letter.message));
-        }
-    }
-
     fn sync(&mut self) {
+        self.harness.credit(CONSUMER, 1, u32::MAX, u64::MAX);
         self.observe();
         for _ in 0..1000 {
             if self.harness.pending.is_empty() && self.harness.pending_reads.is_empty() {
@@ -469,14 +355,48 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step(), 0..150)
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: 200,
+fn cases(cases: u32) -> ProptestConfig {
+    ProptestConfig {
+        cases,
         rng_seed: RngSeed::Fixed(1),
-        max_shrink_iters: 4000,
         failure_persistence: None,
         ..ProptestConfig::default()
-    })]
+    }
+}
+
+#[test]
+#[should_panic(expected = "message 1 overtook 0")]
+fn a_group_that_is_released_early_is_detected() {
+    let limits = GroupLimits { concurrency: 1, ..GroupLimits::default() };
+    let settings = QueueSettings::default();
+    let mut world = World::new(Setup {
+        limits,
+        holds_on_failure: false,
+        settings,
+        prefetch: 2,
+        has_cache: true,
+        body_bytes: 8,
+    });
+    world.harness.config.release_groups_early = true;
+    world.fail_over(0, true);
+    let publish = Step::Publish("a", "", None, None);
+    for step in [publish.clone(), publish, Step::Sync, Step::Ack(0)] {
+        world.run(step);
+    }
+}
+
+proptest! {
+    #![proptest_config(cases(20))]
+
+    /// A few large messages are enough for the leader to write the group index.
+    #[test]
+    fn indexed_groups_keep_their_order(steps in steps(), setup in prop_oneof![setup(false, false), setup(true, true)]) {
+        run(Setup { body_bytes: 1 << 20, ..setup }, steps);
+    }
+}
+
+proptest! {
+    #![proptest_config(cases(200))]
 
     #[test]
     fn groups_keep_their_order(steps in steps(), setup in setup(false, false)) {

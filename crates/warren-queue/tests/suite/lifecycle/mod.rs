@@ -64,7 +64,7 @@ fn dead_letters_in_flight(harness: &Harness) -> Vec<(String, DeathReason)> {
 }
 
 /// Confirms that the copies of all dead letters are stored.
-pub(crate) fn confirm_dead_letters(harness: &mut Harness) {
+fn confirm_dead_letters(harness: &mut Harness) {
     while let Some(letter) = harness.dead_letters.pop_front() {
         harness.input(Input::DeadLettered { queue: letter.queue, position: letter.position });
     }
