@@ -19,6 +19,7 @@ mod properties;
 mod publish_id;
 mod revival;
 pub mod scheduling;
+mod scheduling_headers;
 mod search;
 mod table_form;
 

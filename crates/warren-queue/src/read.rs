@@ -3,14 +3,17 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use warren_proto::shard::StoredMessage;
-use warren_types::{Position, PositionRange, QueueId};
+use warren_types::{Message, Position, PositionRange, QueueId};
 
 use crate::Output;
 use crate::lane::{LaneId, stored_range};
 
 /// The maximum size of a read. One message is always allowed.
 const READ_BYTES: u64 = 4 << 20;
+/// The size above which a message is a large enough part of its record not to be copied.
+const DETACH_MAX_BYTES: usize = 128 << 10;
 
 /// What a read is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,7 +99,7 @@ pub fn read_ranges<E>(
         for mut stored in loaded.into_iter().take_while(|stored| stored.position <= range.last) {
             bytes += stored.message.size() as u64;
             if ranges.len() > 1 {
-                stored.message = crate::queue::detached(stored.message);
+                stored.message = detached(stored.message);
             }
             messages.push(stored);
         }
@@ -105,4 +108,19 @@ pub fn read_ranges<E>(
         }
     }
     Ok((messages, true))
+}
+
+/// Copies a small message out of the log record that it is a slice of. A message that waits for its group would
+/// otherwise keep the whole record in memory.
+pub(crate) fn detached(message: Message) -> Message {
+    if message.size() > DETACH_MAX_BYTES {
+        return message;
+    }
+    Message {
+        exchange: message.exchange.detached(),
+        routing_key: message.routing_key.detached(),
+        properties: Bytes::copy_from_slice(&message.properties),
+        body: Bytes::copy_from_slice(&message.body),
+        format: message.format,
+    }
 }

@@ -47,7 +47,8 @@ pub(super) fn queue(
             head_timestamp: Some(1_700_000_000),
             active_at: 1_700_000_000_123,
             is_paused: false,
-            oldest_ready_at: 1_700_000_000_000,
+            // A time in the future gives an age that does not change between two requests.
+            oldest_ready_at: 4_000_000_000_000,
             groups: 2,
             ungrouped: 0,
         }),

@@ -15,10 +15,10 @@ async fn browsed_messages_have_a_state_and_truncated_text_stays_text() {
         "messages": [
             { "position": 1, "state": "ready", "exchange": "", "routing_key": "hello", "redelivered": false,
               "properties": { "headers": {} }, "payload": "gr", "payload_encoding": "string",
-              "payload_bytes": 5, "truncated": true },
+              "payload_bytes": 5, "truncated": true, "due_at": null, "message_key": null },
             { "position": 2, "state": "unacked", "exchange": "", "routing_key": "hello", "redelivered": false,
               "properties": { "headers": {} }, "payload": "/wAB", "payload_encoding": "base64",
-              "payload_bytes": 3, "truncated": false },
+              "payload_bytes": 3, "truncated": false, "due_at": null, "message_key": null },
         ],
         "next": 4,
         "searched": 3,

@@ -10,7 +10,7 @@ use super::encode;
 use super::fields::to_field;
 use super::sections::{MessageError, Sections, annotation_name, decode_map};
 use super::value::Value;
-use crate::scheduling::{MESSAGE_KEY, ON_DUPLICATE};
+use crate::scheduling_headers::{MESSAGE_KEY, ON_DUPLICATE};
 use crate::with_header;
 
 /// The limits on the annotations that consumers may add to one message.

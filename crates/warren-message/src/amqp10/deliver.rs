@@ -16,7 +16,7 @@ use super::value::Value;
 use crate::Properties;
 use crate::format::{CORRELATION_ID, MESSAGE_ID};
 use crate::life::X_DEATH;
-use crate::scheduling::GROUP_SEQUENCE;
+use crate::scheduling_headers::GROUP_SEQUENCE;
 
 /// The content type with which MQTT clients mark a payload of AMQP 1.0 sections.
 pub const ENCODED_CONTENT_TYPE: &str = "message/vnd.rabbitmq.amqp";

@@ -12,7 +12,7 @@ use super::sections::{
 };
 use super::uri::unescape;
 use super::value::Value;
-use crate::scheduling::{DELIVERY_TIME, ON_DUPLICATE};
+use crate::scheduling_headers::{DELIVERY_TIME, ON_DUPLICATE};
 use crate::{OrderedHeaders, PropertiesBuilder};
 
 /// The AMQP 0-9-1 `type` of a message whose body consists of AMQP 1.0 sections.

@@ -14,15 +14,7 @@ use warren_types::{AmqpError, Message, ReplyCode, UnixMillis};
 
 use crate::amqp10::{Value, lookup};
 use crate::headers;
-
-/// The header that numbers the deliveries of a group.
-pub const GROUP_SEQUENCE: &str = "x-group-sequence";
-/// The header with the name that a publisher gives a message.
-pub const MESSAGE_KEY: &str = "x-message-key";
-/// The header that selects an [`OnDuplicate`] action.
-pub const ON_DUPLICATE: &str = "x-on-duplicate";
-/// The header with the earliest time at which a message may be delivered.
-pub const DELIVERY_TIME: &str = "x-opt-delivery-time";
+pub use crate::scheduling_headers::{DELIVERY_TIME, GROUP_SEQUENCE, MESSAGE_KEY, ON_DUPLICATE};
 
 /// The space that a shortened group key needs for a separator and 128 bits of hash, in hexadecimal.
 const SUFFIX_MIN_BYTES: usize = 33;

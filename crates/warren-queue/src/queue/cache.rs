@@ -1,9 +1,8 @@
 //! The cache of queued messages in memory. It has one limit for the whole host; messages that do
 //! not fit are read back from the store.
 
-use bytes::Bytes;
 use warren_proto::shard::StoredMessage;
-use warren_types::{Message, Position, UnixMillis};
+use warren_types::{Position, UnixMillis};
 
 use super::{Lane, Queue, Ready, before, body_size, size_of};
 use crate::DeathReason;
@@ -20,8 +19,6 @@ const LOAD_MESSAGES: u32 = 2048;
 const LOAD_MESSAGES_IDLE: u32 = 32;
 const LOAD_BYTES: u64 = 4 << 20;
 const LOAD_BYTES_MIN: u64 = 64 << 10;
-/// The size above which a message is a large enough part of its record not to be copied.
-const DETACH_MAX_BYTES: usize = 128 << 10;
 
 /// The total size of the loaded messages of a host's queues, and its limit.
 #[derive(Debug)]
@@ -274,19 +271,4 @@ impl Lane {
 /// Returns the time at which the message was enqueued, or `now` if no time was stored.
 fn enqueued_at(stored: &StoredMessage, now: UnixMillis) -> UnixMillis {
     if stored.time == UnixMillis(0) { now } else { stored.time }
-}
-
-/// Copies a small message out of the log record that it is a slice of. A message that waits for its group would
-/// otherwise keep the whole record in memory.
-pub(crate) fn detached(message: Message) -> Message {
-    if message.size() > DETACH_MAX_BYTES {
-        return message;
-    }
-    Message {
-        exchange: message.exchange.detached(),
-        routing_key: message.routing_key.detached(),
-        properties: Bytes::copy_from_slice(&message.properties),
-        body: Bytes::copy_from_slice(&message.body),
-        format: message.format,
-    }
 }

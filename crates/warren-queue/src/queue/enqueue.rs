@@ -4,8 +4,9 @@
 use warren_types::{Message, Position, QueueId, UnixMillis};
 
 use super::policy::NO_EXPIRY;
-use super::{Cache, Queue, Ready, before, body_size, detached, size_of, stored_size};
+use super::{Cache, Queue, Ready, before, body_size, size_of, stored_size};
 use crate::lane::{self, LaneId};
+use crate::read::detached;
 
 impl Queue {
     /// Adds a committed message at the position that the log assigned to it. Its TTL starts at `since`. The

@@ -63,7 +63,7 @@ use warren_types::{
 
 pub(crate) use backlog::BacklogHold;
 pub use backlog::BacklogState;
-pub(crate) use cache::{Cache, LoadRequest, detached};
+pub(crate) use cache::{Cache, LoadRequest};
 pub(crate) use consumer::{Consumer, ConsumerKey, Consumers, InFlightLimit, SubscribeContext};
 pub(crate) use deduplication::{DeduplicationWindow, key};
 pub(crate) use delayed::Delayed;
