@@ -30,6 +30,9 @@ use crate::scheduler::{GroupControl, Scheduler, Status};
 
 /// The number of unloaded messages above which new ones are not cached. They would wait behind the others.
 const UNLOADED_MAX_FOR_CACHING: u64 = 1024;
+/// The number of cached messages above which new ones are not cached. The cache counts only their content, and a small
+/// message takes ten times that in memory.
+const CACHED_MAX: usize = 16_384;
 
 /// The groups of one queue.
 #[derive(Debug)]
@@ -184,7 +187,9 @@ impl Queue {
     /// Returns the key of a new message if the queue has groups, and whether to keep it in memory.
     pub(super) fn classify(&self, message: &Message) -> Option<(Bytes, bool)> {
         let groups = self.groups.as_ref()?;
-        let is_cached = self.default_lane.returned.count() <= UNLOADED_MAX_FOR_CACHING && !self.is_paused();
+        let is_cached = self.default_lane.returned.count() <= UNLOADED_MAX_FOR_CACHING
+            && self.default_lane.requeued.len() < CACHED_MAX
+            && !self.is_paused();
         Some((group_key(message, &groups.grouping.by), is_cached))
     }
 
