@@ -216,7 +216,7 @@ impl Scheduler {
         self.throttled.first().map(|(until, _)| *until)
     }
 
-    /// Whether a commit that is under way may make a group eligible.
+    /// Whether a pending commit may make a group eligible.
     pub(crate) fn awaits_commits(&self) -> bool {
         self.uncommitted > 0
     }

@@ -196,7 +196,7 @@ impl HostLeader {
             if queue.holds_back_group(&settled) {
                 self.batcher.urge();
             } else if queue.groups.is_some() {
-                // The group's next message may be on its way.
+                // The group's next message may be in a pending record.
                 self.batcher.expedite();
             }
             if cfg!(debug_assertions) && self.config.release_groups_early && reason == SettleReason::Acked {

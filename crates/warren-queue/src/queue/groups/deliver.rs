@@ -111,7 +111,7 @@ impl Queue {
         }
     }
 
-    /// Returns whether the log allows this delivery. If it does not, the change that will allow it is under way.
+    /// Returns whether the log allows this delivery. If it does not, the required change is being committed.
     fn reserve_delivery(&mut self, next: Next, now: UnixMillis) -> bool {
         let is_marked = next.position <= self.lane_at(next.position).mark;
         let (Some(groups), Some(stored)) = (self.groups.as_deref_mut(), self.stored.as_deref_mut()) else {
@@ -128,7 +128,7 @@ impl Queue {
     }
 
     /// Ends a round in which no group is eligible. A client that acks a message and then polls expects the group's
-    /// next message, so `basic.get` requests and drains wait a little for commits that are under way.
+    /// next message, so `basic.get` requests and drains wait briefly for pending commits.
     fn wait_or_give_up(
         &mut self,
         now: UnixMillis,

@@ -33,7 +33,7 @@ pub(crate) struct StoredState {
     retries: BTreeMap<Position, (RetryEntry, Position)>,
     /// The entry that must be committed before the next delivery.
     barrier: Option<Position>,
-    /// Counts how often the queue has been grouped anew, so that reads for an earlier grouping can be ignored.
+    /// Counts how often the queue has been regrouped, so that reads for an earlier grouping can be ignored.
     pub(crate) generation: u64,
 }
 
