@@ -41,6 +41,11 @@ def locality_moves(node):
     return next(int(line.removeprefix(series)) for line in lines if line.startswith(series))
 
 
+def has_counters(queue, expected):
+    assert queue["name"] == QUEUE
+    return expected.items() <= queue.get("message_stats", {}).items()
+
+
 def connect(node):
     return pika.BlockingConnection(pika.ConnectionParameters(*node.address))
 
@@ -87,5 +92,8 @@ def test_leadership_follows_heavy_traffic_without_redeliveries(cluster):
         assert received == [(number, False) for number in range(published)]
         holder.basic_ack(held.delivery_tag)
         assert holder.basic_get(QUEUE) == (None, None, None)
+        expected = {"publish": published + 1, "deliver": published, "get": 1, "ack": published + 1}
+        eventually(lambda: has_counters(cluster.queue(QUEUE), expected), "the queue's counters continue")
+        eventually(lambda: has_counters(home.http("/api/queues")[0], expected), "the listing has them too")
     flood.close()
     assert [locality_moves(node) for node in (old, home, bystander)] == [1, 0, 0]

@@ -18,6 +18,7 @@ mod expiry;
 mod frames;
 pub(crate) mod handover;
 mod idle;
+mod inherited;
 mod inspect;
 mod lifecycle;
 mod message_keys;
@@ -121,6 +122,7 @@ pub struct HostLeader {
     paces: BTreeMap<QueueId, pace::Pace>,
     /// Counters of deleted and idle queues.
     retained: TotalsByType,
+    inherited: inherited::InheritedCounters,
     /// The id of the latest snapshot of messages that are held back during a migration.
     last_snapshot: u64,
     /// Whether every node can read side lanes, as of the last refresh.
@@ -245,6 +247,7 @@ impl HostLeader {
             last_pressure: transit::DeliveryPressure::default(),
             paces: BTreeMap::new(),
             retained: TotalsByType::default(),
+            inherited: inherited::InheritedCounters::default(),
             last_snapshot: 0,
             handover: None,
             config,
@@ -351,11 +354,13 @@ impl HostLeader {
         let sessions = self.sessions.by_id.values();
         let requests: usize =
             sessions.map(|session| session.requests.len() + session.requests_awaiting_claims.len()).sum();
+        // A frame may be waiting for the claims, which are among the frames that would no longer be read.
+        let has_claims = self.recovery.as_ref().is_none_or(|recovery| recovery.nodes.is_empty());
+        let mut waiting = self.waiting.iter().filter_map(|id| self.sessions.by_id.get(id));
         self.batcher.bytes() >= self.config.max_pending_bytes
             || self.is_flushing()
             || self.batcher.items() + requests >= self.config.max_pending_ops
-            // A frame may be waiting for the claims, which are among the frames that would no longer be read.
-|| (self.recovery.as_ref().is_none_or(|recovery| recovery.nodes.is_empty()) && self.waiting.iter().filter_map(|id| self.sessions.by_id.get(id)).any(Session::has_too_many_waiting))
+            || (has_claims && waiting.any(Session::has_too_many_waiting))
     }
 
     /// Returns the counts of a queue, or `None` if this host has not used it.
@@ -407,6 +412,7 @@ impl HostLeader {
 
     fn on_queue_deleted(&mut self, id: QueueId, outputs: &mut Vec<Output>) {
         self.expiry_checks.cancel(id);
+        self.inherited.remove(id);
         if self.idle.remove(id).is_some() {
             self.tracked.remove(&id);
             self.batcher.drop_queue(id);

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use warren_catalogue::Catalogue;
 use warren_proto::catalogue::Command;
-use warren_proto::session::{HomeFrame, LeaderFrame};
+use warren_proto::session::{Counts, HomeFrame, LeaderFrame};
 use warren_proto::shard::{
     Import, ImportedFrame, ImportedMessage, ImportedPlace, ImportedReference, ImportedStream, Op, Record,
     StreamPoint,
@@ -188,8 +188,11 @@ pub fn home_frame(bytes: &[u8], _: &mut Rng) {
     assert_eq!(again.encode(), written);
 }
 
-/// Decodes a frame from a leader to a home node.
+/// Decodes a frame from a leader to a home node, and the counters that a leader passes to the next one.
 pub fn leader_frame(bytes: &[u8], _: &mut Rng) {
+    if let Ok(list) = Counts::decode_list(Bytes::copy_from_slice(bytes)) {
+        assert_eq!(Counts::decode_list(Counts::encode_list(&list)).ok(), Some(list));
+    }
     let Ok(frame) = LeaderFrame::decode(Bytes::copy_from_slice(bytes)) else { return };
     let written = frame.encode();
     let again = LeaderFrame::decode(written.clone()).expect("an encoded value must decode");

@@ -136,9 +136,13 @@ fn start(
     let (loads, loaded) = mpsc::channel(64);
     let is_first_leader = term <= Term(1) && opening.streams.is_empty();
     let consumer_groups = Arc::new(GroupCoordinator::new(is_first_leader));
+    let mut machine = HostLeader::open(config, opening, nodes, clock::now());
+    if let Some(locality) = &locality {
+        machine.inherit_counters(&locality.take_counters());
+    }
     let task = HostTask {
         host,
-        machine: HostLeader::open(config, opening, nodes, clock::now()),
+        machine,
         catalogue: context.catalogue.clone(),
         node_cache_bytes: context.cache_bytes,
         peers: context.peers.clone(),

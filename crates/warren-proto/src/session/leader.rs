@@ -232,6 +232,26 @@ fn response_from_wire(response: wire::reply::Response) -> Result<SessionResponse
     })
 }
 
+impl Counts {
+    /// Encodes the counts of several queues.
+    #[must_use]
+    pub fn encode_list(list: &[Self]) -> Bytes {
+        wire::ListReply { queues: list.iter().map(counts_to_wire).collect() }.encode_to_vec().into()
+    }
+
+    /// Decodes the result of [`Self::encode_list`]. No bytes give an empty list.
+    ///
+    /// # Errors
+    /// Returns [`DecodeError`] if the list is malformed or exceeds a limit.
+    pub fn decode_list(bytes: Bytes) -> Result<Vec<Self>, DecodeError> {
+        const NAME: &str = "list of queue counts";
+        check_length(NAME, bytes.len())?;
+        let list = wire::ListReply::decode(bytes).map_err(|error| malformed(NAME, &error))?;
+        check_limit(NAME, "queues", list.queues.len(), MAX_ITEMS)?;
+        Ok(list.queues.iter().map(counts_from_wire).collect())
+    }
+}
+
 fn counts_to_wire(counts: &Counts) -> wire::Counts {
     wire::Counts {
         queue: counts.queue.0,

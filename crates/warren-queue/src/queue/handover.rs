@@ -6,6 +6,8 @@ use super::{Lane, Queue};
 
 /// Messages that expire within this time could expire because a handover pauses their consumers.
 const EXPIRY_MARGIN_MS: u64 = 10_000;
+/// How long the response to a `basic.get` may be in flight. Home nodes do not report that they have received it.
+const GET_RESPONSE_MS: u64 = 1_000;
 /// Maximum number of bytes of a queue that are delivered while a handover pauses other queues. It is one delivery window.
 const DRAIN_BYTES: u64 = 4 << 20;
 
@@ -25,6 +27,8 @@ impl Queue {
             Some("a queue has message groups")
         } else if self.is_paused() && self.reserved_undelivered() > 0 {
             Some("a paused queue has messages below its delivered mark")
+        } else if self.may_have_get_in_flight(now) {
+            Some("a queue is being read with basic.get")
         } else if is_consumed {
             self.consumer_obstacle(now)
         } else if self.reserved_undelivered() > 0 {
@@ -53,6 +57,12 @@ impl Queue {
         } else {
             None
         }
+    }
+
+    /// If the response were lost, the home node would repeat the request, and the message would be flagged as redelivered.
+    fn may_have_get_in_flight(&self, now: UnixMillis) -> bool {
+        now.0.saturating_sub(self.last_polled.0) < GET_RESPONSE_MS
+            && self.unacked.values().any(|holder| holder.subscription.is_none())
     }
 
     fn expires_soon(&self, now: UnixMillis) -> bool {

@@ -1,5 +1,5 @@
-//! A queue's total and recent counters. They are only in this leader's memory, so they do not
-//! include the activity under earlier leaders.
+//! A queue's total and recent counters. They cover this leader's term; `shard::inherited` has those of earlier
+//! leaders.
 
 use warren_proto::session::QueueCounters;
 use warren_types::UnixMillis;

@@ -186,11 +186,9 @@ impl HostLeader {
                 Some(SessionResponse::NoQueue)
             }
             SessionRequest::Info { queue, uses, after_deaths: _ } => {
-                Some(match self.counts_for_info(now, *queue, *uses, directory) {
-                    Some(counts) => SessionResponse::Info(Box::new(counts)),
-                    None if self.exists(*queue, directory) => {
-                        SessionResponse::Info(Box::new(empty_counts(*queue)))
-                    }
+                let counts = self.counts_for_info(now, *queue, *uses, directory);
+                Some(match counts.or_else(|| self.exists(*queue, directory).then(|| empty_counts(*queue))) {
+                    Some(counts) => SessionResponse::Info(Box::new(self.inherited.add_to(counts))),
                     None => SessionResponse::NoQueue,
                 })
             }
@@ -200,7 +198,9 @@ impl HostLeader {
             }
             SessionRequest::List => {
                 let in_use = self.queues.values().map(|queue| queue.counts_at(now));
-                Some(SessionResponse::List(in_use.chain(self.idle.list()).collect()))
+                Some(SessionResponse::List(
+                    self.inherited.add_to_list(in_use.chain(self.idle.list()).collect()),
+                ))
             }
             SessionRequest::Browse { queue, after, max_messages } => {
                 let Some(queue) = self.queue(now, *queue, directory) else {

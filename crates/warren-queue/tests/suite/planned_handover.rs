@@ -1,7 +1,7 @@
 //! A planned change of leader, which clients must not notice.
 
 use crate::kit::{Harness, Q, consumer, held, message, range};
-use warren_proto::session::{HomeFrame, Subscribe};
+use warren_proto::session::{Counts, HomeFrame, SessionRequest, SessionResponse, Subscribe};
 use warren_queue::{HandoverStage, Input, SessionKey};
 use warren_types::groups::QueueControl;
 use warren_types::{Message, QueueSettings};
@@ -125,4 +125,56 @@ fn a_handover_does_not_restart_a_running_expiry_timer() {
     assert_eq!(advance(&mut harness), Err("a queue's x-expires timer is running"));
     harness.subscribe(1, 7, 2);
     assert_eq!(harness.leader.handover_obstacle(harness.now), None);
+}
+
+#[test]
+fn a_handover_waits_until_the_response_to_a_get_has_arrived() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 7, 1);
+    harness.publish(1, &["a", "b"]);
+    assert_eq!(harness.get(1), Some((Some("b".to_owned()), 0)));
+    assert_eq!(advance(&mut harness), Err("a queue is being read with basic.get"));
+    harness.wait(1_000);
+    assert_eq!(harness.leader.handover_obstacle(harness.now), None);
+    assert_eq!(harness.get(1), Some((None, 0)));
+    harness.settle(1, &[range(2, 2)]);
+    assert_eq!(harness.leader.handover_obstacle(harness.now), None, "an empty response can be repeated");
+}
+
+/// Replaces the leader, and attaches the session again as stream `key`.
+fn hand_over(harness: &mut Harness, key: u64) {
+    let counters = Counts::encode_list(&harness.leader.counters_to_pass_on());
+    harness.fail_over(0, &[1]);
+    harness.leader.inherit_counters(&Counts::decode_list(counters).unwrap());
+    harness.attach(key, 1, key);
+}
+
+/// Returns the number of publishes to `Q` in its own statistics, and in a listing.
+fn reported_publishes(harness: &mut Harness, key: u64) -> (u64, Vec<u64>) {
+    let info = harness.request(key, SessionRequest::Info { queue: Q, uses: false, after_deaths: false });
+    let Some(SessionResponse::Info(counts)) = info else { panic!("{info:?}") };
+    let list = harness.request(key, SessionRequest::List);
+    let Some(SessionResponse::List(list)) = list else { panic!("{list:?}") };
+    (counts.total.publish, list.iter().map(|counts| counts.total.publish).collect())
+}
+
+#[test]
+fn a_queue_keeps_its_counters_and_the_totals_do_not_repeat_them() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 7, 2);
+    harness.publish(1, &["a", "b"]);
+    harness.settle(1, &[range(1, 2)]);
+    harness.wait(100);
+    for key in [2, 3] {
+        hand_over(&mut harness, key);
+        assert_eq!(harness.leader.stats().queues, 0, "the queue is idle");
+        assert_eq!(reported_publishes(&mut harness, key), (2, vec![2]));
+    }
+    harness.publish_messages_from(3, 3, &["c"]);
+    assert_eq!(reported_publishes(&mut harness, 3), (3, vec![3]));
+    assert_eq!(harness.leader.totals().all().counted.publish, 1);
+    harness.input(Input::QueueDeleted(Q));
+    assert_eq!(harness.leader.counters_to_pass_on(), []);
 }

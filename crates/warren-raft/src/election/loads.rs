@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::Instant;
 use warren_types::{NodeId, ShardId};
 
@@ -23,6 +24,8 @@ pub struct PlacementState {
 pub(crate) struct Loads {
     pub(super) shards: BTreeMap<ShardId, Report>,
     pub(super) peers: BTreeMap<NodeId, (u64, Instant)>,
+    /// The attachments of accepted offers, and when they arrived.
+    attachments: BTreeMap<ShardId, (Bytes, Instant)>,
     pub(super) last_polled: Option<Instant>,
     pub(super) last_balanced: Option<Instant>,
 }
@@ -38,6 +41,17 @@ impl Loads {
     pub(super) fn state(&self, shard: ShardId) -> PlacementState {
         let report = self.shards.get(&shard).filter(|report| report.at.elapsed() < VALID_FOR);
         report.map(|report| report.state).unwrap_or_default()
+    }
+
+    pub(super) fn keep_attachment(&mut self, shard: ShardId, attachment: Bytes) {
+        // A transfer may fail after its offer was accepted.
+        self.attachments.retain(|_, (_, at)| at.elapsed() < VALID_FOR);
+        self.attachments.insert(shard, (attachment, Instant::now()));
+    }
+
+    pub(super) fn take_attachment(&mut self, shard: ShardId) -> Bytes {
+        let valid = self.attachments.remove(&shard).filter(|(_, at)| at.elapsed() < VALID_FOR);
+        valid.map(|(attachment, _)| attachment).unwrap_or_default()
     }
 
     pub(super) fn total(&self) -> u64 {

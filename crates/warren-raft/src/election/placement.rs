@@ -73,6 +73,12 @@ impl ShardPlacement {
         self.loads.lock().state(self.shard)
     }
 
+    /// Returns the attachment that the previous leader sent with its offer. It is empty if there was none.
+    #[must_use]
+    pub fn take_attachment(&self) -> Bytes {
+        self.loads.lock().take_attachment(self.shard)
+    }
+
     /// Reports the shard's load and state. A report expires after a few seconds.
     pub fn report(&self, load: u64, state: PlacementState) {
         self.loads.lock().shards.insert(self.shard, Report { load, state, at: Instant::now() });
@@ -109,11 +115,18 @@ impl ShardPlacement {
     }
 
     /// Transfers leadership once `to` has the whole log and accepts the shard. The caller must not propose records in the
-    /// meantime. Returns whether this node's term has ended.
-    pub async fn transfer(&self, to: NodeId, state: PlacementState, balances_load: bool) -> bool {
+    /// meantime. `attachment` is for the host on `to`. Returns whether this node's term has ended.
+    pub async fn transfer(
+        &self,
+        to: NodeId,
+        state: PlacementState,
+        balances_load: bool,
+        attachment: &[u8],
+    ) -> bool {
         let Some((shared, group, record)) = self.resolve() else { return false };
         group.deferred_followers.disable_temporarily(Instant::now());
-        let offer = Bytes::from(vec![state.recent_moves, u8::from(state.is_held), u8::from(balances_load)]);
+        let header = [state.recent_moves, u8::from(state.is_held), u8::from(balances_load)];
+        let offer = Bytes::from([&header, attachment].concat());
         let agreed = async {
             while !status::of(&group).replicas.iter().any(|replica| replica.node == to && replica.lag == 0) {
                 tokio::time::sleep(CATCH_UP_INTERVAL).await;
@@ -219,7 +232,8 @@ pub(crate) fn handle_load(shared: &Shared) -> Result<Bytes, CallError> {
 /// # Errors
 /// Returns [`CallError`] if the offer is malformed, or this node does not accept the shard now.
 pub(crate) fn handle_offer(shared: &Shared, group: GroupId, offer: &[u8]) -> Result<Bytes, CallError> {
-    let (Some(shard), Some([recent_moves, is_held, balances_load])) = (group.shard(), offer.first_chunk())
+    let (Some(shard), Some(([recent_moves, is_held, balances_load], attachment))) =
+        (group.shard(), offer.split_first_chunk())
     else {
         return Err(CallError::NotUnderstood("malformed leadership offer".to_owned()));
     };
@@ -232,5 +246,6 @@ pub(crate) fn handle_offer(shared: &Shared, group: GroupId, offer: &[u8]) -> Res
     }
     let state = PlacementState { recent_moves: *recent_moves, is_held: *is_held != 0 };
     loads.shards.insert(shard, Report { load: 0, state, at: Instant::now() });
+    loads.keep_attachment(shard, Bytes::copy_from_slice(attachment));
     Ok(Bytes::new())
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{debug, info};
-use warren_proto::session::{HomeFrame, LeaderFrame};
+use warren_proto::session::{Counts, HomeFrame, LeaderFrame};
 use warren_queue::{
     HEAVY_LOAD, HandoverStage, HostLeader, LeaderMove, LocalityPolicy, MoveReason, PlacementHistory,
     SessionKey, TrafficSample, traffic_cost,
@@ -66,6 +66,14 @@ impl Locality {
         let policy = LocalityPolicy::new(placement.node, PlacementHistory { recent_moves, is_held });
         let (traffic, sampled_at) = (BTreeMap::new(), Instant::now());
         Self { shard, placement, policy, hosts, traffic, sampled_at, handover: None }
+    }
+
+    /// Returns the queues' counters, if the previous leader has passed them on.
+    pub(super) fn take_counters(&self) -> Vec<Counts> {
+        Counts::decode_list(self.placement.take_attachment()).unwrap_or_else(|error| {
+            debug!(shard = %self.shard, %error, "ignoring the previous leader's counters");
+            Vec::new()
+        })
     }
 
     pub(super) fn on_received(&mut self, key: SessionKey, frame: &HomeFrame) {
@@ -181,7 +189,8 @@ impl Locality {
         peers: &Peers,
     ) -> bool {
         let LeaderMove { to, reason, history } = planned;
-        if !self.placement.transfer(to, state_of(history), reason == MoveReason::Load).await {
+        let counters = Counts::encode_list(&machine.counters_to_pass_on());
+        if !self.placement.transfer(to, state_of(history), reason == MoveReason::Load, &counters).await {
             self.cancel(machine, "the node did not take over");
             return false;
         }
