@@ -34,11 +34,14 @@ def cluster(binary, tmp_path):
         yield cluster
 
 
-def locality_moves(node):
-    with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics_port}/metrics", timeout=10) as page:
+def metric(node, path, series):
+    with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics_port}{path}", timeout=10) as page:
         lines = page.read().decode().splitlines()
-    series = 'warren_leader_moves_total{reason="locality"} '
     return next(int(line.removeprefix(series)) for line in lines if line.startswith(series))
+
+
+def locality_moves(node):
+    return metric(node, "/metrics", 'warren_leader_moves_total{reason="locality"} ')
 
 
 def has_counters(queue, expected):
@@ -95,5 +98,7 @@ def test_leadership_follows_heavy_traffic_without_redeliveries(cluster):
         expected = {"publish": published + 1, "deliver": published, "get": 1, "ack": published + 1}
         eventually(lambda: has_counters(cluster.queue(QUEUE), expected), "the queue's counters continue")
         eventually(lambda: has_counters(home.http("/api/queues")[0], expected), "the listing has them too")
+        series = f'rabbitmq_queue_get_ack_total{{vhost="/",queue="{QUEUE}"}} '
+        assert metric(home, "/metrics/per-object", series) == 0, "a node exports only what it has counted"
     flood.close()
     assert [locality_moves(node) for node in (old, home, bystander)] == [1, 0, 0]

@@ -432,8 +432,10 @@ pub struct Counts {
     pub delayed: u64,
     /// The session and subscription id of the single active consumer, if there is one.
     pub active: Option<(SessionId, SubscriptionId)>,
-    /// Counters since this leader was elected.
+    /// Counters since this leader was elected, plus `inherited`.
     pub total: QueueCounters,
+    /// The part of `total` that earlier leaders counted before the shard moved towards its traffic.
+    pub inherited: QueueCounters,
     /// The increase in the counters over the last `recent_ms` milliseconds.
     pub recent: QueueCounters,
     /// The period that `recent` covers, in milliseconds.

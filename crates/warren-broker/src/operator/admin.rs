@@ -82,8 +82,10 @@ pub struct QueueInfo {
     pub unacked_bytes: Option<u64>,
     /// The number of delayed messages that are not due yet.
     pub delayed: Option<u64>,
-    /// The counters since the queue's leader was elected, or `None` if the leader did not respond in time.
+    /// The queue's counters, or `None` if the leader did not respond in time.
     pub total: Option<QueueCounters>,
+    /// The part of `total` that earlier leaders counted.
+    pub inherited: QueueCounters,
     /// The recent increase of the counters in `total`, and the period that it covers in milliseconds.
     pub recent: (QueueCounters, u64),
     /// The single active consumer, identified by its home node's session ID and its subscription ID.

@@ -121,6 +121,7 @@ impl CatalogueReader for Reader {
             delayed: counts.map(|counts| counts.delayed),
             detail: counts.map(|counts| counts.detail),
             total: counts.map(|counts| counts.total),
+            inherited: counts.map(|counts| counts.inherited).unwrap_or_default(),
             recent: counts.map(|counts| (counts.recent, counts.recent_ms)).unwrap_or_default(),
             active: counts
                 .and_then(|counts| counts.active)

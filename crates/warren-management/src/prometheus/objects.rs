@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use warren_broker::admin::{
-    Admin, ChannelInfo, ConnectionInfo, ExchangeFlow, NodeMetrics, Pattern, QueueInfo,
+    Admin, ChannelInfo, ConnectionInfo, ExchangeFlow, NodeMetrics, Pattern, QueueCounters, QueueInfo,
 };
 use warren_types::{QueueHost, QueueSpec};
 
@@ -222,7 +222,9 @@ fn write_queue_metrics(page: &mut Page, prefix: &str, selection: &Selection, que
             |queue| Some(queue.ready_bytes? + queue.unacked_bytes?),
         );
         let published = "Messages published to the queue.";
-        write("queue_messages_published_total", published, Kind::Counter, |queue| Some(queue.total?.publish));
+        write("queue_messages_published_total", published, Kind::Counter, |queue| {
+            Some(counted_here(queue)?.publish)
+        });
         let rows = queues.iter().map(|queue| {
             let kind = format!("rabbit_{}_queue", queue_type(&queue.spec));
             (format!("{},queue_type=\"{}\",membership=\"leader\"", label(queue), escape_label(&kind)), 1)
@@ -232,13 +234,13 @@ fn write_queue_metrics(page: &mut Page, prefix: &str, selection: &Selection, que
     }
     if selection.has("queue_delivery_metrics") {
         let totals: [(&str, &str, QueueValue); 7] = [
-            ("get_ack", FETCHED_MANUAL_ACK, |queue| Some(queue.total?.get)),
-            ("get", FETCHED_AUTO_ACK, |queue| Some(queue.total?.get_no_ack)),
-            ("messages_delivered_ack", DELIVERED_MANUAL_ACK, |queue| Some(queue.total?.deliver)),
-            ("messages_delivered", DELIVERED_AUTO_ACK, |queue| Some(queue.total?.deliver_no_ack)),
-            ("messages_redelivered", "Messages redelivered.", |queue| Some(queue.total?.redeliver)),
-            ("messages_acked", "Messages acknowledged by consumers.", |queue| Some(queue.total?.ack)),
-            ("get_empty", GET_EMPTY, |queue| Some(queue.total?.get_empty)),
+            ("get_ack", FETCHED_MANUAL_ACK, |queue| Some(counted_here(queue)?.get)),
+            ("get", FETCHED_AUTO_ACK, |queue| Some(counted_here(queue)?.get_no_ack)),
+            ("messages_delivered_ack", DELIVERED_MANUAL_ACK, |queue| Some(counted_here(queue)?.deliver)),
+            ("messages_delivered", DELIVERED_AUTO_ACK, |queue| Some(counted_here(queue)?.deliver_no_ack)),
+            ("messages_redelivered", "Messages redelivered.", |queue| Some(counted_here(queue)?.redeliver)),
+            ("messages_acked", "Messages acknowledged by consumers.", |queue| Some(counted_here(queue)?.ack)),
+            ("get_empty", GET_EMPTY, |queue| Some(counted_here(queue)?.get_empty)),
         ];
         for (name, help, of) in totals {
             page.rows(
@@ -388,6 +390,12 @@ async fn cluster(page: &mut Page, admin: &dyn Admin, selection: &Selection) {
         });
         page.rows("rabbitmq_cluster_exchange_bindings", "Bindings of the exchange.", Kind::Gauge, rows);
     }
+}
+
+/// Returns the current leader's part of a queue's counters. Series are per node, so a sum of rates would otherwise
+/// count the rest twice when a shard returns to a node.
+fn counted_here(queue: &QueueInfo) -> Option<QueueCounters> {
+    Some(queue.total?.since(queue.inherited))
 }
 
 #[cfg(test)]

@@ -99,6 +99,8 @@ pub(crate) struct Totals {
     /// The change in the number of messages per second, excluding streams.
     pub(crate) growth: f64,
     pub(crate) total: QueueCounters,
+    /// The part of `total` that earlier leaders counted.
+    pub(crate) inherited: QueueCounters,
     pub(crate) recent: QueueCounters,
     pub(crate) recent_ms: u64,
 }
@@ -113,6 +115,7 @@ impl Totals {
         self.ready += counts.ready;
         self.unacked += counts.unacked;
         self.total = self.total.saturating_add(counts.total);
+        self.inherited = self.inherited.saturating_add(counts.inherited);
         self.recent = self.recent.saturating_add(counts.recent);
         self.recent_ms = self.recent_ms.max(counts.recent_ms);
     }
@@ -125,6 +128,7 @@ impl Totals {
         self.in_streams += other.in_streams;
         self.growth += other.growth;
         self.total = self.total.saturating_add(other.total);
+        self.inherited = self.inherited.saturating_add(other.inherited);
         self.recent = self.recent.saturating_add(other.recent);
         self.recent_ms = self.recent_ms.max(other.recent_ms);
         self

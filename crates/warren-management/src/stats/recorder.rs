@@ -91,7 +91,8 @@ impl Recorder {
         let at_ms = now_ms();
         let all = snapshot.totals.values().fold(super::Totals::default(), |sum, one| sum.saturating_add(one));
 
-        let seen = cluster_counters(&all.total, &flow.total);
+        // A shard may miss a sample while it moves. Its inherited counters would then appear as new traffic.
+        let seen = cluster_counters(&all.total.since(all.inherited), &flow.total);
         let recent = cluster_counters(&all.recent, &flow.recent);
         let recent_ms = all.recent_ms.max(flow.recent_ms);
         let monotonic = self.cluster.get_or_insert_with(|| MonotonicCounters::new(seen, at_ms));

@@ -26,6 +26,7 @@ pub(super) fn queues() -> [QueueInfo; 3] {
 fn queue(vhost: &str, name: &str, leader: Option<NodeId>, counts: Option<(u64, u64)>) -> QueueInfo {
     QueueInfo {
         active: None,
+        inherited: QueueCounters::default(),
         spec: Arc::new(QueueSpec {
             id: QueueId((vhost.len() + name.len()) as u64),
             vhost: vhost.into(),
@@ -82,6 +83,7 @@ fn counts_of(queue: &QueueInfo) -> Option<Counts> {
         delayed: queue.delayed?,
         active: None,
         total: queue.total?,
+        inherited: queue.inherited,
         recent: queue.recent.0,
         recent_ms: queue.recent.1,
         detail: queue.detail?,

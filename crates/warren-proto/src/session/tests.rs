@@ -184,6 +184,7 @@ fn every_kind_of_leader_frame_survives_a_round_trip() {
             redeliver: 15,
             ack: 16,
         },
+        inherited: QueueCounters { publish: 4, ..QueueCounters::default() },
         recent: QueueCounters::default(),
         recent_ms: 17,
         detail: Detail {

@@ -132,6 +132,7 @@ impl Queue {
         };
         if let Some(get) = self.gets.pop_front() {
             self.unacked.insert(position, holder(get.session, None, get.auto_ack));
+            self.last_fetched = now;
             let total = &mut self.meter.total;
             *(if get.auto_ack { &mut total.get_no_ack } else { &mut total.get }) += 1;
             let remaining = self.ready();

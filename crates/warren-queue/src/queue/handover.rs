@@ -61,7 +61,7 @@ impl Queue {
 
     /// If the response were lost, the home node would repeat the request, and the message would be flagged as redelivered.
     fn may_have_get_in_flight(&self, now: UnixMillis) -> bool {
-        now.0.saturating_sub(self.last_polled.0) < GET_RESPONSE_MS
+        now.0.saturating_sub(self.last_fetched.0) < GET_RESPONSE_MS
             && self.unacked.values().any(|holder| holder.subscription.is_none())
     }
 

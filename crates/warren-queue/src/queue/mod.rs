@@ -228,6 +228,8 @@ pub(crate) struct Queue {
     pub(crate) last_used: UnixMillis,
     /// When the queue last had a `basic.get`; 0 if never.
     pub(crate) last_polled: UnixMillis,
+    /// When a `basic.get` last received a message.
+    last_fetched: UnixMillis,
     pub(crate) meter: meter::Meter,
     pub(crate) capacity: capacity::Capacity,
     /// Messages that an operator is deleting or moving. They no longer count as live.

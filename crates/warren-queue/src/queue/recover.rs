@@ -69,6 +69,7 @@ impl Queue {
             rate: RateLimiter::default(),
             last_used: now,
             last_polled: UnixMillis(0),
+            last_fetched: UnixMillis(0),
             meter: super::meter::Meter::default(),
             capacity: super::capacity::Capacity::default(),
             withdrawn: super::Withdrawn::default(),

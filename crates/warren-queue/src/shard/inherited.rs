@@ -1,4 +1,4 @@
-//! Carries the queues' counters across a planned change of leader.
+//! Carries the queues' counters to the next leader when a shard moves towards its traffic.
 //!
 //! They are added only to the counts of single queues. The host's totals leave them out, because the previous leader's
 //! node still reports them.
@@ -23,6 +23,7 @@ impl InheritedCounters {
     pub(super) fn add_to(&self, mut counts: Counts) -> Counts {
         if let Some((total, active_at)) = self.0.get(&counts.queue) {
             counts.total = counts.total.saturating_add(*total);
+            counts.inherited = *total;
             counts.detail.active_at = counts.detail.active_at.max(*active_at);
         }
         counts

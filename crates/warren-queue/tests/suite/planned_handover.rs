@@ -138,25 +138,15 @@ fn a_handover_waits_until_the_response_to_a_get_has_arrived() {
     harness.wait(1_000);
     assert_eq!(harness.leader.handover_obstacle(harness.now), None);
     assert_eq!(harness.get(1), Some((None, 0)));
-    harness.settle(1, &[range(2, 2)]);
     assert_eq!(harness.leader.handover_obstacle(harness.now), None, "an empty response can be repeated");
 }
 
-/// Replaces the leader, and attaches the session again as stream `key`.
-fn hand_over(harness: &mut Harness, key: u64) {
-    let counters = Counts::encode_list(&harness.leader.counters_to_pass_on());
-    harness.fail_over(0, &[1]);
-    harness.leader.inherit_counters(&Counts::decode_list(counters).unwrap());
-    harness.attach(key, 1, key);
-}
-
 /// Returns the number of publishes to `Q` in its own statistics, and in a listing.
-fn reported_publishes(harness: &mut Harness, key: u64) -> (u64, Vec<u64>) {
-    let info = harness.request(key, SessionRequest::Info { queue: Q, uses: false, after_deaths: false });
-    let Some(SessionResponse::Info(counts)) = info else { panic!("{info:?}") };
-    let list = harness.request(key, SessionRequest::List);
-    let Some(SessionResponse::List(list)) = list else { panic!("{list:?}") };
-    (counts.total.publish, list.iter().map(|counts| counts.total.publish).collect())
+fn reported_publishes(harness: &mut Harness, key: u64) -> Option<(u64, Vec<u64>)> {
+    let info = harness.request(key, SessionRequest::Info { queue: Q, uses: false, after_deaths: false })?;
+    let list = harness.request(key, SessionRequest::List)?;
+    let (SessionResponse::Info(counts), SessionResponse::List(list)) = (info, list) else { return None };
+    Some((counts.total.publish, list.iter().map(|counts| counts.total.publish).collect()))
 }
 
 #[test]
@@ -168,12 +158,15 @@ fn a_queue_keeps_its_counters_and_the_totals_do_not_repeat_them() {
     harness.settle(1, &[range(1, 2)]);
     harness.wait(100);
     for key in [2, 3] {
-        hand_over(&mut harness, key);
+        let counters = Counts::encode_list(&harness.leader.counters_to_pass_on());
+        harness.fail_over(0, &[1]);
+        harness.leader.inherit_counters(&Counts::decode_list(counters).unwrap());
+        harness.attach(key, 1, key);
         assert_eq!(harness.leader.stats().queues, 0, "the queue is idle");
-        assert_eq!(reported_publishes(&mut harness, key), (2, vec![2]));
+        assert_eq!(reported_publishes(&mut harness, key), Some((2, vec![2])));
     }
     harness.publish_messages_from(3, 3, &["c"]);
-    assert_eq!(reported_publishes(&mut harness, 3), (3, vec![3]));
+    assert_eq!(reported_publishes(&mut harness, 3), Some((3, vec![3])));
     assert_eq!(harness.leader.totals().all().counted.publish, 1);
     harness.input(Input::QueueDeleted(Q));
     assert_eq!(harness.leader.counters_to_pass_on(), []);
