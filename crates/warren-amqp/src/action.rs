@@ -2,6 +2,7 @@
 //! response.
 
 use warren_types::request::{Publish, Request, Settlement};
+use warren_types::sasl::Mechanism;
 use warren_types::{ChannelNumber, DeliveryRef, SubscriptionId};
 
 /// Work for the caller, to be done in the order in which [`crate::Connection::next`] returns it.
@@ -97,38 +98,4 @@ pub enum CloseMode {
         /// The delay in milliseconds.
         delay_ms: u64,
     },
-}
-
-/// A SASL mechanism.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mechanism {
-    /// `PLAIN`.
-    Plain,
-    /// `AMQPLAIN`.
-    AmqPlain,
-    /// `EXTERNAL`: the user is taken from the client's certificate. Available only if enabled.
-    External,
-    /// `ANONYMOUS`: the client logs in as a configured user. Available only if such a user is configured.
-    Anonymous,
-}
-
-impl Mechanism {
-    /// The mechanism's name on the wire.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Plain => "PLAIN",
-            Self::AmqPlain => "AMQPLAIN",
-            Self::External => "EXTERNAL",
-            Self::Anonymous => "ANONYMOUS",
-        }
-    }
-
-    /// Returns the mechanism with the given name, or `None` if the name is unknown.
-    #[must_use]
-    pub fn from_name(name: &str) -> Option<Self> {
-        [Self::Plain, Self::AmqPlain, Self::External, Self::Anonymous]
-            .into_iter()
-            .find(|mechanism| mechanism.name() == name)
-    }
 }

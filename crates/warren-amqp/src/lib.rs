@@ -18,7 +18,7 @@ mod machine;
 /// The methods of AMQP 0-9-1 as values, for [`client::encode_method`] and [`client::ServerFrame::Method`].
 pub use amq_protocol::protocol as methods;
 
-pub use action::{Action, CloseMode, Mechanism};
+pub use action::{Action, CloseMode};
 pub use channel::{CancelledConsumer, Delivered, Reclaimed, SentDelivery};
 pub use connection::{
     ChannelInfo, ChannelQuota, Connection, ConnectionConfig, ConnectionState, External, Heartbeat,
@@ -32,3 +32,4 @@ pub use warren_types::request::{
     QueueDeclare, QueueDelete, QueuePurge, REPLY_QUEUE, Recover, Reply, Request, Settlement, TxCommit,
     TxPublish, UpdateSecret,
 };
+pub use warren_types::sasl::Mechanism;

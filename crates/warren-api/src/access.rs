@@ -5,44 +5,70 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The ways to log in to the management UI.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct LoginMethods {
-    /// Whether the UI offers a login with a user name and a password.
-    pub password: bool,
-    /// The single sign-on options, one for each resource server.
-    pub providers: Vec<LoginProvider>,
-}
+objects! {
+    /// The ways to log in to the management UI.
+    pub struct LoginMethods {
+        /// Whether the UI offers a login with a user name and a password.
+        pub password: bool,
+        /// The single sign-on options, one for each resource server.
+        pub providers: Vec<LoginProvider>,
+    }
 
-/// The settings with which the management UI obtains a token for one resource server.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct LoginProvider {
-    /// The resource server's ID.
-    pub id: String,
-    /// The name on the login button.
-    pub label: String,
-    /// The provider's URL.
-    pub provider_url: String,
-    /// The URL of the provider's discovery document.
-    pub metadata_url: String,
-    /// Whether the login starts at the provider, which then posts a token to `/login`.
-    pub idp_initiated: bool,
-    /// The UI's client ID.
-    pub client_id: String,
-    /// Whether the client has a secret. If so, the UI requests tokens through `/api/session/token`.
-    pub has_client_secret: bool,
-    /// The scopes to request, separated by spaces.
-    pub scopes: String,
-    /// Additional parameters for the authorization endpoint.
-    pub authorization_params: BTreeMap<String, String>,
-    /// Additional parameters for the token endpoint. Empty if the client has a secret.
-    pub token_params: BTreeMap<String, String>,
-    /// The logout URL, if it overrides the one in the discovery document.
-    pub end_session_endpoint: Option<String>,
+    /// The settings with which the management UI obtains a token for one resource server.
+    pub struct LoginProvider {
+        /// The resource server's ID.
+        pub id: String,
+        /// The name on the login button.
+        pub label: String,
+        /// The provider's URL.
+        pub provider_url: String,
+        /// The URL of the provider's discovery document.
+        pub metadata_url: String,
+        /// Whether the login starts at the provider, which then posts a token to `/login`.
+        pub idp_initiated: bool,
+        /// The UI's client ID.
+        pub client_id: String,
+        /// Whether the client has a secret. If so, the UI requests tokens through `/api/session/token`.
+        pub has_client_secret: bool,
+        /// The scopes to request, separated by spaces.
+        pub scopes: String,
+        /// Additional parameters for the authorization endpoint.
+        pub authorization_params: BTreeMap<String, String>,
+        /// Additional parameters for the token endpoint. Empty if the client has a secret.
+        pub token_params: BTreeMap<String, String>,
+        /// The logout URL, if it overrides the one in the discovery document.
+        pub end_session_endpoint: Option<String>,
+    }
+
+    /// The outcome of a login and its permission checks.
+    pub struct AccessExplanation {
+        /// Whether the login and all checks succeeded.
+        pub allowed: bool,
+        /// The name under which the user is logged in, or null if the login failed.
+        pub user: Option<String>,
+        /// The user's tags.
+        pub tags: Vec<String>,
+        /// The decisions, in the order in which they were made.
+        pub steps: Vec<AccessStep>,
+    }
+
+    /// One decision of one backend.
+    pub struct AccessStep {
+        /// What was decided, such as `login` or `read access to queue 'q' in vhost '/'`.
+        pub check: String,
+        /// The backend that decided.
+        pub backend: String,
+        /// `allowed`, `refused`, or `failed` if the backend had an error.
+        pub outcome: String,
+        /// The rule that granted access, or the reason why access was not granted.
+        pub reason: String,
+    }
+
+    /// The result of clearing the authentication cache.
+    pub struct ClearedAuthCache {
+        /// The nodes that did not respond. Their entries expire after `auth_cache.cache_ttl`.
+        pub unreachable_nodes: Vec<String>,
+    }
 }
 
 /// Random values for one authorization request. The node does not store them.
@@ -133,43 +159,4 @@ pub struct ExplainAccessRequest {
     /// `configure`, `write` or `read`. The default is to check each one that applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub permission: Option<String>,
-}
-
-/// The outcome of a login and its permission checks.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct AccessExplanation {
-    /// Whether the login and all checks succeeded.
-    pub allowed: bool,
-    /// The name under which the user is logged in, or null if the login failed.
-    pub user: Option<String>,
-    /// The user's tags.
-    pub tags: Vec<String>,
-    /// The decisions, in the order in which they were made.
-    pub steps: Vec<AccessStep>,
-}
-
-/// One decision of one backend.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct AccessStep {
-    /// What was decided, such as `login` or `read access to queue 'q' in vhost '/'`.
-    pub check: String,
-    /// The backend that decided.
-    pub backend: String,
-    /// `allowed`, `refused`, or `failed` if the backend had an error.
-    pub outcome: String,
-    /// The rule that granted access, or the reason why access was not granted.
-    pub reason: String,
-}
-
-/// The result of clearing the authentication cache.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct ClearedAuthCache {
-    /// The nodes that did not respond. Their entries expire after `auth_cache.cache_ttl`.
-    pub unreachable_nodes: Vec<String>,
 }

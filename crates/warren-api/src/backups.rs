@@ -1,26 +1,19 @@
 //! Online backups.
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+objects! {
+    /// A backup in progress.
+    pub struct Backup {
+        /// The backup's ID.
+        pub id: String,
+        /// The cluster's name.
+        pub cluster_name: String,
+        /// The shards to download.
+        pub shards: Vec<u32>,
+    }
 
-/// A backup in progress.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct Backup {
-    /// The backup's ID.
-    pub id: String,
-    /// The cluster's name.
-    pub cluster_name: String,
-    /// The shards to download.
-    pub shards: Vec<u32>,
-}
-
-/// A piece of a backup: either the cluster's metadata (the catalogue) or one part of a shard.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct BackupPart {
-    /// The data in base64. Empty after a shard's last part.
-    pub octets: String,
+    /// A piece of a backup: either the cluster's metadata (the catalogue) or one part of a shard.
+    pub struct BackupPart {
+        /// The data in base64. Empty after a shard's last part.
+        pub octets: String,
+    }
 }

@@ -1,62 +1,49 @@
 //! Types that many responses share.
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 /// An AMQP field table as a JSON object: arguments, headers, properties or a policy's definition.
 pub type Table = Map<String, Value>;
 
-/// The body of an error response.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct ErrorResponse {
-    /// The kind of error, such as `bad_request`.
-    pub error: String,
-    /// A message, or a list of strings such as `["not_boolean", "maybe"]`.
-    pub reason: Value,
-}
+objects! {
+    /// The body of an error response.
+    pub struct ErrorResponse {
+        /// The kind of error, such as `bad_request`.
+        pub error: String,
+        /// A message, or a list of strings such as `["not_boolean", "maybe"]`.
+        pub reason: Value,
+    }
 
-/// One page of a list.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct Page<T> {
-    /// The items on this page.
-    pub items: Vec<T>,
-    /// Number of items on this page.
-    pub item_count: u64,
-    /// Number of items that match the filters.
-    pub filtered_count: u64,
-    /// Number of items before filtering.
-    pub total_count: u64,
-    /// The page number, starting at 1.
-    pub page: u64,
-    /// Number of pages.
-    pub page_count: u64,
-    /// Maximum number of items per page.
-    pub page_size: u64,
-}
+    /// One page of a list.
+    pub struct Page<T> {
+        /// The items on this page.
+        pub items: Vec<T>,
+        /// Number of items on this page.
+        pub item_count: u64,
+        /// Number of items that match the filters.
+        pub filtered_count: u64,
+        /// Number of items before filtering.
+        pub total_count: u64,
+        /// The page number, starting at 1.
+        pub page: u64,
+        /// Number of pages.
+        pub page_count: u64,
+        /// Maximum number of items per page.
+        pub page_size: u64,
+    }
 
-/// An event in the `/api/warren/events` stream. Exactly one of `value`, `changes` and `error` is present.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct Event {
-    /// The index of the resource in the request.
-    pub n: u64,
-    /// The resource's complete JSON document.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub value: Option<Value>,
-    /// The changes since the previous event, as pairs of a path and its new value. A path without a value
-    /// marks a removed field.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub changes: Option<Vec<Vec<Value>>>,
-    /// The HTTP status code, if reading the resource failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub error: Option<u16>,
-    /// The reason for the error.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<Value>,
+    /// An event in the `/api/warren/events` stream. Exactly one of `value`, `changes` and `error` is present.
+    pub struct Event {
+        /// The index of the resource in the request.
+        pub n: u64,
+        /// The resource's complete JSON document.
+        pub value?: Value,
+        /// The changes since the previous event, as pairs of a path and its new value. A path without a value
+        /// marks a removed field.
+        pub changes?: Vec<Vec<Value>>,
+        /// The HTTP status code, if reading the resource failed.
+        pub error?: u16,
+        /// The reason for the error.
+        pub reason?: Value,
+    }
 }

@@ -1,9 +1,12 @@
 //! Request and response types of the HTTP API, shared by the server and the command-line tools.
 //!
-//! The doc comments on these types are also the descriptions in the OpenAPI document. An optional field with
+//! The doc comments on these types are also the descriptions in the OpenAPI document. A field with `?` or
 //! `skip_serializing_if` is absent when it has no value; any other optional field is null.
 //!
 //! Clients should parse responses with [`from_value`], which also accepts those of older Warren nodes and of RabbitMQ.
+
+#[macro_use]
+mod objects;
 
 mod access;
 mod backups;
@@ -17,13 +20,17 @@ mod health;
 mod lenient;
 mod links;
 mod messages;
+pub mod migrate;
+mod migration;
 mod nodes;
 mod overview;
 mod policies;
 mod queues;
+mod sessions;
 mod standby;
 mod stats;
 mod streams;
+mod upgrade;
 mod users;
 mod vhosts;
 
@@ -39,12 +46,15 @@ pub use self::health::*;
 pub use self::lenient::from_value;
 pub use self::links::*;
 pub use self::messages::*;
+pub use self::migration::*;
 pub use self::nodes::*;
 pub use self::overview::*;
 pub use self::policies::*;
 pub use self::queues::*;
+pub use self::sessions::*;
 pub use self::standby::*;
 pub use self::stats::*;
 pub use self::streams::*;
+pub use self::upgrade::*;
 pub use self::users::*;
 pub use self::vhosts::*;

@@ -9,152 +9,119 @@ pub const NORMAL_STANDBY_LAG_MAX_MS: u64 = 30_000;
 
 use crate::common::Table;
 
-/// A cluster's role and the state of its replication.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct StandbyStatus {
-    /// `primary` or `standby`. A cluster that was never paired is a primary.
-    pub role: String,
-    /// `primary`, `standby`, `yielding` (a primary during a planned promotion) or `fenced` (a former primary that has
-    /// learned of a higher epoch). Only `primary` serves clients.
-    pub state: String,
-    /// `unpaired`, `copying`, `following`, `draining`, `promoting` or `awaiting_rejoin`.
-    pub stage: String,
-    /// The number of promotions so far, plus one. It is 0 if the cluster was never paired.
-    pub epoch: u64,
-    /// The age of `last_cut`, in milliseconds. Null if it is unknown.
-    pub lag_ms: Option<u64>,
-    /// The time of the last complete cut by the primary's clock, in RFC 3339 with milliseconds. The standby has every
-    /// message that was confirmed before it. Null if there is no cut.
-    pub last_cut: Option<String>,
-    /// Whether the two clusters have been in contact during the last few seconds.
-    pub connected: bool,
-    /// The other cluster. Null if there is none.
-    pub peer: Option<StandbyPeer>,
-    /// The lag above which the primary blocks publishers, in milliseconds. Null if there is no limit.
-    pub max_lag_ms: Option<u64>,
-    /// The progress of the copy.
-    pub copy: StandbyCopy,
-    /// Number of shard snapshots that the standby has started in this epoch.
-    pub snapshots: u64,
-    /// Compressed bytes that the standby has received in this epoch.
-    pub received_bytes: u64,
-    /// Why the last attempt to replicate failed. Null after a successful attempt.
-    pub error: Option<String>,
-}
+objects! {
+    /// A cluster's role and the state of its replication.
+    #[derive(PartialEq, Eq)]
+    pub struct StandbyStatus {
+        /// `primary` or `standby`. A cluster that was never paired is a primary.
+        pub role: String,
+        /// `primary`, `standby`, `yielding` (a primary during a planned promotion) or `fenced` (a former primary that has
+        /// learned of a higher epoch). Only `primary` serves clients.
+        pub state: String,
+        /// `unpaired`, `copying`, `following`, `draining`, `promoting` or `awaiting_rejoin`.
+        pub stage: String,
+        /// The number of promotions so far, plus one. It is 0 if the cluster was never paired.
+        pub epoch: u64,
+        /// The age of `last_cut`, in milliseconds. Null if it is unknown.
+        pub lag_ms: Option<u64>,
+        /// The time of the last complete cut by the primary's clock, in RFC 3339 with milliseconds. The standby has every
+        /// message that was confirmed before it. Null if there is no cut.
+        pub last_cut: Option<String>,
+        /// Whether the two clusters have been in contact during the last few seconds.
+        pub connected: bool,
+        /// The other cluster. Null if there is none.
+        pub peer: Option<StandbyPeer>,
+        /// The lag above which the primary blocks publishers, in milliseconds. Null if there is no limit.
+        pub max_lag_ms: Option<u64>,
+        /// The progress of the copy.
+        pub copy: StandbyCopy,
+        /// Number of shard snapshots that the standby has started in this epoch.
+        pub snapshots: u64,
+        /// Compressed bytes that the standby has received in this epoch.
+        pub received_bytes: u64,
+        /// Why the last attempt to replicate failed. Null after a successful attempt.
+        pub error: Option<String>,
+    }
 
-/// The other cluster of a pair.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct StandbyPeer {
-    /// The cluster's name.
-    pub name: String,
-    /// The addresses of its cluster ports.
-    pub addresses: Vec<String>,
-}
+    /// The other cluster of a pair.
+    #[derive(PartialEq, Eq)]
+    pub struct StandbyPeer {
+        /// The cluster's name.
+        pub name: String,
+        /// The addresses of its cluster ports.
+        pub addresses: Vec<String>,
+    }
 
-/// The progress of the copy of the primary's Raft groups.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct StandbyCopy {
-    /// Number of groups that still need a snapshot.
-    pub remaining: u32,
-    /// Number of groups.
-    pub total: u32,
-}
+    /// The progress of the copy of the primary's Raft groups.
+    #[derive(Copy, PartialEq, Eq)]
+    pub struct StandbyCopy {
+        /// Number of groups that still need a snapshot.
+        pub remaining: u32,
+        /// Number of groups.
+        pub total: u32,
+    }
 
-/// A request for the offer with which an empty cluster, or a former primary, becomes a standby.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct StandbyOfferRequest {
-    /// The cluster ports of this cluster, as `HOST:PORT`. Default: the nodes' advertised addresses.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub addresses: Option<Vec<String>>,
-    /// The lag above which the primary blocks publishers, in milliseconds. Default: no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub max_lag_ms: Option<u64>,
-    /// Whether this cluster is a former primary, whose data will be discarded.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rejoin: Option<bool>,
-}
+    /// A request for the offer with which an empty cluster, or a former primary, becomes a standby.
+    pub struct StandbyOfferRequest {
+        /// The cluster ports of this cluster, as `HOST:PORT`. Default: the nodes' advertised addresses.
+        pub addresses?: Vec<String>,
+        /// The lag above which the primary blocks publishers, in milliseconds. Default: no limit.
+        pub max_lag_ms?: u64,
+        /// Whether this cluster is a former primary, whose data will be discarded.
+        pub rejoin?: bool,
+    }
 
-/// A request to pair a primary with the cluster that made an offer.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct StandbyAcceptRequest {
-    /// The offer.
-    pub token: String,
-    /// The cluster ports of the primary, as `HOST:PORT`. Default: the nodes' advertised addresses.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub addresses: Option<Vec<String>>,
-}
+    /// A request to pair a primary with the cluster that made an offer.
+    pub struct StandbyAcceptRequest {
+        /// The offer.
+        pub token: String,
+        /// The cluster ports of the primary, as `HOST:PORT`. Default: the nodes' advertised addresses.
+        pub addresses?: Vec<String>,
+    }
 
-/// An offer or an acceptance. It contains a cluster's certificate and addresses, and no secret.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct StandbyToken {
-    /// The token in base64.
-    pub token: String,
-}
+    /// An offer or an acceptance. It contains a cluster's certificate and addresses, and no secret.
+    pub struct StandbyToken {
+        /// The token in base64.
+        pub token: String,
+    }
 
-/// A request to promote a standby.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct StandbyPromoteRequest {
-    /// Whether to serve from the last complete cut, without the primary.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub force: Option<bool>,
-    /// A unique ID of up to 64 bytes. A retry with the same ID on the same node returns the first request's result, or
-    /// 409 while that request is running.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub request_id: Option<String>,
-}
+    /// A request to promote a standby.
+    pub struct StandbyPromoteRequest {
+        /// Whether to serve from the last complete cut, without the primary.
+        pub force?: bool,
+        /// A unique ID of up to 64 bytes. A retry with the same ID on the same node returns the first request's result, or
+        /// 409 while that request is running.
+        pub request_id?: String,
+    }
 
-/// A request to abort a planned promotion.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct StandbyAbortRequest {
-    /// Required on the primary, which cannot know whether the standby has completed the promotion.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub force: Option<bool>,
-}
+    /// A request to abort a planned promotion.
+    pub struct StandbyAbortRequest {
+        /// Required on the primary, which cannot know whether the standby has completed the promotion.
+        pub force?: bool,
+    }
 
-/// A request to compare a standby with its primary.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct StandbyVerifyRequest {
-    /// A unique ID of up to 64 bytes. A retry with the same ID on the same node returns the first request's result, or
-    /// 409 while that request is running.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub request_id: Option<String>,
-}
+    /// A request to compare a standby with its primary.
+    pub struct StandbyVerifyRequest {
+        /// A unique ID of up to 64 bytes. A retry with the same ID on the same node returns the first request's result, or
+        /// 409 while that request is running.
+        pub request_id?: String,
+    }
 
-/// The result of comparing a standby with its primary at one cut.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct StandbyVerification {
-    /// Whether the definitions and all shards are equal.
-    pub equal: bool,
-    /// The time of the cut, in RFC 3339 with milliseconds.
-    pub cut: String,
-    /// Number of shards that were compared.
-    pub shards: u32,
-    /// Number of stored messages that were compared.
-    pub messages: u64,
-    /// Whether the definitions differ.
-    pub definitions_differ: bool,
-    /// The shards whose contents differ.
-    pub differing_shards: Vec<u32>,
+    /// The result of comparing a standby with its primary at one cut.
+    pub struct StandbyVerification {
+        /// Whether the definitions and all shards are equal.
+        pub equal: bool,
+        /// The time of the cut, in RFC 3339 with milliseconds.
+        pub cut: String,
+        /// Number of shards that were compared.
+        pub shards: u32,
+        /// Number of stored messages that were compared.
+        pub messages: u64,
+        /// Whether the definitions differ.
+        pub definitions_differ: bool,
+        /// The shards whose contents differ.
+        pub differing_shards: Vec<u32>,
+    }
 }
 
 /// One page of the messages that a former primary may not have shipped.

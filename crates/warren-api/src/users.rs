@@ -1,199 +1,151 @@
 //! Users, logins and permissions.
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
 use crate::overview::Listener;
 use crate::vhosts::Limits;
 
-/// A user.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct User {
-    /// The user's name.
-    pub name: String,
-    /// Tags such as `administrator`.
-    pub tags: Vec<String>,
-    /// The salted password hash in base64. Empty if the user has no password.
-    pub password_hash: String,
-    /// The algorithm of `password_hash`, such as `rabbit_password_hashing_sha256`.
-    pub hashing_algorithm: String,
-    /// The user's limits.
-    pub limits: Limits,
-}
+objects! {
+    /// A user.
+    pub struct User {
+        /// The user's name.
+        pub name: String,
+        /// Tags such as `administrator`.
+        pub tags: Vec<String>,
+        /// The salted password hash in base64. Empty if the user has no password.
+        pub password_hash: String,
+        /// The algorithm of `password_hash`, such as `rabbit_password_hashing_sha256`.
+        pub hashing_algorithm: String,
+        /// The user's limits.
+        pub limits: Limits,
+    }
 
-/// A request to create or update a user. If neither `password` nor `password_hash` is set, the user cannot
-/// log in with a password.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct UserRequest {
-    /// The tags. A comma-separated string is also accepted.
-    #[schemars(extend("type" = ["array", "string"]))]
-    pub tags: Vec<String>,
-    /// The password.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub password: Option<String>,
-    /// The salted password hash in base64, instead of `password`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub password_hash: Option<String>,
-    /// The algorithm of `password_hash`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub hashing_algorithm: Option<String>,
-    /// The user's limits.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub limits: Option<Limits>,
-}
+    /// A request to create or update a user. If neither `password` nor `password_hash` is set, the user cannot
+    /// log in with a password.
+    pub struct UserRequest {
+        /// The tags. A comma-separated string is also accepted.
+        #[schemars(extend("type" = ["array", "string"]))]
+        pub tags: Vec<String>,
+        /// The password.
+        pub password?: String,
+        /// The salted password hash in base64, instead of `password`.
+        pub password_hash?: String,
+        /// The algorithm of `password_hash`.
+        pub hashing_algorithm?: String,
+        /// The user's limits.
+        pub limits?: Limits,
+    }
 
-/// A request to delete several users.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct BulkDeleteRequest {
-    /// The names of the users to delete.
-    pub users: Vec<String>,
-}
+    /// A request to delete several users.
+    pub struct BulkDeleteRequest {
+        /// The names of the users to delete.
+        pub users: Vec<String>,
+    }
 
-/// The authenticated user.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct CurrentUser {
-    /// The user's name. Empty for requests over the admin socket.
-    pub name: String,
-    /// The user's tags.
-    pub tags: Vec<String>,
-    /// The number of seconds until the user's token expires. Present only for a token with an expiry.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub expires_in: Option<u64>,
-    /// The responding node. Present only for requests over the admin socket.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub node: Option<String>,
-    /// The responding node's listeners. Present only for requests over the admin socket.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub listeners: Option<Vec<Listener>>,
-}
-
-/// The credentials for a management UI session.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct SessionRequest {
-    /// The user's name.
-    pub name: String,
-    /// The password.
-    pub password: String,
-}
-
-/// The fields of the login form.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct LoginRequest {
-    /// The user's name.
-    pub username: String,
-    /// The password.
-    pub password: String,
-}
-
-/// A successful form login.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct LoginResult {
-    /// The credentials for later requests.
-    pub token: Token,
     /// The authenticated user.
-    pub user: CurrentUser,
-}
+    pub struct CurrentUser {
+        /// The user's name. Empty for requests over the admin socket.
+        pub name: String,
+        /// The user's tags.
+        pub tags: Vec<String>,
+        /// The number of seconds until the user's token expires. Present only for a token with an expiry.
+        pub expires_in?: u64,
+        /// The responding node. Present only for requests over the admin socket.
+        pub node?: String,
+        /// The responding node's listeners. Present only for requests over the admin socket.
+        pub listeners?: Vec<Listener>,
+        /// Whether the user is in the internal user database.
+        pub is_internal_user: bool,
+    }
 
-/// The parts of an `Authorization` header.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct Token {
-    /// The authentication scheme. Always `basic`.
-    #[serde(rename = "type")]
-    pub kind: String,
-    /// The encoded credentials.
-    pub value: String,
-}
+    /// The credentials for a management UI session.
+    pub struct SessionRequest {
+        /// The user's name.
+        pub name: String,
+        /// The password.
+        pub password: String,
+    }
 
-/// The login methods of the management UI.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct AuthSettings {
-    /// Whether OAuth 2.0 login is enabled.
-    pub oauth_enabled: bool,
-}
+    /// The fields of the login form.
+    pub struct LoginRequest {
+        /// The user's name.
+        pub username: String,
+        /// The password.
+        pub password: String,
+    }
 
-/// A hashed password.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct PasswordHash {
-    /// The salted hash in base64.
-    pub ok: String,
-}
+    /// A successful form login.
+    pub struct LoginResult {
+        /// The credentials for later requests.
+        pub token: Token,
+        /// The authenticated user.
+        pub user: CurrentUser,
+    }
 
-/// A user's permissions in a virtual host, as regular expressions that match resource names.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct Permission {
-    /// The user's name.
-    pub user: String,
-    /// The virtual host.
-    pub vhost: String,
-    /// The resources that the user may declare and delete.
-    pub configure: String,
-    /// The resources that the user may write to.
-    pub write: String,
-    /// The resources that the user may read from.
-    pub read: String,
-}
+    /// The parts of an `Authorization` header.
+    pub struct Token {
+        /// The authentication scheme. Always `basic`.
+        #[serde(rename = "type")]
+        pub kind: String,
+        /// The encoded credentials.
+        pub value: String,
+    }
 
-/// A request to set permissions, as regular expressions that match resource names.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct PermissionRequest {
-    /// The resources that the user may declare and delete.
-    pub configure: String,
-    /// The resources that the user may write to.
-    pub write: String,
-    /// The resources that the user may read from.
-    pub read: String,
-}
+    /// The login methods of the management UI.
+    pub struct AuthSettings {
+        /// Whether OAuth 2.0 login is enabled.
+        pub oauth_enabled: bool,
+    }
 
-/// A user's permissions on a topic exchange, as regular expressions that match routing keys.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct TopicPermission {
-    /// The user's name.
-    pub user: String,
-    /// The virtual host.
-    pub vhost: String,
-    /// The topic exchange.
-    pub exchange: String,
-    /// The routing keys that the user may publish with.
-    pub write: String,
-    /// The routing keys that the user may bind with.
-    pub read: String,
-}
+    /// A hashed password.
+    pub struct PasswordHash {
+        /// The salted hash in base64.
+        pub ok: String,
+    }
 
-/// A request to set topic permissions, as regular expressions that match routing keys.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-#[schemars(!default)]
-pub struct TopicPermissionRequest {
-    /// The topic exchange.
-    pub exchange: String,
-    /// The routing keys that the user may publish with.
-    pub write: String,
-    /// The routing keys that the user may bind with.
-    pub read: String,
+    /// A user's permissions in a virtual host, as regular expressions that match resource names.
+    pub struct Permission {
+        /// The user's name.
+        pub user: String,
+        /// The virtual host.
+        pub vhost: String,
+        /// The resources that the user may declare and delete.
+        pub configure: String,
+        /// The resources that the user may write to.
+        pub write: String,
+        /// The resources that the user may read from.
+        pub read: String,
+    }
+
+    /// A request to set permissions, as regular expressions that match resource names.
+    pub struct PermissionRequest {
+        /// The resources that the user may declare and delete.
+        pub configure: String,
+        /// The resources that the user may write to.
+        pub write: String,
+        /// The resources that the user may read from.
+        pub read: String,
+    }
+
+    /// A user's permissions on a topic exchange, as regular expressions that match routing keys.
+    pub struct TopicPermission {
+        /// The user's name.
+        pub user: String,
+        /// The virtual host.
+        pub vhost: String,
+        /// The topic exchange.
+        pub exchange: String,
+        /// The routing keys that the user may publish with.
+        pub write: String,
+        /// The routing keys that the user may bind with.
+        pub read: String,
+    }
+
+    /// A request to set topic permissions, as regular expressions that match routing keys.
+    pub struct TopicPermissionRequest {
+        /// The topic exchange.
+        pub exchange: String,
+        /// The routing keys that the user may publish with.
+        pub write: String,
+        /// The routing keys that the user may bind with.
+        pub read: String,
+    }
 }

@@ -22,7 +22,7 @@ pub use self::chain::{Identity, InternalUsers, LoginStep, Member};
 pub use self::check::{Check, Decision, Permission, Refusal, ResourceKind, Target};
 pub use self::keys::{KeyError, Keys};
 #[doc(hidden)]
-pub use self::ldap::{response as ldap_response, term as ldap_term};
+pub use self::ldap::response as ldap_response;
 #[doc(hidden)]
 pub use self::oauth2::fuzz as oauth2_fuzz;
 pub use self::sso::{SignOnProvider, SingleSignOn};

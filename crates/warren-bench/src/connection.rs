@@ -6,16 +6,14 @@ use std::net::TcpStream;
 use crate::error::BenchError;
 use crate::measurements::Measurements;
 use crate::producer::FillOutcome;
-use crate::protocol::{Parts, Protocol, Role};
+use crate::protocol::{Protocol, Role};
+use crate::socket::Socket;
 
 /// A non-blocking connection of a producer or consumer.
 #[derive(Debug)]
 pub(crate) struct Connection<R> {
-    stream: TcpStream,
-    address: String,
+    socket: Socket,
     pub(crate) role: R,
-    /// The beginning of an incomplete frame.
-    input: Vec<u8>,
     output: Vec<u8>,
     /// Number of bytes of `output` that have been written.
     written: usize,
@@ -36,24 +34,22 @@ pub(crate) enum Readiness {
 
 impl<R: Role> Connection<R> {
     /// Takes over an established connection.
-    pub(crate) fn new(parts: Parts, role: R) -> Result<Self, BenchError> {
-        let Parts { stream, address, input } = parts;
-        match stream.set_nonblocking(true) {
-            Ok(()) => {
-                Ok(Self { stream, address, role, input, output: Vec::new(), written: 0, is_blocked: false })
-            }
-            Err(source) => Err(BenchError::Io { address, operation: "setting non-blocking mode", source }),
-        }
+    pub(crate) fn new(socket: Socket, role: R) -> Result<Self, BenchError> {
+        socket
+            .stream
+            .set_nonblocking(true)
+            .map_err(|source| socket.io_error("setting non-blocking mode", source))?;
+        Ok(Self { socket, role, output: Vec::new(), written: 0, is_blocked: false })
     }
 
     /// Returns the socket, for registration with epoll.
     pub(crate) fn stream(&self) -> &TcpStream {
-        &self.stream
+        &self.socket.stream
     }
 
     /// Processes the input that arrived during setup.
     pub(crate) fn start(&mut self, now_ns: u64, measurements: &mut Measurements) -> Result<(), BenchError> {
-        let input = std::mem::take(&mut self.input);
+        let input = std::mem::take(&mut self.socket.input);
         self.process_input(&input, now_ns, measurements)
     }
 
@@ -65,21 +61,21 @@ impl<R: Role> Connection<R> {
         clock: impl FnOnce() -> u64,
         measurements: &mut Measurements,
     ) -> Result<(), BenchError> {
-        let held = self.input.len();
+        let held = self.socket.input.len();
         let Some((start, rest)) = scratch.split_at_mut_checked(held).filter(|(_, rest)| !rest.is_empty())
         else {
-            return Err(BenchError::protocol(&self.address, "a frame exceeds the negotiated size"));
+            return Err(BenchError::protocol(&self.socket.address, "a frame exceeds the negotiated size"));
         };
-        start.copy_from_slice(&self.input);
-        let count = match self.stream.read(rest) {
-            Ok(0) => return Err(self.io_error("reading", ErrorKind::UnexpectedEof.into())),
+        start.copy_from_slice(&self.socket.input);
+        let count = match self.socket.stream.read(rest) {
+            Ok(0) => return Err(self.socket.io_error("reading", ErrorKind::UnexpectedEof.into())),
             Ok(count) => count,
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
                 return Ok(());
             }
-            Err(error) => return Err(self.io_error("reading", error)),
+            Err(error) => return Err(self.socket.io_error("reading", error)),
         };
-        self.input.clear();
+        self.socket.input.clear();
         let bytes = scratch.get(..held + count).unwrap_or_default();
         self.process_input(bytes, clock(), measurements)
     }
@@ -90,8 +86,9 @@ impl<R: Role> Connection<R> {
         now_ns: u64,
         measurements: &mut Measurements,
     ) -> Result<(), BenchError> {
-        let used = self.role.process_input(bytes, &self.address, now_ns, &mut self.output, measurements)?;
-        self.input.extend_from_slice(bytes.get(used..).unwrap_or_default());
+        let used =
+            self.role.process_input(bytes, &self.socket.address, now_ns, &mut self.output, measurements)?;
+        self.socket.input.extend_from_slice(bytes.get(used..).unwrap_or_default());
         Ok(())
     }
 
@@ -119,14 +116,14 @@ impl<R: Role> Connection<R> {
 
     fn flush(&mut self) -> Result<(), BenchError> {
         while let Some(rest) = self.output.get(self.written..).filter(|rest| !rest.is_empty()) {
-            match self.stream.write(rest) {
+            match self.socket.stream.write(rest) {
                 Ok(count) => self.written += count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     self.is_blocked = true;
                     return Ok(());
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(self.io_error("writing", error)),
+                Err(error) => return Err(self.socket.io_error("writing", error)),
             }
         }
         self.output.clear();
@@ -154,10 +151,11 @@ impl<R: Role> Connection<R> {
     pub(crate) fn end<D: Protocol<Role = R>>(mut self) -> Result<(), BenchError> {
         self.flush_acks();
         let rest = self.output.split_off(self.written);
-        D::end(Parts { stream: self.stream, address: self.address, input: self.input }, &rest)
-    }
-
-    fn io_error(&self, operation: &'static str, source: std::io::Error) -> BenchError {
-        BenchError::Io { address: self.address.clone(), operation, source }
+        self.socket
+            .stream
+            .set_nonblocking(false)
+            .map_err(|source| self.socket.io_error("closing", source))?;
+        self.socket.send(&rest)?;
+        D::end(self.socket)
     }
 }

@@ -18,8 +18,9 @@ use crate::ledger::{Ledger, Selection};
 use crate::measurements::{Measurements, Window};
 use crate::pacing::Pacing;
 use crate::producer::Producer;
-use crate::protocol::{Parts, Protocol, Role};
+use crate::protocol::{Protocol, Role};
 use crate::report::progress::Progress;
+use crate::socket::Socket;
 
 /// How a run ended.
 #[derive(Debug)]
@@ -157,7 +158,7 @@ impl<'a, D: Protocol> Engine<'a, D> {
         Ok(engine)
     }
 
-    fn add(&mut self, parts: Parts, role: D::Role) -> Result<(), BenchError> {
+    fn add(&mut self, parts: Socket, role: D::Role) -> Result<(), BenchError> {
         let connection = Connection::new(parts, role)?;
         let index = self.slots.len();
         epoll::add(&self.epoll, connection.stream(), EventData::new_u64(index as u64), EventFlags::IN)

@@ -1,7 +1,6 @@
 //! The protocol-specific part of a benchmark. The engine, the ledger and the clocks are shared by all protocols.
 
 use std::fmt::Debug;
-use std::net::TcpStream;
 
 use crate::arguments::Plan;
 use crate::error::BenchError;
@@ -9,6 +8,7 @@ use crate::measurements::Measurements;
 use crate::message::Message;
 use crate::pacing::Pacing;
 use crate::producer::Producer;
+use crate::socket::Socket;
 use crate::uri::{BrokerUri, Scheme};
 
 /// Manages queues and idle connections over one protocol. All methods block until the broker responds.
@@ -51,7 +51,7 @@ pub(crate) trait Protocol {
     fn subscribe(plan: &Plan, index: usize, client: &mut Self::Client) -> Result<(), BenchError>;
 
     /// Converts a subscribed consumer's client into the connection and state that the engine runs.
-    fn consumer(plan: &Plan, index: usize, client: Self::Client) -> (Parts, Self::Role);
+    fn consumer(plan: &Plan, index: usize, client: Self::Client) -> (Socket, Self::Role);
 
     /// Opens the connection of producer number `index`, ready to publish.
     fn open_producer(plan: &Plan, uri: &BrokerUri, index: usize) -> Result<Self::Client, BenchError>;
@@ -64,10 +64,10 @@ pub(crate) trait Protocol {
         run: u8,
         client: Self::Client,
         pacing: Pacing,
-    ) -> (Parts, Self::Role);
+    ) -> (Socket, Self::Role);
 
-    /// Takes a connection back from the engine, sends `output`, and closes it gracefully.
-    fn end(parts: Parts, output: &[u8]) -> Result<(), BenchError>;
+    /// Takes a connection back from the engine, and closes it gracefully.
+    fn end(socket: Socket) -> Result<(), BenchError>;
 }
 
 /// The state machine of a publishing or consuming connection. It does no I/O.
@@ -100,15 +100,4 @@ pub(crate) trait Role: Debug {
 
     /// Returns a mutable reference to the connection's producer, if it publishes.
     fn producer_mut(&mut self) -> Option<&mut Producer<Self::Message>>;
-}
-
-/// A connection that is passed between its blocking client and the engine.
-#[derive(Debug)]
-pub(crate) struct Parts {
-    /// The socket, still blocking.
-    pub(crate) stream: TcpStream,
-    /// The broker's address as `host:port`, for error messages.
-    pub(crate) address: String,
-    /// Bytes that have been read but not yet parsed.
-    pub(crate) input: Vec<u8>,
 }

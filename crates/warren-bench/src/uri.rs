@@ -1,6 +1,8 @@
 //! Parses broker URIs: `amqp://user:password@host:port/vhost` for AMQP, the same with `rabbitmq-stream://` for the
 //! stream protocol, and `nats://host:port` for NATS.
 
+use warren_types::uri::{Components, unescape};
+
 use crate::error::BenchError;
 
 /// The scheme of a broker URI, which selects the protocol.
@@ -70,27 +72,18 @@ impl BrokerUri {
         let prefix = scheme.prefix();
         let rest =
             text.strip_prefix(prefix).ok_or_else(|| invalid(&format!("it does not start with {prefix}")))?;
-        let rest = rest.split_once('?').map_or(rest, |(before, _parameters)| before);
-        let (authority, vhost) = match rest.split_once('/') {
-            Some((authority, vhost)) => (authority, Some(vhost)),
-            None => (rest, None),
-        };
-        let (login, address) = match authority.rsplit_once('@') {
-            Some((login, address)) => (Some(login), address),
-            None => (None, authority),
-        };
-        let (user, password) = match login {
-            Some(login) => login.split_once(':').unwrap_or((login, "")),
-            None => ("guest", "guest"),
-        };
-        let (host, port) =
-            host_and_port(address, scheme.default_port()).ok_or_else(|| invalid("invalid host or port"))?;
-        let decode = |part: &str| percent_decode(part).ok_or_else(|| invalid("invalid percent-encoding"));
-        let vhost = match vhost {
-            Some(name) => decode(name)?,
-            None => "/".to_owned(),
-        };
-        Ok(Self { host, port, user: decode(user)?, password: decode(password)?, vhost })
+        let parts = Components::split(rest).ok_or_else(|| invalid("invalid host or port"))?;
+        let port = parts.port.map_or(Ok(scheme.default_port()), str::parse);
+        let (user, password) =
+            parts.user.map_or(("guest", "guest"), |user| (user, parts.password.unwrap_or("")));
+        let decode = |part| unescape(part).map_err(|_| invalid("invalid percent-encoding"));
+        Ok(Self {
+            host: if parts.host.is_empty() { "127.0.0.1" } else { parts.host }.to_owned(),
+            port: port.map_err(|_| invalid("invalid host or port"))?,
+            user: decode(user)?,
+            password: decode(password)?,
+            vhost: decode(parts.path.unwrap_or("/"))?,
+        })
     }
 
     /// Returns the address as `host:port`, for error messages.
@@ -101,32 +94,6 @@ impl BrokerUri {
             format!("{}:{}", self.host, self.port)
         }
     }
-}
-
-fn host_and_port(address: &str, default_port: u16) -> Option<(String, u16)> {
-    if let Some(bracketed) = address.strip_prefix('[') {
-        let (host, rest) = bracketed.split_once(']')?;
-        let port = match rest.strip_prefix(':') {
-            Some(port) => port.parse().ok()?,
-            None if rest.is_empty() => default_port,
-            None => return None,
-        };
-        return (!host.is_empty()).then(|| (host.to_owned(), port));
-    }
-    let (host, port) = match address.split_once(':') {
-        Some((host, port)) => (host, port.parse().ok()?),
-        None => (address, default_port),
-    };
-    let host = if host.is_empty() { "127.0.0.1" } else { host };
-    Some((host.to_owned(), port))
-}
-
-/// Decodes percent escapes. Returns `None` if an escape is malformed or the result is not UTF-8.
-fn percent_decode(text: &str) -> Option<String> {
-    // The decoder would pass malformed escapes through.
-    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    let decoded = percent_encoding::percent_decode_str(text).decode_utf8().ok()?;
-    text.split('%').skip(1).all(is_escape).then(|| decoded.into_owned())
 }
 
 fn without_password(text: &str) -> String {

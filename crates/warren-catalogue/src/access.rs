@@ -8,6 +8,7 @@ use warren_proto::catalogue::PermissionRecord;
 use warren_types::{AmqpError, ReplyCode};
 
 use crate::names::amqp_error;
+use crate::pcre;
 
 /// Maximum length of a pattern, in bytes.
 const PATTERN_MAX_BYTES: usize = 4096;
@@ -97,6 +98,20 @@ impl Pattern {
                     .map(|regex| Self::Backtracking(Box::new(regex)))
                     .map_err(|_| refused(&reason(&error))),
             },
+        }
+    }
+
+    /// Compiles a policy's pattern, which follows PCRE unless the policy has the legacy reach.
+    ///
+    /// # Errors
+    /// Fails like [`Self::compile`].
+    pub fn for_policy(pattern: &str, has_legacy_reach: bool) -> Result<Self, AmqpError> {
+        let is_verbatim = has_legacy_reach || pattern.len() > PATTERN_MAX_BYTES;
+        match if is_verbatim { pattern.to_owned() } else { pcre::translate(pattern) } {
+            // An empty policy pattern matches everything, unlike an empty permission pattern.
+            source if source.is_empty() => Ok(Self::Everything),
+            // A pattern that earlier releases accepted stays valid, and an error quotes what the operator wrote.
+            source => Self::compile(&source).or_else(|_| Self::compile(pattern)),
         }
     }
 

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-pub(crate) use warren_types::table::{integer, type_name};
+use warren_types::groups::{GroupBy, Rate};
+use warren_types::queue_arguments::{Argument, Validation, Value};
+pub(crate) use warren_types::table::{bytes, integer, type_name};
 use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode};
 
-use crate::deduplication;
 use crate::names::{amqp_error, exchange_resource, queue_resource};
 
 /// The argument that names an alternate exchange.
@@ -16,24 +17,8 @@ pub(crate) const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
 pub(crate) const QUEUE_TYPE: &str = "x-queue-type";
 pub(crate) const DEAD_LETTER_EXCHANGE: &str = "x-dead-letter-exchange";
 
-/// The values of `x-overflow`.
-pub(crate) const OVERFLOW_MODES: &[&str] = &["drop-head", "reject-publish", "reject-publish-dlx"];
-/// The values of `x-dead-letter-strategy`.
-pub(crate) const DEAD_LETTER_STRATEGIES: &[&str] = &["at-most-once", "at-least-once"];
-/// The values of `x-delayed-retry-type`.
-pub(crate) const DELAYED_RETRY_TYPES: &[&str] = &["disabled", "all", "failed", "returned"];
-/// The values of `x-queue-leader-locator`.
-pub(crate) const LEADER_LOCATORS: &[&str] =
-    &["client-local", "balanced", "random", "least-leaders", "min-masters"];
-
 /// Maximum TTL in milliseconds: ten years.
 const EXPIRY_MAX_MS: i64 = 315_360_000_000;
-/// Maximum value of `x-max-priority`.
-const PRIORITY_MAX: i64 = 255;
-/// Maximum number of deduplication keys per queue. The leader keeps them in memory.
-pub(crate) const CACHE_SIZE_MAX: i64 = 1_000_000;
-/// Maximum size of a stream segment, in bytes.
-const SEGMENT_MAX_BYTES: i64 = 3_000_000_000;
 
 fn float(value: &AMQPValue) -> Option<f64> {
     match value {
@@ -64,16 +49,6 @@ pub fn parse_max_age_ms(age: &str) -> Option<u64> {
     };
     let number: u64 = number.bytes().all(|digit| digit.is_ascii_digit()).then(|| number.parse().ok())??;
     number.checked_mul(seconds * 1000)
-}
-
-/// The bytes of a string or byte array.
-pub(crate) fn bytes(value: &AMQPValue) -> Option<&[u8]> {
-    match value {
-        AMQPValue::ShortString(v) => Some(v.as_str().as_bytes()),
-        AMQPValue::LongString(v) => Some(v.as_bytes()),
-        AMQPValue::ByteArray(v) => Some(v.as_slice()),
-        _ => None,
-    }
 }
 
 /// Returns the queue type that the arguments specify, or `classic` if there is no `x-queue-type`.
@@ -205,40 +180,6 @@ pub(crate) fn validate_exchange_arguments(
     check_name_argument(arguments, ALTERNATE_EXCHANGE, &exchange_resource(vhost, name))
 }
 
-/// Validates an argument's value. The error is the reason as RabbitMQ prints it.
-pub(crate) type Check = fn(&AMQPValue, &FieldTable) -> Result<(), String>;
-
-/// The arguments that are checked when a queue is declared, in the order of the checks. Others are stored and
-/// ignored.
-const QUEUE_ARGUMENT_CHECKS: &[(&str, Check)] = &[
-    ("x-expires", check_expires),
-    ("x-message-ttl", check_expiry),
-    (DEAD_LETTER_EXCHANGE, check_string),
-    ("x-dead-letter-routing-key", check_dead_letter_routing_key),
-    ("x-dead-letter-strategy", |value, _| {
-        check_one_of(value, DEAD_LETTER_STRATEGIES, "invalid_dlx_strategy")
-    }),
-    ("x-max-length", check_not_negative),
-    ("x-max-length-bytes", check_not_negative),
-    ("x-max-in-memory-length", check_not_negative),
-    ("x-max-in-memory-bytes", check_not_negative),
-    ("x-max-priority", check_priority),
-    ("x-overflow", |value, _| check_one_of(value, OVERFLOW_MODES, "invalid_overflow")),
-    ("x-queue-mode", accept_any),
-    ("x-queue-version", check_version),
-    ("x-single-active-consumer", check_bool),
-    (QUEUE_TYPE, check_queue_type),
-    ("x-max-age", check_max_age),
-    ("x-stream-max-segment-size-bytes", check_not_negative),
-    ("x-stream-filter-size-bytes", check_not_negative),
-    ("x-initial-cluster-size", check_positive),
-    ("x-quorum-initial-group-size", check_positive),
-    ("x-queue-leader-locator", |value, _| check_one_of(value, LEADER_LOCATORS, "invalid_queue_locator_arg")),
-    ("x-delivery-limit", accept_any),
-    ("x-consumer-timeout", check_not_negative),
-    ("x-consumer-disconnected-timeout", check_not_negative),
-];
-
 /// Checks the types and ranges of a queue's known arguments, in RabbitMQ's order.
 ///
 /// # Errors
@@ -251,167 +192,142 @@ pub fn validate_queue_arguments(vhost: &str, name: &str, arguments: &FieldTable)
     }
     let resource = queue_resource(vhost, name);
     check_name_argument(arguments, DEAD_LETTER_EXCHANGE, &resource)?;
-    for (key, check) in QUEUE_ARGUMENT_CHECKS {
-        if let Some(value) = arguments.inner().get(*key) {
-            check(value, arguments).map_err(|reason| {
-                amqp_error(
-                    ReplyCode::PreconditionFailed,
-                    format!("invalid arg '{key}' for {resource}: {reason}"),
-                )
-            })?;
+    let refused = |text: String| amqp_error(ReplyCode::PreconditionFailed, text);
+    let checked = || Argument::all_in(arguments).filter(|(row, _)| row.validation == Validation::OnApply);
+    for (row, value) in checked() {
+        check_argument(row, value, arguments)
+            .map_err(|reason| refused(format!("invalid arg '{}' for {resource}: {reason}", row.name)))?;
+    }
+    for (row, value) in checked() {
+        if let Value::Size(min, max, error) = row.value
+            && integer(value).is_some_and(|size| !(min..=max).contains(&size))
+        {
+            return Err(refused(format!("{error} for {}", row.name)));
         }
     }
-    let size = |key| arguments.inner().get(key).and_then(integer);
-    if size("x-stream-max-segment-size-bytes").is_some_and(|size| size > SEGMENT_MAX_BYTES) {
-        let text = "Exceeded max value for x-stream-max-segment-size-bytes";
-        return Err(amqp_error(ReplyCode::PreconditionFailed, text));
-    }
-    if size("x-stream-filter-size-bytes").is_some_and(|size| !(16..=255).contains(&size)) {
-        return Err(amqp_error(
-            ReplyCode::PreconditionFailed,
-            "Invalid value for x-stream-filter-size-bytes",
-        ));
+    Ok(())
+}
+
+/// Validates one of a declaration's arguments. The error is the reason as RabbitMQ prints it.
+pub(crate) fn check_argument(
+    row: &Argument,
+    value: &AMQPValue,
+    arguments: &FieldTable,
+) -> Result<(), String> {
+    check_value(row.value, value)?;
+    if row.requires == Some(DEAD_LETTER_EXCHANGE) && !arguments.contains_key(DEAD_LETTER_EXCHANGE) {
+        return Err("routing_key_but_no_dlx_defined".to_owned());
     }
     Ok(())
 }
 
-/// Arguments that early releases stored without validation, so old logs may contain any value for
-/// them.
-const PROPOSAL_ONLY_CHECKS: &[(&str, Check)] = &[
-    ("x-message-deduplication", check_bool),
-    ("x-deduplication-header", check_string),
-    (deduplication::SCOPE, check_deduplication_scope),
-    (deduplication::DEFAULT_SCOPE, check_deduplication_scope),
-    ("x-cache-size", check_cache_size),
-    ("x-cache-ttl", check_expires),
-    ("x-delayed-retry-type", |value, _| {
-        check_one_of(value, DELAYED_RETRY_TYPES, "invalid_delayed_retry_type")
-    }),
-    ("x-delayed-retry-min", check_not_negative),
-    ("x-delayed-retry-max", check_not_negative),
-];
-
-/// All checks for a new queue's arguments, in order.
-pub(crate) fn checks() -> impl Iterator<Item = (&'static str, Check)> {
-    QUEUE_ARGUMENT_CHECKS.iter().chain(PROPOSAL_ONLY_CHECKS).copied()
+/// Validates a value. The error is the reason as RabbitMQ prints it, if RabbitMQ has such values.
+pub(crate) fn check_value(expected: Value, value: &AMQPValue) -> Result<(), String> {
+    let require = |is_valid: bool, reason: &str| if is_valid { Ok(()) } else { Err(reason.to_owned()) };
+    match expected {
+        Value::Integer(min, max) => check_range(value, min, max, "max_value_exceeded").map(drop),
+        Value::Ttl(min) => check_range(value, min, EXPIRY_MAX_MS, "value_too_large").map(drop),
+        // RabbitMQ checks the range of a size after all other arguments.
+        Value::Size(..) => check_not_negative(value).map(drop),
+        Value::Version => match check_not_negative(value)? {
+            2 => Ok(()),
+            other => Err(format!("\"unsupported queue version '{other}'\"")),
+        },
+        Value::Number(min, max) => match number(value) {
+            Some(number) if (min..=max).contains(&number) => Ok(()),
+            Some(_) | None => Err(format!("expected a number from {min} to {max}")),
+        },
+        Value::Rate => require(
+            number(value).and_then(Rate::from_per_second).is_some(),
+            "expected a number of deliveries per second, from 0.000001 to 1000000000",
+        ),
+        Value::Boolean if !matches!(value, AMQPValue::Boolean(_)) => Err(unacceptable_type_error(value)),
+        Value::Boolean | Value::Anything => Ok(()),
+        Value::Text => checked_string(value).map(drop),
+        Value::OneOf(words, reason) => {
+            let given = checked_string(value)?;
+            require(words.iter().any(|word| word.as_bytes() == given), reason)
+        }
+        Value::Age => {
+            let is_age = checked_string(value)?.split_last().is_some_and(|(unit, digits)| {
+                b"YMDhms".contains(unit) && !digits.is_empty() && digits.iter().all(u8::is_ascii_digit)
+            });
+            require(is_age, "invalid_max_age")
+        }
+        Value::QueueType => match checked_string(value)? {
+            b"classic" | b"quorum" | b"stream" | b"" | b"undefined" => Ok(()),
+            other => Err(format!("\"unsupported queue type '{}'\"", String::from_utf8_lossy(other))),
+        },
+        Value::GroupBy => text(value).unwrap_or_default().parse::<GroupBy>().map(drop),
+    }
 }
 
-fn accept_any(_: &AMQPValue, _: &FieldTable) -> Result<(), String> {
-    Ok(())
+/// Returns whether a value is valid in a policy, or for one of Warren's own arguments.
+pub(crate) fn is_valid(expected: Value, value: &AMQPValue) -> bool {
+    match expected {
+        Value::Ttl(min) => is_valid(Value::Integer(min, i64::MAX), value),
+        Value::Size(min, max, _) => is_valid(Value::Integer(min, max), value),
+        Value::Text => text(value).is_some(),
+        Value::OneOf(words, _) => text(value).is_some_and(|text| words.contains(&text)),
+        _ => check_value(expected, value).is_ok(),
+    }
+}
+
+/// Refuses values that early releases accepted, and that may therefore appear in logs.
+pub(crate) fn check_stricter_rules(key: &str, value: &AMQPValue) -> Result<(), String> {
+    match (key, bytes(value)) {
+        ("x-max-age", Some(age)) if !age.iter().any(|digit| matches!(digit, b'1'..=b'9')) => {
+            Err("invalid_max_age".to_owned())
+        }
+        ("x-queue-leader-locator", Some(b"min-masters")) => Err("invalid_queue_locator_arg".to_owned()),
+        _ => Ok(()),
+    }
 }
 
 pub(crate) fn checked_integer(value: &AMQPValue) -> Result<i64, String> {
     integer(value).ok_or_else(|| format!("\"expected integer, got {}\"", type_name(value)))
 }
 
-pub(crate) fn check_not_negative(value: &AMQPValue, _: &FieldTable) -> Result<(), String> {
-    match checked_integer(value)? {
-        negative @ ..0 => Err(format!("{{value_negative,{negative}}}")),
-        0.. => Ok(()),
-    }
+pub(crate) fn check_not_negative(value: &AMQPValue) -> Result<i64, String> {
+    check_range(value, 0, i64::MAX, "")
 }
 
-fn check_positive(value: &AMQPValue, _: &FieldTable) -> Result<(), String> {
-    match checked_integer(value)? {
-        negative @ ..0 => Err(format!("{{value_negative,{negative}}}")),
-        0 => Err("{value_zero,0}".to_owned()),
-        1.. => Ok(()),
-    }
-}
-
-fn check_expiry(value: &AMQPValue, arguments: &FieldTable) -> Result<(), String> {
-    check_not_negative(value, arguments)?;
-    match checked_integer(value)? {
-        large if large > EXPIRY_MAX_MS => Err(format!("{{value_too_large,{large}}}")),
-        _ => Ok(()),
-    }
-}
-
-fn check_expires(value: &AMQPValue, arguments: &FieldTable) -> Result<(), String> {
-    if checked_integer(value)? == 0 {
-        return Err("{value_zero,0}".to_owned());
-    }
-    check_expiry(value, arguments)
-}
-
-fn check_priority(value: &AMQPValue, arguments: &FieldTable) -> Result<(), String> {
-    check_not_negative(value, arguments)?;
-    match checked_integer(value)? {
-        large if large > PRIORITY_MAX => Err(format!("{{max_value_exceeded,{large}}}")),
-        _ => Ok(()),
-    }
-}
-
-fn check_deduplication_scope(value: &AMQPValue, _: &FieldTable) -> Result<(), String> {
-    check_one_of(value, deduplication::SCOPES, "invalid_deduplication_scope")
-}
-
-fn check_cache_size(value: &AMQPValue, arguments: &FieldTable) -> Result<(), String> {
-    check_positive(value, arguments)?;
-    match checked_integer(value)? {
-        large if large > CACHE_SIZE_MAX => Err(format!("{{max_value_exceeded,{large}}}")),
-        _ => Ok(()),
-    }
-}
-
-fn check_version(value: &AMQPValue, arguments: &FieldTable) -> Result<(), String> {
-    check_not_negative(value, arguments)?;
-    match checked_integer(value)? {
-        2 => Ok(()),
-        other => Err(format!("\"unsupported queue version '{other}'\"")),
-    }
+fn check_range(value: &AMQPValue, min: i64, max: i64, too_large: &str) -> Result<i64, String> {
+    let number = checked_integer(value)?;
+    let reason = match number {
+        _ if number > max => too_large,
+        _ if number >= min => return Ok(number),
+        ..0 => "value_negative",
+        0 => "value_zero",
+        1.. => "value_too_small",
+    };
+    Err(format!("{{{reason},{number}}}"))
 }
 
 fn unacceptable_type_error(value: &AMQPValue) -> String {
     format!("{{unacceptable_type,{}}}", type_name(value))
 }
 
-fn text(value: &AMQPValue) -> Result<&[u8], String> {
+fn checked_string(value: &AMQPValue) -> Result<&[u8], String> {
     match value {
         AMQPValue::LongString(_) | AMQPValue::ShortString(_) => Ok(bytes(value).unwrap_or_default()),
         other => Err(unacceptable_type_error(other)),
     }
 }
 
-fn check_string(value: &AMQPValue, _: &FieldTable) -> Result<(), String> {
-    text(value).map(|_| ())
+pub(crate) fn text(value: &AMQPValue) -> Option<&str> {
+    std::str::from_utf8(bytes(value)?).ok()
 }
 
-fn check_bool(value: &AMQPValue, _: &FieldTable) -> Result<(), String> {
+/// Reads a number of any AMQP type. Some clients cannot send floats, so a string is accepted too.
+pub(crate) fn number(value: &AMQPValue) -> Option<f64> {
     match value {
-        AMQPValue::Boolean(_) => Ok(()),
-        other => Err(unacceptable_type_error(other)),
-    }
-}
-
-fn check_one_of(value: &AMQPValue, allowed: &[&str], reason: &str) -> Result<(), String> {
-    let text = text(value)?;
-    if allowed.iter().any(|allowed| allowed.as_bytes() == text) { Ok(()) } else { Err(reason.to_owned()) }
-}
-
-fn check_dead_letter_routing_key(value: &AMQPValue, arguments: &FieldTable) -> Result<(), String> {
-    text(value)?;
-    if arguments.contains_key(DEAD_LETTER_EXCHANGE) {
-        Ok(())
-    } else {
-        Err("routing_key_but_no_dlx_defined".to_owned())
-    }
-}
-
-pub(crate) fn check_queue_type(value: &AMQPValue, _: &FieldTable) -> Result<(), String> {
-    match text(value)? {
-        b"classic" | b"quorum" | b"stream" | b"" | b"undefined" => Ok(()),
-        other => Err(format!("\"unsupported queue type '{}'\"", String::from_utf8_lossy(other))),
-    }
-}
-
-pub(crate) fn check_max_age(value: &AMQPValue, _: &FieldTable) -> Result<(), String> {
-    match text(value)?.split_last() {
-        Some((b'Y' | b'M' | b'D' | b'h' | b'm' | b's', number @ [_, ..]))
-            if number.iter().all(u8::is_ascii_digit) =>
-        {
-            Ok(())
+        // The shortest decimal form turns the float 0.1 into the double 0.1, which a cast does not.
+        AMQPValue::Float(float) => float.to_string().parse().ok(),
+        AMQPValue::Double(double) => Some(*double),
+        AMQPValue::DecimalValue(decimal) => {
+            Some(f64::from(decimal.value) / 10_f64.powi(decimal.scale.into()))
         }
-        Some(_) | None => Err("invalid_max_age".to_owned()),
+        other => integer(other).map(|integer| integer as f64).or_else(|| text(other)?.parse().ok()),
     }
 }

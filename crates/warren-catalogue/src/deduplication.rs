@@ -7,7 +7,7 @@ use std::sync::Arc;
 use warren_types::{AMQPValue, Deduplication, DeduplicationScope, FieldTable};
 
 use crate::Catalogue;
-use crate::arguments::{bytes, integer};
+use crate::arguments::{bytes, integer, without};
 
 /// The argument that enables deduplication. RabbitMQ's plugin has a policy key of the same name.
 pub(crate) const ENABLE_ARGUMENT: &str = "x-message-deduplication";
@@ -15,7 +15,6 @@ pub(crate) const SCOPE: &str = "x-deduplication-scope";
 /// The argument that stores a queue's default scope, which applies if neither [`SCOPE`] nor a policy sets a
 /// scope.
 pub(crate) const DEFAULT_SCOPE: &str = "x-default-deduplication-scope";
-pub(crate) const SCOPES: &[&str] = &["window", "queue"];
 
 const DEFAULT_HEADER: &str = "x-deduplication-header";
 const DEFAULT_WINDOW_SIZE: u64 = 1024;
@@ -40,6 +39,10 @@ pub fn store_default_scope(default: DeduplicationScope, arguments: &mut FieldTab
     // Without the argument the scope is `window`, as it is for queues of earlier releases.
     if default == DeduplicationScope::Queue && is_enabled(arguments) {
         default_to_queue_scope(arguments);
+    }
+    // An import names this scope to override the node's default.
+    if is_enabled(arguments) && arguments.inner().get(DEFAULT_SCOPE).and_then(bytes) == Some(b"window") {
+        *arguments = without(&[DEFAULT_SCOPE], arguments);
     }
 }
 
@@ -108,16 +111,16 @@ mod tests {
         ] {
             let mut stored = table(&arguments);
             store_default_scope(default, &mut stored);
-            let scope =
-                settings(&with_policy(&stored, &table(&definition), "classic")).map(|found| found.scope);
+            let scope = settings(&with_policy(&stored, &table(&definition), crate::QueueKind::Classic))
+                .map(|found| found.scope);
             assert_eq!(scope, expected, "{default:?} {arguments:?} {definition:?}");
         }
     }
 
     #[test]
     fn a_policy_with_an_unknown_scope_is_refused() {
-        assert!(check_definition(&table(&[("deduplication-scope", "queue")]), false).is_ok());
-        let error = check_definition(&table(&[("deduplication-scope", "all")]), false).unwrap_err();
+        assert!(check_definition(&table(&[("deduplication-scope", "queue")]), |_| true).is_ok());
+        let error = check_definition(&table(&[("deduplication-scope", "all")]), |_| true).unwrap_err();
         assert!(error.text.contains("is not a valid deduplication scope"), "{error:?}");
     }
 }

@@ -3,10 +3,12 @@
 use warren_proto::catalogue::PolicyRecord;
 use warren_types::{FieldTable, QueueSettings, QueueSpec};
 
-use crate::arguments::{queue_type, without};
+use crate::access::Resource;
+use crate::arguments::without;
+use crate::feature::{Feature, LOG_FORMAT};
 use crate::groups::arguments::GROUP_BY;
 use crate::groups::conflicts::{unusable_arguments, usable_arguments};
-use crate::groups::upgrade::gated_arguments;
+use crate::kinds::QueueKind;
 use crate::policy::EffectivePolicy;
 use crate::policy_keys::with_policy;
 use crate::settings::queue_settings;
@@ -24,7 +26,7 @@ impl Catalogue {
     #[must_use]
     pub fn queue_policy(&self, queue: &QueueSpec) -> EffectivePolicy<'_> {
         let vhost = self.vhosts.get(&queue.vhost);
-        vhost.map(|vhost| vhost.policies.for_queue(queue, self.supports_groups())).unwrap_or_default()
+        vhost.map(|vhost| vhost.policies.for_queue(queue, self.supports(Feature::Groups))).unwrap_or_default()
     }
 
     /// Returns the policies in effect for an exchange. Each call matches the name against every policy of the
@@ -34,18 +36,27 @@ impl Catalogue {
         self.vhosts.get(vhost).map(|vhost| vhost.policies.for_exchange(name)).unwrap_or_default()
     }
 
+    /// Returns the names of all user policies that match an object, or `None` if the vhost or queue does not exist.
+    #[must_use]
+    pub fn matching_policies(&self, vhost: &str, object: Resource<'_>) -> Option<Vec<String>> {
+        let vhost = self.vhosts.get(vhost)?;
+        Some(match object {
+            Resource::Queue(name) => {
+                vhost.policies.matching_queue(vhost.queue(name)?, self.supports(Feature::Groups))
+            }
+            Resource::Exchange(name) => vhost.policies.matching_exchange(name),
+        })
+    }
+
     /// A queue's arguments merged with its policies. If both set a key, RabbitMQ's precedence rule
     /// for that key decides. Arguments that cannot take effect are left out; see [`Self::policy_conflict`].
     #[must_use]
     pub fn effective_arguments(&self, queue: &QueueSpec) -> FieldTable {
         let merged = self.merged_arguments(queue);
-        let suspended: Vec<&str> = if !self.supports_groups() {
-            gated_arguments(&merged).collect()
-        } else if merged.contains_key(GROUP_BY) && self.awaits_backlog(queue).is_some() {
-            vec![GROUP_BY]
-        } else {
-            Vec::new()
-        };
+        let mut suspended: Vec<&str> = self.gated_arguments(&merged).map(|(key, _)| key).collect();
+        if merged.contains_key(GROUP_BY) && self.awaits_backlog(queue).is_some() {
+            suspended.push(GROUP_BY);
+        }
         if suspended.is_empty() { merged } else { without(&suspended, &merged) }
     }
 
@@ -64,23 +75,28 @@ impl Catalogue {
     /// there is no conflict. Of several conflicts, it describes the first.
     #[must_use]
     pub fn policy_conflict(&self, queue: &QueueSpec) -> Option<String> {
-        let supports_groups = self.supports_groups();
+        let supports_groups = self.supports(Feature::Groups);
         if let Some(conflict) = self.vhosts.get(&queue.vhost)?.policies.conflict(queue, supports_groups) {
             return Some(conflict);
         }
         if let Some((key, cause)) = unusable_arguments(&queue.arguments).next() {
             return Some(format!("The argument {key} is ignored: {cause}."));
         }
-        if !supports_groups {
-            let key = gated_arguments(&self.merged_arguments(queue)).next()?;
-            return Some(format!("The setting {key} has no effect until {}.", self.upgrade_condition()));
+        // Listings call this for every queue, so the arguments are merged only during an upgrade.
+        if self.usable_log_format() < LOG_FORMAT
+            && let Some((key, awaiting)) = self.gated_arguments(&self.merged_arguments(queue)).next()
+        {
+            return Some(format!("The setting {key} has no effect until {awaiting}."));
         }
         (self.awaits_backlog(queue).is_some() && self.merged_arguments(queue).contains_key(GROUP_BY))
             .then(|| "Message groups are not applied until the queue's migration has finished.".to_owned())
     }
 
     fn merged_arguments(&self, queue: &QueueSpec) -> FieldTable {
-        let policy = self.queue_policy(queue).definition;
-        with_policy(&usable_arguments(&queue.arguments), &policy, queue_type(&queue.arguments))
+        let (vhost, supports_groups) = (self.vhosts.get(&queue.vhost), self.supports(Feature::Groups));
+        let policy = vhost
+            .map(|vhost| vhost.policies.definition_in_effect(queue, supports_groups))
+            .unwrap_or_default();
+        with_policy(&usable_arguments(&queue.arguments), &policy, QueueKind::of(&queue.arguments))
     }
 }

@@ -1,7 +1,8 @@
 //! Checks whether a declaration is equivalent to the existing queue or exchange. The broker checks
 //! before it proposes, and the catalogue checks again when it applies the command.
 
-use warren_proto::catalogue::{ExchangeKind, ExchangeRecord};
+use warren_proto::catalogue::ExchangeRecord;
+use warren_types::queue_arguments::{ARGUMENTS, Argument, Origin, Value};
 use warren_types::{AMQPValue, AmqpError, ExclusiveOwner, FieldTable, QueueSpec, ReplyCode};
 
 use crate::arguments::ALTERNATE_EXCHANGE;
@@ -39,22 +40,44 @@ pub fn check_queue_equivalence(existing: &QueueSpec, declared: &DeclaredQueue<'_
     let durable = declared.durable && declared.exclusive.is_none();
     check_field("durable", &resource, durable, existing.durable)?;
     check_field("auto_delete", &resource, declared.auto_delete, existing.auto_delete)?;
-    for key in QueueKind::of(&existing.arguments).arguments() {
-        if *key == QUEUE_TYPE {
-            let (received, current) = (queue_type(declared.arguments), queue_type(&existing.arguments));
-            check_field(key, &resource, received, current)?;
-        } else {
-            check_argument(key, &resource, declared.arguments, &existing.arguments)?;
-        }
+    let (received, current) = (declared.arguments, &*existing.arguments);
+    if received == current {
+        return Ok(());
     }
-    if QueueKind::of(&existing.arguments) != QueueKind::Stream {
-        for key in groups::arguments::ARGUMENTS {
-            if !groups::arguments::is_equivalent(key, declared.arguments, &existing.arguments) {
-                check_argument(key, &resource, declared.arguments, &existing.arguments)?;
+    let kind = QueueKind::of(current);
+    let check = |row: &Argument| match row.origin {
+        Origin::RabbitMq if row.value == Value::QueueType => match received.inner().get(QUEUE_TYPE) {
+            Some(AMQPValue::Void) => {
+                Err(inequivalent_error(QUEUE_TYPE, &resource(), "none", &format!("'{}'", kind.as_str())))
             }
+            Some(_) | None => check_field(QUEUE_TYPE, &resource, queue_type(received), queue_type(current)),
+        },
+        // RabbitMQ does not compare this argument, so its clients may add it.
+        Origin::RabbitMq if row.extended_to == Some(kind) && !current.contains_key(row.name) => Ok(()),
+        // They may omit a timeout too, which a migrated queue can have from RabbitMQ 4.2.
+        Origin::RabbitMq
+            if (kind, row.name) == (QueueKind::Classic, "x-consumer-timeout")
+                && !received.contains_key(row.name) =>
+        {
+            Ok(())
         }
-    }
-    Ok(())
+        Origin::Warren if groups::arguments::is_equivalent(row, received, current) => Ok(()),
+        Origin::RabbitMq | Origin::Warren => check_argument(row.name, &resource, received, current),
+        Origin::Plugin | Origin::PluginOption | Origin::PolicyOnly => Ok(()),
+    };
+    let rows = ARGUMENTS.iter().filter(|row| row.kinds.contains(&kind));
+    let differences = rows.filter_map(|row| Some((row.name, check(row).err()?)));
+    differences.min_by_key(|(name, _)| comparison_order(kind, name)).map_or(Ok(()), |(_, error)| Err(error))
+}
+
+/// The error names the first difference. RabbitMQ compares in the table's order, with two exceptions.
+fn comparison_order(kind: QueueKind, name: &str) -> (Option<usize>, bool) {
+    let place = match (kind, name) {
+        (QueueKind::Quorum, "x-expires") => "x-dead-letter-strategy",
+        (QueueKind::Quorum, "x-message-ttl") => "x-delivery-limit",
+        _ => name,
+    };
+    (ARGUMENTS.iter().position(|row| row.name == place), place != name)
 }
 
 /// Checks that a connection may use the queue for a passive declare, bind, consume, get, purge or delete.
@@ -84,13 +107,7 @@ pub fn check_exchange_equivalence(
     check_field("durable", &resource, declared.durable, existing.durable)?;
     check_field("auto_delete", &resource, declared.auto_delete, existing.auto_delete)?;
     check_field("internal", &resource, declared.internal, existing.internal)?;
-    check_argument(ALTERNATE_EXCHANGE, &resource, &declared.arguments, &existing.arguments)?;
-    if existing.kind == ExchangeKind::ConsistentHash {
-        for key in ["hash-header", "hash-property"] {
-            check_argument(key, &resource, &declared.arguments, &existing.arguments)?;
-        }
-    }
-    Ok(())
+    check_argument(ALTERNATE_EXCHANGE, &resource, &declared.arguments, &existing.arguments)
 }
 
 fn locked_error(queue: &QueueSpec) -> AmqpError {

@@ -3,9 +3,6 @@
 use warren_proto::catalogue::{ExchangeKind, ExchangeRecord};
 use warren_types::FieldTable;
 
-use crate::EVENT_EXCHANGE_FORMAT;
-use crate::state::Catalogue;
-
 /// The name of the event exchange.
 pub const EVENT_EXCHANGE: &str = "amq.rabbitmq.event";
 
@@ -19,20 +16,7 @@ pub fn event_exchange() -> ExchangeRecord {
         auto_delete: false,
         internal: true,
         arguments: FieldTable::default(),
-    }
-}
-
-impl Catalogue {
-    /// Returns whether the event exchange can be declared.
-    ///
-    /// Older releases refuse its name when they apply the command. This release must do the same while such a node
-    /// is a member, and when it replays their logs, or the catalogues would diverge.
-    #[must_use]
-    pub fn supports_event_exchange(&self) -> bool {
-        // A member that has not started yet has not reported its format.
-        let mut formats =
-            self.nodes().filter(|node| node.incarnation > 0).map(|node| node.log_format).peekable();
-        formats.peek().is_some() && formats.all(|format| format >= EVENT_EXCHANGE_FORMAT)
+        hashing: crate::Hashing::default(),
     }
 }
 
@@ -42,6 +26,7 @@ mod tests {
     use warren_types::NodeId;
 
     use super::*;
+    use crate::{Catalogue, Feature};
 
     fn accepts(formats: &[u32], exchange: ExchangeRecord) -> bool {
         let mut catalogue = Catalogue::new();
@@ -66,7 +51,7 @@ mod tests {
 
     #[test]
     fn the_event_exchange_is_accepted_only_once_every_node_is_upgraded() {
-        let (old, new) = (EVENT_EXCHANGE_FORMAT - 1, EVENT_EXCHANGE_FORMAT);
+        let (old, new) = (Feature::EventExchange.log_format() - 1, Feature::EventExchange.log_format());
         assert!(accepts(&[new, new], event_exchange()));
         assert!(!accepts(&[new, old], event_exchange()));
         assert!(!accepts(&[], event_exchange()));

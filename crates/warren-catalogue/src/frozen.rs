@@ -11,6 +11,7 @@ use warren_proto::catalogue::{
 use warren_proto::standby::Identity;
 use warren_types::QueueSpec;
 
+use crate::declarers::Declarers;
 use crate::names::is_ui_session;
 use crate::state::Catalogue;
 use crate::topology::{Outgoing, Queues, binding_record};
@@ -32,6 +33,7 @@ struct FrozenVhost {
     topology_revision: u64,
     exchanges: Vec<(Arc<ExchangeRecord>, Outgoing)>,
     queues: Queues,
+    declarers: Declarers,
     policies: Vec<PolicyRecord>,
     metadata: VhostMetadata,
     limits: VhostLimits,
@@ -41,7 +43,7 @@ impl Catalogue {
     /// Copies the state for encoding, so that the caller can release its lock first.
     ///
     /// Cost: queues and bindings are shared in pages, at one pointer for hundreds of them. Exchanges cost one
-    /// pointer each. Users, permissions, policies and parameters are copied.
+    /// pointer each. Users, permissions, policies, parameters and hash rings are copied.
     #[must_use]
     pub fn freeze(&self) -> FrozenCatalogue {
         let snapshot = Snapshot {
@@ -58,6 +60,7 @@ impl Catalogue {
             topic_permissions: self.topic_permissions().cloned().collect(),
             parameters: self.parameters.values().cloned().collect(),
             pairing: self.stored_pairing(),
+            has_new_routing: self.stores_new_routing(),
         };
         let vhosts = self.vhosts.iter().map(|(name, vhost)| FrozenVhost {
             name: Arc::clone(name),
@@ -65,9 +68,10 @@ impl Catalogue {
             exchanges: vhost
                 .exchanges
                 .values()
-                .map(|exchange| (Arc::clone(&exchange.record), exchange.outgoing.clone()))
+                .map(|exchange| (exchange.stored_record(), exchange.outgoing.clone()))
                 .collect(),
             queues: vhost.queues.clone(),
+            declarers: vhost.declarers.clone(),
             policies: self.policies(name, false).chain(self.policies(name, true)).cloned().collect(),
             metadata: vhost.metadata.clone(),
             limits: vhost.limits,
@@ -140,7 +144,11 @@ impl FrozenCatalogue {
             parameters,
             ..Snapshot::default()
         };
-        self.vhosts.iter_mut().for_each(|vhost| vhost.topology_revision = 0);
+        for vhost in &mut self.vhosts {
+            vhost.topology_revision = 0;
+            // A standby of an older release does not keep them.
+            vhost.declarers = Declarers::default();
+        }
         hash(&self.encode())
     }
 }
@@ -178,6 +186,7 @@ impl FrozenVhost {
             policies: self.policies.clone(),
             metadata: self.metadata.clone(),
             limits: self.limits,
+            declarers: self.declarers.runs(),
         }
     }
 }

@@ -3,131 +3,31 @@
 //! accept whatever that release accepted.
 
 use warren_proto::catalogue::DeclareQueue;
+pub use warren_types::queue_arguments::QueueKind;
+use warren_types::queue_arguments::{Argument, Origin, Validation, Value};
 use warren_types::{AMQPValue, AmqpError, FieldTable, QueueSpec, ReplyCode};
 
 use crate::arguments::{
-    self, DEAD_LETTER_EXCHANGE, QUEUE_TYPE, check_name_argument, check_not_negative, checked_integer,
-    integer, queue_type, without,
+    DEAD_LETTER_EXCHANGE, QUEUE_TYPE, check_argument, check_name_argument, check_not_negative,
+    check_stricter_rules, check_value, checked_integer, integer, text, without,
 };
-use crate::groups::arguments::{ARGUMENTS as GROUP_ARGUMENTS, GROUP_BY, LINEAR_RETRY_ARGUMENTS};
+use crate::groups::arguments::{GROUP_BY, is_linear_retry};
 use crate::groups::conflicts::refused_argument;
 use crate::names::{amqp_error, queue_resource};
-
-/// The type of a queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum QueueKind {
-    /// The default type.
-    Classic,
-    /// `x-queue-type` is `quorum`.
-    Quorum,
-    /// `x-queue-type` is `stream`.
-    Stream,
-}
-
-const CLASSIC_ARGUMENTS: &[&str] = &[
-    "x-expires",
-    "x-message-ttl",
-    DEAD_LETTER_EXCHANGE,
-    "x-dead-letter-routing-key",
-    "x-max-length",
-    "x-max-length-bytes",
-    "x-max-priority",
-    "x-overflow",
-    "x-queue-mode",
-    "x-queue-version",
-    "x-single-active-consumer",
-    QUEUE_TYPE,
-    "x-queue-master-locator",
-    "x-queue-leader-locator",
-    // RabbitMQ 4.3 dropped this argument for classic queues. Warren keeps it.
-    "x-consumer-timeout",
-    // RabbitMQ supports delayed retries only on quorum queues.
-    "x-delayed-retry-type",
-    "x-delayed-retry-min",
-    "x-delayed-retry-max",
-];
-
-const QUORUM_ARGUMENTS: &[&str] = &[
-    DEAD_LETTER_EXCHANGE,
-    "x-dead-letter-routing-key",
-    "x-dead-letter-strategy",
-    "x-expires",
-    "x-max-length",
-    "x-max-length-bytes",
-    "x-max-in-memory-length",
-    "x-max-in-memory-bytes",
-    "x-overflow",
-    "x-single-active-consumer",
-    QUEUE_TYPE,
-    "x-quorum-initial-group-size",
-    "x-delivery-limit",
-    "x-message-ttl",
-    "x-queue-leader-locator",
-    "x-consumer-disconnected-timeout",
-    "x-consumer-timeout",
-    "x-delayed-retry-type",
-    "x-delayed-retry-min",
-    "x-delayed-retry-max",
-];
-
-const STREAM_ARGUMENTS: &[&str] = &[
-    "x-max-length-bytes",
-    QUEUE_TYPE,
-    "x-max-age",
-    "x-stream-max-segment-size-bytes",
-    "x-stream-filter-size-bytes",
-    "x-initial-cluster-size",
-    "x-queue-leader-locator",
-];
-
-/// The argument that enables deduplication. It is a Warren extension that streams do not support.
-const DEDUPLICATION_ARGUMENT: &str = "x-message-deduplication";
-
-/// Arguments of classic queues that have no effect in Warren, whatever their value.
-const IGNORED_ARGUMENTS: &[&str] = &["x-queue-mode", "x-queue-version", "x-queue-master-locator"];
 
 const QUEUE_CONSUMER_ARGUMENTS: &[&str] = &["x-priority", "x-consumer-timeout"];
 const STREAM_CONSUMER_ARGUMENTS: &[&str] =
     &["x-stream-offset", "x-stream-filter", "x-stream-match-unfiltered"];
 
-impl QueueKind {
-    /// The type of a queue with these arguments.
-    #[must_use]
-    pub fn of(arguments: &FieldTable) -> Self {
-        match queue_type(arguments) {
-            "quorum" => Self::Quorum,
-            "stream" => Self::Stream,
-            _ => Self::Classic,
-        }
-    }
+/// Returns the first argument by name that a queue type does not support.
+fn unsupported_argument(kind: QueueKind, arguments: &FieldTable) -> Option<&'static str> {
+    Argument::all_in(arguments).filter(|(row, _)| row.is_refused_by(kind)).map(|(row, _)| row.name).min()
+}
 
-    /// The name of the RabbitMQ module that implements this type, for error texts.
-    #[must_use]
-    pub fn module(self) -> &'static str {
-        match self {
-            Self::Classic => "rabbit_classic_queue",
-            Self::Quorum => "rabbit_quorum_queue",
-            Self::Stream => "rabbit_stream_queue",
-        }
-    }
-
-    /// The arguments that this type supports, in the order in which they are compared.
-    pub(crate) fn arguments(self) -> &'static [&'static str] {
-        match self {
-            Self::Classic => CLASSIC_ARGUMENTS,
-            Self::Quorum => QUORUM_ARGUMENTS,
-            Self::Stream => STREAM_ARGUMENTS,
-        }
-    }
-
-    fn is_unsupported(self, key: &str) -> bool {
-        let known = |key| {
-            [CLASSIC_ARGUMENTS, QUORUM_ARGUMENTS, STREAM_ARGUMENTS].iter().any(|keys| keys.contains(&key))
-        };
-        match self {
-            Self::Stream if key == DEDUPLICATION_ARGUMENT || GROUP_ARGUMENTS.contains(&key) => true,
-            Self::Classic | Self::Quorum | Self::Stream => known(key) && !self.arguments().contains(&key),
-        }
+/// Removes an `x-queue-type` that stands for the default type.
+pub(crate) fn drop_empty_type(arguments: &mut FieldTable) {
+    if matches!(arguments.inner().get(QUEUE_TYPE).and_then(text), Some("" | "undefined")) {
+        *arguments = without(&[QUEUE_TYPE], arguments);
     }
 }
 
@@ -152,17 +52,18 @@ pub fn adapt_to_default_type(default: &str, declare: &mut DeclareQueue) {
         "stream" => QueueKind::Stream,
         _ => return,
     };
+    drop_empty_type(arguments);
     if arguments.contains_key(QUEUE_TYPE) {
         return;
     }
-    let refuses = |kind: QueueKind, arguments: &FieldTable| {
-        arguments.inner().keys().any(|key| kind.is_unsupported(key.as_str()))
-    };
-    let rest = without(IGNORED_ARGUMENTS, arguments);
+    let refuses = |kind, arguments: &FieldTable| unsupported_argument(kind, arguments).is_some();
+    let ignored =
+        Argument::all_in(arguments).filter(|(row, _)| row.is_ignored() && row.kinds == [QueueKind::Classic]);
+    let rest = without(&ignored.map(|(row, _)| row.name).collect::<Vec<_>>(), arguments);
     // A client that asks for RabbitMQ's delayed retries expects the quorum queue that it would get there.
     let expects_quorum = kind == QueueKind::Quorum
         && !name.is_empty()
-        && LINEAR_RETRY_ARGUMENTS.iter().any(|key| arguments.contains_key(key));
+        && Argument::all_in(arguments).any(|(row, _)| is_linear_retry(row));
     // Only classic queues can be server-named.
     if !name.is_empty() && !refuses(kind, &rest) {
         *arguments = rest;
@@ -191,19 +92,24 @@ pub fn check_new_queue(declare: &DeclareQueue, arguments: &FieldTable) -> Result
     let refused = |text: String| Err(amqp_error(ReplyCode::PreconditionFailed, text));
     check_name_argument(arguments, DEAD_LETTER_EXCHANGE, &resource())?;
     if let Some(value) = arguments.inner().get(QUEUE_TYPE)
-        && let Err(reason) = arguments::check_queue_type(value, arguments)
+        && let Err(reason) = check_value(Value::QueueType, value)
     {
         return refused(format!("invalid arg '{QUEUE_TYPE}' for {}: {reason}", resource()));
     }
     let kind = QueueKind::of(arguments);
-    let checks = arguments::checks().filter(|(key, _)| !kind.is_unsupported(key));
-    for (key, check) in checks {
-        let Some(value) = arguments.inner().get(key) else { continue };
-        if let Err(reason) = check(value, arguments).and_then(|()| check_stricter_rules(key, value)) {
+    for (row, value) in Argument::all_in(arguments) {
+        // `refused_argument` checks Warren's own arguments.
+        if row.is_refused_by(kind) || row.validation == Validation::Never || row.origin == Origin::Warren {
+            continue;
+        }
+        let key = row.name;
+        if let Err(reason) =
+            check_argument(row, value, arguments).and_then(|()| check_stricter_rules(key, value))
+        {
             return refused(format!("invalid arg '{key}' for {}: {reason}", resource()));
         }
     }
-    if let Some(key) = arguments.inner().keys().find(|key| kind.is_unsupported(key.as_str())) {
+    if let Some(key) = unsupported_argument(kind, arguments) {
         return refused(format!("invalid arg '{key}' for {} of queue type {}", resource(), kind.module()));
     }
     if let Some((key, cause)) = refused_argument(arguments) {
@@ -220,22 +126,6 @@ pub fn check_new_queue(declare: &DeclareQueue, arguments: &FieldTable) -> Result
     match wrong.into_iter().find(|(_, wrong)| *wrong) {
         Some((property, _)) => refused(format!("invalid property '{property}' for {}", resource())),
         None => Ok(()),
-    }
-}
-
-/// Refuses values that early releases accepted, and that may therefore appear in logs.
-fn check_stricter_rules(key: &str, value: &AMQPValue) -> Result<(), String> {
-    match key {
-        "x-max-age" => match arguments::bytes(value) {
-            Some(age) if age.iter().take_while(|byte| byte.is_ascii_digit()).all(|digit| *digit == b'0') => {
-                Err("invalid_max_age".to_owned())
-            }
-            Some(_) | None => Ok(()),
-        },
-        "x-queue-leader-locator" if arguments::bytes(value) == Some(b"min-masters") => {
-            Err("invalid_queue_locator_arg".to_owned())
-        }
-        _ => Ok(()),
     }
 }
 
@@ -259,7 +149,7 @@ pub fn check_consumer_arguments(spec: &QueueSpec, arguments: &FieldTable) -> Res
         let Some(value) = arguments.inner().get(*key) else { continue };
         let checked = match *key {
             "x-priority" => checked_integer(value).map(drop),
-            "x-consumer-timeout" => check_not_negative(value, arguments),
+            "x-consumer-timeout" => check_not_negative(value).map(drop),
             _ => Ok(()),
         };
         if let Err(reason) = checked {

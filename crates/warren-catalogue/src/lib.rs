@@ -11,10 +11,12 @@ mod access;
 mod apply;
 mod arguments;
 mod binding_key;
+mod declarers;
 mod deduplication;
 mod effective_policy;
 mod equivalence;
 mod event_exchange;
+mod feature;
 mod frozen;
 mod groups;
 mod invariant;
@@ -25,10 +27,12 @@ mod names;
 mod new_shards;
 mod paged_map;
 mod password;
+pub mod pcre;
 mod permissions;
 mod placement;
 mod policy;
 mod policy_keys;
+mod policy_reach;
 mod queue_names;
 mod reads;
 mod restore;
@@ -49,6 +53,7 @@ pub use equivalence::{
     DeclaredQueue, check_exchange_equivalence, check_exclusive_access, check_queue_equivalence,
 };
 pub use event_exchange::{EVENT_EXCHANGE, event_exchange};
+pub use feature::{Awaiting, Feature, LOG_FORMAT, UPGRADE_HOLD};
 pub use frozen::FrozenCatalogue;
 pub use kinds::{
     QueueKind, adapt_to_default_type, check_consumer_arguments, check_new_queue, consumer_priority,
@@ -62,33 +67,12 @@ pub use names::{
 pub use new_shards::SHARD_COUNT_MAX;
 pub use password::{AuthError, hash_password};
 pub use policy::{EffectivePolicy, check_policy};
+pub use policy_reach::has_legacy_reach;
 pub use role::role_refusal;
-pub use settings::queue_settings;
+pub use settings::{queue_settings, settings_under_policy};
 pub use state::Catalogue;
 pub use warren_proto::catalogue::{
-    Applied, ApplyTo, BindingRecord, ClusterRecord, Destination, Duty, ExchangeKind, ExchangeRecord,
-    NodeRecord, NodeState, ParameterRecord, PermissionRecord, PolicyRecord, ShardRecord,
+    Applied, ApplyTo, BindingRecord, ClusterRecord, Destination, Duty, ExchangeKind, ExchangeRecord, Hashing,
+    NodeRecord, NodeState, ParameterRecord, PermissionRecord, PolicyReach, PolicyRecord, ShardRecord,
     TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata,
 };
-
-/// The first log format version in which nodes accept the policy keys for deduplication.
-pub const DEDUPLICATION_POLICIES_FORMAT: u32 = 2;
-
-/// The first log format version in which nodes store and convert AMQP 1.0 messages, and honour credit and filters.
-pub const AMQP_10_FORMAT: u32 = 4;
-
-/// The first log format version in which nodes store streams in segment files, and understand chunks.
-pub const STREAMS_FORMAT: u32 = 5;
-
-/// The first log format version in which nodes accept the declaration of the event exchange.
-pub const EVENT_EXCHANGE_FORMAT: u32 = 6;
-
-/// The first log format version in which nodes support message groups, delivery rates, message keys, scheduled
-/// messages, pausing and durable retry delays.
-pub const GROUPS_FORMAT: u32 = 7;
-
-/// The first log format version in which nodes accept additional shards.
-pub const ADD_SHARDS_FORMAT: u32 = 8;
-
-/// The first log format version in which nodes replicate to or from another cluster.
-pub const STANDBY_FORMAT: u32 = 9;

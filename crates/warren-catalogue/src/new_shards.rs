@@ -5,7 +5,7 @@
 use warren_proto::catalogue::{Command, NodeState, ShardRecord};
 use warren_types::{AmqpError, NodeId, ReplyCode, ShardId};
 
-use crate::ADD_SHARDS_FORMAT;
+use crate::feature::Feature;
 use crate::moves::{NodeView, place_new_shards};
 use crate::names::amqp_error;
 use crate::state::Catalogue;
@@ -61,11 +61,9 @@ impl Catalogue {
         }
     }
 
-    /// A member that has never reported its format counts as too old, because the command would stop such a node.
     pub(crate) fn check_nodes_support_new_shards(&self) -> Result<(), AmqpError> {
-        let Some(node) = self.nodes().find(|node| node.log_format < ADD_SHARDS_FORMAT) else { return Ok(()) };
-        let condition = if node.incarnation == 0 { "has started" } else { "is upgraded" };
-        Err(refusal(format!("cannot add shards until node {} {condition}", node.name)))
+        self.require(Feature::AddShards)
+            .map_err(|awaiting| refusal(format!("cannot add shards until {awaiting}")))
     }
 }
 

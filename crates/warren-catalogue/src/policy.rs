@@ -6,15 +6,17 @@
 
 use std::collections::BTreeMap;
 
-use warren_proto::catalogue::{ApplyTo, PolicyRecord};
+use warren_proto::catalogue::{ApplyTo, PolicyReach, PolicyRecord};
+use warren_types::queue_arguments::{PolicyKey, QueueKind};
 use warren_types::{AmqpError, FieldTable, QueueSpec, ReplyCode};
 
 use crate::access::Pattern;
-use crate::arguments::{queue_type, without};
-use crate::groups::arguments::{CONCURRENCY, first_policy_key, policy_key};
+use crate::arguments::without;
+use crate::groups::arguments::{CONCURRENCY, has_extension_key, is_linear_retry, policy_key};
 use crate::groups::conflicts::{self, usable_arguments};
 use crate::names::{amqp_error, is_hidden};
-use crate::policy_keys::{check_definition, is_linear_retry_key, merge, unsupported_key};
+use crate::policy_keys::{check_definition, merge};
+use crate::policy_reach::{excluding_key, retries_on_classic_queues, selects};
 
 /// The policies that apply to one queue or exchange.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -40,6 +42,9 @@ enum Mismatch {
 pub(crate) struct Policy {
     pub(crate) record: PolicyRecord,
     pattern: Pattern,
+    /// The queue types that the policy's keys exclude, each with one such key.
+    excluded: Vec<(QueueKind, &'static str)>,
+    may_conflict: bool,
 }
 
 impl Policy {
@@ -49,7 +54,11 @@ impl Policy {
     /// Returns a 406 error (`Validation failed`, followed by the reason) if the pattern or the definition is
     /// invalid.
     pub(crate) fn compile(record: PolicyRecord) -> Result<Self, AmqpError> {
-        check_definition(&record.definition, record.operator)?;
+        check_definition(&record.definition, |key| match record.reach {
+            _ if !record.operator => true,
+            PolicyReach::Legacy => key.legacy_operator,
+            PolicyReach::RabbitMq => key.operator.is_some(),
+        })?;
         let for_queues = match record.apply_to {
             ApplyTo::Queues | ApplyTo::ClassicQueues | ApplyTo::QuorumQueues | ApplyTo::Streams => true,
             ApplyTo::All | ApplyTo::Exchanges => false,
@@ -60,44 +69,39 @@ impl Policy {
                 "Validation failed\n\noperator policies are for queues\n",
             ));
         }
-        // An empty policy pattern matches everything, unlike an empty permission pattern.
-        let pattern = if record.pattern.is_empty() { ".*" } else { record.pattern.as_str() };
-        let pattern = Pattern::compile(pattern).map_err(|error| {
+        let is_legacy = record.reach == PolicyReach::Legacy;
+        let pattern = Pattern::for_policy(&record.pattern, is_legacy).map_err(|error| {
             amqp_error(ReplyCode::PreconditionFailed, format!("Validation failed\n\n{}\n", error.text))
         })?;
-        Ok(Self { record, pattern })
+        let exclusion = |kind| Some((kind, excluding_key(&record, record.reach, kind)?));
+        let excluded = QueueKind::ALL.into_iter().filter_map(exclusion).collect();
+        Ok(Self { may_conflict: conflicts::may_conflict(&record.definition), record, pattern, excluded })
     }
 
     /// Returns why the policy does not apply to a queue, or `None` if it does.
     fn mismatch(&self, queue: &QueueSpec, supports_groups: bool) -> Option<Mismatch> {
-        let (queue_type, definition) = (queue_type(&queue.arguments), &self.record.definition);
-        let kind = match self.record.apply_to {
-            ApplyTo::All | ApplyTo::Queues => true,
-            ApplyTo::Exchanges => false,
-            ApplyTo::ClassicQueues => queue_type == "classic",
-            ApplyTo::QuorumQueues => queue_type == "quorum",
-            ApplyTo::Streams => queue_type == "stream",
-        };
-        if !kind || !self.pattern.matches(&queue.name) {
+        let (kind, definition) = (QueueKind::of(&queue.arguments), &self.record.definition);
+        if !selects(self.record.apply_to, kind) || !self.pattern.matches(&queue.name) {
             return Some(Mismatch::OtherQueues);
         }
-        if let Some(key) = unsupported_key(&self.record, queue_type) {
-            return Some(match first_policy_key(definition) {
-                Some(_) => Mismatch::Conflict(format!("{queue_type} queues do not support {key}")),
-                None => Mismatch::OtherQueues,
+        if let Some((_, key)) = self.excluded.iter().find(|(excluded, _)| *excluded == kind) {
+            return Some(match has_extension_key(definition) {
+                true => Mismatch::Conflict(format!("{} queues do not support {key}", kind.as_str())),
+                false => Mismatch::OtherQueues,
             });
         }
         // Older nodes skip this policy, and all nodes must select the same one.
         if !supports_groups
-            && queue_type == "classic"
-            && first_policy_key(definition).is_none()
-            && definition.inner().keys().any(|key| is_linear_retry_key(key.as_str()))
+            && self.record.reach == PolicyReach::Legacy
+            && kind == QueueKind::Classic
+            && !has_extension_key(definition)
+            && PolicyKey::all_in(definition).any(|(row, _)| is_linear_retry(row))
         {
             let cause = "classic queues support delayed retries only once every node is upgraded";
             return Some(Mismatch::Conflict(cause.to_owned()));
         }
         // An operator policy only sets limits, which a queue must not be able to evade through a conflict.
-        if self.record.operator {
+        if self.record.operator || !self.may_conflict {
             return None;
         }
         conflicts::with_arguments(definition, &queue.arguments).map(Mismatch::Conflict)
@@ -167,6 +171,40 @@ impl Policies {
             effective.definition = without(&[concurrency], &effective.definition);
         }
         effective
+    }
+
+    /// Returns the merged definition for a queue, without the delayed retries that are not meant for its type.
+    pub(crate) fn definition_in_effect(&self, queue: &QueueSpec, supports_groups: bool) -> FieldTable {
+        let EffectivePolicy { policy, operator_policy, definition } = self.for_queue(queue, supports_groups);
+        let retries = PolicyKey::all_in(&definition).filter(|(row, _)| is_linear_retry(row));
+        let retries: Vec<&str> = retries.map(|(_, key)| key.name).collect();
+        if retries.is_empty() || QueueKind::of(&queue.arguments) != QueueKind::Classic {
+            return definition;
+        }
+        let intended = |operator, name: Option<&str>| {
+            let policy = self.get(operator, name?)?;
+            retries_on_classic_queues(policy).then_some(&policy.definition)
+        };
+        let intended = merge(intended(false, policy), intended(true, operator_policy));
+        let mut definition = without(&retries, &definition);
+        for (key, value) in intended.inner().iter().filter(|(key, _)| retries.contains(&key.as_str())) {
+            definition.insert(key.clone(), value.clone());
+        }
+        definition
+    }
+
+    /// Returns the names of all user policies that match a queue.
+    pub(crate) fn matching_queue(&self, queue: &QueueSpec, supports_groups: bool) -> Vec<String> {
+        self.matching(|policy| !is_exempt(queue) && policy.mismatch(queue, supports_groups).is_none())
+    }
+
+    /// Returns the names of all user policies that match an exchange.
+    pub(crate) fn matching_exchange(&self, name: &str) -> Vec<String> {
+        self.matching(|policy| policy.applies_to_exchange(name))
+    }
+
+    fn matching(&self, matches: impl Fn(&Policy) -> bool) -> Vec<String> {
+        self.users.iter().filter(|(_, policy)| matches(policy)).map(|(name, _)| name.clone()).collect()
     }
 
     /// Returns a sentence about the policy that would apply to a queue if it did not conflict with it.

@@ -9,7 +9,7 @@ use warren_proto::catalogue::{
 use warren_types::{ExclusiveOwner, FieldTable, NodeId, QueueHost, QueueId, QueueSpec, ShardId};
 
 use crate::binding_key::Target;
-use crate::kinds::adapt_to_default_type;
+use crate::kinds::{adapt_to_default_type, drop_empty_type};
 use crate::placement;
 use crate::state::Catalogue;
 use crate::topology::{Exchange, Vhost, binding_record};
@@ -127,11 +127,12 @@ impl Catalogue {
     }
 
     /// Calls [`adapt_to_default_type`] with the vhost's default type, unless the queue already
-    /// exists.
+    /// exists. An existing queue matches an empty type as it matches a missing one.
     pub fn adapt_to_default_type(&self, declare: &mut DeclareQueue) {
-        let vhost = self.vhosts.get(declare.vhost.as_str());
-        if let Some(vhost) = vhost.filter(|vhost| vhost.queue(&declare.name).is_none()) {
-            adapt_to_default_type(&vhost.metadata.default_queue_type, declare);
+        let Some(vhost) = self.vhosts.get(declare.vhost.as_str()) else { return };
+        match vhost.queue(&declare.name) {
+            Some(_) => drop_empty_type(&mut declare.arguments),
+            None => adapt_to_default_type(&vhost.metadata.default_queue_type, declare),
         }
     }
 
@@ -197,12 +198,6 @@ impl Catalogue {
     /// A user's permissions, ordered by virtual host.
     pub fn permissions_of_user(&self, user: &str) -> impl Iterator<Item = &PermissionRecord> {
         self.grants.get(user).into_iter().flat_map(|by_vhost| by_vhost.values().map(|grant| &grant.record))
-    }
-
-    /// A user's permissions in a virtual host.
-    #[must_use]
-    pub fn permissions_of(&self, user: &str, vhost: &str) -> Option<&PermissionRecord> {
-        self.grant(user, vhost).map(|grant| &grant.record)
     }
 
     /// Looks up an exchange. The empty name is the default exchange.
@@ -277,6 +272,18 @@ impl Catalogue {
     #[must_use]
     pub fn next_queue_id(&self) -> QueueId {
         QueueId(self.last_queue_id.saturating_add(1))
+    }
+
+    /// Returns the user who declared a queue, if one was recorded.
+    #[must_use]
+    pub fn declarer(&self, vhost: &str, queue: QueueId) -> Option<&str> {
+        Some(self.vhosts.get(vhost)?.declarers.of(queue)).filter(|user| !user.is_empty())
+    }
+
+    /// Returns an exchange's name. An exchange that is deleted and declared again has a new allocation.
+    #[must_use]
+    pub fn exchange_identity(&self, vhost: &str, name: &str) -> Option<&Arc<str>> {
+        Some(&self.vhosts.get(vhost)?.exchanges.get(name)?.identity)
     }
 
     /// The bindings to this queue, except for the implicit one from the default exchange.

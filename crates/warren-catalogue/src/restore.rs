@@ -3,7 +3,6 @@
 use warren_proto::catalogue::{Command, NodeRecord, ShardRecord};
 use warren_types::{AmqpError, NodeId, ShardId};
 
-use crate::GROUPS_FORMAT;
 use crate::state::Catalogue;
 
 impl Catalogue {
@@ -13,13 +12,13 @@ impl Catalogue {
     /// # Errors
     /// Returns an [`AmqpError`] if the catalogue has no cluster, comes from a standby, or if `node` cannot be added to it.
     pub fn into_single_node(mut self, node: &NodeRecord, cluster: u64) -> Result<Self, AmqpError> {
+        let log_format = self.usable_log_format();
         self.dissolve_pairing()?;
         let former: Vec<NodeId> = self.nodes().map(|former| former.id).filter(|id| *id != node.id).collect();
-        let supports_groups = self.supports_groups();
         self.apply(&Command::AddNode(node.clone()))?;
         // The node may lead its shards before it has recorded its start. Its queues must keep their groups meanwhile.
-        if let Some(node) = self.nodes.get_mut(&node.id).filter(|_| supports_groups) {
-            node.log_format = GROUPS_FORMAT;
+        if let Some(node) = self.nodes.get_mut(&node.id) {
+            node.log_format = log_format;
         }
         let shards: Vec<ShardId> = self.shards().map(|shard| shard.shard).collect();
         for shard in shards {

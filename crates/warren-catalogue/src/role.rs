@@ -5,7 +5,7 @@ use warren_proto::catalogue::{Command, ParameterRecord};
 use warren_proto::standby::{Pairing, Role};
 use warren_types::{AmqpError, ReplyCode};
 
-use crate::STANDBY_FORMAT;
+use crate::feature::Feature;
 use crate::names::{amqp_error, is_ui_session};
 use crate::source::Source;
 use crate::state::Catalogue;
@@ -44,30 +44,13 @@ impl Catalogue {
         self.last_queue_id
     }
 
-    /// Returns the newest log format that every node of this cluster and of its standby supports. A format after
-    /// [`STANDBY_FORMAT`] may be used only once this has reached it.
-    #[must_use]
-    pub fn usable_log_format(&self) -> u32 {
-        let paired = self.pairing.as_ref().filter(|pairing| pairing.peer.is_some());
-        let peer = paired.map_or(u32::MAX, |pairing| pairing.peer_log_format.max(STANDBY_FORMAT));
-        self.common_log_format().min(peer)
-    }
-
-    /// Returns the newest log format that every node of this cluster supports.
-    #[must_use]
-    pub fn common_log_format(&self) -> u32 {
-        let started = self.nodes().filter(|node| node.incarnation > 0);
-        started.map(|node| node.log_format).min().unwrap_or(0)
-    }
-
     /// Checks that no node would stop at a command for a standby. Call it before proposing the first one.
     ///
     /// # Errors
     /// Returns a 406 error that names a node that must be upgraded or started.
     pub fn check_nodes_support_standby(&self) -> Result<(), AmqpError> {
-        let Some(node) = self.nodes().find(|node| node.log_format < STANDBY_FORMAT) else { return Ok(()) };
-        let condition = if node.incarnation == 0 { "has started" } else { "is upgraded" };
-        Err(refusal(format!("cannot pair the clusters until node {} {condition}", node.name)))
+        self.require(Feature::Standby)
+            .map_err(|awaiting| refusal(format!("cannot pair the clusters until {awaiting}")))
     }
 
     /// Checks that the cluster has nothing that would be lost if it became a standby, other than its users.

@@ -6,9 +6,11 @@ use warren_types::{
     AMQPValue, DelayedRetry, FieldTable, Overflow, QueueSettings, RetryScope, StreamSettings,
 };
 
+use crate::QueueKind;
 use crate::arguments::{QUEUE_TYPE, bytes, integer, is_stream, parse_max_age_ms};
 use crate::deduplication;
 use crate::groups::arguments::{JITTER, MULTIPLIER, delivery_rate, grouping, has_message_keys, permille};
+use crate::policy_keys::with_policy;
 use crate::routing::history;
 
 /// The default delivery limit of a quorum queue.
@@ -72,6 +74,12 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
         delivery_rate: delivery_rate(arguments),
         has_message_keys: has_message_keys(arguments),
     }
+}
+
+/// Derives the settings of another broker's queue from its arguments and the policy definition that is in effect there.
+#[must_use]
+pub fn settings_under_policy(arguments: &FieldTable, definition: &FieldTable) -> QueueSettings {
+    queue_settings(&with_policy(arguments, definition, QueueKind::of(arguments)))
 }
 
 fn delayed_retry(arguments: &FieldTable) -> Option<DelayedRetry> {

@@ -8,6 +8,7 @@ use warren_proto::catalogue::{SharedTables, Snapshot, VhostSnapshot};
 use crate::access::Grant;
 use crate::apply::target;
 use crate::binding_key::BindingKey;
+use crate::declarers::Declarers;
 use crate::frozen::hash;
 use crate::policy::Policy;
 use crate::state::Catalogue;
@@ -89,6 +90,7 @@ fn restore_vhost(
     vhost.topology_revision = snapshot.topology_revision;
     vhost.metadata = snapshot.metadata;
     vhost.limits = snapshot.limits;
+    vhost.declarers = Declarers::from_runs(snapshot.declarers);
     for policy in snapshot.policies {
         let policy = Policy::compile(policy)
             .map_err(|_| DecodeError::Field { what: FORMAT_NAME, field: "policies" })?;
@@ -107,6 +109,9 @@ fn restore_vhost(
             Ok(true) => {}
             Ok(false) | Err(_) => return Err(broken()),
         }
+    }
+    for exchange in vhost.exchanges.values_mut() {
+        exchange.restore_ring().ok_or(DecodeError::Field { what: FORMAT_NAME, field: "slots" })?;
     }
     Ok(vhost)
 }

@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use warren_proto::catalogue::{
-    BindingRecord, Destination, ExchangeKind, ExchangeRecord, VhostLimits, VhostMetadata,
+    BindingRecord, Destination, ExchangeKind, ExchangeRecord, Hashing, VhostLimits, VhostMetadata,
 };
 use warren_types::{AMQPValue, AmqpError, ExclusiveOwner, FieldTable, QueueId, QueueSpec, ReplyCode};
 
 use crate::arguments::{ALTERNATE_EXCHANGE, QUEUE_TYPE};
 use crate::binding_key::{BindingKey, Target};
+use crate::declarers::Declarers;
 use crate::kinds::default_type;
 use crate::names::{amqp_error, history_exchange, is_hidden};
 use crate::paged_map::PagedMap;
@@ -32,6 +33,8 @@ pub(crate) type Queues = PagedMap<QueueId, Arc<QueueSpec>>;
 #[derive(Clone, Debug)]
 pub(crate) struct Exchange {
     pub(crate) record: Arc<ExchangeRecord>,
+    /// A copy of the name, whose allocation lives exactly as long as the exchange.
+    pub(crate) identity: Arc<str>,
     pub(crate) alternate: Option<Arc<str>>,
     /// The bindings with this exchange as source.
     pub(crate) outgoing: Outgoing,
@@ -39,6 +42,43 @@ pub(crate) struct Exchange {
     pub(crate) router: Router,
     /// The history queue of an `x-recent-history` exchange.
     pub(crate) history: Option<Arc<QueueSpec>>,
+}
+
+impl Exchange {
+    /// Returns the record for a snapshot, which includes the ring of a consistent hash exchange.
+    pub(crate) fn stored_record(&self) -> Arc<ExchangeRecord> {
+        if let Router::Hash(hash) = &self.router
+            && let Some(ring) = hash.ring()
+        {
+            return Arc::new(ExchangeRecord {
+                hashing: Hashing::RabbitMq { ring },
+                ..(*self.record).clone()
+            });
+        }
+        Arc::clone(&self.record)
+    }
+
+    /// A destination leaves a hash ring with any of its bindings. If none is left, the exchange would drop every
+    /// message, so the remaining bindings form a new ring.
+    fn refill_empty_ring(&mut self, queues: &Queues) {
+        if matches!(&self.router, Router::Hash(hash) if hash.has_empty_ring()) {
+            for (key, arguments) in self.outgoing.iter() {
+                // This cannot fail, because the binding was validated when it was created.
+                let _valid = self.router.insert(key, arguments, || target_name(queues, &key.target));
+            }
+        }
+    }
+
+    /// Moves the ring from a snapshot's record to the router, which must have all bindings. Returns `None` if the
+    /// ring does not fit them.
+    pub(crate) fn restore_ring(&mut self) -> Option<()> {
+        if let Router::Hash(hash) = &mut self.router
+            && let Hashing::RabbitMq { ring } = &mut Arc::make_mut(&mut self.record).hashing
+        {
+            hash.restore_ring(&std::mem::take(ring))?;
+        }
+        Some(())
+    }
 }
 
 /// One virtual host.
@@ -53,6 +93,7 @@ pub(crate) struct Vhost {
     pub(crate) policies: Policies,
     pub(crate) exchanges: BTreeMap<Arc<str>, Exchange>,
     pub(crate) queues: Queues,
+    pub(crate) declarers: Declarers,
     /// All bindings, ordered by destination. One index avoids a collection per queue.
     pub(crate) incoming: PagedMap<(Target, Incoming), ()>,
     /// The history queues of deleted exchanges, which `apply` still has to delete.
@@ -81,6 +122,7 @@ impl Vhost {
     /// Adds a new exchange.
     pub(crate) fn insert_exchange(&mut self, record: ExchangeRecord) {
         let exchange = Exchange {
+            identity: Arc::from(record.name.as_str()),
             alternate: alternate_exchange(&record, &self.policies),
             outgoing: Outgoing::default(),
             router: Router::new(&record),
@@ -180,7 +222,7 @@ impl Vhost {
         if exchange.outgoing.contains_key(&key) {
             return Ok(false);
         }
-        exchange.router.insert(&key, &arguments)?;
+        exchange.router.insert(&key, &arguments, || target_name(&self.queues, &key.target))?;
         exchange.outgoing.insert(key.clone(), arguments);
         self.incoming.insert((key.target.clone(), (source_name, key)), ());
         Ok(true)
@@ -195,7 +237,7 @@ impl Vhost {
         }
         exchange.router.remove(key);
         self.incoming.remove(&(key.target.clone(), (Arc::from(source), key.clone())));
-        self.delete_unused_exchanges(BTreeSet::from([Arc::from(source)]));
+        self.on_bindings_lost(BTreeSet::from([Arc::from(source)]));
         true
     }
 
@@ -210,7 +252,7 @@ impl Vhost {
             None => self.by_name.remove(&spec.name),
         }
         let lost = self.detach(Target::Queue(queue));
-        self.delete_unused_exchanges(lost);
+        self.on_bindings_lost(lost);
         Some(spec)
     }
 
@@ -218,7 +260,7 @@ impl Vhost {
     pub(crate) fn remove_exchange(&mut self, name: &str) -> bool {
         let exists = self.exchanges.contains_key(name);
         let lost = self.drop_exchange(name);
-        self.delete_unused_exchanges(lost);
+        self.on_bindings_lost(lost);
         exists
     }
 
@@ -249,17 +291,22 @@ impl Vhost {
         self.detach(Target::Exchange(name))
     }
 
-    // Deletes the auto-delete exchanges that have lost their last binding. The deletion cascades.
-    fn delete_unused_exchanges(&mut self, mut lost: BTreeSet<Arc<str>>) {
+    // Updates the exchanges that have lost a binding. An auto-delete exchange is deleted with its last, which cascades.
+    fn on_bindings_lost(&mut self, mut lost: BTreeSet<Arc<str>>) {
         while let Some(name) = lost.pop_first() {
-            let unused = self
-                .exchanges
-                .get(&name)
-                .is_some_and(|exchange| exchange.record.auto_delete && exchange.outgoing.is_empty());
-            if unused {
+            let Some(exchange) = self.exchanges.get_mut(&name) else { continue };
+            exchange.refill_empty_ring(&self.queues);
+            if exchange.record.auto_delete && exchange.outgoing.is_empty() {
                 lost.append(&mut self.drop_exchange(&name));
             }
         }
+    }
+}
+
+fn target_name(queues: &Queues, target: &Target) -> Arc<str> {
+    match target {
+        Target::Queue(queue) => queues.get(queue).map(|spec| Arc::clone(&spec.name)).unwrap_or_default(),
+        Target::Exchange(name) => Arc::clone(name),
     }
 }
 
@@ -315,5 +362,6 @@ pub(crate) fn predeclared_exchanges() -> impl Iterator<Item = ExchangeRecord> {
         auto_delete: false,
         internal,
         arguments: FieldTable::default(),
+        hashing: Hashing::default(),
     })
 }

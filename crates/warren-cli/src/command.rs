@@ -19,6 +19,9 @@ enum Operator {
     Nodes(operator::NodesArguments),
     /// List shards, or add shards to the running cluster.
     Shards(operator::ShardsArguments),
+    /// Hold or finalize an upgrade, and show whether a downgrade is possible.
+    #[command(subcommand)]
+    Upgrade(operator::Upgrade),
     /// List, pause and resume queues.
     #[command(alias = "queue")]
     Queues(operator::QueuesArguments),
@@ -77,13 +80,14 @@ enum Operator {
 }
 
 impl Command {
-    /// Runs the command, and prints its result or its error.
-    pub fn run(self) -> ExitCode {
+    /// Runs the command, and prints its result or its error. Only `restore` calls `create_store`.
+    pub fn run(self, create_store: operator::CreateStore) -> ExitCode {
         // The errors of a migration may be about the old broker, which the connection options do not apply to.
         let shows_hints = !matches!(self.0, Operator::Migrate(_));
         let result = match self.0 {
             Operator::Status(connection) => operator::status(&connection),
             Operator::Nodes(arguments) => operator::nodes(&arguments),
+            Operator::Upgrade(command) => operator::upgrade(&command),
             Operator::Shards(arguments) => operator::shards(&arguments),
             Operator::Queues(arguments) => operator::queues(&arguments),
             Operator::Groups(command) => operator::groups(&command),
@@ -107,7 +111,7 @@ impl Command {
             Operator::Migrate(command) => operator::migrate(&command),
             Operator::Check(arguments) => operator::check(&arguments),
             Operator::Backup(arguments) => operator::backup(&arguments),
-            Operator::Restore(arguments) => operator::restore(&arguments),
+            Operator::Restore(arguments) => operator::restore(&arguments, create_store),
             Operator::Standby(command) => operator::standby(&command),
         };
         let Err(failure) = result else { return ExitCode::SUCCESS };

@@ -1,8 +1,9 @@
-//! Warren's operator commands (`operator`) and RabbitMQ's command-line tools (`rabbit`).
+//! Warren's operator commands (`operator`) and RabbitMQ's command-line tools (`rabbit` and `admin`).
 //!
 //! The commands are clients of a node's HTTP API, over TCP or the admin socket. Only `restore` writes to a data
 //! directory itself.
 
+pub mod admin;
 mod command;
 mod escape;
 pub mod manual;

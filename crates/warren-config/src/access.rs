@@ -1,11 +1,11 @@
 //! Reads the settings that restrict logins and listeners.
 
-use warren_broker::admin::Pattern;
-use warren_broker::{AccessPatterns, Mechanisms};
-use warren_gateway::tls::SanType;
-use warren_gateway::{CertificateNameSource, Protocol, ProxyProtocol};
+use warren_catalogue::Pattern;
+use warren_proto::catalogue::AccessPatterns;
+use warren_tls::server::SanType;
 
 use crate::reader::Reader;
+use crate::{CertificateNameSource, Mechanisms, Protocol, ProxyProtocol};
 
 pub(crate) const WEBSOCKET_PROTOCOLS: &[(&str, Protocol)] =
     &[("amqp", Protocol::Amqp), ("mqtt", Protocol::Mqtt), ("stomp", Protocol::Stomp)];
@@ -32,7 +32,7 @@ pub(crate) const SAN_TYPES: [(&str, SanType); 5] = [
 pub(crate) fn login_from(reader: &mut Reader<'_>) -> CertificateNameSource {
     let alternative = CertificateNameSource::AlternativeName(
         reader.choice("tls_login_san_type", &SAN_TYPES, SanType::Dns),
-        reader.number("tls_login_san_index", 0..=65_535, 0),
+        reader.number("tls_login_san_index", 0..=65_535),
     );
     let parts = [
         ("distinguished_name", CertificateNameSource::DistinguishedName),
@@ -59,7 +59,7 @@ pub(crate) fn default_permissions(reader: &mut Reader<'_>) -> Option<AccessPatte
 pub(crate) fn proxy_protocol(reader: &mut Reader<'_>) -> ProxyProtocol {
     let names = ["amqp", "mqtt", "stomp", "stream", "web_mqtt", "web_stomp"];
     let listed = reader.choices("proxy_protocol_for", &names.map(|name| (name, name)));
-    let listed = if reader.boolean("proxy_protocol", false) { names.to_vec() } else { listed };
+    let listed = if reader.boolean("proxy_protocol") { names.to_vec() } else { listed };
     let with_prefix = |prefix: &str| {
         let is_listed = |name: &str| listed.iter().any(|listed| listed.strip_prefix(prefix) == Some(name));
         let protocols = WEBSOCKET_PROTOCOLS.iter().chain(&[("stream", Protocol::Stream)]);

@@ -4,8 +4,12 @@
 
 mod access;
 mod amqp10;
+mod components;
+mod data_dir;
+pub mod data_files;
 mod event_exchange;
 mod exposure;
+mod memory;
 mod mqtt;
 mod origin;
 pub mod plugins;
@@ -24,21 +28,24 @@ pub mod syntax;
 mod tests;
 mod text_file;
 mod tls;
+pub mod uri;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use warren_broker::{AlarmScope, BrokerConfig, LinkLimits};
-use warren_gateway::GatewayConfig;
-use warren_gateway::tls::{ClientCertificates, TlsFiles};
-use warren_management::MetricsLogin;
+use warren_tls::server::{ClientCertificates, TlsFiles};
 use warren_types::DeduplicationScope;
 
+pub use self::components::*;
+pub use self::data_dir::DataDirectory;
+pub use self::memory::available_memory;
 pub use self::origin::{ConfigError, Origin};
-pub use self::rabbitmq::{AdoptedSettings, KeyClass, enabled_plugins_file, schema_keys};
-use self::reader::Reader;
+pub use self::rabbitmq::{
+    AdoptedSettings, KeyClass, enabled_plugins_file, enabled_plugins_variable, schema_keys,
+};
+use self::reader::{Reader, default_of};
 pub use self::settings::{Arity, Privacy, SECTIONS, SETTINGS, Section, Setting};
 pub use self::size::parse_size;
 use self::sources::Sources;
@@ -63,10 +70,10 @@ pub struct ServerConfig {
     pub broker: BrokerConfig,
     /// The client listeners and their protocol settings.
     pub gateway: GatewayConfig,
-    /// The address of the HTTP API, if it is enabled.
-    pub http_listen: Option<SocketAddr>,
-    /// The address of the HTTPS API, if it is enabled.
-    pub https_listen: Option<SocketAddr>,
+    /// The addresses of the HTTP API.
+    pub http_listen: Vec<SocketAddr>,
+    /// The addresses of the HTTPS API.
+    pub https_listen: Vec<SocketAddr>,
     /// The TLS options of `https_listen`, if that listener is enabled.
     pub https_tls: Option<TlsFiles>,
     /// The address of the metrics listener, if it is enabled.
@@ -79,6 +86,8 @@ pub struct ServerConfig {
     pub http_path_prefix: String,
     /// A DNS name and port that resolves to the addresses of the seed nodes.
     pub seeds_dns: Option<String>,
+    /// RabbitMQ's `cluster_formation.target_cluster_size_hint`.
+    pub target_cluster_size: usize,
     /// Which metrics require authentication.
     pub metrics_login: MetricsLogin,
     /// The definitions file that is imported once the cluster is available.
@@ -89,7 +98,7 @@ pub struct ServerConfig {
     pub load_definitions_skip_if_unchanged: bool,
     /// `Some` if later changes to the default user's credentials are applied to the cluster. Holds the files
     /// that the credentials are read from, if any.
-    pub default_user_sync: Option<warren_broker::CredentialFiles>,
+    pub default_user_sync: Option<CredentialFiles>,
     /// The name of the StatefulSet that this node's pod belongs to.
     pub kubernetes_statefulset: Option<String>,
     /// The entries of the authentication chains. `enabled_plugins` can change them.
@@ -98,6 +107,23 @@ pub struct ServerConfig {
     pub log_format: LogFormat,
     /// The log level, or a filter by target.
     pub log_level: String,
+}
+
+impl Default for BrokerConfig {
+    fn default() -> Self {
+        defaults().broker
+    }
+}
+
+impl Default for GatewayConfig {
+    fn default() -> Self {
+        defaults().gateway
+    }
+}
+
+/// Returns the configuration of a node without any settings.
+fn defaults() -> ServerConfig {
+    read_all(&mut Reader::new(&Sources::default()), "localhost", Path::new("warren-data")).0
 }
 
 /// The result of reading the configuration.
@@ -115,6 +141,8 @@ pub struct LoadedConfig {
     pub printed: String,
     /// The cluster settings that a new node takes from RabbitMQ's configuration, and must record.
     pub adoption: AdoptedSettings,
+    /// The choice of the data directory, which the node must record.
+    pub data_dir: DataDirectory,
 }
 
 /// Reads and validates the configuration. `config` is the argument of `--config`.
@@ -125,11 +153,14 @@ pub fn load(
     host_name: &str,
 ) -> LoadedConfig {
     let mut sources = Sources::read(config, flags, process, host_name);
-    let data_dir = Reader::new(&sources).path("data_dir", default_data_dir);
-    let adoption = sources.adopt_cluster_keys(&data_dir);
+    let data_dir = DataDirectory::choose(&mut sources, process);
+    sources.warnings.extend(data_dir.warning.clone());
+    sources.errors.extend(data_dir.error.clone());
+    let adoption = sources.adopt_cluster_keys(&data_dir.path);
     let auth = sources.build_auth(process.variables);
     let mut reader = Reader::new(&sources);
-    let (mut config, warnings) = read_all(&mut reader, host_name);
+    let (mut config, warnings) = read_all(&mut reader, host_name, &data_dir.path);
+    config.target_cluster_size = sources.target_cluster_size.unwrap_or(config.target_cluster_size);
     if let Some(files) = &mut config.default_user_sync {
         let file_of = |key| match &sources.given.get(key)?.origin {
             Origin::Variable(name) if name.ends_with("_FILE") => {
@@ -146,7 +177,7 @@ pub fn load(
     (config.broker.auth, config.auth_chains) = (auth.backends, auth.chains);
     errors.extend(auth.errors);
     let warnings = [sources.warnings, auth.warnings, warnings, exposed].concat();
-    LoadedConfig { config, errors, warnings, file: sources.file, printed, adoption }
+    LoadedConfig { config, errors, warnings, file: sources.file, printed, adoption, data_dir }
 }
 
 /// Returns the environment variables that are valid UTF-8.
@@ -156,12 +187,20 @@ pub fn variables() -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Returns the data directory that a variable or the configuration file sets, for commands on the node's host.
+/// Returns the data directory of a node on this host, if a variable or the configuration file sets `data_dir`.
 pub fn configured_data_dir(variables: &BTreeMap<String, String>) -> Option<PathBuf> {
+    let chosen = choose_local_data_dir(variables);
+    chosen.is_configured.then_some(chosen.path)
+}
+
+/// Returns the data directory of a node on this host that was started with these variables and without flags.
+pub fn local_data_dir(variables: &BTreeMap<String, String>) -> PathBuf {
+    choose_local_data_dir(variables).path
+}
+
+fn choose_local_data_dir(variables: &BTreeMap<String, String>) -> DataDirectory {
     let process = Environment { variables, default_file: Path::new(DEFAULT_FILE) };
-    let sources = Sources::read(None, &Flags::new(), &process, &host_name());
-    let named = sources.given.get("data_dir")?.values.first()?;
-    Some(PathBuf::from(named))
+    DataDirectory::choose(&mut Sources::read(None, &Flags::new(), &process, &host_name()), &process)
 }
 
 /// Returns the host name, which is part of the default node name.
@@ -176,10 +215,9 @@ pub fn host_name() -> String {
 }
 
 /// Reads all settings, and returns the configuration with the warnings to log at startup.
-fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<String>) {
-    let (defaults, client_defaults) = (BrokerConfig::default(), GatewayConfig::default());
+fn read_all(reader: &mut Reader<'_>, host_name: &str, data_dir: &Path) -> (ServerConfig, Vec<String>) {
     let seeds = reader.host_ports("seeds");
-    let http_listen = reader.optional_address("http_listen");
+    let http_listen = reader.api_addresses("http_listen");
     let metrics_listen = reader.optional_address("metrics_listen");
     let amqp_listen = reader.addresses("amqp_listen");
     let amqps_listen = reader.addresses("amqps_listen");
@@ -197,7 +235,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
     if amqp_listen.is_empty() && amqps_listen.is_empty() {
         reader.reject("amqp_listen", "at least one address is required, unless amqps_listen is set");
     }
-    let https_listen = reader.optional_address("https_listen");
+    let https_listen = reader.api_addresses("https_listen");
     let secured = [
         ("amqps_listen", &amqps_listen),
         ("mqtts_listen", &mqtts_listen),
@@ -210,14 +248,14 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
     let metrics_tls_listen = reader.optional_address("metrics_tls_listen");
     let (shared, messaging_tls) = tls::read(reader, &settings::tls::MESSAGING, secured, None);
     let [https_tls, metrics_tls, web_mqtt_tls, web_stomp_tls] = [
-        (&settings::tls::HTTPS, "https_listen", https_listen.is_some()),
+        (&settings::tls::HTTPS, "https_listen", !https_listen.is_empty()),
         (&settings::tls::METRICS, "metrics_tls_listen", metrics_tls_listen.is_some()),
         (&settings::tls::WEB_MQTT, "web_mqtts_listen", !web_mqtts_listen.is_empty()),
         (&settings::tls::WEB_STOMP, "web_stomps_listen", !web_stomps_listen.is_empty()),
     ]
     .map(|(keys, listener, is_open)| tls::read(reader, keys, is_open.then_some(listener), Some(&shared)).1);
     // The CA file does not have to exist unless a TLS listener is enabled.
-    let clients = shared.authority.filter(|_| secured.is_some() || https_listen.is_some());
+    let clients = shared.authority.filter(|_| secured.is_some() || !https_listen.is_empty());
     let seeds_dns = reader.optional_host_port("seeds_dns");
     if seeds_dns.is_some() && !seeds.is_empty() {
         reader.reject("seeds_dns", "cannot be combined with seeds");
@@ -228,7 +266,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
     for files in [&https_tls, &metrics_tls, &web_mqtt_tls, &web_stomp_tls].into_iter().flatten() {
         security::reject_shared_ca(reader, &cluster.credentials, files.authority.as_deref());
     }
-    let others = [Some(cluster.listen), http_listen, https_listen, metrics_listen, metrics_tls_listen];
+    let others = [Some(cluster.listen), metrics_listen, metrics_tls_listen];
     reject_shared_ports(
         reader,
         &amqp_listen
@@ -244,19 +282,21 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
             .chain(&web_stomp_listen)
             .chain(&web_mqtts_listen)
             .chain(&web_stomps_listen)
+            .chain(&http_listen)
+            .chain(&https_listen)
             .copied()
             .chain(others.into_iter().flatten())
             .collect::<Vec<_>>(),
     );
-    let expect = reader.number("expect", 1..=99, seeds.len().max(1) as u64);
+    let expect = reader.number_or("expect", 1..=99, seeds.len().max(1) as u64);
     if peers.is_empty() && expect > 1 {
         reader.reject(
             "expect",
             "more than one node is expected, but seeds is empty; list the nodes' addresses in seeds",
         );
     }
-    let data_dir = reader.path("data_dir", default_data_dir);
-    let (default_user_credentials, password_warning) = default_user_credentials(reader, &data_dir, &defaults);
+    let data_dir = reader.path("data_dir", || data_dir.to_owned());
+    let (default_user_credentials, password_warning) = default_user_credentials(reader, &data_dir);
     let verifies_clients =
         messaging_tls.as_ref().is_some_and(|files| files.clients != ClientCertificates::NotRequested);
     let gateway = GatewayConfig {
@@ -282,35 +322,19 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         web_mqtt_tls,
         web_stomp_tls,
         login_from: access::login_from(reader),
-        tls_handshake_timeout_ms: reader.number(
-            "tls_handshake_timeout_ms",
-            100..=600_000,
-            client_defaults.tls_handshake_timeout_ms,
-        ),
+        tls_handshake_timeout_ms: reader.number("tls_handshake_timeout_ms", 100..=600_000),
         proxy_protocol: access::proxy_protocol(reader),
-        announced_version: reader.rabbitmq_version("announced_version", &client_defaults.announced_version),
-        heartbeat_s: reader.number("heartbeat_s", 0..=65_535, client_defaults.heartbeat_s.into()),
-        frame_max_bytes: reader.number(
-            "frame_max_bytes",
-            4096..=16_777_216,
-            client_defaults.frame_max_bytes.into(),
-        ),
-        channel_max: reader.number("channel_max", 1..=65_535, client_defaults.channel_max.into()),
-        consumer_max_per_channel: Some(reader.number(
-            "consumer_max_per_channel",
-            0..=u32::MAX.into(),
-            u32::MAX.into(),
-        ))
-        .filter(|max| *max != u32::MAX),
-        handshake_timeout_ms: reader.number(
-            "handshake_timeout_ms",
-            100..=3_600_000,
-            client_defaults.handshake_timeout_ms,
-        ),
+        announced_version: reader.rabbitmq_version("announced_version"),
+        heartbeat_s: reader.number("heartbeat_s", 0..=65_535),
+        frame_max_bytes: reader.number("frame_max_bytes", 4096..=16_777_216),
+        channel_max: reader.number("channel_max", 1..=65_535),
+        consumer_max_per_channel: Some(reader.number("consumer_max_per_channel", 0..=u32::MAX.into()))
+            .filter(|max| *max != u32::MAX),
+        handshake_timeout_ms: reader.number("handshake_timeout_ms", 100..=3_600_000),
     };
     let broker = BrokerConfig {
         data_dir,
-        node_name: reader.name("node_name", &format!("warren@{host_name}")),
+        node_name: reader.name_or("node_name", &format!("warren@{host_name}")),
         cluster_listen: cluster.listen,
         cluster_advertise: cluster.advertise,
         cluster_credentials: cluster.credentials,
@@ -320,8 +344,8 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         expect,
         discovers_seeds: false,
         bootstrap_wait_ms: bootstrap_wait_ms(reader),
-        shards: reader.number("shards", 1..=1024, defaults.shards.into()),
-        replication_factor: reader.number("replication_factor", 1..=9, defaults.replication_factor.into()),
+        shards: reader.number("shards", 1..=1024),
+        replication_factor: reader.number("replication_factor", 1..=9),
         default_user: default_user_credentials.0,
         default_password: default_user_credentials.1,
         default_user_tags: reader.texts("default_user_tags"),
@@ -336,52 +360,39 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         // `load` sets the backends.
         auth: warren_auth::Backends::default(),
         auth_mechanisms: access::auth_mechanisms(reader),
-        default_vhost: reader.name("default_vhost", &defaults.default_vhost),
+        default_vhost: reader.name("default_vhost"),
         anonymous_login: anonymous_login(reader),
         certificate_login: verifies_clients,
-        guest_loopback_only: reader.boolean("guest_loopback_only", defaults.guest_loopback_only),
-        max_message_size_bytes: reader.number(
-            "max_message_size_bytes",
-            1..=536_870_912,
-            defaults.max_message_size_bytes,
-        ),
-        consumer_timeout_ms: reader.number(
-            "consumer_timeout_ms",
-            0..=31_536_000_000,
-            defaults.consumer_timeout_ms,
-        ),
+        guest_loopback_only: reader.boolean("guest_loopback_only"),
+        max_message_size_bytes: reader.number("max_message_size_bytes", 1..=536_870_912),
+        consumer_timeout_ms: reader.number("consumer_timeout_ms", 0..=31_536_000_000),
         deduplication_scope: reader.choice(
             "deduplication_scope",
             &[("window", DeduplicationScope::Window), ("queue", DeduplicationScope::Queue)],
-            defaults.deduplication_scope,
+            DeduplicationScope::Window,
         ),
         link_limits: LinkLimits {
             hosts: reader.list_of("link_allowed_hosts"),
             files: reader.list_of("link_allowed_files"),
         },
-        max_connections: reader.number("max_connections", 1..=10_000_000, defaults.max_connections as u64),
+        max_connections: reader.number("max_connections", 1..=10_000_000),
         // The server derives these from the open file limit.
-        cluster_connections_max: defaults.cluster_connections_max,
-        store_open_files: defaults.store_open_files,
-        snapshot_bytes_per_s: reader.size("snapshot_bandwidth", defaults.snapshot_bytes_per_s),
-        cache_bytes: reader.number("cache_bytes", 1_048_576..=1 << 40, defaults.cache_bytes),
-        commit_delay_ms: reader.number("commit_delay_ms", 0..=1000, defaults.commit_delay_ms),
-        spare_copy_delay_ms: reader.number("spare_copy_delay_ms", 0..=1000, defaults.spare_copy_delay_ms),
-        leader_locality: reader.boolean("leader_locality", defaults.leader_locality),
-        shutdown_timeout_ms: reader.number(
-            "shutdown_timeout_ms",
-            100..=3_600_000,
-            defaults.shutdown_timeout_ms,
-        ),
-        disk_free_limit_bytes: reader
-            .size_or_memory_multiple("disk_free_limit", defaults.disk_free_limit_bytes),
-        memory_high_watermark: reader.watermark("memory_high_watermark", defaults.memory_high_watermark),
+        cluster_connections_max: 2048,
+        store_open_files: 512,
+        snapshot_bytes_per_s: reader.size("snapshot_bandwidth"),
+        cache_bytes: reader.number("cache_bytes", 1_048_576..=1 << 40),
+        commit_delay_ms: reader.number("commit_delay_ms", 0..=1000),
+        spare_copy_delay_ms: reader.number("spare_copy_delay_ms", 0..=1000),
+        leader_locality: reader.boolean("leader_locality"),
+        shutdown_timeout_ms: reader.number("shutdown_timeout_ms", 100..=3_600_000),
+        disk_free_limit_bytes: reader.size_or_memory_multiple("disk_free_limit"),
+        memory_high_watermark: reader.watermark("memory_high_watermark", MemoryWatermark::Percent(60)),
         alarm_scope: reader.choice(
             "alarm_scope",
             &[("affected", AlarmScope::Affected), ("cluster", AlarmScope::Cluster)],
             AlarmScope::Affected,
         ),
-        event_exchange: event_exchange::read(reader, &defaults.default_vhost),
+        event_exchange: event_exchange::read(reader),
     };
     let config = ServerConfig {
         broker,
@@ -394,6 +405,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
         metrics_tls,
         http_path_prefix: access::path_prefix(reader),
         seeds_dns: seeds_dns.as_ref().map(ToString::to_string),
+        target_cluster_size: 1,
         metrics_login: reader.choice(
             "metrics_login",
             &[("none", MetricsLogin::None), ("objects", MetricsLogin::Objects), ("all", MetricsLogin::All)],
@@ -406,8 +418,8 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
             .filter(|path| path != "none")
             .map(PathBuf::from)
             .collect(),
-        load_definitions_skip_if_unchanged: reader.boolean("load_definitions_skip_if_unchanged", false),
-        default_user_sync: reader.boolean("default_user_sync", false).then(Default::default),
+        load_definitions_skip_if_unchanged: reader.boolean("load_definitions_skip_if_unchanged"),
+        default_user_sync: reader.boolean("default_user_sync").then(Default::default),
         kubernetes_statefulset: reader.optional_text("kubernetes_statefulset"),
         auth_chains: String::new(),
         log_format: reader.choice(
@@ -425,22 +437,18 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str) -> (ServerConfig, Vec<Stri
 
 /// Reads the default user's name and password, and returns a warning if the password may be the well-known
 /// default. That is acceptable only for `guest`, because other users can log in from any host.
-fn default_user_credentials(
-    reader: &mut Reader<'_>,
-    data_dir: &Path,
-    defaults: &BrokerConfig,
-) -> ((String, String), Option<String>) {
-    let name = reader.name("default_user", &defaults.default_user);
-    let password = reader.text("default_password", &defaults.default_password);
+fn default_user_credentials(reader: &mut Reader<'_>, data_dir: &Path) -> ((String, String), Option<String>) {
+    let name = reader.name("default_user");
+    let password = reader.text("default_password");
     let mut warning = None;
-    if name != defaults.default_user && !reader.is_set("default_password") {
-        if warren_broker::has_store(data_dir) {
+    if name != default_of("default_user") && !reader.is_set("default_password") {
+        if crate::data_files::has_store(data_dir) {
             // The user is created only at the first start, so refusing now would not help.
             warning = Some(format!(
                 "the user {name:?} may have been created with the password {:?}, because default_password \
                  is not set; change it with `warren users set {name} --password-file -`, and set \
                  default_password",
-                defaults.default_password
+                default_of("default_password")
             ));
         } else {
             reader.reject(
@@ -463,12 +471,12 @@ fn bootstrap_wait_ms(reader: &mut Reader<'_>) -> u64 {
         |key: &str| key == "seeds" || (key.starts_with("cluster_") && key != "cluster_name");
     let is_clustered =
         SETTINGS.iter().any(|setting| is_cluster_setting(setting.key) && reader.is_set(setting.key));
-    reader.number("bootstrap_wait_ms", 0..=3_600_000, if is_clustered { 2500 } else { 0 })
+    reader.number_or("bootstrap_wait_ms", 0..=3_600_000, if is_clustered { 2500 } else { 0 })
 }
 
 fn anonymous_login(reader: &mut Reader<'_>) -> Option<(String, String)> {
-    let user = reader.name("anonymous_login_user", "guest");
-    let password = reader.text("anonymous_login_password", "guest");
+    let user = reader.name("anonymous_login_user");
+    let password = reader.text("anonymous_login_password");
     (user != "none").then_some((user, password))
 }
 
@@ -484,28 +492,6 @@ fn reject_shared_ports(reader: &mut Reader<'_>, all: &[SocketAddr]) {
         if one.port() != 0 && all.iter().skip(i + 1).any(|other| shared(&other)) {
             reader.reject_combination(&format!("two listeners share port {}", one.port()));
         }
-    }
-}
-
-fn default_data_dir() -> PathBuf {
-    let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    choose_default_data_dir(Path::new("/var/lib/warren"), Path::new("/var/lib/rabbitmq"), &mounts)
-}
-
-/// Chooses the default data directory. A deployment that replaces RabbitMQ's image has its persistent volume at
-/// `rabbitmq`, so a subdirectory of that mount is preferred, unless `own` already has data. Otherwise `own` is used
-/// if it is writable. `mounts` is the content of `mountinfo`, whose fifth column is the mount point.
-fn choose_default_data_dir(own: &Path, rabbitmq: &Path, mounts: &str) -> PathBuf {
-    let is_writable = |directory: &Path| {
-        rustix::fs::access(directory, rustix::fs::Access::WRITE_OK | rustix::fs::Access::EXEC_OK).is_ok()
-    };
-    let is_volume = mounts.lines().any(|line| line.split(' ').nth(4).map(Path::new) == Some(rabbitmq));
-    if is_volume && is_writable(rabbitmq) && !warren_broker::has_store(own) {
-        rabbitmq.join("warren")
-    } else if is_writable(own) {
-        own.to_path_buf()
-    } else {
-        PathBuf::from("./warren-data")
     }
 }
 

@@ -7,12 +7,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use warren_broker::MemoryWatermark;
-
 use super::origin::{ConfigError, Origin, RawValue};
 use super::settings::{Privacy, Setting, suggestion};
 use super::size::parse_size;
 use super::sources::Sources;
+use crate::MemoryWatermark;
 
 /// A host name or IP address with a port, to which other nodes connect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -116,7 +115,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a name: 1 to 255 bytes without whitespace or control characters.
-    pub(crate) fn name(&mut self, key: &'static str, default: &str) -> String {
+    pub(crate) fn name(&mut self, key: &'static str) -> String {
+        self.name_or(key, default_of(key))
+    }
+
+    /// Like [`Self::name`], with a computed default.
+    pub(crate) fn name_or(&mut self, key: &'static str, default: &str) -> String {
         let parse = |text: &str| match text {
             "" => Err("must not be empty".to_owned()),
             text if text.len() > 255 => Err("must not be longer than 255 bytes".to_owned()),
@@ -148,17 +152,15 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a non-empty string.
-    pub(crate) fn text(&mut self, key: &'static str, default: &str) -> String {
+    pub(crate) fn text(&mut self, key: &'static str) -> String {
         let parse = |text: &str| {
             if text.is_empty() { Err("must not be empty".to_owned()) } else { Ok(text.to_owned()) }
         };
-        let text = self.parse_value(key, parse).unwrap_or_else(|| default.to_owned());
-        self.set_effective(key, [text.clone()]);
-        text
+        self.validated_text(key, default_of(key), parse)
     }
 
     /// Reads a RabbitMQ version. Clients parse it as three numbers, and adapt their behaviour to it.
-    pub(crate) fn rabbitmq_version(&mut self, key: &'static str, default: &str) -> String {
+    pub(crate) fn rabbitmq_version(&mut self, key: &'static str) -> String {
         let parse = |text: &str| {
             let parts: Vec<&str> = text.split('.').collect();
             let is_number =
@@ -168,13 +170,20 @@ impl<'a> Reader<'a> {
                 _ => Err(format!("{text:?} is not a RabbitMQ 3 or 4 version such as 3.13.7")),
             }
         };
-        let version = self.parse_value(key, parse).unwrap_or_else(|| default.to_owned());
-        self.set_effective(key, [version.clone()]);
-        version
+        self.validated_text(key, default_of(key), parse)
     }
 
     /// Reads an integer within `bounds`.
     pub(crate) fn number<N: TryFrom<u64> + Default>(
+        &mut self,
+        key: &'static str,
+        bounds: RangeInclusive<u64>,
+    ) -> N {
+        self.number_or(key, bounds, default_of(key).parse().unwrap_or_default())
+    }
+
+    /// Like [`Self::number`], with a computed default.
+    pub(crate) fn number_or<N: TryFrom<u64> + Default>(
         &mut self,
         key: &'static str,
         bounds: RangeInclusive<u64>,
@@ -198,8 +207,10 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a size in bytes, with an optional unit.
-    pub(crate) fn size(&mut self, key: &'static str, default: u64) -> u64 {
-        let size = self.parse_value(key, parse_size).unwrap_or(default);
+    pub(crate) fn size(&mut self, key: &'static str) -> u64 {
+        let size = self
+            .parse_value(key, parse_size)
+            .unwrap_or_else(|| parse_size(default_of(key)).unwrap_or_default());
         self.set_effective(key, [size.to_string()]);
         size
     }
@@ -227,8 +238,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads `true` or `false`.
-    pub(crate) fn boolean(&mut self, key: &'static str, default: bool) -> bool {
-        self.choice(key, &[("true", true), ("false", false)], default)
+    pub(crate) fn boolean(&mut self, key: &'static str) -> bool {
+        self.choice(key, &[("true", true), ("false", false)], default_of(key) == "true")
     }
 
     /// Reads one of several keywords, ignoring case.
@@ -290,15 +301,16 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a size, or a multiple of the available memory such as `1.5x`.
-    pub(crate) fn size_or_memory_multiple(&mut self, key: &'static str, default: u64) -> u64 {
+    pub(crate) fn size_or_memory_multiple(&mut self, key: &'static str) -> u64 {
         let parse = |text: &str| match text.strip_suffix('x').map(str::parse::<f64>) {
             Some(Ok(factor)) if (0.0..=1000.0).contains(&factor) => {
-                Ok((warren_broker::available_memory() as f64 * factor) as u64)
+                Ok((crate::available_memory() as f64 * factor) as u64)
             }
             Some(_) => Err(format!("{text:?} is not a multiple of total memory such as 1.5x")),
             None => parse_size(text),
         };
-        let size = self.parse_value(key, parse).unwrap_or(default);
+        let size =
+            self.parse_value(key, parse).unwrap_or_else(|| parse_size(default_of(key)).unwrap_or_default());
         self.set_effective(key, [size.to_string()]);
         size
     }
@@ -328,13 +340,21 @@ impl<'a> Reader<'a> {
             "none" | "" => Ok(None),
             text => listen_address(text).map(Some).map_err(|reason| format!("{reason}, or 'none'")),
         };
-        let default = || {
-            let text = Setting::find(key).and_then(|setting| setting.default).unwrap_or_default();
-            parse(text).unwrap_or_default()
-        };
+        let default = || parse(default_of(key)).unwrap_or_default();
         let address = self.parse_value(key, parse).unwrap_or_else(default);
         self.set_effective(key, [address.map_or("none".to_owned(), |address| address.to_string())]);
         address
+    }
+
+    /// Reads a listen address of the HTTP API, or `none`. Only RabbitMQ's keys can give it a second address.
+    pub(crate) fn api_addresses(&mut self, key: &'static str) -> Vec<SocketAddr> {
+        if self
+            .given(key)
+            .is_some_and(|given| given.values.len() > 1 && !matches!(given.origin, Origin::Flag(_)))
+        {
+            return self.addresses(key);
+        }
+        self.optional_address(key).into_iter().collect()
     }
 
     /// Reads a list of strings.
@@ -418,7 +438,7 @@ impl<'a> Reader<'a> {
                 return list;
             }
         }
-        let default = Setting::find(key).and_then(|setting| setting.default).unwrap_or_default();
+        let default = default_of(key);
         default.split(',').filter(|part| !part.is_empty()).filter_map(|part| parse(part).ok()).collect()
     }
 
@@ -449,6 +469,11 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Returns the default in the table of settings, or an empty string if there is none.
+pub(crate) fn default_of(key: &str) -> &'static str {
+    Setting::find(key).and_then(|setting| setting.default).unwrap_or_default()
+}
+
 fn listen_address(text: &str) -> Result<SocketAddr, String> {
     // ":5672" is a common shorthand for all interfaces.
     let whole = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.to_owned() };
@@ -457,7 +482,7 @@ fn listen_address(text: &str) -> Result<SocketAddr, String> {
 }
 
 fn default_address(key: &str) -> SocketAddr {
-    let text = Setting::find(key).and_then(|setting| setting.default).unwrap_or_default();
+    let text = default_of(key);
     // A test checks that every default can be parsed.
     text.parse().unwrap_or_else(|_| SocketAddr::from(([127, 0, 0, 1], 0)))
 }

@@ -6,7 +6,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
 /// The name of the file that requests a reload, and to which the node writes the result.
@@ -37,6 +37,11 @@ pub fn replace_file(path: &Path, content: Option<&str>) -> io::Result<()> {
     replace_file(&temporary, None)?;
     let mut file = File::create_new(&temporary)?;
     file.set_permissions(Permissions::from_mode(0o644))?;
+    // The image's data directory is sticky, so the node could neither replace nor delete a file of root's.
+    if let Ok(socket) = path.with_file_name(crate::ADMIN_SOCKET_NAME).symlink_metadata() {
+        // Root may lack the capability, and most directories work without the change.
+        let _best_effort = fchown(&file, Some(socket.uid()), None);
+    }
     file.write_all(content.as_bytes())?;
     fs::rename(temporary, path)
 }

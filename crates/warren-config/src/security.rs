@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use warren_broker::security::{Credentials, Encryption, Secrets};
+use warren_tls::cluster::{Credentials, Encryption, Secrets};
 
 use super::reader::{HostPort, Reader};
 
@@ -34,8 +34,8 @@ pub(super) fn cluster_port(
     clients: Option<PathBuf>,
 ) -> ClusterPort {
     let credentials = credentials(reader, clients);
-    let insecure = reader.boolean("cluster_insecure", false);
-    let encryption = match reader.boolean("cluster_encrypt", true) {
+    let insecure = reader.boolean("cluster_insecure");
+    let encryption = match reader.boolean("cluster_encrypt") {
         true => Encryption::Always,
         false => Encryption::AuthenticateOnly,
     };

@@ -49,22 +49,18 @@ pub enum Privacy {
     Secret,
 }
 
-const fn scalar(
-    key: &'static str,
-    value_name: &'static str,
-    default: Option<&'static str>,
-    help: &'static str,
-) -> Setting {
-    Setting { key, value_name, default, arity: Arity::One, privacy: Privacy::Public, alias: None, help }
+/// Defines a setting with one value, which is empty by default.
+const fn scalar(key: &'static str, value_name: &'static str) -> Setting {
+    let (arity, privacy) = (Arity::One, Privacy::Public);
+    Setting { key, value_name, default: Some(""), arity, privacy, alias: None, help: "" }
 }
 
-const fn list(
-    key: &'static str,
-    value_name: &'static str,
-    default: Option<&'static str>,
-    help: &'static str,
-) -> Setting {
-    Setting { key, value_name, default, arity: Arity::Many, privacy: Privacy::Public, alias: None, help }
+const fn list(key: &'static str, value_name: &'static str) -> Setting {
+    Setting { arity: Arity::Many, ..scalar(key, value_name) }
+}
+
+const fn switch(key: &'static str, default: bool) -> Setting {
+    scalar(key, "true|false").default(if default { "true" } else { "false" })
 }
 
 /// A group of settings with its heading in `--help` and in the configuration reference.
@@ -111,7 +107,7 @@ const fn total_length() -> usize {
 }
 
 const fn concatenate<const N: usize>() -> [Setting; N] {
-    let (mut all, mut sections, mut next) = ([scalar("", "", None, ""); N], SECTIONS, 0);
+    let (mut all, mut sections, mut next) = ([scalar("", ""); N], SECTIONS, 0);
     while let [Section { settings, .. }, rest @ ..] = sections {
         all.split_at_mut(next).1.split_at_mut(settings.len()).0.copy_from_slice(settings);
         (sections, next) = (rest, next + settings.len());
@@ -120,6 +116,26 @@ const fn concatenate<const N: usize>() -> [Setting; N] {
 }
 
 impl Setting {
+    const fn default(self, value: &'static str) -> Self {
+        Self { default: Some(value), ..self }
+    }
+
+    const fn computed_default(self) -> Self {
+        Self { default: None, ..self }
+    }
+
+    const fn secret(self) -> Self {
+        Self { privacy: Privacy::Secret, ..self }
+    }
+
+    const fn alias(self, variable: &'static str) -> Self {
+        Self { alias: Some(variable), ..self }
+    }
+
+    const fn help(self, help: &'static str) -> Self {
+        Self { help, ..self }
+    }
+
     /// Finds the setting with the given TOML key.
     pub fn find(key: &str) -> Option<&'static Self> {
         SETTINGS.iter().find(|setting| setting.key == key)
@@ -179,8 +195,9 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_unique() {
+    fn keys_are_unique_and_have_help() {
         for (i, setting) in SETTINGS.iter().enumerate() {
+            assert!(!setting.help.is_empty(), "{}", setting.key);
             assert!(SETTINGS[i + 1..].iter().all(|other| other.key != setting.key), "{}", setting.key);
         }
     }

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use toml::de::{DeTable, DeValue};
 
 use super::origin::{ConfigError, Origin, RawValue};
-use super::rabbitmq::{self, AdoptedSettings, Auth, AuthKeys, ClusterKeys, Output, RejectedKey, is_within};
+use super::rabbitmq::{
+    self, AdoptedSettings, Auth, AuthKeys, ClusterKeys, DataPaths, Output, RejectedKey, is_within,
+};
 use super::settings::{Arity, SETTINGS, Setting, suggestion};
 use super::text_file::{read_lines, read_text};
 
@@ -51,6 +53,10 @@ pub(crate) struct Sources {
     pub(crate) file: Option<PathBuf>,
     /// Settings whose value only replaces the default, and does not count as an explicit choice.
     pub(crate) replaced_defaults: BTreeSet<&'static str>,
+    /// Where RabbitMQ's configuration places its data.
+    pub(crate) data_paths: DataPaths,
+    /// RabbitMQ's `cluster_formation.target_cluster_size_hint`.
+    pub(crate) target_cluster_size: Option<usize>,
     cluster_keys: ClusterKeys,
     auth_keys: AuthKeys,
 }
@@ -68,9 +74,7 @@ impl Sources {
             process.variables.get("WARREN_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from)
         });
         let is_rabbitmq = |path: &Path| RABBITMQ_FILES.iter().any(|name| path.ends_with(name));
-        let rejected_keys =
-            sources.read_rabbitmq(named.as_deref().filter(|path| is_rabbitmq(path)), process, host_name);
-        let rabbitmq_proxy = sources.given.remove("proxy_protocol_for");
+        let rabbitmq_file = named.clone().filter(|path| is_rabbitmq(path));
         match named {
             Some(path) if is_rabbitmq(&path) => {}
             Some(path) => sources.read_file(path),
@@ -83,10 +87,8 @@ impl Sources {
                 sources.put(setting, values.clone(), Origin::Flag(setting.flag()));
             }
         }
-        // Warren's own `proxy_protocol` overrides RabbitMQ's keys, even when it is false.
-        if let Some(given) = rabbitmq_proxy.filter(|_| !sources.given.contains_key("proxy_protocol")) {
-            sources.given.entry("proxy_protocol_for").or_insert(given);
-        }
+        // These are read last, because they depend on `ignore_rabbitmq_keys`.
+        let rejected_keys = sources.read_rabbitmq(rabbitmq_file.as_deref(), process, host_name);
         sources.report(rejected_keys);
         sources
     }
@@ -137,14 +139,21 @@ impl Sources {
         self.file = Some(path);
     }
 
-    /// Reads RabbitMQ's files and variables, and returns the keys that Warren cannot honour.
+    /// Takes the settings that are still unset from RabbitMQ's files and variables. Returns the keys that Warren
+    /// cannot honour.
     fn read_rabbitmq(
         &mut self,
         named: Option<&Path>,
         process: &Environment<'_>,
         host_name: &str,
     ) -> Vec<RejectedKey> {
-        let (translation, cluster_keys) = rabbitmq::read(named, process.variables, host_name);
+        let (mut translation, cluster_keys, data_paths) =
+            rabbitmq::read(named, process.variables, host_name, &self.ignored_keys());
+        // Warren's own `proxy_protocol` overrides RabbitMQ's keys, even when it is false.
+        if self.given.contains_key("proxy_protocol") {
+            translation.settings.remove("proxy_protocol_for");
+        }
+        (self.data_paths, self.target_cluster_size) = (data_paths, cluster_keys.target_size);
         for (key, mut given) in translation.settings {
             // A closed listener is an empty list, or `none` where the setting takes one address.
             if given.values.is_empty()
@@ -152,10 +161,12 @@ impl Sources {
             {
                 given.values.push("none".to_owned());
             }
-            self.given.insert(key, given);
+            self.given.entry(key).or_insert(given);
         }
-        (self.errors, self.warnings) = (translation.errors, translation.warnings);
-        (self.file, self.cluster_keys, self.auth_keys) = (translation.file, cluster_keys, translation.auth);
+        self.errors.splice(..0, translation.errors);
+        self.warnings.splice(..0, translation.warnings);
+        self.file = self.file.take().or(translation.file);
+        (self.cluster_keys, self.auth_keys) = (cluster_keys, translation.auth);
         translation.rejected_keys
     }
 

@@ -1,40 +1,22 @@
 //! Reads the settings of the stream protocol.
 
-use warren_gateway::StreamConfig;
-
 use super::reader::Reader;
 use super::stream_limits::{FRAME_MAX_BYTES, INITIAL_FRAME_MAX_BYTES, LIMIT_MAX};
+use crate::StreamConfig;
 
 /// Reads all stream protocol settings.
 pub(super) fn read(reader: &mut Reader<'_>) -> StreamConfig {
-    let defaults = StreamConfig::default();
     StreamConfig {
         advertised_host: host(reader, "stream_advertised_host"),
         advertised_port: port(reader, "stream_advertised_port"),
         advertised_tls_host: host(reader, "stream_advertised_tls_host"),
         advertised_tls_port: port(reader, "stream_advertised_tls_port"),
-        frame_max: reader.number("stream_frame_max", 1024..=FRAME_MAX_BYTES, defaults.frame_max.into()),
-        initial_frame_max: reader.number(
-            "stream_initial_frame_max",
-            1024..=INITIAL_FRAME_MAX_BYTES,
-            defaults.initial_frame_max.into(),
-        ),
-        heartbeat_s: reader.number("stream_heartbeat", 0..=65_535, defaults.heartbeat_s.into()),
-        max_unconfirmed: reader.number(
-            "stream_max_unconfirmed",
-            1..=LIMIT_MAX,
-            defaults.max_unconfirmed.into(),
-        ),
-        max_super_stream_partitions: reader.number(
-            "stream_max_super_stream_partitions",
-            0..=LIMIT_MAX,
-            defaults.max_super_stream_partitions.into(),
-        ),
-        max_batch_bytes: reader.number(
-            "stream_max_batch_bytes",
-            0..=LIMIT_MAX,
-            defaults.max_batch_bytes.into(),
-        ),
+        frame_max: reader.number("stream_frame_max", 1024..=FRAME_MAX_BYTES),
+        initial_frame_max: reader.number("stream_initial_frame_max", 1024..=INITIAL_FRAME_MAX_BYTES),
+        heartbeat_s: reader.number("stream_heartbeat", 0..=65_535),
+        max_unconfirmed: reader.number("stream_max_unconfirmed", 1..=LIMIT_MAX),
+        max_super_stream_partitions: reader.number("stream_max_super_stream_partitions", 0..=LIMIT_MAX),
+        max_batch_bytes: reader.number("stream_max_batch_bytes", 0..=LIMIT_MAX),
     }
 }
 
@@ -51,5 +33,5 @@ fn host(reader: &mut Reader<'_>, key: &'static str) -> Option<String> {
 }
 
 fn port(reader: &mut Reader<'_>, key: &'static str) -> Option<u16> {
-    Some(reader.number(key, 0..=65_535, 0)).filter(|port| *port != 0)
+    Some(reader.number_or(key, 0..=65_535, 0)).filter(|port| *port != 0)
 }

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use warren_broker::MemoryWatermark;
-
 use super::*;
+use crate::MemoryWatermark;
 
 const HOST: &str = "rabbit-hole";
 
@@ -54,7 +53,7 @@ impl Fixture {
 #[test]
 fn the_announced_version_must_be_a_rabbitmq_version() {
     let announced = |fixture: Fixture| fixture.load().config.gateway.announced_version;
-    assert_eq!(announced(Fixture::default()), warren_broker::RABBITMQ_VERSION);
+    assert_eq!(announced(Fixture::default()), warren_types::RABBITMQ_VERSION);
     assert_eq!(announced(Fixture::default().file("announced_version = \"3.13.7\"\n")), "3.13.7");
     assert_eq!(announced(Fixture::default().variable("WARREN_ANNOUNCED_VERSION", "4.0.9")), "4.0.9");
     for wrong in [
@@ -405,17 +404,4 @@ fn warrens_own_file_overrides_rabbitmqs_files() {
     fs::write(&file, "heartbeat = soon\n").unwrap();
     let errors = fixture.load().errors;
     assert_eq!(errors.len(), 0, "a later file overrides the invalid value: {errors:?}");
-}
-
-#[test]
-fn a_mounted_rabbitmq_volume_is_the_default_data_directory() {
-    let directory = tempfile::tempdir().unwrap();
-    let (own, volume) = (directory.path().join("own"), directory.path().join("rabbitmq"));
-    fs::create_dir(&own).unwrap();
-    fs::create_dir(&volume).unwrap();
-    let mounts =
-        format!("22 27 0:21 / /proc rw - proc proc rw\n31 27 8:1 /a {} rw - ext4 x rw\n", volume.display());
-    assert_eq!(choose_default_data_dir(&own, &volume, &mounts), volume.join("warren"));
-    assert_eq!(choose_default_data_dir(&own, &volume, ""), own);
-    assert_eq!(choose_default_data_dir(Path::new("/nowhere"), &volume, ""), Path::new("./warren-data"));
 }

@@ -1,6 +1,6 @@
 //! Reads and validates the TLS options of client listeners.
 
-use warren_gateway::tls::{ClientCertificates, KeyPassword, ServerTls, TlsError, TlsFiles, TlsVersion};
+use warren_tls::server::{ClientCertificates, KeyPassword, ServerTls, TlsError, TlsFiles, TlsVersion};
 
 use crate::reader::Reader;
 use crate::settings::tls::{MESSAGING, TlsKeys};
@@ -57,16 +57,15 @@ pub(crate) fn read(
 
 /// Returns the group's own options, and whether it allows only TLS versions that Warren does not support.
 fn options(reader: &mut Reader<'_>, keys: &TlsKeys) -> (TlsFiles, bool) {
-    let clients =
-        match (reader.boolean(keys.verify_peer, false), reader.boolean(keys.fail_if_no_peer_cert, false)) {
-            (true, true) => ClientCertificates::Required,
-            (true, false) => ClientCertificates::Optional,
-            (false, false) => ClientCertificates::NotRequested,
-            (false, true) => {
-                reader.reject(keys.fail_if_no_peer_cert, &format!("requires {} = true", keys.verify_peer));
-                ClientCertificates::NotRequested
-            }
-        };
+    let clients = match (reader.boolean(keys.verify_peer), reader.boolean(keys.fail_if_no_peer_cert)) {
+        (true, true) => ClientCertificates::Required,
+        (true, false) => ClientCertificates::Optional,
+        (false, false) => ClientCertificates::NotRequested,
+        (false, true) => {
+            reader.reject(keys.fail_if_no_peer_cert, &format!("requires {} = true", keys.verify_peer));
+            ClientCertificates::NotRequested
+        }
+    };
     let named = reader.choices(
         keys.versions,
         &[
@@ -83,7 +82,7 @@ fn options(reader: &mut Reader<'_>, keys: &TlsKeys) -> (TlsFiles, bool) {
         key_password: reader.optional_text(keys.key_password).map(KeyPassword),
         authority: reader.optional_path(keys.ca),
         clients,
-        verify_depth: Some(reader.number(keys.verify_depth, 0..=255, 10)),
+        verify_depth: Some(reader.number_or(keys.verify_depth, 0..=255, 10)),
         versions: named.iter().flatten().copied().collect(),
         ciphers: reader.texts(keys.ciphers),
     };

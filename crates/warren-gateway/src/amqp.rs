@@ -12,13 +12,12 @@ use warren_broker::auth::{Chain, Login};
 use warren_broker::client::login::LoginError;
 use warren_broker::client::{Mode, Peer};
 use warren_broker::{Broker, BrokerConfig, Client};
+use warren_config::{Amqp10Config, CertificateNameSource, GatewayConfig};
 use warren_rpc::Throttle;
 use warren_rpc::network::Wire;
 use warren_types::AMQPValue;
 
 use crate::amqp_port::AmqpPort;
-use crate::config::login_frame_max;
-use crate::config::{Amqp10Config, CertificateNameSource, GatewayConfig};
 use crate::driver;
 use crate::socket::Socket;
 
@@ -65,7 +64,7 @@ impl Settings {
         // A connection may always hold one message of the largest size.
         let machine = ConnectionConfig {
             max_held_bytes: machine.max_held_bytes.max(broker.max_message_size_bytes),
-            initial_frame_max: login_frame_max(machine.initial_frame_max, broker),
+            initial_frame_max: broker.login_frame_max(machine.initial_frame_max),
             ..machine
         };
         Self {

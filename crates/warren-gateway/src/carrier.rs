@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use warren_broker::Broker;
+use warren_config::Protocol;
 
-use crate::protocol::Protocol;
 use crate::service::Services;
 use crate::socket::Socket;
 use crate::websocket::{self, OfferedProtocols};

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use warren_broker::interfaces::LocalClients;
 use warren_broker::{Admission, renewal};
+use warren_config::{GatewayConfig, Protocol};
 use warren_rpc::network::Wire;
+use warren_tls::server::{ServerTls, TlsError};
 
 use crate::amqp;
 use crate::carrier::ListenerTransport;
-use crate::config::GatewayConfig;
 use crate::listener::{self, Port};
-use crate::local::LocalClients;
-use crate::protocol::Protocol;
+use crate::local::LocalGateway;
 use crate::service::Services;
 use crate::socket::{Capacity, Socket};
-use crate::tls::{ServerTls, TlsError};
 use crate::websocket::{OfferedProtocols, WebSockets};
 
 /// An error from opening the client listeners.
@@ -140,7 +140,7 @@ impl Gateway {
                 false => None,
             };
             for address in addresses {
-                let listener = crate::address::bind(*address);
+                let listener = warren_broker::interfaces::address::bind(*address);
                 let listener = listener.map_err(|error| GatewayError::Listen { address: *address, error })?;
                 ports.push((kind, listener, tls.clone()));
             }
@@ -151,10 +151,14 @@ impl Gateway {
     /// Serves clients until the node stops. Returns the listeners, and the entry points for in-process
     /// clients and for WebSocket clients on the HTTP API's port.
     #[must_use]
-    pub fn serve(self, admission: &Admission) -> (Vec<ActiveListener>, LocalClients, WebSockets) {
+    pub fn serve(self, admission: &Admission) -> (Vec<ActiveListener>, Arc<dyn LocalClients>, WebSockets) {
         let services = Services::new(&self.config, admission.broker.config());
         services.start(&admission.broker);
-        let local = LocalClients { settings: Arc::clone(services.amqp()), admission: admission.clone() };
+        let local = Arc::new(LocalGateway {
+            settings: Arc::clone(services.amqp()),
+            mqtt: Arc::clone(services.mqtt()),
+            admission: admission.clone(),
+        });
         let protocols = self.config.http_websocket_protocols.clone();
         let web_sockets = WebSockets { services, admission: admission.clone(), protocols };
         (self.serve_with(&web_sockets), local, web_sockets)
@@ -165,7 +169,9 @@ impl Gateway {
     pub fn serve_with(self, running: &WebSockets) -> Vec<ActiveListener> {
         let WebSockets { services, admission, .. } = running;
         let Self { config, ports } = self;
-        let renewables = ports.iter().filter_map(|(kind, _, tls)| Some(tls.as_ref()?.renewable(kind.name)));
+        let renewables = ports
+            .iter()
+            .filter_map(|(kind, _, tls)| Some(renewal::Renewable::listener(kind.name, tls.clone()?)));
         let renewables: Vec<_> = renewables.collect();
         if !renewables.is_empty() {
             tokio::spawn(renewal::follow(renewables, admission.closing.clone()));

@@ -7,17 +7,16 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::{debug, info, warn};
+use warren_broker::interfaces::address::{UNKNOWN_CLIENT, canonical, claims_loopback};
 use warren_broker::{Admission, Broker};
+use warren_config::{GatewayConfig, Protocol};
 use warren_rpc::Throttle;
+use warren_tls::server::{self as tls, HandshakeError, ServerTls};
 
-use crate::address::{UNKNOWN_CLIENT, canonical, claims_loopback};
 use crate::carrier::ListenerTransport;
-use crate::config::GatewayConfig;
-use crate::protocol::Protocol;
 use crate::proxy::{self, ProxyError};
 use crate::service::Services;
 use crate::socket::{Capacity, Socket};
-use crate::tls::{self, HandshakeError, ServerTls};
 use crate::websocket::OfferedProtocols;
 
 /// The delay after a failed accept, which usually means that file descriptors have run out.

@@ -5,32 +5,40 @@ use std::sync::Arc;
 
 use tokio::io::DuplexStream;
 use warren_broker::client::Peer;
+use warren_broker::interfaces::{Connect, LocalClients};
 use warren_broker::{Admission, Broker};
 
 use crate::amqp;
+use crate::mqtt::{self, RetainedImport};
 use crate::socket::{Capacity, Socket};
 
 /// The buffer size in each direction.
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// Opens in-memory AMQP connections to this node.
-#[derive(Clone, Debug)]
-pub struct LocalClients {
+pub(crate) struct LocalGateway {
     pub(crate) settings: Arc<amqp::Settings>,
+    pub(crate) mqtt: Arc<mqtt::Settings>,
     pub(crate) admission: Admission,
 }
 
-impl LocalClients {
-    /// Returns the broker that serves these connections.
-    #[must_use]
-    pub fn broker(&self) -> &Arc<Broker> {
+#[async_trait::async_trait]
+impl LocalClients for LocalGateway {
+    fn broker(&self) -> &Arc<Broker> {
         &self.admission.broker
     }
 
-    /// Opens a connection that listings show as `name`. The EXTERNAL mechanism logs in as `user` without a
-    /// password, and fails if that user does not exist. If the node refuses clients, the stream is closed.
-    #[must_use]
-    pub fn connect(&self, user: &str, name: &str) -> DuplexStream {
+    async fn copy_retained(
+        &self,
+        vhost: &str,
+        connect: Connect<'_>,
+        login: [&str; 2],
+        filters: &[String],
+    ) -> Result<usize, String> {
+        RetainedImport::new(&self.mqtt, self.broker(), vhost).copy(connect, login, filters).await
+    }
+
+    fn connect(&self, user: &str, name: &str) -> DuplexStream {
         let (ours, theirs) = tokio::io::duplex(BUFFER_BYTES);
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let (peer, origin) = (address, address.ip());

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use warren_broker::{Broker, BrokerConfig};
+use warren_config::{GatewayConfig, Protocol};
 
-use crate::config::GatewayConfig;
 use crate::origins::Origins;
-use crate::protocol::Protocol;
 use crate::socket::Socket;
 use crate::{amqp, mqtt, stomp, stream};
 
@@ -35,6 +34,11 @@ impl Services {
     /// Starts the protocols' background tasks.
     pub(crate) fn start(&self, broker: &Arc<Broker>) {
         mqtt::start(&self.mqtt, broker);
+    }
+
+    /// Returns the MQTT settings.
+    pub(crate) fn mqtt(&self) -> &Arc<mqtt::Settings> {
+        &self.mqtt
     }
 
     /// Returns the AMQP settings.

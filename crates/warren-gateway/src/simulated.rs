@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use warren_broker::Admission;
+use warren_config::{GatewayConfig, Protocol};
 use warren_rpc::network::Wire;
 
-use crate::config::GatewayConfig;
-use crate::protocol::Protocol;
 use crate::service::Services;
 use crate::socket::{Capacity, Socket};
 

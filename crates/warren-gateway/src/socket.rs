@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use warren_broker::audit::Protocol;
 use warren_broker::client::login::LoginError;
 use warren_broker::client::{Mode, Peer};
-
-use crate::config::CertificateNameSource;
-use crate::tls::TlsInfo;
+use warren_config::CertificateNameSource;
+use warren_proto::operate;
+use warren_tls::server::{Certificate, TlsInfo};
 
 /// Whether a connection is within the node's connection limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl Socket {
             mode,
             name: self.name(),
             origin: self.origin,
-            tls: self.tls.as_ref().map(TlsInfo::listed),
+            tls: self.tls.as_ref().map(listed),
             certified_user: self.certified_user(login_from),
             exceeds_limit: self.capacity == Capacity::Exceeded,
         }
@@ -109,5 +109,22 @@ impl WebSocketHandle {
     /// Returns the close code to send.
     pub(crate) fn close_code(&self) -> CloseCode {
         CloseCode(self.close.load(Ordering::Relaxed))
+    }
+}
+
+/// Converts TLS parameters to the type that connection listings use.
+fn listed(tls: &TlsInfo) -> operate::TlsInfo {
+    let certificate = |peer: &Certificate| operate::PeerCertificate {
+        subject: peer.subject.distinguished_name(),
+        issuer: peer.issuer.distinguished_name(),
+        validity: peer.validity.clone(),
+        serial_number: peer.serial_number.clone(),
+    };
+    operate::TlsInfo {
+        protocol: tls.protocol.to_owned(),
+        key_exchange: tls.key_exchange.clone(),
+        cipher: tls.cipher.clone(),
+        hash: tls.hash.clone(),
+        peer: tls.peer.as_ref().map(certificate),
     }
 }

@@ -10,11 +10,11 @@ use tracing::warn;
 use warren_broker::audit::Protocol;
 use warren_broker::client::Mode;
 use warren_broker::{Broker, BrokerConfig, Client};
+use warren_config::{CertificateNameSource, GatewayConfig};
 use warren_rpc::network::Wire;
 use warren_stomp::{Connection, Machine, Peer};
 use warren_types::connection::{Command, Credentials, Event, Step};
 
-use crate::config::{CertificateNameSource, GatewayConfig};
 use crate::driver::{self, Buffers, Now};
 use crate::socket::{CloseCode, Socket, WebSocketHandle};
 

@@ -7,17 +7,15 @@ use bytes::BytesMut;
 use warren_broker::audit::Protocol;
 use warren_broker::client::{ClientEntry, Mode, Peer};
 use warren_broker::{Broker, BrokerConfig, StreamClient};
+use warren_config::{CertificateNameSource, GatewayConfig, StreamConfig};
 use warren_rpc::network::Wire;
 use warren_stream::{Endpoint, Machine, Mechanism};
 use warren_types::connection::Step;
 use warren_types::stream::{StreamCommand, StreamEvent};
 use warren_types::{AMQPValue, DeliveryRef};
 
-use crate::config::login_frame_max;
-use crate::config::{CertificateNameSource, GatewayConfig};
 use crate::driver::{self, Buffers, Now, Session, SharedOutput};
 use crate::socket::Socket;
-use crate::stream_config::StreamConfig;
 
 /// How long the client may take to read the last frames and to close its side.
 const LINGER: Duration = Duration::from_secs(2);
@@ -45,7 +43,7 @@ impl Settings {
         Self {
             machine: warren_stream::Settings {
                 frame_max: stream.frame_max,
-                initial_frame_max: login_frame_max(stream.initial_frame_max, broker),
+                initial_frame_max: broker.login_frame_max(stream.initial_frame_max),
                 heartbeat_s: stream.heartbeat_s,
                 max_unconfirmed: stream.max_unconfirmed,
                 max_super_stream_partitions: stream.max_super_stream_partitions,

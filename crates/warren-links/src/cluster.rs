@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use warren_broker::admin::{Admin, Pattern, PermissionInfo};
 use warren_broker::audit::{Protocol, Requester};
-use warren_gateway::LocalClients;
+use warren_broker::interfaces::LocalClients;
 use warren_types::ReplyCode;
 
 use crate::amqp10;
@@ -23,7 +23,7 @@ pub(crate) struct Cluster {
     /// The administrative interface of this node.
     pub(crate) admin: Arc<dyn Admin>,
     /// Opens in-process connections to this node.
-    pub(crate) local: LocalClients,
+    pub(crate) local: Arc<dyn LocalClients>,
 }
 
 /// One of a user's three permissions.
@@ -144,7 +144,7 @@ impl Cluster {
     ) -> Result<(Connection, &'a AmqpUri), ClientError> {
         connect_any(uris, |uri| async move {
             match uri.endpoint {
-                Endpoint::Local => self.connect_local(uri, identity).await,
+                Endpoint::Local => self.connect_local(uri, identity, false).await,
                 Endpoint::Remote { .. } => {
                     self.dial(uri, &Login::from_uri(uri, &identity.vhost, &identity.name)).await
                 }
@@ -181,7 +181,13 @@ impl Cluster {
         Connection::connect_as(uri, login, &self.admin.link_limits()).await
     }
 
-    async fn connect_local(&self, uri: &AmqpUri, identity: &Identity) -> Result<Connection, ClientError> {
+    /// Connects to this cluster. See [`Login::keeps_amqp10`].
+    pub(crate) async fn connect_local(
+        &self,
+        uri: &AmqpUri,
+        identity: &Identity,
+        keeps_amqp10: bool,
+    ) -> Result<Connection, ClientError> {
         let vhost = uri.vhost.as_deref().unwrap_or(&identity.vhost);
         let is_plain = uses_backends(self.admin.as_ref(), uri);
         let login = Login {
@@ -190,6 +196,7 @@ impl Cluster {
             timeout: LOCAL_LOGIN_TIMEOUT,
             // An in-process connection needs no heartbeats.
             heartbeat_s: 0,
+            keeps_amqp10,
             ..Login::from_uri(uri, vhost, &identity.name)
         };
         Connection::open(self.local_stream(uri, identity)?, &login).await

@@ -10,7 +10,7 @@ use warren_broker::admin::{Admin, ParameterRecord};
 use crate::cluster::{Cluster, Identity};
 use crate::federation::definition::UPSTREAM;
 use crate::federation::{self, FederationLink};
-use crate::migration::{self, QueueLink, ReplyLink, StreamLink};
+use crate::migration::{self, QueueLink, ReplyLink, RetainedLink, StreamLink};
 use crate::pump::LinkContext;
 use crate::records::{Id, Records};
 use crate::shovel::definition::Definition;
@@ -38,6 +38,7 @@ enum LinkSpec {
     Migration(QueueLink),
     Stream(StreamLink),
     Replies(ReplyLink),
+    Retained(RetainedLink),
 }
 
 /// The id under which a parameter's records are stored.
@@ -94,6 +95,13 @@ pub(crate) fn desired_links(
             DesiredLink { fingerprint, owner: Some(String::new()), spec: LinkSpec::Replies(reply_link) },
         );
     }
+    for link in migration::retained_links(parameters) {
+        let (id, fingerprint) = (Id::of(&["migration retained", &link.vhost]), fingerprint(&link));
+        links.insert(
+            id,
+            DesiredLink { fingerprint, owner: Some(String::new()), spec: LinkSpec::Retained(link) },
+        );
+    }
     links
 }
 
@@ -112,6 +120,7 @@ impl DesiredLink {
             LinkSpec::Migration(queue_link) => &queue_link.vhost,
             LinkSpec::Stream(stream_link) => &stream_link.vhost,
             LinkSpec::Replies(reply_link) => &reply_link.vhost,
+            LinkSpec::Retained(link) => &link.vhost,
         }
     }
 
@@ -126,6 +135,7 @@ impl DesiredLink {
             LinkSpec::Migration(queue_link) => Status::new(Kind::Migration, queue_link.static_fields()),
             LinkSpec::Stream(stream_link) => Status::new(Kind::Migration, stream_link.static_fields()),
             LinkSpec::Replies(_) => Status::new(Kind::Replies, Map::new()),
+            LinkSpec::Retained(link) => Status::new(Kind::Retained, link.static_fields()),
         }
     }
 
@@ -145,12 +155,14 @@ impl DesiredLink {
                 };
                 let identity =
                     Identity { owner, name: format!("Shovel {name}"), vhost: DEFAULT_VHOST.to_owned() };
-                Shovel { identity, vhost, name, definition }.run(&cluster, &status, context).await;
+                let id = parameter_id(shovel::COMPONENT, &vhost, &name);
+                Shovel { id, identity, vhost, name, definition }.run(&cluster, &status, context).await;
             }
             LinkSpec::FederationLink(link) => link.run(owner, &cluster, &status, context).await,
             LinkSpec::Migration(queue_link) => queue_link.run(&cluster, &status, context).await,
             LinkSpec::Stream(stream_link) => stream_link.run(&cluster, &status, context).await,
             LinkSpec::Replies(reply_link) => reply_link.run(&cluster, &status, context).await,
+            LinkSpec::Retained(link) => link.run(&cluster, &status, context).await,
         }
     }
 }

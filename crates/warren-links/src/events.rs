@@ -34,13 +34,13 @@ impl LinkEvents {
             Some(state) => fields.insert("status".to_owned(), state.clone()),
             None => fields.insert("timestamp".to_owned(), erlang_time(OffsetDateTime::now_utc()).into()),
         };
-        self.broker.publish_link_event(keys.status, &fields);
+        self.broker.events().publish_link_event(keys.status, &fields);
     }
 
     /// Publishes that the link no longer runs on this node.
     pub(crate) fn publish_removal(&self, report: &Map<String, Value>) {
         if let Some((keys, fields)) = self.identify(report) {
-            self.broker.publish_link_event(keys.removed, &fields);
+            self.broker.events().publish_link_event(keys.removed, &fields);
         }
     }
 

@@ -1,8 +1,8 @@
 //! Shovels, federation and migration: a client of other brokers and of this one.
 //!
-//! - [`client`] speaks AMQP 0-9-1 to any broker, and [`uri`] parses RabbitMQ's URIs. Shovels also use
+//! - [`client`] speaks AMQP 0-9-1 to any broker. Shovels also use
 //!   `amqp10`, the AMQP 1.0 client, and migration uses `stream_client`.
-//! - [`Links`] runs a node's share of the cluster's links. [`parameters`] serves the HTTP API.
+//! - [`Links`] runs a node's share of the cluster's links. [`LinkOperations`] serves the HTTP API.
 //! - `desired` derives the links from the definitions, `assign` distributes them over the nodes, `records` is
 //!   their replicated state, and `lease` keeps two nodes from running the same link.
 //! - `shovel`, `federation` and `pump` move the messages.
@@ -19,8 +19,8 @@ mod headers;
 mod json;
 mod lease;
 mod limits;
-pub mod migration;
-pub mod parameters;
+mod migration;
+mod parameters;
 mod pump;
 mod reconnect;
 mod records;
@@ -28,6 +28,8 @@ mod runner;
 mod shovel;
 mod status;
 mod stream_client;
-pub mod uri;
 
+use warren_config::uri;
+
+pub use parameters::LinkOperations;
 pub use runner::Links;

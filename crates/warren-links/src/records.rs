@@ -79,6 +79,7 @@ const NODE: &str = "node";
 const RUNNER: &str = "runner";
 const RESTART: &str = "restart";
 const CLUSTER: &str = "cluster";
+const POSITION: &str = "position";
 
 fn record(kind: &str, id: &Id, value: &Value) -> ParameterRecord {
     let Id(id) = id;
@@ -114,6 +115,11 @@ pub(crate) fn restart(link: &Id, nonce: &str) -> ParameterRecord {
 /// Builds the record that pins the cluster name used in the name of a link's upstream queue.
 pub(crate) fn cluster_name(link: &Id, name: &str) -> ParameterRecord {
     record(CLUSTER, link, &json!(name))
+}
+
+/// Builds the record of a shovel's position in a stream.
+pub(crate) fn position(link: &Id, value: &Value) -> ParameterRecord {
+    record(POSITION, link, value)
 }
 
 /// Returns the names of the records that do not belong to any of the given links or parameters.

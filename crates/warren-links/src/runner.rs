@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use warren_broker::ServingPeriod;
 use warren_broker::admin::{Admin, NodeInfo, ParameterRecord};
-use warren_gateway::LocalClients;
+use warren_broker::interfaces::LocalClients;
 use warren_types::NodeId;
 
 use crate::assign::{assign, unassigned};
@@ -57,7 +57,7 @@ pub struct Links {
 impl Links {
     /// Starts running links on this node.
     #[must_use]
-    pub fn start(admin: Arc<dyn Admin>, local: LocalClients) -> Self {
+    pub fn start(admin: Arc<dyn Admin>, local: Arc<dyn LocalClients>) -> Self {
         let statuses = Statuses::default();
         let (reported, weak_admin) = (Arc::clone(&statuses), Arc::downgrade(&admin));
         admin.report_links(Arc::new(move || {

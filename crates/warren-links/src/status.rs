@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 use time::OffsetDateTime;
 use tokio::time::Instant;
+use warren_broker::Tally;
 
 use crate::events::LinkEvents;
 use crate::pump::Side;
@@ -25,6 +26,8 @@ pub(crate) enum Kind {
     Migration,
     /// The link that returns replies to migrated requests.
     Replies,
+    /// The link that copies a virtual host's retained MQTT messages.
+    Retained,
 }
 
 /// The flow state of a connected link.
@@ -58,6 +61,8 @@ struct State {
     request: Option<(Side, Instant)>,
     /// Fields that are known once both ends are connected.
     ends: Map<String, Value>,
+    /// The latest counts of a migrated queue.
+    tally: Option<Tally>,
 }
 
 /// A link's status. The link updates it, and status reports are built from it.
@@ -85,6 +90,7 @@ impl Status {
             remaining: None,
             request: None,
             ends: Map::new(),
+            tally: None,
         };
         let (messages, bytes, unroutable) = Default::default();
         Self { kind, static_fields, messages, bytes, unroutable, state: Mutex::new(state), events: None }
@@ -101,7 +107,9 @@ impl Status {
     }
 
     fn publish(&self, publish: fn(&LinkEvents, &Map<String, Value>)) {
-        if let Some(events) = self.events.as_ref().filter(|events| events.broker.has_event_bindings()) {
+        if let Some(events) =
+            self.events.as_ref().filter(|events| events.broker.events().has_event_bindings())
+        {
             publish(events, &self.report(""));
         }
     }
@@ -140,6 +148,11 @@ impl Status {
         let response = request.await;
         self.state.lock().request = None;
         response
+    }
+
+    /// Reports the counts of a migrated queue.
+    pub(crate) fn set_tally(&self, tally: Option<Tally>) {
+        self.state.lock().tally = tally;
     }
 
     /// Counts a published message.
@@ -214,7 +227,14 @@ impl Status {
                 put("state", phase.into());
                 put("pending", state.pending.into());
                 put("left", state.remaining.into());
+                if let Some(Tally { taken, stored, dropped }) = state.tally {
+                    put("counts", json!({ "taken": taken.messages, "stored": stored, "dropped": dropped }));
+                }
                 put("reason", reason.into());
+            }
+            Kind::Retained => {
+                put("component", "migration-retained".into());
+                put("failure", reason.into());
             }
             Kind::Replies => put("component", "migration-answers".into()),
             Kind::Federation => {

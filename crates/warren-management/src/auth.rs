@@ -78,7 +78,8 @@ impl Caller {
     /// Logs a user in and counts the attempt. `audit_name` is set to the user name for the audit log.
     ///
     /// # Errors
-    /// Returns 401 for a failed login, and for a user without access to the HTTP API.
+    /// Returns 401 for a failed login, and for a user without access to the HTTP API. Returns 503 if the node
+    /// cannot check the credentials yet.
     pub(crate) async fn login(
         admin: &dyn Admin,
         credentials: &Credentials,
@@ -93,6 +94,9 @@ impl Caller {
                 Self::known(admin, principal, peer)
             }
             Err(LoginError::LoopbackOnly(_)) => Err(loopback_only()),
+            Err(error @ LoginError::Starting) if !is_jwt(audit_name) => {
+                Err(ApiError::Unavailable(error.to_string()))
+            }
             // A client may send its token as the user name by mistake, and the reason would quote it too.
             Err(_) if is_jwt(audit_name) => {
                 "(token)".clone_into(audit_name);
@@ -198,6 +202,7 @@ impl Caller {
     pub(crate) fn describe(&self) -> CurrentUser {
         let expires_in = self.external().and_then(External::remaining).map(|remaining| remaining.as_secs());
         CurrentUser {
+            is_internal_user: self.internal_user().is_some(),
             name: self.name.clone(),
             tags: self.tags.clone(),
             expires_in,

@@ -83,7 +83,10 @@ async fn dispatch(
             call.run(management, handler, &query()?).await
         }
         (Handler::Events, Some(caller)) => events::open(management, caller, peer, head, &query()?),
-        (Handler::Api(_) | Handler::Events, None) => Err(ApiError::NoCredentials),
+        (Handler::Configuration, Some(_)) => {
+            Ok(reply::text("text/plain; charset=utf-8", management.configuration.to_string().into()))
+        }
+        (Handler::Api(_) | Handler::Events | Handler::Configuration, None) => Err(ApiError::NoCredentials),
         (Handler::Probe(probe), _) => {
             render::response(probe(management), ListQuery::default(), management.outbox.writer("")).await
         }
@@ -223,6 +226,7 @@ impl Call<'_> {
             query,
             body: object,
             listeners: &management.listeners(),
+            links: management.links()?,
             plugins: management.plugins,
             partition_limit: management.partition_limit,
             stats: management.stats(),

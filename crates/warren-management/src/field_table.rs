@@ -4,11 +4,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Number, Value};
 use warren_api::Table;
+use warren_types::scalar::double_to_integer;
 use warren_types::table::{FieldArray, LongString, ShortString};
 use warren_types::{AMQPValue, FieldTable};
 
 use crate::error::ApiError;
-use crate::request::body::double_to_integer;
 
 /// Maximum nesting depth of a table in JSON. It is well below the limit of the wire format.
 const DEPTH_MAX: usize = 16;

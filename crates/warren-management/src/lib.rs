@@ -34,8 +34,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use futures_util::future::BoxFuture;
 use warren_broker::admin::Admin;
-use warren_gateway::WebSockets;
-use warren_gateway::tls::ServerTls;
+use warren_broker::interfaces::WebSocketEndpoint;
+use warren_broker::interfaces::links::LinkAdmin;
+use warren_config::{MetricsLogin, ServerConfig};
+use warren_tls::server::ServerTls;
 
 use crate::api::events::OpenStreams;
 use crate::error::ApiError;
@@ -47,7 +49,7 @@ use crate::stats::Stats;
 
 pub use crate::api::definitions::startup::{load_definitions, validate_definitions};
 pub use crate::error::ImportError;
-pub use crate::server::http::{ListenerKind, MetricsLogin, serve};
+pub use crate::server::http::{ListenerKind, serve};
 pub use crate::server::socket::serve_socket;
 
 /// The state shared by all HTTP listeners. They can start before the broker does. Until then, only the liveness
@@ -55,63 +57,49 @@ pub use crate::server::socket::serve_socket;
 #[derive(Clone, Default)]
 pub struct Management {
     admin: Arc<OnceLock<Arc<dyn Admin>>>,
+    links: Arc<OnceLock<&'static dyn LinkAdmin>>,
     listeners: Listeners,
     suspension: Arc<Mutex<Option<&'static str>>>,
     metrics_login: MetricsLogin,
     path_prefix: Arc<str>,
+    configuration: Arc<str>,
     plugins: &'static [&'static str],
     partition_limit: api::PartitionLimit,
+    target_cluster_size: usize,
     stats: Arc<Stats>,
     long_calls: Arc<api::LongCalls>,
     sessions: Arc<Sessions>,
-    web_sockets: Arc<OnceLock<WebSockets>>,
+    web_sockets: Arc<OnceLock<Arc<dyn WebSocketEndpoint>>>,
     streams: Arc<OpenStreams>,
     outbox: Arc<Outbox>,
     metrics_pages: Arc<Pages>,
 }
 
 impl Management {
-    /// Creates the state without a broker.
+    /// Creates the state without a broker. Administrators can read `printed`, so it must not contain secrets.
     #[must_use]
-    pub fn new() -> Self {
-        Self::default()
+    pub fn new(config: &ServerConfig, printed: &str) -> Self {
+        Self {
+            metrics_login: config.metrics_login,
+            path_prefix: config.http_path_prefix.as_str().into(),
+            configuration: printed.into(),
+            plugins: warren_config::plugins::BUILT_IN_PLUGINS,
+            partition_limit: api::PartitionLimit(config.gateway.stream.max_super_stream_partitions),
+            target_cluster_size: config.target_cluster_size,
+            ..Self::default()
+        }
     }
 
-    /// Sets which metrics require a login.
-    #[must_use]
-    pub fn with_metrics_login(self, metrics_login: MetricsLogin) -> Self {
-        Self { metrics_login, ..self }
-    }
-
-    /// Serves the HTTP API under `prefix`, which must be empty or start with a slash, and must not end with
-    /// one. The admin socket and the metrics listeners have no prefix.
-    #[must_use]
-    pub fn with_path_prefix(self, prefix: &str) -> Self {
-        Self { path_prefix: prefix.into(), ..self }
-    }
-
-    /// Sets the names of the RabbitMQ plugins whose features are built in.
-    #[must_use]
-    pub fn with_plugins(self, plugins: &'static [&'static str]) -> Self {
-        Self { plugins, ..self }
-    }
-
-    /// Sets the maximum number of partitions in a new super stream.
-    #[must_use]
-    pub fn with_max_super_stream_partitions(self, partitions: u32) -> Self {
-        Self { partition_limit: api::PartitionLimit(partitions), ..self }
-    }
-
-    /// Sets the broker. Only the first call has an effect.
-    pub fn attach(&self, admin: Arc<dyn Admin>) {
-        if self.admin.set(admin).is_err() {
+    /// Sets the broker and its links. Only the first call has an effect.
+    pub fn attach(&self, admin: Arc<dyn Admin>, links: &'static dyn LinkAdmin) {
+        if self.links.set(links).is_err() || self.admin.set(admin).is_err() {
             tracing::debug!("the HTTP API is already attached to a broker");
         }
         self.report_listeners();
     }
 
     /// Enables messaging protocols over WebSocket on the HTTP API's port. Only the first call has an effect.
-    pub fn attach_web_sockets(&self, web_sockets: WebSockets) {
+    pub fn attach_web_sockets(&self, web_sockets: Arc<dyn WebSocketEndpoint>) {
         if self.web_sockets.set(web_sockets).is_err() {
             tracing::debug!("the HTTP API already serves WebSocket");
         }
@@ -153,7 +141,7 @@ impl Management {
             };
             // Until the node is ready, its catalogue may be out of date.
             admin.ready().map_err(ImportError::Unavailable)?;
-            api::definitions::startup::import_if_changed(admin.as_ref(), document)
+            api::definitions::startup::import_if_changed(admin.as_ref(), self.links()?, document)
                 .await
                 .map_err(ImportError::from)
         })
@@ -176,13 +164,17 @@ impl Management {
         self.listeners.all()
     }
 
-    fn web_sockets(&self) -> Option<&WebSockets> {
+    fn web_sockets(&self) -> Option<&Arc<dyn WebSocketEndpoint>> {
         self.web_sockets.get().filter(|_| self.suspension().is_none())
     }
 
     /// Returns the broker, or a 503 error while the node is starting.
     fn running(&self) -> Result<&Arc<dyn Admin>, ApiError> {
         self.admin().ok_or_else(|| ApiError::Unavailable("the node is starting".to_owned()))
+    }
+
+    fn links(&self) -> Result<&'static dyn LinkAdmin, ApiError> {
+        self.links.get().copied().ok_or_else(|| ApiError::Unavailable("the node is starting".to_owned()))
     }
 
     fn admin(&self) -> Option<&Arc<dyn Admin>> {

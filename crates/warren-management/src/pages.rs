@@ -20,6 +20,7 @@ const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-
                    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 /// The redirect URI of single sign-on. It is RabbitMQ's, so that clients that are registered for it keep working.
 const LOGIN_CALLBACK: &str = "js/oidc-oauth/login-callback.html";
+const ALLOWED_METHODS: &str = "HEAD, GET, OPTIONS";
 
 /// An embedded static file and its path relative to `/`.
 struct File {
@@ -35,7 +36,9 @@ macro_rules! files {
 
 const FILES: &[File] = files! {
     "app.js"
+    "cli/rabbitmqadmin"
     "core/api.js"
+    "core/arguments.js"
     "core/format.js"
     "core/live.js"
     "core/role.js"
@@ -101,8 +104,12 @@ pub(crate) fn respond(
     }
     let path = if path.is_empty() { "index.html" } else { path };
     let file = FILES.iter().find(|file| file.path == path)?;
+    // `OPTIONS /` is HAProxy's default health check.
+    if method == Method::OPTIONS {
+        return Some(reply::with_allow(reply::empty(StatusCode::OK), ALLOWED_METHODS));
+    }
     if !matches!(*method, Method::GET | Method::HEAD) {
-        return Some(reply::error_response(&ApiError::MethodNotAllowed("HEAD, GET".to_owned())));
+        return Some(reply::error_response(&ApiError::MethodNotAllowed(ALLOWED_METHODS.to_owned())));
     }
     let content = file_content(file);
     // Browsers revalidate every file, so that they do not mix old and new files after an upgrade.

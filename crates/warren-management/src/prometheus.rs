@@ -2,23 +2,26 @@
 //! leads, so that sums across nodes are correct. Labels of unbounded cardinality appear only on the pages in
 //! `objects`.
 
+mod clients;
 mod global;
 mod links;
 mod message_age;
 mod node;
 mod objects;
 mod pages;
+mod queues;
 mod raft;
+mod selection;
 mod standby;
 mod streams;
 
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use warren_broker::admin::{Admin, NodeMetrics, Totals, Traffic};
+use warren_broker::admin::{Admin, Traffic};
 
-pub(crate) use self::objects::Selection;
 pub(crate) use self::pages::Pages;
+pub(crate) use self::selection::Selection;
 use crate::MetricsLogin;
 use crate::offload::offload;
 use crate::stats::Directory;
@@ -63,7 +66,7 @@ pub(crate) async fn page(admin: &dyn Admin, directory: &Arc<Directory>, view: &V
     let consumers = figures.totals.all().consumers + stream_clients.consumers.len() as u64;
     match view {
         View::Aggregated | View::AggregatedWithoutNames => {
-            queue_metrics(&mut page, &figures, consumers);
+            queues::write_totals(&mut page, &figures, consumers);
             streams::write_max_lag(&mut page, &stream_clients);
             raft::write_totals(&mut page, admin, &figures);
         }
@@ -94,10 +97,14 @@ pub(crate) async fn page(admin: &dyn Admin, directory: &Arc<Directory>, view: &V
     page.dual_prefix_gauge("connections", "Client connections.", connections.len() as u64);
     let channels = connections.iter().map(|connection| u64::from(connection.channels)).sum();
     page.dual_prefix_gauge("channels", "Open channels.", channels);
+    if *view != View::PerObject {
+        clients::write_totals(&mut page, &figures, channels);
+    }
     let done = admin.local_traffic().total;
     node::churn(&mut page, "rabbitmq", &done);
     global::write_publish_metrics(&mut page, &figures, &done, &stream_clients);
     global::write_delivery_metrics(&mut page, &figures);
+    queues::write_dead_letters(&mut page, &figures.totals);
     global::commits(&mut page, &figures);
     message_age::write_wait_times(&mut page, &figures.waits);
     raft::log(&mut page, &figures.log);
@@ -109,6 +116,8 @@ pub(crate) async fn page(admin: &dyn Admin, directory: &Arc<Directory>, view: &V
     links::links(&mut page, admin, view);
     node::coarse(&mut page, "rabbitmq", &process_stats);
     node::limits(&mut page, "rabbitmq", &process_stats);
+    node::disk(&mut page, "rabbitmq", &process_stats);
+    node::start_time(&mut page, &process_stats);
     node::logins(&mut page, "rabbitmq", admin, false);
     page.gauge(
         "warren_process_resident_memory_bytes",
@@ -194,27 +203,6 @@ fn cluster_metrics(page: &mut Page, admin: &dyn Admin) {
     );
 }
 
-/// Writes the queue metrics, summed over the queues that this node leads.
-fn queue_metrics(page: &mut Page, figures: &NodeMetrics, consumers: u64) {
-    let Totals { ready, unacked, delayed, ready_bytes, unacked_bytes, consumers: _, counted } =
-        figures.totals.all();
-    let help = "Messages published to queues.";
-    page.counter("rabbitmq_queue_messages_published_total", help, "", counted.publish);
-    page.dual_prefix_gauge("queue_messages", "Messages in queues that this node leads.", ready + unacked);
-    page.dual_prefix_gauge("queue_messages_ready", "Messages ready for delivery.", ready);
-    page.dual_prefix_gauge("queue_messages_unacked", "Messages delivered but not yet acknowledged.", unacked);
-    page.gauge("warren_queue_messages_delayed", "Delayed messages that are not due yet.", delayed);
-    page.dual_prefix_gauge("queue_messages_ready_bytes", "Body bytes of ready messages.", ready_bytes);
-    page.dual_prefix_gauge(
-        "queue_messages_unacked_bytes",
-        "Body bytes of unacknowledged messages.",
-        unacked_bytes,
-    );
-    let bytes = ready_bytes.saturating_add(unacked_bytes);
-    page.gauge("rabbitmq_queue_messages_bytes", "Body bytes of ready and unacknowledged messages.", bytes);
-    page.gauge("rabbitmq_queue_consumers", CONSUMERS_HELP, consumers);
-}
-
 /// Writes counters of the messages that this node dropped while dead-lettering or at a delivery limit.
 fn loss_metrics(page: &mut Page, done: &Traffic) {
     for (name, help, count) in [
@@ -239,7 +227,7 @@ fn loss_metrics(page: &mut Page, done: &Traffic) {
             done.drop_undeliverable,
         ),
     ] {
-        page.counter(&format!("warren_{name}_total"), help, "", count);
+        page.single(&format!("warren_{name}_total"), help, count);
     }
 }
 
@@ -249,7 +237,7 @@ fn alarm_metrics(page: &mut Page, admin: &dyn Admin) {
         let labels = |kind| (format!("node=\"{}\",kind=\"{kind}\"", escape_label(&node.name)), 1);
         node.troubles.iter().map(move |trouble| labels(trouble.kind))
     });
-    page.rows("warren_node_trouble", "1 for each current health issue of any node.", Kind::Gauge, troubles);
+    page.rows("warren_node_trouble", "1 for each current health issue of any node.", troubles);
     let own = nodes.iter().find(|node| node.this).map(|node| node.alarms).unwrap_or_default();
     page.gauge(
         "rabbitmq_alarms_memory_used_watermark",
@@ -263,13 +251,6 @@ fn alarm_metrics(page: &mut Page, admin: &dyn Admin) {
     );
 }
 
-/// The type of a metric.
-#[derive(Clone, Copy)]
-enum Kind {
-    Counter,
-    Gauge,
-}
-
 /// A metrics page that is being rendered.
 #[derive(Default)]
 struct Page(String);
@@ -280,23 +261,19 @@ impl Page {
         let _infallible = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    fn counter(&mut self, name: &str, help: &str, labels: &str, value: u64) {
-        self.write_header(name, help, "counter");
-        let _infallible = writeln!(self.0, "{name}{labels} {value}");
-    }
-
-    fn gauge(&mut self, name: &str, help: &str, value: u64) {
-        self.write_header(name, help, "gauge");
+    /// Writes a metric without labels.
+    fn single(&mut self, name: &str, help: &str, value: impl std::fmt::Display) {
+        self.write_header(name, help, kind_of(name));
         let _infallible = writeln!(self.0, "{name} {value}");
     }
 
+    fn gauge(&mut self, name: &str, help: &str, value: u64) {
+        self.single(name, help, value);
+    }
+
     /// Writes a metric with one series per row. Each row is a pair of labels and a value.
-    fn rows(&mut self, name: &str, help: &str, kind: Kind, rows: impl Iterator<Item = (String, u64)>) {
-        let kind = match kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
-        };
-        self.write_header(name, help, kind);
+    fn rows(&mut self, name: &str, help: &str, rows: impl Iterator<Item = (String, u64)>) {
+        self.write_header(name, help, kind_of(name));
         for (labels, value) in rows {
             let _infallible = writeln!(self.0, "{name}{{{labels}}} {value}");
         }
@@ -333,6 +310,11 @@ impl Page {
             labels.iter().map(|(key, value)| format!("{key}=\"{}\"", escape_label(value))).collect();
         let _infallible = writeln!(self.0, "{name}{{{}}} 1", labels.join(","));
     }
+}
+
+/// Returns a metric's type. By Prometheus's convention, only the names of counters end with `_total`.
+fn kind_of(name: &str) -> &'static str {
+    if name.ends_with("_total") { "counter" } else { "gauge" }
 }
 
 fn escape_label(value: &str) -> String {

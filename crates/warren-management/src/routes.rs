@@ -115,6 +115,8 @@ pub(crate) enum Handler {
     Session(SessionAction),
     /// A step of single sign-on.
     SignOn(SignOnAction),
+    /// The node's configuration, as text.
+    Configuration,
     /// The server-sent event stream.
     Events,
     /// A function that selects the Prometheus page to render.

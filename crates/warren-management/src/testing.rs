@@ -104,6 +104,7 @@ impl Clients for FakeBroker {
             arguments: FieldTable::default(),
             session: 1,
             subscription: 1,
+            timeout_ms: 0,
         };
         let channel = ChannelInfo {
             number: 1,
@@ -116,6 +117,9 @@ impl Clients for FakeBroker {
             total: ChannelCounts { publish: 10, deliver: 4, ack: 3, ..ChannelCounts::default() },
             recent: ChannelCounts { publish: 10, ..ChannelCounts::default() },
             recent_ms: 5_000,
+            by_exchange: vec![("logs".to_owned(), ChannelCounts { publish: 10, ..ChannelCounts::default() })],
+            by_queue: vec![("hello".to_owned(), ChannelCounts { ack: 3, ..ChannelCounts::default() })],
+            ..ChannelInfo::default()
         };
         let mut all = self.connections();
         let far = "127.0.0.1:4001 -> 127.0.0.1:5673".to_owned();
@@ -124,6 +128,10 @@ impl Clients for FakeBroker {
             all.iter_mut().for_each(|connection| connection.open.push(channel.clone()));
         }
         all
+    }
+
+    async fn local_connections(&self, detailed: bool) -> Vec<ConnectionInfo> {
+        self.all_connections(detailed).await.into_iter().filter(|connection| connection.node != B).collect()
     }
 
     async fn close_connection(&self, name: &str, reason: &str) -> bool {
@@ -231,6 +239,10 @@ impl Settings for FakeBroker {
             parameter(None, "", "internal_cluster_id", "\"x\""),
             parameter(Some("/"), "shovel", "move", "{\"src-queue\":\"hello\"}"),
         ]
+    }
+
+    fn log_formats(&self) -> warren_broker::admin::LogFormats {
+        warren_broker::admin::LogFormats::default()
     }
 
     fn global_parameter(&self, name: &str) -> Option<String> {

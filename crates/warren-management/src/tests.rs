@@ -106,7 +106,10 @@ async fn guest_is_restricted_to_loopback() {
 #[tokio::test]
 async fn tags_decide_what_a_user_can_see() {
     let (ann, mon) = (Client::of("ann"), Client::of("mon"));
-    assert_eq!(ann.get("/api/whoami").await.body, json!({ "name": "ann", "tags": ["management"] }));
+    assert_eq!(
+        ann.get("/api/whoami").await.body,
+        json!({ "name": "ann", "tags": ["management"], "is_internal_user": true })
+    );
     assert_eq!(names(&ann.get("/api/queues").await.body), ["hello", "orphan"]);
     assert_eq!(
         ann.get("/api/queues/other").await.body["reason"],
@@ -137,7 +140,6 @@ async fn a_missing_object_is_404_and_a_wrong_method_is_405() {
         "/api/users/none",
         "/api/vhosts/none",
         "/api/permissions/%2F/mon",
-        "/api/queues/%2F/none/bindings",
         "/api/connections/none",
         "/api/users/none/permissions",
     ] {
@@ -470,10 +472,8 @@ async fn users_are_bulk_deleted_and_listed_without_permissions() {
     assert_eq!(names(&client.get("/api/users/without-permissions").await.body), ["mon"]);
     let bulk = |body: &'static str| client.send("POST", "/api/users/bulk-delete", body);
     assert_eq!(bulk(r#"{"users":["ann",3]}"#).await.status, 400);
-    // As in RabbitMQ, an unknown user is an error. Unlike RabbitMQ, Warren then deletes no user.
-    let gone = bulk(r#"{"users":["ann","gone","mon"]}"#).await;
-    assert_eq!((gone.status.as_u16(), &gone.body["reason"]), (400, &json!(["no_such_user", "gone"])));
-    assert_eq!(bulk(r#"{"users":["ann","mon"]}"#).await.status, 204);
+    // As in RabbitMQ, an unknown user is skipped.
+    assert_eq!(bulk(r#"{"users":["ann","gone","mon"]}"#).await.status, 204);
     assert_eq!(client.changes(), ["delete user ann", "delete user mon"]);
 }
 

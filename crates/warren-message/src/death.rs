@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use warren_types::table::{self, ShortString};
-use warren_types::{AMQPValue, FieldTable, Message, ShortStr};
+use warren_types::{AMQPValue, FieldTable, Message, ShortStr, scalar};
 
 use crate::format::{EXPIRATION, HEADERS, KINDS, bit, length_of, split_flags};
 use crate::life::{self, X_DEATH};
@@ -231,11 +231,7 @@ fn field_equals(entry: &AMQPValue, key: &str, wanted: &str) -> bool {
 
 fn count_of(entry: &AMQPValue) -> i64 {
     let AMQPValue::FieldTable(entry) = entry else { return 0 };
-    match entry.inner().get("count") {
-        Some(AMQPValue::LongLongInt(count)) => *count,
-        Some(AMQPValue::LongInt(count)) => i64::from(*count),
-        Some(_) | None => 0,
-    }
+    entry.inner().get("count").and_then(scalar::integer).unwrap_or(0)
 }
 
 /// The `x-death` entry with its count incremented.

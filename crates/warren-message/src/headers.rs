@@ -105,6 +105,23 @@ pub(crate) fn rewrite(properties: &[u8], key: &str, value: Option<&AMQPValue>) -
         .unwrap_or_else(|| Bytes::copy_from_slice(properties))
 }
 
+/// Removes the table of headers. Returns `None` unless the properties have an empty one.
+pub(crate) fn remove_empty_table(properties: &[u8]) -> Option<Bytes> {
+    let (flags, list) = split_flags(properties).filter(|(flags, _)| flags & bit(HEADERS) != 0)?;
+    let (head, rest) = split_before_headers(flags, list)?;
+    Some([&(flags & !bit(HEADERS)).to_be_bytes()[..], head, rest.strip_prefix(&[0; 4])?].concat().into())
+}
+
+fn split_before_headers(flags: u16, list: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut before = 0;
+    for (index, kind) in KINDS.iter().enumerate().take(HEADERS) {
+        if flags & bit(index) != 0 {
+            before += length_of(*kind, list.get(before..)?)?;
+        }
+    }
+    list.split_at_checked(before)
+}
+
 fn encode_field(key: &str, value: &AMQPValue) -> Option<Vec<u8>> {
     let mut one = FieldTable::default();
     one.insert(table::ShortString::try_new(key).ok()?, value.clone());
@@ -118,13 +135,7 @@ fn encode_field(key: &str, value: &AMQPValue) -> Option<Vec<u8>> {
 /// properties are malformed.
 pub(crate) fn replace_fields(properties: &[u8], key: &str, field: &[u8]) -> Option<Bytes> {
     let (flags, list) = if properties.is_empty() { (0, properties) } else { split_flags(properties)? };
-    let mut before = 0;
-    for (index, kind) in KINDS.iter().enumerate().take(HEADERS) {
-        if flags & bit(index) != 0 {
-            before += length_of(*kind, list.get(before..)?)?;
-        }
-    }
-    let (head, rest) = list.split_at_checked(before)?;
+    let (head, rest) = split_before_headers(flags, list)?;
     let (old, tail) = if flags & bit(HEADERS) == 0 {
         (&[][..], rest)
     } else {

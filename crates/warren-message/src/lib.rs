@@ -11,7 +11,9 @@ pub mod amqp10;
 mod builder;
 pub mod chunk;
 mod death;
+mod failures;
 mod format;
+pub mod hashed;
 mod headers;
 mod life;
 mod ordered;
@@ -25,13 +27,14 @@ mod table_form;
 
 pub use builder::PropertiesBuilder;
 pub use death::{DeadMessage, Death, dead_letter};
+pub use failures::{put_earlier_failures, take_earlier_failures};
 pub use format::PropertiesError;
 pub use headers::with_counts;
 pub use life::clear_cycle_markers;
 pub use ordered::{OrderedHeaders, scalar_text};
 pub use properties::{
     EXPIRATION_MAX_MS, Properties, Property, PropertyValue, check, clear_continuation_flag, with_header,
-    with_property, with_reply_to,
+    with_property, with_reply_to, without_header,
 };
 pub use publish_id::PublishId;
 pub use revival::restore_dead_lettered;

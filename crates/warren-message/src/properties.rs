@@ -204,6 +204,12 @@ impl<'a> Properties<'a> {
         self.text(USER_ID)
     }
 
+    /// Returns `correlation-id` as raw bytes, which may not be valid UTF-8.
+    #[must_use]
+    pub fn correlation_id_bytes(&self) -> Option<&'a [u8]> {
+        self.find(CORRELATION_ID)?.get(1..)
+    }
+
     /// Returns `user-id` as raw bytes, which may not be valid UTF-8.
     #[must_use]
     pub fn user_id_bytes(&self) -> Option<&'a [u8]> {
@@ -297,6 +303,13 @@ fn parse_expiration(text: &str) -> Result<u64, String> {
 #[must_use]
 pub fn with_header(properties: &[u8], key: &str, value: Option<&AMQPValue>) -> Bytes {
     headers::rewrite(properties, key, value)
+}
+
+/// Returns the properties without a header, and without the table of headers if that was its only entry.
+#[must_use]
+pub fn without_header(properties: &[u8], key: &str) -> Bytes {
+    let rewritten = headers::rewrite(properties, key, None);
+    headers::remove_empty_table(&rewritten).unwrap_or(rewritten)
 }
 
 /// Returns the properties with `reply-to` replaced. Malformed properties are returned unchanged.

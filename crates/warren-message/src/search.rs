@@ -2,6 +2,7 @@
 
 use warren_types::{AMQPValue, Message};
 
+use crate::ordered::scalar_text;
 use crate::properties::Properties;
 
 /// Whether the routing key, a property, a header or the body contains these bytes. Numbers in headers match
@@ -27,25 +28,9 @@ fn has_number(message: &Message, wanted: &[u8]) -> bool {
 
 fn number_text(value: &AMQPValue) -> String {
     match value {
-        AMQPValue::ShortShortInt(number) => number.to_string(),
-        AMQPValue::ShortShortUInt(number) => number.to_string(),
-        AMQPValue::ShortInt(number) => number.to_string(),
-        AMQPValue::ShortUInt(number) => number.to_string(),
-        AMQPValue::LongInt(number) => number.to_string(),
-        AMQPValue::LongUInt(number) => number.to_string(),
-        AMQPValue::LongLongInt(number) => number.to_string(),
-        AMQPValue::Timestamp(number) => number.to_string(),
-        AMQPValue::Float(number) => number.to_string(),
-        AMQPValue::Double(number) => number.to_string(),
         // Strings were already searched in the encoded properties.
-        AMQPValue::Boolean(_)
-        | AMQPValue::DecimalValue(_)
-        | AMQPValue::ShortString(_)
-        | AMQPValue::LongString(_)
-        | AMQPValue::FieldArray(_)
-        | AMQPValue::FieldTable(_)
-        | AMQPValue::ByteArray(_)
-        | AMQPValue::Void => String::new(),
+        AMQPValue::Boolean(_) | AMQPValue::ShortString(_) | AMQPValue::LongString(_) => String::new(),
+        other => scalar_text(other).unwrap_or_default(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Properties as a table keyed by name, as the HTTP API represents them.
 
 use bytes::Bytes;
-use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode, ShortStr};
+use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode, ShortStr, scalar};
 
 use crate::builder::PropertiesBuilder;
 use crate::properties::Properties;
@@ -57,9 +57,10 @@ pub fn from_table(table: &FieldTable) -> Result<Bytes, AmqpError> {
             _ => Err(invalid_property(key)),
         };
         let number = || match value {
-            AMQPValue::LongLongInt(number) => u64::try_from(*number).map_err(|_| invalid_property(key)),
             AMQPValue::Timestamp(number) => Ok(*number),
-            _ => Err(invalid_property(key)),
+            other => scalar::integer(other)
+                .and_then(|number| u64::try_from(number).ok())
+                .ok_or_else(|| invalid_property(key)),
         };
         let octet = || u8::try_from(number()?).map_err(|_| invalid_property(key));
         match key {

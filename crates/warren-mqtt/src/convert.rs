@@ -48,7 +48,7 @@ pub(crate) const PUBLISHED_AT: &str = "timestamp_in_ms";
 pub(crate) const DEDUPLICATION_KEY: &str = "x-deduplication-header";
 
 /// Returns whether a header name is reserved by the broker. A user property with such a name is stored only
-/// in `x-mqtt-user-properties`.
+/// in `x-mqtt-user-properties`, except for [`user_correlation_id`].
 fn is_reserved(name: &str) -> bool {
     name.starts_with("x-mqtt-")
         || ["CC", "BCC", "x-death", REPLY_TO, CORRELATION, PUBLISHED_AT].contains(&name)
@@ -118,12 +118,15 @@ impl Sender {
             (true, Qos::AtLeastOnce | Qos::ExactlyOnce) => persistent.clone(),
             (false, _) => self.properties(&message, key_is_exact, now),
         };
+        let is_rpc = message.properties.is_some_and(|properties| {
+            properties.correlation_data.is_some() || properties.response_topic.is_some()
+        });
         Ok(Message {
             exchange: self.exchange.clone(),
             routing_key,
             properties,
             body: message.payload.clone(),
-            format: MessageFormat::AMQP_091,
+            format: if is_rpc { MessageFormat::MQTT_RPC } else { MessageFormat::AMQP_091 },
         })
     }
 
@@ -134,7 +137,8 @@ impl Sender {
         let expiry_ms =
             properties.message_expiry_s.map(|s| (u64::from(s) * 1000).min(EXPIRATION_MAX_MS).to_string());
         let correlation = properties.correlation_data.as_ref();
-        let correlation_id = correlation.and_then(|data| ShortStr::new(data.clone()).ok());
+        let correlation_id =
+            correlation.filter(|data| !data.contains(&0)).and_then(|data| ShortStr::new(data.clone()).ok());
         let mut headers = OrderedHeaders::default();
         put_user_properties(&mut headers, &properties.user);
         if let Some(topic) = &properties.response_topic {
@@ -144,6 +148,8 @@ impl Sender {
         }
         if let (Some(data), None) = (correlation, &correlation_id) {
             headers.push_text(CORRELATION, data);
+        } else if let Some(id) = user_correlation_id(&properties.user) {
+            headers.push_text(CORRELATION, id);
         }
         if expiry_ms.is_some() {
             let now = i64::try_from(now.0).unwrap_or(i64::MAX);
@@ -213,6 +219,13 @@ fn has_any_property(properties: &Properties) -> bool {
         || !properties.user.is_empty()
 }
 
+/// Returns the user property `x-correlation-id`, which applications use for tracing. It is short text, so it cannot be
+/// mistaken for correlation data that needs the header of that name.
+fn user_correlation_id(user: &[(Text, Text)]) -> Option<&Bytes> {
+    let (_, id) = user.iter().find(|(name, _)| name.as_str() == CORRELATION)?;
+    Some(id.bytes()).filter(|id| id.len() <= 255)
+}
+
 fn put_user_properties(headers: &mut OrderedHeaders, user: &[(Text, Text)]) {
     let mut seen = BTreeSet::new();
     let mut fits = true;
@@ -275,7 +288,7 @@ impl Received {
             received.properties.payload_is_text =
                 (properties.content_encoding() == Some("utf-8")).then_some(true);
             received.properties.correlation_data =
-                properties.correlation_id().map(|id| Bytes::copy_from_slice(id.as_bytes()));
+                properties.correlation_id_bytes().map(Bytes::copy_from_slice);
         }
         if properties.headers_bytes().is_some() {
             received.read_headers(&properties, &message.routing_key, version, sparkplug, now);
@@ -293,6 +306,7 @@ impl Received {
     ) {
         let text = |key: &str| match properties.header(key) {
             Some(AMQPValue::LongString(text)) => Some(Bytes::copy_from_slice(text.as_bytes())),
+            Some(AMQPValue::ByteArray(bytes)) => Some(Bytes::copy_from_slice(bytes.as_slice())),
             _ => None,
         };
         let number = |key: &str| properties.header(key).as_ref().and_then(integer);
@@ -331,8 +345,10 @@ impl Received {
         if let Some(key) = text(REPLY_TO) {
             self.properties.response_topic = Text::new(topic::from_routing_key(&key, sparkplug));
         }
-        if let Some(data) = text(CORRELATION) {
-            self.properties.correlation_data = Some(data);
+        self.properties.user = user_properties(properties);
+        if self.properties.correlation_data.is_none() {
+            let own = user_correlation_id(&self.properties.user);
+            self.properties.correlation_data = text(CORRELATION).filter(|data| Some(data) != own);
         }
         let exact_text = |key: &str| match exact.get(key) {
             Some(AMQPValue::LongString(text)) => Text::new(Bytes::copy_from_slice(text.as_bytes())),
@@ -348,7 +364,6 @@ impl Received {
             self.properties.payload_is_text = Some(false);
         }
         self.properties.message_expiry_s = left_s;
-        self.properties.user = user_properties(properties);
     }
 }
 
@@ -369,144 +384,16 @@ fn user_properties(properties: &AmqpProperties<'_>) -> Vec<(Text, Text)> {
         return user;
     }
     let headers = properties.ordered_headers().into_iter();
-    let others = headers.filter(|(name, _)| name != DEDUPLICATION_KEY && !is_reserved(name));
+    let others = headers.filter(|(name, _)| match name.as_str() {
+        CORRELATION => properties.correlation_id_bytes().is_some(),
+        name => name != DEDUPLICATION_KEY && !is_reserved(name),
+    });
     let texts = others.filter_map(|(name, value)| {
-        scalar_text(&value).map(|value| (Text::from(name.as_str()), Text::from(value.as_str())))
+        let text = if value == AMQPValue::Void { Some(String::new()) } else { scalar_text(&value) };
+        text.map(|value| (Text::from(name.as_str()), Text::from(value.as_str())))
     });
     texts.collect()
 }
 
 #[cfg(test)]
-mod tests {
-    use warren_types::FieldTable;
-
-    use super::*;
-
-    const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
-
-    fn sender(version: Version) -> Sender {
-        Sender::new(
-            (version == Version::V5).then_some("me"),
-            ShortStr::try_from("amq.topic").unwrap(),
-            Sparkplug::Off,
-        )
-    }
-
-    fn sent(topic: &str, qos: Qos, retain: bool, properties: Option<&Properties>) -> Message {
-        let (topic, payload) = (Text::from(topic), Bytes::from_static(b"x"));
-        let outbound = Outbound { topic: &topic, qos, retain, properties, payload: &payload };
-        let message = sender(Version::V5).message(outbound, NOW).unwrap();
-        warren_message::check(&message.properties).unwrap();
-        message
-    }
-
-    fn received(message: &Message, later_ms: u64) -> Received {
-        Received::new(message, Version::V5, Sparkplug::Off, UnixMillis(NOW.0 + later_ms))
-    }
-
-    #[test]
-    fn a_message_with_all_properties_survives_the_round_trip() {
-        let pair = |name: &str, value: &str| (Text::from(name), Text::from(value));
-        let properties = Properties {
-            payload_is_text: Some(true),
-            message_expiry_s: Some(10),
-            content_type: Some("text/plain".into()),
-            response_topic: Some("answers/me".into()),
-            correlation_data: Some(Bytes::from_static(b"\xff\x00")),
-            user: vec![pair("z", "1"), pair("a", "2"), pair("z", "3"), pair("CC", "x")],
-            ..Properties::default()
-        };
-        let message = sent("a.b/c", Qos::ExactlyOnce, true, Some(&properties));
-        let back = received(&message, 3100);
-        let wanted = Properties { message_expiry_s: Some(7), ..properties };
-        assert_eq!(back.properties, wanted);
-        assert_eq!((back.qos, back.retain), (Qos::ExactlyOnce, true));
-        assert_eq!(back.topic, "a.b/c");
-        let seen = AmqpProperties::new(&message.properties);
-        assert_eq!(
-            seen.header("z"),
-            Some(AMQPValue::LongString("1".into())),
-            "the first value of a repeated name"
-        );
-        assert_eq!(seen.extra_routing_keys(), Ok(vec![]), "a user property named CC does not route");
-        assert_eq!(seen.expiration(), Some("10000"));
-    }
-
-    #[test]
-    fn user_properties_show_the_changes_of_a_queue_even_if_a_name_is_repeated() {
-        let pair = |name: &str, value: &str| (Text::from(name), Text::from(value));
-        for others in [vec![pair("a", "1")], vec![pair("a", "1"), pair("a", "2")]] {
-            let user = [&[pair(ON_DUPLICATE, "drop"), pair(GROUP_SEQUENCE, "99")], &others[..]].concat();
-            let properties = Properties { user, ..Properties::default() };
-            let mut message = sent("a", Qos::AtLeastOnce, false, Some(&properties));
-            assert_eq!(received(&message, 0).properties, properties);
-            warren_message::scheduling::remove_on_duplicate(&mut message);
-            warren_message::scheduling::set_group_sequence(&mut message, 7);
-            assert_eq!(
-                received(&message, 0).properties.user,
-                [others, vec![pair(GROUP_SEQUENCE, "7")]].concat()
-            );
-        }
-    }
-
-    #[test]
-    fn properties_that_amqp_cannot_hold_arrive_unchanged() {
-        let properties = Properties {
-            payload_is_text: Some(false),
-            message_expiry_s: Some(u32::MAX),
-            content_type: Some("t".repeat(300).as_str().into()),
-            response_topic: Some("replies/10.0.0.1".into()),
-            user: vec![("x-mqtt-retained-version".into(), "9/9".into())],
-            ..Properties::default()
-        };
-        let message = sent("a", Qos::AtMostOnce, false, Some(&properties));
-        assert_eq!(received(&message, 0).properties, properties);
-        assert_eq!(AmqpProperties::new(&message.properties).header("x-mqtt-retained-version"), None);
-    }
-
-    #[test]
-    fn a_topic_header_that_contradicts_the_routing_key_is_ignored() {
-        let mut message = sent("devices/d1", Qos::AtMostOnce, false, None);
-        let forged = AMQPValue::LongString("devices/d2".into());
-        message.properties = warren_message::with_header(&message.properties, TOPIC, Some(&forged));
-        assert_eq!(received(&message, 0).topic, "devices/d1");
-    }
-
-    #[test]
-    fn a_plain_mqtt_3_message_has_only_a_delivery_mode() {
-        let (topic, payload) = (Text::from("a"), Bytes::new());
-        for (qos, mode) in [(Qos::AtMostOnce, 1), (Qos::AtLeastOnce, 2)] {
-            let outbound =
-                Outbound { topic: &topic, qos, retain: false, properties: None, payload: &payload };
-            let message = sender(Version::V3_1_1).message(outbound, NOW).unwrap();
-            assert_eq!(&message.properties[..], [0x10, 0, mode]);
-            let back = Received::new(&message, Version::V3_1_1, Sparkplug::Off, NOW);
-            assert_eq!(back, Received { topic: Bytes::from_static(b"a"), qos, ..Received::default() });
-        }
-    }
-
-    #[test]
-    fn scalar_headers_of_other_protocols_become_user_properties() {
-        let mut headers = FieldTable::default();
-        headers.insert("n".into(), AMQPValue::LongInt(5));
-        headers.insert("b".into(), AMQPValue::Boolean(true));
-        headers.insert("t".into(), AMQPValue::FieldTable(FieldTable::default()));
-        let properties = PropertiesBuilder {
-            headers: Some(headers),
-            expiration: ShortStr::try_from("60000").ok(),
-            correlation_id: ShortStr::try_from("c1").ok(),
-            ..PropertiesBuilder::default()
-        };
-        let message = Message {
-            routing_key: ShortStr::try_from("a.b").unwrap(),
-            properties: properties.build(),
-            ..Message::default()
-        };
-        let back = received(&message, 0);
-        let shown: Vec<_> = back.properties.user.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
-        assert_eq!(shown, [("b", "true"), ("n", "5")]);
-        assert_eq!(back.properties.message_expiry_s, None, "an AMQP expiration is not forwarded");
-        assert_eq!(back.properties.correlation_data.as_deref(), Some(&b"c1"[..]));
-        assert_eq!(back.qos, Qos::AtMostOnce);
-    }
-}
+mod tests;

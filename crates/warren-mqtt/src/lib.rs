@@ -7,6 +7,7 @@
 //! - [`connection`] is the state machine of one connection and its session.
 //! - [`stored`] holds the state that outlives a connection: wills, retained messages, QoS 2 handshakes.
 //! - [`decode()`] takes a client's packets out of a buffer, and [`encode`] writes the server's.
+//! - [`retained_reader`] is a client that reads another broker's retained messages.
 //! - [`topic`] matches filters and converts topics to routing keys.
 //! - [`Sender`] converts a publish to a [`warren_types::Message`], and [`Received`] converts it back.
 
@@ -20,6 +21,7 @@ mod error;
 mod packet;
 mod property;
 mod reason;
+pub mod retained_reader;
 pub mod stored;
 mod subscriptions;
 mod text;

@@ -4,7 +4,7 @@
 
 mod command;
 mod fields;
-mod limits;
+mod hashing;
 mod outcome;
 mod policy;
 mod shared_tables;
@@ -14,9 +14,13 @@ mod wire;
 
 use warren_types::{AmqpError, ExclusiveOwner, FieldTable, NodeId, QueueId, ReplyCode, ShardId, UnixMillis};
 
-pub use limits::{ParameterRecord, TopicPermissionRecord, UserLimits, VhostLimits, VhostMetadata};
+pub use crate::generated::catalogue::{
+    AccessPatterns, ParameterRecord, PermissionRecord, TopicPermissionRecord, UserRecord, VhostLimits,
+    VhostMetadata,
+};
+pub use hashing::Hashing;
 pub use outcome::{Applied, Outcome};
-pub use policy::{ApplyTo, PolicyRecord};
+pub use policy::{ApplyTo, PolicyReach, PolicyRecord};
 pub use shared_tables::SharedTables;
 pub use snapshot::{ClusterRecord, NodeState, Snapshot, VhostSnapshot};
 pub use topology::EncodedTopology;
@@ -110,6 +114,8 @@ pub enum Command {
     Unbind(BindingRecord),
     /// Creates or replaces a policy.
     SetPolicy(PolicyRecord),
+    /// Creates or replaces several policies atomically.
+    SetPolicies(Vec<PolicyRecord>),
     /// Deletes a policy.
     ClearPolicy {
         /// The virtual host.
@@ -196,17 +202,6 @@ pub struct Form {
     pub time: UnixMillis,
 }
 
-/// The three regular expressions of a user's permissions in a virtual host.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AccessPatterns {
-    /// The resources that the user may declare and delete.
-    pub configure: String,
-    /// The resources that the user may write to.
-    pub write: String,
-    /// The resources that the user may read from.
-    pub read: String,
-}
-
 /// A node's id, name and location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeRecord {
@@ -278,32 +273,13 @@ pub struct ShardRecord {
     pub preferred: NodeId,
 }
 
-/// A user.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UserRecord {
-    /// The user's name.
-    pub name: String,
-    /// Base64 of a 4-byte salt and the SHA-256 of salt and password. An empty hash disables
-    /// password login.
-    pub password_hash: String,
-    /// The user's tags, such as `administrator`, `monitoring`, `policymaker`, `management` or `impersonator`.
-    pub tags: Vec<String>,
-}
-
-/// A user's permissions in a virtual host: unanchored regular expressions that match queue and
-/// exchange names. An empty pattern matches nothing.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PermissionRecord {
-    /// The user.
-    pub user: String,
-    /// The virtual host.
-    pub vhost: String,
-    /// Matches the resources that the user may declare and delete.
-    pub configure: String,
-    /// Matches the resources that the user may publish to, or use as the destination of a binding.
-    pub write: String,
-    /// Matches the resources that the user may consume from, or use as the source of a binding.
-    pub read: String,
+/// A user's limits. `None` means no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct UserLimits {
+    /// Maximum number of connections across the cluster.
+    pub max_connections: Option<u64>,
+    /// Maximum number of channels across the cluster.
+    pub max_channels: Option<u64>,
 }
 
 /// An exchange type. Adding a type requires a new command version: a replica that does not know the
@@ -399,6 +375,8 @@ pub struct ExchangeRecord {
     pub internal: bool,
     /// The exchange's arguments as declared.
     pub arguments: FieldTable,
+    /// How the exchange hashes. Types that do not hash have the default.
+    pub hashing: Hashing,
 }
 
 /// The parameters of a `queue.declare`.
@@ -420,6 +398,8 @@ pub struct DeclareQueue {
     pub home: NodeId,
     /// Shards that the proposer believes to have no leader. The queue is placed on another shard if possible.
     pub avoid: Vec<ShardId>,
+    /// The user who declares the queue; empty for the broker itself.
+    pub user: String,
 }
 
 /// A binding's destination.

@@ -2,9 +2,9 @@
 //! fields.
 
 /// Defines a struct of counters and its conversion to and from the Protobuf message with the same
-/// field names.
+/// name and fields in `$module`.
 macro_rules! counters {
-    ($(#[$doc:meta])* $name:ident as $wire:ident { $($(#[$what:meta])* $field:ident,)* }) => {
+    ($(#[$doc:meta])* $name:ident in $module:ident { $($(#[$what:meta])* $field:ident,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct $name {
@@ -23,17 +23,9 @@ macro_rules! counters {
             pub fn saturating_add(self, other: Self) -> Self {
                 Self { $($field: self.$field.saturating_add(other.$field),)* }
             }
-
-            /// Converts the counters to a Protobuf message. Returns `None` if every counter is 0, which keeps
-            /// long listings small.
-            pub(crate) fn to_wire(self) -> Option<$wire> {
-                (self != Self::default()).then_some($wire { $($field: self.$field,)* })
-            }
-
-            pub(crate) fn from_wire(counters: Option<$wire>) -> Self {
-                counters.map(|counters| Self { $($field: counters.$field,)* }).unwrap_or_default()
-            }
         }
+
+        wire_structs! { $name <=> $module::$name { $($field),* } }
     };
 }
 

@@ -2,7 +2,10 @@
 //! to and from Warren's types.
 //!
 //! Each family of messages has one file with its types, their encoding and the rejection of unknown input.
-//! The generated types are private to this crate, except those in [`stream`] and [`standby`].
+//! A generated type is public only if it needs neither validation nor one of Warren's types.
+
+#[macro_use]
+mod convert;
 
 pub mod catalogue;
 mod counters;

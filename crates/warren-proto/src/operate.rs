@@ -1,7 +1,6 @@
 //! Requests between nodes on behalf of operators: listing, counting and closing client connections, and
 //! collecting statistics. `warren-broker` sends them from the node that received the operator's request.
 
-mod attempts;
 mod claims;
 mod connections;
 mod counts;
@@ -9,35 +8,44 @@ mod groups;
 mod messages;
 mod node_status;
 mod process_stats;
+mod tally;
 #[cfg(test)]
 mod tests;
 mod traffic;
 mod unshipped;
+mod vhosts;
 
 use bytes::Bytes;
 use prost::Message as _;
 use warren_types::QueueId;
 use warren_types::groups::{GroupList, GroupQuery, QueueControl, ScheduledAction};
 
-use self::connections::{connection_from_wire, connection_to_wire};
 use crate::DecodeError;
+use crate::convert::{Context, Required, Wire};
 use crate::generated::operate as wire;
+use crate::generated::operate::close_all::Filter;
+use crate::generated::operate::operator_request::Request as WireRequest;
+use crate::generated::operate::reply::Reply as WireReply;
 
-pub use self::attempts::Attempt;
 pub use self::claims::Claim;
-pub use self::connections::{
-    ChannelInfo, ConnectionInfo, ConsumerInfo, PeerCertificate, SocketStats, TlsInfo,
-};
-pub use self::counts::{ChannelCounts, ExchangeFlow};
+pub use self::connections::{ChannelInfo, ConnectionInfo, ConsumerInfo};
+pub use self::counts::ChannelCounts;
 pub use self::groups::Refusal;
 pub use self::messages::{Browse, Browsed, BrowsedMessage, MessageState, Move, MoveTo, Moved, Removal};
 pub use self::node_status::{NodeStatus, ReplicaLag};
-pub use self::process_stats::ProcessStats;
+pub use self::process_stats::{DiskCounts, ProcessStats};
+pub use self::tally::{Taken, Tally};
 pub use self::traffic::{Flow, Traffic};
 pub use self::unshipped::{UnshippedBatch, UnshippedCursor, UnshippedMessage};
+pub use self::vhosts::VhostFlow;
+pub use crate::generated::operate::{
+    Attempt, ClientCounts, ExchangeFlow, PeerCertificate, SocketStats, TlsInfo,
+};
 
 /// Maximum number of connections, channels or consumers decoded from one response.
 const MAX_ITEMS: usize = 1 << 20;
+const REQUEST: Context = Context::new("operator request", MAX_ITEMS);
+const RESPONSE: Context = Context::new("operator response", MAX_ITEMS);
 
 /// A request that one node sends to another on behalf of an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,6 +102,8 @@ pub enum OperatorRequest {
     Move(Move),
     /// Get the per-exchange publish counters of the node's clients.
     Exchanges,
+    /// Get the per-vhost counters of the node's clients.
+    Vhosts,
     /// Disconnect the connections that previously held these names, which connections on the requesting node
     /// have now claimed.
     Claims(Vec<Claim>),
@@ -103,6 +113,10 @@ pub enum OperatorRequest {
         queue: QueueId,
         /// Identifies the messages to release; 0 means none.
         snapshot: u64,
+        /// The migration whose [`Tally`] is requested.
+        migration: u64,
+        /// A count to commit before the response.
+        taken: Option<Taken>,
     },
     /// List the shovels and federation links that run on the node.
     Links,
@@ -171,6 +185,8 @@ pub enum Reply {
     NotServed,
     /// Response to `Exchanges`.
     Exchanges(Vec<ExchangeFlow>),
+    /// The response to [`OperatorRequest::Vhosts`].
+    Vhosts(Vec<VhostFlow>),
     /// Response to `Release`.
     Released(Released),
     /// Response to `Links`: one JSON document per link, in the format of `warren-links`.
@@ -207,67 +223,15 @@ pub struct Released {
     pub ready: u64,
     /// Messages delivered and not settled.
     pub unacked: u64,
-}
-
-/// A node's connection and channel counts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClientCounts {
-    /// Connections to the virtual host.
-    pub vhost_connections: u64,
-    /// Connections of the user.
-    pub user_connections: u64,
-    /// Channels of the user.
-    pub user_channels: u64,
+    /// The migration's counts, unless the leader is still loading them or runs an older release.
+    pub tally: Option<Tally>,
 }
 
 impl OperatorRequest {
     /// Encodes the request.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        use wire::operator_request::Request as Wire;
-        let request = match self {
-            Self::List { detailed } => Wire::List(wire::List { detailed: *detailed }),
-            Self::Count { vhost, user } => {
-                Wire::Count(wire::Count { vhost: vhost.clone(), user: user.clone() })
-            }
-            Self::Close { name, reason } => {
-                Wire::Close(wire::Close { name: name.clone(), reason: reason.clone() })
-            }
-            Self::CloseAll { filter, reason } => {
-                let filter = match filter {
-                    ConnectionFilter::Vhost(vhost) => wire::close_all::Filter::Vhost(vhost.clone()),
-                    ConnectionFilter::User(user) => wire::close_all::Filter::User(user.clone()),
-                };
-                Wire::CloseAll(wire::CloseAll { filter: Some(filter), reason: reason.clone() })
-            }
-            Self::Revision(revision) => Wire::Revision(wire::Revision { revision: *revision }),
-            Self::Flow => Wire::Flow(wire::Flow::default()),
-            Self::ProcessStats => Wire::ProcessStats(wire::ProcessStats::default()),
-            Self::Attempts { by_source, forget } => {
-                Wire::Attempts(wire::GetAttempts { by_source: *by_source, forget: *forget })
-            }
-            Self::Browse(browse) => Wire::Browse(browse.to_wire()),
-            Self::Remove { queue, number } => Wire::Remove(wire::Remove { queue: queue.0, number: *number }),
-            Self::Move(moving) => Wire::Move(moving.to_wire()),
-            Self::Exchanges => Wire::Exchanges(wire::Exchanges::default()),
-            Self::Claims(claims) => {
-                Wire::Claims(wire::Claims { claims: claims.iter().map(Claim::to_wire).collect() })
-            }
-            Self::Release { queue, snapshot } => {
-                Wire::Release(wire::Release { queue: queue.0, snapshot: *snapshot })
-            }
-            Self::NodeStatus => Wire::NodeStatus(wire::NodeStatus::default()),
-            Self::Unshipped(cursor) => Wire::Unshipped(cursor.to_wire()),
-            Self::Links => Wire::Links(wire::Links::default()),
-            Self::Control { queue, control } => Wire::Control(groups::control_to_wire(*queue, control)),
-            Self::Groups { queue, query } => Wire::ListGroups(groups::query_to_wire(*queue, query)),
-            Self::ActOnScheduled { queue, number, action } => Wire::ActOnScheduled(wire::ActOnScheduled {
-                queue: queue.0,
-                number: *number,
-                deliver: *action == ScheduledAction::DeliverNow,
-            }),
-        };
-        wire::OperatorRequest { request: Some(request) }.encode_to_vec().into()
+        wire::OperatorRequest { request: Some(self.to_wire()) }.encode_to_vec().into()
     }
 
     /// Decodes the output of [`Self::encode`].
@@ -276,53 +240,8 @@ impl OperatorRequest {
     /// Returns [`DecodeError`] if the bytes are corrupt or contain a request that this version does not
     /// support.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        use wire::operator_request::Request as Wire;
-        const MESSAGE_NAME: &str = "operator request";
-        let message = wire::OperatorRequest::decode(bytes)
-            .map_err(|error| DecodeError::Malformed { what: MESSAGE_NAME, reason: error.to_string() })?;
-        Ok(match message.request.ok_or(DecodeError::Unknown { what: MESSAGE_NAME })? {
-            Wire::List(list) => Self::List { detailed: list.detailed },
-            Wire::Count(count) => Self::Count { vhost: count.vhost, user: count.user },
-            Wire::Close(close) => Self::Close { name: close.name, reason: close.reason },
-            Wire::CloseAll(close) => Self::CloseAll {
-                filter: match close
-                    .filter
-                    .ok_or(DecodeError::Field { what: MESSAGE_NAME, field: "filter" })?
-                {
-                    wire::close_all::Filter::Vhost(vhost) => ConnectionFilter::Vhost(vhost),
-                    wire::close_all::Filter::User(user) => ConnectionFilter::User(user),
-                },
-                reason: close.reason,
-            },
-            Wire::Revision(message) => Self::Revision(message.revision),
-            Wire::Flow(_) => Self::Flow,
-            Wire::ProcessStats(_) => Self::ProcessStats,
-            Wire::Attempts(get) => Self::Attempts { by_source: get.by_source, forget: get.forget },
-            Wire::Browse(browse) => Self::Browse(Browse::from_wire(browse)),
-            Wire::Remove(remove) => Self::Remove { queue: QueueId(remove.queue), number: remove.number },
-            Wire::Move(moving) => Self::Move(Move::from_wire(moving)?),
-            Wire::Exchanges(_) => Self::Exchanges,
-            Wire::Claims(list) => {
-                Self::Claims(check_item_count(list.claims)?.into_iter().map(Claim::from_wire).collect())
-            }
-            Wire::Release(release) => {
-                Self::Release { queue: QueueId(release.queue), snapshot: release.snapshot }
-            }
-            Wire::NodeStatus(_) => Self::NodeStatus,
-            Wire::Unshipped(cursor) => Self::Unshipped(UnshippedCursor::from_wire(cursor)),
-            Wire::Links(_) => Self::Links,
-            Wire::Control(control) => {
-                Self::Control { queue: QueueId(control.queue), control: groups::control_from_wire(control)? }
-            }
-            Wire::ListGroups(list) => {
-                Self::Groups { queue: QueueId(list.queue), query: groups::query_from_wire(list)? }
-            }
-            Wire::ActOnScheduled(act) => Self::ActOnScheduled {
-                queue: QueueId(act.queue),
-                number: act.number,
-                action: if act.deliver { ScheduledAction::DeliverNow } else { ScheduledAction::Delete },
-            },
-        })
+        let message = wire::OperatorRequest::decode(bytes).map_err(|error| REQUEST.malformed(error))?;
+        Self::from_wire(message.request.ok_or(REQUEST.unknown())?, REQUEST)
     }
 }
 
@@ -330,49 +249,7 @@ impl Reply {
     /// Encodes the response.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        use wire::reply::Reply as Wire;
-        let reply = match self {
-            Self::Connections(connections) => Wire::Connections(wire::Connections {
-                connections: connections.iter().map(connection_to_wire).collect(),
-            }),
-            Self::Counts(counts) => Wire::Counts(wire::Counts {
-                vhost_connections: counts.vhost_connections,
-                user_connections: counts.user_connections,
-                user_channels: counts.user_channels,
-            }),
-            Self::Closed(found) => Wire::Closed(wire::Closed { found: *found }),
-            Self::Revision(revision) => Wire::Revision(wire::Revision { revision: *revision }),
-            Self::Flow(flow) => Wire::Flow(flow.to_wire()),
-            Self::ProcessStats(process_stats) => Wire::ProcessStats(process_stats.to_wire()),
-            Self::Attempts(attempts) => {
-                Wire::Attempts(wire::Attempts { attempts: attempts.iter().map(Attempt::to_wire).collect() })
-            }
-            Self::Browsed(browsed) => Wire::Browsed(browsed.to_wire()),
-            Self::Removed(removal) => Wire::Removed(removal.to_wire()),
-            Self::Moved(moved) => Wire::Moved(moved.to_wire()),
-            Self::NotServed => Wire::NotServed(wire::NotServed::default()),
-            Self::Exchanges(exchanges) => {
-                let exchanges = exchanges.iter().map(ExchangeFlow::to_wire).collect();
-                Wire::Exchanges(wire::Exchanges { exchanges })
-            }
-            Self::Released(released) => Wire::Released(wire::Released {
-                snapshot: released.snapshot,
-                holds: released.holds,
-                waiting: released.waiting,
-                is_used: released.is_used,
-                ready: released.ready,
-                unacked: released.unacked,
-            }),
-            Self::NodeStatus(status) => Wire::NodeStatus(status.to_wire()),
-            Self::Links(reports) => Wire::Links(wire::Links { reports: reports.clone() }),
-            Self::Controlled { purged, has_more } => {
-                Wire::Controlled(wire::Controlled { purged: *purged, has_more: *has_more })
-            }
-            Self::Groups(list) => Wire::Groups(groups::list_to_wire(list)),
-            Self::Unshipped(batch) => Wire::Unshipped(batch.to_wire()),
-            Self::Refused(refusal) => Wire::Refused(refusal.to_wire()),
-        };
-        wire::Reply { reply: Some(reply) }.encode_to_vec().into()
+        wire::Reply { reply: Some(self.to_wire()) }.encode_to_vec().into()
     }
 
     /// Decodes the output of [`Self::encode`].
@@ -381,55 +258,80 @@ impl Reply {
     /// Returns [`DecodeError`] if the bytes are corrupt, exceed the size limit for responses, or contain a
     /// response that this version does not support.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        use wire::reply::Reply as Wire;
-        let message = wire::Reply::decode(bytes)
-            .map_err(|error| DecodeError::Malformed { what: MESSAGE_NAME, reason: error.to_string() })?;
-        Ok(match message.reply.ok_or(DecodeError::Unknown { what: MESSAGE_NAME })? {
-            Wire::Connections(list) => Self::Connections(
-                check_item_count(list.connections)?
-                    .into_iter()
-                    .map(connection_from_wire)
-                    .collect::<Result<_, _>>()?,
-            ),
-            Wire::Counts(counts) => Self::Counts(ClientCounts {
-                vhost_connections: counts.vhost_connections,
-                user_connections: counts.user_connections,
-                user_channels: counts.user_channels,
-            }),
-            Wire::Closed(closed) => Self::Closed(closed.found),
-            Wire::Revision(message) => Self::Revision(message.revision),
-            Wire::Flow(flow) => Self::Flow(Flow::from_wire(&flow)),
-            Wire::ProcessStats(process_stats) => Self::ProcessStats(ProcessStats::from_wire(&process_stats)),
-            Wire::Attempts(list) => {
-                Self::Attempts(check_item_count(list.attempts)?.into_iter().map(Attempt::from_wire).collect())
-            }
-            Wire::Browsed(browsed) => Self::Browsed(Browsed::from_wire(browsed)?),
-            Wire::Removed(removed) => Self::Removed(Removal::from_wire(removed)?),
-            Wire::Moved(moved) => Self::Moved(Moved::from_wire(moved)),
-            Wire::NotServed(_) => Self::NotServed,
-            Wire::Exchanges(list) => Self::Exchanges(
-                check_item_count(list.exchanges)?.into_iter().map(ExchangeFlow::from_wire).collect(),
-            ),
-            Wire::Released(released) => {
-                let wire::Released { snapshot, holds, waiting, is_used, ready, unacked } = released;
-                Self::Released(Released { snapshot, holds, waiting, is_used, ready, unacked })
-            }
-            Wire::NodeStatus(status) => Self::NodeStatus(NodeStatus::from_wire(status)),
-            Wire::Links(links) => Self::Links(check_item_count(links.reports)?),
-            Wire::Controlled(wire::Controlled { purged, has_more }) => Self::Controlled { purged, has_more },
-            Wire::Groups(list) => Self::Groups(groups::list_from_wire(list)?),
-            Wire::Unshipped(batch) => Self::Unshipped(UnshippedBatch::from_wire(batch)?),
-            Wire::Refused(refused) => Self::Refused(Refusal::from_wire(refused)?),
-        })
+        let message = wire::Reply::decode(bytes).map_err(|error| RESPONSE.malformed(error))?;
+        Self::from_wire(message.reply.ok_or(RESPONSE.unknown())?, RESPONSE)
     }
 }
 
-const MESSAGE_NAME: &str = "operator response";
-
-fn check_item_count<T>(items: Vec<T>) -> Result<Vec<T>, DecodeError> {
-    if items.len() > MAX_ITEMS {
-        Err(DecodeError::Field { what: MESSAGE_NAME, field: "items" })
-    } else {
-        Ok(items)
+wire_oneof! {
+    OperatorRequest <=> WireRequest {
+        List { detailed } <=> List(wire::List { detailed }),
+        Count { vhost, user } <=> Count(wire::Count { vhost, user }),
+        Close { name, reason } <=> Close(wire::Close { name, reason }),
+        CloseAll { filter via Required, reason } <=> CloseAll(wire::CloseAll { filter, reason }),
+        Revision(revision) <=> Revision(wire::Revision { revision }),
+        Flow <=> Flow(_),
+        ProcessStats <=> ProcessStats(_),
+        Attempts { by_source, forget } <=> Attempts(wire::GetAttempts { by_source, forget }),
+        Browse(browse) <=> Browse(browse),
+        Remove { queue, number } <=> Remove(wire::Remove { queue, number }),
+        Move(request) <=> Move(request),
+        Vhosts <=> Vhosts(_),
+        Exchanges <=> Exchanges(_),
+        Claims(claims) <=> Claims(wire::Claims { claims }),
+        Release { queue, snapshot, migration, taken }
+            <=> Release(wire::Release { queue, snapshot, migration, taken }),
+        NodeStatus <=> NodeStatus(_),
+        Unshipped(cursor) <=> Unshipped(cursor),
+        Links <=> Links(_),
+        ActOnScheduled { queue, number, action }
+            <=> ActOnScheduled(wire::ActOnScheduled { queue, number, deliver: action }),
+    }
+    to_wire {
+        Self::Control { queue, control } => WireRequest::Control(groups::control_to_wire(*queue, control)),
+        Self::Groups { queue, query } => WireRequest::ListGroups(groups::query_to_wire(*queue, query)),
+    }
+    from_wire {
+        WireRequest::Control(control) => {
+            Self::Control { queue: QueueId(control.queue), control: groups::control_from_wire(control)? }
+        }
+        WireRequest::ListGroups(list) => {
+            Self::Groups { queue: QueueId(list.queue), query: groups::query_from_wire(list)? }
+        }
     }
 }
+
+wire_oneof! {
+    ConnectionFilter <=> Filter {
+        Vhost(name) <=> Vhost(name),
+        User(name) <=> User(name),
+    }
+}
+
+wire_oneof! {
+    Reply <=> WireReply {
+        Connections(connections) <=> Connections(wire::Connections { connections }),
+        Counts(counts) <=> Counts(counts),
+        Closed(found) <=> Closed(wire::Closed { found }),
+        Revision(revision) <=> Revision(wire::Revision { revision }),
+        Flow(flow) <=> Flow(flow),
+        ProcessStats(stats) <=> ProcessStats(stats),
+        Attempts(attempts) <=> Attempts(wire::Attempts { attempts }),
+        Browsed(browsed) <=> Browsed(browsed),
+        Removed(removal) <=> Removed(wire::Removed { removal }),
+        Moved(moved) <=> Moved(moved),
+        NotServed <=> NotServed(_),
+        Vhosts(vhosts) <=> Vhosts(wire::Vhosts { vhosts }),
+        Exchanges(exchanges) <=> Exchanges(wire::Exchanges { exchanges }),
+        Released(released) <=> Released(released),
+        NodeStatus(status) <=> NodeStatus(status),
+        Links(reports) <=> Links(wire::Links { reports }),
+        Controlled { purged, has_more } <=> Controlled(wire::Controlled { purged, has_more }),
+        Groups(list) <=> Groups(list),
+        Unshipped(batch) <=> Unshipped(batch),
+        Refused(refusal) <=> Refused(wire::Refused { refusal }),
+    }
+}
+
+wire_structs! { Released <=> wire::Released { snapshot, holds, waiting, is_used, ready, unacked, tally } }
+wire_identity!(Attempt, ClientCounts, ExchangeFlow, SocketStats, TlsInfo);

@@ -17,7 +17,7 @@ use warren_types::{
 };
 
 use crate::counters::counters;
-use crate::generated::session::QueueCounters as WireCounters;
+use crate::generated::session as pb;
 
 /// A frame from a home node to a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +50,8 @@ pub enum HomeFrame {
         ranges: Vec<PositionRange>,
         /// True for reject or nack without requeue.
         rejected: bool,
+        /// Whether the rejection counts as a failed delivery. Older releases never set this flag.
+        failed: bool,
         /// Whether the leader may defer recording the settlement because no client is waiting for it. Older
         /// releases never set this flag.
         deferrable: bool,
@@ -172,6 +174,8 @@ pub struct Subscribe {
     /// single active consumer. If several consumers claim to be active, a new leader picks the latest,
     /// because the others were replaced while their home nodes were unreachable.
     pub active: Option<u64>,
+    /// The consumer's [`LeaderFrame::Subscribed::order`], or `None` if no leader has accepted it yet.
+    pub order: Option<u64>,
     /// The offset at which the consumer starts, if the queue is a stream.
     pub offset: Option<StreamOffset>,
     /// The stream filter; `None` delivers all messages.
@@ -341,6 +345,10 @@ pub enum LeaderFrame {
         outcome: SubscribeOutcome,
         /// The next offset that a stream consumer receives, if it is known.
         next_offset: Option<u64>,
+        /// The consumer's place in its queue's order of subscription. Release 0.2.0 sends 0.
+        order: u64,
+        /// As in [`Self::Deliver`]. The frame is repeated when the consumer becomes the single active one.
+        active_since: u64,
     },
     /// The consumer was cancelled because its queue was deleted (`basic.cancel`).
     Cancelled {
@@ -454,7 +462,7 @@ pub struct Detail {
     /// Consumer capacity: the fraction of the last few seconds in which consumers could have accepted another
     /// message, in thousandths.
     pub capacity: u32,
-    /// The `timestamp` of the next message, if it has one and is in memory.
+    /// The `timestamp` of the next message or of the oldest unacknowledged one, whichever is earlier.
     pub head_timestamp: Option<u64>,
     /// When a message last entered or left the queue, in Unix milliseconds; 0 if never under this leader.
     pub active_at: u64,
@@ -466,11 +474,19 @@ pub struct Detail {
     pub groups: u64,
     /// The number of messages that have yet to be assigned to groups.
     pub ungrouped: u64,
+    /// The number of dead letters that their destination queues have not stored yet.
+    pub dead_letters: u64,
+    /// The delayed messages that wait for a retry. The others are scheduled.
+    pub retrying: u64,
+    /// The number of groups that a failure has stopped.
+    pub held_groups: u64,
+    /// The ready messages of those groups.
+    pub held: u64,
 }
 
 counters! {
     /// Counters of a queue's messages and deliveries.
-    QueueCounters as WireCounters {
+    QueueCounters in pb {
         /// Messages published to the queue.
         publish,
         /// Deliveries with manual acknowledgement.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use warren_proto::session::SessionResponse;
-use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, Record, SettleReason};
+use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, SettleReason};
 use warren_types::{Message, MessageFormat, Position, PositionRange, QueueId, RequestId, SessionId};
 
 use crate::lane::{LaneId, stored, stored_range};
@@ -89,10 +89,12 @@ const FLUSH_THRESHOLD_BYTES: usize = 64 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct Batcher {
     /// The last sequence number that was used for [`INTERNAL_SESSION`].
-    pub(crate) internal_seq: u64,
+    internal_seq: u64,
     moves: VecDeque<Move>,
+    /// The sequence number and the original position of each move in the last record.
+    origins: Vec<(u64, Position)>,
     /// Changes to side lanes. All of them go into the next record.
-    pub(crate) side: SideChanges,
+    side: SideChanges,
     publishes: VecDeque<PendingPublish>,
     publish_bytes: usize,
     /// Total number of publishes received.
@@ -121,6 +123,14 @@ pub(crate) struct RecordLimits {
 }
 
 impl Batcher {
+    pub(crate) fn new(internal_seq: u64) -> Self {
+        Self { internal_seq, ..Self::default() }
+    }
+
+    pub(crate) fn side_changes(&mut self) -> &mut SideChanges {
+        &mut self.side
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.publish_bytes
     }
@@ -264,6 +274,12 @@ impl Batcher {
     pub(crate) fn cancel_move(&mut self, queue: QueueId, position: Position) -> Option<(QueueId, Message)> {
         let moved = self.moves.remove(self.find_move(queue, position)?)?;
         Some((moved.to, moved.message))
+    }
+
+    /// Returns the original position of a message that the last record moves.
+    pub(crate) fn origin_of(&self, seq: u64) -> Option<Position> {
+        let index = self.origins.binary_search_by_key(&seq, |(seq, _)| *seq).ok()?;
+        self.origins.get(index).map(|(_, position)| *position)
     }
 
     fn find_move(&self, queue: QueueId, position: Position) -> Option<usize> {
@@ -424,6 +440,7 @@ impl Batcher {
     fn take_moves(&mut self, limits: RecordLimits, ops: &mut Vec<Op>) -> usize {
         let mut enqueue = Enqueue { session: INTERNAL_SESSION, last_seq: 0, messages: Vec::new() };
         let mut settles: BTreeMap<QueueId, Vec<PositionRange>> = BTreeMap::new();
+        self.origins.clear();
         let mut bytes = 0;
         while bytes < limits.bytes
             && enqueue.messages.len() < limits.messages
@@ -431,6 +448,7 @@ impl Batcher {
         {
             bytes += message.size();
             self.internal_seq = self.internal_seq.saturating_add(1);
+            self.origins.push((self.internal_seq, LaneId::split(from).1.position(position)));
             settles.entry(from).or_default().push(PositionRange::one(position));
             enqueue.messages.push(EnqueuedMessage { seq: self.internal_seq, queues: vec![to], message });
             enqueue.messages.extend(key.map(|body| EnqueuedMessage {
@@ -454,11 +472,6 @@ impl Batcher {
         let settles: usize = self.settles.values().map(|(_, ranges)| ranges.len()).sum();
         self.ranges = settles + self.returns.values().map(Vec::len).sum::<usize>();
     }
-}
-
-/// Builds a record from a timestamp and a list of operations.
-pub(crate) fn record(time: warren_types::UnixMillis, ops: Vec<Op>) -> Record {
-    Record { time, ops }
 }
 
 /// Groups ranges by lane, and pairs each group with the lane's id in the log. A range never spans

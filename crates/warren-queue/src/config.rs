@@ -1,6 +1,6 @@
 //! The settings of both ends of a session.
 
-use warren_types::{NodeId, QueueHost, SessionId, Term};
+use warren_types::{NodeId, QueueHost, SessionId, Term, UnixMillis};
 
 /// Settings of one [`HostLeader`](crate::HostLeader).
 #[derive(Clone, Debug)]
@@ -71,6 +71,13 @@ pub struct LeaderConfig {
 }
 
 impl LeaderConfig {
+    /// Returns the deadline for a node to claim its deliveries. The wait began at `since`, and the node was last
+    /// reachable at `reachable_at`.
+    pub(crate) fn claim_deadline(&self, since: UnixMillis, reachable_at: UnixMillis) -> UnixMillis {
+        let grace_end = since.max(reachable_at).0.saturating_add(self.claim_grace_ms);
+        UnixMillis(grace_end.min(since.0.saturating_add(self.claim_limit_ms)))
+    }
+
     /// Returns the default settings for `host`.
     #[must_use]
     pub fn new(host: QueueHost) -> Self {

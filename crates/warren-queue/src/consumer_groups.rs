@@ -34,6 +34,8 @@ struct Group {
     /// The member that is active, or that has been told to become so.
     holder: Option<MemberId>,
     partition: Option<u32>,
+    /// The end of the stream when the group got its first member.
+    since: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -77,11 +79,12 @@ impl ConsumerGroups {
         let (id, before) = ((request.session, request.member), group.summary());
         group.members.retain(|_, member| now < member.seen_at + EXPIRY);
         if group.members.values().all(|member| member.has_left) {
-            group.partition = request.partition;
+            (group.partition, group.since) = (request.partition, None);
         }
         if group.partition.is_some() != request.partition.is_some() {
             return (GroupResponse { is_refused: true, ..GroupResponse::default() }, false);
         }
+        group.since = group.since.into_iter().chain(request.since).min();
         let member = group.members.entry(id).or_insert_with(|| {
             let rank = if request.rank == 0 { wall_clock.0.max(self.last_rank + 1) } else { request.rank };
             self.last_rank = self.last_rank.max(rank);
@@ -97,7 +100,10 @@ impl ConsumerGroups {
             group.partition = request.partition;
         }
         let may_be_active = is_current && group.decide(id, now < self.grace_until);
-        (GroupResponse { rank, may_be_active, is_refused: false }, group.summary() != before)
+        (
+            GroupResponse { rank, may_be_active, is_refused: false, since: group.since },
+            group.summary() != before,
+        )
     }
 }
 
@@ -177,6 +183,16 @@ mod tests {
         assert!(groups.poll(0, 2, false));
         let plain = GroupRequest { partition: None, ..groups.request(3, false) };
         assert!(groups.send(0, &plain).is_refused);
+    }
+
+    #[test]
+    fn a_group_keeps_its_start_until_it_is_empty() {
+        let mut groups = Harness(ConsumerGroups::new(true), 0, None);
+        let starts = [(0, 10), (4, 20), (8, 30), (13, 40)].map(|(seconds, end)| {
+            let request = GroupRequest { since: Some(end), ..groups.request(end, false) };
+            groups.send(seconds, &request).since
+        });
+        assert_eq!(starts, [10, 10, 10, 40].map(Some));
     }
 
     #[test]

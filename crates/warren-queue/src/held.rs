@@ -122,16 +122,6 @@ impl<T: Copy> Held<T> {
         self.compact();
     }
 
-    /// Removes all entries for which `wanted` returns true, and passes each to `taken`.
-    pub(crate) fn take_all(
-        &mut self,
-        wanted: impl FnMut(Position, &T) -> bool,
-        taken: impl FnMut(Position, T),
-    ) {
-        let everything = PositionRange { first: Position(1), last: Position(u64::MAX) };
-        self.take_range(everything, wanted, taken);
-    }
-
     /// Iterates over the entries in the ring and then the out-of-order ones, each group in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Position, &T)> {
         let ring =

@@ -33,6 +33,16 @@ pub trait QueueDirectory {
         false
     }
 
+    /// Whether the queue can have a consumer that is not exclusive, on another node than its exclusive one.
+    fn may_share(&self, _id: QueueId) -> bool {
+        true
+    }
+
+    /// Whether every node restores the order of consumers and the counts of returned messages when it takes over.
+    fn supports_takeover(&self) -> bool {
+        true
+    }
+
     /// Whether every node can read the state that groups, pauses and retries store.
     fn supports_groups(&self) -> bool {
         true

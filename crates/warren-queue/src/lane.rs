@@ -22,6 +22,10 @@ const LOW_PRIORITY_BASE: u16 = 0x100;
 /// The first lane number for messages migrated from another broker's queue. These lanes end at [`LOW_PRIORITY_BASE`].
 const BACKLOG_BASE: u16 = 0x80;
 
+/// The first lane number for dead letters that return to the front of their groups. These lanes end at [`BACKLOG_BASE`].
+/// Only `x-max-priority`, which excludes groups, uses the same numbers.
+const REDRIVE_BASE: u8 = 0x20;
+
 /// The bit that marks a lane as a time bucket of delayed messages.
 const BUCKET_FLAG: u16 = 0x8000;
 
@@ -57,6 +61,16 @@ impl LaneId {
     /// `level` must be below 128.
     pub(crate) fn backlog(level: u8) -> Self {
         Self(BACKLOG_BASE | u16::from(level))
+    }
+
+    /// Returns a lane for dead letters that return to the front of their groups. Higher levels are served first.
+    pub(crate) fn redrive(level: u8) -> Self {
+        Self(u16::from(REDRIVE_BASE.saturating_add(level)).min(BACKLOG_BASE - 1))
+    }
+
+    /// In a grouped queue, returns the level that was passed to [`Self::redrive`].
+    pub(crate) fn redrive_level(self) -> Option<u8> {
+        u8::try_from(self.0).ok().filter(|_| self.0 < BACKLOG_BASE)?.checked_sub(REDRIVE_BASE)
     }
 
     /// Whether the lane holds messages migrated from another broker's queue. Queues with their own priorities
@@ -157,10 +171,22 @@ pub fn serving_order(position: Position) -> (u16, Position) {
     (rank, position)
 }
 
-/// Returns a sort key for the order within a message group. A grouped queue adds messages only to its default lane,
+/// Returns a sort key for the order within a message group. A grouped queue adds new messages only to its default lane,
 /// so the other lanes hold older messages and come first.
 pub(crate) fn group_order(position: Position) -> (u16, Position) {
-    if LaneId::at(position) == LaneId::DEFAULT { (u16::MAX, position) } else { serving_order(position) }
+    let lane = LaneId::at(position);
+    if lane == LaneId::DEFAULT {
+        (u16::MAX, position)
+    } else if lane.is_backlog() {
+        // A migrated backlog follows the dead letters that have returned.
+        (LOW_PRIORITY_BASE + BACKLOG_BASE - lane.0, position)
+    } else if lane.redrive_level().is_some() {
+        (BACKLOG_BASE - lane.0, position)
+    } else if lane < LaneId::FIRST_LOW_PRIORITY {
+        (2 * LOW_PRIORITY_BASE - lane.0, position)
+    } else {
+        serving_order(position)
+    }
 }
 
 /// Converts a range of positions in one lane to its range in the log.

@@ -8,10 +8,10 @@
 mod batcher;
 mod config;
 mod consumer_groups;
+mod death_counts;
 mod group_commit;
 mod held;
 mod input;
-mod invariant;
 mod lane;
 mod locality;
 mod number;
@@ -30,6 +30,7 @@ mod wait_times;
 
 pub use config::{HomeConfig, LeaderConfig};
 pub use consumer_groups::{ConsumerGroups, GROUP_LEASE};
+pub use death_counts::{DeathCounts, DeathsByReason};
 pub use input::{Input, QueueDirectory, SessionKey};
 pub use lane::{serving_order, stream_offset};
 pub use locality::{
@@ -41,8 +42,9 @@ pub use positions::PositionSet;
 pub use queue::{BacklogState, MessageStatus, reencode_key_record, reencode_side_entry};
 pub use read::{ReadTicket, read_ranges};
 pub use session::home::{HomeOutput, HomeSession};
-pub use shard::handover::HandoverStage;
-pub use shard::{ControlError, Controlled, HostLeader, LeaderStats, StoredAt, Totals, TotalsByType};
+pub use shard::{
+    ControlError, Controlled, HandoverStage, HostLeader, LeaderStats, StoredAt, Totals, TotalsByType,
+};
 pub use store::MemoryStore;
 pub use stored_counts::stored_counts;
 pub use wait_times::WaitTimes;

@@ -134,6 +134,8 @@ pub struct DeadLetter {
     pub position: Position,
     /// Why the message is dead-lettered.
     pub reason: DeathReason,
+    /// The number of failed deliveries from this queue.
+    pub failures: u32,
     /// The message as it was published.
     pub message: Message,
     /// The queue's settings, which name the dead-letter exchange.

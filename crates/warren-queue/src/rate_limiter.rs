@@ -8,6 +8,14 @@ const NS_PER_MS: u64 = 1_000_000;
 /// late, which would otherwise lower the rate.
 const CATCH_UP_NS: u64 = 50 * NS_PER_MS;
 
+/// The bit of a time that marks the delivery as assumed.
+const ASSUMED: u64 = 1 << 63;
+
+/// Whether the interval is too long for a new leader to wait it out. The times of such deliveries are stored.
+pub(crate) fn is_slow(rate: Option<Rate>) -> bool {
+    rate.is_some_and(|rate| rate.interval_ns() > 1000 * NS_PER_MS)
+}
+
 /// The time for which the last delivery was scheduled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RateLimiter {
@@ -18,6 +26,11 @@ impl RateLimiter {
     /// Creates a limiter that behaves as if a message had been delivered at `time`.
     pub(crate) fn after_delivery_at(time: UnixMillis) -> Self {
         Self { last_ns: nanoseconds(time) }
+    }
+
+    /// Marks the last delivery as one that an earlier leader may or may not have made. [Slow](is_slow) rates ignore it.
+    pub(crate) fn assumed(self) -> Self {
+        Self { last_ns: self.last_ns | ASSUMED }
     }
 
     /// Returns when the next delivery is allowed, or `None` if it is allowed now.
@@ -35,11 +48,13 @@ impl RateLimiter {
 
     /// Keeps deliveries going after the clock has been set back.
     pub(crate) fn clamp(&mut self, now: UnixMillis) {
-        self.last_ns = self.last_ns.min(nanoseconds(now));
+        self.last_ns = self.last_ns.min(nanoseconds(now) | (self.last_ns & ASSUMED));
     }
 
     fn due_ns(self, rate: Rate) -> u64 {
-        if self.last_ns == 0 { 0 } else { self.last_ns.saturating_add(rate.interval_ns()) }
+        let last_ns = self.last_ns & !ASSUMED;
+        let is_ignored = last_ns == 0 || (last_ns != self.last_ns && is_slow(Some(rate)));
+        if is_ignored { 0 } else { last_ns.saturating_add(rate.interval_ns()) }
     }
 }
 

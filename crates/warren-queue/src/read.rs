@@ -30,6 +30,10 @@ pub(crate) enum Purpose {
     Unplaced,
     /// Messages that are about to be delivered.
     Fetch,
+    /// Messages that may expire out of order.
+    Expiries,
+    /// Ready messages whose size is unknown.
+    Sizes,
 }
 
 /// Identifies an [`Output::Read`]. The shell passes it back unchanged.

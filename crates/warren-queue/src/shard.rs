@@ -16,13 +16,15 @@ mod deduplication;
 mod delay;
 mod expiry;
 mod frames;
-pub(crate) mod handover;
+mod handover;
 mod idle;
 mod inherited;
 mod inspect;
+mod invariant;
 mod lifecycle;
 mod message_keys;
 mod pace;
+mod phase;
 mod publish_ids;
 mod readers;
 mod record;
@@ -30,115 +32,49 @@ mod refresh;
 mod request;
 mod serve;
 mod sweep;
+mod takeover;
 mod totals;
 mod transit;
+mod worklist;
 
 pub use control::{ControlError, Controlled, StoredAt};
+pub use phase::HandoverStage;
 pub use totals::{Totals, TotalsByType};
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 
 use warren_proto::session::{Counts, HomeFrame, LeaderFrame};
 use warren_proto::shard::OpeningState;
-use warren_types::{NodeId, QueueHost, QueueId, SessionId, UnixMillis};
+use warren_types::{NodeId, QueueHost, QueueId, UnixMillis};
 
-use crate::batcher::{Batcher, Completions, INTERNAL_SESSION};
-use crate::group_commit::GroupCommit;
+use self::phase::{Phase, Takeover};
+use crate::batcher::{Batcher, INTERNAL_SESSION};
 use crate::lane::LaneId;
 use crate::queue::{Cache, IdleQueue, InFlightLimit, Queue};
-use crate::session::leader::{Session, Sessions};
-use crate::{Input, LeaderConfig, Output, QueueDirectory, WaitTimes};
+use crate::session::leader::{Blocker, Sessions};
+use crate::{Input, LeaderConfig, Output, QueueDirectory};
 
 /// The leader's state machine for one host. Feed it a batch of inputs with [`step`](Self::step),
 /// then call [`flush`](Self::flush).
 #[derive(Debug)]
 pub struct HostLeader {
-    pub(crate) config: LeaderConfig,
-    pub(crate) sessions: Sessions,
+    config: LeaderConfig,
+    phase: Phase,
+    sessions: Sessions,
     /// The queues that have messages or consumers, or were used recently.
-    pub(crate) queues: BTreeMap<QueueId, Box<Queue>>,
+    queues: BTreeMap<QueueId, Box<Queue>>,
     /// The queues that are empty and unused. No queue is in both collections.
     idle: idle::IdleQueues,
-    /// The queues that the next sweep visits.
-    tracked: BTreeSet<QueueId>,
-    /// The queues that may have messages in the cache.
-    cached: BTreeSet<QueueId>,
-    pub(crate) cache: Cache,
+    worklist: worklist::Worklist,
+    cache: Cache,
+    admission: lifecycle::Admission,
     batcher: Batcher,
-    group_commit: GroupCommit,
-    /// The deadline for proposing the pending operations, if none of them is urgent.
-    batch_deadline: Option<UnixMillis>,
-    /// Proposed records, in order, with the responses to send once each is applied.
-    in_flight: VecDeque<Completions>,
-    /// Total size of the messages in proposed records that are not applied yet, in bytes.
-    in_flight_bytes: usize,
-    /// The queues to serve in the next flush. `Queue::touched` prevents duplicates.
-    touched: Vec<QueueId>,
-    /// Queues whose first message is waiting for a delivered mark.
-    awaiting_mark: BTreeSet<QueueId>,
-    /// The nodes that may still claim deliveries from an earlier leader, and their deadline.
-    recovery: Option<Recovery>,
-    next_sweep: UnixMillis,
-    /// The catalogue's revision when the queues' settings were last refreshed.
-    refreshed_at: Option<u64>,
-    /// The catalogue's settings revision that all queues in use are up to date with.
-    refreshed_settings_revision: u64,
-    /// The catalogue's last revision that all queues in use are up to date with.
-    configured_at: u64,
-    /// The id up to which newly declared queues have been refreshed.
-    refreshed_to: QueueId,
-    /// The running scan for changed settings.
-    scan: Option<refresh::Scan>,
-    /// When to continue a refresh that is incomplete.
-    next_refresh: Option<UnixMillis>,
-    shared_settings: refresh::SharedSettings,
-    /// The timers of all queues (`Queue::timer`), ordered by time.
-    timers: BTreeSet<(UnixMillis, QueueId)>,
+    proposals: record::Proposals,
+    catalogue: refresh::CatalogueSync,
     expiry_checks: expiry::ExpiryChecks,
-    /// Auto-delete queues whose deletion is deferred, because they lost their last consumer during a
-    /// migration.
-    deferred_auto_deletes: BTreeSet<QueueId>,
-    /// Queues that have moved here, although this node's catalogue still places them elsewhere.
-    unannounced: BTreeSet<QueueId>,
-    /// Sessions with a request that is waiting for a delivered mark.
-    stalled: BTreeSet<SessionId>,
-    /// Sessions with a request that must wait until home nodes have claimed their deliveries from an earlier
-    /// leader.
-    awaiting_claims: BTreeSet<SessionId>,
-    /// Queues inherited from an earlier leader whose first message has not been checked for expiry yet.
-    unexamined: Vec<QueueId>,
-    /// Number of refused publishes that are being dead-lettered.
-    refused_in_flight: usize,
-    /// Sessions with frames that are waiting for the catalogue.
-    waiting: BTreeSet<SessionId>,
-    /// Whether a queue has finished loading its keys, or the claims are in, since the waiting frames were last
-    /// retried.
-    keys_newly_loaded: bool,
-    /// The deliveries in flight to consumers.
-    in_transit: transit::InFlightDeliveries,
-    /// The pressure level of in-flight deliveries when throttled queues were last served.
-    last_pressure: transit::DeliveryPressure,
-    /// The throttling state of in-memory queues that have grown large.
-    paces: BTreeMap<QueueId, pace::Pace>,
-    /// Counters of deleted and idle queues.
-    retained: TotalsByType,
-    inherited: inherited::InheritedCounters,
-    /// The id of the latest snapshot of messages that are held back during a migration.
-    last_snapshot: u64,
-    /// Whether every node can read side lanes, as of the last refresh.
-    supports_groups: bool,
-    /// Whether any queue has had message keys. Records of other hosts need not be checked for them.
-    has_message_keys: bool,
-    /// The stage of a planned change of leader, if one is in progress.
-    handover: Option<handover::HandoverStage>,
-    wait_times: WaitTimes,
-}
-
-#[derive(Debug)]
-struct Recovery {
-    nodes: BTreeSet<NodeId>,
-    since: UnixMillis,
-    until: UnixMillis,
+    migrations: backlog::Migrations,
+    flow: transit::FlowControl,
+    metrics: totals::Metrics,
 }
 
 /// A host's statistics, for metrics.
@@ -184,7 +120,7 @@ impl HostLeader {
             let (id, lane) = LaneId::split(state.queue);
             match queues.get_mut(&id) {
                 Some(queue) => queue.open(lane, state),
-                None => drop(idle.by_id.insert(id, IdleQueue::open(state, now))),
+                None => idle.get_or_insert(id, now).open(state, now),
             }
         }
         for stream in recovery.streams {
@@ -192,67 +128,37 @@ impl HostLeader {
                 queue.recover_stream(stream);
             }
         }
+        let internal = recovery.sessions.iter().find(|(id, _)| *id == INTERNAL_SESSION);
+        let batcher = Batcher::new(internal.map_or(0, |(_, last_seq)| *last_seq));
         let mut sessions = Sessions::default();
-        let mut batcher = Batcher::default();
-        for (id, last_seq) in recovery.sessions {
-            if id == INTERNAL_SESSION {
-                batcher.internal_seq = last_seq;
-                continue;
-            }
-            sessions.by_id.insert(id, Session::unattached(Some(last_seq), now));
+        for (id, last_seq) in recovery.sessions.into_iter().filter(|(id, _)| *id != INTERNAL_SESSION) {
+            sessions.open(id, Some(last_seq), now);
         }
         for (id, refused) in recovery.refused {
-            if let Some(session) = sessions.by_id.get_mut(&id) {
+            if let Some(session) = sessions.get_mut(&id) {
                 session.rejected = refused.into();
             }
         }
-        let until = UnixMillis(now.0.saturating_add(config.claim_grace_ms));
         let mut leader = Self {
-            has_message_keys: queues.values().any(|queue| queue.message_keys.is_some()),
-            supports_groups: false,
-            wait_times: WaitTimes::default(),
+            phase: Phase::TakingOver(Takeover::new(nodes, now)),
+            admission: lifecycle::Admission::new(queues.values().any(|queue| queue.message_keys.is_some())),
             sessions,
             queues,
             idle,
-            tracked: BTreeSet::new(),
-            cached: BTreeSet::new(),
+            worklist: worklist::Worklist::default(),
             cache: Cache::new(config.cache_bytes),
             batcher,
-            group_commit: GroupCommit::new(config.publish_delay_ms, now),
-            batch_deadline: None,
-            in_flight: VecDeque::new(),
-            in_flight_bytes: 0,
-            touched: Vec::new(),
-            awaiting_mark: BTreeSet::new(),
-            recovery: Some(Recovery { nodes: nodes.iter().copied().collect(), since: now, until }),
-            next_sweep: now,
-            refreshed_at: None,
-            refreshed_settings_revision: 0,
-            configured_at: 0,
-            refreshed_to: QueueId(0),
-            scan: None,
-            next_refresh: None,
-            shared_settings: refresh::SharedSettings::default(),
-            timers: BTreeSet::new(),
-            expiry_checks: expiry::ExpiryChecks::default(),
-            deferred_auto_deletes: BTreeSet::new(),
-            unannounced: BTreeSet::new(),
-            stalled: BTreeSet::new(),
-            awaiting_claims: BTreeSet::new(),
-            unexamined: Vec::new(),
-            refused_in_flight: 0,
-            waiting: BTreeSet::new(),
-            keys_newly_loaded: false,
-            in_transit: transit::InFlightDeliveries::default(),
-            last_pressure: transit::DeliveryPressure::default(),
-            paces: BTreeMap::new(),
-            retained: TotalsByType::default(),
-            inherited: inherited::InheritedCounters::default(),
-            last_snapshot: 0,
-            handover: None,
+            proposals: record::Proposals::new(config.publish_delay_ms, now),
+            catalogue: refresh::CatalogueSync::default(),
+            expiry_checks: expiry::ExpiryChecks::new(config.claim_deadline(now, now)),
+            migrations: backlog::Migrations::default(),
+            flow: transit::FlowControl::default(),
+            metrics: totals::Metrics::default(),
             config,
         };
-        leader.release_if_claimed();
+        if nodes.is_empty() {
+            leader.start_serving();
+        }
         leader
     }
 
@@ -265,7 +171,7 @@ impl HostLeader {
         input: Input,
         outputs: &mut Vec<Output>,
     ) {
-        if self.refreshed_at.is_none() {
+        if self.catalogue.revision().is_none() {
             self.refresh(now, directory);
         }
         self.resume_waiting_if_due(now, directory, outputs);
@@ -275,12 +181,7 @@ impl HostLeader {
             }
             Input::Frame(key, frame) => match self.sessions.session_for_stream(key) {
                 Some(session) if self.has_waiting_frames(session) => self.defer_frame(session, frame),
-                Some(session) => {
-                    self.on_frame(now, directory, session, frame, outputs);
-                    if self.has_waiting_frames(session) {
-                        self.waiting.insert(session);
-                    }
-                }
+                Some(session) => self.on_frame(now, directory, session, frame, outputs),
                 None => outputs.push(Output::Send(key, LeaderFrame::NotLeader)),
             },
             Input::SessionLost(key) => {
@@ -300,23 +201,25 @@ impl HostLeader {
                 if lane.is_bucket() {
                     self.on_delayed_loaded(now, (queue, lane), messages, end);
                 } else if let Some(stream) =
-                    self.queues.get_mut(&queue).filter(|queue| queue.stream.is_some())
+                    self.queues.get_mut(&queue).filter(|queue| queue.schedule.is_stream())
                 {
                     stream.stream_loaded(messages, end);
-                    touch(stream, &mut self.touched);
+                    self.worklist.touch(stream);
                 } else if lane == LaneId::KEYS {
                     self.on_keys_loaded(queue, &messages, end);
                 } else if let Some(queue) = self.queues.get_mut(&queue) {
                     queue.loaded(lane, messages, end, now, &mut self.cache);
-                    touch(queue, &mut self.touched);
+                    self.worklist.touch(queue);
                 }
             }
             Input::Read { lane, ticket, messages, end } => {
                 let (id, lane) = LaneId::split(lane);
                 if let Some(queue) = self.queues.get_mut(&id) {
                     queue.on_read((lane, &ticket), (messages, end), now, &mut self.cache);
-                    self.keys_newly_loaded |= lane == LaneId::MESSAGE_KEYS;
-                    touch(queue, &mut self.touched);
+                    if lane == LaneId::MESSAGE_KEYS || lane == LaneId::STATE {
+                        self.admission.request_retry();
+                    }
+                    self.worklist.touch(queue);
                 }
             }
             Input::HeadFound { queue, head } => self.on_head_found(queue, head),
@@ -324,13 +227,13 @@ impl HostLeader {
             Input::QueueDeleted(queue) => self.on_queue_deleted(queue, outputs),
             Input::Tick => self.on_tick(now, directory, outputs),
         }
-        if !self.awaiting_claims.is_empty() {
+        if self.sessions.is_blocked(Blocker::Claims) {
             self.retry_requests_awaiting_claims(now, directory, outputs);
         }
         self.resume_waiting_if_due(now, directory, outputs);
-        if self.refreshed_settings_revision != directory.settings_revision() {
+        if self.catalogue.has_stale_settings(directory) {
             // `flush` has no catalogue, and must not serve a queue with its old settings.
-            for id in self.touched.clone() {
+            for id in self.worklist.touched() {
                 self.reconfigure(now, id, directory);
             }
         }
@@ -351,16 +254,11 @@ impl HostLeader {
     /// about to complete.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        let sessions = self.sessions.by_id.values();
-        let requests: usize =
-            sessions.map(|session| session.requests.len() + session.requests_awaiting_claims.len()).sum();
-        // A frame may be waiting for the claims, which are among the frames that would no longer be read.
-        let has_claims = self.recovery.as_ref().is_none_or(|recovery| recovery.nodes.is_empty());
-        let mut waiting = self.waiting.iter().filter_map(|id| self.sessions.by_id.get(id));
         self.batcher.bytes() >= self.config.max_pending_bytes
-            || self.is_flushing()
-            || self.batcher.items() + requests >= self.config.max_pending_ops
-            || (has_claims && waiting.any(Session::has_too_many_waiting))
+            || self.phase.is_flushing()
+            || self.batcher.items() + self.sessions.pending_requests() >= self.config.max_pending_ops
+            // A frame may be waiting for the claims, which are among the frames that would no longer be read.
+            || (!self.phase.is_taking_over() && self.sessions.has_too_many_waiting())
     }
 
     /// Returns the counts of a queue, or `None` if this host has not used it.
@@ -378,7 +276,7 @@ impl HostLeader {
     /// Changes the size of the message cache. Messages that are already cached stay until they are delivered or
     /// another queue needs the space.
     pub fn set_cache_limit(&mut self, bytes: u64) {
-        self.cache.limit = bytes;
+        self.cache.set_limit(bytes);
     }
 
     /// Statistics for metrics. The cost is linear in the number of queues that are not idle.
@@ -386,12 +284,12 @@ impl HostLeader {
     pub fn stats(&self) -> LeaderStats {
         let mut stats = LeaderStats {
             queues: self.queues.len(),
-            idle_queues: self.idle.by_id.len(),
-            tracked_queues: self.tracked.len(),
-            sessions: self.sessions.by_id.len(),
-            cached_bytes: self.cache.used,
+            idle_queues: self.idle.len(),
+            tracked_queues: self.worklist.tracked_len(),
+            sessions: self.sessions.iter().len(),
+            cached_bytes: self.cache.used(),
             pending_bytes: self.batcher.bytes(),
-            in_flight: self.in_flight.len(),
+            in_flight: self.proposals.in_flight(),
             ..LeaderStats::default()
         };
         for queue in self.queues.values() {
@@ -407,34 +305,35 @@ impl HostLeader {
     /// catalogue changes.
     #[must_use]
     pub fn waits_for_catalogue(&self) -> bool {
-        !self.waiting.is_empty()
+        self.sessions.is_blocked(Blocker::Publish)
     }
 
     fn on_queue_deleted(&mut self, id: QueueId, outputs: &mut Vec<Output>) {
         self.expiry_checks.cancel(id);
-        self.inherited.remove(id);
-        if self.idle.remove(id).is_some() {
-            self.tracked.remove(&id);
+        self.metrics.inherited_mut().remove(id);
+        if let Some((idle, _)) = self.idle.remove(id) {
+            self.worklist.remove(id);
             self.batcher.drop_queue(id);
+            if idle.has_state_lane() {
+                self.batcher.drop_lane(LaneId::STATE.of(id));
+            }
         }
         let Some(mut queue) = self.remove_queue(id) else { return };
         queue.unload(&mut self.cache);
-        self.release_in_flight_bytes(id, queue.counted_in_flight_bytes);
-        self.clear_pace(id, outputs);
-        if let Some(timer) = queue.timer {
-            self.timers.remove(&(timer, id));
-        }
-        self.unannounced.remove(&id);
+        self.release_in_flight_bytes(id, queue.hosting.counted_in_flight_bytes());
+        self.flow.paces().clear(id, outputs);
+        self.worklist.set_timer(&mut queue, None);
+        self.catalogue.remove(id);
         for (session, subscription) in queue.consumers.take() {
-            if let Some(of) = self.sessions.by_id.get_mut(&session) {
+            if let Some(of) = self.sessions.get_mut(&session) {
                 of.subscriptions.remove(&subscription);
             }
             self.sessions.send(session, LeaderFrame::Cancelled { subscription }, outputs);
         }
-        for get in queue.gets.drain(..) {
+        for get in queue.consumers.take_gets() {
             self.sessions.send(get.session, request::no_queue_reply(get.request), outputs);
         }
-        for (session, requested) in std::mem::take(&mut queue.after_dead_letters) {
+        for (session, requested) in queue.hosting.take_deferred() {
             self.sessions.send(session, request::no_queue_reply(requested), outputs);
         }
         for (session, requested) in queue.end_browsing() {
@@ -446,43 +345,36 @@ impl HostLeader {
 
     /// Removes a queue's full state. Its counters stay in the host's totals.
     fn remove_queue(&mut self, id: QueueId) -> Option<Box<Queue>> {
-        self.awaiting_mark.remove(&id);
         let queue = self.queues.remove(&id)?;
-        self.tracked.remove(&id);
-        self.cached.remove(&id);
-        self.retained.retain_counters(&queue);
+        self.worklist.remove(id);
+        self.metrics.retain_counters(&queue);
         Some(queue)
     }
 
     fn on_tick(&mut self, now: UnixMillis, directory: &dyn QueueDirectory, outputs: &mut Vec<Output>) {
-        if self.recovery.as_ref().is_some_and(|recovery| now >= recovery.until) {
-            self.recovery = None;
-            self.release_withheld();
-            let ids: Vec<QueueId> = self.queues.keys().copied().collect();
-            for id in ids {
-                self.auto_delete(now, directory, id, outputs);
-            }
-        }
+        self.check_takeover_deadlines(now);
+        self.finish_takeover(now, directory, outputs);
         self.expire_sessions(now, directory, outputs);
         // The consumer for which a message was reserved may be gone.
         self.retry_stalled_requests(now, directory, outputs);
         self.update_paces(now, outputs);
-        self.check_queues(now, directory, outputs);
-        if now >= self.next_sweep {
-            self.next_sweep = UnixMillis(now.0.saturating_add(self.config.delete_hold_ms));
-            self.sweep(now, directory, outputs);
-        }
+        self.refresh(now, directory);
+        self.examine_inherited();
+        self.expire_queues(now, directory, outputs);
+        self.sweep(now, directory, outputs);
     }
 
     /// Returns the queue if it exists. Its full state is created if it is new to this host or idle.
     fn queue(&mut self, now: UnixMillis, id: QueueId, directory: &dyn QueueDirectory) -> Option<&mut Queue> {
         if let Some(queue) = self.queues.get(&id) {
-            if queue.configured_at != directory.settings_revision() && self.has_moved_away(id, directory) {
+            if queue.settings.revision() != directory.settings_revision()
+                && self.has_moved_away(id, directory)
+            {
                 return None;
             }
         } else {
             let is_deleted = id <= directory.newest() && directory.queue(id).is_none();
-            if is_deleted || (self.idle.by_id.contains_key(&id) && self.has_moved_away(id, directory)) {
+            if is_deleted || (self.idle.contains(id) && self.has_moved_away(id, directory)) {
                 return None;
             }
             self.load_queue(now, id, directory);
@@ -501,37 +393,29 @@ impl HostLeader {
             queue.meter = meter;
         }
         if let Some(settings) = settings {
-            queue.configure(self.shared_settings.share(settings));
+            queue.configure(self.catalogue.share(settings));
         }
-        queue.configured_at = directory.settings_revision();
-        if queue.groups.is_some() {
-            touch(&mut queue, &mut self.touched);
+        queue.settings.set_revision(directory.settings_revision());
+        if queue.schedule.is_grouped() {
+            self.worklist.touch(&mut queue);
         }
-        self.retained.release_counters(&queue);
+        self.metrics.release_counters(&queue);
         self.queues.insert(id, queue);
         self.track(id);
         self.schedule_expiry(now, id);
-        if directory.is_on_other_host(id) {
-            self.unannounced.insert(id);
-        }
+        self.catalogue.add(id, directory);
     }
 
     /// Whether the queue has moved from this host to another, because this host was unreachable for
     /// too long.
     fn has_moved_away(&self, id: QueueId, directory: &dyn QueueDirectory) -> bool {
-        directory.is_on_other_host(id) && !self.unannounced.contains(&id)
+        directory.is_on_other_host(id) && !self.catalogue.is_unannounced(id)
     }
 
     fn touch(&mut self, id: QueueId) {
         if let Some(queue) = self.queues.get_mut(&id) {
-            touch(queue, &mut self.touched);
+            self.worklist.touch(queue);
         }
-    }
-}
-
-fn touch(queue: &mut Queue, touched: &mut Vec<QueueId>) {
-    if !std::mem::replace(&mut queue.touched, true) {
-        touched.push(queue.id);
     }
 }
 

@@ -57,6 +57,7 @@ fn leader_throughput() {
                             queue: Q,
                             ranges,
                             rejected: false,
+                            failed: false,
                             deferrable: true,
                         };
                         inputs.push(Input::Frame(SessionKey(1), settle));

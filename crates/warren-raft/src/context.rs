@@ -51,6 +51,8 @@ pub(crate) struct Shared {
     pub(crate) checkpoint_lock: tokio::sync::Mutex<LogRetention>,
     /// Whether this node is about to stop and must not lead any group.
     pub(crate) stopping: AtomicBool,
+    /// Whether this node is in maintenance mode (see `election::maintenance`).
+    pub(crate) maintenance: AtomicBool,
     /// This node's health issues.
     pub(crate) conditions: watch::Sender<Conditions>,
     /// Held while this node transfers leadership of its groups, to prevent concurrent transfers.

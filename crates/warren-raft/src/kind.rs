@@ -39,5 +39,9 @@ pub(crate) const HELD_RANGES: u32 = 26;
 pub(crate) const LEADER_LOAD: u32 = 32;
 /// Asks a node to accept a shard whose leadership is about to be transferred to it.
 pub(crate) const OFFER_LEADERSHIP: u32 = 33;
+/// Asks a node to enter maintenance mode (see `election::maintenance`).
+pub(crate) const START_MAINTENANCE: u32 = 34;
+/// Asks a node to leave maintenance mode.
+pub(crate) const END_MAINTENANCE: u32 = 35;
 /// A request that concerns a standby cluster, which the broker handles (see `standby`).
 pub(crate) const STANDBY: u32 = 40;

@@ -22,8 +22,10 @@ use crate::backup::write_barrier::WriteBarrier;
 use crate::blocking;
 use crate::context::Shared;
 use crate::election::leader_claims::{self, LeaderClaims};
+use crate::election::maintenance;
 use crate::election::step_down;
 use crate::election::step_down_requests::StepDownRequests;
+use crate::membership::announcement;
 use crate::membership::bootstrap_promise;
 use crate::membership::tombstones::Tombstones;
 use crate::standby::StandbyAccess;
@@ -125,6 +127,7 @@ impl RaftNode {
                 promise: tokio::sync::Mutex::new(promise.clone()),
                 checkpoint_lock: tokio::sync::Mutex::new(retention),
                 stopping: AtomicBool::new(false),
+                maintenance: AtomicBool::new(false),
                 conditions: watch::Sender::default(),
                 transfer_lock: tokio::sync::Mutex::default(),
                 has_cluster: AtomicBool::new(false),
@@ -155,7 +158,7 @@ impl RaftNode {
             }
             tokio::spawn(bootstrap::run(Arc::clone(&shared), metadata));
             tokio::spawn(controller::run(Arc::clone(&shared)));
-            tokio::spawn(controller::announce(Arc::clone(&shared)));
+            tokio::spawn(announcement::run(Arc::clone(&shared)));
             tokio::spawn(failover::run(Arc::clone(&shared)));
             tokio::spawn(partial_partition::run(Arc::clone(&shared)));
             tokio::spawn(check::run(Arc::clone(&shared)));
@@ -335,6 +338,21 @@ impl RaftNode {
             tokio::spawn(transfer::keep_transferring(Arc::clone(&self.shared)));
             transfer::transfer_all(&self.shared).await;
         })
+    }
+
+    /// Starts or ends a node's maintenance mode, in which it transfers leadership to other nodes where possible.
+    /// A restart also ends the mode.
+    ///
+    /// # Errors
+    /// Returns the reason if the node is unreachable, or runs a release without this mode.
+    pub fn set_maintenance(&self, node: NodeId, is_active: bool) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(maintenance::set(&self.shared, node, is_active))
+    }
+
+    /// Whether a node is running and in maintenance mode.
+    #[must_use]
+    pub fn is_in_maintenance(&self, node: NodeId) -> bool {
+        maintenance::is_active(&self.shared, node)
     }
 
     /// Sets this node's health conditions. While the node is unhealthy, it transfers leadership to other

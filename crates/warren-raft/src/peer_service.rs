@@ -20,6 +20,7 @@ use crate::backup::coordinator;
 use crate::blocking;
 use crate::context::Shared;
 use crate::election::failover;
+use crate::election::maintenance;
 use crate::election::node_health;
 use crate::election::placement;
 use crate::election::step_down;
@@ -162,6 +163,11 @@ impl MemberService for Service {
             kind::STEP_DOWN => {
                 let (shared, _) = self.group(from, GroupId::METADATA)?;
                 Ok(step_down::handle(&shared, from).await)
+            }
+            request @ (kind::START_MAINTENANCE | kind::END_MAINTENANCE) => {
+                let (shared, _) = self.group(from, GroupId::METADATA)?;
+                maintenance::set_local(&shared, request == kind::START_MAINTENANCE);
+                Ok(Bytes::new())
             }
             kind::STEPPED_DOWN => {
                 let (shared, _) = self.group(from, GroupId::METADATA)?;

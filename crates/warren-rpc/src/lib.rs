@@ -41,7 +41,7 @@ pub use listen::bind;
 pub use liveness::{PeerState, PeerStatus, PeerTable};
 pub use peers::Peers;
 pub use rope::Rope;
-pub use serve::{CONNECTIONS_MAX, serve, serve_incoming};
+pub use serve::{serve, serve_incoming};
 pub use service::{BROKER, MemberService, Services, SessionService};
 pub use shared::StreamPair;
 pub use suspicion::Suspicion;

@@ -49,8 +49,6 @@ const MAX_STREAMS: u32 = 4096;
 /// Maximum number of streams that a peer may open and reset before this node processes them. A busy node does that when
 /// many leaders change, and h2's default of 20 would close the connection. Only authenticated peers get this far.
 const RESET_STREAMS_MAX: usize = 1024;
-/// Default connection limit. Each peer uses two connections, and a third during a handshake.
-pub const CONNECTIONS_MAX: usize = 2048;
 /// Maximum number of unauthenticated connections, capped at half of the connection limit. Real nodes authenticate
 /// quickly, so the oldest connection is closed to make room.
 const UNAUTHENTICATED_MAX: usize = 256;

@@ -16,7 +16,7 @@ impl HeartBeat {
     /// Accepts the client's proposal, rounded to whole seconds as in RabbitMQ.
     pub(crate) fn negotiate(connect: &Frame) -> Result<Self, ErrorFrame> {
         let Some(text) = connect.text("heart-beat") else { return Ok(Self::default()) };
-        let number = |text: &str| text.trim().parse::<u32>().ok();
+        let number = |text: &str| warren_types::scalar::parse_integer::<u32>(text);
         let numbers = text.split_once(',').and_then(|(sends, wants)| Some((number(sends)?, number(wants)?)));
         let Some((client_sends, client_wants)) = numbers else {
             return Err(ErrorFrame::invalid_header("heart-beat", "two comma-separated numbers"));

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use warren_message::{Properties, PropertiesBuilder, with_counts};
+use warren_types::scalar::parse_integer;
 use warren_types::table::ShortString;
 use warren_types::{AMQPValue, FieldTable, Message, ShortStr};
 
@@ -66,10 +67,9 @@ pub(crate) fn from_send_frame(frame: &Frame) -> Result<Bytes, ErrorFrame> {
 /// Parses a numeric header.
 pub(crate) fn number<N: std::str::FromStr>(frame: &Frame, key: &str) -> Result<Option<N>, ErrorFrame> {
     let Some(text) = frame.text(key) else { return Ok(None) };
-    text.trim()
-        .parse()
+    parse_integer(&*text)
         .map(Some)
-        .map_err(|_| ErrorFrame::invalid_header(key, &format!("a number, not '{text}'")))
+        .ok_or_else(|| ErrorFrame::invalid_header(key, &format!("a number, not '{text}'")))
 }
 
 /// The headers of a MESSAGE frame that do not come from the message.
@@ -131,6 +131,9 @@ pub(crate) fn write_message(delivery: &Delivery, envelope: &Envelope<'_>, out: &
         }
         frame = match value {
             AMQPValue::LongString(text) => frame.header(key.as_str(), text.as_bytes()),
+            AMQPValue::ByteArray(bytes) if str::from_utf8(bytes.as_slice()).is_ok() => {
+                frame.header(key.as_str(), bytes.as_slice())
+            }
             AMQPValue::LongInt(number) => frame.header(key.as_str(), number.to_string()),
             AMQPValue::LongLongInt(number) => frame.header(key.as_str(), number.to_string()),
             // RabbitMQ omits headers of other types.

@@ -3,7 +3,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use md5::{Digest, Md5};
+use warren_types::queue_arguments::{ARGUMENTS, Value};
 use warren_types::request::QueueDeclare;
+use warren_types::scalar::parse_integer;
 use warren_types::table::ShortString;
 use warren_types::{AMQPValue, FieldTable};
 
@@ -11,61 +13,6 @@ use crate::destination::Destination;
 use crate::error::ErrorFrame;
 use crate::frame::Frame;
 use crate::properties::number;
-
-/// The type to parse a queue argument as. STOMP headers are untyped.
-#[derive(Clone, Copy)]
-enum Kind {
-    Text,
-    Number,
-    Flag,
-}
-
-/// The headers that become queue arguments. Other `x-` headers do not, because many applications set them on
-/// messages.
-const ARGUMENTS: [(&str, Kind); 41] = [
-    ("x-queue-type", Kind::Text),
-    ("x-message-ttl", Kind::Number),
-    ("x-expires", Kind::Number),
-    ("x-max-length", Kind::Number),
-    ("x-max-length-bytes", Kind::Number),
-    ("x-max-priority", Kind::Number),
-    ("x-max-age", Kind::Text),
-    ("x-overflow", Kind::Text),
-    ("x-dead-letter-exchange", Kind::Text),
-    ("x-dead-letter-routing-key", Kind::Text),
-    ("x-dead-letter-strategy", Kind::Text),
-    ("x-single-active-consumer", Kind::Flag),
-    ("x-delivery-limit", Kind::Number),
-    ("x-consumer-timeout", Kind::Number),
-    ("x-consumer-disconnected-timeout", Kind::Number),
-    ("x-queue-leader-locator", Kind::Text),
-    ("x-queue-mode", Kind::Text),
-    ("x-queue-version", Kind::Number),
-    ("x-initial-cluster-size", Kind::Number),
-    ("x-quorum-initial-group-size", Kind::Number),
-    ("x-max-in-memory-length", Kind::Number),
-    ("x-max-in-memory-bytes", Kind::Number),
-    ("x-stream-max-segment-size-bytes", Kind::Number),
-    ("x-stream-filter-size-bytes", Kind::Number),
-    ("x-message-deduplication", Kind::Flag),
-    ("x-deduplication-header", Kind::Text),
-    ("x-deduplication-scope", Kind::Text),
-    ("x-cache-size", Kind::Number),
-    ("x-cache-ttl", Kind::Number),
-    ("x-delayed-retry-type", Kind::Text),
-    ("x-delayed-retry-min", Kind::Number),
-    ("x-delayed-retry-max", Kind::Number),
-    // Arguments that may be fractions accept a number as text.
-    ("x-delayed-retry-multiplier", Kind::Text),
-    ("x-delayed-retry-jitter", Kind::Text),
-    ("x-delivery-rate", Kind::Text),
-    ("x-group-rate", Kind::Text),
-    ("x-group-by", Kind::Text),
-    ("x-group-concurrency", Kind::Number),
-    ("x-group-max-length", Kind::Number),
-    ("x-group-on-failure", Kind::Text),
-    ("x-message-keys", Kind::Flag),
-];
 
 /// Whether a subscription asks for a queue that outlives its connection.
 pub(crate) fn is_durable(frame: &Frame) -> bool {
@@ -134,13 +81,15 @@ fn put(arguments: &mut FieldTable, key: &str, value: AMQPValue) {
     arguments.insert(ShortString::from(key), value);
 }
 
+/// Only known headers become queue arguments, because many applications set other `x-` headers on messages.
 fn arguments(frame: &Frame) -> Result<FieldTable, ErrorFrame> {
     let mut arguments = FieldTable::default();
-    for (key, kind) in ARGUMENTS {
-        let value = match kind {
-            Kind::Text => frame.header(key).map(|text| AMQPValue::LongString(text.to_vec().into())),
-            Kind::Number => number(frame, key)?.map(AMQPValue::LongLongInt),
-            Kind::Flag => frame.flag(key).map(AMQPValue::Boolean),
+    for row in ARGUMENTS.iter().filter(|row| row.is_header) {
+        let key = row.name;
+        let value = match row.value {
+            value if value.is_integer() => number(frame, key)?.map(AMQPValue::LongLongInt),
+            Value::Boolean => frame.flag(key).map(AMQPValue::Boolean),
+            _ => frame.header(key).map(|text| AMQPValue::LongString(text.to_vec().into())),
         };
         if let Some(value) = value {
             put(&mut arguments, key, value);
@@ -163,8 +112,8 @@ pub(crate) fn consumer_arguments(frame: &Frame) -> Result<FieldTable, ErrorFrame
             )
         };
         let value = match offset.split_once('=') {
-            Some(("offset", number)) => AMQPValue::LongLongInt(number.parse().map_err(|_| wrong())?),
-            Some(("timestamp", number)) => AMQPValue::Timestamp(number.parse().map_err(|_| wrong())?),
+            Some(("offset", number)) => AMQPValue::LongLongInt(parse_integer(number).ok_or_else(wrong)?),
+            Some(("timestamp", number)) => AMQPValue::Timestamp(parse_integer(number).ok_or_else(wrong)?),
             Some(_) => return Err(wrong()),
             None => AMQPValue::LongString(offset.as_bytes().into()),
         };

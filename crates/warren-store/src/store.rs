@@ -57,6 +57,8 @@ pub(crate) struct Inner {
 pub struct StoreMetrics {
     /// Number of log fsyncs. Each covers all pending changes.
     pub log_syncs: u64,
+    /// The total duration of the log's writes and fsyncs, in microseconds.
+    pub log_sync_us: u64,
     /// Entries appended to all logs.
     pub log_entries: u64,
     /// Bytes written to the log.
@@ -335,6 +337,7 @@ impl Store {
     pub fn metrics(&self) -> StoreMetrics {
         StoreMetrics {
             log_syncs: self.0.written.batches.load(Ordering::Relaxed),
+            log_sync_us: self.0.written.total_us.load(Ordering::Relaxed),
             log_entries: self.0.written.entries.load(Ordering::Relaxed),
             log_bytes: self.0.written.bytes.load(Ordering::Relaxed),
             tail_bytes: self.0.core.tail_bytes.load(Ordering::Relaxed) as u64,

@@ -7,11 +7,10 @@ mod frame;
 mod machine;
 mod properties;
 mod publishers;
-mod sasl;
 mod settings;
 #[cfg(test)]
 mod tests;
 
 pub use machine::Machine;
-pub use sasl::Mechanism;
 pub use settings::{Endpoint, Settings};
+pub use warren_types::sasl::Mechanism;

@@ -2,15 +2,14 @@
 
 use bytes::Bytes;
 use warren_types::chunk::REFERENCE_MAX_BYTES;
+use warren_types::queue_arguments::{ARGUMENTS, QueueKind, Value};
+use warren_types::scalar::{parse_boolean, parse_integer};
 use warren_types::stream::{ChunkFilter, ConsumerGroup, StreamOffset, Subscription};
 use warren_types::table::ShortString;
 use warren_types::{AMQPValue, FieldTable};
 
 /// The maximum total size of a subscription's properties, which are kept for as long as the subscription.
 const SUBSCRIPTION_PROPERTIES_MAX_BYTES: usize = 64 * 1024;
-const NUMERIC_ARGUMENTS: [&str; 4] =
-    ["max-length-bytes", "stream-max-segment-size-bytes", "initial-cluster-size", "stream-filter-size-bytes"];
-const TEXT_ARGUMENTS: [&str; 2] = ["max-age", "queue-leader-locator"];
 
 /// Key-value pairs as the client sent them. If a key is repeated, the last value counts.
 #[derive(Debug, Default)]
@@ -31,15 +30,17 @@ impl<'a> Properties<'a> {
     /// Converts the arguments of Create to those of `queue.declare`. Unknown arguments are ignored, as in RabbitMQ.
     pub(crate) fn queue_arguments(&self) -> Result<FieldTable, String> {
         let mut table = FieldTable::default();
-        for key in NUMERIC_ARGUMENTS.into_iter().chain(TEXT_ARGUMENTS) {
+        let rows = ARGUMENTS.iter().filter(|row| row.kinds.contains(&QueueKind::Stream));
+        for row in rows.filter(|row| row.value != Value::QueueType) {
+            let key = row.name.trim_start_matches("x-");
             let Some(value) = self.get(key).map(text) else { continue };
-            let value = match value.parse::<u64>() {
-                _ if TEXT_ARGUMENTS.contains(&key) => AMQPValue::LongString(value.into()),
+            let value = match parse_integer::<u64>(&value) {
+                _ if !row.value.is_integer() => AMQPValue::LongString(value.into()),
                 // The .NET client's limits are unsigned, and the highest value stands for no limit.
-                Ok(number) => AMQPValue::LongLongInt(i64::try_from(number).unwrap_or(i64::MAX)),
-                Err(_) => return Err(format!("argument '{key}' must be a non-negative integer")),
+                Some(number) => AMQPValue::LongLongInt(i64::try_from(number).unwrap_or(i64::MAX)),
+                None => return Err(format!("argument '{key}' must be a non-negative integer")),
             };
-            table.insert(format!("x-{key}").into(), value);
+            table.insert(row.name.into(), value);
         }
         Ok(table)
     }
@@ -80,7 +81,7 @@ impl<'a> Properties<'a> {
     }
 
     fn is_true(&self, key: &str) -> bool {
-        self.get(key) == Some(b"true")
+        self.get(key).and_then(parse_boolean) == Some(true)
     }
 
     fn get(&self, key: &str) -> Option<&'a [u8]> {

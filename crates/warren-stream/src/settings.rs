@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::sasl::Mechanism;
+use warren_types::sasl::Mechanism;
 
 /// The frame size that is accepted even if messages are limited to less, when no frame limit is set.
 const UNLIMITED_FRAME_MIN_BYTES: usize = 16 << 20;

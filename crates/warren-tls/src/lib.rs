@@ -1,6 +1,12 @@
-//! Builds the TLS configuration for connections to other brokers and to authentication servers.
+//! TLS configurations: [`server`] for listeners, [`cluster`] for connections between nodes, and this module for
+//! connections to other brokers and to authentication servers.
 
+pub mod cluster;
 mod files;
+mod pem;
+pub mod server;
+mod signatures;
+mod v1;
 mod verifier;
 
 use std::path::{Path, PathBuf};
@@ -11,6 +17,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, SupportedProtocolVersion};
 
 pub use self::files::FILE_MAX_BYTES;
+pub use self::pem::FileError;
 use self::verifier::{Trust, Verifier};
 
 /// The usual locations of the operating system's CA bundle.

@@ -3,15 +3,15 @@
 //! `openssl x509 -req` produced by default before OpenSSL 3.2. A certificate that is itself in `cacertfile` needs
 //! no chain.
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, Error, RootCertStore};
 use x509_parser::certificate::X509Certificate;
-use x509_parser::x509::X509Version;
 
+use crate::v1::{self, V1Certificate, check_validity};
 use crate::{Options, ServerNameIndication};
 
 /// Verifies a server's certificate, and that the server holds the matching private key.
@@ -58,23 +58,6 @@ impl Trust {
         let is_unconstrained = |ca| parse(ca).is_ok_and(|ca| matches!(ca.name_constraints(), Ok(None)));
         !self.private_cas.is_empty() && self.private_cas.iter().chain(intermediates).all(is_unconstrained)
     }
-
-    /// Verifies a v1 certificate, which a CA in `cacertfile` must have signed directly.
-    fn verify_v1(
-        &self,
-        leaf: &X509Certificate<'_>,
-        now: UnixTime,
-        algorithms: &[&dyn SignatureVerificationAlgorithm],
-    ) -> Result<(), CertificateError> {
-        check_validity(leaf, now)?;
-        let has_signed = |ca: X509Certificate<'_>| {
-            ca.subject().as_raw() == leaf.issuer().as_raw()
-                && matches!(ca.name_constraints(), Ok(None))
-                && is_signed_by(&ca, leaf.tbs_certificate.as_ref(), &leaf.signature_value.data, algorithms)
-        };
-        let is_trusted = self.private_cas.iter().filter_map(|ca| parse(ca).ok()).any(has_signed);
-        if is_trusted { Ok(()) } else { Err(CertificateError::UnknownIssuer) }
-    }
 }
 
 impl ServerCertVerifier for Verifier {
@@ -89,8 +72,8 @@ impl ServerCertVerifier for Verifier {
         let Some(trust) = &self.trust else { return Ok(ServerCertVerified::assertion()) };
         let (leaf, name) = (parse(certificate)?, trust.name.as_ref().unwrap_or(name));
         let intermediates = intermediates.get(..trust.depth).unwrap_or(intermediates);
-        let name_check = if leaf.version() == X509Version::V1 {
-            trust.verify_v1(&leaf, now, self.algorithms.all)?;
+        let name_check = if let Some(v1) = V1Certificate::parse(certificate) {
+            v1.verify(&trust.private_cas, now, &self.algorithms)?;
             Err(CertificateError::NotValidForName.into())
         } else if trust.private_cas.iter().any(|trusted| trusted == certificate) {
             // `openssl req -x509` marks a self-signed certificate as a CA, which rustls refuses for a server.
@@ -119,75 +102,13 @@ impl ServerCertVerifier for Verifier {
         }
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let signer = parse(certificate)?;
-        if signer.version() != X509Version::V1 {
-            return rustls::crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms);
-        }
-        let mut of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-        if of_scheme.any(|(_, algorithms)| is_signed_by(&signer, message, signed.signature(), algorithms)) {
-            Ok(HandshakeSignatureValid::assertion())
-        } else {
-            Err(CertificateError::BadSignature.into())
-        }
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let signer = parse(certificate)?;
-        if signer.version() != X509Version::V1 {
-            return rustls::crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms);
-        }
-        verify_tls13_signature_with_raw_key(
-            message,
-            &signer.public_key().raw.into(),
-            signed,
-            &self.algorithms,
-        )
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    crate::verify_signatures_with!(v1);
 }
 
 pub(super) fn parse<'a>(
     certificate: &'a CertificateDer<'_>,
 ) -> Result<X509Certificate<'a>, CertificateError> {
-    match x509_parser::parse_x509_certificate(certificate) {
-        Ok(([], parsed)) => Ok(parsed),
-        Ok(_) | Err(_) => Err(CertificateError::BadEncoding),
-    }
-}
-
-fn check_validity(leaf: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
-    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    if now < leaf.validity().not_before.timestamp() {
-        return Err(CertificateError::NotValidYet);
-    }
-    if now > leaf.validity().not_after.timestamp() {
-        return Err(CertificateError::Expired);
-    }
-    Ok(())
-}
-
-fn is_signed_by(
-    signer: &X509Certificate<'_>,
-    message: &[u8],
-    signature: &[u8],
-    algorithms: &[&dyn SignatureVerificationAlgorithm],
-) -> bool {
-    let key = &signer.public_key().subject_public_key.data;
-    algorithms.iter().any(|algorithm| algorithm.verify_signature(key, message, signature).is_ok())
+    v1::parse(certificate).ok_or(CertificateError::BadEncoding)
 }
 
 /// Whether the certificate has no subject alternative name, and a common name that matches (RFC 6125, 6.4.4).

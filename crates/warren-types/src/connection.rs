@@ -90,6 +90,8 @@ pub enum Command {
         /// The deliveries.
         deliveries: Vec<DeliveryRef>,
     },
+    /// Settle deliveries of [`SINGLE_CHANNEL`] without waiting for earlier publishes that an alarm blocks.
+    SettleDespiteAlarm(Settlement, Vec<DeliveryRef>),
     /// Return deliveries to their queues.
     Return(Vec<DeliveryRef>, ReturnReason),
     /// Return the credit for these deliveries, and settle those that use automatic acknowledgement.
@@ -394,7 +396,7 @@ pub struct ConnectionDetails {
 }
 
 /// The state of a channel, for listings.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ChannelInfo {
     /// The channel number.
     pub number: u16,
@@ -408,6 +410,12 @@ pub struct ChannelInfo {
     pub prefetch: u16,
     /// The prefetch that all consumers share; 0 is unlimited.
     pub channel_prefetch: u16,
+    /// The number of publishes in the open transaction.
+    pub uncommitted_publishes: u64,
+    /// The number of deliveries that the open transaction settles.
+    pub uncommitted_acks: u64,
+    /// The state of an AMQP 1.0 session and its links, under the field names of the HTTP API.
+    pub session: Option<FieldTable>,
 }
 
 /// The level of a log line.

@@ -159,6 +159,8 @@ pub enum QueueControl {
     PurgeGroup(Bytes),
     /// Replace the group's overrides.
     LimitGroup(Bytes, GroupOverrides),
+    /// Remove the queue's scheduled messages.
+    PurgeScheduled,
 }
 
 /// An operator's action on a message that is scheduled or waits for a retry.
@@ -221,6 +223,8 @@ pub struct GroupInfo {
 /// The result of a [`GroupQuery`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupList {
+    /// The `x-group-by` in effect, which a held group keeps from changing. Empty if the leader runs an older release.
+    pub group_by: String,
     /// The first matching groups.
     pub groups: Vec<GroupInfo>,
     /// The number of matching groups.

@@ -5,27 +5,36 @@
 pub mod chunk;
 mod condition;
 pub mod connection;
+pub mod erlang;
+mod feature;
+pub mod fnv;
 pub mod groups;
 mod ids;
 pub mod link;
 mod message;
 mod names;
 mod queue;
+pub mod queue_arguments;
 mod reply;
 pub mod request;
+pub mod sasl;
+pub mod scalar;
 mod settings;
 pub mod stream;
+pub mod syntax;
 pub mod table;
 pub mod text;
+pub mod uri;
 
 pub use condition::{Condition, Conditions};
+pub use feature::Feature;
 pub use ids::{
     AckMode, ChannelNumber, ConnectionId, DeliveryRef, DeliveryTag, GroupId, LogIndex, NodeId, Position,
     PositionRange, QueueHost, QueueId, RequestId, SessionId, ShardId, SubscriptionId, Term, UnixMillis,
 };
 pub use message::{
-    BODY_MAX_BYTES, DeliveryCounts, MIGRATION_REDELIVERED_HEADER, Message, MessageFormat, PublishToken,
-    SessionPublish,
+    BODY_MAX_BYTES, DeliveryCounts, MIGRATION_PARAMETER, MIGRATION_REDELIVERED_HEADER, Message,
+    MessageFormat, NATIVE_MARKER_PROPERTY, PublishToken, SessionPublish,
 };
 pub use names::{NameError, ShortStr};
 pub use queue::{ExclusiveOwner, QueueSpec};

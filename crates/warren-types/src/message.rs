@@ -31,7 +31,7 @@ pub struct Message {
 /// fills in [`Message::properties`] with the fields that the broker acts on, so routing, expiry and dead-lettering
 /// work the same for every format. Logs and peers preserve tags that this release does not know.
 ///
-/// AMQP 0-9-1, STOMP and MQTT all use [`Self::AMQP_091`]. A protocol that adds a tag must convert the body for
+/// AMQP 0-9-1, STOMP and most MQTT messages use [`Self::AMQP_091`]. A protocol that adds a tag must convert the body for
 /// consumers of other protocols, and must not publish until every node can do so.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageFormat(pub u8);
@@ -46,6 +46,9 @@ impl MessageFormat {
     pub const CHUNK: Self = Self(2);
     /// The body is a consumer's [stored offset](crate::chunk::StoredOffset), which takes no position in its stream.
     pub const STORED_OFFSET: Self = Self(3);
+    /// Like [`Self::AMQP_091`], for an MQTT request or response. Its correlation ID is binary even if it looks like
+    /// text. A node that does not know this tag still delivers the message.
+    pub const MQTT_RPC: Self = Self(4);
 }
 
 impl MessageFormat {
@@ -61,6 +64,18 @@ impl Message {
     #[must_use]
     pub fn size(&self) -> usize {
         self.exchange.len() + self.routing_key.len() + self.properties.len() + self.body.len()
+    }
+
+    /// Returns a deep copy. The original's slices would keep a whole read buffer alive.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        Self {
+            exchange: self.exchange.detached(),
+            routing_key: self.routing_key.detached(),
+            properties: Bytes::copy_from_slice(&self.properties),
+            body: Bytes::copy_from_slice(&self.body),
+            format: self.format,
+        }
     }
 }
 
@@ -106,8 +121,17 @@ pub struct SessionPublish {
     /// Whether the message comes straight from an MQTT client, which cannot forge a publish id. Queues ignore the
     /// id of any other message, so a consumer may republish a message with its headers.
     pub has_trusted_id: bool,
+    /// Whether an operator is returning a dead letter to the queue that it came from.
+    pub is_redrive: bool,
 }
 
 /// The header that marks a migrated message in a priority queue as redelivered. Other queues store migrated
 /// messages separately, and so can trust their `x-delivery-count` header instead.
 pub const MIGRATION_REDELIVERED_HEADER: &str = "x-migration-redelivered";
+
+/// The global parameter that describes the migration in progress. Listings and exports hide it.
+pub const MIGRATION_PARAMETER: &str = "internal_migration";
+
+/// The client property with which a migration asks for AMQP 1.0 messages unconverted over AMQP 0-9-1. Its value is the name
+/// of the header that marks them. The name is random, so that publishers cannot set it.
+pub const NATIVE_MARKER_PROPERTY: &str = "warren_native_marker";

@@ -108,6 +108,13 @@ impl AmqpError {
         self.code == ReplyCode::PreconditionFailed && self.text.ends_with("is reached")
     }
 
+    /// Whether the node or its cluster is unavailable, so that the client should retry. A protocol must not report
+    /// such an error as a refusal of access.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        matches!(self.code, ReplyCode::ConnectionForced | ReplyCode::InternalError)
+    }
+
     /// Whether a message's user id differs from the login.
     #[must_use]
     pub fn is_wrong_user_id(&self) -> bool {
@@ -126,11 +133,7 @@ impl AmqpError {
     pub fn reply_text(&self) -> String {
         let mut text = format!("{} - {}", self.code.name(), self.text);
         if text.len() > 255 {
-            let mut end = 252;
-            while !text.is_char_boundary(end) {
-                end -= 1;
-            }
-            text.truncate(end);
+            text.truncate(text.floor_char_boundary(252));
             text.push_str("...");
         }
         text

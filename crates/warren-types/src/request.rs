@@ -295,8 +295,10 @@ pub struct Publish {
 pub enum Settlement {
     /// The message is acknowledged with `basic.ack`.
     Ack,
-    /// `basic.reject` or `basic.nack` without requeue: the message is dropped or dead-lettered.
+    /// `basic.reject` without requeue: the delivery has failed, and the message is dropped or dead-lettered.
     Reject,
+    /// `basic.nack` without requeue: like [`Self::Reject`], but the delivery does not count as failed.
+    Discard,
     /// The message is requeued at its original position.
     Requeue {
         /// Whether the return counts as a failed delivery: true for `basic.reject`, false for `basic.nack`.

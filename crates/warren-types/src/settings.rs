@@ -128,7 +128,7 @@ pub struct QueueSettings {
     pub is_linked: bool,
     /// Whether one consumer at a time gets messages (`x-single-active-consumer`).
     pub single_active_consumer: bool,
-    /// Whether the single active consumer is chosen by priority, as in quorum queues.
+    /// Whether a consumer with a higher priority preempts the single active consumer, as in quorum queues.
     pub active_by_priority: bool,
     /// The settings for message groups, or `None` if the queue has no groups (`x-group-by`).
     pub grouping: Option<Box<Grouping>>,

@@ -221,6 +221,17 @@ pub fn type_name(value: &AMQPValue) -> &'static str {
     }
 }
 
+/// The bytes of a string or byte array.
+#[must_use]
+pub fn bytes(value: &AMQPValue) -> Option<&[u8]> {
+    match value {
+        AMQPValue::ShortString(v) => Some(v.as_str().as_bytes()),
+        AMQPValue::LongString(v) => Some(v.as_bytes()),
+        AMQPValue::ByteArray(v) => Some(v.as_slice()),
+        _ => None,
+    }
+}
+
 /// The value as `i64`, if it is an integer of any width.
 #[must_use]
 pub fn integer(value: &AMQPValue) -> Option<i64> {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use warren_broker::admin::{Admin, AdminError, Role};
 use warren_broker::auth::{Chain, Login};
 use warren_broker::{Broker, BrokerConfig, Node};
+use warren_links::LinkOperations;
 use warren_management::{ImportError as ImportFailure, Management};
 use warren_types::text;
 
@@ -59,7 +60,7 @@ impl RequiredDefinitions {
         for path in paths {
             for file in list_files(path).map_err(|error| ImportError::new(path, error))? {
                 let document = read(&file)?;
-                warren_management::validate_definitions(&document)
+                warren_management::validate_definitions(&LinkOperations, &document)
                     .map_err(|error| ImportError::new(&file, error))?;
                 files.push((file, document));
             }
@@ -91,7 +92,14 @@ impl RequiredDefinitions {
                 return Ok(());
             }
             if let Ok(()) | Err(AdminError::NotFound) = admin.delete_user(PLACEHOLDER_USER).await {
-                match warren_management::load_definitions(&*admin, &documents, self.skip_if_unchanged).await {
+                match warren_management::load_definitions(
+                    &*admin,
+                    &LinkOperations,
+                    &documents,
+                    self.skip_if_unchanged,
+                )
+                .await
+                {
                     Ok(true) => break tracing::info!(files = documents.len(), "imported definitions"),
                     Ok(false) => break tracing::info!("definitions are unchanged; skipping the import"),
                     Err((_, ImportFailure::Unavailable(reason))) => {
@@ -189,6 +197,22 @@ pub(crate) fn warn_about_guest(broker: &Broker) {
         tracing::warn!(
             "the user guest still exists after the import, and can log in from other hosts with its default \
              password; delete it with `rabbitmqctl delete_user guest`"
+        );
+    }
+}
+
+/// Logs each policy that may match other queues than it would in RabbitMQ, as soon as the node is ready.
+pub(crate) async fn warn_about_legacy_policies(admin: Arc<dyn Admin>) {
+    while admin.ready().is_err() {
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    let policies = [false, true].into_iter().flat_map(|operator| admin.policies(None, operator));
+    for policy in policies.filter(|policy| policy.has_legacy_reach) {
+        tracing::warn!(
+            vhost = policy.vhost,
+            policy = policy.name,
+            operator = policy.operator,
+            "the policy keeps its legacy reach: it may match other queues than in RabbitMQ until it is set again"
         );
     }
 }

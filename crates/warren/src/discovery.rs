@@ -16,7 +16,7 @@ const LOG_EVERY: usize = 15;
 /// Sets the seeds to the addresses of `name`, which is `HOST:PORT`. A new node waits until there are at least
 /// `expect` of them. An existing member knows its peers, and does not wait.
 pub(crate) async fn resolve_seeds(name: &str, config: &mut BrokerConfig) {
-    let is_member = warren_broker::has_store(&config.data_dir);
+    let is_member = warren_config::data_files::has_store(&config.data_dir);
     let (mut seeds, mut agreeing) = (Vec::new(), 0);
     for attempt in 0_usize.. {
         let addresses = tokio::net::lookup_host(name).await.into_iter().flatten().collect();

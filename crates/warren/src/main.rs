@@ -2,6 +2,7 @@
 
 mod admin_socket;
 mod arguments;
+mod check_config;
 mod definitions;
 mod detach;
 mod discovery;
@@ -18,7 +19,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use warren_cli::{Tool, manual};
+use warren_cli::{Tool, admin, manual};
 
 // RocksDB, frames and message bodies cause many allocations of all sizes in many threads. glibc's allocator would
 // not return that memory after a peak.
@@ -62,10 +63,13 @@ enum Command {
 
 /// Returns the RabbitMQ tool to run, with its arguments. The program's name (a symbolic link) or the first
 /// argument selects it.
-fn rabbitmq_tool(mut arguments: impl Iterator<Item = String>) -> Option<(Tool, Vec<String>)> {
+fn rabbitmq_tool<T>(
+    mut arguments: impl Iterator<Item = String>,
+    named: fn(&str) -> Option<T>,
+) -> Option<(T, Vec<String>)> {
     let program = arguments.next()?;
     let name = Path::new(&program).file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let tool = Tool::named(name).or_else(|| Tool::named(&arguments.next()?))?;
+    let tool = named(name).or_else(|| named(&arguments.next()?))?;
     Some((tool, arguments.collect()))
 }
 
@@ -83,13 +87,16 @@ fn rewrite_rabbitmq_server(arguments: impl Iterator<Item = OsString>) -> Vec<OsS
 }
 
 fn main() -> ExitCode {
-    let arguments = std::env::args_os().map(|part| part.to_string_lossy().into_owned());
-    if let Some((tool, arguments)) = rabbitmq_tool(arguments) {
+    let arguments = || std::env::args_os().map(|part| part.to_string_lossy().into_owned());
+    if let Some(((), arguments)) = rabbitmq_tool(arguments(), |name| (name == admin::NAME).then_some(())) {
+        return admin::run(&arguments);
+    }
+    if let Some((tool, arguments)) = rabbitmq_tool(arguments(), Tool::named) {
         return warren_cli::run_rabbitmq_tool(tool, &arguments);
     }
     match Cli::parse_from(rewrite_rabbitmq_server(std::env::args_os())).command {
         Command::Server(arguments) => server::run(&arguments),
-        Command::Operator(command) => command.run(),
+        Command::Operator(command) => command.run(warren_broker::restore),
         Command::Bench(arguments) => warren_bench::bench(arguments),
         Command::Completions { shell } => manual::completions(Cli::command(), shell),
         Command::Kubernetes(job) => job.run(),
@@ -118,7 +125,7 @@ mod tests {
     #[test]
     fn the_program_name_or_the_first_argument_selects_a_rabbitmq_tool() {
         let tool_of = |line: &str| {
-            let found = rabbitmq_tool(line.split(' ').map(str::to_owned));
+            let found = rabbitmq_tool(line.split(' ').map(str::to_owned), Tool::named);
             found.map(|(tool, arguments)| (tool.name(), arguments.join(" ")))
         };
         let status = |name| Some((name, "-q status".to_owned()));

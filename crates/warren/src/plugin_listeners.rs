@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use warren_broker::{Broker, EventExchange};
+use warren_broker::{Broker, renewal};
 use warren_config::reload::{self, LISTENERS_SUSPENDED, RELOAD_FILE, SUSPENSION_FILE, replace_file};
 use warren_config::{LoadedConfig, ServerConfig};
 use warren_gateway::{ActiveListener, Gateway, WebSockets};
 use warren_management::{ListenerKind, Management};
+use warren_tls::server::ServerTls;
 
 /// The listeners that stay open while the node is suspended.
 const HTTP_PROTOCOLS: [&str; 4] = ["http", "https", "http/prometheus", "https/prometheus"];
@@ -32,7 +33,7 @@ pub(crate) struct PluginListeners {
     /// The result of [`startup_settings`] for the running node.
     startup_settings: String,
     /// The settings of the event exchange as of the last reload.
-    event_exchange: Option<EventExchange>,
+    event_exchange: Option<warren_config::EventExchange>,
 }
 
 impl PluginListeners {
@@ -59,6 +60,12 @@ impl PluginListeners {
 
     /// Registers an open listener.
     pub(crate) fn add(&mut self, listener: ActiveListener) {
+        // Testcontainers waits for RabbitMQ's wording.
+        match listener.protocol {
+            "amqp" => tracing::info!("started TCP listener on {}", listener.address),
+            "amqp/ssl" => tracing::info!("started TLS (SSL) listener on {}", listener.address),
+            _ => {}
+        }
         self.management.add_listener(listener.protocol, listener.address, listener.tls.clone());
         self.open.push(listener);
     }
@@ -79,7 +86,7 @@ impl PluginListeners {
         while self.hangup.recv().await.is_some() {
             let is_requested = request.exists();
             let result = self.reload(is_requested, &load, &services);
-            broker.configure_event_exchange(self.event_exchange.clone()).await;
+            broker.events().configure_event_exchange(self.event_exchange.clone()).await;
             if let Err(error) = &result {
                 tracing::error!(error, "failed to reload the listeners");
             }
@@ -131,10 +138,11 @@ impl PluginListeners {
         let http = [
             ("http", config.http_listen),
             ("https", config.https_listen),
-            ("http/prometheus", config.metrics_listen),
-            ("https/prometheus", config.metrics_tls_listen),
+            ("http/prometheus", Vec::from_iter(config.metrics_listen)),
+            ("https/prometheus", Vec::from_iter(config.metrics_tls_listen)),
         ];
-        wanted.extend(http.iter().filter(|(_, address)| address.is_some()).map(|(protocol, _)| protocol));
+        wanted
+            .extend(http.iter().filter(|(_, addresses)| !addresses.is_empty()).map(|(protocol, _)| protocol));
         self.close(|protocol| is_plugin(protocol) && !wanted.contains(&protocol));
 
         wanted.retain(|protocol| {
@@ -148,27 +156,31 @@ impl PluginListeners {
         }
 
         let [api_limit, metrics_limit] = self.http_limits;
-        for (protocol, address, kind, limit) in [
-            ("http", config.http_listen, ListenerKind::Api, api_limit),
-            ("http/prometheus", config.metrics_listen, ListenerKind::Metrics, metrics_limit),
-        ] {
-            let Some(address) = address.filter(|_| wanted.contains(&protocol)) else { continue };
-            let listener = warren_gateway::address::bind(address);
-            let listener = listener.map_err(|error| format!("failed to listen on {address}: {error}"))?;
-            tracing::info!(%address, "listening for {protocol}");
-            let stop = self.http_stop.child_token();
-            self.add(ActiveListener { protocol, address, tls: None, stop: stop.clone() });
-            tokio::spawn(warren_management::serve(
-                self.management.clone(),
-                listener,
-                kind,
-                limit,
-                None,
-                stop,
-            ));
-        }
-        if wanted.contains(&"https") || wanted.contains(&"https/prometheus") {
-            tracing::warn!("restart the node to open the TLS listeners of the HTTP API and the metrics");
+        let (api, metrics) = ((ListenerKind::Api, api_limit), (ListenerKind::Metrics, metrics_limit));
+        let options = [(api, None), (api, config.https_tls), (metrics, None), (metrics, config.metrics_tls)];
+        for ((protocol, addresses), ((kind, limit), tls)) in http.into_iter().zip(options) {
+            for address in addresses.into_iter().filter(|_| wanted.contains(&protocol)) {
+                let tls = tls.clone().map(ServerTls::load).transpose().map_err(|error| error.to_string())?;
+                let listener = warren_broker::interfaces::address::bind(address);
+                let listener = listener.map_err(|error| format!("failed to listen on {address}: {error}"))?;
+                tracing::info!(%address, "listening for {protocol}");
+                let stop = self.http_stop.child_token();
+                if let Some(tls) = &tls {
+                    tokio::spawn(renewal::follow(
+                        vec![renewal::Renewable::listener(protocol, tls.clone())],
+                        stop.clone(),
+                    ));
+                }
+                self.add(ActiveListener { protocol, address, tls: tls.clone(), stop: stop.clone() });
+                tokio::spawn(warren_management::serve(
+                    self.management.clone(),
+                    listener,
+                    kind,
+                    limit,
+                    tls,
+                    stop,
+                ));
+            }
         }
         Ok(())
     }

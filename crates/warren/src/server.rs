@@ -16,10 +16,10 @@ use warren_broker::admin::Role;
 use warren_broker::{Node, StartError, renewal};
 use warren_cli::print_stdout;
 use warren_config::{LoadedConfig, ServerConfig};
-use warren_gateway::tls::{ServerTls, TlsError};
 use warren_gateway::{ActiveListener, Gateway, GatewayError};
-use warren_links::Links;
+use warren_links::{LinkOperations, Links};
 use warren_management::{ListenerKind, Management};
+use warren_tls::server::{ServerTls, TlsError};
 
 use crate::admin_socket;
 use crate::arguments::Arguments;
@@ -49,11 +49,7 @@ pub(crate) fn run(arguments: &Arguments) -> ExitCode {
         eprintln!("error: {error}");
     }
     if arguments.check_config {
-        for warning in &loaded.warnings {
-            eprintln!("warning: {warning}");
-        }
-        print_stdout(&loaded.printed);
-        return if loaded.errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+        return crate::check_config::run(&loaded);
     }
     if !loaded.errors.is_empty() {
         eprintln!("error: the node was not started, because its configuration is invalid");
@@ -147,11 +143,7 @@ async fn run_node(loaded: LoadedConfig, arguments: &Arguments, spare: &SpareWork
     let supervisor = Supervisor::start();
 
     // Health probes work from here on, even while the node replays its log.
-    let management = Management::new()
-        .with_plugins(warren_config::plugins::BUILT_IN_PLUGINS)
-        .with_metrics_login(config.metrics_login)
-        .with_max_super_stream_partitions(config.gateway.stream.max_super_stream_partitions)
-        .with_path_prefix(&config.http_path_prefix);
+    let management = Management::new(&config, &loaded.printed);
     let http_stop = CancellationToken::new();
     let mut http = JoinSet::new();
     let mut plugins =
@@ -159,37 +151,49 @@ async fn run_node(loaded: LoadedConfig, arguments: &Arguments, spare: &SpareWork
             .map_err(Failure::Signals)?;
     let https = config.https_tls.clone().map(ServerTls::load).transpose()?;
     let metrics_tls = config.metrics_tls.clone().map(ServerTls::load).transpose()?;
-    for (address, kind, connections_max, tls, purpose) in [
-        (config.http_listen, ListenerKind::Api, http_max, None, "HTTP"),
-        (config.https_listen, ListenerKind::Api, http_max, https.clone(), "HTTPS"),
-        (config.metrics_listen, ListenerKind::Metrics, metrics_max, None, "metrics"),
+    let listeners = [
+        (config.http_listen.as_slice(), ListenerKind::Api, http_max, None, "HTTP"),
+        (config.https_listen.as_slice(), ListenerKind::Api, http_max, https.clone(), "HTTPS"),
+        (config.metrics_listen.as_slice(), ListenerKind::Metrics, metrics_max, None, "metrics"),
         (
-            config.metrics_tls_listen,
+            config.metrics_tls_listen.as_slice(),
             ListenerKind::Metrics,
             metrics_max,
             metrics_tls.clone(),
             "metrics with TLS",
         ),
-    ] {
-        let Some(address) = address else { continue };
-        let listener = warren_gateway::address::bind(address);
-        let listener = listener.map_err(|error| Failure::Listen { address, purpose, error })?;
-        let address = listener.local_addr().unwrap_or(address);
-        tracing::info!(%address, "listening for {purpose}");
-        let protocol = match (kind, tls.is_some()) {
-            (ListenerKind::Metrics, false) => "http/prometheus",
-            (ListenerKind::Metrics, true) => "https/prometheus",
-            (ListenerKind::Api, false) => "http",
-            (ListenerKind::Api, true) => "https",
-        };
-        let stop = http_stop.child_token();
-        plugins.add(ActiveListener { protocol, address, tls: tls.clone(), stop: stop.clone() });
-        http.spawn(warren_management::serve(management.clone(), listener, kind, connections_max, tls, stop));
+    ];
+    for (addresses, kind, connections_max, tls, purpose) in listeners {
+        for &address in addresses {
+            let listener = warren_broker::interfaces::address::bind(address);
+            let listener = listener.map_err(|error| Failure::Listen { address, purpose, error })?;
+            let address = listener.local_addr().unwrap_or(address);
+            tracing::info!(%address, "listening for {purpose}");
+            let protocol = match (kind, tls.is_some()) {
+                (ListenerKind::Metrics, false) => "http/prometheus",
+                (ListenerKind::Metrics, true) => "https/prometheus",
+                (ListenerKind::Api, false) => "http",
+                (ListenerKind::Api, true) => "https",
+            };
+            let stop = http_stop.child_token();
+            plugins.add(ActiveListener { protocol, address, tls: tls.clone(), stop: stop.clone() });
+            http.spawn(warren_management::serve(
+                management.clone(),
+                listener,
+                kind,
+                connections_max,
+                tls.clone(),
+                stop,
+            ));
+        }
     }
     http.spawn(admin_socket::serve(management.clone(), config.broker.data_dir.clone(), http_stop.clone()));
     for (tls, listener) in [(https, "HTTPS"), (metrics_tls, "metrics")] {
         if let Some(tls) = tls {
-            tokio::spawn(renewal::follow(vec![tls.renewable(listener)], http_stop.clone()));
+            tokio::spawn(renewal::follow(
+                vec![renewal::Renewable::listener(listener, tls)],
+                http_stop.clone(),
+            ));
         }
     }
 
@@ -228,6 +232,7 @@ async fn run_node(loaded: LoadedConfig, arguments: &Arguments, spare: &SpareWork
     if let Some(files) = config.default_user_sync.filter(|_| required.is_none()) {
         node.sync_default_user(files);
     }
+    loaded.data_dir.record().map_err(Failure::DataDirectory)?;
     plugins.clear_suspension().map_err(Failure::DataDirectory)?;
     let _pid_file = PidFile::create();
     node.enable_inline_log_writes(spare.is_quiet(), spare.blocked_nanos());
@@ -235,9 +240,11 @@ async fn run_node(loaded: LoadedConfig, arguments: &Arguments, spare: &SpareWork
     if let Some(required) = required {
         let failed = tokio::select! {
             imported = required.import(&node) => imported.err().map(|error| Err(error.into())),
+            never = report_formation(&node, &management) => match never {},
             () = signals.next() => Some(Ok(())),
             never = exit_on_fatal_error(&node) => match never {},
         };
+        management.set_suspension(None);
         if let Some(outcome) = failed {
             drop(gateway);
             node.stop().await;
@@ -246,7 +253,7 @@ async fn run_node(loaded: LoadedConfig, arguments: &Arguments, spare: &SpareWork
         definitions::warn_about_guest(&node.admission().broker);
     }
     let (listening, local, web_sockets) = gateway.serve(&node.admission());
-    management.attach_web_sockets(web_sockets.clone());
+    management.attach_web_sockets(std::sync::Arc::new(web_sockets.clone()));
     for listener in listening {
         tracing::info!(address = %listener.address, "listening for {}", listener.protocol);
         plugins.add(listener);
@@ -256,9 +263,11 @@ async fn run_node(loaded: LoadedConfig, arguments: &Arguments, spare: &SpareWork
     tokio::spawn(node.admission().closing.run_until_cancelled_owned(reloads));
     tracing::info!(address = %cluster_listen, "listening for cluster peers");
     management.add_listener("clustering", cluster_listen, None);
-    management.attach(node.admin());
+    management.attach(node.admin(), &LinkOperations);
     let links = Links::start(node.admin(), local);
 
+    let warnings = definitions::warn_about_legacy_policies(node.admin());
+    tokio::spawn(http_stop.clone().run_until_cancelled_owned(warnings));
     if let Some(document) = definitions {
         let (management, admin, broker) = (management.clone(), node.admin(), node.admission().broker);
         tokio::spawn(http_stop.clone().run_until_cancelled_owned(async move {
@@ -279,6 +288,15 @@ async fn run_node(loaded: LoadedConfig, arguments: &Arguments, spare: &SpareWork
     http_stop.cancel();
     while http.join_next().await.is_some() {}
     outcome
+}
+
+/// Makes the readiness probe report that a new cluster has not formed, while the HTTP API is not served yet.
+async fn report_formation(node: &Node, management: &Management) -> Infallible {
+    loop {
+        let is_new = node.admin().ready().is_err_and(|reason| reason == warren_api::CLUSTER_NOT_FORMED);
+        management.set_suspension(is_new.then_some(warren_api::CLUSTER_NOT_FORMED));
+        tokio::time::sleep(READY_POLL_INTERVAL).await;
+    }
 }
 
 /// Stops the node. If its pod is being removed by a scale-down, the node leaves the cluster first.
@@ -378,15 +396,20 @@ fn log_startup(config: &ServerConfig, file: Option<&Path>) {
         data_dir = %broker.data_dir.display(),
         config_file = file.map(|path| path.display().to_string()),
         seeds = ?broker.seeds,
+        log_level = config.log_level,
         "starting Warren"
     );
+    // Tests that mount a file into RabbitMQ's image search the log for this wording.
+    if let Some(file) = file.filter(|file| file.extension().is_some_and(|end| end != "toml")) {
+        tracing::info!("config file(s) : {}", file.display());
+    }
 }
 
 /// Raises the open file limit and divides it among the components. Returns the maximum number of connections for
 /// each HTTP API listener and for each metrics listener.
 fn apply_file_budget(config: &mut ServerConfig) -> (usize, usize) {
     let limit = file_budget::raise_limit();
-    let ports = [config.http_listen, config.https_listen].iter().flatten().count().max(1);
+    let ports = (config.http_listen.len() + config.https_listen.len()).max(1);
     let metrics_ports = [config.metrics_listen, config.metrics_tls_listen].iter().flatten().count().max(1);
     let broker = &mut config.broker;
     let budget = file_budget::divide(limit.unwrap_or(file_budget::RECOMMENDED_FILE_LIMIT));

@@ -129,7 +129,7 @@ fn product_crates() -> Dependencies {
     all.remove("warren-fuzz").expect("the fuzzer is in the workspace");
     all.remove("warren-features").expect("the features package is in the workspace");
     all.remove("warren-simulation").expect("the simulation is in the workspace");
-    for patch in ["base2histogram", "bindgen"] {
+    for patch in ["base2histogram", "librocksdb-sys"] {
         all.remove(patch).expect("the patches are in the workspace");
     }
     all

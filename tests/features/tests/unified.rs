@@ -1,13 +1,16 @@
-//! Checks that this package selects the same third-party crates and features as the whole workspace.
+//! Checks that each crate, when selected with this package, gets the same features as in a full build.
 #![cfg(test)]
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
 /// Returns each third-party crate with its features, as Cargo resolves them for `selection`.
-fn resolved_features(selection: &str) -> BTreeSet<String> {
+fn resolved_features(selection: &[&str]) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
-        .args(["tree", "--offline", "--prefix=none", "--format={p} {f}", selection])
+        .args(["tree", "--offline", "--prefix=none", "--format={p} {f}"])
+        // Without a target, the tree merges a build dependency with its normal twin and hides what lies below it.
+        .arg(format!("--target={}-unknown-linux-gnu", std::env::consts::ARCH))
+        .args(selection)
         .output()
         .expect("cargo starts");
     assert!(output.status.success(), "cargo tree: {}", String::from_utf8_lossy(&output.stderr));
@@ -17,9 +20,13 @@ fn resolved_features(selection: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn no_crate_of_the_workspace_needs_a_feature_that_this_package_lacks() {
-    let (workspace, own) = (resolved_features("--workspace"), resolved_features("--package=warren-features"));
-    assert!(own.len() > 100, "cargo tree printed only {} crates", own.len());
-    let missing: Vec<_> = workspace.difference(&own).collect();
-    assert!(missing.is_empty(), "add these to tests/features/Cargo.toml: {missing:#?}");
+fn no_partial_build_compiles_a_dependency_with_other_features() {
+    let workspace = resolved_features(&["--workspace"]);
+    assert!(workspace.len() > 100, "cargo tree printed only {} crates", workspace.len());
+    for entry in std::fs::read_dir("../../crates").expect("the folder exists") {
+        let name = entry.expect("the folder is readable").file_name().to_string_lossy().into_owned();
+        let partial = resolved_features(&["-p", "warren-features", "-p", &name]);
+        let other: Vec<_> = partial.difference(&workspace).collect();
+        assert!(other.is_empty(), "run tests/features/update.sh: {name} selects {other:#?}");
+    }
 }

@@ -1,8 +1,28 @@
-//! Fuzzes the parsers of command-line arguments.
+//! Fuzzes the parsers of the command-line tools.
 
+use warren_cli::admin::config_file;
 use warren_cli::standby_syntax::{PrimaryUrl, parse_duration};
 
 use crate::mutate::Rng;
+
+/// Returns a `rabbitmqadmin.conf` in each of its formats.
+#[must_use]
+pub fn admin_config_seeds() -> Vec<Vec<u8>> {
+    [
+        "; INI\n[default]\nssl = True\npassword: 5%%\nssl_key_file =\n",
+        "[east]\nhostname = \"a\" # TOML\nport = 1\n",
+    ]
+    .map(|text| text.as_bytes().to_vec())
+    .to_vec()
+}
+
+/// Checks that an error names a line of the file.
+pub fn admin_config(bytes: &[u8], _: &mut Rng) {
+    let text = String::from_utf8_lossy(bytes);
+    if let Err(line) = config_file::parse(&text) {
+        assert!((1..=text.lines().count()).contains(&line), "{line}");
+    }
+}
 
 /// Returns seeds for the `PRIMARY` and `--max-lag` arguments of `warren standby`.
 #[must_use]

@@ -2,7 +2,8 @@
 #![allow(clippy::panic, reason = "a panic reports a failure")]
 
 use warren_auth::ldap_response::{Response, sanitize};
-use warren_auth::{Backends, Keys, ldap_term};
+use warren_auth::{Backends, Keys};
+use warren_types::erlang;
 
 use crate::mutate::Rng;
 
@@ -21,8 +22,11 @@ pub fn query_seeds() -> Vec<Vec<u8>> {
 /// Checks that a term survives being printed and parsed again, and that reading it as a query does not panic.
 pub fn query(bytes: &[u8], _: &mut Rng) {
     let text = String::from_utf8_lossy(bytes);
-    if let Ok(term) = ldap_term::parse(&text) {
-        assert_eq!(ldap_term::parse(&term.to_string()), Ok(term));
+    if let Ok(Some(term)) = erlang::parse(&text) {
+        assert_eq!(
+            erlang::parse(&term.to_string()).ok().flatten().map(|again| again.to_string()),
+            Some(term.to_string())
+        );
         let settings = [
             ("auth_backends.1", "ldap"),
             ("auth_ldap.servers.1", "localhost"),

@@ -14,6 +14,7 @@ pub mod links;
 pub mod mqtt;
 pub mod mutate;
 pub mod oauth2;
+pub mod pcre;
 pub mod records;
 pub mod rpc;
 pub mod standby;
@@ -54,6 +55,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "uri", seeds: links::uri_seeds, run: links::uri },
     Target { name: "host-rule", seeds: links::host_rule_seeds, run: links::host_rule },
     Target { name: "standby-arguments", seeds: cli::standby_seeds, run: cli::standby },
+    Target { name: "rabbitmqadmin-conf", seeds: cli::admin_config_seeds, run: cli::admin_config },
     Target { name: "oauth2-token", seeds: oauth2::token_seeds, run: oauth2::token },
     Target { name: "oauth2-key", seeds: oauth2::key_seeds, run: oauth2::key },
     Target { name: "oauth2-claims", seeds: oauth2::claims_seeds, run: oauth2::claims },
@@ -62,6 +64,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "env-file", seeds: config::env_file_seeds, run: config::env_file },
     Target { name: "ldap-query", seeds: ldap::query_seeds, run: ldap::query },
     Target { name: "ldap-response", seeds: ldap::response_seeds, run: ldap::response },
+    Target { name: "pcre", seeds: pcre::seeds, run: pcre::run },
     Target { name: "table", seeds: records::table_seeds, run: records::table },
     Target { name: "command", seeds: records::command_seeds, run: records::command },
     Target { name: "catalogue-snapshot", seeds: records::snapshot_seeds, run: records::snapshot },

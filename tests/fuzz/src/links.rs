@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 
-use warren_broker::{HostRule, LinkLimits};
-use warren_links::uri::{AmqpUri, without_credentials};
+use warren_config::uri::{AmqpUri, without_credentials};
+use warren_config::{HostRule, LinkLimits};
 
 use crate::mutate::Rng;
 

@@ -2,6 +2,7 @@
 #![allow(clippy::panic, clippy::expect_used, reason = "a panic reports a failure")]
 
 use bytes::{Bytes, BytesMut};
+use warren_mqtt::retained_reader::RetainedReader;
 use warren_mqtt::topic::Sparkplug;
 use warren_mqtt::{Outbound, Packet, Received, Sender, Version, decode, encode};
 use warren_types::{ShortStr, UnixMillis};
@@ -10,7 +11,7 @@ use crate::mutate::Rng;
 
 const MAX: usize = 1 << 16;
 
-/// Returns seed inputs, each a valid byte stream from a client.
+/// Returns seed inputs, each a valid byte stream from a client or a server.
 #[must_use]
 pub fn seeds() -> Vec<Vec<u8>> {
     let connects: [&[u8]; 3] = [
@@ -28,12 +29,21 @@ pub fn seeds() -> Vec<Vec<u8>> {
         b"\xc0\0",
         b"\xe0\x07\x04\x05\x11\0\0\0\x01",
     ];
-    connects.iter().map(|connect| [*connect, &packets.concat()].concat()).collect()
+    let responses: &[u8] = b"\x20\x03\0\0\0\x90\x04\0\x01\0\x01\x33\x08\0\x01a\0\x07\0hi";
+    connects.iter().chain([&responses]).map(|connect| [*connect, &packets.concat()].concat()).collect()
 }
 
 /// Feeds the input whole and in random pieces, which must yield the same packets. Every publish
 /// must survive the conversion to a broker message and back.
 pub fn run(bytes: &[u8], rng: &mut Rng) {
+    let filters = ["a".to_owned(), "#".to_owned()];
+    for version in [Version::V3_1_1, Version::V5] {
+        let (mut reader, mut input) =
+            (RetainedReader::new(version, ["c", "u", "p"], &filters), BytesMut::from(bytes));
+        while let Ok(Some(publish)) = reader.next_message(&mut input) {
+            assert!(publish.retain);
+        }
+    }
     let whole = packets(bytes, &[bytes.len()]);
     let cuts: Vec<usize> = (0..8).map(|_| rng.below(bytes.len() + 1)).collect();
     assert_eq!(whole, packets(bytes, &cuts), "the result depends on how the input is split");

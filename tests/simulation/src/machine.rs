@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use warren_broker::admin::{Admin, NodeChange};
 use warren_broker::{BrokerConfig, Checkpoints, MemoryWatermark, Node, SimulatedWorld};
-use warren_gateway::{GatewayConfig, Protocol};
+use warren_config::{GatewayConfig, Protocol};
 use warren_store::simulation::LogWriter;
 use warren_store::{Store, StoreOptions};
 use warren_types::{NodeId, ShardId};

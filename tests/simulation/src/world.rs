@@ -31,7 +31,7 @@ use crate::runtime::NodeRuntime;
 use crate::streams::StreamWorkload;
 use crate::trace::Trace;
 use parking_lot::Mutex;
-use warren_gateway::Protocol;
+use warren_config::Protocol;
 
 /// How long the cluster may take to form, and clients to declare their queues.
 const FORMATION_TIMEOUT_MS: u64 = 60_000;

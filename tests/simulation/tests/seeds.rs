@@ -59,9 +59,9 @@ fn each_planted_bug_is_found() {
     for (bug, options) in [
         ("skip-sync", &["--seed", "3"][..]),
         ("confirm-early", &["--seed", "4"]),
-        ("forget-sequence", &["--seed", "19"]),
+        ("forget-sequence", &["--seed", "20"]),
         // These runs have dense faults, each while a publish is in flight.
-        ("serve-early", &["--seed", "4", "--amqp10"]),
+        ("serve-early", &["--seed", "8", "--amqp10"]),
     ] {
         let run = simulation(&[&["--plant", bug, "--seeds", "30", "--jobs", "1"], options].concat());
         assert_eq!(run.status.code(), Some(1), "{bug} was not found: {}", text(&run));

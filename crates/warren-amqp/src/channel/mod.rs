@@ -392,8 +392,14 @@ impl Channel {
             Mode::Confirm(confirms) => Some(confirms.outstanding()),
             Mode::Plain | Mode::Transactional(_) => None,
         };
+        let (uncommitted_publishes, uncommitted_acks) = match &self.mode {
+            Mode::Transactional(transaction) => transaction.uncommitted(),
+            Mode::Plain | Mode::Confirm(_) => (0, 0),
+        };
         ChannelInfo {
             number: self.number,
+            uncommitted_publishes,
+            uncommitted_acks,
             opening: self.opening,
             consumers: self.consumers.len(),
             unacknowledged: self.ledger.outstanding(),

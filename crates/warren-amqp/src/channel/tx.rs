@@ -25,6 +25,11 @@ pub(crate) struct Transaction {
 }
 
 impl Transaction {
+    /// Returns the numbers of buffered publishes and of settled deliveries.
+    pub(super) fn uncommitted(&self) -> (u64, u64) {
+        (self.publishes.len() as u64, self.settlements.iter().map(|(_, tags)| tags.len() as u64).sum())
+    }
+
     /// Buffers a publish and returns the number of buffered publishes.
     pub(super) fn publish(&mut self, publish: TxPublish, context: &mut Context<'_>) -> Result<u64, Fault> {
         self.charge(publish.message.size() as u64, MethodId::PUBLISH, context)?;

@@ -22,15 +22,10 @@ pub fn login(user: &str, password: &str, client_properties: FieldTable) -> AMQPC
     response.extend_from_slice(password.as_bytes());
     AMQPClass::Connection(connection::AMQPMethod::StartOk(connection::StartOk {
         client_properties,
-        mechanism: to_short_string(&static_short_str("PLAIN")),
+        mechanism: "PLAIN".into(),
         response: response.into(),
-        locale: to_short_string(&static_short_str("en_US")),
+        locale: "en_US".into(),
     }))
-}
-
-/// Converts a string constant to a short string.
-fn static_short_str(constant: &'static str) -> ShortStr {
-    ShortStr::new(bytes::Bytes::from_static(constant.as_bytes())).unwrap_or_default()
 }
 
 /// Builds client properties with a connection name and every capability that affects the server's behaviour.
@@ -44,15 +39,11 @@ pub fn client_properties(connection_name: &str) -> FieldTable {
         "consumer_cancel_notify",
         "publisher_confirms",
     ] {
-        capabilities.insert(to_short_string(&static_short_str(capability)), AMQPValue::Boolean(true));
+        capabilities.insert(capability.into(), AMQPValue::Boolean(true));
     }
     let mut properties = FieldTable::default();
-    properties
-        .insert(to_short_string(&static_short_str("capabilities")), AMQPValue::FieldTable(capabilities));
-    properties.insert(
-        to_short_string(&static_short_str("connection_name")),
-        AMQPValue::LongString(connection_name.into()),
-    );
+    properties.insert("capabilities".into(), AMQPValue::FieldTable(capabilities));
+    properties.insert("connection_name".into(), AMQPValue::LongString(connection_name.into()));
     properties
 }
 
@@ -79,7 +70,7 @@ pub fn open(vhost: &ShortStr) -> AMQPClass {
 pub fn close() -> AMQPClass {
     AMQPClass::Connection(connection::AMQPMethod::Close(connection::Close {
         reply_code: 200,
-        reply_text: to_short_string(&static_short_str("OK")),
+        reply_text: "OK".into(),
         class_id: 0,
         method_id: 0,
     }))
@@ -102,7 +93,7 @@ pub fn open_channel() -> AMQPClass {
 pub fn close_channel() -> AMQPClass {
     AMQPClass::Channel(channel::AMQPMethod::Close(channel::Close {
         reply_code: 200,
-        reply_text: to_short_string(&static_short_str("OK")),
+        reply_text: "OK".into(),
         class_id: 0,
         method_id: 0,
     }))

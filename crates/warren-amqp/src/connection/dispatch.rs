@@ -213,7 +213,7 @@ impl Connection {
             Method::Nack { tag, multiple, requeue } => {
                 let scope = AckScope::from_wire(tag, multiple);
                 let outcome =
-                    if requeue { Settlement::Requeue { failed: false } } else { Settlement::Reject };
+                    if requeue { Settlement::Requeue { failed: false } } else { Settlement::Discard };
                 self.on_settle(number, Settle { id: NACK, scope, outcome }, out);
                 return None;
             }

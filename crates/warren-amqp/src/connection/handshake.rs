@@ -3,11 +3,12 @@
 
 use amq_protocol::protocol::{AMQPClass, connection};
 use bytes::{Buf, BytesMut};
-use warren_types::table::{self, ShortString};
+use warren_types::sasl::{Mechanism, amqplain};
+use warren_types::table::ShortString;
 use warren_types::{AMQPValue, AmqpError, ChannelNumber, FieldTable, ReplyCode};
 
 use super::{Connection, External, Limits, Phase};
-use crate::action::{Action, CloseMode, Mechanism};
+use crate::action::{Action, CloseMode};
 use crate::error::{Fault, MethodId};
 use crate::frame::{self, PROTOCOL_HEADER};
 
@@ -226,15 +227,4 @@ fn plain(response: &[u8]) -> Option<(String, Vec<u8>)> {
     }
     // A name that is not valid UTF-8 cannot match a user and is only logged, so a lossy conversion is fine.
     Some((String::from_utf8_lossy(user).into_owned(), password.to_vec()))
-}
-
-/// Parses an `AMQPLAIN` response, which is a field table without the length prefix.
-fn amqplain(response: &[u8]) -> Option<(String, Vec<u8>)> {
-    let table = table::decode_unprefixed(response).ok()?;
-    let bytes = |key: &str| match table.inner().get(key) {
-        Some(AMQPValue::LongString(value)) => Some(value.as_bytes().to_vec()),
-        Some(AMQPValue::ByteArray(value)) => Some(value.as_slice().to_vec()),
-        Some(_) | None => None,
-    };
-    Some((String::from_utf8(bytes("LOGIN")?).ok()?, bytes("PASSWORD")?))
 }

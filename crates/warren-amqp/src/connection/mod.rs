@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 pub use warren_types::connection::ChannelQuota;
+use warren_types::sasl::Mechanism;
 use warren_types::{ChannelNumber, DeliveryRef, FieldTable, SubscriptionId};
 
 pub use config::{ConnectionConfig, External};
@@ -24,7 +25,7 @@ pub use heartbeat::{Heartbeat, HeartbeatAction};
 pub use tune::Limits;
 use waiting_channels::WaitingChannels;
 
-use crate::action::{Action, Mechanism};
+use crate::action::Action;
 use crate::channel::{Channel, Context, SentDelivery};
 use crate::error::{Fault, MethodId};
 use crate::frame::{self, Frame, method_id, next_frame};
@@ -73,6 +74,10 @@ pub struct ChannelInfo {
     pub prefetch: u16,
     /// The prefetch count shared by all consumers of the channel. 0 means no limit.
     pub channel_prefetch: u16,
+    /// The number of publishes in the open transaction.
+    pub uncommitted_publishes: u64,
+    /// The number of deliveries that the open transaction settles.
+    pub uncommitted_acks: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -72,6 +72,8 @@ impl Machine {
         // Process buffered input first, unless it is held up by an alarm or by a client that is not reading.
         let is_idle =
             self.has_capacity || self.is_blocked() || self.shared_bytes + out.len() >= UNWRITTEN_MAX_BYTES;
+        // A blocked publish gets no confirm. `AwaitStored` waits for the earlier ones.
+        let is_drained = self.connection.is_drained() || self.is_blocked();
         let Some(drain) = &mut self.drain else { return };
         if drain.deadline.take_if(|deadline| now >= *deadline).is_some() {
             (drain.awaits_broker, drain.acks_until) = (true, None);
@@ -80,7 +82,7 @@ impl Machine {
                 .commands
                 .extend([Command::Log(Severity::Warning, text.into()), Command::TakeConfirms]);
         }
-        if drain.awaits_broker || !is_idle || !self.connection.is_drained() {
+        if drain.awaits_broker || !is_idle || !is_drained {
             // An expired grace period must not keep waking the task.
             drain.acks_until = drain.acks_until.filter(|until| *until > now);
             return;

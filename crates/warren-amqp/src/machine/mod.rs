@@ -17,14 +17,18 @@ use warren_types::connection::{
     UNWRITTEN_MAX_BYTES,
 };
 use warren_types::request::Publish;
+use warren_types::sasl::Mechanism;
 use warren_types::{AmqpError, PublishToken, QueueId, ReplyCode};
 
 use self::close::Shutdown;
 use self::drain::Drain;
 use self::timers::Timers;
-use crate::action::{Action, Mechanism};
+use crate::action::Action;
 use crate::connection::{Connection, ConnectionConfig, ConnectionState};
 use crate::error::MethodId;
+
+/// A blocked connection stops reading once it has this much undecoded input.
+const BLOCKED_READ_AHEAD_BYTES: usize = 16 * 1024;
 
 /// The state machine of one AMQP 0-9-1 connection. Times are durations since the connection was accepted.
 #[derive(Debug)]
@@ -37,6 +41,10 @@ pub struct Machine {
     is_open: bool,
     /// Whether the broker accepted more work at the last poll.
     has_capacity: bool,
+    /// The size of the undecoded input after the last poll.
+    undecoded_bytes: usize,
+    /// Whether all publishes so far were in confirm mode, or `None` before the first.
+    uses_confirms: Option<bool>,
     /// The backpressure state last reported to the broker.
     backpressure: Backpressure,
     /// An upper bound on the bytes in the output buffer that are responses rather than deliveries.
@@ -67,6 +75,8 @@ impl Machine {
             drain: None,
             is_open: false,
             has_capacity: true,
+            undecoded_bytes: 0,
+            uses_confirms: None,
             backpressure: Backpressure::default(),
             response_bytes: 0,
             reported_channels: 0,
@@ -128,10 +138,14 @@ impl Machine {
                 if decodes { self.connection.next(input, out) } else { self.connection.next_cleanup() };
             self.count_responses(before, out);
             match action {
-                Some(Action::Publish(publish)) => return Some(Step::Command(Command::Publish(publish))),
+                Some(Action::Publish(publish)) => {
+                    self.uses_confirms = Some(publish.number != 0 && self.uses_confirms != Some(false));
+                    return Some(Step::Command(Command::Publish(publish)));
+                }
                 Some(action) => self.on_action(now, action),
                 None => {
                     self.has_fresh_quota = false;
+                    self.undecoded_bytes = input.len();
                     if !self.on_idle(now, input, out) {
                         return None;
                     }
@@ -197,7 +211,17 @@ impl Machine {
     /// Whether the driver should read from the socket.
     #[must_use]
     pub fn wants_input(&self) -> bool {
-        self.shutdown.ending.is_some() || (self.may_decode() && self.connection.wants_input())
+        self.shutdown.ending.is_some()
+            || (self.may_decode() && self.connection.wants_input())
+            || self.reads_ahead()
+    }
+
+    /// Whether a blocked connection reads without decoding, to detect a disconnect. That discards the undecoded
+    /// publishes, which only a client that uses confirms sends again.
+    fn reads_ahead(&self) -> bool {
+        self.is_blocked()
+            && self.uses_confirms == Some(true)
+            && self.undecoded_bytes < BLOCKED_READ_AHEAD_BYTES
     }
 
     /// Returns the number of bytes buffered for incomplete and uncommitted messages.
@@ -309,6 +333,9 @@ impl Machine {
             transactional: channel.transactional,
             prefetch: channel.prefetch,
             channel_prefetch: channel.channel_prefetch,
+            uncommitted_publishes: channel.uncommitted_publishes,
+            uncommitted_acks: channel.uncommitted_acks,
+            session: None,
         });
         self.commands.push_back(Command::Channels(channels.collect()));
     }

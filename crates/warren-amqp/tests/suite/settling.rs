@@ -126,7 +126,7 @@ fn ack_reject_and_nack_flags_select_the_settlement() {
             (Settlement::Ack, vec![1]),
             (Settlement::Reject, vec![2]),
             (Settlement::Requeue { failed: true }, vec![3]),
-            (Settlement::Reject, vec![4]),
+            (Settlement::Discard, vec![4]),
             (Settlement::Requeue { failed: false }, vec![5, 6, 7]),
         ]
     );

@@ -264,6 +264,21 @@ impl Client {
         }
     }
 
+    /// Sets the credit of a link without a prefetch. If `drains` is set, the peer gives up the credit that it cannot use
+    /// at once, and [`Event::Stopped`] follows the last delivery.
+    pub fn grant(&mut self, credit: u32, drains: bool) {
+        if let Some(receiver) = self.receiver.as_mut().filter(|_| self.stage == Stage::Open) {
+            receiver.grant(credit, drains, &mut self.session);
+        }
+    }
+
+    /// Returns deliveries to their queue, without counting them as failed.
+    pub fn release(&mut self, tags: impl Iterator<Item = u64>) {
+        if let Some(receiver) = self.receiver.as_mut().filter(|_| self.stage == Stage::Open) {
+            receiver.release(tags, &mut self.session);
+        }
+    }
+
     /// Withdraws all credit. [`Event::Stopped`] follows the last delivery.
     pub fn stop_receiving(&mut self) {
         match self.receiver.as_mut().filter(|_| self.stage == Stage::Open) {

@@ -15,7 +15,7 @@ pub(super) const HANDLE: u32 = 1;
 /// The options of a receiving link.
 #[derive(Clone, Debug)]
 pub struct ReceiverOptions {
-    /// The maximum number of unsettled deliveries, at least 1.
+    /// The maximum number of unsettled deliveries. With 0, only [`Client::grant`](super::Client::grant) gives credit.
     pub prefetch: u16,
     /// The maximum size of a message in bytes.
     pub max_message_size: usize,
@@ -171,8 +171,22 @@ impl Receiver {
         session.send_flow(Flow { echo: Some(true), ..self.state() });
     }
 
+    pub(super) fn grant(&mut self, credit: u32, drains: bool, session: &mut Session) {
+        (self.state, self.credit) = (State::Receiving, credit);
+        session.send_flow(Flow { drain: Some(drains), ..self.state() });
+        if drains {
+            self.state = State::Stopping;
+        }
+    }
+
+    pub(super) fn release(&mut self, tags: impl Iterator<Item = u64>, session: &mut Session) {
+        settle(tags.filter_map(|tag| self.unsettled.remove(&tag)), &DeliveryState::Released, session);
+    }
+
     pub(super) fn on_flow(&mut self, flow: &Flow) -> Option<Event> {
         (self.state == State::Stopping && flow.link_credit == Some(0)).then(|| {
+            // Draining advances the count past the unused credit.
+            self.delivery_count = flow.delivery_count.unwrap_or(self.delivery_count);
             self.state = State::Stopped;
             Event::Stopped
         })

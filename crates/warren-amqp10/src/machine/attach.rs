@@ -11,7 +11,7 @@ use super::attach_plan::{Attaching, accept};
 use super::consumer::{Consumer, Origin};
 use super::context::Context;
 use super::job::Continuation;
-use super::link::{Link, LinkKind};
+use super::link::{Link, LinkKind, Terms};
 use super::session::Session;
 use crate::Error;
 use crate::error::{FRAMING_ERROR, HANDLE_IN_USE};
@@ -89,13 +89,15 @@ impl Session {
         }
         let handle = attaching.attach.handle;
         let temporary_queue = attaching.has_temporary_queue.then(|| attaching.queue.clone());
+        let queue = attaching.queue.clone();
         let (response, kind) = accept(*attaching, origin, context);
         match &kind {
             LinkKind::Publisher(publisher) => self.publishers.extend([(publisher.id, handle)]),
             LinkKind::Consumer(consumer) => self.consumers.extend(consumer.subscription().zip(Some(handle))),
             LinkKind::Detached => {}
         }
-        self.links.insert(handle, Link { kind, temporary_queue });
+        self.links
+            .insert(handle, Link { kind, temporary_queue, terms: Box::new(Terms::new(&response, queue)) });
         let name = response.name.clone();
         self.send(response, out);
         if matches!(self.consumer(handle), Some(Consumer { origin: Origin::Management { .. }, .. })) {
@@ -110,7 +112,10 @@ impl Session {
         if attach.role == SENDER {
             response.source = attach.source.clone();
         }
-        self.links.insert(attach.handle, Link { kind: LinkKind::Detached, temporary_queue: None });
+        self.links.insert(
+            attach.handle,
+            Link { kind: LinkKind::Detached, temporary_queue: None, terms: Box::default() },
+        );
         self.send(response, out);
         self.send(Detach { handle: attach.handle, closed: Some(true), error: Some(error) }, out);
     }

@@ -54,6 +54,8 @@ pub(super) enum Step {
     CheckTarget {
         exchange: String,
     },
+    /// Refuses a browser, unless reading from the queue leaves its messages in place.
+    CheckBrowsable,
     Consume,
 }
 
@@ -124,7 +126,7 @@ impl Attaching {
         }
         let filters = Filters::parse(source.filter.take().unwrap_or_default(), &attach.properties)?;
         let is_volatile = source.capabilities.iter().any(|capability| capability.0 == VOLATILE_QUEUE);
-        let (queue, steps) = match (source.address.as_deref(), source.dynamic == Some(true)) {
+        let (queue, mut steps) = match (source.address.as_deref(), source.dynamic == Some(true)) {
             (_, true) if is_volatile && attach.snd_settle_mode != Some(SETTLED) => {
                 return Err(refusal(INVALID_FIELD, "a volatile queue needs snd-settle-mode settled"));
             }
@@ -143,6 +145,12 @@ impl Attaching {
                 _ => return Err(refusal(INVALID_FIELD, format!("bad source address '{text}'"))),
             },
         };
+        // The server may answer `copy` with `move` (§3.5.3), but browsers do not check. A queue that is created for
+        // the link holds only its own copies.
+        let is_copy = source.distribution_mode.as_ref().is_some_and(|mode| mode.0 == "copy");
+        if is_copy && !queue.is_empty() && queue != REPLY_QUEUE {
+            steps.insert(0, Step::CheckBrowsable);
+        }
         Ok(Self::new(attach, Terminus::Source(source, filters), &queue, steps))
     }
 
@@ -178,6 +186,7 @@ impl Attaching {
                 exchange,
                 queue: Some(queue).filter(|queue| !queue.is_empty()),
             }),
+            (Step::CheckBrowsable, _) => link(LinkRequest::CheckBrowsable(queue)),
             (Step::Consume, Terminus::Source(_, filters)) => {
                 let consume = Consume {
                     queue,

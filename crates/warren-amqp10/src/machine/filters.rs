@@ -58,7 +58,7 @@ impl Filters {
             Filter::parse(&expressions).map_err(|error| invalid(&error.to_string()))?;
             parsed.expressions = Value::List(expressions).to_bytes();
         }
-        let number = |key| link_properties.get(key).and_then(Value::as_integer);
+        let number = |key| link_properties.get(key).and_then(Value::to_integer);
         if let Some(priority) = number("rabbitmq:priority").and_then(|priority| priority.try_into().ok()) {
             parsed.arguments.insert("x-priority".into(), AMQPValue::LongInt(priority));
         }

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use warren_message::amqp10::to_field;
-use warren_types::connection::{Command, ConnectionDetails, Credentials};
-use warren_types::{AMQPValue, AmqpError, FieldTable, table};
+use warren_types::connection::{Command, ConnectionDetails};
+use warren_types::sasl::Mechanism;
+use warren_types::{AMQPValue, AmqpError, FieldTable};
 
 use super::Machine;
 use crate::Symbol;
@@ -107,14 +108,7 @@ impl Machine {
     }
 
     fn log_in(&mut self, mechanism: &'static str, response: &[u8]) -> Result<Handshake, String> {
-        let with_password = |(user, password)| Credentials::Password { mechanism, user, password };
-        let credentials = match mechanism {
-            "PLAIN" => plain(response).map(with_password),
-            "AMQPLAIN" => amqplain(response).map(with_password),
-            "EXTERNAL" => Some(Credentials::Certificate),
-            "ANONYMOUS" => Some(Credentials::Anonymous),
-            _ => None,
-        };
+        let credentials = Mechanism::from_name(mechanism).and_then(|known| known.credentials(response));
         self.context.command(Command::Authenticate(credentials.ok_or("malformed SASL response")?));
         Ok(Handshake::Login)
     }
@@ -185,22 +179,4 @@ fn client_properties(open: &Open) -> FieldTable {
     };
     properties.insert("container_id".into(), AMQPValue::LongString(open.container_id.as_str().into()));
     properties
-}
-
-/// Parses a PLAIN response (RFC 4616). A client may not ask to act as another user.
-fn plain(response: &[u8]) -> Option<(String, Vec<u8>)> {
-    let mut parts = response.splitn(3, |byte| *byte == 0);
-    let (acts_as, user, password) = (parts.next()?, parts.next()?, parts.next()?);
-    let user = String::from_utf8(user.to_vec()).ok().filter(|_| acts_as.is_empty() || acts_as == user)?;
-    Some((user, password.to_vec()))
-}
-
-/// Parses an AMQPLAIN response, which is an AMQP 0-9-1 field table without its length.
-fn amqplain(response: &[u8]) -> Option<(String, Vec<u8>)> {
-    let table = table::decode_unprefixed(response).ok()?;
-    let bytes = |key: &str| match table.inner().get(key) {
-        Some(AMQPValue::LongString(value)) => Some(value.as_bytes().to_vec()),
-        Some(_) | None => None,
-    };
-    Some((String::from_utf8(bytes("LOGIN")?).ok()?, bytes("PASSWORD")?))
 }

@@ -18,6 +18,7 @@ mod handshake;
 mod job;
 mod jobs;
 mod link;
+mod listing;
 mod management;
 mod publish;
 mod publisher;

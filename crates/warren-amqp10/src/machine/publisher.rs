@@ -43,7 +43,7 @@ pub(super) struct Publisher {
     /// Identifies the link in the broker's events.
     pub(super) id: u32,
     pub(super) destination: Destination,
-    settle_mode: u8,
+    pub(super) settle_mode: u8,
     pub(super) delivery_count: u32,
     pub(super) credit: u32,
     /// The number of messages received, which stops at its maximum.

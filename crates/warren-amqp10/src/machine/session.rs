@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
-use warren_types::connection::{ChannelInfo, Severity};
+use warren_types::connection::Severity;
 use warren_types::{ChannelNumber, SubscriptionId};
 
 use super::consumer::{Consumer, Outgoing, Unsettled};
@@ -26,10 +26,12 @@ pub(super) struct Session {
     /// The handles of publishers by link id, and of consumers by subscription.
     pub(super) publishers: BTreeMap<u32, u32>,
     pub(super) consumers: BTreeMap<SubscriptionId, u32>,
-    next_incoming_id: u32,
+    pub(super) next_incoming_id: u32,
     /// The number of transfer frames that the client may still send. An alarm announces 0 but does not lower it,
     /// because frames may be in flight.
-    incoming_window: u32,
+    pub(super) incoming_window: u32,
+    /// The outgoing window that the client last announced.
+    pub(super) remote_outgoing_window: u32,
     received_frames: u32,
     pub(super) next_outgoing_id: u32,
     /// The number of transfer frames that the server may still send.
@@ -66,6 +68,7 @@ impl Session {
             next_incoming_id: begin.next_outgoing_id,
             incoming_window: INCOMING_WINDOW,
             received_frames: 0,
+            remote_outgoing_window: begin.outgoing_window,
             next_outgoing_id: 0,
             outgoing_window: begin.incoming_window,
             next_delivery_id: 0,
@@ -151,15 +154,6 @@ impl Session {
         broker_channel(self.channel)
     }
 
-    pub(super) fn describe(&self) -> ChannelInfo {
-        ChannelInfo {
-            number: self.broker_channel().0,
-            unacknowledged: self.unsettled.len(),
-            unconfirmed: Some(self.links.keys().map(|handle| u64::from(self.owed_outcomes(*handle))).sum()),
-            ..ChannelInfo::default()
-        }
-    }
-
     /// Returns a flow with the session's windows, and renews the incoming window unless an alarm is in effect.
     pub(super) fn flow(&mut self, context: &Context) -> Flow {
         if !context.is_blocked {
@@ -199,6 +193,7 @@ impl Session {
             ));
         }
         self.outgoing_window = flow.incoming_window.saturating_sub(in_flight);
+        self.remote_outgoing_window = flow.outgoing_window;
         let wants_echo = flow.echo == Some(true);
         match flow.handle {
             None if wants_echo => self.announce_window(context, out),

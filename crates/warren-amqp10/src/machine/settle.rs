@@ -145,7 +145,8 @@ impl Session {
 /// Returns what a `modified` outcome does with its messages, and its changes to them, if it has any.
 fn modification(modified: &Modified) -> Result<(Settlement, Option<Modification>), Error> {
     let outcome = match modified.undeliverable_here {
-        Some(true) => Settlement::Reject,
+        Some(true) if modified.delivery_failed == Some(true) => Settlement::Reject,
+        Some(true) => Settlement::Discard,
         Some(false) | None => Settlement::Requeue { failed: modified.delivery_failed == Some(true) },
     };
     let Some(annotations) = modified.message_annotations.clone().filter(|entries| !entries.is_empty()) else {
@@ -154,7 +155,7 @@ fn modification(modified: &Modified) -> Result<(Settlement, Option<Modification>
     let annotations = Value::Map(annotations);
     let not_before = annotations.get("x-opt-delivery-time").and_then(|time| match time {
         Value::Timestamp(ms) => u64::try_from(*ms).ok(),
-        other => u64::try_from(other.as_integer()?).ok(),
+        other => u64::try_from(other.to_integer()?).ok(),
     });
     let annotations = merge_annotations(&[], &annotations.to_bytes())
         .map_err(|error| Error::new(INVALID_FIELD, format!("invalid modified outcome: {error}")))?;

@@ -8,7 +8,6 @@ mod query;
 pub mod response;
 mod settings;
 mod template;
-pub mod term;
 #[cfg(test)]
 mod tests;
 mod transport;

@@ -2,9 +2,11 @@
 
 use fancy_regex::{Regex, RegexBuilder};
 use ldap3::Scope;
+use warren_types::erlang::Value::{Atom, Binary, List, Text, Tuple};
+use warren_types::erlang::{self, Term};
+use warren_types::syntax::Cursor;
 
 use super::template::{Template, Variables};
-use super::term::Term::{self, Atom, Binary, List, Text, Tuple};
 
 /// Bounds the time that one match can take.
 const BACKTRACK_MAX: usize = 50_000;
@@ -69,34 +71,39 @@ impl Query {
         Self { text: format!("{{constant, {value}}}"), kind: Kind::Constant(value) }
     }
 
-    pub(super) fn from_term(term: &Term) -> Result<Self, String> {
-        let Some((name, arguments)) = operator(term) else {
+    pub(super) fn from_term(term: &erlang::Value) -> Result<Self, String> {
+        let elements = items(term);
+        let [Atom(name), arguments @ ..] = elements.as_slice() else {
             return Err(format!("expected a query such as {{constant, true}}, found {term}"));
         };
-        let all = |terms: &[Term]| terms.iter().map(Self::from_term).collect::<Result<_, _>>();
-        let kind = match (name, arguments) {
+        let all =
+            |terms: &[Term]| terms.iter().map(|term| Self::from_term(&term.value)).collect::<Result<_, _>>();
+        let kind = match (name.as_str(), arguments) {
             ("constant", [Atom(value)]) if value == "true" || value == "false" => {
                 Kind::Constant(value == "true")
             }
             ("exists", [Text(dn) | Binary(dn)]) => Kind::Exists(Template(dn.clone())),
-            ("in_group", [Text(group) | Binary(group), rest @ ..]) if rest.len() <= 1 => {
-                Kind::InGroup { group: Template(group.clone()), attribute: member_attribute(rest.first())? }
-            }
+            ("in_group", [Text(group) | Binary(group), rest @ ..]) if rest.len() <= 1 => Kind::InGroup {
+                group: Template(group.clone()),
+                attribute: member_attribute(rest.first().copied())?,
+            },
             ("in_group_nested", [Text(group) | Binary(group), rest @ ..]) if rest.len() <= 2 => {
                 Kind::InGroupNested {
                     group: Template(group.clone()),
-                    attribute: member_attribute(rest.first())?,
-                    scope: rest.get(1).map_or(Ok(Scope::Subtree), scope)?,
+                    attribute: member_attribute(rest.first().copied())?,
+                    scope: rest.get(1).copied().map_or(Ok(Scope::Subtree), scope)?,
                 }
             }
             ("not", [query]) => Kind::Not(Box::new(Self::from_term(query)?)),
             ("and", [List(queries)]) => Kind::And(all(queries)?),
             ("or", [List(queries)]) => Kind::Or(all(queries)?),
-            ("for", [List(branches)]) => Kind::For(branches.iter().map(branch).collect::<Result<_, _>>()?),
+            ("for", [List(branches)]) => {
+                Kind::For(branches.iter().map(|term| branch(&term.value)).collect::<Result<_, _>>()?)
+            }
             ("equals", [left, right]) => Kind::Equals(value(left)?, value(right)?),
             ("match", [subject, regex]) => Kind::Match(value(subject)?, pattern(regex)?),
             _ => {
-                return Err(match FORMS.iter().find(|(known, _)| *known == name) {
+                return Err(match FORMS.iter().find(|(known, _)| known == name) {
                     Some((_, form)) => format!("expected {form}, found {term}"),
                     None => {
                         let names = FORMS.map(|(known, _)| known).join(", ");
@@ -109,26 +116,30 @@ impl Query {
     }
 
     /// Reads a list of `{Tag, Query}` pairs.
-    pub(super) fn tags_from_term(term: &Term) -> Result<Vec<(String, Self)>, String> {
-        let invalid = |found: &Term| format!("expected [{{Tag, Query}}, ...], found {found}");
+    pub(super) fn tags_from_term(term: &erlang::Value) -> Result<Vec<(String, Self)>, String> {
+        let invalid = |found: &erlang::Value| format!("expected [{{Tag, Query}}, ...], found {found}");
         let List(pairs) = term else { return Err(invalid(term)) };
-        let pair = |pair| match items(pair) {
+        let pair = |pair: &Term| match items(&pair.value)[..] {
             [Atom(tag) | Text(tag) | Binary(tag), query] => Ok((tag.clone(), Self::from_term(query)?)),
-            _ => Err(invalid(pair)),
+            _ => Err(invalid(&pair.value)),
         };
         pairs.iter().map(pair).collect()
     }
 }
 
-fn items(term: &Term) -> &[Term] {
-    if let Tuple(items) = term { items } else { &[] }
+/// Parses the Erlang term of a query. An error has a character position, because a query is usually one line.
+pub(super) fn parse(text: &str) -> Result<erlang::Value, String> {
+    let mut cursor = Cursor::new(text);
+    erlang::parse_rest(&mut cursor).map(|term| term.value).map_err(|error| {
+        format!("{error} at character {}", text.chars().count() - cursor.rest.chars().count() + 1)
+    })
 }
 
-fn operator(term: &Term) -> Option<(&str, &[Term])> {
-    if let [Atom(name), arguments @ ..] = items(term) { Some((name, arguments)) } else { None }
+fn items(term: &erlang::Value) -> Vec<&erlang::Value> {
+    if let Tuple(items) = term { items.iter().map(|item| &item.value).collect() } else { Vec::new() }
 }
 
-fn member_attribute(term: Option<&Term>) -> Result<String, String> {
+fn member_attribute(term: Option<&erlang::Value>) -> Result<String, String> {
     match term {
         None => Ok("member".into()),
         Some(Text(name) | Binary(name)) => attribute_name(name),
@@ -146,7 +157,7 @@ pub(super) fn attribute_name(name: &str) -> Result<String, String> {
     }
 }
 
-fn scope(term: &Term) -> Result<Scope, String> {
+fn scope(term: &erlang::Value) -> Result<Scope, String> {
     match term.to_string().as_str() {
         "subtree" => Ok(Scope::Subtree),
         "single_level" | "singlelevel" | "one_level" | "onelevel" => Ok(Scope::OneLevel),
@@ -154,8 +165,8 @@ fn scope(term: &Term) -> Result<Scope, String> {
     }
 }
 
-fn branch(term: &Term) -> Result<Branch, String> {
-    let [Atom(variable), value @ (Atom(_) | Text(_) | Binary(_)), query] = items(term) else {
+fn branch(term: &erlang::Value) -> Result<Branch, String> {
+    let [Atom(variable), value @ (Atom(_) | Text(_) | Binary(_)), query] = items(term)[..] else {
         return Err(format!("expected {{Variable, Value, Query}} in a for query, found {term}"));
     };
     if !Variables::NAMES.contains(&variable.as_str()) {
@@ -170,7 +181,7 @@ fn branch(term: &Term) -> Result<Branch, String> {
 }
 
 /// RabbitMQ compares terms, so a value of another type than the variable's never matches.
-fn branch_value<'a>(variable: &str, value: &'a Term) -> Option<&'a String> {
+fn branch_value<'a>(variable: &str, value: &'a erlang::Value) -> Option<&'a String> {
     match (variable, value) {
         ("resource" | "permission", Atom(value)) | ("user_dn", Text(value)) => Some(value),
         ("resource" | "permission" | "user_dn", _) => None,
@@ -180,12 +191,14 @@ fn branch_value<'a>(variable: &str, value: &'a Term) -> Option<&'a String> {
 }
 
 /// Describes the branches of `for` queries that never apply.
-pub(super) fn unreachable_branches(term: &Term) -> Vec<String> {
+pub(super) fn unreachable_branches(term: &erlang::Value) -> Vec<String> {
     let (List(children) | Tuple(children)) = term else { return Vec::new() };
-    let mut found: Vec<_> = children.iter().flat_map(unreachable_branches).collect();
-    if let Some(("for", [List(branches)])) = operator(term) {
+    let mut found: Vec<_> = children.iter().flat_map(|child| unreachable_branches(&child.value)).collect();
+    if let [Atom(name), List(branches)] = items(term)[..]
+        && name == "for"
+    {
         for branch in branches {
-            if let [Atom(variable), value, _] = items(branch)
+            if let [Atom(variable), value, _] = items(&branch.value)[..]
                 && branch_value(variable, value).is_none()
             {
                 found.push(format!("{{{variable}, {value}, ...}}"));
@@ -195,19 +208,22 @@ pub(super) fn unreachable_branches(term: &Term) -> Vec<String> {
     found
 }
 
-fn value(term: &Term) -> Result<Value, String> {
-    match (term, operator(term)) {
-        (Text(text) | Binary(text), _) | (_, Some(("string", [Text(text) | Binary(text)]))) => {
+fn value(term: &erlang::Value) -> Result<Value, String> {
+    match (term, items(term).as_slice()) {
+        (Text(text) | Binary(text), _) => Ok(Value::Text(Template(text.clone()))),
+        (_, [Atom(name), Text(text) | Binary(text)]) if name == "string" => {
             Ok(Value::Text(Template(text.clone())))
         }
-        (_, Some(("attribute", [Text(dn) | Binary(dn), Text(attribute) | Binary(attribute)]))) => {
+        (_, [Atom(name), Text(dn) | Binary(dn), Text(attribute) | Binary(attribute)])
+            if name == "attribute" =>
+        {
             Ok(Value::Attribute { dn: Template(dn.clone()), attribute: attribute_name(attribute)? })
         }
         _ => Err(format!("expected a string, {{string, Text}} or {{attribute, DN, Name}}, found {term}")),
     }
 }
 
-fn pattern(term: &Term) -> Result<Pattern, String> {
+fn pattern(term: &erlang::Value) -> Result<Pattern, String> {
     let value = value(term)?;
     if let Value::Text(template) = &value {
         let sample = template.fill(|_, _| "x".into());

@@ -4,12 +4,12 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
+use warren_types::erlang;
 
 use super::connection::Credentials;
 use super::pool::{Limits, Pool};
 use super::query::{self, Query};
 use super::template::{Template, Variables};
-use super::term::{self, Term};
 use super::transport::{Server, Tls};
 use crate::keys::Keys;
 use crate::tls::ClientTls;
@@ -90,9 +90,9 @@ fn read_query<T>(
     keys: &mut Keys,
     key: &str,
     has_group_base: bool,
-    convert: fn(&Term) -> Result<T, String>,
+    convert: fn(&erlang::Value) -> Result<T, String>,
 ) -> Option<T> {
-    let parsed = term::parse(&keys.take(key)?).and_then(|term| Ok((convert(&term)?, term)));
+    let parsed = query::parse(&keys.take(key)?).and_then(|term| Ok((convert(&term)?, term)));
     let (query, term) = parsed.map_err(|problem| keys.error(key, problem)).ok()?;
     for branch in query::unreachable_branches(&term) {
         let advice = r#"write a name as <<"name">>, and a permission or resource type without quotes"#;

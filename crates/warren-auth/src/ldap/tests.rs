@@ -26,7 +26,7 @@ impl Directory for Scripted {
 
 /// Returns the result for a read of the queue `ann-q` by the user `ann`, and the query that decided it.
 async fn evaluate(text: &str, user_dn: &str) -> (&'static str, String) {
-    let query = Query::from_term(&term::parse(text).unwrap()).unwrap();
+    let query = Query::from_term(&query::parse(text).unwrap()).unwrap();
     let origin = Origin::from(IpAddr::from(Ipv4Addr::LOCALHOST));
     let check = Check::resource("/", Permission::Read, ResourceKind::Queue, "ann-q");
     let variables =
@@ -107,6 +107,7 @@ fn an_invalid_setting_is_refused_by_name() {
         ("queries.resource_access", "{for, [{kind, queue, {constant, true}}]}", r#"unknown variable "kind""#),
         ("queries.topic_access", r#"{match, "a", "(${name}"}"#, "invalid regular expression"),
         ("queries.tags", "{constant, true}", "expected [{Tag, Query}, ...]"),
+        ("queries.tags", "{\"é\" b}", "expected `,` or `}` at character 6"),
         ("servers.2", "ldap://example.com", "without a scheme or port"),
         ("dn_lookup_attribute", "uid", "auth_ldap.dn_lookup_base: is required"),
         ("other_bind.user_dn", "cn=service", "needs both a user_dn and a password"),

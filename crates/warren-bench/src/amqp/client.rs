@@ -1,13 +1,11 @@
 //! A blocking AMQP connection, used for setup and teardown. During the run, `engine` owns the socket.
 
-use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::TcpStream;
+use bytes::BufMut as _;
 
 use crate::amqp::wire::{self, Field, Frame, MethodId, Reader, Write as _, method, next_frame, put_method};
-use crate::clock::{SECOND_NS, monotonic_ns};
+use crate::clock::monotonic_ns;
 use crate::error::BenchError;
-use crate::protocol::Parts;
-use crate::socket::{READ_TIMEOUT, RESPONSE_TIMEOUT_S, connect, is_retryable};
+use crate::socket::{RESPONSE_TIMEOUT_S, Socket};
 use crate::uri::BrokerUri;
 
 /// The number of the channel that a connection uses. Most connections open no other channel.
@@ -19,10 +17,7 @@ const FRAME_MAX: u32 = 131_072;
 /// An open connection to a broker.
 #[derive(Debug)]
 pub(crate) struct Client {
-    stream: TcpStream,
-    address: String,
-    /// Bytes that have been read but not yet parsed.
-    input: Vec<u8>,
+    pub(crate) socket: Socket,
     /// Frames that arrived while the client was waiting for a response, such as deliveries between two
     /// `consume-ok` methods.
     skipped: Vec<u8>,
@@ -36,10 +31,8 @@ impl Client {
     /// # Errors
     /// Returns an error if the broker is unreachable, refuses the connection or does not respond.
     pub(crate) fn open(uri: &BrokerUri) -> Result<Self, BenchError> {
-        let address = uri.address();
-        let stream = connect(uri)?;
-        let mut client = Self { stream, address, input: Vec::new(), skipped: Vec::new(), frame_max: 0 };
-        client.send(&wire::PROTOCOL_HEADER)?;
+        let mut client = Self::new(Socket::open(uri)?);
+        client.socket.send(&wire::PROTOCOL_HEADER)?;
         client.wait_for(method::CONNECTION_START, "the protocol header")?;
         let mut out = Vec::new();
         put_method(&mut out, 0, method::CONNECTION_START_OK, |out| {
@@ -55,9 +48,9 @@ impl Client {
         client.frame_max = frame_max as usize;
         out.clear();
         put_method(&mut out, 0, method::CONNECTION_TUNE_OK, |out| {
-            out.u16(channel_max);
-            out.u32(frame_max);
-            out.u16(0);
+            out.put_u16(channel_max);
+            out.put_u32(frame_max);
+            out.put_u16(0);
         });
         put_method(&mut out, 0, method::CONNECTION_OPEN, |out| {
             out.short_string(&uri.vhost);
@@ -101,13 +94,8 @@ impl Client {
         response: MethodId,
         request: &'static str,
     ) -> Result<Vec<u8>, BenchError> {
-        self.send(out)?;
+        self.socket.send(out)?;
         self.wait_for(response, request)
-    }
-
-    /// Sends `out` without waiting for a response.
-    pub(crate) fn send(&mut self, out: &[u8]) -> Result<(), BenchError> {
-        self.stream.write_all(out).map_err(|source| self.io_error("writing", source))
     }
 
     /// Waits for the method `response`. Other frames are kept for [`Client::into_parts`].
@@ -116,10 +104,10 @@ impl Client {
         response: MethodId,
         request: &'static str,
     ) -> Result<Vec<u8>, BenchError> {
-        let until_ns = monotonic_ns() + RESPONSE_TIMEOUT_S * SECOND_NS;
+        let since_ns = monotonic_ns();
         loop {
             while let Some((frame, used)) =
-                next_frame(&self.input).map_err(|error| self.protocol(&error.to_string()))?
+                next_frame(&self.socket.input).map_err(|error| self.protocol(&error.to_string()))?
             {
                 let found = match frame {
                     Frame::Method { id, arguments, .. } if id == response => Some(arguments.0.to_vec()),
@@ -128,27 +116,20 @@ impl Client {
                         arguments,
                         ..
                     } => {
-                        return Err(close_error(&self.address, id, arguments));
+                        return Err(close_error(&self.socket.address, id, arguments));
                     }
                     Frame::Method { .. } | Frame::Header { .. } | Frame::Body { .. } => {
-                        self.skipped.extend(self.input.iter().take(used));
+                        self.skipped.extend(self.socket.input.iter().take(used));
                         None
                     }
                     Frame::Heartbeat => None,
                 };
-                self.input.drain(..used);
+                self.socket.input.drain(..used);
                 if let Some(arguments) = found {
                     return Ok(arguments);
                 }
             }
-            if monotonic_ns() > until_ns {
-                return Err(BenchError::Timeout {
-                    address: self.address.clone(),
-                    request,
-                    waited_s: RESPONSE_TIMEOUT_S,
-                });
-            }
-            self.fill(request)?;
+            self.socket.fill(request, since_ns, RESPONSE_TIMEOUT_S)?;
         }
     }
 
@@ -160,51 +141,20 @@ impl Client {
     }
 
     /// Consumes the client, and returns its socket and unparsed input.
-    pub(crate) fn into_parts(mut self) -> Parts {
-        self.skipped.append(&mut self.input);
-        Parts { stream: self.stream, address: self.address, input: self.skipped }
+    pub(crate) fn into_parts(self) -> Socket {
+        self.socket.unread(self.skipped)
     }
 
-    /// Takes the socket back from the engine in order to close the connection.
-    pub(crate) fn from_parts(parts: Parts) -> Result<Self, BenchError> {
-        let Parts { stream, address, input } = parts;
-        let prepare = || {
-            stream.set_nonblocking(false)?;
-            stream.set_read_timeout(Some(READ_TIMEOUT))
-        };
-        match prepare() {
-            Ok(()) => Ok(Self { stream, address, input, skipped: Vec::new(), frame_max: 0 }),
-            Err(source) => Err(BenchError::Io { address, operation: "closing", source }),
-        }
-    }
-
-    /// Reads from the socket once, with a short timeout.
-    fn fill(&mut self, request: &'static str) -> Result<(), BenchError> {
-        let mut chunk = [0; 16_384];
-        match self.stream.read(&mut chunk) {
-            Ok(0) => {
-                let source = std::io::Error::new(ErrorKind::UnexpectedEof, "closed by the broker");
-                Err(self.io_error(request, source))
-            }
-            Ok(count) => {
-                self.input.extend(chunk.iter().take(count));
-                Ok(())
-            }
-            Err(error) if is_retryable(error.kind()) => Ok(()),
-            Err(source) => Err(self.io_error(request, source)),
-        }
+    pub(crate) fn new(socket: Socket) -> Self {
+        Self { socket, skipped: Vec::new(), frame_max: 0 }
     }
 
     fn check_field<T>(&self, read: Result<T, wire::WireError>) -> Result<T, BenchError> {
         read.map_err(|error| self.protocol(&error.to_string()))
     }
 
-    fn io_error(&self, operation: &'static str, source: std::io::Error) -> BenchError {
-        BenchError::Io { address: self.address.clone(), operation, source }
-    }
-
     fn protocol(&self, detail: &str) -> BenchError {
-        BenchError::Protocol { address: self.address.clone(), detail: detail.to_owned() }
+        BenchError::Protocol { address: self.socket.address.clone(), detail: detail.to_owned() }
     }
 }
 
@@ -218,10 +168,10 @@ pub(crate) fn close_error(address: &str, id: MethodId, mut arguments: Reader<'_>
 }
 
 fn put_close_arguments(out: &mut Vec<u8>) {
-    out.u16(200);
+    out.put_u16(200);
     out.short_string("done");
-    out.u16(0);
-    out.u16(0);
+    out.put_u16(0);
+    out.put_u16(0);
 }
 
 fn client_properties() -> Vec<(String, Field)> {

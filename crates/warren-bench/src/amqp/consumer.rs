@@ -1,5 +1,7 @@
 //! A consuming channel, which counts and acknowledges deliveries.
 
+use bytes::BufMut as _;
+
 use crate::amqp::client::{CHANNEL, Client};
 use crate::amqp::content::Incoming;
 use crate::amqp::wire::{MethodId, Reader, WireError, Write as _, method, put_ack, put_method};
@@ -40,8 +42,8 @@ impl Consumer {
         }
         let mut out = Vec::new();
         put_method(&mut out, CHANNEL, method::BASIC_QOS, |out| {
-            out.u32(0);
-            out.u16(plan.prefetch);
+            out.put_u32(0);
+            out.put_u16(plan.prefetch);
             out.push(0);
         });
         client.call(&out, method::BASIC_QOS_OK, "basic.qos").map(|_arguments| ())
@@ -53,7 +55,7 @@ impl Consumer {
             let mut out = Vec::new();
             put_method(&mut out, CHANNEL, method::BASIC_CONSUME, |out| {
                 const NO_ACK: u8 = 0b10;
-                out.u16(0);
+                out.put_u16(0);
                 out.short_string(&plan.queue_name(queue));
                 out.short_string(&queue.to_string());
                 out.push(if plan.ack == Ack::Auto { NO_ACK } else { 0 });
@@ -181,7 +183,7 @@ mod tests {
         for tag in tags.clone() {
             let mut arguments = Vec::new();
             arguments.short_string("12");
-            arguments.u64(tag);
+            arguments.extend(tag.to_be_bytes());
             arguments.push(0);
             arguments.short_string("");
             arguments.short_string("q");
@@ -211,7 +213,7 @@ mod tests {
     fn the_consumer_tag_identifies_the_queue() {
         let mut arguments = Vec::new();
         arguments.short_string("417");
-        arguments.u64(8);
+        arguments.extend(8_u64.to_be_bytes());
         arguments.push(1);
         let delivery = read_delivery(Reader(&arguments)).unwrap();
         assert_eq!((delivery.queue, delivery.tag, delivery.redelivered), (417, 8, true));

@@ -110,7 +110,7 @@ fn phase(
             out.clear();
             (sent..until).for_each(|number| put(&mut out, number));
             sent = until;
-            client.send(&out)?;
+            client.socket.send(&out)?;
         }
         client.wait_for(response, "a declaration")?;
         received += 1;

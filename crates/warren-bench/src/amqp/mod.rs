@@ -21,7 +21,8 @@ use crate::arguments::Plan;
 use crate::error::BenchError;
 use crate::pacing::Pacing;
 use crate::producer::Producer;
-use crate::protocol::{Control, Parts, Protocol};
+use crate::protocol::{Control, Protocol};
+use crate::socket::Socket;
 use crate::uri::{BrokerUri, Scheme};
 
 /// The AMQP 0-9-1 protocol.
@@ -71,7 +72,7 @@ impl Protocol for Amqp {
         Consumer::subscribe(plan, index, client)
     }
 
-    fn consumer(plan: &Plan, _index: usize, client: Client) -> (Parts, AmqpRole) {
+    fn consumer(plan: &Plan, _index: usize, client: Client) -> (Socket, AmqpRole) {
         (client.into_parts(), AmqpRole::Consumer(Consumer::new(plan)))
     }
 
@@ -85,7 +86,7 @@ impl Protocol for Amqp {
         Ok(client)
     }
 
-    fn producer(plan: &Plan, index: usize, run: u8, client: Client, pacing: Pacing) -> (Parts, AmqpRole) {
+    fn producer(plan: &Plan, index: usize, run: u8, client: Client, pacing: Pacing) -> (Socket, AmqpRole) {
         let frame_max = client.frame_max();
         let producer = Producer::new(plan, index, run, pacing, |queue| {
             Template::new(client::CHANNEL, &plan.envelope(queue), plan.body_bytes, frame_max)
@@ -93,9 +94,7 @@ impl Protocol for Amqp {
         (client.into_parts(), AmqpRole::Producer(Box::new(Publisher::new(producer))))
     }
 
-    fn end(parts: Parts, output: &[u8]) -> Result<(), BenchError> {
-        let mut client = Client::from_parts(parts)?;
-        client.send(output)?;
-        client.close()
+    fn end(socket: Socket) -> Result<(), BenchError> {
+        Client::new(socket).close()
     }
 }

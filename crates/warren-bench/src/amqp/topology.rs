@@ -1,5 +1,7 @@
 //! Declares and deletes the queues, exchange and bindings of a run.
 
+use bytes::BufMut as _;
+
 use crate::amqp::client::{CHANNEL, Client};
 use crate::amqp::settings::{Exchange, QueueSettings};
 use crate::amqp::wire::{Envelope, Field, Reader, Write as _, method, put_method};
@@ -51,7 +53,7 @@ impl Plan {
         let exchange = self.exchange_name();
         let mut out = Vec::new();
         put_method(&mut out, CHANNEL, method::EXCHANGE_DECLARE, |out| {
-            out.u16(0);
+            out.put_u16(0);
             out.short_string(&exchange);
             out.short_string(kind);
             out.push(if self.queue_settings.durable { 0b10 } else { 0 });
@@ -88,7 +90,7 @@ impl Plan {
         }
         let mut out = Vec::new();
         put_method(&mut out, CHANNEL, method::EXCHANGE_DELETE, |out| {
-            out.u16(0);
+            out.put_u16(0);
             out.short_string(&self.exchange_name());
             out.push(0);
         });
@@ -112,7 +114,7 @@ fn header(queue: usize) -> Vec<(String, Field)> {
 /// Appends a `queue.declare` frame to `out`.
 pub(crate) fn put_declare(out: &mut Vec<u8>, queue: &str, settings: &QueueSettings) {
     put_method(out, CHANNEL, method::QUEUE_DECLARE, |out| {
-        out.u16(0);
+        out.put_u16(0);
         out.short_string(queue);
         out.push(if settings.durable { 0b10 } else { 0 });
         out.table(&settings.arguments);
@@ -122,7 +124,7 @@ pub(crate) fn put_declare(out: &mut Vec<u8>, queue: &str, settings: &QueueSettin
 /// Appends a `queue.delete` frame to `out`.
 pub(crate) fn put_delete(out: &mut Vec<u8>, queue: &str) {
     put_method(out, CHANNEL, method::QUEUE_DELETE, |out| {
-        out.u16(0);
+        out.put_u16(0);
         out.short_string(queue);
         out.push(0);
     });
@@ -150,7 +152,7 @@ fn queue_depth(client: &mut Client, queue: &str) -> Result<u64, BenchError> {
     let mut out = Vec::new();
     put_method(&mut out, CHANNEL, method::QUEUE_DECLARE, |out| {
         const PASSIVE: u8 = 1;
-        out.u16(0);
+        out.put_u16(0);
         out.short_string(queue);
         out.push(PASSIVE);
         out.table(&[]);
@@ -170,7 +172,7 @@ fn bind(
 ) -> Result<(), BenchError> {
     let mut out = Vec::new();
     put_method(&mut out, CHANNEL, method::QUEUE_BIND, |out| {
-        out.u16(0);
+        out.put_u16(0);
         out.short_string(queue);
         out.short_string(exchange);
         out.short_string(pattern);

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use bytes::BufMut as _;
+
 use crate::amqp::headers::{KEY_DIGITS, Keys};
 use crate::message::Message;
 use crate::stamp::{STAMP_BYTES, Stamp, noise, randomize};
@@ -205,12 +207,6 @@ pub(crate) trait Write {
     fn long_string(&mut self, bytes: &[u8]);
     /// Writes a field table.
     fn table(&mut self, fields: &[(String, Field)]);
-    /// Writes a 16-bit integer.
-    fn u16(&mut self, value: u16);
-    /// Writes a 32-bit integer.
-    fn u32(&mut self, value: u32);
-    /// Writes a 64-bit integer.
-    fn u64(&mut self, value: u64);
 }
 
 impl Write for Vec<u8> {
@@ -222,7 +218,7 @@ impl Write for Vec<u8> {
     }
 
     fn long_string(&mut self, bytes: &[u8]) {
-        self.u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
+        self.put_u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
         self.extend_from_slice(bytes);
     }
 
@@ -248,18 +244,6 @@ impl Write for Vec<u8> {
         }
         self.long_string(&encoded);
     }
-
-    fn u16(&mut self, value: u16) {
-        self.extend_from_slice(&value.to_be_bytes());
-    }
-
-    fn u32(&mut self, value: u32) {
-        self.extend_from_slice(&value.to_be_bytes());
-    }
-
-    fn u64(&mut self, value: u64) {
-        self.extend_from_slice(&value.to_be_bytes());
-    }
 }
 
 /// Appends a method frame to `out`. The `arguments` closure writes the method's arguments.
@@ -270,8 +254,8 @@ pub(crate) fn put_method(
     arguments: impl FnOnce(&mut Vec<u8>),
 ) {
     put_frame(out, FRAME_METHOD, channel, |out| {
-        out.u16(id.0);
-        out.u16(id.1);
+        out.put_u16(id.0);
+        out.put_u16(id.1);
         arguments(out);
     });
 }
@@ -280,37 +264,16 @@ pub(crate) fn put_method(
 #[inline]
 pub(crate) fn put_ack(out: &mut Vec<u8>, channel: u16, delivery_tag: u64, multiple: bool) {
     let [c0, c1] = channel.to_be_bytes();
-    let [t0, t1, t2, t3, t4, t5, t6, t7] = delivery_tag.to_be_bytes();
-    out.extend_from_slice(&[
-        FRAME_METHOD,
-        c0,
-        c1,
-        0,
-        0,
-        0,
-        13,
-        0,
-        60,
-        0,
-        80,
-        t0,
-        t1,
-        t2,
-        t3,
-        t4,
-        t5,
-        t6,
-        t7,
-        u8::from(multiple),
-        FRAME_END,
-    ]);
+    out.extend_from_slice(&[FRAME_METHOD, c0, c1, 0, 0, 0, 13, 0, 60, 0, 80]);
+    out.put_u64(delivery_tag);
+    out.extend_from_slice(&[u8::from(multiple), FRAME_END]);
 }
 
 fn put_frame(out: &mut Vec<u8>, kind: u8, channel: u16, payload: impl FnOnce(&mut Vec<u8>)) {
     out.push(kind);
-    out.u16(channel);
+    out.put_u16(channel);
     let size_at = out.len();
-    out.u32(0);
+    out.put_u32(0);
     payload(out);
     let size = u32::try_from(out.len() - size_at - 4).unwrap_or(u32::MAX);
     if let Some(target) = out.get_mut(size_at..size_at + 4) {
@@ -355,7 +318,7 @@ impl Template {
     pub(crate) fn new(channel: u16, envelope: &Envelope, body_bytes: usize, frame_max: usize) -> Self {
         let mut frames = Vec::with_capacity(body_bytes + 256);
         put_method(&mut frames, channel, method::BASIC_PUBLISH, |out| {
-            out.u16(0);
+            out.put_u16(0);
             out.short_string(&envelope.exchange);
             out.short_string(&envelope.routing_key);
             out.push(u8::from(envelope.mandatory));
@@ -367,11 +330,11 @@ impl Template {
         put_frame(&mut frames, FRAME_HEADER, channel, |out| {
             const HEADERS: u16 = 1 << 13;
             const DELIVERY_MODE: u16 = 1 << 12;
-            out.u16(method::BASIC_PUBLISH.0);
-            out.u16(0);
-            out.u64(body_bytes as u64);
+            out.put_u16(method::BASIC_PUBLISH.0);
+            out.put_u16(0);
+            out.put_u64(body_bytes as u64);
             let headers = if table.is_empty() { 0 } else { HEADERS };
-            out.u16(headers | if envelope.persistent { DELIVERY_MODE } else { 0 });
+            out.put_u16(headers | if envelope.persistent { DELIVERY_MODE } else { 0 });
             if !table.is_empty() {
                 out.table(&table);
                 table_end = out.len();
@@ -481,7 +444,7 @@ mod tests {
         let (mut fast, mut general) = (Vec::new(), Vec::new());
         put_ack(&mut fast, 513, 0x0102_0304_0506_0708, true);
         put_method(&mut general, 513, method::BASIC_ACK, |out| {
-            out.u64(0x0102_0304_0506_0708);
+            out.put_u64(0x0102_0304_0506_0708);
             out.push(1);
         });
         assert_eq!(fast, general);

@@ -1,18 +1,15 @@
 //! A blocking AMQP 1.0 connection with one session, used for setup and teardown. During the run, `engine` owns the
 //! socket.
 
-use std::io::{ErrorKind, Read as _, Write as _};
-
 use warren_amqp10::error::UNAUTHORIZED_ACCESS;
 use warren_amqp10::frame::{AMQP_HEADER, MIN_MAX_FRAME_SIZE, SASL_HEADER};
 use warren_amqp10::performative::{Attach, Begin, Close, End, Open, Performative, SENDER, SaslInit};
 use warren_amqp10::{Field, Value};
 
 use crate::amqp10::wire::{FRAME_MAX, Frame, SESSION_WINDOW, next_frame, put_frame, unexpected};
-use crate::clock::{SECOND_NS, monotonic_ns};
+use crate::clock::monotonic_ns;
 use crate::error::BenchError;
-use crate::protocol::Parts;
-use crate::socket::{RESPONSE_TIMEOUT_S, connect, is_retryable};
+use crate::socket::{RESPONSE_TIMEOUT_S, Socket};
 use crate::uri::BrokerUri;
 
 /// The broker's side of the negotiation.
@@ -30,7 +27,7 @@ pub(super) struct Session {
 /// An open connection to a broker.
 #[derive(Debug)]
 pub(crate) struct Client {
-    parts: Parts,
+    socket: Socket,
     session: Session,
     /// Flow frames that arrived while the client was waiting for a response.
     flows: Vec<u8>,
@@ -42,8 +39,7 @@ impl Client {
     /// # Errors
     /// Returns an error if the broker is unreachable, refuses the connection or does not respond.
     pub(super) fn open(uri: &BrokerUri) -> Result<Self, BenchError> {
-        let mut client =
-            Self::new(Parts { stream: connect(uri)?, address: uri.address(), input: Vec::new() });
+        let mut client = Self::new(Socket::open(uri)?);
         client.log_in(uri)?;
         client.exchange_headers(AMQP_HEADER)?;
         let open = Open {
@@ -90,16 +86,13 @@ impl Client {
     }
 
     /// Consumes the client, and returns its socket with the unprocessed input, and the result of the negotiation.
-    pub(super) fn into_parts(mut self) -> (Parts, Session) {
-        self.flows.append(&mut self.parts.input);
-        (Parts { input: self.flows, ..self.parts }, self.session)
+    pub(super) fn into_parts(self) -> (Socket, Session) {
+        (self.socket.unread(self.flows), self.session)
     }
 
-    /// Takes the socket back from the engine, sends `output`, and closes the connection.
-    pub(super) fn close(parts: Parts, output: &[u8]) -> Result<(), BenchError> {
-        let mut client = Self::new(parts);
-        client.parts.stream.set_nonblocking(false).map_err(|source| client.io_error("closing", source))?;
-        client.send(output)?;
+    /// Takes the socket back from the engine, and closes the connection.
+    pub(super) fn close(socket: Socket) -> Result<(), BenchError> {
+        let mut client = Self::new(socket);
         // Ending the session first ensures that the broker has processed the last dispositions.
         match client.call(End::default(), "end")? {
             Performative::End(End { error: None }) => {}
@@ -111,8 +104,8 @@ impl Client {
         }
     }
 
-    fn new(parts: Parts) -> Self {
-        Self { parts, session: Session::default(), flows: Vec::new() }
+    fn new(socket: Socket) -> Self {
+        Self { socket, session: Session::default(), flows: Vec::new() }
     }
 
     fn log_in(&mut self, uri: &BrokerUri) -> Result<(), BenchError> {
@@ -124,7 +117,7 @@ impl Client {
         {
             Performative::SaslOutcome(outcome) if outcome.code == 0 => Ok(()),
             Performative::SaslOutcome(outcome) => Err(BenchError::Closed {
-                address: self.parts.address.clone(),
+                address: self.socket.address.clone(),
                 scope: "connection",
                 condition: UNAUTHORIZED_ACCESS.to_owned(),
                 text: format!("the login failed with SASL code {}", outcome.code),
@@ -134,13 +127,13 @@ impl Client {
     }
 
     fn exchange_headers(&mut self, header: [u8; 8]) -> Result<(), BenchError> {
-        self.send(&header)?;
-        let until_ns = monotonic_ns() + RESPONSE_TIMEOUT_S * SECOND_NS;
-        while self.parts.input.len() < header.len() {
-            self.fill("the protocol header", until_ns)?;
+        self.socket.send(&header)?;
+        let since_ns = monotonic_ns();
+        while self.socket.input.len() < header.len() {
+            self.socket.fill("the protocol header", since_ns, RESPONSE_TIMEOUT_S)?;
         }
-        if !self.parts.input.drain(..header.len()).eq(header) {
-            return Err(BenchError::protocol(&self.parts.address, "the broker does not support AMQP 1.0"));
+        if !self.socket.input.drain(..header.len()).eq(header) {
+            return Err(BenchError::protocol(&self.socket.address, "the broker does not support AMQP 1.0"));
         }
         Ok(())
     }
@@ -149,66 +142,37 @@ impl Client {
     fn call(&mut self, performative: impl Field, request: &'static str) -> Result<Performative, BenchError> {
         let mut out = Vec::new();
         put_frame(&mut out, performative);
-        self.send(&out)?;
+        self.socket.send(&out)?;
         self.receive(request)
-    }
-
-    fn send(&mut self, out: &[u8]) -> Result<(), BenchError> {
-        self.parts.stream.write_all(out).map_err(|source| self.io_error("writing", source))
     }
 
     /// Returns the next frame that can be a response. Flows are kept for the run. Transfers and dispositions only
     /// arrive here after the run, and are discarded.
     fn receive(&mut self, request: &'static str) -> Result<Performative, BenchError> {
-        let until_ns = monotonic_ns() + RESPONSE_TIMEOUT_S * SECOND_NS;
+        let since_ns = monotonic_ns();
         loop {
-            let next = next_frame(&self.parts.input)
-                .map_err(|error| BenchError::protocol(&self.parts.address, &error));
+            let next = next_frame(&self.socket.input)
+                .map_err(|error| BenchError::protocol(&self.socket.address, &error));
             let Some((frame, used)) = next? else {
-                self.fill(request, until_ns)?;
+                self.socket.fill(request, since_ns, RESPONSE_TIMEOUT_S)?;
                 continue;
             };
             let response = match frame {
                 Frame::Other(Performative::Flow(_)) => {
-                    self.flows.extend(self.parts.input.iter().take(used));
+                    self.flows.extend(self.socket.input.iter().take(used));
                     None
                 }
                 Frame::Heartbeat | Frame::Transfer(_) | Frame::Other(Performative::Disposition(_)) => None,
                 Frame::Other(response) => Some(response),
             };
-            self.parts.input.drain(..used);
+            self.socket.input.drain(..used);
             if let Some(response) = response {
                 return Ok(response);
             }
         }
     }
 
-    /// Reads from the socket once, with a short timeout.
-    fn fill(&mut self, request: &'static str, until_ns: u64) -> Result<(), BenchError> {
-        if monotonic_ns() > until_ns {
-            let address = self.parts.address.clone();
-            return Err(BenchError::Timeout { address, request, waited_s: RESPONSE_TIMEOUT_S });
-        }
-        let mut chunk = [0; 16_384];
-        match self.parts.stream.read(&mut chunk) {
-            Ok(0) => {
-                Err(self
-                    .io_error(request, std::io::Error::new(ErrorKind::UnexpectedEof, "closed by the broker")))
-            }
-            Ok(count) => {
-                self.parts.input.extend(chunk.iter().take(count));
-                Ok(())
-            }
-            Err(error) if is_retryable(error.kind()) => Ok(()),
-            Err(source) => Err(self.io_error(request, source)),
-        }
-    }
-
     fn unexpected(&self, performative: Performative) -> BenchError {
-        unexpected(&self.parts.address, performative)
-    }
-
-    fn io_error(&self, operation: &'static str, source: std::io::Error) -> BenchError {
-        BenchError::Io { address: self.parts.address.clone(), operation, source }
+        unexpected(&self.socket.address, performative)
     }
 }

@@ -10,9 +10,9 @@ mod template;
 mod tests;
 mod wire;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use warren_amqp10::performative::{Attach, RECEIVER, SENDER, SETTLED, Source, Target, UNSETTLED};
 use warren_amqp10::{Field as _, Value};
+use warren_types::uri::escape;
 
 use self::client::Client;
 use self::consumer::Consumer;
@@ -23,7 +23,8 @@ use crate::arguments::{Plan, queues_of};
 use crate::error::BenchError;
 use crate::pacing::Pacing;
 use crate::producer::{Producer, queues_of_producer};
-use crate::protocol::{Parts, Protocol};
+use crate::protocol::Protocol;
+use crate::socket::Socket;
 use crate::uri::BrokerUri;
 
 /// The AMQP 1.0 protocol.
@@ -53,7 +54,7 @@ impl Protocol for Amqp10 {
         Ok(())
     }
 
-    fn consumer(plan: &Plan, index: usize, client: Client) -> (Parts, Amqp10Role) {
+    fn consumer(plan: &Plan, index: usize, client: Client) -> (Socket, Amqp10Role) {
         let (parts, session) = client.into_parts();
         let consumer = Consumer::new(plan, queues_of(index, plan.consumers, plan.queues), &session);
         (parts, Amqp10Role::new(Side::Consumer(consumer), &session))
@@ -75,7 +76,7 @@ impl Protocol for Amqp10 {
         Ok(client)
     }
 
-    fn producer(plan: &Plan, index: usize, run: u8, client: Client, pacing: Pacing) -> (Parts, Amqp10Role) {
+    fn producer(plan: &Plan, index: usize, run: u8, client: Client, pacing: Pacing) -> (Socket, Amqp10Role) {
         let (parts, session) = client.into_parts();
         let queues = queues_of_producer(plan, index);
         let producer = Producer::new(plan, index, run, pacing, |queue| {
@@ -87,8 +88,8 @@ impl Protocol for Amqp10 {
         (parts, Amqp10Role::new(Side::Publisher(Box::new(publisher)), &session))
     }
 
-    fn end(parts: Parts, output: &[u8]) -> Result<(), BenchError> {
-        Client::close(parts, output)
+    fn end(socket: Socket) -> Result<(), BenchError> {
+        Client::close(socket)
     }
 }
 
@@ -105,9 +106,4 @@ fn target(plan: &Plan, queue: usize) -> Value {
 
 fn queue_address(name: &str) -> String {
     format!("/queues/{}", escape(name))
-}
-
-fn escape(segment: &str) -> String {
-    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
-    utf8_percent_encode(segment, RESERVED).to_string()
 }

@@ -1,24 +1,17 @@
 //! A blocking NATS connection, used for setup and teardown. During the run, `engine` owns the socket.
 
-use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::TcpStream;
-
 use serde::Deserialize;
 
-use crate::clock::{SECOND_NS, monotonic_ns};
+use crate::clock::monotonic_ns;
 use crate::error::BenchError;
 use crate::nats::wire::{Incoming, ServerOp, next_operation, put_connect, put_publish, put_subscribe};
-use crate::protocol::Parts;
-use crate::socket::{READ_TIMEOUT, RESPONSE_TIMEOUT_S, connect, is_retryable};
+use crate::socket::{RESPONSE_TIMEOUT_S, Socket};
 use crate::uri::BrokerUri;
 
 /// An open connection to a server.
 #[derive(Debug)]
 pub(crate) struct Client {
-    stream: TcpStream,
-    address: String,
-    /// Bytes that have been read but not yet parsed.
-    input: Vec<u8>,
+    pub(crate) socket: Socket,
     /// Messages that arrived while the client was waiting for a response, such as deliveries right after a
     /// subscription.
     skipped: Vec<u8>,
@@ -56,26 +49,18 @@ impl Client {
     /// # Errors
     /// Returns an error if the server is unreachable, refuses the connection or does not respond.
     pub(crate) fn open(uri: &BrokerUri) -> Result<Self, BenchError> {
-        let (stream, address) = (connect(uri)?, uri.address());
-        let mut client = Self {
-            stream,
-            address,
-            input: Vec::new(),
-            skipped: Vec::new(),
-            info: Info::default(),
-            inbox: None,
-            requests_sent: 0,
-        };
+        let mut client = Self::new(Socket::open(uri)?);
         let info = client.wait_for("the connection", |operation| match operation {
             ServerOp::Info(json) => Some(serde_json::from_slice(json)),
             ServerOp::Message(_) | ServerOp::Ping | ServerOp::Pong | ServerOp::Ok | ServerOp::Error(_) => {
                 None
             }
         })?;
-        client.info = info.map_err(|error| BenchError::protocol(&client.address, &error.to_string()))?;
+        client.info =
+            info.map_err(|error| BenchError::protocol(&client.socket.address, &error.to_string()))?;
         let mut out = Vec::new();
         put_connect(&mut out);
-        client.send(&out)?;
+        client.socket.send(&out)?;
         client.ping()?;
         Ok(client)
     }
@@ -87,7 +72,7 @@ impl Client {
 
     /// Returns the server's address as `host:port`, for error messages.
     pub(crate) fn address(&self) -> &str {
-        &self.address
+        &self.socket.address
     }
 
     /// Returns an inbox subject that is unique to this connection.
@@ -95,14 +80,9 @@ impl Client {
         format!("_INBOX.{}{}.{purpose}", self.info.server_id, self.info.client_id)
     }
 
-    /// Sends `out` without waiting for a response.
-    pub(crate) fn send(&mut self, out: &[u8]) -> Result<(), BenchError> {
-        self.stream.write_all(out).map_err(|source| self.io_error("writing", source))
-    }
-
     /// Waits until the server has handled everything that was sent.
     pub(crate) fn ping(&mut self) -> Result<(), BenchError> {
-        self.send(b"PING\r\n")?;
+        self.socket.send(b"PING\r\n")?;
         self.wait_for("PING", |operation| match operation {
             ServerOp::Pong => Some(()),
             ServerOp::Info(_) | ServerOp::Message(_) | ServerOp::Ping | ServerOp::Ok | ServerOp::Error(_) => {
@@ -120,7 +100,7 @@ impl Client {
     ) -> Result<(), BenchError> {
         let mut out = Vec::new();
         put_subscribe(&mut out, subject, group, sid);
-        self.send(&out)?;
+        self.socket.send(&out)?;
         self.ping()
     }
 
@@ -145,7 +125,7 @@ impl Client {
         let reply = format!("{inbox}.{}", self.requests_sent);
         let mut out = Vec::new();
         put_publish(&mut out, subject, &reply, payload);
-        self.send(&out)?;
+        self.socket.send(&out)?;
         let response = self.wait_for_within(REQUEST_TIMEOUT_S, request, |operation| match operation {
             ServerOp::Message(Incoming { subject, headers, payload, .. }) if *subject == reply.as_bytes() => {
                 Some(headers.is_empty().then(|| payload.to_vec()))
@@ -178,82 +158,40 @@ impl Client {
         request: &'static str,
         mut wanted: impl FnMut(&ServerOp<'_>) -> Option<T>,
     ) -> Result<T, BenchError> {
-        let until_ns = monotonic_ns() + waited_s * SECOND_NS;
+        let since_ns = monotonic_ns();
         loop {
-            while let Some((operation, used)) = next_operation(&self.input)
-                .map_err(|error| BenchError::protocol(&self.address, &error.to_string()))?
+            while let Some((operation, used)) = next_operation(&self.socket.input)
+                .map_err(|error| BenchError::protocol(&self.socket.address, &error.to_string()))?
             {
                 let found = wanted(&operation);
                 let is_ping = match operation {
-                    ServerOp::Error(detail) => return Err(close_error(&self.address, detail)),
+                    ServerOp::Error(detail) => return Err(close_error(&self.socket.address, detail)),
                     ServerOp::Message(_) if found.is_none() => {
-                        self.skipped.extend(self.input.iter().take(used));
+                        self.skipped.extend(self.socket.input.iter().take(used));
                         false
                     }
                     ServerOp::Ping => true,
                     ServerOp::Message(_) | ServerOp::Info(_) | ServerOp::Pong | ServerOp::Ok => false,
                 };
-                self.input.drain(..used);
+                self.socket.input.drain(..used);
                 if is_ping {
-                    self.send(b"PONG\r\n")?;
+                    self.socket.send(b"PONG\r\n")?;
                 }
                 if let Some(found) = found {
                     return Ok(found);
                 }
             }
-            if monotonic_ns() > until_ns {
-                return Err(BenchError::Timeout { address: self.address.clone(), request, waited_s });
-            }
-            self.fill(request)?;
+            self.socket.fill(request, since_ns, waited_s)?;
         }
     }
 
     /// Consumes the client, and returns its socket and unparsed input.
-    pub(crate) fn into_parts(mut self) -> Parts {
-        self.skipped.append(&mut self.input);
-        Parts { stream: self.stream, address: self.address, input: self.skipped }
+    pub(crate) fn into_parts(self) -> Socket {
+        self.socket.unread(self.skipped)
     }
 
-    /// Takes the socket back from the engine in order to close the connection.
-    pub(crate) fn from_parts(parts: Parts) -> Result<Self, BenchError> {
-        let Parts { stream, address, input } = parts;
-        let prepare = || {
-            stream.set_nonblocking(false)?;
-            stream.set_read_timeout(Some(READ_TIMEOUT))
-        };
-        match prepare() {
-            Ok(()) => Ok(Self {
-                stream,
-                address,
-                input,
-                skipped: Vec::new(),
-                info: Info::default(),
-                inbox: None,
-                requests_sent: 0,
-            }),
-            Err(source) => Err(BenchError::Io { address, operation: "closing", source }),
-        }
-    }
-
-    /// Reads from the socket once, with a short timeout.
-    fn fill(&mut self, request: &'static str) -> Result<(), BenchError> {
-        let mut chunk = [0; 16_384];
-        match self.stream.read(&mut chunk) {
-            Ok(0) => {
-                let source = std::io::Error::new(ErrorKind::UnexpectedEof, "closed by the server");
-                Err(self.io_error(request, source))
-            }
-            Ok(count) => {
-                self.input.extend(chunk.iter().take(count));
-                Ok(())
-            }
-            Err(error) if is_retryable(error.kind()) => Ok(()),
-            Err(source) => Err(self.io_error(request, source)),
-        }
-    }
-
-    fn io_error(&self, operation: &'static str, source: std::io::Error) -> BenchError {
-        BenchError::Io { address: self.address.clone(), operation, source }
+    pub(crate) fn new(socket: Socket) -> Self {
+        Self { socket, skipped: Vec::new(), info: Info::default(), inbox: None, requests_sent: 0 }
     }
 }
 

@@ -12,7 +12,8 @@ use crate::arguments::{Plan, queues_of};
 use crate::error::BenchError;
 use crate::pacing::Pacing;
 use crate::producer::Producer;
-use crate::protocol::{Control, Parts, Protocol};
+use crate::protocol::{Control, Protocol};
+use crate::socket::Socket;
 use crate::uri::{BrokerUri, Scheme};
 
 /// The NATS protocol with JetStream.
@@ -77,7 +78,7 @@ impl Protocol for Nats {
         Ok(())
     }
 
-    fn consumer(plan: &Plan, index: usize, client: Client) -> (Parts, NatsRole) {
+    fn consumer(plan: &Plan, index: usize, client: Client) -> (Socket, NatsRole) {
         (client.into_parts(), NatsRole::Consumer(queues_of(index, plan.consumers, plan.queues)))
     }
 
@@ -90,7 +91,7 @@ impl Protocol for Nats {
         Ok(client)
     }
 
-    fn producer(plan: &Plan, index: usize, run: u8, client: Client, pacing: Pacing) -> (Parts, NatsRole) {
+    fn producer(plan: &Plan, index: usize, run: u8, client: Client, pacing: Pacing) -> (Socket, NatsRole) {
         let inbox = plan.confirm_window.map(|_window| client.inbox_subject(CONFIRM_INBOX));
         let producer = Producer::new(plan, index, run, pacing, |queue| {
             Template::new(&plan.subject(queue), inbox.as_deref(), plan.body_bytes)
@@ -98,9 +99,7 @@ impl Protocol for Nats {
         (client.into_parts(), NatsRole::Producer(Box::new(producer)))
     }
 
-    fn end(parts: Parts, output: &[u8]) -> Result<(), BenchError> {
-        let mut client = Client::from_parts(parts)?;
-        client.send(output)?;
-        client.ping()
+    fn end(socket: Socket) -> Result<(), BenchError> {
+        Client::new(socket).ping()
     }
 }

@@ -7,8 +7,8 @@ use warren_auth::{
 };
 use warren_catalogue::Catalogue;
 
+use super::Authenticator;
 use super::checks::check_internal;
-use crate::context::Broker;
 
 /// The decisions about a login and some checks.
 #[derive(Clone, Debug)]
@@ -45,11 +45,16 @@ pub struct CheckStep {
     pub result: Result<String, Refusal>,
 }
 
-impl Broker {
+impl Authenticator {
     /// Makes the same decisions as for a client, including those from the cache backend, and reports each one.
-    pub async fn explain_access(&self, chain: Chain, login: Login<'_>, checks: &[Check<'_>]) -> Explanation {
+    pub(crate) async fn explain_access(
+        &self,
+        chain: Chain,
+        login: Login<'_>,
+        checks: &[Check<'_>],
+    ) -> Explanation {
         let mut steps = Vec::new();
-        let identity = self.config().auth.log_in(chain, login, self, &mut steps).await;
+        let identity = self.cluster.config().auth.log_in(chain, login, self, &mut steps).await;
         let identity =
             identity.ok_or_else(|| "no backend accepts the user".to_owned()).and_then(|identity| {
                 self.check_origin(&identity.name, login.origin.address).map_err(|error| error.to_string())?;
@@ -80,10 +85,12 @@ impl Broker {
         let mut steps = Vec::new();
         for (member, rules) in &identity.authorizers {
             let decision = match rules {
-                _ if !self.has_vhost(&check.vhost) => {
+                _ if !self.cluster.has_vhost(&check.vhost) => {
                     Err(Refusal::Denied("the vhost does not exist".to_owned()))
                 }
-                Rules::Internal => internal_rule(&self.catalogue().read(), &identity.name, origin, check),
+                Rules::Internal => {
+                    internal_rule(&self.cluster.catalogue().read(), &identity.name, origin, check)
+                }
                 Rules::Local(rules) => rules.check(check, origin),
                 Rules::Remote(rules) => rules.check(check, &identity.tags, origin).await,
             };

@@ -6,8 +6,7 @@ use warren_auth::{Chain, Check, InternalUsers, Login, LoginStep, Refusal};
 use warren_catalogue::AuthError;
 use warren_types::AmqpError;
 
-use super::Principal;
-use crate::context::Broker;
+use super::{Authenticator, Principal};
 
 /// The reason why a login failed. It is logged but not sent to the client.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -30,6 +29,9 @@ pub enum LoginError {
     /// No backend has accepted the login, and at least one has failed, so the credentials may be valid.
     #[error("{0}")]
     BackendFailed(String),
+    /// The login was refused before the node had the cluster's current users, so the credentials may be valid.
+    #[error("this node is starting, and is waiting for a majority of its cluster")]
+    Starting,
 }
 
 impl LoginError {
@@ -43,19 +45,26 @@ impl LoginError {
     }
 }
 
-impl InternalUsers for Broker {
+impl InternalUsers for Authenticator {
     fn authenticate(&self, user: &str, password: Option<&[u8]>) -> Result<Vec<String>, String> {
         self.internal_tags(user, password).map_err(|error| error.to_string())
     }
 }
 
-impl Broker {
+impl Authenticator {
     /// Authenticates a user with the backends of `chain`. Cancel safe.
     ///
     /// # Errors
     /// Returns [`LoginError`] if no backend accepts the user, or if the user may not connect from this address.
-    pub async fn log_in(&self, chain: Chain, login: Login<'_>) -> Result<Principal, LoginError> {
-        let backends = &self.config().auth;
+    pub(crate) async fn log_in(&self, chain: Chain, login: Login<'_>) -> Result<Principal, LoginError> {
+        let has_users = self.cluster.is_start_recorded(&self.cluster.catalogue().read());
+        self.run_chain(chain, login)
+            .await
+            .map_err(|error| if has_users { error } else { LoginError::Starting })
+    }
+
+    async fn run_chain(&self, chain: Chain, login: Login<'_>) -> Result<Principal, LoginError> {
+        let backends = &self.cluster.config().auth;
         if backends.is_internal_only(chain) {
             return self.log_in_internally(login);
         }
@@ -70,7 +79,7 @@ impl Broker {
     ///
     /// # Errors
     /// Returns [`LoginError`] if the credentials are invalid or the user may not connect from this address.
-    pub fn log_in_internally(&self, login: Login<'_>) -> Result<Principal, LoginError> {
+    pub(crate) fn log_in_internally(&self, login: Login<'_>) -> Result<Principal, LoginError> {
         let tags = self.internal_tags(login.user, login.password)?;
         self.check_origin(login.user, login.origin.address)?;
         Ok(Principal::internal(login.user).with_tags(tags).with_client_id(login.origin.client_id.as_deref()))
@@ -80,20 +89,20 @@ impl Broker {
     ///
     /// # Errors
     /// Returns 530 for a virtual host that does not exist or is refused, and 403 for anything else that is refused.
-    pub async fn authorize(&self, principal: &Principal, check: &Check<'_>) -> Result<(), AmqpError> {
-        principal.check_local(&self.catalogue().read(), check)?;
+    pub(crate) async fn authorize(&self, principal: &Principal, check: &Check<'_>) -> Result<(), AmqpError> {
+        principal.check_local(&self.cluster.catalogue().read(), check)?;
         principal.check_remote(check).await
     }
 
     fn internal_tags(&self, user: &str, password: Option<&[u8]>) -> Result<Vec<String>, AuthError> {
-        let catalogue = self.catalogue().read();
+        let catalogue = self.cluster.catalogue().read();
         password.map_or(Ok(()), |password| catalogue.authenticate(user, password))?;
         let record = catalogue.user(user).ok_or_else(|| AuthError::UnknownUser(user.to_owned()))?;
         Ok(record.tags.clone())
     }
 
     pub(super) fn check_origin(&self, user: &str, from: IpAddr) -> Result<(), LoginError> {
-        if self.config().is_loopback_only(user) && !from.to_canonical().is_loopback() {
+        if self.cluster.config().is_loopback_only(user) && !from.to_canonical().is_loopback() {
             return Err(LoginError::LoopbackOnly(user.to_owned()));
         }
         Ok(())

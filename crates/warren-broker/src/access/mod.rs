@@ -9,8 +9,40 @@ mod grants;
 mod login;
 mod principal;
 
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
 pub(crate) use self::checks::{resource_check, topic_check};
 pub use self::explain::{CheckExplanation, CheckStep, Explanation};
 pub(crate) use self::gate::{Gate, RemoteDecisions};
 pub use self::login::LoginError;
 pub use self::principal::{Principal, is_backend_fault};
+use crate::cluster::Cluster;
+
+/// The global parameter that gets a new value whenever an operator clears the authentication cache.
+pub const AUTH_CACHE_PARAMETER: &str = "internal_auth_cache_generation";
+
+/// Decides logins and permission checks with the configured backends.
+pub(crate) struct Authenticator {
+    cluster: Arc<Cluster>,
+    /// The last request to clear the authentication cache that this node has carried out.
+    cache_generation: Mutex<Option<String>>,
+}
+
+impl Authenticator {
+    pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
+        Self { cluster, cache_generation: Mutex::default() }
+    }
+
+    /// Clears this node's authentication cache if an operator has requested that since the last call.
+    pub(crate) fn apply_auth_cache_generation(&self) {
+        let current =
+            self.cluster.catalogue().read().global_parameter(AUTH_CACHE_PARAMETER).map(str::to_owned);
+        let mut applied = self.cache_generation.lock();
+        if *applied != current {
+            self.cluster.config().auth.clear_cache();
+            *applied = current;
+        }
+    }
+}

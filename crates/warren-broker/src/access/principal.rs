@@ -11,9 +11,9 @@ use warren_auth::{Check, Identity, Login, Member, Origin, Refusal, Rules, Target
 use warren_catalogue::Catalogue;
 use warren_types::{AmqpError, ReplyCode};
 
+use super::Authenticator;
 use super::checks::check_internal;
 use super::grants::{Grants, Lookup};
-use crate::context::Broker;
 
 /// Maximum number of concurrent requests to a backend about one connection's messages, and as many in the background.
 pub(super) const REQUESTS_MAX: usize = 16;
@@ -252,7 +252,12 @@ impl Principal {
     ///
     /// # Errors
     /// Returns 530 if the token is refused, or if the user was deleted or has no access to `vhost`.
-    pub(crate) async fn renew(&self, broker: &Broker, secret: &[u8], vhost: &str) -> Result<(), AmqpError> {
+    pub(crate) async fn renew(
+        &self,
+        authenticator: &Authenticator,
+        secret: &[u8],
+        vhost: &str,
+    ) -> Result<(), AmqpError> {
         let error = |text: &str| AmqpError::new(ReplyCode::NotAllowed, text);
         let refused = || error("New secret was refused by one of the backends");
         let identity = self.external().zip(self.identity());
@@ -260,8 +265,8 @@ impl Principal {
             Some((external, identity)) if identity.has_token => {
                 let origin = &external.origin;
                 let login = Login { user: &self.name, password: Some(secret), origin };
-                match identity.renew(login, broker).await {
-                    Ok(renewed) => self.replace(broker, &Self::new(renewed, origin), vhost).await,
+                match identity.renew(login, authenticator).await {
+                    Ok(renewed) => self.replace(authenticator, &Self::new(renewed, origin), vhost).await,
                     Err(refusal) => {
                         tracing::info!(user = ?self.name, reason = ?refusal.to_string(), "new token refused");
                         Err(if matches!(refusal, Refusal::Fault(_)) {
@@ -272,8 +277,8 @@ impl Principal {
                     }
                 }
             }
-            None if broker.catalogue().read().user(&self.name).is_none() => Err(refused()),
-            Some(_) | None => broker.authorize(self, &Check::vhost(vhost)).await,
+            None if authenticator.cluster.catalogue().read().user(&self.name).is_none() => Err(refused()),
+            Some(_) | None => authenticator.authorize(self, &Check::vhost(vhost)).await,
         }
     }
 
@@ -281,14 +286,19 @@ impl Principal {
     ///
     /// # Errors
     /// Returns 530, and changes nothing, if `new` is another user or has no access to `vhost`.
-    pub(crate) async fn replace(&self, broker: &Broker, new: &Self, vhost: &str) -> Result<(), AmqpError> {
+    pub(crate) async fn replace(
+        &self,
+        authenticator: &Authenticator,
+        new: &Self,
+        vhost: &str,
+    ) -> Result<(), AmqpError> {
         if !self.is_same_user(new) {
             return Err(AmqpError::new(
                 ReplyCode::NotAllowed,
                 "New secret was refused by one of the backends",
             ));
         }
-        broker.authorize(new, &Check::vhost(vhost)).await?;
+        authenticator.authorize(new, &Check::vhost(vhost)).await?;
         if let (Some(external), Some(identity)) = (self.external(), new.identity()) {
             *external.identity.write() = identity;
             self.forget_decisions();

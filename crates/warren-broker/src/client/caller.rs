@@ -7,8 +7,8 @@ use warren_catalogue::no_queue;
 use warren_types::request::is_reply_queue;
 use warren_types::{AmqpError, ConnectionId, ExclusiveOwner, QueueSpec, ReplyCode};
 
-use super::registry::ClientEvent;
 use crate::access::Principal;
+use crate::connections::registry::ClientEvent;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
 
@@ -27,6 +27,11 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// Returns the node's counters for the virtual host, unless it has been deleted.
+    pub(crate) fn vhost_meter(&self) -> Option<crate::connections::vhost_counts::VhostMeter> {
+        self.broker.clients.closed.vhosts.of(self.broker.catalogue(), &self.vhost, "")
+    }
+
     /// Returns the identity under which this connection owns exclusive queues.
     pub(crate) fn owner(&self) -> ExclusiveOwner {
         ExclusiveOwner {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use warren_types::connection::ChannelQuota;
 
 use super::Client;
-use super::stats::channel_counts::ChannelCounters;
 
 /// A connection's view of its user's channel count.
 #[derive(Default)]
@@ -48,7 +47,7 @@ impl Client {
             known.limit = catalogue.read().user_limits(&self.caller.user).max_channels;
         }
         let limit = known.limit?;
-        let open_count = self.caller.broker.clients().channels_of(&self.caller.user);
+        let open_count = self.caller.broker.clients.channels_of(&self.caller.user);
         let others = open_count.saturating_sub(known.counted as u64);
         Some(ChannelQuota { limit, elsewhere: others.saturating_add(known.on_other_nodes) })
     }
@@ -57,12 +56,12 @@ impl Client {
     pub(super) fn count_channels(&mut self, now: usize) {
         if now != self.user_channels.counted {
             let user = Arc::clone(&self.caller.user);
-            self.caller.broker.clients().count_channels(&user, self.user_channels.counted, now);
+            self.caller.broker.clients.count_channels(&user, self.user_channels.counted, now);
             self.user_channels.counted = now;
             self.entry.info.lock().channels = u16::try_from(now).unwrap_or(u16::MAX);
             if let Some(publisher) = &mut self.publisher {
                 if now == 0 {
-                    publisher.channels = ChannelCounters::default();
+                    publisher.channels.close_all_channels();
                 }
                 self.entry.set_publishing_channels(publisher.publishing(now));
             }

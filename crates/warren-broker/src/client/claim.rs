@@ -14,8 +14,9 @@ use tokio::time::Instant;
 use warren_proto::operate::{Claim, OperatorRequest, Reply};
 
 use super::Client;
-use super::claims::{ClaimResponses, Holder};
 use crate::clock;
+use crate::cluster::Cluster;
+use crate::connections::claims::{ClaimResponses, Holder};
 use crate::context::Broker;
 
 /// The number of low bits in a claim's timestamp that order claims within the same millisecond.
@@ -28,49 +29,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const HOLDER_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
-impl Broker {
-    /// Asks the previous holders of the claimed names on this node to close. Returns whether there are any.
-    pub(crate) fn on_claims(&self, claims: Vec<Claim>) -> bool {
-        let mut known = self.claims().0.lock();
-        let mut any = false;
-        for Claim { vhost, name, since, node, continues } in claims {
-            known.latest = known.latest.max(since);
-            any |= known.replace(&vhost, &name, (since, node), continues);
-        }
-        any
-    }
-
-    async fn send_claims(&self, claims: Vec<Claim>) -> ClaimResponses {
-        let replies = self.broadcast_request(&OperatorRequest::Claims(claims), RESPONSE_TIMEOUT).await;
-        ClaimResponses {
-            has_holder: replies.iter().any(|(_, reply)| matches!(reply, Reply::Closed(true))),
-            cleared: replies
-                .iter()
-                .filter(|(_, reply)| matches!(reply, Reply::Closed(false)))
-                .map(|(node, _)| node.0)
-                .collect(),
-        }
-    }
-
-    async fn send_pending_claims(self: Arc<Self>) {
-        loop {
-            let (claims, waiters): (Vec<_>, Vec<_>) = {
-                let mut known = self.claims().0.lock();
-                if known.pending.is_empty() {
-                    known.is_sending = false;
-                    return;
-                }
-                let count = known.pending.len().min(BATCH_MAX);
-                known.pending.drain(..count).unzip()
-            };
-            let round = self.send_claims(claims).await;
-            for waiter in waiters {
-                let _gone = waiter.send(round.clone());
-            }
-        }
-    }
-}
-
 impl Client {
     /// Claims the client's identifier ([`Client::identify`]) within its virtual host until the client is
     /// dropped. Any previous holder receives [`super::ClientEvent::Replaced`] with the value of `continues`.
@@ -81,7 +39,7 @@ impl Client {
         let (broker, name, vhost) =
             (Arc::clone(&self.caller.broker), &self.caller.client_id, &self.caller.vhost);
         let (waiter, first_round) = oneshot::channel();
-        let mut known = broker.claims().0.lock();
+        let mut known = broker.claims.0.lock();
         known.latest = (known.latest + 1).max(clock::now().0 << LOGICAL_CLOCK_BITS);
         let (since, node) = (known.latest, broker.node());
         known.replace(vhost, name, (since, node), continues);
@@ -92,23 +50,24 @@ impl Client {
         let holders = known.holders.entry(Arc::clone(name)).or_insert_with(|| Vec::with_capacity(1));
         holders.push((Arc::clone(vhost), holder));
         if !std::mem::replace(&mut known.is_sending, true) {
-            tokio::spawn(Arc::clone(&broker).send_pending_claims());
+            tokio::spawn(send_pending_claims(Arc::clone(&broker)));
         }
         drop(known);
         self.has_claimed = true;
         async move {
             let (until, mut pause) = (Instant::now() + HOLDER_CLOSE_TIMEOUT, Duration::from_millis(2));
             let mut round = first_round.await.unwrap_or_default();
-            while (round.has_holder || broker.on_claims(vec![claim.clone()])) && Instant::now() < until {
+            while (round.has_holder || broker.claims.on_claims(vec![claim.clone()])) && Instant::now() < until
+            {
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(POLL_INTERVAL_MAX);
                 if round.has_holder {
                     // Resend this claim alone, since the holder may have belonged to another claim in the
                     // batch.
-                    round = broker.send_claims(vec![claim.clone()]).await;
+                    round = send_claims(&broker, vec![claim.clone()]).await;
                 }
             }
-            if !broker.on_claims(vec![claim]) {
+            if !broker.claims.on_claims(vec![claim]) {
                 round.cleared.push(node.0);
             }
             let is_complete = round.cleared.len() >= broker.catalogue().read().nodes().count();
@@ -122,12 +81,42 @@ impl Client {
             return;
         }
         let name = &self.caller.client_id;
-        let mut known = self.caller.broker.claims().0.lock();
+        let mut known = self.caller.broker.claims.0.lock();
         if let Some(holders) = known.holders.get_mut(name) {
             holders.retain(|(_, holder)| holder.connection != self.caller.connection);
             if holders.is_empty() {
                 known.holders.remove(name);
             }
+        }
+    }
+}
+
+async fn send_claims(cluster: &Cluster, claims: Vec<Claim>) -> ClaimResponses {
+    let replies = cluster.broadcast_request(&OperatorRequest::Claims(claims), RESPONSE_TIMEOUT).await;
+    ClaimResponses {
+        has_holder: replies.iter().any(|(_, reply)| matches!(reply, Reply::Closed(true))),
+        cleared: replies
+            .iter()
+            .filter(|(_, reply)| matches!(reply, Reply::Closed(false)))
+            .map(|(node, _)| node.0)
+            .collect(),
+    }
+}
+
+async fn send_pending_claims(broker: Arc<Broker>) {
+    loop {
+        let (claims, waiters): (Vec<_>, Vec<_>) = {
+            let mut known = broker.claims.0.lock();
+            if known.pending.is_empty() {
+                known.is_sending = false;
+                return;
+            }
+            let count = known.pending.len().min(BATCH_MAX);
+            known.pending.drain(..count).unzip()
+        };
+        let round = send_claims(&broker, claims).await;
+        for waiter in waiters {
+            let _gone = waiter.send(round.clone());
         }
     }
 }

@@ -13,7 +13,7 @@ use warren_types::request::Publish;
 use super::Client;
 use super::commands::Work;
 use super::publishing::publisher::View;
-use super::registry::ClientEvent;
+use crate::connections::registry::ClientEvent;
 use crate::session::handle::{SessionHandle, SessionInput};
 
 /// How long a client's last publishes may wait for capacity after its connection has ended.
@@ -53,11 +53,7 @@ impl Client {
             events.extend(self.scheduler.release.is_none().then_some(Event::Disconnect));
         } else if self.scheduler.close_when_stored.is_none() && self.requests.is_empty() {
             self.scheduler.close_when_stored = Some(Box::new(error));
-            // The publishes that an alarm holds back must not delay the close.
-            match self.is_blocked() {
-                true => self.scheduler.backlog.push_front(Work::Command(Command::AwaitStored)),
-                false => self.scheduler.backlog.push_back(Work::Command(Command::AwaitStored)),
-            }
+            self.enqueue(Command::AwaitStored);
         }
     }
 
@@ -116,10 +112,11 @@ impl Client {
         self.abort();
         for work in std::mem::take(&mut self.scheduler.backlog) {
             if let Work::Command(Command::Publish(publish)) = work {
-                self.push(Publish { number: 0, mandatory: false, ..publish });
+                self.push(Publish { mandatory: false, ..publish });
             }
         }
         self.route_last_publishes().await;
+        self.abandon_withheld();
         let until = Instant::now() + PUBLISH_DRAIN_TIMEOUT;
         self.count_channels(0);
         self.event_source = None;
@@ -177,6 +174,7 @@ impl Drop for Client {
         self.release_memory();
         self.release_claim();
         self.caller.mailbox.close();
-        self.caller.broker.clients().remove(self.caller.connection);
+        self.share_counts();
+        self.caller.broker.clients.remove(self.caller.connection);
     }
 }

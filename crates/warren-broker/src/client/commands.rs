@@ -16,6 +16,7 @@ use super::publishing::publish::Routed;
 use super::publishing::publisher::View;
 use super::{Client, Mode};
 use crate::access::RemoteDecisions;
+use crate::audit::Protocol;
 use crate::limits::publish_memory::MemoryPermit;
 
 /// The maximum number of commands in the backlog of a sequential connection.
@@ -84,15 +85,22 @@ impl Client {
     /// pushed to `events`.
     pub fn submit(&mut self, command: Command, events: &mut Vec<Event>) {
         let must_wait = match &command {
-            Command::Publish(_) => !self.scheduler.backlog.is_empty() || !self.may_publish(),
+            Command::Publish(_) => !self.scheduler.backlog.is_empty() || !self.admits_publish(events),
             command if is_ordered(command) => !self.scheduler.backlog.is_empty() || !self.flush(events),
             _ => false,
         };
-        if !must_wait {
-            return self.run(command, events);
-        }
-        if let Command::Publish(publish) = &command {
-            self.scheduler.backlog_bytes += publish.message.size();
+        if must_wait { self.enqueue(command) } else { self.run(command, events) }
+    }
+
+    /// Adds an ordered command to the backlog.
+    pub(super) fn enqueue(&mut self, command: Command) {
+        match &command {
+            Command::Publish(publish) => self.scheduler.backlog_bytes += publish.message.size(),
+            // The publishes that an alarm holds back must not delay a close.
+            Command::AwaitStored if self.is_blocked() => {
+                return self.scheduler.backlog.push_front(Work::Command(command));
+            }
+            _ => {}
         }
         self.scheduler.backlog.push_back(Work::Command(command));
     }
@@ -138,6 +146,16 @@ impl Client {
         self.is_idle() && !self.is_blocked()
     }
 
+    /// Like [`Self::may_publish`], but first blocks the connection if all publishers are blocked.
+    fn admits_publish(&mut self, events: &mut Vec<Event>) -> bool {
+        (self.has_independent_links() || !self.blocks_publish(events)) && self.may_publish()
+    }
+
+    /// Whether requests may overtake blocked publishes. An AMQP 1.0 client can attach a receiver during an alarm.
+    fn has_independent_links(&self) -> bool {
+        self.protocol == Protocol::Amqp10
+    }
+
     /// Routes the current batch of publishes. Returns whether the next ordered command may run.
     pub(super) fn flush(&mut self, events: &mut Vec<Event>) -> bool {
         if self.scheduler.pending.is_none() && self.outbox.is_empty() {
@@ -146,8 +164,9 @@ impl Client {
             } else if self.has_publishes() {
                 self.route_batch(&View::MaybeStale, events);
             }
+            self.release_settlements();
         }
-        self.is_idle()
+        self.is_idle() && (!self.has_withheld_publishes() || self.has_independent_links())
     }
 
     /// Runs as much of the backlog as possible.
@@ -155,7 +174,8 @@ impl Client {
         loop {
             let is_ready = match self.scheduler.backlog.front() {
                 None => return,
-                Some(Work::Command(Command::Publish(_))) => self.may_publish(),
+                Some(Work::Command(Command::Publish(_))) => self.admits_publish(events),
+                Some(Work::Command(Command::AwaitStored)) => self.flush(events) || self.is_idle(),
                 Some(_) => self.flush(events),
             };
             let Some(work) = self.scheduler.backlog.pop_front_if(|_| is_ready) else { return };
@@ -211,6 +231,15 @@ impl Client {
             Command::Settle { channel, outcome, deliveries } => {
                 self.unacked.remove(&deliveries);
                 self.settle_in_order(channel, outcome, deliveries);
+            }
+            Command::SettleDespiteAlarm(outcome, deliveries) => {
+                self.unacked.remove(&deliveries);
+                if self.caller.broker.alarms.blocked().is_some() {
+                    self.count_settled(SINGLE_CHANNEL, outcome, &deliveries);
+                    self.settle(outcome, &deliveries);
+                } else {
+                    self.settle_in_order(SINGLE_CHANNEL, outcome, deliveries);
+                }
             }
             Command::Return(deliveries, reason) => {
                 self.unacked.remove(&deliveries);
@@ -319,14 +348,12 @@ impl Client {
     fn refresh_catalogue(&mut self, then: fn(View) -> Completion) {
         let broker = Arc::clone(&self.caller.broker);
         self.suspend(async move {
-            broker.stall_detector().caught_up().await;
+            broker.stall_detector.caught_up().await;
             then(View::from(broker.linearize_miss().await))
         });
     }
 
     fn publish(&mut self, publish: Publish, events: &mut Vec<Event>) {
-        // The current publish is accepted even if an alarm now blocks the connection.
-        self.check_alarms(events);
         if self.push(publish) {
             self.route_batch(&View::MaybeStale, events);
         }
@@ -349,6 +376,9 @@ impl Client {
         self.flush(events);
         self.close_transaction(closed.channel, closed.opening);
         self.cancel_commit(closed.channel);
+        if let Some(publisher) = &mut self.publisher {
+            publisher.channels.close_channel(closed.channel);
+        }
         // Unsubscribe first, or the requeued messages would come straight back.
         for subscription in &closed.subscriptions {
             self.unsubscribe(*subscription);

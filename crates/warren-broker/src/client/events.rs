@@ -10,8 +10,8 @@ use warren_types::{AmqpError, ReplyCode};
 
 use super::commands::{Completion, Scheduler, Task};
 use super::publishing::publish::Confirmation;
-use super::registry::ClientEvent;
 use super::{Client, Mode};
+use crate::connections::registry::ClientEvent;
 
 /// The maximum number of mailbox entries that are handled at a time.
 const EVENTS_PER_TURN: usize = 64;
@@ -36,6 +36,7 @@ impl Client {
         loop {
             self.run_backlog(events);
             self.flush(events);
+            self.share_counts();
             if std::mem::take(&mut self.scheduler.alarm_check_pending) {
                 self.check_alarms(events);
             }

@@ -7,8 +7,8 @@ use tokio_util::task::AbortOnDropHandle;
 use warren_types::{AmqpError, ReplyCode};
 
 use super::Client;
-use super::registry::ClientEvent;
 use crate::audit::Protocol;
+use crate::connections::registry::ClientEvent;
 
 /// The text of the error that closes a connection whose token has expired, as in RabbitMQ.
 pub const CREDENTIAL_EXPIRED: &str = "credential expired";

@@ -11,7 +11,7 @@ use warren_types::link::{LinkCommand, LinkEvent};
 use super::Client;
 use super::commands::Task;
 use crate::audit::Protocol;
-use crate::context::Broker;
+use crate::cluster::Cluster;
 
 /// The minimum interval between checks of the watched queues. Without it, every change of the catalogue would wake
 /// every publisher.
@@ -69,22 +69,20 @@ impl Client {
     }
 
     fn schedule_queue_check(&mut self, checked_revision: u64, delay: Duration) {
-        self.watch.next_check = Some(self.caller.broker.catalogue_change(checked_revision, delay));
+        self.watch.next_check = Some(catalogue_change(&self.caller.broker.cluster, checked_revision, delay));
     }
 }
 
-impl Broker {
-    /// Returns a task that completes when `delay` has passed and the catalogue is newer than `checked_revision`.
-    pub(super) fn catalogue_change(self: &Arc<Self>, checked_revision: u64, delay: Duration) -> Task<()> {
-        let broker = Arc::clone(self);
-        Box::pin(async move {
-            tokio::time::sleep(delay).await;
-            let mut revisions = broker.catalogue().revision();
-            while broker.catalogue().current_revision() <= checked_revision {
-                if revisions.changed().await.is_err() {
-                    std::future::pending().await
-                }
+/// Returns a task that completes when `delay` has passed and the catalogue is newer than `checked_revision`.
+pub(super) fn catalogue_change(cluster: &Arc<Cluster>, checked_revision: u64, delay: Duration) -> Task<()> {
+    let cluster = Arc::clone(cluster);
+    Box::pin(async move {
+        tokio::time::sleep(delay).await;
+        let mut revisions = cluster.catalogue().revision();
+        while cluster.catalogue().current_revision() <= checked_revision {
+            if revisions.changed().await.is_err() {
+                std::future::pending().await
             }
-        })
-    }
+        }
+    })
 }

@@ -1,7 +1,6 @@
 //! Authenticates users by password or certificate, and checks their access to virtual hosts.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tracing::debug;
 use warren_auth::{Chain, Check, Login, Origin};
@@ -14,11 +13,8 @@ use super::publishing::publisher::Publisher;
 pub use crate::access::LoginError;
 use crate::access::Principal;
 use crate::audit::loggable_name;
-use crate::context::{Broker, PARTITIONED_REASON};
+use crate::context::PARTITIONED_REASON;
 use crate::limits::connection_limits;
-
-/// How long a login waits for the node to finish starting. This is shorter than the handshake timeout.
-const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Why a client cannot use its virtual host.
 #[derive(Clone, Debug)]
@@ -81,14 +77,15 @@ impl Client {
             let login = Login { user: &user, password: password.as_deref(), origin: &origin };
             let result = match is_vouched_for {
                 true => broker.log_in_internally(login),
-                false => broker.log_in(Chain::Messaging, login).await,
+                false => broker.authenticator.log_in(Chain::Messaging, login).await,
             };
             // A token names its user, whatever name the client has claimed.
             let name = result.as_ref().map_or_else(|_| loggable_name(&user), Principal::name).to_owned();
-            let result = result.map_err(|error| match name == user {
-                true => error,
-                false => LoginError::Refused(error.to_string().replace(&user, &name)),
-            });
+            let result =
+                result.map_err(|error| match name == user || matches!(error, LoginError::Starting) {
+                    true => error,
+                    false => LoginError::Refused(error.to_string().replace(&user, &name)),
+                });
             let user = name;
             LoginAttempt { mechanism, user, result }
         }
@@ -96,14 +93,19 @@ impl Client {
 
     pub(super) fn on_login(&mut self, attempt: LoginAttempt) -> Event {
         self.record_login(&attempt);
-        let result = attempt.result.map(drop).map_err(|error| match error {
-            LoginError::LoopbackOnly(_) => LoginRefusal::LoopbackOnly,
-            LoginError::NoCertificate
-            | LoginError::NoName
-            | LoginError::Credentials(_)
-            | LoginError::Refused(_)
-            | LoginError::BackendFailed(_) => LoginRefusal::BadCredentials,
-        });
+        let result = match attempt.result {
+            Ok(_) => Ok(()),
+            // Clients treat a refused login as final, but reconnect after a closed socket.
+            Err(LoginError::Starting) => return Event::Disconnect,
+            Err(LoginError::LoopbackOnly(_)) => Err(LoginRefusal::LoopbackOnly),
+            Err(
+                LoginError::NoCertificate
+                | LoginError::NoName
+                | LoginError::Credentials(_)
+                | LoginError::Refused(_)
+                | LoginError::BackendFailed(_),
+            ) => Err(LoginRefusal::BadCredentials),
+        };
         Event::Authenticated { user: attempt.user, result }
     }
 
@@ -126,7 +128,7 @@ impl Client {
         async move {
             match exceeds_limit {
                 true => Err(connection_limits::node_limit_error(&caller.broker)),
-                false => caller.broker.open_vhost(&caller).await,
+                false => caller.open_vhost().await,
             }
         }
     }
@@ -137,46 +139,37 @@ impl Client {
         self.audit_access_error("connection.open", result.as_ref().err());
         self.user_channels.open(result?);
         self.publisher = Some(Publisher::new(&self.caller, self.protocol));
+        if let Some(meter) = self.caller.vhost_meter() {
+            self.entry.vhost.get_or_init(|| meter);
+        }
         // The connection counts towards the connection limits from now on.
         self.update_info(|_| {});
         Ok(())
     }
 }
 
-impl Broker {
-    /// Waits until the cluster has recorded this node's start. Until then its catalogue may be stale or
-    /// empty, and the exclusive queues of its previous run may still exist. Returns false on a timeout.
-    pub async fn wait_until_announced(&self) -> bool {
-        let mut revisions = self.catalogue().revision();
-        let wait_until_announced = async {
-            while !self.is_announced() {
-                if revisions.changed().await.is_err() {
-                    break;
-                }
-            }
-        };
-        tokio::time::timeout(ANNOUNCE_TIMEOUT, wait_until_announced).await.is_ok()
-    }
-
+impl Caller {
     /// Checks whether the connection may use its virtual host. Returns the number of channels that the user
     /// has on other nodes, which are queried only if a limit applies.
     ///
     /// # Errors
     /// Returns 530 if the virtual host does not exist, a limit is reached, or the user has no access. Returns
     /// 320 if the node is partitioned from its cluster.
-    pub(crate) async fn open_vhost(&self, caller: &Caller) -> Result<u64, AmqpError> {
-        if self.alarms().own().has(Condition::Partitioned) {
+    async fn open_vhost(&self) -> Result<u64, AmqpError> {
+        if self.broker.alarms.own().has(Condition::Partitioned) {
             return Err(AmqpError::new(ReplyCode::ConnectionForced, PARTITIONED_REASON));
         }
-        let check = Check::vhost(&caller.vhost);
-        let open = || caller.principal.check_local(&self.catalogue().read(), &check);
+        let check = Check::vhost(&self.vhost);
+        let open = || self.principal.check_local(&self.broker.catalogue().read(), &check);
         if open().is_err() {
-            self.linearize().await?;
-            if !self.catalogue().read().has_vhost(&caller.vhost) {
+            self.broker.linearize().await?;
+            if !self.broker.catalogue().read().has_vhost(&self.vhost) {
                 return open().map(|()| 0);
             }
         }
-        let elsewhere = connection_limits::check_connection(self, &caller.user, &caller.vhost).await?;
-        self.authorize(&caller.principal, &check).await.map(|()| elsewhere)
+        let elsewhere =
+            connection_limits::check_connection(&self.broker, &self.broker.clients, &self.user, &self.vhost)
+                .await?;
+        self.broker.authenticator.authorize(&self.principal, &check).await.map(|()| elsewhere)
     }
 }

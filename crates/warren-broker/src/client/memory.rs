@@ -5,14 +5,21 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use tracing::debug;
+use tracing::{debug, warn};
 use warren_types::connection::Event;
-use warren_types::{Condition, PublishToken, QueueHost, QueueId, SessionPublish};
+use warren_types::request::{ReturnReason, Settlement};
+use warren_types::{Condition, DeliveryRef, PublishToken, QueueHost, QueueId, SessionPublish};
 
 use super::Client;
-use super::registry::ClientEvent;
+use super::publishing::publisher::HostBatch;
+use crate::audit::Protocol;
+use crate::cluster::abandoned::AbandonedPublishes;
+use crate::connections::registry::ClientEvent;
+use crate::context::Broker;
+use crate::limits::alarms::POLL_INTERVAL;
 use crate::limits::publish_memory::{BLOCKED_BUFFER_TIMEOUT, EXEMPT_BYTES, MemoryPermit, PROGRESS_BYTES};
-use crate::limits::resource_watch::conditions_of;
+use crate::limits::troubles::conditions_of;
+use crate::session::handle::SessionInput;
 
 /// A connection's share of the node's publish memory.
 #[derive(Default)]
@@ -28,6 +35,11 @@ pub(super) struct MemoryShare {
     blocked_hosts: Vec<QueueHost>,
     /// The message bytes that the connection has sent to exclusive queues on nodes that are low on memory.
     reply_bytes: usize,
+    /// The routed publishes that an alarm holds back, in order.
+    withheld: Vec<HostBatch>,
+    withheld_bytes: usize,
+    /// The settlements that the client sent after a publish that is still blocked.
+    settlements: Vec<(Settlement, Vec<DeliveryRef>)>,
 }
 
 impl Client {
@@ -37,9 +49,9 @@ impl Client {
         self.memory.buffered = bytes as u64;
     }
 
-    /// Returns the size in bytes of the messages that the connection has received but not yet routed.
+    /// Returns the size in bytes of the messages that the connection has received but not yet sent to a host.
     pub(super) fn buffered_bytes(&self) -> u64 {
-        self.memory.buffered + self.scheduler.backlog_bytes as u64
+        self.memory.buffered + (self.scheduler.backlog_bytes + self.memory.withheld_bytes) as u64
     }
 
     /// Blocks the connection if a resource alarm applies to its publishes.
@@ -48,6 +60,15 @@ impl Client {
             debug!(connection = %self.name, %reason, "connection blocked");
             events.push(Event::Blocked(reason));
         }
+    }
+
+    /// Blocks the connection if all publishers are blocked, and returns whether it is blocked. Call this before a
+    /// publish has any effect. The alarms of single hosts are checked after routing.
+    pub fn blocks_publish(&mut self, events: &mut Vec<Event>) -> bool {
+        if self.caller.broker.alarms.blocked().is_some_and(|blocked| blocked.all_publishers.is_some()) {
+            self.check_alarms(events);
+        }
+        self.is_blocked()
     }
 
     /// Blocks the connection if an alarm applies to it. Returns the reason if the connection was not already
@@ -73,7 +94,7 @@ impl Client {
 
     /// Returns the reason why the client's publishes must be blocked, if any.
     fn blocking_reason(&mut self, buffered: u64) -> Option<Arc<str>> {
-        let alarms = self.caller.broker.alarms();
+        let alarms = &self.caller.broker.alarms;
         let Some(blocked) = alarms.blocked() else {
             self.memory.blocked_hosts.clear();
             self.memory.reply_bytes = 0;
@@ -89,23 +110,102 @@ impl Client {
         blocked.all_publishers.as_ref().or(of_host).or_else(of_memory).cloned()
     }
 
-    /// Records that the connection has published to a host, so that an alarm on that host blocks the
-    /// connection.
-    pub(super) fn record_publishes_to(
-        &mut self,
-        host: QueueHost,
-        publishes: &[(PublishToken, SessionPublish)],
-    ) {
-        if !self.published_to.contains(&host) {
-            self.published_to.push(host);
+    /// Sends routed publishes to their hosts. If an alarm applies to one host, all batches are withheld, because they
+    /// may form a transaction. The caller must then call [`Self::check_alarms`].
+    pub(super) fn send_publishes(&mut self, batches: Vec<HostBatch>) {
+        if self.meets_alarm(&batches) || self.has_withheld_publishes() {
+            let publishes = batches.iter().flat_map(|(_, batch)| batch);
+            self.memory.withheld_bytes += publishes.map(|(_, publish)| publish.message.size()).sum::<usize>();
+            return self.memory.withheld.extend(batches);
         }
-        let blocked = self.caller.broker.alarms().blocked();
-        if blocked.is_some_and(|blocked| blocked.hosts.contains_key(&host))
-            && !self.memory.blocked_hosts.contains(&host)
-            && !self.may_reply(host, publishes)
-        {
-            self.memory.blocked_hosts.push(host);
+        for (host, batch) in batches {
+            if !self.published_to.contains(&host) {
+                self.published_to.push(host);
+            }
+            self.send(host, SessionInput::publish(batch));
         }
+    }
+
+    /// Records the hosts whose alarms apply to these batches, and returns whether the batches must wait.
+    fn meets_alarm(&mut self, batches: &[HostBatch]) -> bool {
+        let Some(blocked) = self.caller.broker.alarms.blocked() else { return false };
+        let mut must_wait = blocked.all_publishers.is_some();
+        for (host, batch) in batches {
+            if blocked.hosts.contains_key(host) && !self.may_reply(*host, batch) {
+                must_wait = true;
+                if !self.memory.blocked_hosts.contains(host) {
+                    self.memory.blocked_hosts.push(*host);
+                }
+            }
+        }
+        must_wait
+    }
+
+    pub(super) fn has_withheld_publishes(&self) -> bool {
+        !self.memory.withheld.is_empty()
+    }
+
+    /// Settles deliveries once no earlier publish is blocked. A client that republishes a message and then acks it
+    /// would otherwise leave the only copy in this node's memory. The other protocols have no order between the two.
+    pub(super) fn settle_after_publishes(&mut self, outcome: Settlement, deliveries: Vec<DeliveryRef>) {
+        let must_wait = self.has_blocked_publishes() || !self.memory.settlements.is_empty();
+        if must_wait && matches!(self.protocol, Protocol::Amqp | Protocol::Stomp) {
+            self.memory.settlements.push((outcome, deliveries));
+        } else {
+            self.settle(outcome, &deliveries);
+        }
+    }
+
+    /// Sends the settlements that no longer have to wait.
+    pub(super) fn release_settlements(&mut self) {
+        if !self.memory.settlements.is_empty() && !self.has_blocked_publishes() {
+            for (outcome, deliveries) in std::mem::take(&mut self.memory.settlements) {
+                self.settle(outcome, &deliveries);
+            }
+        }
+    }
+
+    fn has_blocked_publishes(&self) -> bool {
+        self.has_withheld_publishes() || (self.is_blocked() && !self.scheduler.backlog.is_empty())
+    }
+
+    fn take_withheld(&mut self) -> Vec<HostBatch> {
+        self.memory.withheld_bytes = 0;
+        std::mem::take(&mut self.memory.withheld)
+    }
+
+    /// Leaves the withheld publishes of a closing connection to the node. Those that await a confirm are dropped: the
+    /// client sends them again, and a late copy could make a stream discard newer messages as duplicates.
+    pub(super) fn abandon_withheld(&mut self) {
+        self.release_settlements();
+        for (_, deliveries) in std::mem::take(&mut self.memory.settlements) {
+            self.return_deliveries(&deliveries, ReturnReason::Failed);
+        }
+        for (host, mut batch) in self.take_withheld() {
+            batch.retain(|(token, _)| !self.awaits_confirm(token.number));
+            let (period, count) = (self.caller.broker.serving_period(), batch.len());
+            if count == 0 {
+                continue;
+            }
+            match period.abandoned.push(host, batch) {
+                Some(true) => {
+                    period.spawn(send_abandoned(
+                        Arc::clone(&self.caller.broker),
+                        Arc::clone(&period.abandoned),
+                        host,
+                    ));
+                }
+                Some(false) => {}
+                None => {
+                    warn!(connection = %self.name, count, "dropping a closed connection's unconfirmed publishes: publishers are blocked")
+                }
+            }
+        }
+    }
+
+    /// Whether the client is known to wait for the confirm of a publish. STOMP numbers even those without a receipt.
+    fn awaits_confirm(&self, number: u64) -> bool {
+        number != 0 && self.protocol != Protocol::Stomp
     }
 
     /// Returns whether `publishes` are exempt from the host's alarm. They are exempt if they all go to
@@ -119,7 +219,9 @@ impl Client {
                 |queue: &QueueId| catalogue.queue_by_id(*queue).is_none_or(|queue| queue.exclusive.is_some());
             publishes.iter().flat_map(|(_, publish)| &publish.queues).all(is_exclusive)
         };
-        if are_exclusive && conditions_of(&self.caller.broker, node).has(Condition::LowMemory) {
+        if are_exclusive
+            && conditions_of(&self.caller.broker, &self.caller.broker.alarms, node).has(Condition::LowMemory)
+        {
             self.memory.reply_bytes +=
                 publishes.iter().map(|(_, publish)| publish.message.size()).sum::<usize>();
             return (self.memory.reply_bytes as u64) < EXEMPT_BYTES;
@@ -136,6 +238,8 @@ impl Client {
 
     /// Unblocks the connection unless an alarm still applies to it. Returns whether it was unblocked.
     pub(super) fn unblock(&mut self) -> bool {
+        let withheld = self.take_withheld();
+        self.send_publishes(withheld);
         let is_unblocked = self.is_blocked() && self.blocking_reason(0).is_none();
         if is_unblocked {
             self.memory.blocked_since = None;
@@ -150,7 +254,7 @@ impl Client {
         let buffered = self.buffered_bytes();
         let routing = self.publisher.as_ref().map_or(0, |publisher| publisher.bytes());
         let now = buffered + (self.outbox.message_bytes() + routing) as u64;
-        let memory = self.caller.broker.publish_memory();
+        let memory = &self.caller.broker.publish_memory;
         if now != self.memory.held {
             memory.change(self.memory.held, now);
             self.memory.held = now;
@@ -165,7 +269,7 @@ impl Client {
     /// Waits for a memory permit.
     pub(super) fn memory_permit(&self) -> impl Future<Output = Option<MemoryPermit>> + Send + use<> {
         let (broker, mailbox) = (Arc::clone(&self.caller.broker), Arc::clone(&self.caller.mailbox));
-        async move { broker.publish_memory().permit(mailbox).await }
+        async move { broker.publish_memory.permit(mailbox).await }
     }
 
     /// Stores the permit returned by [`Self::memory_permit`].
@@ -183,8 +287,7 @@ impl Client {
         let buffered = self.buffered_bytes();
         let stopped =
             self.memory.blocked_since.is_some_and(|since| since.elapsed() >= BLOCKED_BUFFER_TIMEOUT);
-        if stopped && buffered >= EXEMPT_BYTES && self.caller.broker.alarms().own().has(Condition::LowMemory)
-        {
+        if stopped && buffered >= EXEMPT_BYTES && self.caller.broker.alarms.own().has(Condition::LowMemory) {
             return true;
         }
         let Some(permit) = &mut self.memory.permit else { return false };
@@ -199,7 +302,16 @@ impl Client {
 
     /// Releases the connection's share of publish memory when it closes.
     pub(super) fn release_memory(&mut self) {
-        self.caller.broker.publish_memory().change(self.memory.held, 0);
+        self.caller.broker.publish_memory.change(self.memory.held, 0);
         self.memory = MemoryShare::default();
+    }
+}
+
+async fn send_abandoned(broker: Arc<Broker>, abandoned: Arc<AbandonedPublishes>, host: QueueHost) {
+    while let Some((batch, _permit)) = abandoned.pop(host) {
+        while broker.alarms.blocks(host) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let _stopping = broker.session(host).inputs().send(SessionInput::publish(batch)).await;
     }
 }

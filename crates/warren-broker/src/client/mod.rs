@@ -9,7 +9,6 @@ mod authorize;
 pub(crate) mod caller;
 mod channel_limit;
 mod claim;
-pub(crate) mod claims;
 mod close;
 mod commands;
 pub(crate) mod consuming;
@@ -20,7 +19,6 @@ pub mod login;
 mod memory;
 mod outbox;
 pub(crate) mod publishing;
-pub(crate) mod registry;
 pub(crate) mod requests;
 pub(crate) mod stats;
 pub(crate) mod streams;
@@ -37,7 +35,7 @@ use warren_types::request::{Get, Publish, Reply, Request};
 use warren_types::{AckMode, AmqpError, ChannelNumber, QueueHost, ReplyCode, SubscriptionId};
 
 pub use self::expiry::CREDENTIAL_EXPIRED;
-pub use self::registry::ClientEntry;
+pub use crate::connections::registry::ClientEntry;
 
 use self::caller::Caller;
 use self::channel_limit::UserChannels;
@@ -52,14 +50,14 @@ use self::outbox::Outbox;
 use self::publishing::confirms::Confirms;
 use self::publishing::publisher::Publisher;
 use self::publishing::transactions::Transactions;
-use self::registry::ClientEvent;
 use self::requests::dead_letter_barrier::DeadLetterBarrier;
 use self::requests::in_flight::Requests;
 use self::requests::performed::{Effect, RequestResult};
-use self::stats::traffic::Counters;
 use crate::access::Principal;
 use crate::audit::Protocol;
 use crate::clock;
+use crate::connections::registry::ClientEvent;
+use crate::connections::traffic::Counters;
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
 use crate::session::handle::SessionInput;
@@ -153,7 +151,7 @@ impl Client {
     pub fn connect(broker: &Arc<Broker>, peer: Peer) -> Self {
         let Peer { protocol, mode, name, origin, tls, certified_user, exceeds_limit } = peer;
         let is_in_process = tls.is_none() && certified_user.is_ok();
-        let id = broker.clients().next_id();
+        let id = broker.clients.next_id();
         let mailbox = Arc::new(Mailbox::new());
         let info = ConnectionInfo {
             id,
@@ -173,15 +171,16 @@ impl Client {
             node: broker.node(),
             open: Vec::new(),
             blocked: false,
+            is_direct: is_in_process,
             tls,
         };
         let entry = Arc::new(ClientEntry::new(Arc::clone(&mailbox), info));
-        broker.clients().insert(id, Arc::clone(&entry));
-        if broker.clients().is_stopping() {
+        broker.clients.insert(id, Arc::clone(&entry));
+        if broker.clients.is_stopping() {
             // The connection was accepted after shutdown had already closed the other connections.
             let error = AmqpError::new(ReplyCode::ConnectionForced, "broker is stopping");
             mailbox.push_urgent(ClientEvent::Close(error));
-        } else if let Some(reason) = broker.gate().refusal() {
+        } else if let Some(reason) = broker.client_refusal() {
             // The connection was accepted before the gate closed.
             mailbox.push_urgent(ClientEvent::Close(AmqpError::new(ReplyCode::ConnectionForced, &*reason)));
         }
@@ -266,9 +265,9 @@ impl Client {
         let dead_letters = self.barrier.before(&request, &caller.broker);
         let place = match &request {
             Request::Get(Get { queue, ack_mode }) => {
-                self.gets(channel, *ack_mode);
-                let host = caller.local_queue(queue).map(|spec| spec.host);
-                Some(self.acquire_get_permit(host))
+                let spec = caller.local_queue(queue);
+                self.gets(channel, *ack_mode, spec.as_ref().map(|spec| spec.id));
+                Some(self.acquire_get_permit(spec.map(|spec| spec.host)))
             }
             _ => None,
         };

@@ -1,5 +1,6 @@
 //! Builds the events for a change to the catalogue.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -14,7 +15,7 @@ use super::cascade::{Candidates, binding_event, queue_event};
 use super::connection::pid;
 use super::event::{Event, text};
 use super::redact;
-use crate::context::Broker;
+use crate::cluster::Cluster;
 
 /// The name prefix of the global parameters in which the broker keeps its own state.
 const INTERNAL_PARAMETER_PREFIX: &str = "internal";
@@ -26,15 +27,19 @@ pub(super) struct PendingChange<'a> {
     /// The events that are known in advance. They lack only the user.
     events: Vec<Event>,
     deletions: Candidates,
-    /// For a change of policies, each queue of the virtual host with its current policy of that kind.
-    policies: Vec<(Arc<QueueSpec>, Option<String>)>,
+    changed_policies: BTreeSet<(&'a str, bool, &'a str)>,
+    /// Each queue that a changed policy may affect, whether that is an operator policy, and its current one of that kind.
+    policies: Vec<(Arc<QueueSpec>, bool, Option<String>)>,
 }
 
 impl<'a> PendingChange<'a> {
     pub(super) fn new(catalogue: &Catalogue, command: &'a Command) -> Self {
-        let policies = changed_policy(command).into_iter().flat_map(|(vhost, _, operator)| {
+        let changed_policies = changed_policies(catalogue, command);
+        let kinds: BTreeSet<_> =
+            changed_policies.iter().map(|&(vhost, operator, _)| (vhost, operator)).collect();
+        let policies = kinds.into_iter().flat_map(|(vhost, operator)| {
             let with_policy = move |spec: &Arc<QueueSpec>| {
-                (Arc::clone(spec), policy_of(catalogue, spec, operator).map(str::to_owned))
+                (Arc::clone(spec), operator, policy_of(catalogue, spec, operator).map(str::to_owned))
             };
             catalogue.queues(vhost).map(with_policy)
         });
@@ -42,27 +47,28 @@ impl<'a> PendingChange<'a> {
             command,
             events: direct_events(catalogue, command),
             deletions: Candidates::of(catalogue, command),
+            changed_policies,
             policies: policies.collect(),
         }
     }
 
     /// Returns the events, given that the command has changed the catalogue.
-    pub(super) fn into_events(self, broker: &Broker, catalogue: &Catalogue, user: &str) -> Vec<Event> {
+    pub(super) fn into_events(self, cluster: &Cluster, catalogue: &Catalogue, user: &str) -> Vec<Event> {
         let mut own = self.queue_policy_events(catalogue);
         own.extend(self.events);
         match self.command {
             Command::DeclareQueue(declare) => {
                 let spec = catalogue.queue(&declare.vhost, &declare.name);
-                own.extend(spec.and_then(|spec| queue_created(broker, catalogue, spec)));
+                own.extend(spec.and_then(|spec| queue_created(cluster, catalogue, spec)));
             }
             Command::CreateVhost { name } => {
                 own.extend(
                     catalogue.exchanges(name).map(|exchange| exchange_created(catalogue, name, exchange)),
                 );
-                own.extend(vhost_event("vhost.created", broker, catalogue, name));
+                own.extend(vhost_event("vhost.created", cluster, catalogue, name));
             }
             Command::SetVhostMetadata { vhost, .. } => {
-                let event = vhost_event("vhost.updated", broker, catalogue, vhost);
+                let event = vhost_event("vhost.updated", cluster, catalogue, vhost);
                 let is_protected = catalogue.vhost_metadata(vhost).is_some_and(|metadata| metadata.protected);
                 own.extend(event.map(|event| event.flag("deletion_protection", is_protected)));
             }
@@ -77,10 +83,11 @@ impl<'a> PendingChange<'a> {
     }
 
     fn queue_policy_events(&self, catalogue: &Catalogue) -> Vec<Event> {
-        let Some((vhost, changed, operator)) = changed_policy(self.command) else { return Vec::new() };
-        let events = self.policies.iter().filter_map(|(spec, before)| {
+        let events = self.policies.iter().filter_map(|(spec, operator, before)| {
+            let (vhost, operator) = (&*spec.vhost, *operator);
             let now = policy_of(catalogue, spec, operator);
-            if now == before.as_deref() && now != Some(changed) {
+            let has_changed = |name| self.changed_policies.contains(&(vhost, operator, name));
+            if now == before.as_deref() && !now.is_some_and(has_changed) {
                 return None;
             }
             // The queue may still have a policy of the other kind.
@@ -122,7 +129,9 @@ fn direct_events(catalogue: &Catalogue, command: &Command) -> Vec<Event> {
         Command::ClearTopicPermissions { user, vhost, .. } => {
             vec![permission_event("topic.permission.deleted", vhost, user)]
         }
-        Command::SetPolicy(policy) => policy_set(policy),
+        Command::SetPolicy(_) | Command::SetPolicies(_) => {
+            new_policies(catalogue, command).flat_map(policy_set).collect()
+        }
         Command::ClearPolicy { vhost, name, operator } => policy_cleared(vhost, name, *operator),
         Command::SetVhostLimits { vhost, limits } => vhost_limits_events(vhost, *limits),
         Command::SetUserLimits { user, limits } => vec![user_limits_event(user, *limits)],
@@ -153,7 +162,7 @@ fn direct_events(catalogue: &Catalogue, command: &Command) -> Vec<Event> {
     }
 }
 
-fn queue_created(broker: &Broker, catalogue: &Catalogue, spec: &QueueSpec) -> Option<Event> {
+fn queue_created(cluster: &Cluster, catalogue: &Catalogue, spec: &QueueSpec) -> Option<Event> {
     let name_of = |node: NodeId| catalogue.node(node).map(|node| &node.name);
     let members = match spec.host {
         QueueHost::Node(node) => vec![node],
@@ -174,7 +183,7 @@ fn queue_created(broker: &Broker, catalogue: &Catalogue, spec: &QueueSpec) -> Op
         .flag("exclusive", spec.exclusive.is_some())
         .text("owner_pid", &owner.unwrap_or_default())
         .arguments("arguments", &arguments)
-        .text("leader", broker.queue_leader(spec.host).and_then(name_of).map_or("", String::as_str))
+        .text("leader", cluster.queue_leader(spec.host).and_then(name_of).map_or("", String::as_str))
         .texts("members", members.into_iter().filter_map(name_of));
     Some(event)
 }
@@ -190,13 +199,13 @@ fn exchange_created(catalogue: &Catalogue, vhost: &str, exchange: &ExchangeRecor
         .text("policy", catalogue.exchange_policy(vhost, &exchange.name).policy.unwrap_or_default())
 }
 
-fn vhost_event(key: &'static str, broker: &Broker, catalogue: &Catalogue, name: &str) -> Option<Event> {
+fn vhost_event(key: &'static str, cluster: &Cluster, catalogue: &Catalogue, name: &str) -> Option<Event> {
     let metadata = catalogue.vhost_metadata(name)?;
     let queue_type = match metadata.default_queue_type.as_str() {
-        "" => broker.config().default_queue_type.unwrap_or("classic"),
+        "" => cluster.config().default_queue_type.unwrap_or("classic"),
         own => own,
     };
-    let state = |node| if broker.is_reachable(node) { "running" } else { "nodedown" };
+    let state = |node| if cluster.is_reachable(node) { "running" } else { "nodedown" };
     let nodes = catalogue.nodes().map(|node| (node.name.clone(), Value::from(state(node.id))));
     let summary = format!(
         "#{{description => {},tags => [{}],default_queue_type => <<\"{queue_type}\">>}}",
@@ -253,12 +262,17 @@ fn permission_event(key: &'static str, vhost: &str, user: &str) -> Event {
     Event::new(key).text("user", user).text("vhost", vhost)
 }
 
-/// Returns the virtual host and name of the policy that a command changes, and whether it is an operator policy.
-fn changed_policy(command: &Command) -> Option<(&str, &str, bool)> {
+fn new_policies<'a>(catalogue: &Catalogue, command: &'a Command) -> impl Iterator<Item = &'a PolicyRecord> {
+    command.policies().iter().filter(|policy| catalogue.policy_replaced_by(policy) != Some(policy))
+}
+
+/// Returns each policy that a command changes: its virtual host, whether it is an operator policy, and its name.
+fn changed_policies<'a>(catalogue: &Catalogue, command: &'a Command) -> BTreeSet<(&'a str, bool, &'a str)> {
     match command {
-        Command::SetPolicy(policy) => Some((&policy.vhost, &policy.name, policy.operator)),
-        Command::ClearPolicy { vhost, name, operator } => Some((vhost, name, *operator)),
-        _ => None,
+        Command::ClearPolicy { vhost, name, operator } => [(vhost.as_str(), *operator, name.as_str())].into(),
+        _ => new_policies(catalogue, command)
+            .map(|one| (one.vhost.as_str(), one.operator, one.name.as_str()))
+            .collect(),
     }
 }
 

@@ -8,8 +8,8 @@ use warren_proto::operate::{ConnectionInfo, ConsumerInfo};
 use warren_types::{AMQPValue, ConnectionId};
 
 use super::event::{Event, array};
+use super::state::Events;
 use crate::audit::Protocol;
-use crate::context::Broker;
 
 /// Maximum size of a user name or an error in a login event. Clients control both before they authenticate.
 const LOGIN_FIELD_MAX_BYTES: usize = 512;
@@ -21,7 +21,7 @@ pub(super) fn pid(node: &str, incarnation: u64, connection: ConnectionId, channe
 
 /// The source of an open connection's events. It exists only while the event exchange is enabled.
 pub(crate) struct ConnectionEvents {
-    broker: Arc<Broker>,
+    events: Arc<Events>,
     info: ConnectionInfo,
     /// The open channels.
     channels: BTreeSet<u16>,
@@ -29,23 +29,23 @@ pub(crate) struct ConnectionEvents {
 
 impl ConnectionEvents {
     /// Publishes `connection.created`.
-    pub(crate) fn open(broker: &Arc<Broker>, info: ConnectionInfo) -> Self {
-        let events = Self { broker: Arc::clone(broker), info, channels: BTreeSet::new() };
-        broker.publish_event(|| events.connection_event("connection.created"));
-        events
+    pub(crate) fn open(events: &Arc<Events>, info: ConnectionInfo) -> Self {
+        let guard = Self { events: Arc::clone(events), info, channels: BTreeSet::new() };
+        events.publish_event(|| guard.connection_event("connection.created"));
+        guard
     }
 
     /// Publishes the channels that were opened or closed since the last call.
     pub(crate) fn set_channels(&mut self, open: BTreeSet<u16>, consumer_count: impl Fn(u16) -> usize) {
         let ConnectionInfo { name, user, vhost, .. } = &self.info;
         for number in self.channels.difference(&open) {
-            self.broker.publish_event(|| {
+            self.events.publish_event(|| {
                 let event = Event::new("channel.closed").text("pid", &self.pid(*number));
                 event.number("consumer_count", consumer_count(*number)).by(user)
             });
         }
         for number in open.difference(&self.channels) {
-            self.broker.publish_event(|| {
+            self.events.publish_event(|| {
                 Event::new("channel.created")
                     .about(vhost, &format!("{name} ({number})"))
                     .text("pid", &self.pid(*number))
@@ -61,27 +61,27 @@ impl ConnectionEvents {
     /// Publishes `consumer.created`. The returned guard publishes `consumer.deleted` when it is dropped. A consumer
     /// of a protocol without channels has channel 0.
     pub(crate) fn add_consumer(&self, channel: u16, consumer: &ConsumerInfo) -> ConsumerEvents {
-        let events = ConsumerEvents {
-            broker: Arc::clone(&self.broker),
+        let guard = ConsumerEvents {
+            events: Arc::clone(&self.events),
             channel: self.pid(channel),
             tag: consumer.tag.clone(),
             queue: consumer.queue.clone(),
             vhost: self.info.vhost.clone(),
             user: self.info.user.clone(),
         };
-        self.broker.publish_event(|| {
-            events
+        self.events.publish_event(|| {
+            guard
                 .event("consumer.created")
                 .flag("exclusive", consumer.exclusive)
                 .flag("ack_required", consumer.ack_required)
                 .number("prefetch_count", consumer.prefetch)
                 .arguments("arguments", &consumer.arguments)
         });
-        events
+        guard
     }
 
     fn pid(&self, channel: u16) -> String {
-        pid(&self.broker.config().node_name, self.broker.incarnation(), self.info.id, channel)
+        pid(&self.events.cluster.config().node_name, self.events.cluster.incarnation(), self.info.id, channel)
     }
 
     fn connection_event(&self, key: &'static str) -> Event {
@@ -92,7 +92,7 @@ impl ConnectionEvents {
             .optional(local, |event, local| event.number("port", local.port()))
             .about(&info.vhost, &info.name)
             .text("pid", &self.pid(0))
-            .text("node", &self.broker.config().node_name)
+            .text("node", &self.events.cluster.config().node_name)
             .text("type", if local.is_some() { "network" } else { "direct" })
             .text("protocol", &protocol_term(&info.protocol))
             .text("user", &info.user)
@@ -121,13 +121,13 @@ impl ConnectionEvents {
 impl Drop for ConnectionEvents {
     fn drop(&mut self) {
         self.set_channels(BTreeSet::new(), |_| 0);
-        self.broker.publish_event(|| self.connection_event("connection.closed"));
+        self.events.publish_event(|| self.connection_event("connection.closed"));
     }
 }
 
 /// Publishes `consumer.deleted` when it is dropped.
 pub(crate) struct ConsumerEvents {
-    broker: Arc<Broker>,
+    events: Arc<Events>,
     channel: String,
     tag: String,
     queue: String,
@@ -148,7 +148,7 @@ impl ConsumerEvents {
 
 impl Drop for ConsumerEvents {
     fn drop(&mut self) {
-        self.broker.publish_event(|| self.event("consumer.deleted"));
+        self.events.publish_event(|| self.event("consumer.deleted"));
     }
 }
 
@@ -163,8 +163,8 @@ pub(crate) struct LoginEvent<'a> {
 }
 
 impl LoginEvent<'_> {
-    pub(crate) fn publish(&self, broker: &Broker) {
-        broker.publish_event(|| {
+    pub(crate) fn publish(&self, events: &Arc<Events>) {
+        events.publish_event(|| {
             let key = match self.error {
                 None => "user.authentication.success",
                 Some(_) => "user.authentication.failure",

@@ -2,13 +2,13 @@
 
 use bytes::BytesMut;
 use warren_catalogue::{EVENT_EXCHANGE, erlang_term};
+use warren_config::EventProtocol;
 use warren_message::PropertiesBuilder;
 use warren_message::amqp10::{Published, Value, descriptor, from_field, from_table};
 use warren_types::table::{self, FieldArray, ShortString};
 use warren_types::{AMQPValue, FieldTable, Message, ShortStr, UnixMillis};
 
 use super::redact;
-use crate::config::EventProtocol;
 
 /// RabbitMQ's user name for the broker's own actions.
 pub(super) const INTERNAL_USER: &str = "rmq-internal";

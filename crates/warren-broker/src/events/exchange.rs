@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use tracing::{debug, warn};
 use warren_catalogue::{
-    Catalogue, EVENT_EXCHANGE, check_exchange_equivalence, check_exchange_name, event_exchange,
+    Catalogue, EVENT_EXCHANGE, Feature, check_exchange_equivalence, check_exchange_name, event_exchange,
 };
+use warren_config::EventExchange;
 use warren_proto::catalogue::{Applied, Command};
 use warren_types::AmqpError;
 
-use crate::config::EventExchange;
-use crate::context::Broker;
+use super::state::Events;
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a reload of the settings waits for the exchange.
@@ -21,14 +21,14 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Keeps the exchange declared while it is enabled. It is not deleted when it is disabled, because other nodes may
 /// still publish to it.
-pub(super) async fn follow_settings(broker: Arc<Broker>) {
-    let mut changes = broker.events().settings.subscribe();
+pub(super) async fn follow_settings(events: Arc<Events>) {
+    let mut changes = events.settings.subscribe();
     loop {
         let settings = changes.borrow_and_update().clone();
         let maintenance = async {
             match settings {
-                Some(settings) => maintain(&broker, &settings.vhost).await,
-                None => broker.events().has_started.store(true, Ordering::Relaxed),
+                Some(settings) => maintain(&events, &settings.vhost).await,
+                None => events.has_started.store(true, Ordering::Relaxed),
             }
             std::future::pending().await
         };
@@ -41,15 +41,19 @@ pub(super) async fn follow_settings(broker: Arc<Broker>) {
 }
 
 /// Creates the virtual host once, and declares the exchange whenever the virtual host lacks it.
-async fn maintain(broker: &Broker, vhost: &str) {
-    let mut revisions = broker.catalogue().revision();
-    let has_started = &broker.events().has_started;
+async fn maintain(events: &Events, vhost: &str) {
+    let mut revisions = events.cluster.catalogue().revision();
+    let has_started = &events.has_started;
     let mut has_had_vhost = false;
     loop {
         revisions.mark_unchanged();
         let (is_current, can_declare, has_vhost) = {
-            let catalogue = broker.catalogue().read();
-            (broker.is_start_recorded(&catalogue), can_declare(&catalogue, vhost), catalogue.has_vhost(vhost))
+            let catalogue = events.cluster.catalogue().read();
+            (
+                events.cluster.is_start_recorded(&catalogue),
+                can_declare(&catalogue, vhost),
+                catalogue.has_vhost(vhost),
+            )
         };
         has_had_vhost |= is_current && has_vhost;
         let is_incomplete = if has_vhost { can_declare } else { !has_had_vhost };
@@ -58,7 +62,7 @@ async fn maintain(broker: &Broker, vhost: &str) {
                 true => Command::DeclareExchange { vhost: vhost.to_owned(), exchange: event_exchange() },
                 false => Command::CreateVhost { name: vhost.to_owned() },
             };
-            match broker.raft().propose(command, PROPOSE_TIMEOUT).await {
+            match events.cluster.raft().propose(command, PROPOSE_TIMEOUT).await {
                 Ok(Ok(_)) => continue,
                 Ok(Err(error)) => {
                     warn!(vhost, %error, "failed to declare the event exchange");
@@ -79,20 +83,20 @@ async fn maintain(broker: &Broker, vhost: &str) {
 }
 
 fn can_declare(catalogue: &Catalogue, vhost: &str) -> bool {
-    catalogue.exchange(vhost, EVENT_EXCHANGE).is_none() && catalogue.supports_event_exchange()
+    catalogue.exchange(vhost, EVENT_EXCHANGE).is_none() && catalogue.supports(Feature::EventExchange)
 }
 
-impl Broker {
+impl Events {
     /// Enables, disables or reconfigures the event exchange on this node, and waits briefly until it is declared.
     pub async fn configure_event_exchange(&self, settings: Option<EventExchange>) {
         let settings = settings.map(Arc::new);
-        if self.events().settings() == settings {
+        if self.settings() == settings {
             return;
         }
-        self.events().settings.send_replace(settings.clone());
-        let Some(settings) = settings.filter(|_| self.is_admitting_clients()) else { return };
-        let mut revisions = self.catalogue().revision();
-        let is_missing = || can_declare(&self.catalogue().read(), &settings.vhost);
+        self.settings.send_replace(settings.clone());
+        let Some(settings) = settings.filter(|_| self.cluster.is_admitting_clients()) else { return };
+        let mut revisions = self.cluster.catalogue().revision();
+        let is_missing = || can_declare(&self.cluster.catalogue().read(), &settings.vhost);
         let declared = async { while is_missing() && revisions.changed().await.is_ok() {} };
         // Without a quorum, the declaration is retried in the background.
         let _slow = tokio::time::timeout(DECLARE_TIMEOUT, declared).await;
@@ -101,9 +105,9 @@ impl Broker {
     /// Returns whether this node is starting and has yet to declare the exchange. Clients bind to it as soon as they
     /// connect, so they wait until then.
     pub(crate) fn awaits_event_exchange(&self, catalogue: &Catalogue) -> bool {
-        self.events().settings().is_some_and(|settings| {
-            !self.events().has_started.load(Ordering::Relaxed)
-                && self.is_admitting_clients()
+        self.settings().is_some_and(|settings| {
+            !self.has_started.load(Ordering::Relaxed)
+                && self.cluster.is_admitting_clients()
                 && can_declare(catalogue, &settings.vhost)
         })
     }
@@ -115,7 +119,7 @@ impl Broker {
         if exchange.name != EVENT_EXCHANGE {
             return None;
         }
-        let checked = match self.catalogue().read().exchange(vhost, EVENT_EXCHANGE) {
+        let checked = match self.cluster.catalogue().read().exchange(vhost, EVENT_EXCHANGE) {
             Some(existing) => check_exchange_equivalence(vhost, existing, exchange),
             None => check_exchange_name(EVENT_EXCHANGE),
         };

@@ -4,12 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use tokio::sync::watch;
+use warren_config::EventExchange;
 
 use super::backlog::Backlogs;
-use crate::config::EventExchange;
+use crate::cluster::Cluster;
+use crate::limits::alarms::Alarms;
+use crate::session::Sessions;
 
 /// A node's state for the event exchange.
-pub(crate) struct Events {
+pub struct Events {
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) sessions: Arc<Sessions>,
+    pub(super) alarms: Arc<Alarms>,
     /// The current settings, or `None` while the exchange is disabled.
     pub(super) settings: watch::Sender<Option<Arc<EventExchange>>>,
     pub(super) backlogs: Backlogs,
@@ -18,11 +24,14 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    pub(crate) fn new(settings: Option<EventExchange>) -> Self {
+    pub(crate) fn new(cluster: Arc<Cluster>, sessions: Arc<Sessions>, alarms: Arc<Alarms>) -> Self {
         Self {
-            settings: watch::Sender::new(settings.map(Arc::new)),
+            settings: watch::Sender::new(cluster.config().event_exchange.clone().map(Arc::new)),
             backlogs: Backlogs::default(),
             has_started: AtomicBool::new(false),
+            cluster,
+            sessions,
+            alarms,
         }
     }
 

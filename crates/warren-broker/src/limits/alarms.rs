@@ -11,14 +11,14 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use warren_config::{BrokerConfig, MemoryWatermark};
 use warren_types::{Condition, Conditions, NodeId, QueueHost, UnixMillis};
 
 use super::blocked::Blocked;
-use crate::config::{BrokerConfig, MemoryWatermark};
-use crate::node::process::{Resources, memory_total, read};
+use crate::process::Resources;
 
 /// Maximum interval between measurements. It is shorter when the disk could reach its limit sooner.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Minimum interval between measurements.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// The assumed worst-case fill rate of a disk, in bytes per millisecond.
@@ -46,7 +46,7 @@ pub struct AlarmSet {
 }
 
 impl AlarmSet {
-    pub(super) fn with(self, other: Self) -> Self {
+    pub(crate) fn with(self, other: Self) -> Self {
         Self { memory: self.memory || other.memory, disk: self.disk || other.disk }
     }
 
@@ -74,17 +74,17 @@ pub(crate) type IssueStartTimes = BTreeMap<(NodeId, Condition), UnixMillis>;
 /// The health issues of this node and its peers, and the publishers that they block.
 #[derive(Debug)]
 pub(crate) struct Alarms {
-    pub(super) own: AtomicU32,
-    pub(super) disk_free: AtomicU64,
+    pub(crate) own: AtomicU32,
+    pub(crate) disk_free: AtomicU64,
     /// Whether any publisher is blocked.
     any_blocked: AtomicBool,
     blocked: RwLock<Arc<Blocked>>,
     pub(super) since: Mutex<IssueStartTimes>,
     /// Whether the standby cluster is further behind than its maximum lag. The lock is held while the blocked
     /// publishers are recomputed, so that an older result cannot overwrite a newer one.
-    pub(super) is_standby_lagging: Mutex<bool>,
+    pub(crate) is_standby_lagging: Mutex<bool>,
     memory_limit: u64,
-    pub(super) disk_limit: u64,
+    pub(crate) disk_limit: u64,
 }
 
 impl Alarms {
@@ -92,7 +92,7 @@ impl Alarms {
         let memory_limit = match config.memory_high_watermark {
             MemoryWatermark::Bytes(bytes) => bytes,
             MemoryWatermark::Percent(percent) => {
-                let total = memory_total(read);
+                let total = warren_config::available_memory();
                 total / 100 * u64::from(percent) + total % 100 * u64::from(percent) / 100
             }
         };
@@ -150,7 +150,7 @@ impl Alarms {
     }
 
     /// Evaluates the alarms from a measurement and their previous state.
-    pub(super) fn evaluate(&self, before: AlarmSet, memory_used: u64, disk: Option<DiskSpace>) -> AlarmSet {
+    pub(crate) fn evaluate(&self, before: AlarmSet, memory_used: u64, disk: Option<DiskSpace>) -> AlarmSet {
         let high =
             if before.memory { self.memory_limit / 100 * MEMORY_CLEAR_PERCENT } else { self.memory_limit };
         AlarmSet {
@@ -166,9 +166,9 @@ impl Alarms {
 
 /// The free bytes of a disk, and how many of them are reserved for the store's pending writes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct DiskSpace {
-    pub(super) free: u64,
-    pub(super) reserved: u64,
+pub(crate) struct DiskSpace {
+    pub(crate) free: u64,
+    pub(crate) reserved: u64,
 }
 
 impl DiskSpace {
@@ -178,13 +178,13 @@ impl DiskSpace {
 
     /// Returns whether a node that is low on disk can try to catch up with its leaders and still keep half of
     /// `limit` free.
-    pub(super) fn allows_catch_up(self, limit: u64) -> bool {
+    pub(crate) fn allows_catch_up(self, limit: u64) -> bool {
         self.free >= (limit / 2).saturating_add(self.reserved).saturating_add(CATCH_UP_BURST_BYTES)
     }
 
     /// Returns the delay until the next measurement. It is short enough that a disk cannot fill up between
     /// measurements.
-    pub(super) fn next_poll(self, limit: u64) -> Duration {
+    pub(crate) fn next_poll(self, limit: u64) -> Duration {
         let left = self.free.saturating_sub(limit.saturating_add(self.reserved));
         if limit == 0 || left == 0 {
             return POLL_INTERVAL;

@@ -7,14 +7,15 @@ use std::time::Duration;
 use warren_proto::operate::{OperatorRequest, Reply};
 use warren_types::{AmqpError, ReplyCode};
 
-use crate::context::Broker;
+use crate::cluster::Cluster;
+use crate::connections::registry::Clients;
 
 /// How long a new connection waits for the other nodes to report their connection counts.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The error for a client that exceeds the node's connection limit.
-pub(crate) fn node_limit_error(broker: &Broker) -> AmqpError {
-    let limit = broker.config().max_connections;
+pub(crate) fn node_limit_error(cluster: &Cluster) -> AmqpError {
+    let limit = cluster.config().max_connections;
     let text = format!("connection refused: node connection limit ({limit}) is reached");
     AmqpError::new(ReplyCode::NotAllowed, text)
 }
@@ -25,9 +26,14 @@ pub(crate) fn node_limit_error(broker: &Broker) -> AmqpError {
 /// # Errors
 /// Returns 530 if a limit is reached. The text is `access to vhost '<v>' refused for user '<u>': connection
 /// limit (<n>) is reached` or `connection refused for user '<u>': user connection limit (<n>) is reached`.
-pub(crate) async fn check_connection(broker: &Broker, user: &str, vhost: &str) -> Result<u64, AmqpError> {
+pub(crate) async fn check_connection(
+    cluster: &Cluster,
+    clients: &Clients,
+    user: &str,
+    vhost: &str,
+) -> Result<u64, AmqpError> {
     let (of_vhost, of_user) = {
-        let catalogue = broker.catalogue().read();
+        let catalogue = cluster.catalogue().read();
         (catalogue.vhost_limits(vhost), catalogue.user_limits(user))
     };
     if of_vhost.max_connections.is_none()
@@ -36,10 +42,10 @@ pub(crate) async fn check_connection(broker: &Broker, user: &str, vhost: &str) -
     {
         return Ok(0);
     }
-    let mut counts = broker.clients().count(vhost, user);
+    let mut counts = clients.count(vhost, user);
     let question = OperatorRequest::Count { vhost: vhost.to_owned(), user: user.to_owned() };
     let mut elsewhere = 0_u64;
-    for (_, reply) in broker.broadcast_request(&question, COUNT_TIMEOUT).await {
+    for (_, reply) in cluster.broadcast_request(&question, COUNT_TIMEOUT).await {
         if let Reply::Counts(there) = reply {
             counts.vhost_connections = counts.vhost_connections.saturating_add(there.vhost_connections);
             counts.user_connections = counts.user_connections.saturating_add(there.user_connections);

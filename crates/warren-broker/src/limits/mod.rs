@@ -3,10 +3,8 @@
 
 pub(crate) mod alarms;
 pub(crate) mod blocked;
+pub(crate) mod blocking;
 pub(crate) mod connection_limits;
-mod health;
-pub(crate) mod links;
 pub(crate) mod publish_memory;
-pub(crate) mod resource_watch;
 pub(crate) mod slow_consumers;
 pub(crate) mod troubles;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::client::registry::ClientEvent;
+use crate::connections::registry::ClientEvent;
 use crate::mailbox::Mailbox;
 
 /// The publish memory limit if no memory watermark is set.

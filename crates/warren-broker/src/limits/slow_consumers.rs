@@ -13,8 +13,7 @@ use tracing::{info, warn};
 use warren_rpc::Throttle;
 use warren_types::ConnectionId;
 
-use crate::client::registry::{ClientEntry, ClientEvent};
-use crate::context::Broker;
+use crate::connections::registry::{ClientEntry, ClientEvent, Clients};
 
 /// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -34,7 +33,7 @@ struct Progress {
 }
 
 /// Checks for stalled clients until the node stops.
-pub(crate) async fn watch(broker: Arc<Broker>, running: CancellationToken) {
+pub(crate) async fn watch(clients: Arc<Clients>, running: CancellationToken) {
     let mut seen: HashMap<ConnectionId, Progress> = HashMap::new();
     let throttle = Throttle::default();
     loop {
@@ -42,7 +41,7 @@ pub(crate) async fn watch(broker: Arc<Broker>, running: CancellationToken) {
             () = running.cancelled() => break,
             () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
-        let slow_clients: Vec<(ConnectionId, Arc<ClientEntry>)> = broker.clients().slow_clients();
+        let slow_clients: Vec<(ConnectionId, Arc<ClientEntry>)> = clients.slow_clients();
         let stalled = find_stalled(&mut seen, &slow_clients);
         if stalled.is_empty() {
             continue;
@@ -92,7 +91,7 @@ fn find_stalled(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::registry::test_entry;
+    use crate::connections::registry::test_entry;
 
     #[test]
     fn a_client_is_stalled_only_after_a_long_time_with_a_large_backlog() {

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use warren_rpc::PeerState;
 use warren_types::{Condition, Conditions, NodeId};
 
-use super::alarms::{AlarmSet, IssueStartTimes};
-use super::resource_watch::conditions_of;
+use super::alarms::{AlarmSet, Alarms, IssueStartTimes};
 use crate::clock;
-use crate::context::Broker;
+use crate::cluster::Cluster;
 
 /// A health issue of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,13 +24,13 @@ pub struct HealthReport {
 }
 
 /// Returns all known health issues of a node.
-pub(crate) fn of_node(broker: &Broker, node: NodeId) -> Vec<HealthReport> {
-    let troubles = conditions_of(broker, node).issues();
+pub(crate) fn of_node(cluster: &Cluster, alarms: &Alarms, node: NodeId) -> Vec<HealthReport> {
+    let troubles = conditions_of(cluster, alarms, node).issues();
     let trouble = |condition| {
-        let facts = IssueContext::new(broker, node, condition);
+        let facts = IssueContext::new(cluster, alarms, node, condition);
         HealthReport {
             kind: kind(condition),
-            since: broker.alarms().since(node, condition).map_or_else(|| clock::now().0, |since| since.0),
+            since: alarms.since(node, condition).map_or_else(|| clock::now().0, |since| since.0),
             stops_publishers: facts.stops_publishers(),
             text: facts.describe(condition),
         }
@@ -49,7 +49,7 @@ fn kind(condition: Condition) -> &'static str {
 }
 
 /// The log line for an issue that has cleared.
-pub(super) fn cleared_text(condition: Condition) -> &'static str {
+pub(crate) fn cleared_text(condition: Condition) -> &'static str {
     match condition {
         Condition::LowMemory | Condition::BlocksPublishers => "memory alarm cleared",
         Condition::LowDisk | Condition::RefusesEntries | Condition::LocalAlarms => "disk alarm cleared",
@@ -60,8 +60,8 @@ pub(super) fn cleared_text(condition: Condition) -> &'static str {
 }
 
 /// Describes one issue.
-pub(super) fn text(broker: &Broker, node: NodeId, condition: Condition) -> String {
-    let facts = IssueContext::new(broker, node, condition);
+pub(crate) fn text(cluster: &Cluster, alarms: &Alarms, node: NodeId, condition: Condition) -> String {
+    let facts = IssueContext::new(cluster, alarms, node, condition);
     facts.describe(condition)
 }
 
@@ -81,10 +81,9 @@ struct IssueContext {
 }
 
 impl IssueContext {
-    fn new(broker: &Broker, node: NodeId, condition: Condition) -> Self {
-        let alarms = broker.alarms();
+    fn new(cluster: &Cluster, alarms: &Alarms, node: NodeId, condition: Condition) -> Self {
         let blocked = alarms.blocked();
-        let catalogue = broker.catalogue().read();
+        let catalogue = cluster.catalogue().read();
         let held = catalogue.shards().filter(|shard| shard.replicas.contains(&node));
         let hosts: Vec<_> = held.map(|shard| shard.shard).collect();
         let stops = |shard: &&warren_types::ShardId| {
@@ -97,8 +96,8 @@ impl IssueContext {
         Self {
             name: catalogue.node(node).map(|node| node.name.clone()).unwrap_or_default(),
             duration: Duration::from_millis(since),
-            conditions: conditions_of(broker, node),
-            leads: hosts.iter().any(|shard| broker.leader_of((*shard).into()) == Some(node)),
+            conditions: conditions_of(cluster, alarms, node),
+            leads: hosts.iter().any(|shard| cluster.leader_of((*shard).into()) == Some(node)),
             stopped: hosts.iter().filter(stops).count(),
             shards: hosts.len(),
             nodes: catalogue.nodes().count(),
@@ -185,6 +184,16 @@ pub(super) fn track(since: &mut IssueStartTimes, nodes: impl Iterator<Item = (No
             since.insert(key, before.get(&key).copied().unwrap_or(now));
         }
     }
+}
+
+/// Returns a node's health conditions. The set is empty if the node's process has exited.
+pub(crate) fn conditions_of(cluster: &Cluster, alarms: &Alarms, node: NodeId) -> Conditions {
+    if node == cluster.node() {
+        return alarms.own();
+    }
+    let table = cluster.peers().table();
+    let peer = table.get(&node).filter(|peer| peer.state != PeerState::Dead);
+    peer.map(|peer| Conditions::from_bits(peer.alarms)).unwrap_or_default()
 }
 
 #[cfg(test)]

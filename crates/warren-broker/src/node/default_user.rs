@@ -5,12 +5,13 @@
 //! user.
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::{info, warn};
 use warren_catalogue::hash_password;
+use warren_config::CredentialFiles;
 use warren_raft::blocking;
 use warren_types::{NodeId, text};
 
@@ -22,15 +23,6 @@ use crate::operator::admin::{Admin, AdminError, Password, PermissionInfo};
 const CREDENTIALS_HASH_FILE: &str = "default-user";
 /// The interval at which the credential files are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The files that hold the default user's name and password, if these were configured by file.
-#[derive(Clone, Debug, Default)]
-pub struct CredentialFiles {
-    /// The file that contains the user name.
-    pub user: Option<PathBuf>,
-    /// The file that contains the password.
-    pub password: Option<PathBuf>,
-}
 
 #[derive(Clone, PartialEq, Eq)]
 struct Credentials {

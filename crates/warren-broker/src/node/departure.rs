@@ -9,9 +9,10 @@ use std::time::Duration;
 use tracing::{info, warn};
 
 use super::identity::{self, IdentityError};
-use super::{membership, store_rebuild};
+use super::store_rebuild;
 use crate::context::Broker;
 use crate::operator::admin::NodeChange;
+use crate::operator::membership;
 
 /// The marker file that is created once the cluster has removed the node at the node's request.
 const LEFT_MARKER: &str = "left-cluster";

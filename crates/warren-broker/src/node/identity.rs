@@ -1,23 +1,14 @@
 //! The node's id: a random number that is generated at its first start and kept in its data directory. It is never
 //! derived from a host name.
 
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use warren_config::data_files::{LAST_START_FILE, STORE_CREATED_MARKER, create_directory, last_start};
+pub(crate) use warren_config::data_files::{NODE_ID_FILE as FILE, has_store, sync, write_atomically};
 use warren_types::NodeId;
 
 use super::private_files;
 use crate::random::random;
-
-/// The name of the file in the data directory that holds the node ID.
-pub(crate) const FILE: &str = "node-id";
-
-/// The marker file that is created along with the store. A node that has this file but no store must not
-/// create a new store under its old ID.
-const STORE_CREATED_MARKER: &str = "store-made";
-
-/// The name of the file that holds the time of the node's last start.
-const LAST_START_FILE: &str = "last-start";
 
 /// The name of the store's subdirectory in the data directory.
 const STORE_DIR: &str = "store";
@@ -73,21 +64,6 @@ pub(crate) fn load_or_generate(directory: &Path) -> Result<(NodeId, bool), Ident
     }
 }
 
-/// Creates a directory and its missing parents, and syncs them so that they survive a power failure.
-fn create_directory(directory: &Path) -> std::io::Result<()> {
-    let changed_parents = changed_parents(directory);
-    std::fs::create_dir_all(directory)?;
-    changed_parents.into_iter().try_for_each(sync)
-}
-
-/// Returns the directories that gain an entry when `directory` is created.
-fn changed_parents(directory: &Path) -> Vec<&Path> {
-    let is_here = |place: &Path| place.as_os_str().is_empty();
-    let missing = directory.ancestors().take_while(|place| !is_here(place) && !place.exists());
-    let above = missing.filter_map(Path::parent);
-    above.map(|above| if is_here(above) { Path::new(".") } else { above }).collect()
-}
-
 /// Generates a random node ID.
 ///
 /// # Errors
@@ -102,51 +78,6 @@ pub(crate) fn generate() -> Result<NodeId, IdentityError> {
 /// Returns an error if the ID file cannot be written.
 pub(crate) fn replace(directory: &Path, node: NodeId) -> std::io::Result<()> {
     write_atomically(directory, FILE, &format!("{:016x}", node.0))
-}
-
-/// Atomically writes a small file with one line of text. The file is synced and then renamed into place, so a
-/// crash leaves either the old or the new version intact.
-///
-/// # Errors
-/// Returns an error if the file cannot be written, synced or renamed.
-pub(crate) fn write_atomically(directory: &Path, name: &str, text: &str) -> std::io::Result<()> {
-    let temporary = directory.join(format!("{name}.new"));
-    let mut file = std::fs::File::create(&temporary)?;
-    writeln!(file, "{text}")?;
-    file.sync_all()?;
-    std::fs::rename(&temporary, directory.join(name))?;
-    sync(directory)
-}
-
-/// Syncs a directory, so that renamed, created and removed entries are on disk.
-///
-/// # Errors
-/// Returns an error if the directory cannot be opened or synced.
-pub(crate) fn sync(directory: &Path) -> std::io::Result<()> {
-    std::fs::File::open(directory).and_then(|directory| directory.sync_all())
-}
-
-/// Returns whether the node has ever created its store. This can be false even after the first start, since a
-/// node may fail before it creates the store.
-#[must_use]
-pub fn has_store(directory: &Path) -> bool {
-    directory.join(STORE_CREATED_MARKER).exists()
-}
-
-/// Whether a node has ever started with this data directory. Unlike [`has_store`], it stays true while a corrupt
-/// store is rebuilt.
-#[must_use]
-pub fn has_identity(directory: &Path) -> bool {
-    directory.join(FILE).exists()
-}
-
-/// Durably writes a small text file in the data directory, which is created if necessary.
-///
-/// # Errors
-/// Returns an error if the directory cannot be created or the file cannot be written.
-pub fn write_data_file(directory: &Path, name: &str, text: &str) -> std::io::Result<()> {
-    create_directory(directory)?;
-    write_atomically(directory, name, text)
 }
 
 /// Writes the marker file that records that the store has been created.
@@ -183,10 +114,7 @@ pub(crate) fn unmark_store(directory: &Path) -> std::io::Result<()> {
 /// Returns [`IdentityError::Directory`] if the incarnation cannot be stored.
 pub(crate) fn begin(directory: &Path, now: u64) -> Result<u64, IdentityError> {
     let failed = |error| IdentityError::Directory { directory: directory.display().to_string(), error };
-    let last = std::fs::read_to_string(directory.join(LAST_START_FILE))
-        .ok()
-        .and_then(|text| text.trim().parse::<u64>().ok());
-    let incarnation = now.max(last.unwrap_or(0).saturating_add(1));
+    let incarnation = now.max(last_start(directory).unwrap_or(0).saturating_add(1));
     write_atomically(directory, LAST_START_FILE, &incarnation.to_string()).map_err(failed)?;
     Ok(incarnation)
 }
@@ -203,16 +131,6 @@ mod tests {
         assert_eq!(load_or_generate(directory.path()).unwrap(), (id, false));
         std::fs::write(directory.path().join(FILE), "nonsense").unwrap();
         assert!(matches!(load_or_generate(directory.path()), Err(IdentityError::Corrupt { .. })));
-    }
-
-    #[test]
-    fn every_parent_of_a_new_directory_is_synced() {
-        let place = tempfile::tempdir().unwrap();
-        let directory = place.path().join("data/node");
-        assert_eq!(changed_parents(&directory), [place.path().join("data"), place.path().to_owned()]);
-        assert_eq!(changed_parents(Path::new("no-such/place")), [Path::new("no-such"), Path::new(".")]);
-        load_or_generate(&directory).unwrap();
-        assert!(changed_parents(&directory).is_empty());
     }
 
     #[test]

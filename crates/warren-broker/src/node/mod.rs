@@ -1,24 +1,17 @@
 //! Starts and stops the components of a node in the right order.
 
-mod ask_server;
-mod background;
-pub(crate) mod client_gate;
 mod default_user;
 mod departure;
-mod drain;
 mod error;
+mod health;
 pub(crate) mod identity;
-pub(crate) mod membership;
 mod opening;
+mod peer_service;
 mod private_files;
-pub(crate) mod process;
-pub(crate) mod questions;
 mod quiet_log;
 pub mod renewal;
+pub(crate) mod resource_watch;
 mod restore;
-mod serving;
-pub(crate) mod serving_period;
-pub(crate) mod stall_detector;
 mod store_rebuild;
 
 use std::sync::Arc;
@@ -31,6 +24,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
+use warren_config::{BrokerConfig, CredentialFiles, DEFAULT_CLUSTER_NAME};
 use warren_raft::{DefaultUser, RaftNode, RaftOptions, blocking};
 use warren_rpc::network::{Network, Wire};
 use warren_rpc::tls::Security;
@@ -38,21 +32,21 @@ use warren_rpc::{Hello, Peers, Services};
 use warren_store::Store;
 use warren_types::SessionId;
 
-pub use self::default_user::CredentialFiles;
 pub use self::error::StartError;
 pub use self::identity::IdentityError;
 use self::opening::Identity;
+use self::peer_service::RemoteSessions;
 use self::renewal::Renewable;
-pub use self::restore::{begin_restore, finish_restore};
+pub use self::restore::restore;
 use crate::clock;
-use crate::config::{BrokerConfig, DEFAULT_CLUSTER_NAME};
+use crate::cluster::{Cluster, stall_detector};
 use crate::context::Broker;
-use crate::limits::{resource_watch, slow_consumers};
+use crate::context::background;
+use crate::limits::slow_consumers;
 use crate::operator::Operator;
 use crate::operator::admin::Admin;
 use crate::operator::topology::Topology;
 use crate::random::random;
-use crate::session::remote::RemoteSessions;
 
 /// RabbitMQ's reply text for connections that a stopping node closes.
 const SHUTDOWN_REASON: &str = "broker forced connection closure with reason 'shutdown'";
@@ -250,32 +244,26 @@ impl Node {
         let raft = RaftNode::start(options, store.clone(), peers.clone()).await?;
         let session = SessionId(u64::from_be_bytes(random().map_err(StartError::Random)?).max(1));
         let running = CancellationToken::new();
-        let broker = Broker::new(
-            config,
-            node,
-            incarnation,
-            session,
-            Arc::clone(&raft),
-            peers.clone(),
-            running.clone(),
-        );
+        let cluster = Cluster::new(config, node, incarnation, session, Arc::clone(&raft), peers);
+        let broker = Broker::new(cluster, running.clone());
 
-        crate::events::observe_catalogue(&broker);
+        crate::events::observe_catalogue(&broker.events);
         broker.start_serving_tasks();
-        crate::standby::start::start(&broker);
+        let standby = crate::standby::start::start(&broker);
         tokio::spawn(background::forward_deletions(Arc::clone(&broker), running.clone()));
+        tokio::spawn(background::prune_meters(Arc::clone(&broker), running.clone()));
         tokio::spawn(background::watch_peers(Arc::clone(&broker), running.clone()));
         tokio::spawn(resource_watch::measure(Arc::clone(&broker), store.clone(), running.clone()));
         tokio::spawn(resource_watch::watch_peer_health(Arc::clone(&broker), running.clone()));
         let (watched, stopping) = (Arc::clone(&broker), running.clone());
         tokio::spawn(async move {
-            stall_detector::watch(watched.stall_detector(), || watched.linearize(), stopping).await;
+            stall_detector::watch(&watched.stall_detector, || watched.linearize(), stopping).await;
         });
-        tokio::spawn(slow_consumers::watch(Arc::clone(&broker), running.clone()));
+        tokio::spawn(slow_consumers::watch(Arc::clone(&broker.clients), running.clone()));
         tokio::spawn(store_rebuild::follow(Arc::clone(&broker), running.clone()));
         let services =
             Services { member: raft.member_service(), session: Some(Arc::new(RemoteSessions::new(&broker))) };
-        let admin = Arc::new(Operator::new(Arc::clone(&broker)));
+        let admin = Arc::new(Operator::new(Arc::clone(&broker), standby));
         let started = Self {
             broker,
             store,
@@ -361,10 +349,7 @@ impl Node {
             self.connections.close();
             let timeout = Duration::from_millis(self.broker.config().shutdown_timeout_ms);
             if tokio::time::timeout(timeout, self.connections.wait()).await.is_err() {
-                warn!(
-                    connections = self.broker.clients().len(),
-                    "timed out waiting for clients to disconnect"
-                );
+                warn!(connections = self.broker.clients.len(), "timed out waiting for clients to disconnect");
             }
             departure::request_removal(&self.broker).await;
             let mut fatal = self.fatal();
@@ -394,16 +379,19 @@ impl Node {
                 let deadline = self.broker.close_connections(SHUTDOWN_REASON);
                 self.connections.close();
                 self.connections.wait().await;
-                let _late = tokio::time::timeout_at(deadline, self.broker.flush_events()).await;
+                let _late = tokio::time::timeout_at(deadline, self.broker.events.flush_events()).await;
                 // A client that does not use confirms may have disconnected before its publishes were stored.
-                if tokio::time::timeout_at(deadline, self.broker.publishes_confirmed()).await.is_err() {
+                if tokio::time::timeout_at(deadline, self.broker.sessions.publishes_confirmed())
+                    .await
+                    .is_err()
+                {
                     warn!("timed out waiting for unconfirmed publishes to be stored");
                 }
-                self.broker.wait_for_settlements().await;
+                self.broker.sessions.wait_for_settlements().await;
             };
             if tokio::time::timeout(timeout, stop).await.is_err() {
                 warn!(
-                    connections = self.broker.clients().len(),
+                    connections = self.broker.clients.len(),
                     "timed out waiting for clients to disconnect; stopping anyway"
                 );
             }

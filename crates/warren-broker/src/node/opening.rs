@@ -1,6 +1,7 @@
 //! Opens the node's store, or creates a new one if it is corrupt and the other nodes can rebuild it.
 
 use tracing::{error, warn};
+use warren_config::BrokerConfig;
 use warren_raft::blocking;
 use warren_rpc::tls::Security;
 use warren_store::{Store, StoreOptions};
@@ -8,7 +9,6 @@ use warren_types::NodeId;
 
 use super::error::StartError;
 use super::{identity, store_rebuild};
-use crate::config::BrokerConfig;
 
 /// The log may use at most the disk size divided by this value, but no less than `LOG_BYTES_MIN`.
 const LOG_SHARE_OF_DISK: u64 = 16;

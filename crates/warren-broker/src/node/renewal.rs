@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 use warren_raft::blocking;
 use warren_rpc::tls::Security;
+use warren_tls::server::ServerTls;
 
 /// Interval between checks of the files.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -23,18 +24,16 @@ pub struct Renewable {
 }
 
 impl Renewable {
-    /// Creates a reloadable set of credentials. `listener` names it in log messages. `reload` reads the files
-    /// and returns whether they have changed.
-    pub fn new(
-        listener: &'static str,
-        reload: impl Fn() -> Result<bool, String> + Send + Sync + 'static,
-    ) -> Self {
-        Self { listener, reload: Arc::new(reload) }
+    /// Creates a `Renewable` for a listener's certificates. `listener` names it in log messages.
+    #[must_use]
+    pub fn listener(listener: &'static str, tls: ServerTls) -> Self {
+        Self { listener, reload: Arc::new(move || tls.reload().map_err(|error| error.to_string())) }
     }
 
     /// Creates a `Renewable` for the credentials that nodes use to authenticate each other.
     pub(crate) fn cluster(security: Security) -> Self {
-        Self::new("cluster port", move || security.reload().map_err(|error| error.to_string()))
+        let reload = Arc::new(move || security.reload().map_err(|error| error.to_string()));
+        Self { listener: "cluster port", reload }
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
+use warren_config::BrokerConfig;
 use warren_proto::catalogue::NodeRecord;
 use warren_raft::blocking;
 use warren_rpc::tls::Security;
@@ -18,7 +19,6 @@ use warren_rpc::{ClusterId, Hello, Peers};
 use warren_types::NodeId;
 
 use super::identity::{self, store_directory};
-use crate::config::BrokerConfig;
 use crate::context::Broker;
 
 /// The name of the file that holds the ID of the cluster that the data belongs to.

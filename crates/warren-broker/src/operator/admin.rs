@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use warren_types::groups::GroupBy;
-use warren_types::{AmqpError, FieldTable, NodeId, QueueSpec, ShardId};
+use warren_types::{FieldTable, NodeId, QueueSpec, ShardId};
 
 pub use warren_catalogue::{Pattern, SHARD_COUNT_MAX};
 pub use warren_message::to_table as properties_table;
@@ -36,18 +36,19 @@ pub use self::clients::{
     SocketStats, Traffic,
 };
 pub use self::figures::{
-    COMMIT_BOUNDS_US, ChannelCounts, CommitLatencies, ExchangeFlow, Metrics, NodeMetrics, ProtocolMetrics,
-    SIZE_BOUNDS, Sizes, StoreMetrics, Totals, TotalsByType, WaitTimes,
+    COMMIT_BOUNDS_US, ChannelCounts, CommitLatencies, DeathsByReason, ExchangeFlow, Metrics, NodeMetrics,
+    ProtocolMetrics, SIZE_BOUNDS, Sizes, StoreMetrics, Totals, TotalsByType, Usage, VhostFlow, WaitTimes,
 };
 pub use self::groups::Groups;
-pub use self::links::{LinkReporter, Links};
+pub use self::links::{LinkReporter, Links, PlannedQueue, settings_under_policy};
 pub use self::logins::{AUTH_CACHE_PARAMETER, Logins};
 pub use self::messages::{
     Browse, Browsed, BrowsedMessage, MessageState, Messages, MoveRequest, MoveTo, Moved, Removal, RouteInfo,
 };
 pub use self::replay::{Replay, ReplayMessage};
 pub use self::settings::{
-    ParameterRecord, Settings, TopicPermissionRecord, UserLimits, VhostLimits, VhostMetadata,
+    LOG_FORMAT, LogFormats, ParameterRecord, Settings, TopicPermissionRecord, UPGRADE_HOLD, UserLimits,
+    VhostLimits, VhostMetadata,
 };
 pub use self::standby::{
     PairingOptions, Promotion, Role, Stage, Standby, StandbyPeer, StandbyStatus, Verification,
@@ -59,11 +60,14 @@ pub use self::streams::{
 pub use self::unshipped::{Unshipped, UnshippedMessage, UnshippedPage};
 
 use crate::audit::Audit;
+pub use crate::cluster::requests::AdminError;
 use crate::limits::alarms::AlarmSet;
 pub use crate::limits::troubles::HealthReport;
 
-pub use crate::config::Mechanisms;
 pub use warren_catalogue::is_internal as is_internal_queue;
+pub use warren_catalogue::routing::hash_ring_bucket;
+pub use warren_catalogue::{Destination, Hashing, Resource};
+pub use warren_config::Mechanisms;
 
 /// A queue's definition and statistics.
 #[derive(Clone, Debug)]
@@ -109,6 +113,18 @@ pub struct QueueInfo {
     pub policy_conflict: Option<String>,
     /// Where the group key comes from, if the queue has message groups.
     pub group_by: Option<GroupBy>,
+    /// The number of failed deliveries after which a message is dropped or dead-lettered.
+    pub delivery_limit: Option<u64>,
+    /// The delay of returned messages.
+    pub delayed_retry: Option<warren_types::DelayedRetry>,
+}
+
+impl QueueInfo {
+    /// Returns the number of messages that are ready, unacknowledged or waiting for a retry, as RabbitMQ counts them.
+    #[must_use]
+    pub fn messages(&self) -> Option<u64> {
+        Some(self.ready? + self.unacked? + self.detail.map_or(0, |detail| detail.retrying))
+    }
 }
 
 /// A node of the cluster.
@@ -135,7 +151,7 @@ pub struct NodeInfo {
     pub alarms: AlarmSet,
     /// The node's health issues.
     pub troubles: Vec<HealthReport>,
-    /// The node's membership state: `full`, `drained` or `leaving`.
+    /// The node's membership state: `full`, `drained` or `leaving`. Maintenance mode counts as `drained`.
     pub duty: &'static str,
     /// The node's zone.
     pub zone: Option<String>,
@@ -152,6 +168,8 @@ pub struct NodeInfo {
 pub enum NodeChange {
     /// Moves leadership away from the node, and moves as many of its replicas as other nodes can take.
     Drain,
+    /// Moves only leadership away from the node, until it restarts or is undrained.
+    Maintenance,
     /// Makes a drained node eligible for replicas and leadership again.
     Undrain,
     /// Removes the node from the cluster permanently, after its replicas have moved or, if it is down, have
@@ -208,6 +226,8 @@ pub struct ExchangeInfo {
     pub arguments: FieldTable,
     /// The policy in effect for the exchange. Ignored in a declaration.
     pub policy: Option<String>,
+    /// How a hash exchange routes. Only an import sets this in a declaration.
+    pub hashing: Option<Hashing>,
 }
 
 /// A policy or an operator policy.
@@ -228,6 +248,8 @@ pub struct PolicyInfo {
     pub priority: i64,
     /// The settings that the policy applies.
     pub definition: FieldTable,
+    /// Whether the policy matches the queue types that it matched in an earlier release, and not RabbitMQ's.
+    pub has_legacy_reach: bool,
 }
 
 /// A binding.
@@ -280,20 +302,6 @@ pub struct PermissionInfo {
     pub write: String,
     /// A pattern for the resources that the user may read from.
     pub read: String,
-}
-
-/// Why an operator's request failed.
-#[derive(Debug, thiserror::Error)]
-pub enum AdminError {
-    /// The broker refused the change, with the same error that a client would get.
-    #[error("{0}")]
-    Refused(#[from] AmqpError),
-    /// The object does not exist.
-    #[error("not found")]
-    NotFound,
-    /// The cluster did not carry out the change in time.
-    #[error("{0}")]
-    Unavailable(String),
 }
 
 /// The operator interface of a node.
@@ -417,8 +425,12 @@ pub trait Admin:
     async fn unbind(&self, binding: BindingInfo) -> Result<(), AdminError>;
     /// Lists the policies or operator policies of one virtual host, or of all.
     fn policies(&self, vhost: Option<&str>, operator: bool) -> Vec<PolicyInfo>;
+    /// Lists the sorted names of all user policies that match an object. Returns `None` if the queue does not exist.
+    fn matching_policies(&self, vhost: &str, object: Resource<'_>) -> Option<Vec<String>>;
     /// Creates or updates a policy, and returns whether it is new.
     async fn put_policy(&self, policy: PolicyInfo) -> Result<bool, AdminError>;
+    /// Creates or updates several policies. Those of one virtual host take effect together.
+    async fn put_policies(&self, policies: Vec<PolicyInfo>) -> Result<(), AdminError>;
     /// Deletes a policy.
     async fn delete_policy(&self, vhost: &str, name: &str, operator: bool) -> Result<(), AdminError>;
     /// Drains, undrains, removes or replaces the node with this name or ID. Replicas and leaders move

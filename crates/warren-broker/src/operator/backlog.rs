@@ -3,18 +3,15 @@
 
 use std::sync::Arc;
 
-use warren_catalogue::queue_settings;
+use warren_catalogue::{Feature, queue_settings, settings_under_policy};
 use warren_proto::catalogue::{BindingRecord, ExchangeRecord};
-use warren_proto::operate::{OperatorRequest, Released, Reply};
-use warren_types::{
-    ChannelNumber, ConnectionId, Message, PublishToken, QueueSettings, QueueSpec, SessionPublish,
-};
+use warren_proto::operate::{OperatorRequest, Released, Reply, Taken, Tally};
+use warren_types::{Message, QueueSettings, QueueSpec, SessionPublish};
 
 use super::admin::AdminError;
-use crate::client::registry::ClientEvent;
+use crate::connections::registry::Outcome;
 use crate::context::Broker;
-use crate::mailbox::Mailbox;
-use crate::session::handle::SessionInput;
+use crate::publishing::publisher::InternalPublisher;
 
 /// The outcome of [`BacklogQueue::put`] for one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,22 +36,17 @@ pub struct BacklogQueue {
     broker: Arc<Broker>,
     vhost: String,
     name: String,
-    connection: ConnectionId,
-    results: Arc<Mailbox<ClientEvent>>,
-    /// The number assigned to the last message. Numbers are never reused, so a late result cannot be mistaken
-    /// for another message's.
-    last: u64,
+    migration: u64,
+    publisher: InternalPublisher,
 }
 
 impl BacklogQueue {
-    /// Creates a handle for the named queue, which does not have to exist yet.
+    /// Creates a handle for the named queue, which does not have to exist yet. `migration` identifies the migration.
     #[must_use]
-    pub fn new(broker: &Arc<Broker>, vhost: &str, name: &str) -> Self {
-        let connection = broker.clients().next_id();
-        let results = Arc::new(Mailbox::new());
-        broker.clients().register_internal_publisher(connection, Arc::clone(&results));
+    pub fn new(broker: &Arc<Broker>, vhost: &str, name: &str, migration: u64) -> Self {
+        let publisher = InternalPublisher::new(&broker.sessions);
         let (broker, vhost, name) = (Arc::clone(broker), vhost.to_owned(), name.to_owned());
-        Self { broker, vhost, name, connection, results, last: 0 }
+        Self { broker, vhost, name, migration, publisher }
     }
 
     fn spec(&self) -> Result<Arc<QueueSpec>, AdminError> {
@@ -98,8 +90,38 @@ impl BacklogQueue {
     /// # Errors
     /// Returns [`AdminError`] if the queue does not exist or has no leader.
     pub async fn release(&self, snapshot: u64) -> Result<Released, AdminError> {
+        self.request(snapshot, None).await
+    }
+
+    /// Commits the link's count, unless a higher one is stored. Returns the counts before the change, or `None` if the
+    /// queue's leader runs a release that keeps none.
+    ///
+    /// # Errors
+    /// Returns [`AdminError`] if the queue does not exist or has no leader.
+    pub async fn record_taken(&self, taken: Taken) -> Result<Option<Tally>, AdminError> {
+        // This feature introduced the stored state of queues.
+        if !self.broker.catalogue().read().supports(Feature::Groups) {
+            return Ok(None);
+        }
+        Ok(self.request(0, Some(taken)).await?.tally)
+    }
+
+    /// Returns the queue's settings including those that the migration suspends here, such as message groups.
+    #[must_use]
+    pub fn unsuspended_settings(&self, spec: &QueueSpec) -> QueueSettings {
+        settings_under_policy(&spec.arguments, &self.broker.catalogue().read().queue_policy(spec).definition)
+    }
+
+    /// Whether every node can store AMQP 1.0 messages.
+    #[must_use]
+    pub fn accepts_amqp10(&self) -> bool {
+        self.broker.catalogue().read().supports(Feature::Amqp10)
+    }
+
+    async fn request(&self, snapshot: u64, taken: Option<Taken>) -> Result<Released, AdminError> {
         let spec = self.spec()?;
-        match self.broker.ask_server(&spec, OperatorRequest::Release { queue: spec.id, snapshot }).await? {
+        let request = OperatorRequest::Release { queue: spec.id, snapshot, migration: self.migration, taken };
+        match self.broker.ask_server(&spec, request).await? {
             Reply::Released(released) => Ok(released),
             other => Err(AdminError::Unavailable(format!("unexpected response: {other:?}"))),
         }
@@ -109,7 +131,7 @@ impl BacklogQueue {
     /// more messages.
     #[must_use]
     pub fn is_blocked(&self) -> bool {
-        self.spec().is_ok_and(|spec| self.broker.alarms().blocks(spec.host))
+        self.spec().is_ok_and(|spec| self.broker.alarms.blocks(spec.host))
     }
 
     /// Sends messages in order, and returns the number assigned to the first one. [`Self::results`] reports
@@ -119,61 +141,23 @@ impl BacklogQueue {
     /// Returns [`AdminError`] if the queue does not exist, in which case nothing was sent.
     pub async fn put(&mut self, messages: Vec<Message>) -> Result<u64, AdminError> {
         let spec = self.spec()?;
-        let first = self.last + 1;
-        let mut batch = Vec::with_capacity(messages.len());
+        let first = self.publisher.next_number();
         for message in messages {
-            self.last += 1;
-            let token = PublishToken {
-                connection: self.connection,
-                channel: ChannelNumber(0),
-                opening: 0,
-                number: self.last,
-            };
             let queues = vec![spec.id];
-            batch.push((
-                token,
-                SessionPublish { queues, message, is_backlog: true, ..SessionPublish::default() },
-            ));
+            let publish = SessionPublish { queues, message, is_backlog: true, ..SessionPublish::default() };
+            self.publisher.add(vec![(spec.host, publish)]);
         }
-        let session = self.broker.session(spec.host);
-        let sent = session.inputs().send(SessionInput::publish(batch)).await;
-        sent.map_err(|_| AdminError::Unavailable("the node is stopping".to_owned()))?;
+        self.publisher
+            .send()
+            .await
+            .ok_or_else(|| AdminError::Unavailable("the node is stopping".to_owned()))?;
         Ok(first)
     }
 
     /// Waits for the next results, which arrive in no particular order. Returns an empty list if the node is
     /// stopping. Cancel safe.
     pub async fn results(&self) -> Vec<Put> {
-        let mut events = Vec::new();
-        self.results.recv_many(&mut events, 64).await;
-        let mut results = Vec::new();
-        for event in events {
-            let (tokens, is_stored) = match event {
-                ClientEvent::Confirmed(tokens) => (tokens, true),
-                ClientEvent::Rejected(tokens) => (tokens, false),
-                ClientEvent::QueueGone(token, _) => (vec![token], false),
-                ClientEvent::Deliver { .. }
-                | ClientEvent::CreditDrained { .. }
-                | ClientEvent::Link(_)
-                | ClientEvent::Moved(_)
-                | ClientEvent::AlarmRaised
-                | ClientEvent::Cancelled(_)
-                | ClientEvent::Describe(_)
-                | ClientEvent::AlarmsCleared
-                | ClientEvent::CheckMemoryPermit
-                | ClientEvent::Replaced { .. }
-                | ClientEvent::GraceExpired(_)
-                | ClientEvent::Disconnect
-                | ClientEvent::Close(_) => continue,
-            };
-            results.extend(tokens.into_iter().map(|token| Put { number: token.number, is_stored }));
-        }
-        results
-    }
-}
-
-impl Drop for BacklogQueue {
-    fn drop(&mut self) {
-        self.broker.clients().unregister_internal_publisher(self.connection);
+        let completed = self.publisher.completed().await.unwrap_or_default().into_iter();
+        completed.map(|(number, outcomes)| Put { number, is_stored: outcomes == [Outcome::Stored] }).collect()
     }
 }

@@ -15,16 +15,18 @@ use warren_types::{
 };
 
 use super::Operator;
-use super::admin::{AdminError, AfterGet, Clients, ConnectionInfo, FetchedMessageInfo, PublishInfo};
+use super::admin::{AdminError, AfterGet, Clients, ConnectionInfo, FetchedMessageInfo, PublishInfo, Usage};
+use super::node_requests::{close, close_all, list};
 use super::trace::{TracedAction, is_traced, send_trace};
 use crate::client::caller::{Caller, locked};
 use crate::client::publishing::publisher::Publisher;
 use crate::client::publishing::router::Route;
-use crate::client::registry::await_confirms;
+use crate::cluster::requests::NODE_TIMEOUT;
+use crate::connections::registry::Outcome;
 use crate::context::Broker;
 use crate::limits::alarms::STANDBY_LAG_REASON;
 use crate::mailbox::Mailbox;
-use crate::node::questions::{NODE_TIMEOUT, close, close_all, list};
+use crate::publishing::publisher::InternalPublisher;
 use crate::session::handle::SessionInput;
 
 /// How long an operator's publish waits for its confirm.
@@ -49,8 +51,12 @@ impl Clients for Operator {
         all
     }
 
+    async fn local_connections(&self, detailed: bool) -> Vec<ConnectionInfo> {
+        list(&self.broker, detailed).await
+    }
+
     fn local_traffic(&self) -> Flow {
-        self.broker.clients().traffic().snapshot()
+        self.broker.clients.traffic().snapshot()
     }
 
     async fn flow(&self) -> Flow {
@@ -75,6 +81,7 @@ impl Clients for Operator {
             | Reply::Groups(_)
             | Reply::Refused(_)
             | Reply::Unshipped(_)
+            | Reply::Vhosts(_)
             | Reply::Exchanges(_) => None,
         });
         others.fold(own, |sum, one| Flow {
@@ -161,7 +168,7 @@ impl Clients for Operator {
             body: checked_size(&self.broker, payload)?,
             format: MessageFormat::AMQP_091,
         };
-        let connections = self.broker.clients();
+        let connections = &self.broker.clients;
         let caller = Caller {
             client_id: Arc::from(""),
             broker: Arc::clone(&self.broker),
@@ -171,9 +178,11 @@ impl Clients for Operator {
             vhost: Arc::from(vhost),
             mailbox: Arc::new(Mailbox::new()),
         };
-        connections.register_internal_publisher(caller.connection, Arc::clone(&caller.mailbox));
-        let published = publish_as(&caller, message).await;
-        connections.unregister_internal_publisher(caller.connection);
+        let mut publisher = Publisher::new(&caller, crate::audit::Protocol::Http);
+        let published = publish_as(&caller, &mut publisher, message).await;
+        if let Some((messages, _)) = publisher.channels.take_totals() {
+            connections.closed.add(caller.vhost_meter().as_ref(), Usage { messages, ..Usage::default() });
+        }
         published
     }
 }
@@ -248,20 +257,23 @@ pub(super) fn checked_size(broker: &Broker, payload: Bytes) -> Result<Bytes, Adm
 }
 
 /// Routes a message with the caller's permissions, sends it and waits until all of its queues have stored it.
-async fn publish_as(caller: &Caller, message: Message) -> Result<bool, AdminError> {
+async fn publish_as(
+    caller: &Caller,
+    publisher: &mut Publisher,
+    message: Message,
+) -> Result<bool, AdminError> {
     let channel = ChannelNumber(0);
     let mut publish = Publish { channel, opening: 0, number: 1, mandatory: true, message };
-    let mut publisher = Publisher::new(caller, crate::audit::Protocol::Http);
-    let mut route = route_authorized(&mut publisher, caller, &mut publish).await;
+    let mut route = route_authorized(publisher, caller, &mut publish).await;
     if !route.as_ref().is_ok_and(|route| !route.unroutable) {
         // This node's catalogue may not have the queue yet.
         caller.broker.linearize().await?;
-        route = route_authorized(&mut publisher, caller, &mut publish).await;
+        route = route_authorized(publisher, caller, &mut publish).await;
     }
     let route = route?;
     caller.broker.check_admitting()?;
-    if route.targets.iter().any(|(host, _)| caller.broker.alarms().blocks(*host)) {
-        let reason = caller.broker.alarms().blocked().and_then(|blocked| blocked.all_publishers.clone());
+    if route.targets.iter().any(|(host, _)| caller.broker.alarms.blocks(*host)) {
+        let reason = caller.broker.alarms.blocked().and_then(|blocked| blocked.all_publishers.clone());
         return Err(AdminError::Unavailable(match reason.as_deref() {
             Some(STANDBY_LAG_REASON) => format!("publishers are blocked: {STANDBY_LAG_REASON}"),
             Some(_) | None => "publishers are blocked by a resource alarm".to_owned(),
@@ -270,29 +282,30 @@ async fn publish_as(caller: &Caller, message: Message) -> Result<bool, AdminErro
     let queues = route.targets.iter().flat_map(|(_, queues)| queues).copied().collect();
     let published = TracedAction::Published(&publish.message, queues);
     send_trace(&caller.broker, &caller.user, &caller.vhost, published).await;
+    let token = PublishToken { connection: caller.connection, channel, opening: 0, number: 1 };
     publisher.count(&route, &publish);
-    publisher.add_to_totals(caller.broker.clients().traffic(), None);
+    publisher.count_confirm(&route, token);
+    publisher.add_to_totals(caller.broker.clients.traffic(), None);
     if route.targets.is_empty() {
         return Ok(false);
     }
-    let token = PublishToken { connection: caller.connection, channel, opening: 0, number: 1 };
-    let confirmed = async {
-        for (host, message) in route.publishes(publish.message) {
-            let input = SessionInput::publish(vec![(token, message)]);
-            caller.broker.session(host).inputs().send(input).await.ok()?;
-        }
-        await_confirms(&caller.mailbox, route.targets.len()).await
-    };
-    match tokio::time::timeout(CONFIRM_TIMEOUT, confirmed).await {
-        Ok(Some(true)) => {
-            caller.broker.clients().traffic().add(Traffic { confirm: 1, ..Traffic::default() });
+    let messages = vec![route.publishes(publish.message).collect()];
+    match InternalPublisher::new(&caller.broker.sessions)
+        .publish(messages, CONFIRM_TIMEOUT)
+        .await
+        .pop()
+        .flatten()
+    {
+        Some(Outcome::Stored) => {
+            publisher.channels.resolve(&[token], true);
+            caller.broker.clients.traffic().add(Traffic { confirm: 1, ..Traffic::default() });
             Ok(!route.unroutable)
         }
-        Ok(Some(false)) => {
+        Some(Outcome::Refused | Outcome::QueueGone) => {
             let text = "Unable to publish message. Check queue limits.";
             Err(AmqpError::new(ReplyCode::PreconditionFailed, text).into())
         }
-        Ok(None) | Err(_) => {
+        None => {
             Err(AdminError::Unavailable(String::from("timed out waiting for the message to be confirmed")))
         }
     }

@@ -3,13 +3,14 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use warren_catalogue::Duty;
 use warren_proto::operate::{NodeStatus, OperatorRequest, ReplicaLag, Reply};
 use warren_raft::GroupStatus;
 use warren_types::{GroupId, NodeId, ShardId};
 
 use super::admin::{NodeInfo, ShardInfo};
 use crate::context::Broker;
-use crate::limits::{resource_watch, troubles};
+use crate::limits::troubles;
 
 /// Timeout for another node's status. It is short because operators need the shard list most when a node is
 /// stalled.
@@ -33,7 +34,7 @@ pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
         let catalogue = broker.catalogue().read();
         let partitioned_from = |node: NodeId| match broker.peers().seen_by(node) {
             Some(seen) => {
-                let running = catalogue.nodes().filter(|other| is_reachable(broker, other.id));
+                let running = catalogue.nodes().filter(|other| broker.is_reachable(other.id));
                 let parted = running.filter(|other| !seen.contains(&other.id));
                 parted.map(|other| other.name.clone()).collect()
             }
@@ -45,24 +46,27 @@ pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
                 id: node.id,
                 name: node.name.clone(),
                 address: node.address.clone(),
-                running: is_reachable(broker, node.id),
+                running: broker.is_reachable(node.id),
                 this: node.id == broker.node(),
                 partitioned_from: partitioned_from(node.id),
                 metadata_leader: metadata == Some(node.id),
                 shards_led: led.get(&node.id).copied().unwrap_or_default(),
-                duty: node.duty.as_str(),
+                duty: match node.duty {
+                    Duty::Full if broker.raft().is_in_maintenance(node.id) => Duty::Drained.as_str(),
+                    duty @ (Duty::Full | Duty::Drained | Duty::Leaving) => duty.as_str(),
+                },
                 zone: node.zone.clone(),
                 metadata_voter: voters.contains(&node.id),
                 replicas: held(node.id).count(),
                 moving: held(node.id).filter(|shard| !shard.settled).count(),
-                alarms: resource_watch::conditions_of(broker, node.id).into(),
+                alarms: troubles::conditions_of(broker, &broker.alarms, node.id).into(),
                 troubles: Vec::new(),
             })
             .collect::<Vec<_>>()
     };
     // `troubles::of_node` locks the catalogue, so it must be called after the lock above is released.
     for node in &mut nodes {
-        node.troubles = troubles::of_node(broker, node.id);
+        node.troubles = troubles::of_node(broker, &broker.alarms, node.id);
     }
     nodes
 }
@@ -115,7 +119,7 @@ pub(crate) fn local_status(broker: &Broker) -> NodeStatus {
         }));
     }
     let refuses_clients = !broker.is_admitting_clients();
-    NodeStatus { protocols: broker.listener_protocols().lock().clone(), lags, refuses_clients }
+    NodeStatus { protocols: broker.listener_protocols.lock().clone(), lags, refuses_clients }
 }
 
 /// The status of every node that responds, including this one.
@@ -127,12 +131,6 @@ pub(super) async fn statuses(broker: &Broker) -> HashMap<NodeId, NodeStatus> {
         }
     }
     statuses
-}
-
-/// Returns whether `node` is this node or a connected peer.
-pub(super) fn is_reachable(broker: &Broker, node: NodeId) -> bool {
-    node == broker.node()
-        || broker.peers().table().get(&node).is_some_and(warren_rpc::PeerStatus::is_connected)
 }
 
 fn metadata_voters(broker: &Broker) -> HashSet<NodeId> {

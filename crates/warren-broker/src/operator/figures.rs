@@ -9,26 +9,36 @@ use warren_queue::MoveReason;
 use warren_types::QueueHost;
 
 use super::Operator;
-use super::admin::{ExchangeFlow, Metrics, NodeMetrics};
-use crate::node::questions::{NODE_TIMEOUT, exchanges};
+use super::admin::{ExchangeFlow, Metrics, NodeMetrics, VhostFlow};
+use super::node_requests::{exchanges, vhosts};
+use crate::cluster::requests::NODE_TIMEOUT;
+
+/// Tools list virtual hosts before most operations, so a stalled node must not delay that for long.
+const VHOSTS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 
 #[async_trait]
 impl Metrics for Operator {
     async fn figures(&self) -> NodeMetrics {
-        let (sum, hosts) = self.broker.hosts().totals().await;
-        let clients = self.broker.clients();
+        let (sum, hosts) = self.broker.hosts.totals().await;
+        let clients = &self.broker.clients;
         let of_shard = |(host, totals): &(QueueHost, _)| match host {
             QueueHost::Shard(shard) => Some((*shard, *totals)),
             QueueHost::Node(_) => None,
         };
-        let moves = |reason| self.broker.hosts().leader_moves(reason).load(Ordering::Relaxed);
+        let moves = |reason| self.broker.hosts.leader_moves(reason).load(Ordering::Relaxed);
         NodeMetrics {
             hosts: hosts.iter().map(|(host, _)| *host).collect(),
             totals: sum.queues,
+            usage: clients.usage(),
+            transient: hosts
+                .iter()
+                .find(|(host, _)| matches!(host, QueueHost::Node(_)))
+                .map(|(_, totals)| totals.queues.all())
+                .unwrap_or_default(),
             published: clients.traffic().published().snapshot(),
             publishers: clients.publishers(),
             protocols: clients.by_protocol(),
-            stream_delivered: self.broker.streams().delivered.load(Ordering::Relaxed),
+            stream_delivered: self.broker.streams.delivered.load(Ordering::Relaxed),
             commits: sum.commits,
             waits: sum.waits,
             log: self.broker.raft().store_metrics(),
@@ -56,10 +66,23 @@ impl Metrics for Operator {
                 recent_in: sum.recent_in + flow.recent_in,
                 recent_out: sum.recent_out + flow.recent_out,
                 recent_ms: sum.recent_ms.max(flow.recent_ms),
+                confirmed: sum.confirmed + flow.confirmed,
+                returned: sum.returned + flow.returned,
+                dropped: sum.dropped + flow.dropped,
                 ..flow
             };
         }
         sums.into_values().collect()
+    }
+
+    async fn vhost_flows(&self) -> Vec<VhostFlow> {
+        let mut flows = vhosts(&self.broker);
+        for (_, reply) in self.broker.broadcast_request(&OperatorRequest::Vhosts, VHOSTS_TIMEOUT).await {
+            if let Reply::Vhosts(more) = reply {
+                flows.extend(more);
+            }
+        }
+        flows
     }
 
     fn local_exchange_traffic(&self) -> Vec<ExchangeFlow> {

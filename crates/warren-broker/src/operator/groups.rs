@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use warren_catalogue::{Catalogue, is_stream};
 use warren_proto::operate::{OperatorRequest, Refusal, Removal, Reply};
-use warren_types::groups::{GroupBy, GroupList, GroupQuery, QueueControl, ScheduledAction};
+use warren_types::groups::{GroupBy, GroupList, GroupQuery, GroupState, QueueControl, ScheduledAction};
 use warren_types::{AmqpError, QueueSpec, ReplyCode};
 
 use super::Operator;
@@ -30,14 +30,15 @@ impl Groups for Operator {
         query: GroupQuery,
     ) -> Result<(GroupBy, GroupList), AdminError> {
         let spec = self.find_controllable(vhost, queue)?;
-        let by = self.require_groups(&spec)?;
-        Ok((by, self.list_groups(&spec, query).await?))
+        let by = self.require_groups(&spec).await?;
+        let list = self.list_groups(&spec, query).await?;
+        Ok((list.group_by.parse().unwrap_or(by), list))
     }
 
     async fn control_queue(&self, vhost: &str, queue: &str, control: QueueControl) -> Result<(), AdminError> {
         let spec = self.find_controllable(vhost, queue)?;
         if !matches!(control, QueueControl::Pause | QueueControl::Resume) {
-            self.require_groups(&spec)?;
+            self.require_groups(&spec).await?;
         }
         self.control(&spec, control).await.map(drop)
     }
@@ -50,7 +51,7 @@ impl Groups for Operator {
         purged: &mut u64,
     ) -> Result<(), AdminError> {
         let spec = self.find_controllable(vhost, queue)?;
-        self.require_groups(&spec)?;
+        self.require_groups(&spec).await?;
         // The number of messages left to purge. Without it, fast publishers could keep the purge running forever.
         let mut left = None;
         let mut progress_at = Instant::now();
@@ -74,6 +75,19 @@ impl Groups for Operator {
         }
     }
 
+    async fn purge_scheduled(&self, vhost: &str, queue: &str) -> Result<u64, AdminError> {
+        let spec = self.find_accessible(vhost, queue)?;
+        if is_stream(&spec.arguments) {
+            return Err(refused(format!("{} is a stream; streams cannot be purged", describe(&spec))));
+        }
+        if !self.broker.catalogue().read().supports(warren_catalogue::Feature::ScheduledPurge) {
+            return Err(refused(
+                "scheduled messages can be purged once the upgrade of all nodes is complete".to_owned(),
+            ));
+        }
+        Ok(self.control(&spec, QueueControl::PurgeScheduled).await?.0)
+    }
+
     async fn act_on_scheduled(
         &self,
         vhost: &str,
@@ -95,7 +109,11 @@ impl Groups for Operator {
 impl Operator {
     /// Checks that every node supports message groups, pausing and scheduled messages.
     pub(super) fn check_all_nodes_upgraded(&self) -> Result<(), AdminError> {
-        if self.broker.catalogue().read().supports_groups() { Ok(()) } else { Err(older_nodes_error()) }
+        if self.broker.catalogue().read().supports(warren_catalogue::Feature::Groups) {
+            Ok(())
+        } else {
+            Err(older_nodes_error())
+        }
     }
 
     /// Finds a queue that is neither exclusive nor internal.
@@ -117,9 +135,21 @@ impl Operator {
         Ok(spec)
     }
 
-    fn require_groups(&self, spec: &QueueSpec) -> Result<GroupBy, AdminError> {
-        let catalogue = self.broker.catalogue().read();
-        group_by(&catalogue, spec).ok_or_else(|| match catalogue.policy_conflict(spec) {
+    async fn require_groups(&self, spec: &QueueSpec) -> Result<GroupBy, AdminError> {
+        let configured = group_by(&self.broker.catalogue().read(), spec);
+        if let Some(by) = configured {
+            return Ok(by);
+        }
+        // A queue with a held group keeps its groups after their policy is gone.
+        let query = GroupQuery { state: Some(GroupState::Held), ..GroupQuery::default() };
+        let reply = self.broker.ask_server(spec, OperatorRequest::Groups { queue: spec.id, query }).await?;
+        if let Reply::Groups(list) = reply
+            && list.matching > 0
+            && let Ok(by) = list.group_by.parse()
+        {
+            return Ok(by);
+        }
+        Err(match self.broker.catalogue().read().policy_conflict(spec) {
             Some(conflict) => refused(format!("{} has no message groups. {conflict}", describe(spec))),
             None => refusal_error(spec, Refusal::NotGrouped),
         })

@@ -8,14 +8,13 @@ use warren_proto::operate::{OperatorRequest, Reply};
 use super::Operator;
 use super::admin::{AUTH_CACHE_PARAMETER, AdminError, Logins, ParameterRecord, Settings as _};
 use crate::access::{Explanation, LoginError, Principal, topic_check};
-use crate::context::Broker;
-use crate::node::questions::NODE_TIMEOUT;
+use crate::cluster::requests::NODE_TIMEOUT;
 use crate::random::random;
 
 #[async_trait]
 impl Logins for Operator {
     async fn log_in(&self, login: Login<'_>) -> Result<Principal, LoginError> {
-        self.broker.log_in(Chain::Http, login).await
+        self.broker.authenticator.log_in(Chain::Http, login).await
     }
 
     fn has_user(&self, name: &str) -> bool {
@@ -37,7 +36,7 @@ impl Logins for Operator {
     }
 
     async fn authorize(&self, user: &Principal, check: &Check<'_>) -> Result<(), AdminError> {
-        Ok(self.broker.authorize(user, check).await?)
+        Ok(self.broker.authenticator.authorize(user, check).await?)
     }
 
     async fn may_bind_topic(
@@ -55,7 +54,7 @@ impl Logins for Operator {
     }
 
     async fn explain_access(&self, chain: Chain, login: Login<'_>, checks: &[Check<'_>]) -> Explanation {
-        self.broker.explain_access(chain, login, checks).await
+        self.broker.authenticator.explain_access(chain, login, checks).await
     }
 
     /// The request travels as a catalogue change, which nodes of older releases accept too.
@@ -70,7 +69,7 @@ impl Logins for Operator {
             value: format!("\"{:016x}\"", u64::from_be_bytes(generation)),
         })
         .await?;
-        self.broker.apply_auth_cache_generation();
+        self.broker.authenticator.apply_auth_cache_generation();
         let revision = self.broker.catalogue().current_revision();
         let replies = self.broker.broadcast_request(&OperatorRequest::Revision(revision), NODE_TIMEOUT).await;
         let has_confirmed = |node| {
@@ -98,18 +97,6 @@ impl Operator {
         match check {
             Some(check) => self.authorize(user, &check).await,
             None => Ok(()),
-        }
-    }
-}
-
-impl Broker {
-    /// Clears this node's authentication cache if an operator has requested that since the last call.
-    pub(crate) fn apply_auth_cache_generation(&self) {
-        let current = self.catalogue().read().global_parameter(AUTH_CACHE_PARAMETER).map(str::to_owned);
-        let mut applied = self.auth_cache_generation().lock();
-        if *applied != current {
-            self.config().auth.clear_cache();
-            *applied = current;
         }
     }
 }

@@ -62,8 +62,9 @@ impl Messages for Operator {
             stream::refuse("moving messages", &spec)?;
         }
         self.check_destination(user, vhost, &request.to).await?;
-        let MoveRequest { numbers, from, until, search, copy, to } = request;
-        let moving = Move { queue: spec.id, numbers, from, until, search: search.into(), copy, to };
+        let MoveRequest { numbers, from, until, search, copy, include_delayed, to } = request;
+        let moving =
+            Move { queue: spec.id, numbers, from, until, search: search.into(), copy, include_delayed, to };
         match self.broker.ask_server(&spec, OperatorRequest::Move(moving)).await? {
             Reply::Moved(moved) => Ok(moved),
             other => Err(unexpected(&other)),
@@ -112,6 +113,7 @@ impl Operator {
         };
         if let Some(user) = user {
             self.broker
+                .authenticator
                 .authorize(user, &resource_check(vhost, Access::Write, Resource::Exchange(exchange)))
                 .await?;
         }

@@ -10,9 +10,11 @@ mod figures;
 mod groups;
 mod links;
 mod logins;
+pub(crate) mod membership;
 mod messages;
+pub(crate) mod node_requests;
 mod reader;
-mod readiness;
+pub(crate) mod readiness;
 mod replay;
 mod replica_counts;
 mod service;
@@ -38,6 +40,7 @@ use self::admin::{AdminError, BindingInfo};
 use self::reader::Reader;
 use self::readiness::Readiness;
 use crate::context::Broker;
+use crate::standby::state::StandbyNode;
 
 /// How long a listing waits for a leader before it shows the queue without counts.
 const COUNTS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,6 +51,7 @@ const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
 /// The operator interface of one node.
 pub(crate) struct Operator {
     broker: Arc<Broker>,
+    standby: Arc<StandbyNode>,
     reader: Arc<Reader>,
     readiness: Readiness,
     topology: topology::Topology,
@@ -56,10 +60,10 @@ pub(crate) struct Operator {
 }
 
 impl Operator {
-    pub(crate) fn new(broker: Arc<Broker>) -> Self {
+    pub(crate) fn new(broker: Arc<Broker>, standby: Arc<StandbyNode>) -> Self {
         let topology = topology::Topology::new(Arc::clone(&broker));
         let reader = Arc::new(Reader::new(Arc::clone(&broker)));
-        Self { broker, reader, readiness: Readiness::default(), topology, backup: Mutex::default() }
+        Self { broker, standby, reader, readiness: Readiness::default(), topology, backup: Mutex::default() }
     }
 
     pub(crate) fn topology(&self) -> &topology::Topology {

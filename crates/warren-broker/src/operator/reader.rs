@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use warren_catalogue::is_hidden;
 use warren_proto::catalogue::{BindingRecord, Destination};
-use warren_types::{FieldTable, QueueHost, QueueId, QueueSpec};
+use warren_types::{FieldTable, QueueHost, QueueId, QueueSettings, QueueSpec};
 
 use super::admin::{BindingInfo, CatalogueReader, Counts, QueueChanges, QueueCursor, QueueInfo};
-use super::{cluster, groups};
+use super::groups;
 use crate::context::Broker;
 
 /// Number of queues that a scan reads each time it holds the lock.
@@ -105,13 +105,13 @@ impl CatalogueReader for Reader {
         let (user, operator) = (policy.policy.map(str::to_owned), policy.operator_policy.map(str::to_owned));
         let effective_policy = policy.definition;
         let policy_conflict = catalogue.policy_conflict(&spec);
-        // Few queues have groups, so a long listing does not compute the settings of each queue.
         let may_have_groups =
             spec.arguments.contains_key("x-group-by") || effective_policy.contains_key("group-by");
         let group_by = may_have_groups.then(|| groups::group_by(&catalogue, &spec)).flatten();
+        let has_settings = !(spec.arguments.inner().is_empty() && effective_policy.inner().is_empty());
+        let settings = if has_settings { catalogue.queue_settings(&spec) } else { QueueSettings::default() };
         drop(catalogue);
-        let online =
-            members.iter().copied().filter(|node| cluster::is_reachable(&self.broker, *node)).collect();
+        let online = members.iter().copied().filter(|node| self.broker.is_reachable(*node)).collect();
         QueueInfo {
             ready: counts.map(|counts| counts.ready),
             unacked: counts.map(|counts| counts.unacked),
@@ -135,7 +135,13 @@ impl CatalogueReader for Reader {
             effective_policy,
             policy_conflict,
             group_by,
+            delivery_limit: settings.delivery_limit,
+            delayed_retry: settings.delayed_retry,
         }
+    }
+
+    fn is_declared_by(&self, vhost: &str, queue: QueueId, user: &str) -> bool {
+        self.broker.catalogue().read().declarer(vhost, queue) == Some(user)
     }
 
     fn has_dead_letter_exchange(&self, queue: QueueId) -> bool {

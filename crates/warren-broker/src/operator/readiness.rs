@@ -12,6 +12,7 @@ use warren_types::{Condition, GroupId};
 use super::admin::ShardInfo;
 use super::cluster;
 use crate::context::Broker;
+use crate::standby::state::StandbyState;
 
 /// How long a leaderless shard keeps a node from being ready. A shard that is leaderless for longer has lost
 /// its quorum, and taking nodes out of service would not restore it.
@@ -40,17 +41,22 @@ impl Readiness {
 
     /// Checks whether this node should receive clients, and returns the reason if not. `lacks_members` is
     /// true if the orchestrator is not running all members.
-    pub(super) fn check(&self, broker: &Broker, lacks_members: bool) -> Result<(), String> {
+    pub(super) fn check(
+        &self,
+        broker: &Broker,
+        standby: &StandbyState,
+        lacks_members: bool,
+    ) -> Result<(), String> {
         if self.stopping.load(Ordering::Relaxed) {
             return Err(String::from("this node is stopping"));
         }
         if broker.catalogue().read().cluster().is_none() {
-            return Err(String::from("the cluster has not formed yet"));
+            return Err(String::from(warren_api::CLUSTER_NOT_FORMED));
         }
         if !broker.is_announced() {
             return Err(String::from("the cluster has not yet recorded this node's start"));
         }
-        if broker.standby().is_checking.load(Ordering::Acquire) {
+        if standby.is_checking.load(Ordering::Acquire) {
             return Err(String::from("this node is asking the other cluster which one is the primary"));
         }
         // A rolling restart must not proceed and stop the only other replica of a group.
@@ -58,7 +64,7 @@ impl Readiness {
             return Err(String::from("this node has lost its data and is still being rebuilt"));
         }
         // A node that has just reconnected refuses clients until its next health check.
-        if !broker.raft().has_majority() || broker.alarms().own().has(Condition::Partitioned) {
+        if !broker.raft().has_majority() || broker.alarms.own().has(Condition::Partitioned) {
             *self.leaderless.lock() = None;
             return Err(String::from("this node is not in contact with a majority of the cluster"));
         }
@@ -98,7 +104,7 @@ impl Readiness {
             return Err(format!("{behind} replicas of this node are not up to date yet"));
         }
         let is_led = |shard: &ShardInfo| {
-            let is_heard = |leader| cluster::is_reachable(broker, leader) && is_caught_up(shard).is_some();
+            let is_heard = |leader| broker.is_reachable(leader) && is_caught_up(shard).is_some();
             shard.leader.is_some_and(|leader| was_ready || is_heard(leader))
         };
         // A shard that was added later starts without a leader, which must not take every node out of service.

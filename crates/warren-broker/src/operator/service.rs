@@ -2,10 +2,11 @@
 
 use async_trait::async_trait;
 use warren_catalogue::{
-    check_new_queue, check_not_default_exchange, check_queue_name, hash_password, queue_settings,
+    Resource, check_new_queue, check_not_default_exchange, check_queue_name, has_legacy_reach, hash_password,
+    queue_settings,
 };
 use warren_proto::catalogue::{
-    ApplyTo, BindingRecord, Command, DeclareQueue, Destination, ExchangeKind, ExchangeRecord,
+    BindingRecord, Command, DeclareQueue, Destination, ExchangeKind, ExchangeRecord, Hashing,
     PermissionRecord, PolicyRecord, UserRecord,
 };
 use warren_proto::operate::ConnectionFilter;
@@ -17,11 +18,11 @@ use super::admin::{
     NodeChange, NodeInfo, Password, PermissionInfo, PolicyInfo, ProcessStats, QueueInfo, ShardInfo, UserInfo,
 };
 use super::{Operator, admin, clients, cluster};
+use super::{membership, node_requests};
 use crate::audit::Audit;
 use crate::client::requests::delete::delete_queue;
+use crate::client::requests::history;
 use crate::client::requests::stream;
-use crate::node::{membership, questions};
-use crate::queues::history;
 use crate::random::random;
 
 #[async_trait]
@@ -43,9 +44,11 @@ impl Admin for Operator {
 
     fn ready(&self) -> Result<(), String> {
         let missing = self.topology.missing_members();
-        self.readiness.check(&self.broker, missing.is_some()).map_err(|reason| match missing {
-            Some(missing) => format!("{reason}. {missing}"),
-            None => reason,
+        self.readiness.check(&self.broker, &self.standby.state, missing.is_some()).map_err(|reason| {
+            match missing {
+                Some(missing) => format!("{reason}. {missing}"),
+                None => reason,
+            }
         })
     }
 
@@ -65,7 +68,7 @@ impl Admin for Operator {
         by_source: bool,
         forget: bool,
     ) -> Result<Vec<Attempt>, AdminError> {
-        questions::attempts(&self.broker, node, by_source, forget).await
+        node_requests::attempts(&self.broker, node, by_source, forget).await
     }
 
     fn local_process_stats(&self) -> ProcessStats {
@@ -73,7 +76,7 @@ impl Admin for Operator {
     }
 
     async fn process_stats(&self) -> Vec<(NodeId, ProcessStats)> {
-        questions::process_stats(&self.broker).await
+        node_requests::process_stats(&self.broker).await
     }
 
     fn is_loopback_only(&self, user: &str) -> bool {
@@ -111,12 +114,12 @@ impl Admin for Operator {
     }
 
     fn set_listener_protocols(&self, protocols: Vec<String>) {
-        *self.broker.listener_protocols().lock() = protocols;
+        *self.broker.listener_protocols.lock() = protocols;
     }
 
     fn connections(&self) -> Vec<ConnectionInfo> {
         let mut infos: Vec<ConnectionInfo> =
-            self.broker.clients().all().iter().map(|connection| connection.connection_info()).collect();
+            self.broker.clients.all().iter().map(|connection| connection.connection_info()).collect();
         infos.sort_by_key(|info| info.id);
         infos
     }
@@ -154,6 +157,7 @@ impl Admin for Operator {
                 auto_delete: exchange.auto_delete,
                 internal: exchange.internal,
                 arguments: exchange.arguments.clone(),
+                hashing: catalogue.hashing(vhost, &exchange.name),
                 policy: catalogue.exchange_policy(vhost, &exchange.name).policy.map(str::to_owned),
             })
             .collect()
@@ -261,6 +265,7 @@ impl Admin for Operator {
             arguments,
             home: self.broker.node(),
             avoid: Vec::new(),
+            user: String::new(),
         };
         if self.find(vhost, name).is_err() {
             check_queue_name(name)?;
@@ -275,6 +280,8 @@ impl Admin for Operator {
                 &command.arguments,
             );
             check_new_queue(&command, &stored)?;
+        } else {
+            self.broker.catalogue().read().adapt_to_default_type(&mut command);
         }
         if self.change(Command::DeclareQueue(command.clone())).await? {
             return Ok(true);
@@ -325,11 +332,19 @@ impl Admin for Operator {
     }
 
     async fn declare_exchange(&self, exchange: ExchangeInfo) -> Result<bool, AdminError> {
-        let ExchangeInfo { vhost, name, kind, durable, auto_delete, internal, arguments, policy: _ } =
+        let ExchangeInfo { vhost, name, kind, durable, auto_delete, internal, arguments, hashing, policy: _ } =
             exchange;
         let kind = ExchangeKind::parse(&kind)?;
-        let exchange = ExchangeRecord { name, kind, durable, auto_delete, internal, arguments };
-        self.change(Command::DeclareExchange { vhost, exchange }).await
+        let exchange = ExchangeRecord {
+            name,
+            kind,
+            durable,
+            auto_delete,
+            internal,
+            arguments,
+            hashing: Hashing::default(),
+        };
+        self.change(self.broker.exchange_declaration(vhost, exchange, hashing)).await
     }
 
     async fn delete_exchange(&self, vhost: &str, name: &str, if_unused: bool) -> Result<(), AdminError> {
@@ -354,18 +369,40 @@ impl Admin for Operator {
             .flat_map(|vhost| catalogue.policies(vhost, operator))
             .cloned()
             .map(|record| {
-                let PolicyRecord { vhost, name, operator, pattern, apply_to, priority, definition } = record;
+                let has_legacy_reach = has_legacy_reach(&record);
+                let PolicyRecord { vhost, name, operator, pattern, apply_to, priority, definition, .. } =
+                    record;
                 let apply_to = apply_to.as_str().to_owned();
-                PolicyInfo { vhost, name, operator, pattern, apply_to, priority, definition }
+                PolicyInfo {
+                    vhost,
+                    name,
+                    operator,
+                    pattern,
+                    apply_to,
+                    priority,
+                    definition,
+                    has_legacy_reach,
+                }
             })
             .collect()
     }
 
+    fn matching_policies(&self, vhost: &str, object: Resource<'_>) -> Option<Vec<String>> {
+        self.broker.catalogue().read().matching_policies(vhost, object)
+    }
+
     async fn put_policy(&self, policy: PolicyInfo) -> Result<bool, AdminError> {
-        let PolicyInfo { vhost, name, operator, pattern, apply_to, priority, definition } = policy;
-        let apply_to = ApplyTo::parse(&apply_to)?;
-        let record = PolicyRecord { vhost, name, operator, pattern, apply_to, priority, definition };
-        self.change(Command::SetPolicy(record)).await
+        self.change(Command::SetPolicy(self.policy_record(policy)?)).await
+    }
+
+    async fn put_policies(&self, policies: Vec<PolicyInfo>) -> Result<(), AdminError> {
+        let records =
+            policies.into_iter().map(|policy| self.policy_record(policy)).collect::<Result<_, _>>()?;
+        let commands = self.broker.catalogue().read().policy_commands(records);
+        for command in commands {
+            self.change(command).await?;
+        }
+        Ok(())
     }
 
     async fn change_node(&self, node: &str, change: NodeChange) -> Result<(), AdminError> {
@@ -379,6 +416,21 @@ impl Admin for Operator {
     async fn delete_policy(&self, vhost: &str, name: &str, operator: bool) -> Result<(), AdminError> {
         let (vhost, name) = (vhost.to_owned(), name.to_owned());
         self.change(Command::ClearPolicy { vhost, name, operator }).await.map(drop)
+    }
+}
+
+impl Operator {
+    fn policy_record(&self, policy: PolicyInfo) -> Result<PolicyRecord, AdminError> {
+        let keeps_reach = policy.has_legacy_reach;
+        let record = policy.into_record_for(&self.broker.catalogue().read())?;
+        if !keeps_reach && has_legacy_reach(&record) {
+            tracing::warn!(
+                vhost = record.vhost,
+                policy = record.name,
+                "the policy gets the legacy reach, because the upgrade is not complete; set it again afterwards"
+            );
+        }
+        Ok(record)
     }
 }
 

@@ -6,7 +6,8 @@ use warren_proto::catalogue::Command;
 
 use super::Operator;
 use super::admin::{
-    AdminError, ParameterRecord, Settings, TopicPermissionRecord, UserLimits, VhostLimits, VhostMetadata,
+    AdminError, LogFormats, ParameterRecord, Settings, TopicPermissionRecord, UserLimits, VhostLimits,
+    VhostMetadata,
 };
 use crate::random::random;
 
@@ -35,6 +36,12 @@ impl Settings for Operator {
 
     fn global_parameter(&self, name: &str) -> Option<String> {
         self.broker.catalogue().read().global_parameter(name).map(str::to_owned)
+    }
+
+    fn log_formats(&self) -> LogFormats {
+        let catalogue = self.broker.catalogue().read();
+        let announced = catalogue.nodes().map(|node| (node.name.clone(), node.log_format)).collect();
+        LogFormats { enabled: catalogue.enabled_log_format(), announced }
     }
 
     fn hash_password(&self, password: &str) -> Option<String> {

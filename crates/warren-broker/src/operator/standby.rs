@@ -92,10 +92,10 @@ impl Operator {
         if pairing.role() == Role::Standby {
             let request = Kind::Order(Order::default());
             let result =
-                calls::call_leader::<OrderResult>(&self.broker, GroupId(1), request, STATUS_TIMEOUT).await;
+                calls::call_leader::<OrderResult>(&self.standby, GroupId(1), request, STATUS_TIMEOUT).await;
             return result.ok()?.report;
         }
-        let known = self.broker.standby().report.lock().clone();
+        let known = self.standby.state.report.lock().clone();
         known
             .filter(|known| known.epoch == pairing.epoch && pairing.peer.is_some())
             .map(|known| known.current())
@@ -110,7 +110,7 @@ impl Operator {
     ) -> Result<Option<OrderResult>, AdminError> {
         let (request, mut deadline) = (Kind::Order(Order { kind: kind.into() }), None);
         while self.broker.phase().epoch == epoch {
-            match calls::call_leader::<OrderResult>(&self.broker, GroupId(1), request.clone(), timeout).await
+            match calls::call_leader::<OrderResult>(&self.standby, GroupId(1), request.clone(), timeout).await
             {
                 Ok(result) if result.refusal.is_empty() => return Ok(Some(result)),
                 Ok(result) => return Err(refusal(result.refusal)),
@@ -259,10 +259,10 @@ impl Standby for Operator {
         let kind = if promotion == Promotion::Forced { order::Kind::Force } else { order::Kind::Promote };
         self.order(epoch, kind, ORDER_TIMEOUT).await?;
         let serve = || Kind::Serve(epoch + 1);
-        let served = calls::call::<()>(&self.broker, self.broker.node(), serve(), COMPLETION_TIMEOUT).await;
+        let served = calls::call::<()>(&self.standby, self.broker.node(), serve(), COMPLETION_TIMEOUT).await;
         let incomplete = "the promotion continues in the background; see `warren standby status`";
         served.map_err(|_| AdminError::Unavailable(incomplete.to_owned()))?;
-        calls::broadcast::<()>(&self.broker, &serve(), SERVE_TIMEOUT).await;
+        calls::broadcast::<()>(&self.standby, &serve(), SERVE_TIMEOUT).await;
         Ok(())
     }
 
@@ -275,7 +275,7 @@ impl Standby for Operator {
             },
             Role::Yielding if force => {
                 self.broker.change_pairing(pairing.epoch, Change::SetAttempt(pairing.attempt + 1)).await?;
-                calls::broadcast::<()>(&self.broker, &Kind::Serve(pairing.epoch), SERVE_TIMEOUT).await;
+                calls::broadcast::<()>(&self.standby, &Kind::Serve(pairing.epoch), SERVE_TIMEOUT).await;
                 Ok(())
             }
             Role::Yielding => Err(refusal(

@@ -10,20 +10,20 @@ use crate::streams::status::status;
 #[async_trait]
 impl Streams for Operator {
     async fn stream_activity(&self) -> StreamActivity {
-        self.broker.stream_activity().await
+        self.broker.streams.stream_activity().await
     }
 
     fn local_stream_activity(&self) -> StreamActivity {
-        self.broker.local_stream_activity()
+        self.broker.streams.local_stream_activity()
     }
 
     async fn stream_status(&self, stream: &QueueSpec) -> Result<StreamInfo, AdminError> {
         self.broker.check_admitting()?;
-        Ok(status(&self.broker, stream, None).await?)
+        Ok(status(&self.broker.streams, stream, None).await?)
     }
 
     async fn stream_tracking(&self, stream: &QueueSpec) -> Result<StreamInfo, AdminError> {
         self.broker.check_admitting()?;
-        Ok(self.broker.stream_status(stream).await?)
+        Ok(self.broker.streams.stream_status(stream).await?)
     }
 }

@@ -33,7 +33,7 @@ pub(super) async fn send_trace(broker: &Arc<Broker>, user: &str, vhost: &str, do
         if !is_traced(&catalogue, vhost) {
             return;
         }
-        let id = broker.clients().next_id();
+        let id = broker.clients.next_id();
         let node = &broker.config().node_name;
         // The name has RabbitMQ's format for connections without a socket.
         let name = format!("<{node}.0.{}.0>", id.0);

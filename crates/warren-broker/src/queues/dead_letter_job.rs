@@ -15,18 +15,18 @@ pub(crate) type DeadLetterCompletions = Mailbox<(QueueId, Position)>;
 /// A dead letter to publish, and the mailbox that receives the result.
 pub(crate) struct DeadLetterJob {
     /// The source queue's definition at the time the message was dead-lettered.
-    pub(super) spec: Arc<QueueSpec>,
-    pub(super) letter: Box<DeadLetter>,
-    pub(super) done: Arc<DeadLetterCompletions>,
+    pub(crate) spec: Arc<QueueSpec>,
+    pub(crate) letter: Box<DeadLetter>,
+    pub(crate) done: Arc<DeadLetterCompletions>,
     /// A liveness token that can no longer be upgraded once the source queue is purged. Set only for dead
     /// letters that are retained until their copies are stored.
-    pub(super) retention_token: Option<Weak<()>>,
+    pub(crate) retention_token: Option<Weak<()>>,
     /// Whether the catalogue has been refreshed, so that a missing exchange or queue really does not exist.
-    pub(super) is_catalogue_fresh: bool,
+    pub(crate) is_catalogue_fresh: bool,
     /// The number of earlier attempts to publish the message.
-    pub(super) attempts: u32,
+    pub(crate) attempts: u32,
     /// The destination queues that have already stored the message. Retries skip them.
-    pub(super) stored_in: BTreeSet<QueueId>,
+    pub(crate) stored_in: BTreeSet<QueueId>,
 }
 
 impl DeadLetterJob {
@@ -49,7 +49,7 @@ impl DeadLetterJob {
 
     /// Reports that the dead letter was stored or dropped, so that the source queue's leader can remove the
     /// message. If that leader is gone, the next leader publishes the message again.
-    pub(super) fn end(self) {
+    pub(crate) fn end(self) {
         let _stopped = self.done.push((self.letter.queue, self.letter.position));
     }
 }

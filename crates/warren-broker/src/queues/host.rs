@@ -32,6 +32,7 @@ use super::batching::BatchingHeuristic;
 use super::commits::CommitLatencyTracker;
 use super::consumer_groups::GroupCoordinator;
 use super::dead_letter_job::{DeadLetterCompletions, DeadLetterJob};
+use super::head_timestamps::HeadTimestamps;
 use super::hosts::{HostHandle, HostInput, Hosts, ResponseSender};
 use super::inspection::{HostTotals, Removals};
 use super::load::MessageLoader;
@@ -157,6 +158,8 @@ fn start(
         locality,
         consumer_groups: Arc::clone(&consumer_groups),
         removals: Removals::default(),
+        heads: HeadTimestamps::default(),
+        started_at: clock::now(),
         watch: CommitLatencyTracker::default(),
         woken: Instant::now(),
         outputs: Vec::new(),
@@ -208,6 +211,8 @@ struct HostTask {
     locality: Option<Locality>,
     consumer_groups: Arc<GroupCoordinator>,
     removals: Removals,
+    heads: HeadTimestamps,
+    started_at: warren_types::UnixMillis,
     watch: CommitLatencyTracker,
     /// When the task last woke up.
     woken: Instant,

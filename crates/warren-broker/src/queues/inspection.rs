@@ -4,6 +4,8 @@
 use std::collections::HashMap;
 
 use tokio::sync::oneshot;
+use warren_proto::operate::{Taken, Tally};
+use warren_proto::session::Counts;
 use warren_proto::shard::StoredMessage;
 use warren_queue::{
     BacklogState, ControlError, Controlled, MessageStatus, QueueLane, TotalsByType, WaitTimes,
@@ -18,9 +20,9 @@ pub(crate) type Chunk = (Vec<StoredMessage>, bool);
 
 /// An operator's request to a host. The caller may have stopped waiting by the time the response is sent.
 pub(crate) enum Inspection {
-    /// Returns the queue's number of ready messages and its parts, the separately stored sequences that hold
+    /// Returns the queue's counts and its parts, the separately stored sequences that hold
     /// its messages.
-    Parts { queue: QueueId, answer: oneshot::Sender<(Vec<QueueLane>, u64)> },
+    Parts { queue: QueueId, answer: oneshot::Sender<(Vec<QueueLane>, Counts)> },
     /// Reads the messages after position `after` in one part of a queue. No response is sent if the read
     /// fails.
     Read { part: QueueId, after: Position, max_messages: u32, max_bytes: u64, answer: oneshot::Sender<Chunk> },
@@ -28,7 +30,12 @@ pub(crate) enum Inspection {
     Statuses { queue: QueueId, positions: Vec<Position>, answer: oneshot::Sender<Vec<Option<MessageStatus>>> },
     /// Withholds messages from consumers until they are restored or removed. Responds with the positions of
     /// the messages that were ready.
-    Withdraw { queue: QueueId, messages: Vec<StoredMessage>, answer: oneshot::Sender<Vec<Position>> },
+    Withdraw {
+        queue: QueueId,
+        include_delayed: bool,
+        messages: Vec<StoredMessage>,
+        answer: oneshot::Sender<Vec<Position>>,
+    },
     /// Makes messages withheld by `Withdraw` available to consumers again.
     Restore { queue: QueueId, positions: Vec<Position> },
     /// Removes messages withheld by `Withdraw`. Responds once the removal is committed.
@@ -36,6 +43,13 @@ pub(crate) enum Inspection {
     /// Releases the messages in `snapshot` that the queue held back while waiting for a migrated backlog, and
     /// takes the next snapshot.
     Release { queue: QueueId, snapshot: u64, answer: oneshot::Sender<BacklogState> },
+    /// Returns the queue's counts for a migration, and then stores the link's count if one is given.
+    Tally {
+        queue: QueueId,
+        migration: u64,
+        taken: Option<Taken>,
+        answer: oneshot::Sender<Uncommitted<Option<Tally>>>,
+    },
     /// Pauses or resumes the queue, or acts on one of its groups.
     Control {
         queue: QueueId,
@@ -63,9 +77,9 @@ pub(crate) enum Inspection {
 
 /// The result of a command that the leader has executed, but that may not be committed yet.
 pub(crate) struct Uncommitted<T> {
-    pub(super) result: T,
+    pub(crate) result: T,
     /// Completes once the command is committed, or at once if it was refused. Fails if the host stops first.
-    pub(super) committed: oneshot::Receiver<()>,
+    pub(crate) committed: oneshot::Receiver<()>,
 }
 
 /// A host's metrics. Counters never decrease.

@@ -10,7 +10,7 @@ use warren_proto::operate::Traffic;
 use warren_rpc::Throttle;
 use warren_types::{QueueId, QueueSpec};
 
-use crate::client::stats::traffic::Counters;
+use crate::connections::traffic::Counters;
 
 /// Maximum number of (queue, reason) pairs whose log lines are throttled separately. All throttles are reset
 /// when the limit is exceeded.

@@ -43,7 +43,7 @@ impl Hosts {
 
     /// Adds a stopped host's counters to the retained totals, so that the node's counters do not decrease.
     pub(super) fn keep_counters(&self, totals: HostTotals, last_totals: &Mutex<Option<HostTotals>>) {
-        let counters = |of: Totals| Totals { counted: of.counted, ..Totals::default() };
+        let counters = |of: Totals| Totals { counted: of.counted, deaths: of.deaths, ..Totals::default() };
         let TotalsByType { classic, quorum, stream } = totals.queues;
         let queues =
             TotalsByType { classic: counters(classic), quorum: counters(quorum), stream: counters(stream) };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use warren_proto::session::LeaderFrame;
 use warren_types::{Position, QueueId, SubscriptionId};
 
-use crate::client::registry::ClientEvent;
+use crate::connections::registry::ClientEvent;
 use crate::mailbox::Mailbox;
 
 /// A consumer whose connection has closed, with its undelivered messages.

@@ -10,7 +10,7 @@ use warren_types::{AMQPValue, Position, PositionRange, QueueId, RequestId};
 use super::arrivals::Undelivered;
 use super::handle::SessionInput;
 use super::{Consumer, SessionTask};
-use crate::client::registry::ClientEvent;
+use crate::connections::registry::ClientEvent;
 
 impl SessionTask {
     pub(super) fn on_input(&mut self, input: SessionInput) {
@@ -48,6 +48,7 @@ impl SessionTask {
             SessionInput::Settle { queue, positions, rejected } => {
                 self.home.settle(queue, positions, rejected);
             }
+            SessionInput::Discard { queue, positions } => self.home.discard(queue, positions),
             SessionInput::Return { queue, positions, reason } => {
                 self.home.return_deliveries(queue, &PositionRange::collect(positions), reason);
                 // Flush immediately, so that later publishes see the requeued messages when a queue length
@@ -118,11 +119,11 @@ impl SessionTask {
     fn on_output(&mut self, output: HomeOutput, undelivered: &mut Vec<(QueueId, Vec<Position>)>) {
         match output {
             HomeOutput::Send(frame) => self.outbox.push_back(frame),
-            HomeOutput::Confirmed(tokens) => self.broker.clients().settle_publishes(&tokens, false),
-            HomeOutput::Rejected(tokens) => self.broker.clients().settle_publishes(&tokens, true),
-            HomeOutput::QueueGone(publishes) => self.broker.clients().return_orphaned_publishes(publishes),
+            HomeOutput::Confirmed(tokens) => self.sessions.clients.settle_publishes(&tokens, false),
+            HomeOutput::Rejected(tokens) => self.sessions.clients.settle_publishes(&tokens, true),
+            HomeOutput::QueueGone(publishes) => self.sessions.clients.return_orphaned_publishes(publishes),
             HomeOutput::Pace { queue, pause_ms } => {
-                self.paced.record(self.broker.hosts().paces(), queue, pause_ms);
+                self.paced.record(self.sessions.hosts.paces(), queue, pause_ms);
             }
             HomeOutput::Deliver { subscription, queue, mut deliveries } => {
                 let Some(consumer) = self.consumers.get(&subscription) else {

@@ -1,17 +1,14 @@
 //! The input queue of a session, which is bounded both in items and in message bytes.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
-use parking_lot::RwLock;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use warren_proto::session::{SessionRequest, SessionResponse, Subscribe, SubscribeOutcome};
 use warren_types::request::{Grant, ReturnReason};
-use warren_types::{Position, PublishToken, QueueHost, QueueId, SessionPublish, SubscriptionId};
+use warren_types::{Position, PublishToken, QueueId, SessionPublish, SubscriptionId};
 
-use crate::client::registry::ClientEvent;
+use crate::connections::registry::ClientEvent;
 use crate::mailbox::Mailbox;
 
 /// The capacity of a session's input channel. The publishes from one socket read count as one input.
@@ -50,6 +47,11 @@ pub(crate) enum SessionInput {
         queue: QueueId,
         positions: Vec<Position>,
         rejected: bool,
+    },
+    /// Rejects deliveries without counting them as failed.
+    Discard {
+        queue: QueueId,
+        positions: Vec<Position>,
     },
     /// Returns deliveries to their queue.
     Return {
@@ -101,39 +103,6 @@ impl SessionInput {
         if let Self::Publish { capacity, .. } = self {
             *capacity = Some(permit);
         }
-    }
-}
-
-/// A node's sessions, one per host.
-#[derive(Default)]
-pub(crate) struct Sessions(RwLock<HashMap<QueueHost, SessionHandle>>);
-
-impl Sessions {
-    /// Returns the session with `host`, calling `start` to create it on first use. Returns a closed handle if
-    /// `start` returns `None`.
-    pub(super) fn get_or_start(
-        &self,
-        host: QueueHost,
-        start: impl FnOnce() -> Option<SessionHandle>,
-    ) -> SessionHandle {
-        if let Some(session) = self.0.read().get(&host) {
-            return session.clone();
-        }
-        match self.0.write().entry(host) {
-            Entry::Occupied(entry) => entry.get().clone(),
-            Entry::Vacant(entry) => {
-                start().map_or_else(SessionHandle::stopped, |session| entry.insert(session).clone())
-            }
-        }
-    }
-
-    /// Forgets all sessions. Their tasks must have ended.
-    pub(crate) fn clear(&self) {
-        self.0.write().clear();
-    }
-
-    pub(super) fn all(&self) -> Vec<SessionHandle> {
-        self.0.read().values().cloned().collect()
     }
 }
 

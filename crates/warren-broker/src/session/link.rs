@@ -12,7 +12,7 @@ use warren_queue::SessionKey;
 use warren_rpc::{Inbound, Rope};
 use warren_types::{NodeId, QueueHost};
 
-use crate::context::Broker;
+use super::Sessions;
 use crate::mailbox::Mailbox;
 use crate::queues::hosts::{HostInput, ResponseSender};
 
@@ -146,7 +146,7 @@ pub(super) async fn connected(connecting: Option<&mut Connecting>) -> Option<Lin
 
 /// Waits for `pause`, then opens a stream to the leader.
 pub(super) fn open(
-    broker: Arc<Broker>,
+    sessions: Arc<Sessions>,
     host: QueueHost,
     leader: Option<NodeId>,
     pause: Duration,
@@ -156,13 +156,13 @@ pub(super) fn open(
             tokio::time::sleep(pause).await;
         }
         match leader {
-            Some(node) if node == broker.node() => connect_local(&broker, host).await,
-            Some(node) => match broker.peers().open_session(node, host).await {
+            Some(node) if node == sessions.cluster.node() => connect_local(&sessions, host).await,
+            Some(node) => match sessions.cluster.peers().open_session(node, host).await {
                 Ok((frames, responses)) => {
                     Some(Link { node, to: ToLeader::Remote(frames), from: FromLeader::Remote(responses) })
                 }
                 Err(refused) => {
-                    debug!(%host, node = %broker.peers().name_of(node), error = %refused, "failed to reach the leader");
+                    debug!(%host, node = %sessions.cluster.peers().name_of(node), error = %refused, "failed to reach the leader");
                     None
                 }
             },
@@ -173,14 +173,14 @@ pub(super) fn open(
     })
 }
 
-async fn connect_local(broker: &Arc<Broker>, host: QueueHost) -> Option<Link> {
-    let handle = broker.hosts().get(host)?;
-    let key = broker.hosts().next_key();
+async fn connect_local(sessions: &Arc<Sessions>, host: QueueHost) -> Option<Link> {
+    let handle = sessions.hosts.get(host)?;
+    let key = sessions.hosts.next_key();
     let responses = Arc::new(Mailbox::new());
     let inputs = handle.inputs().clone();
     inputs.send(HostInput::Open { key, responses: ResponseSender(Arc::clone(&responses)) }).await.ok()?;
     Some(Link {
-        node: broker.node(),
+        node: sessions.cluster.node(),
         to: ToLeader::Local { inputs, key },
         from: FromLeader::Local(responses),
     })

@@ -6,7 +6,7 @@ use warren_types::link::LinkEvent;
 use warren_types::{Overflow, RequestId, SubscriptionId};
 
 use super::SessionTask;
-use crate::client::registry::ClientEvent;
+use crate::connections::registry::ClientEvent;
 
 impl SessionTask {
     pub(super) fn query_available(&mut self, subscription: SubscriptionId) {
@@ -33,11 +33,11 @@ impl SessionTask {
     pub(super) fn report_overflows(&self, frame: &LeaderFrame) {
         let LeaderFrame::Confirmed { rejected, .. } = frame else { return };
         for (token, queues) in rejected.iter().filter_map(|seq| self.home.unconfirmed_publish(*seq)) {
-            let client = self.broker.clients().get(token.connection);
+            let client = self.sessions.clients.get(token.connection);
             let Some(client) = client.filter(|client| token.number != 0 && client.uses_links()) else {
                 continue;
             };
-            let catalogue = self.broker.catalogue().read();
+            let catalogue = self.sessions.cluster.catalogue().read();
             let mut specs = queues.iter().filter_map(|queue| catalogue.queue_by_id(*queue));
             let rejects = |arguments| queue_settings(&arguments).overflow != Overflow::DropHead;
             if let Some(spec) = specs.find(|spec| rejects(catalogue.effective_arguments(spec))) {

@@ -3,33 +3,36 @@
 //! `HomeSession` in `warren-queue` produces and interprets the frames.
 
 mod arrivals;
+pub(crate) mod ask;
 mod dispatch;
 pub(crate) mod handle;
-mod link;
+pub(crate) mod link;
 mod links;
 mod moves;
-pub(crate) mod remote;
 
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::RwLock;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 use warren_proto::session::{HomeFrame, LeaderFrame, SessionResponse, Subscribe, SubscribeOutcome};
 use warren_queue::{HomeConfig, HomeOutput, HomeSession};
 use warren_raft::Deadline;
-use warren_types::{GroupId, NodeId, QueueHost, QueueId, RequestId, SubscriptionId};
+use warren_types::{NodeId, QueueHost, QueueId, RequestId, SubscriptionId};
 
 use self::arrivals::DeliveryBuffer;
 use self::handle::{SessionHandle, SessionInput};
 use self::link::{Connecting, Link, ReconnectBackoff, StreamEnded};
-use crate::client::registry::ClientEvent;
-use crate::context::Broker;
+use crate::cluster::Cluster;
+use crate::connections::registry::{ClientEvent, Clients};
 use crate::mailbox::Mailbox;
 use crate::queues::batching::BatchingHeuristic;
+use crate::queues::hosts::Hosts;
 use crate::queues::pacing::SessionPaces;
 
 /// Maximum number of inputs accepted before the outputs are processed.
@@ -51,15 +54,44 @@ const LOCAL_MOVE_CHECK_DELAY: Duration = Duration::from_millis(250);
 /// The maximum time that a stopping node waits for acknowledgements to be committed.
 const SETTLEMENT_COMMIT_TIMEOUT: Duration = Duration::from_millis(500);
 
-impl Broker {
-    /// Returns the session with `host`, starting it on first use.
-    pub(crate) fn session(&self, host: QueueHost) -> SessionHandle {
-        self.sessions().get_or_start(host, || start(&self.this().upgrade()?, host))
+/// A node's sessions, one per host, which connect its clients to the hosts of the whole cluster.
+pub(crate) struct Sessions {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) hosts: Arc<Hosts>,
+    pub(crate) clients: Arc<Clients>,
+    open: RwLock<HashMap<QueueHost, SessionHandle>>,
+}
+
+impl Sessions {
+    pub(crate) fn new(cluster: Arc<Cluster>, hosts: Arc<Hosts>, clients: Arc<Clients>) -> Arc<Self> {
+        Arc::new(Self { cluster, hosts, clients, open: RwLock::default() })
+    }
+
+    /// Returns the session with `host`, starting it on first use. The handle is closed between two periods of service.
+    pub(crate) fn get(self: &Arc<Self>, host: QueueHost) -> SessionHandle {
+        if let Some(session) = self.open.read().get(&host) {
+            return session.clone();
+        }
+        match self.open.write().entry(host) {
+            Entry::Occupied(entry) => entry.get().clone(),
+            Entry::Vacant(entry) => {
+                start(self, host).map_or_else(SessionHandle::stopped, |session| entry.insert(session).clone())
+            }
+        }
+    }
+
+    /// Forgets all sessions. Their tasks must have ended.
+    pub(crate) fn clear(&self) {
+        self.open.write().clear();
+    }
+
+    fn all(&self) -> Vec<SessionHandle> {
+        self.open.read().values().cloned().collect()
     }
 
     /// Waits until all publishes that this node has accepted are stored or refused.
     pub(crate) async fn publishes_confirmed(&self) {
-        let sessions = self.sessions().all();
+        let sessions = self.all();
         join_all(sessions.iter().map(SessionHandle::publishes_confirmed)).await;
     }
 
@@ -73,18 +105,18 @@ impl Broker {
 
     /// Like [`Self::wait_for_settlements`], but without a timeout.
     pub(crate) async fn settlements_committed(&self) {
-        let sessions = self.sessions().all();
+        let sessions = self.all();
         join_all(sessions.iter().map(SessionHandle::recorded)).await;
     }
 }
 
 /// Starts the session with a host. Returns `None` between two periods of service.
-fn start(broker: &Arc<Broker>, host: QueueHost) -> Option<SessionHandle> {
-    let period = broker.serving_period();
+fn start(sessions: &Arc<Sessions>, host: QueueHost) -> Option<SessionHandle> {
+    let period = sessions.cluster.serving_period();
     let (handle, receiver) = SessionHandle::new();
-    let config = HomeConfig::new(period.session(), broker.node(), broker.incarnation());
+    let config = HomeConfig::new(period.session(), sessions.cluster.node(), sessions.cluster.incarnation());
     let task = SessionTask {
-        broker: Arc::clone(broker),
+        sessions: Arc::clone(sessions),
         host,
         home: HomeSession::new(config),
         epoch: 0,
@@ -139,7 +171,7 @@ enum Abandoned {
 }
 
 struct SessionTask {
-    broker: Arc<Broker>,
+    sessions: Arc<Sessions>,
     host: QueueHost,
     home: HomeSession,
     epoch: u64,
@@ -174,12 +206,12 @@ impl SessionTask {
         let mut connecting: Option<Connecting> = None;
         let mut frames = Vec::new();
         let (mut inputs, mut batching) = (Vec::new(), BatchingHeuristic::default());
-        let mut leaders = self.broker.leaders();
-        let mut hosts = self.broker.hosts().changes();
+        let mut leaders = self.sessions.cluster.leaders();
+        let mut hosts = self.sessions.hosts.changes();
         // Only transient queues can move. This includes this node's own queues, if it was unreachable for a
         // long time.
         let may_move = matches!(self.host, QueueHost::Node(_));
-        let mut revisions = self.broker.catalogue().revision();
+        let mut revisions = self.sessions.cluster.catalogue().revision();
         // Debounce the check for moved queues, because it scans all consumers and most catalogue changes are
         // queue declarations.
         let mut check_moves_at: Option<Instant> = None;
@@ -191,13 +223,13 @@ impl SessionTask {
                 credit.set(Instant::now() + CREDIT_DELAY_MAX);
             }
             if link.is_none() && connecting.is_none() {
-                let leader = self.leader();
+                let leader = self.sessions.cluster.queue_leader(self.host);
                 if leader != self.dialled {
                     self.backoff.reset();
                 }
                 self.dialled = leader;
-                let (broker, pause) = (Arc::clone(&self.broker), self.backoff.pause());
-                connecting = Some(link::open(broker, self.host, leader, pause));
+                let (sessions, pause) = (Arc::clone(&self.sessions), self.backoff.pause());
+                connecting = Some(link::open(sessions, self.host, leader, pause));
             }
             let has_link = link.is_some();
             let sends = has_link && !self.outbox.is_empty();
@@ -272,19 +304,21 @@ impl SessionTask {
                     }
                 }
                 Wakeup::Moved => {
-                    let leader = self.leader();
+                    let leader = self.sessions.cluster.queue_leader(self.host);
                     if link.as_ref().is_some_and(|link| leader.is_some_and(|leader| leader != link.node)) {
                         self.on_link_lost(&mut link);
                     }
                     // Retry immediately if the leader has changed, or if the leader is this node, where a
                     // host may have just started.
-                    if link.is_none() && (leader != self.dialled || leader == Some(self.broker.node())) {
+                    if link.is_none()
+                        && (leader != self.dialled || leader == Some(self.sessions.cluster.node()))
+                    {
                         self.backoff.reset();
                         connecting = None;
                     }
                 }
                 Wakeup::Catalogue => {
-                    let is_own = self.host == QueueHost::Node(self.broker.node());
+                    let is_own = self.host == QueueHost::Node(self.sessions.cluster.node());
                     check_moves_at =
                         Some(Instant::now() + if is_own { LOCAL_MOVE_CHECK_DELAY } else { MOVE_CHECK_DELAY });
                 }
@@ -341,14 +375,7 @@ impl SessionTask {
             self.home.disconnected();
             self.arrivals.end();
             self.outbox.clear();
-            self.paced.end(self.broker.hosts().paces());
-        }
-    }
-
-    fn leader(&self) -> Option<NodeId> {
-        match self.host {
-            QueueHost::Shard(shard) => self.broker.leader_of(GroupId::from(shard)),
-            QueueHost::Node(node) => Some(node),
+            self.paced.end(self.sessions.hosts.paces());
         }
     }
 }

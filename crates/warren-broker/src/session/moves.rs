@@ -8,7 +8,7 @@ use warren_types::{QueueHost, SubscriptionId};
 
 use super::handle::SessionInput;
 use super::{Consumer, SessionTask};
-use crate::client::registry::ClientEvent;
+use crate::connections::registry::ClientEvent;
 use crate::mailbox::Mailbox;
 
 impl SessionTask {
@@ -16,9 +16,9 @@ impl SessionTask {
     /// whose queue was deleted.
     pub(super) fn follow_moves(&mut self) {
         // If the host is on this node, it reports deleted queues itself.
-        let is_here = self.host == QueueHost::Node(self.broker.node());
+        let is_here = self.host == QueueHost::Node(self.sessions.cluster.node());
         let moved: Vec<(SubscriptionId, Option<QueueHost>)> = {
-            let catalogue = self.broker.catalogue().read();
+            let catalogue = self.sessions.cluster.catalogue().read();
             let host_of = |queue| catalogue.queue_by_id(queue).map(|spec| spec.host);
             let consumers = self.consumers.iter();
             consumers
@@ -35,7 +35,7 @@ impl SessionTask {
             match host {
                 None => report_moved(waiting, &consumer.mailbox, subscription, SubscribeOutcome::NoQueue),
                 Some(host) => {
-                    let session = self.broker.session(host);
+                    let session = self.sessions.get(host);
                     tokio::spawn(async move {
                         let (outcome, receiver) = oneshot::channel();
                         let Consumer { subscribe, mailbox } = consumer;
@@ -57,7 +57,7 @@ impl SessionTask {
         if self.home.unconfirmed_count() == 0 {
             return;
         }
-        let catalogue = self.broker.catalogue().read();
+        let catalogue = self.sessions.cluster.catalogue().read();
         let host = self.host;
         let gone = |queue| catalogue.queue_by_id(queue).is_none_or(|spec| spec.host != host);
         self.home.abandon(gone, &mut self.outputs);

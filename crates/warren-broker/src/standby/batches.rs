@@ -16,8 +16,8 @@ use warren_standby::{Staging, items};
 use warren_types::{GroupId, Message, Position};
 
 use super::calls;
+use super::state::StandbyNode;
 use super::writer::ShardWriter;
-use crate::context::Broker;
 
 /// Timeout for a shard to commit its part of a batch.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,7 +31,7 @@ const SCAN_BYTES: usize = 16 << 20;
 
 /// The staging queue of one epoch.
 pub(super) struct Batches {
-    broker: Arc<Broker>,
+    standby: Arc<StandbyNode>,
     epoch: u64,
     writer: Arc<ShardWriter>,
     staging: Staging,
@@ -42,11 +42,11 @@ pub(super) struct Batches {
 impl Batches {
     /// Reads the queue, and returns the progress that was stored last.
     pub(super) async fn recover(
-        broker: Arc<Broker>,
+        standby: Arc<StandbyNode>,
         epoch: u64,
         writer: Arc<ShardWriter>,
     ) -> Result<(Self, Option<Progress>), String> {
-        let mut batches = Self { broker, epoch, writer, staging: Staging::default(), newest: None };
+        let mut batches = Self { standby, epoch, writer, staging: Staging::default(), newest: None };
         let (mut after, mut last) = (Position(0), None);
         loop {
             let stored = batches.load(after, 64).await?;
@@ -82,8 +82,12 @@ impl Batches {
         let Some(position) = self.staging.next() else { return Ok(false) };
         let (progress, items) = self.read(position).await?;
         let shards = u32::try_from(progress.cursors.len().saturating_sub(1)).unwrap_or(u32::MAX);
-        if self.broker.catalogue().read().shard_count() < shards {
-            self.broker.change_pairing(self.epoch, Change::Grow(shards)).await.map_err(|error| error.text)?;
+        if self.standby.broker.catalogue().read().shard_count() < shards {
+            self.standby
+                .broker
+                .change_pairing(self.epoch, Change::Grow(shards))
+                .await
+                .map_err(|error| error.text)?;
         }
         let mut groups = self.number(items, progress.first_item, |item| !item.is_late);
         self.write_catalogue(groups.remove(&0).unwrap_or_default()).await?;
@@ -94,7 +98,7 @@ impl Batches {
 
     /// Proposes the items in commands of a moderate size, because a large entry would stall the metadata group.
     async fn write_catalogue(&self, items: Vec<Item>) -> Result<(), String> {
-        let applied = self.broker.pairing().applied;
+        let applied = self.standby.broker.pairing().applied;
         let mut pending = items.into_iter().filter(|item| item.number > applied).peekable();
         while pending.peek().is_some() {
             let (mut items, mut bytes) = (Vec::new(), 0);
@@ -102,7 +106,8 @@ impl Batches {
                 bytes += item.payload.len();
                 items.push(item);
             }
-            self.broker
+            self.standby
+                .broker
                 .change_pairing(self.epoch, Change::Apply(Items { items }))
                 .await
                 .map_err(|error| error.text)?;
@@ -144,7 +149,7 @@ impl Batches {
             let deadline = Instant::now() + RETRY_TIMEOUT;
             loop {
                 match calls::call_leader::<Sampled>(
-                    &self.broker,
+                    &self.standby,
                     GroupId(shard),
                     request.clone(),
                     WRITE_TIMEOUT,

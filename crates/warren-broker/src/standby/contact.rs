@@ -13,8 +13,8 @@ use warren_rpc::remote::RemoteClient;
 use warren_standby::react;
 use warren_types::GroupId;
 
-use super::pairing::keys;
-use crate::context::Broker;
+use super::state::StandbyNode;
+use crate::cluster::pairing::keys;
 
 /// Interval between announcements to a peer that does not replicate.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
@@ -24,23 +24,24 @@ const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Fences this cluster, or makes it the standby, if the peer has been promoted. A standby updates its primary's
 /// addresses.
-pub(super) async fn act_on(broker: &Broker, peer: &Announcement) -> Result<(), String> {
-    if react(&broker.pairing(), peer).is_none() {
+pub(super) async fn act_on(standby: &StandbyNode, peer: &Announcement) -> Result<(), String> {
+    if react(&standby.broker.pairing(), peer).is_none() {
         return Ok(());
     }
     // An outdated catalogue would mistake a planned swap for a forced promotion.
-    broker.linearize().await.map_err(|error| error.text)?;
-    let Some(change) = react(&broker.pairing(), peer) else { return Ok(()) };
-    broker.change_pairing(peer.epoch, change).await.map_err(|error| error.text)
+    standby.broker.linearize().await.map_err(|error| error.text)?;
+    let Some(change) = react(&standby.broker.pairing(), peer) else { return Ok(()) };
+    standby.broker.change_pairing(peer.epoch, change).await.map_err(|error| error.text)
 }
 
 /// Returns the first response of the other cluster's nodes to this cluster's announcement.
-async fn exchange(broker: &Broker, pairing: &Pairing, timeout: Duration) -> Option<Announcement> {
+async fn exchange(standby: &StandbyNode, pairing: &Pairing, timeout: Duration) -> Option<Announcement> {
     let (keys, peer) = (keys(pairing)?, pairing.peer.as_ref()?);
-    let request = RemoteRequest { kind: Some(Kind::Announce(broker.announcement())) }.encode_to_vec();
+    let request = RemoteRequest { kind: Some(Kind::Announce(standby.broker.announcement())) }.encode_to_vec();
     let call = async |address: &String| {
-        let response =
-            RemoteClient::new(broker.peers()).call(address, &keys, request.clone().into(), timeout).await;
+        let response = RemoteClient::new(standby.broker.peers())
+            .call(address, &keys, request.clone().into(), timeout)
+            .await;
         let response =
             response.inspect_err(|error| debug!(%address, %error, "failed to reach the other cluster"));
         Announcement::decode(response.ok()?).ok()
@@ -55,23 +56,23 @@ async fn exchange(broker: &Broker, pairing: &Pairing, timeout: Duration) -> Opti
 }
 
 /// Asks the other cluster whether it was promoted while this node was down, and acts on it.
-pub(super) async fn check_at_startup(broker: &Broker) {
-    let Some(peer) = exchange(broker, &broker.pairing(), ANNOUNCE_TIMEOUT).await else { return };
-    while let Err(error) = act_on(broker, &peer).await {
+pub(super) async fn check_at_startup(standby: &StandbyNode) {
+    let Some(peer) = exchange(standby, &standby.broker.pairing(), ANNOUNCE_TIMEOUT).await else { return };
+    while let Err(error) = act_on(standby, &peer).await {
         warn!(error, "the other cluster has been promoted, but this one has failed to record that; retrying");
         tokio::time::sleep(ANNOUNCE_INTERVAL).await;
     }
 }
 
 /// Waits until this cluster is a primary that has a peer, and returns its pairing.
-async fn paired_primary(broker: &Broker) -> Pairing {
-    let mut revisions = broker.catalogue().revision();
+async fn paired_primary(standby: &StandbyNode) -> Pairing {
+    let mut revisions = standby.broker.catalogue().revision();
     loop {
-        let pairing = broker.pairing();
+        let pairing = standby.broker.pairing();
         if pairing.peer.is_some() && matches!(pairing.role(), Role::Primary | Role::Yielding) {
             return pairing;
         }
-        broker.standby().transfers.release_all();
+        standby.state.transfers.release_all();
         // The broker owns the sender, so this cannot fail.
         let _changed = revisions.changed().await;
     }
@@ -79,16 +80,16 @@ async fn paired_primary(broker: &Broker) -> Pairing {
 
 /// On the metadata leader, announces the epoch for as long as the other cluster sends no requests. It may be a former
 /// primary that must stop, or a standby that was promoted.
-pub(super) async fn announce(broker: Arc<Broker>) {
+pub(super) async fn announce(standby: Arc<StandbyNode>) {
     loop {
-        let pairing = paired_primary(&broker).await;
-        broker.standby().transfers.release_idle();
-        let report = broker.standby().report.lock().clone().filter(|report| report.epoch == pairing.epoch);
+        let pairing = paired_primary(&standby).await;
+        standby.state.transfers.release_idle();
+        let report = standby.state.report.lock().clone().filter(|report| report.epoch == pairing.epoch);
         let is_replicating = report.is_some_and(|report| report.current().is_connected);
         if !is_replicating
-            && broker.leader_of(GroupId::METADATA) == Some(broker.node())
-            && let Some(peer) = exchange(&broker, &pairing, 2 * ANNOUNCE_TIMEOUT).await
-            && let Err(error) = act_on(&broker, &peer).await
+            && standby.broker.leader_of(GroupId::METADATA) == Some(standby.broker.node())
+            && let Some(peer) = exchange(&standby, &pairing, 2 * ANNOUNCE_TIMEOUT).await
+            && let Err(error) = act_on(&standby, &peer).await
         {
             warn!(error, "failed to record the other cluster's promotion; retrying");
         }
@@ -97,16 +98,16 @@ pub(super) async fn announce(broker: Arc<Broker>) {
 }
 
 /// Blocks publishers while the standby's lag exceeds its limit. The first copy does not count.
-pub(super) async fn enforce_max_lag(broker: Arc<Broker>) {
-    let mut revisions = broker.catalogue().revision();
+pub(super) async fn enforce_max_lag(standby: Arc<StandbyNode>) {
+    let mut revisions = standby.broker.catalogue().revision();
     let (mut unlimited, mut was_exceeded) = (Instant::now(), false);
     loop {
-        let limit = broker.catalogue().read().pairing().and_then(|pairing| {
+        let limit = standby.broker.catalogue().read().pairing().and_then(|pairing| {
             let applies = pairing.role() == Role::Primary && pairing.has_cut && pairing.max_lag_ms > 0;
             applies.then_some((pairing.epoch, Duration::from_millis(pairing.max_lag_ms)))
         });
         let is_exceeded = limit.is_some_and(|(epoch, limit)| {
-            let report = broker.standby().report.lock().clone();
+            let report = standby.state.report.lock().clone();
             let report = report.filter(|report| report.epoch == epoch && report.report.cut_ms != 0);
             report.map_or(unlimited.elapsed(), |report| Duration::from_millis(report.current().lag_ms))
                 > limit
@@ -116,7 +117,7 @@ pub(super) async fn enforce_max_lag(broker: Arc<Broker>) {
                 true => warn!("the standby's lag exceeds its limit; blocking publishers"),
                 false => info!("the standby's lag no longer blocks publishers"),
             }
-            broker.set_standby_lag_exceeded(is_exceeded);
+            standby.broker.set_standby_lag_exceeded(is_exceeded);
         }
         if limit.is_some() {
             tokio::time::sleep(LAG_CHECK_INTERVAL).await;

@@ -23,12 +23,11 @@ use warren_standby::{Decision, Follower, items};
 use warren_types::{Condition, UnixMillis};
 
 use super::batches::Batches;
-use super::pairing::keys;
-use super::state::{PendingOrder, TimedReport};
+use super::state::{PendingOrder, StandbyNode, TimedReport};
 use super::writer::ShardWriter;
 use super::{promotion, sampling, verify};
 use crate::clock;
-use crate::context::Broker;
+use crate::cluster::pairing::keys;
 use crate::random::random_u64;
 
 /// Interval between cuts, and the longer one while the primary is idle.
@@ -47,7 +46,7 @@ type Response = Result<(Fetched, Vec<Item>), String>;
 type Reply = oneshot::Sender<OrderResult>;
 
 struct Coordinator {
-    broker: Arc<Broker>,
+    standby: Arc<StandbyNode>,
     epoch: u64,
     follower: Follower,
     batches: Batches,
@@ -63,20 +62,24 @@ struct Coordinator {
 }
 
 /// Coordinates until this cluster is promoted or this node no longer leads.
-pub(super) async fn run(broker: Arc<Broker>, epoch: u64, writer: Arc<ShardWriter>) -> Result<(), String> {
-    while broker.linearize().await.is_err() {
+pub(super) async fn run(
+    standby: Arc<StandbyNode>,
+    epoch: u64,
+    writer: Arc<ShardWriter>,
+) -> Result<(), String> {
+    while standby.broker.linearize().await.is_err() {
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    let pairing = broker.pairing();
+    let pairing = standby.broker.pairing();
     let is_closed = writer.is_closed(epoch).await;
-    let (batches, stored) = Batches::recover(Arc::clone(&broker), epoch, writer).await?;
+    let (batches, stored) = Batches::recover(Arc::clone(&standby), epoch, writer).await?;
     if pairing.role() != Role::Standby || pairing.epoch != epoch || (is_closed && stored.is_none()) {
         return Ok(());
     }
     let (inbox, orders) = mpsc::channel(16);
     let coordinator = Coordinator {
-        client: Arc::new(RemoteClient::new(broker.peers())),
-        broker,
+        client: Arc::new(RemoteClient::new(standby.broker.peers())),
+        standby,
         epoch,
         follower: Follower::new(&pairing, stored, clock::now()),
         batches,
@@ -87,7 +90,7 @@ pub(super) async fn run(broker: Arc<Broker>, epoch: u64, writer: Arc<ShardWriter
         errors: Throttle::default(),
     };
     coordinator.publish_report();
-    *coordinator.broker.standby().orders.lock() = Some(inbox);
+    *coordinator.standby.state.orders.lock() = Some(inbox);
     coordinator.run(orders).await
 }
 
@@ -146,7 +149,7 @@ impl Coordinator {
         };
         let complete = async {
             while let Err(error) =
-                promotion::complete(&self.broker, self.epoch, &self.follower, &mut self.batches).await
+                promotion::complete(&self.standby.broker, self.epoch, &self.follower, &mut self.batches).await
             {
                 self.on_error(error);
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -184,8 +187,9 @@ impl Coordinator {
     }
 
     fn node_low_on_disk(&self) -> Option<String> {
-        let is_full = |node: &&NodeState| self.broker.alarms().since(node.id, Condition::LowDisk).is_some();
-        self.broker.catalogue().read().nodes().find(is_full).map(|node| node.name.clone())
+        let is_full =
+            |node: &&NodeState| self.standby.broker.alarms.since(node.id, Condition::LowDisk).is_some();
+        self.standby.broker.catalogue().read().nodes().find(is_full).map(|node| node.name.clone())
     }
 
     /// Advances a planned promotion and a verification. Returns whether the attempt or the outcome has changed.
@@ -249,7 +253,7 @@ impl Coordinator {
 
     /// Returns the address to call, and the keys.
     fn primary(&self) -> Result<(String, Keys), String> {
-        let pairing = self.broker.pairing();
+        let pairing = self.standby.broker.pairing();
         let addresses = pairing.peer.as_ref().map_or(&[][..], |peer| &peer.addresses);
         let address = addresses.get(self.address % addresses.len().max(1)).cloned();
         address.zip(keys(&pairing)).ok_or_else(|| "the primary has no address".to_owned())
@@ -260,8 +264,8 @@ impl Coordinator {
         let (client, primary, due) = (Arc::clone(&self.client), self.primary(), self.next_fetch);
         let mut fetch = Fetch {
             digests: if self.verifying.is_some() { random_u64() | 1 } else { 0 },
-            log_format: self.broker.catalogue().read().common_log_format(),
-            addresses: self.broker.as_peer().addresses,
+            log_format: self.standby.broker.catalogue().read().common_log_format(),
+            addresses: self.standby.broker.as_peer().addresses,
             ..self.follower.fetch(clock::now())
         };
         let built = clock::now();
@@ -308,16 +312,16 @@ impl Coordinator {
             return;
         }
         let (Ok(_), Ok((address, keys))) =
-            (sampling::sample(&self.broker, cut.digests).await, self.primary())
+            (sampling::sample(&self.standby, cut.digests).await, self.primary())
         else {
             return;
         };
-        let (broker, Some((mut reply, _))) = (Arc::clone(&self.broker), self.verifying.take()) else {
+        let (standby, Some((mut reply, _))) = (Arc::clone(&self.standby), self.verifying.take()) else {
             return;
         };
         tokio::spawn(async move {
             let compared = tokio::select! {
-                compared = verify::compare(&broker, &cut, &address, &keys) => compared,
+                compared = verify::compare(&standby, &cut, &address, &keys) => compared,
                 () = reply.closed() => return,
             };
             match compared {
@@ -331,13 +335,14 @@ impl Coordinator {
 
     async fn update_addresses(&mut self, addresses: Vec<String>) {
         if self
+            .standby
             .broker
             .pairing()
             .peer
             .is_some_and(|peer| !peer.has_fixed_addresses && peer.addresses != addresses)
         {
             let update = Change::Update(PeerUpdate { addresses, ..PeerUpdate::default() });
-            if let Err(error) = self.broker.change_pairing(self.epoch, update).await {
+            if let Err(error) = self.standby.broker.change_pairing(self.epoch, update).await {
                 self.on_error(error.text);
             }
         }
@@ -352,7 +357,7 @@ impl Coordinator {
     }
 
     fn publish_report(&self) {
-        *self.broker.standby().report.lock() =
+        *self.standby.state.report.lock() =
             Some(TimedReport::new(self.epoch, self.follower.report(clock::now())));
     }
 }

@@ -13,7 +13,6 @@ pub(crate) mod calls;
 mod contact;
 mod coordinator;
 mod node_service;
-pub(crate) mod pairing;
 mod promotion;
 mod reads;
 mod sampling;

@@ -10,21 +10,20 @@ use warren_raft::blocking;
 use warren_types::{GroupId, LogIndex, ShardId};
 
 use super::reads;
-use super::state::{PendingDigests, TimedReport};
+use super::state::{PendingDigests, StandbyNode, TimedReport};
 use super::writer::NOT_LEADER;
-use crate::context::Broker;
 
 /// Returns the encoded response.
-pub(super) async fn respond(broker: &Broker, request: Kind) -> Result<Bytes, String> {
-    let state = broker.standby();
+pub(super) async fn respond(standby: &StandbyNode, request: Kind) -> Result<Bytes, String> {
+    let state = &standby.state;
     let encoded = match request {
-        Kind::Sample(request) => sample(broker, request)?.encode_to_vec(),
-        Kind::Read(request) => reads::respond(broker, request).await?.encode_to_vec(),
-        Kind::Digests(id) => digests(broker, id)?.encode_to_vec(),
-        Kind::Write(request) => write(broker, request).await?.encode_to_vec(),
-        Kind::Order(request) => pass_order(broker, request).await?.encode_to_vec(),
+        Kind::Sample(request) => sample(standby, request)?.encode_to_vec(),
+        Kind::Read(request) => reads::respond(standby, request).await?.encode_to_vec(),
+        Kind::Digests(id) => digests(standby, id)?.encode_to_vec(),
+        Kind::Write(request) => write(standby, request).await?.encode_to_vec(),
+        Kind::Order(request) => pass_order(standby, request).await?.encode_to_vec(),
         Kind::Notice(Notice { epoch, needed_after, report }) => {
-            broker.raft().standby().set_shipped(epoch, needed_after);
+            standby.broker.raft().standby().set_shipped(epoch, needed_after);
             *state.report.lock() = report.map(|report| TimedReport::new(epoch, report));
             Vec::new()
         }
@@ -44,16 +43,16 @@ pub(super) async fn respond(broker: &Broker, request: Kind) -> Result<Bytes, Str
 /// Computes a group's digest. Blocks the calling thread.
 type DigestJob = Box<dyn FnOnce() -> Result<Digest, String> + Send>;
 
-fn sample(broker: &Broker, request: Sample) -> Result<Samples, String> {
+fn sample(standby: &StandbyNode, request: Sample) -> Result<Samples, String> {
     // The seals are read first, so that an index is never from before its seal.
-    let seals = broker.standby().seals.lock().clone();
+    let seals = standby.state.seals.lock().clone();
     let (mut groups, mut jobs) = (Vec::new(), Vec::new());
-    for (group, mut index) in broker.raft().standby().led_groups() {
+    for (group, mut index) in standby.broker.raft().standby().led_groups() {
         if request.is_metadata != (group == GroupId::METADATA) {
             continue;
         }
         if request.digests != 0 {
-            let (frozen_at, job) = freeze(broker, group)?;
+            let (frozen_at, job) = freeze(standby, group)?;
             index = frozen_at;
             jobs.push(job);
         }
@@ -61,25 +60,30 @@ fn sample(broker: &Broker, request: Sample) -> Result<Samples, String> {
         groups.push(Sampled { group: group.0, index: index.0, seal });
     }
     if request.digests != 0 {
-        let mut digests = broker.standby().digests.lock();
+        let mut digests = standby.state.digests.lock();
         if digests.0 != request.digests {
             *digests = (request.digests, Vec::new());
         }
         digests.1.push(start_digests(jobs));
     }
-    Ok(Samples { groups, shards: broker.catalogue().read().shard_count() })
+    Ok(Samples { groups, shards: standby.broker.catalogue().read().shard_count() })
 }
 
-fn freeze(broker: &Broker, group: GroupId) -> Result<(LogIndex, DigestJob), String> {
+fn freeze(standby: &StandbyNode, group: GroupId) -> Result<(LogIndex, DigestJob), String> {
     let Some(shard) = group.shard() else {
-        let (index, catalogue) = broker.raft().standby().freeze_catalogue().ok_or(NOT_LEADER)?;
+        let (index, catalogue) = standby.broker.raft().standby().freeze_catalogue().ok_or(NOT_LEADER)?;
         return Ok((
             index,
             Box::new(move || Ok(Digest { hash: catalogue.hash_definitions(), ..Digest::default() })),
         ));
     };
-    let export =
-        broker.raft().replica(shard).ok_or(NOT_LEADER)?.export().map_err(|error| error.to_string())?;
+    let export = standby
+        .broker
+        .raft()
+        .replica(shard)
+        .ok_or(NOT_LEADER)?
+        .export()
+        .map_err(|error| error.to_string())?;
     let index = export.applied();
     let digest = move |(hash, messages)| Digest { group: group.0, hash, messages };
     Ok((index, Box::new(move || export.digest().map(digest).map_err(|error| error.to_string()))))
@@ -102,8 +106,8 @@ fn start_digests(jobs: Vec<DigestJob>) -> PendingDigests {
 }
 
 /// A node that has no part in the verification is done.
-fn digests(broker: &Broker, id: u64) -> Result<Digests, String> {
-    let held = broker.standby().digests.lock();
+fn digests(standby: &StandbyNode, id: u64) -> Result<Digests, String> {
+    let held = standby.state.digests.lock();
     let mut digests = Vec::new();
     for pending in held.1.iter().filter(|_| held.0 == id) {
         let Some(result) = pending.borrow().clone() else { return Ok(Digests::default()) };
@@ -112,9 +116,9 @@ fn digests(broker: &Broker, id: u64) -> Result<Digests, String> {
     Ok(Digests { is_done: true, digests })
 }
 
-async fn write(broker: &Broker, request: Write) -> Result<Sampled, String> {
-    let writer = broker
-        .standby()
+async fn write(standby: &StandbyNode, request: Write) -> Result<Sampled, String> {
+    let writer = standby
+        .state
         .writers
         .lock()
         .get(&ShardId(request.shard))
@@ -125,12 +129,12 @@ async fn write(broker: &Broker, request: Write) -> Result<Sampled, String> {
     Ok(Sampled { group: request.shard, index: index.0, seal: 0 })
 }
 
-async fn pass_order(broker: &Broker, request: Order) -> Result<OrderResult, String> {
+async fn pass_order(standby: &StandbyNode, request: Order) -> Result<OrderResult, String> {
     const NO_COORDINATOR: &str = "the standby is electing the leader of its first shard";
     let orders =
-        broker.standby().orders.lock().clone().filter(|orders| !orders.is_closed()).ok_or(NO_COORDINATOR)?;
+        standby.state.orders.lock().clone().filter(|orders| !orders.is_closed()).ok_or(NO_COORDINATOR)?;
     if request.kind() == order::Kind::Status {
-        let report = broker.standby().report.lock().as_ref().map(TimedReport::current);
+        let report = standby.state.report.lock().as_ref().map(TimedReport::current);
         return Ok(OrderResult { report, ..OrderResult::default() });
     }
     let (sender, result) = oneshot::channel();

@@ -6,19 +6,19 @@ use warren_proto::standby::{Item, Outcome};
 use warren_standby::{Follower, salvage};
 
 use super::batches::Batches;
-use crate::context::Broker;
+use crate::cluster::Cluster;
 
 /// Applies the last cut, closes the shards, and makes this cluster the primary.
 pub(super) async fn complete(
-    broker: &Broker,
+    cluster: &Cluster,
     epoch: u64,
     follower: &Follower,
     batches: &mut Batches,
 ) -> Result<(), String> {
     while batches.apply_next().await? {}
-    broker.linearize().await.map_err(|error| error.text)?;
+    cluster.linearize().await.map_err(|error| error.text)?;
     let (last_queue, shards) = {
-        let catalogue = broker.catalogue().read();
+        let catalogue = cluster.catalogue().read();
         (catalogue.highest_queue_id(), catalogue.shard_count())
     };
     let progress = follower.progress();
@@ -41,5 +41,5 @@ pub(super) async fn complete(
     }
     let indexes = batches.write(groups, progress.outcome()).await?;
     let succession = follower.succession(last_queue, [0].into_iter().chain(indexes).collect());
-    broker.change_pairing(epoch, Change::Promote(succession)).await.map_err(|error| error.text)
+    cluster.change_pairing(epoch, Change::Promote(succession)).await.map_err(|error| error.text)
 }

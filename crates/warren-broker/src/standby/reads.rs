@@ -9,15 +9,15 @@ use warren_proto::standby::{Cursor, Item, Read, Reads};
 use warren_raft::blocking;
 use warren_types::{GroupId, LogIndex};
 
-use crate::context::Broker;
+use super::state::StandbyNode;
 
 /// Maximum size of one read of a log, and of one part of the catalogue.
 const READ_BYTES: usize = 1 << 20;
 
 /// Advances the cursors as far as the budget allows. Logs come before snapshots, because they expire.
-pub(super) async fn respond(broker: &Broker, request: Reads) -> Result<Reads, String> {
+pub(super) async fn respond(standby: &StandbyNode, request: Reads) -> Result<Reads, String> {
     let budget = usize::try_from(request.budget_bytes).unwrap_or(usize::MAX);
-    let mut reader = Reader { broker, budget, items: Vec::new() };
+    let mut reader = Reader { standby, budget, items: Vec::new() };
     let (mut logs, mut snapshots): (Vec<Read>, Vec<Read>) =
         request.reads.into_iter().partition(|read| read.cursor.is_some_and(|cursor| cursor.is_complete));
     for read in &mut logs {
@@ -39,7 +39,7 @@ fn has_private_key(command: &[u8]) -> bool {
 }
 
 struct Reader<'a> {
-    broker: &'a Broker,
+    standby: &'a StandbyNode,
     budget: usize,
     items: Vec<Item>,
 }
@@ -47,8 +47,8 @@ struct Reader<'a> {
 impl Reader<'_> {
     /// Returns the new cursor, which asks for a snapshot if the entries have been purged.
     async fn read_log(&mut self, read: &Read) -> Result<Cursor, String> {
-        let (logs, group) = (self.broker.raft().standby(), GroupId(read.group));
-        group.shard().into_iter().for_each(|shard| self.broker.standby().transfers.release(shard));
+        let (logs, group) = (self.standby.broker.raft().standby(), GroupId(read.group));
+        group.shard().into_iter().for_each(|shard| self.standby.state.transfers.release(shard));
         let mut cursor = read.cursor.unwrap_or_default();
         let mut after = LogIndex(cursor.index);
         loop {
@@ -81,7 +81,7 @@ impl Reader<'_> {
     async fn read_snapshot(&mut self, read: &Read) -> Result<Cursor, String> {
         let Some(shard) = GroupId(read.group).shard() else {
             let (index, catalogue) =
-                self.broker.raft().standby().freeze_catalogue().ok_or("the node is stopping")?;
+                self.standby.broker.raft().standby().freeze_catalogue().ok_or("the node is stopping")?;
             let encoded =
                 blocking(move || catalogue.encode_without_key()).await.map_err(|error| error.to_string())?;
             let mut encoded = Bytes::from(encoded);
@@ -96,10 +96,10 @@ impl Reader<'_> {
             }
             return Ok(Cursor { is_complete: true, index: index.0, transfer: None });
         };
-        let replica = self.broker.raft().replica(shard);
+        let replica = self.standby.broker.raft().replica(shard);
         let Some(replica) = replica else { return Ok(Cursor::default()) };
         let (transfers, node, budget) =
-            (Arc::clone(&self.broker.standby().transfers), self.broker.node(), self.budget);
+            (Arc::clone(&self.standby.state.transfers), self.standby.broker.node(), self.budget);
         let wanted = read.cursor.and_then(|cursor| cursor.transfer);
         let next = blocking(move || transfers.next(node, &replica, wanted, budget)).await;
         let (records, cursor) = next.map_err(|error| error.to_string())??;

@@ -18,8 +18,8 @@ use warren_standby::{Phase, cut, items};
 use warren_types::{GroupId, NodeId};
 
 use super::calls::{self, QUICK_TIMEOUT};
+use super::state::StandbyNode;
 use super::{contact, sampling};
-use crate::context::Broker;
 
 /// The size of a response before compression. One large entry may exceed it.
 const RESPONSE_BYTES: u64 = 8 << 20;
@@ -33,35 +33,35 @@ const SEAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const NOTICE_INTERVAL: Duration = Duration::from_millis(150);
 
 /// Returns the encoded response to a request from the other cluster.
-pub(super) async fn respond(broker: &Arc<Broker>, request: Bytes) -> Result<Bytes, String> {
+pub(super) async fn respond(standby: &Arc<StandbyNode>, request: Bytes) -> Result<Bytes, String> {
     let request = RemoteRequest::decode(request).map_err(|error| error.to_string())?;
     let encoded = match request.kind.ok_or("the other cluster runs an older release")? {
-        remote_request::Kind::Fetch(fetch) => serve(broker, fetch).await?.encode_to_vec(),
-        remote_request::Kind::Digests(id) => calls::collect_digests(broker, id).await?.encode_to_vec(),
+        remote_request::Kind::Fetch(fetch) => serve(standby, fetch).await?.encode_to_vec(),
+        remote_request::Kind::Digests(id) => calls::collect_digests(standby, id).await?.encode_to_vec(),
         remote_request::Kind::Announce(peer) => {
-            contact::act_on(broker, &peer).await?;
-            broker.announcement().encode_to_vec()
+            contact::act_on(standby, &peer).await?;
+            standby.broker.announcement().encode_to_vec()
         }
     };
     Ok(encoded.into())
 }
 
-async fn serve(broker: &Arc<Broker>, fetch: Fetch) -> Result<Fetched, String> {
-    admit(broker, &fetch).await?;
-    send_notice(broker, &fetch);
-    let is_yielding = follow_attempt(broker, &fetch).await?;
+async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, String> {
+    admit(standby, &fetch).await?;
+    send_notice(standby, &fetch);
+    let is_yielding = follow_attempt(standby, &fetch).await?;
     let Fetch { mut cursors, mut target, .. } = fetch;
-    let groups = broker.catalogue().read().shard_count() as usize + 1;
+    let groups = standby.broker.catalogue().read().shard_count() as usize + 1;
     cursors.resize(groups.max(cursors.len()), Cursor::default());
     if target.is_none() && cursors.iter().all(|cursor| cursor.is_complete) {
         let cut = match is_yielding {
-            true => sample_sealed(broker, fetch.epoch, fetch.attempt).await?,
-            false => sampling::sample(broker, fetch.digests).await?.0,
+            true => sample_sealed(standby, fetch.epoch, fetch.attempt).await?,
+            false => sampling::sample(standby, fetch.digests).await?.0,
         };
         // This node's catalogue may have lacked a shard, or gained one since the cursors were extended.
         target = (cut.indexes.len() == cursors.len()).then_some(cut);
     }
-    let responses = read(broker, cut::plan(&cursors, target.as_ref())).await?;
+    let responses = read(standby, cut::plan(&cursors, target.as_ref())).await?;
     let (items, is_complete) = cut::merge(&mut cursors, &mut target, responses);
     let items = blocking(move || items::compress(items)).await.map_err(|error| error.to_string())?;
     Ok(Fetched {
@@ -69,14 +69,14 @@ async fn serve(broker: &Arc<Broker>, fetch: Fetch) -> Result<Fetched, String> {
         target,
         is_complete,
         items,
-        attempt: broker.pairing().attempt,
-        addresses: broker.as_peer().addresses,
+        attempt: standby.broker.pairing().attempt,
+        addresses: standby.broker.as_peer().addresses,
     })
 }
 
 /// Checks that this cluster is the standby's primary, and records what the request shows about the standby.
-async fn admit(broker: &Broker, fetch: &Fetch) -> Result<(), String> {
-    let pairing = broker.pairing();
+async fn admit(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
+    let pairing = standby.broker.pairing();
     if !matches!(pairing.role(), Role::Primary | Role::Yielding) || pairing.epoch != fetch.epoch {
         let (role, epoch) = (pairing.role().as_str(), pairing.epoch);
         return Err(format!(
@@ -84,8 +84,13 @@ async fn admit(broker: &Broker, fetch: &Fetch) -> Result<(), String> {
             fetch.epoch
         ));
     }
-    if !broker.raft().has_majority() {
+    if !standby.broker.raft().has_majority() {
         return Err("the primary's node is not in contact with a majority of its cluster".to_owned());
+    }
+    if let Some(needed) = standby.broker.catalogue().read().stored_format_above(fetch.log_format) {
+        return Err(format!(
+            "the primary's definitions need log format {needed}; upgrade every node of the standby"
+        ));
     }
     let has_cut = fetch.report.as_ref().is_some_and(|report| report.cut_ms != 0);
     let has_moved = |pairing: &Pairing| {
@@ -97,16 +102,20 @@ async fn admit(broker: &Broker, fetch: &Fetch) -> Result<(), String> {
     let is_upgraded = pairing.peer_log_format != fetch.log_format;
     if pairing.succession.is_some() || is_upgraded || (has_cut && !pairing.has_cut) || has_moved(&pairing) {
         let update = PeerUpdate { addresses: fetch.addresses.clone(), has_cut, log_format: fetch.log_format };
-        broker.change_pairing(fetch.epoch, Change::Update(update)).await.map_err(|error| error.text)?;
+        standby
+            .broker
+            .change_pairing(fetch.epoch, Change::Update(update))
+            .await
+            .map_err(|error| error.text)?;
     }
     Ok(())
 }
 
 /// Passes the standby's progress to all nodes, because any of them may have to serve the log next.
-fn send_notice(broker: &Arc<Broker>, fetch: &Fetch) {
+fn send_notice(standby: &Arc<StandbyNode>, fetch: &Fetch) {
     let stage = fetch.report.as_ref().map_or(0, |report| report.stage);
     {
-        let mut last = broker.standby().last_notice.lock();
+        let mut last = standby.state.last_notice.lock();
         if last.is_some_and(|(at, reported)| at.elapsed() < NOTICE_INTERVAL && reported == stage) {
             return;
         }
@@ -114,25 +123,26 @@ fn send_notice(broker: &Arc<Broker>, fetch: &Fetch) {
     }
     let needed_after = fetch.cursors.iter().map(|cursor| cursor.index).collect();
     let report = fetch.report.clone().map(|report| Report { is_connected: true, ..report });
-    let (broker, notice) =
-        (Arc::clone(broker), Kind::Notice(Notice { epoch: fetch.epoch, needed_after, report }));
-    tokio::spawn(async move { calls::broadcast::<()>(&broker, &notice, QUICK_TIMEOUT).await });
+    let (standby, notice) =
+        (Arc::clone(standby), Kind::Notice(Notice { epoch: fetch.epoch, needed_after, report }));
+    tokio::spawn(async move { calls::broadcast::<()>(&standby, &notice, QUICK_TIMEOUT).await });
 }
 
 /// Starts or aborts a planned promotion, as the standby has decided. Returns whether this cluster is now frozen for it.
-async fn follow_attempt(broker: &Broker, fetch: &Fetch) -> Result<bool, String> {
-    let change = async |kind| broker.change_pairing(fetch.epoch, kind).await.map_err(|error| error.text);
-    if fetch.attempt > broker.pairing().attempt {
+async fn follow_attempt(standby: &StandbyNode, fetch: &Fetch) -> Result<bool, String> {
+    let change =
+        async |kind| standby.broker.change_pairing(fetch.epoch, kind).await.map_err(|error| error.text);
+    if fetch.attempt > standby.broker.pairing().attempt {
         change(Change::SetAttempt(fetch.attempt)).await?;
     }
-    let pairing = broker.pairing();
+    let pairing = standby.broker.pairing();
     if pairing.role() != Role::Yielding || pairing.attempt != fetch.attempt {
         return Ok(false);
     }
     if !pairing.is_frozen {
         // The last publishes and acks of one node's clients need the queues on all nodes. A node that is too slow
         // cannot confirm anything once the shards are sealed.
-        calls::broadcast::<()>(broker, &Kind::Drain(Phase::seal(fetch.epoch, fetch.attempt)), DRAIN_TIMEOUT)
+        calls::broadcast::<()>(standby, &Kind::Drain(Phase::seal(fetch.epoch, fetch.attempt)), DRAIN_TIMEOUT)
             .await;
         change(Change::Freeze(fetch.attempt)).await?;
     }
@@ -140,10 +150,10 @@ async fn follow_attempt(broker: &Broker, fetch: &Fetch) -> Result<bool, String> 
 }
 
 /// Samples the final cut of a planned promotion.
-async fn sample_sealed(broker: &Broker, epoch: u64, attempt: u64) -> Result<Cut, String> {
+async fn sample_sealed(standby: &StandbyNode, epoch: u64, attempt: u64) -> Result<Cut, String> {
     let deadline = Instant::now() + SEAL_TIMEOUT;
     loop {
-        let error = match sampling::sample(broker, 0).await {
+        let error = match sampling::sample(standby, 0).await {
             Ok((cut, seal)) if seal == Phase::seal(epoch, attempt) => {
                 return Ok(Cut { sealed: attempt, ..cut });
             }
@@ -158,13 +168,13 @@ async fn sample_sealed(broker: &Broker, epoch: u64, attempt: u64) -> Result<Cut,
 }
 
 /// Sends each read to its group's leader, or to the node that holds its snapshot.
-async fn read(broker: &Broker, reads: Vec<Read>) -> Result<Vec<Reads>, String> {
+async fn read(standby: &StandbyNode, reads: Vec<Read>) -> Result<Vec<Reads>, String> {
     let mut by_node: BTreeMap<NodeId, Vec<Read>> = BTreeMap::new();
     for read in reads {
         let holder = read.cursor.and_then(|cursor| cursor.transfer).map(|transfer| NodeId(transfer.node));
         let node = holder
-            .filter(|node| broker.is_reachable(*node))
-            .or_else(|| broker.leader_of(GroupId(read.group)));
+            .filter(|node| standby.broker.is_reachable(*node))
+            .or_else(|| standby.broker.leader_of(GroupId(read.group)));
         by_node
             .entry(node.ok_or_else(|| format!("group {} has no leader", read.group))?)
             .or_default()
@@ -172,7 +182,7 @@ async fn read(broker: &Broker, reads: Vec<Read>) -> Result<Vec<Reads>, String> {
     }
     let budget_bytes = RESPONSE_BYTES / by_node.len().max(1) as u64;
     let requests = by_node.into_iter().map(|(node, reads)| {
-        calls::call(broker, node, Kind::Read(Reads { reads, budget_bytes, items: Vec::new() }), READ_TIMEOUT)
+        calls::call(standby, node, Kind::Read(Reads { reads, budget_bytes, items: Vec::new() }), READ_TIMEOUT)
     });
     join_all(requests).await.into_iter().collect()
 }

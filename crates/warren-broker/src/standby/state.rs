@@ -14,6 +14,7 @@ use warren_types::ShardId;
 
 use super::transfers::Transfers;
 use super::writer::ShardWriter;
+use crate::context::Broker;
 
 /// An operator's request, and the channel for its result.
 pub(super) type PendingOrder = (Kind, oneshot::Sender<OrderResult>);
@@ -46,6 +47,12 @@ impl TimedReport {
             ..self.report.clone()
         }
     }
+}
+
+/// A node's part in the replication between two clusters.
+pub(crate) struct StandbyNode {
+    pub(super) broker: Arc<Broker>,
+    pub(crate) state: StandbyState,
 }
 
 #[derive(Default)]

@@ -16,9 +16,9 @@ use warren_raft::{Leadership, ShardLeadership};
 use warren_standby::{Phase, Service, ShardDuty};
 use warren_types::{QueueHost, ShardId};
 
+use super::state::StandbyNode;
 use super::writer::{ShardWriter, stored_number};
 use super::{contact, coordinator};
-use crate::context::Broker;
 
 /// How long a planned promotion waits for this node's outstanding confirms and acks.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -28,7 +28,7 @@ const COORDINATING_SHARD: ShardId = ShardId(1);
 pub(super) const CHECKING_REASON: &str = "this node is asking the other cluster which one is the primary";
 
 struct Supervisor {
-    broker: Arc<Broker>,
+    standby: Arc<StandbyNode>,
     phase: Phase,
     service: Service,
     /// The shards that this node leads without a host. Dropping a guard reopens its shard.
@@ -36,15 +36,16 @@ struct Supervisor {
 }
 
 /// Runs until the Raft groups stop.
-pub(super) async fn run(broker: Arc<Broker>, mut events: mpsc::Receiver<Leadership>) {
-    let mut revisions = broker.catalogue().revision();
-    let (phase, mut is_checking) = (broker.phase(), broker.standby().is_checking.load(Ordering::Acquire));
+pub(super) async fn run(standby: Arc<StandbyNode>, mut events: mpsc::Receiver<Leadership>) {
+    let mut revisions = standby.broker.catalogue().revision();
+    let (phase, mut is_checking) =
+        (standby.broker.phase(), standby.state.is_checking.load(Ordering::Acquire));
     let mut supervisor =
-        Supervisor { broker: Arc::clone(&broker), phase, service: Service::Open, held: BTreeMap::new() };
+        Supervisor { standby: Arc::clone(&standby), phase, service: Service::Open, held: BTreeMap::new() };
     supervisor
         .change_service(if is_checking { Service::Closed } else { phase.service() }, CHECKING_REASON)
         .await;
-    let mut check = Box::pin(contact::check_at_startup(&broker));
+    let mut check = Box::pin(contact::check_at_startup(&standby));
     loop {
         let event = tokio::select! {
             event = events.recv() => match event {
@@ -54,12 +55,12 @@ pub(super) async fn run(broker: Arc<Broker>, mut events: mpsc::Receiver<Leadersh
             _ = revisions.changed() => None,
             () = &mut check, if is_checking => {
                 is_checking = false;
-                supervisor.enter(broker.phase(), false).await;
-                broker.standby().is_checking.store(false, Ordering::Release);
+                supervisor.enter(standby.broker.phase(), false).await;
+                standby.state.is_checking.store(false, Ordering::Release);
                 None
             }
         };
-        let phase = broker.phase();
+        let phase = standby.broker.phase();
         if phase != supervisor.phase {
             supervisor.enter(phase, is_checking).await;
         }
@@ -67,7 +68,7 @@ pub(super) async fn run(broker: Arc<Broker>, mut events: mpsc::Receiver<Leadersh
             Some(Leadership::Elected(leadership)) => supervisor.lead(leadership),
             Some(Leadership::Lost { shard, term }) => {
                 supervisor.held.remove(&shard);
-                broker.hosts().remove(QueueHost::Shard(shard), term);
+                standby.broker.hosts.remove(QueueHost::Shard(shard), term);
             }
             None => {}
         }
@@ -91,23 +92,23 @@ impl Supervisor {
 
     /// `reason` is for a primary. Other roles have their own.
     async fn change_service(&mut self, service: Service, reason: &str) {
-        let (broker, former) = (&self.broker, std::mem::replace(&mut self.service, service));
-        let (state, reason) = (broker.standby(), role_refusal(self.phase.role).unwrap_or(reason));
+        let (standby, former) = (&self.standby, std::mem::replace(&mut self.service, service));
+        let (state, reason) = (&standby.state, role_refusal(self.phase.role).unwrap_or(reason));
         if service == Service::Open {
-            broker.resume_serving();
+            standby.broker.resume_serving();
             state.serving.send_replace(Some(self.phase.epoch));
             return;
         }
         state.serving.send_replace(None);
-        broker.refuse_clients(reason);
+        standby.broker.refuse_clients(reason);
         if former == Service::Open {
             // A cluster that may no longer be the primary must not wait for its outstanding confirms.
             let timeout = if self.phase.role == Role::Yielding { DRAIN_TIMEOUT } else { Duration::ZERO };
-            broker.drain_clients(reason, timeout).await;
+            standby.broker.drain_clients(reason, timeout).await;
         }
         state.drained.send_replace(self.phase.own_seal());
         if service == Service::Closed && former != Service::Closed {
-            broker.reset_serving_state().await;
+            standby.broker.reset_serving_state().await;
         }
     }
 
@@ -122,12 +123,12 @@ impl Supervisor {
             queues.filter(|queue| is_staging_queue(*queue)).map(|queue| Op::DropQueue { queue }).collect();
         if duty == ShardDuty::Host && leftovers.is_empty() {
             leadership.opening.sessions.retain(|(session, _)| !is_standby_session(*session));
-            return self.broker.host_shard(leadership);
+            return self.standby.broker.host_shard(leadership);
         }
         let stop = CancellationToken::new();
         let writer = ShardWriter::start(leadership, stop.clone());
         self.held.insert(shard, stop.clone().drop_guard());
-        let work = hold(Arc::clone(&self.broker), writer, self.phase.epoch, duty, seal, leftovers);
+        let work = hold(Arc::clone(&self.standby), writer, self.phase.epoch, duty, seal, leftovers);
         tokio::spawn(async move {
             if let Some(Err(error)) = stop.run_until_cancelled(work).await {
                 debug!(%shard, error, "reopening the shard");
@@ -139,7 +140,7 @@ impl Supervisor {
 
 /// Does the duty of a leader that runs no host. When this returns, the writer is dropped, which reopens the shard.
 async fn hold(
-    broker: Arc<Broker>,
+    standby: Arc<StandbyNode>,
     writer: Arc<ShardWriter>,
     epoch: u64,
     duty: ShardDuty,
@@ -155,13 +156,13 @@ async fn hold(
             if seal < wanted {
                 writer.seal(wanted).await?;
             }
-            broker.standby().seals.lock().insert(shard, wanted);
+            standby.state.seals.lock().insert(shard, wanted);
         }
     }
     if matches!(duty, ShardDuty::Follow(_)) {
-        broker.standby().writers.lock().insert(shard, (epoch, Arc::downgrade(&writer)));
+        standby.state.writers.lock().insert(shard, (epoch, Arc::downgrade(&writer)));
         if shard == COORDINATING_SHARD {
-            coordinator::run(broker, epoch, Arc::clone(&writer)).await?;
+            coordinator::run(standby, epoch, Arc::clone(&writer)).await?;
         }
     }
     std::future::pending().await

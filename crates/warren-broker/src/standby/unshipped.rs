@@ -14,8 +14,8 @@ use warren_raft::blocking;
 use warren_store::{Replica, StoreError};
 use warren_types::{AmqpError, GroupId, Position, QueueHost, QueueId, ReplyCode, ShardId, UnixMillis};
 
-use crate::context::Broker;
-use crate::operator::admin::{AdminError, UnshippedPage};
+use crate::cluster::Cluster;
+use crate::cluster::requests::AdminError;
 use crate::queues::load::MessageLoader;
 
 /// The size at which a page ends.
@@ -28,11 +28,20 @@ const READ_MESSAGES_MAX: usize = 2048;
 /// A stream's messages are selected by time, and a message gets its time before it is committed.
 const STREAM_MARGIN_MS: u64 = 1000;
 
+/// One page of unshipped messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UnshippedPage {
+    /// A few MiB of messages. A page can be empty even if more pages follow.
+    pub messages: Vec<UnshippedMessage>,
+    /// The cursor of the next page, or `None` after the last one. It is opaque, and needs no escaping in a URL.
+    pub next: Option<String>,
+}
+
 /// Returns the page at `cursor`, or the first page.
-pub(crate) async fn page(broker: &Broker, cursor: Option<&str>) -> Result<UnshippedPage, AdminError> {
+pub(crate) async fn page(cluster: &Cluster, cursor: Option<&str>) -> Result<UnshippedPage, AdminError> {
     let refuse = |text: String| AdminError::from(AmqpError::new(ReplyCode::PreconditionFailed, text));
     let (role, shards) = {
-        let catalogue = broker.catalogue().read();
+        let catalogue = cluster.catalogue().read();
         (catalogue.role(), catalogue.shard_count())
     };
     if role != Role::Fenced {
@@ -41,13 +50,14 @@ pub(crate) async fn page(broker: &Broker, cursor: Option<&str>) -> Result<Unship
             "only a fenced cluster has unshipped messages; this cluster's role is {role}"
         )));
     }
-    if divergence(broker).is_none() {
+    if divergence(cluster).is_none() {
         return Err(refuse("this cluster does not know yet which messages the new primary has".to_owned()));
     }
     let cursor = cursor.map_or(Some(start_of(1)), parse_cursor);
     let cursor = cursor.filter(|cursor| (1..=shards).contains(&cursor.shard.0));
     let cursor = cursor.ok_or_else(|| refuse("invalid cursor for unshipped messages".to_owned()))?;
-    let reply = broker.ask_host(QueueHost::Shard(cursor.shard), OperatorRequest::Unshipped(cursor)).await?;
+    let (host, request) = (QueueHost::Shard(cursor.shard), OperatorRequest::Unshipped(cursor));
+    let reply = cluster.ask_host(host, &request, || handle_request(cluster, cursor)).await?;
     let Reply::Unshipped(UnshippedBatch { messages, next }) = reply else {
         return Err(AdminError::Unavailable(format!(
             "unexpected response from the leader of shard {}",
@@ -59,21 +69,21 @@ pub(crate) async fn page(broker: &Broker, cursor: Option<&str>) -> Result<Unship
 }
 
 /// Reads a batch on the shard's leader. Any other node responds with [`Reply::NotServed`].
-pub(crate) async fn handle_request(broker: &Broker, cursor: UnshippedCursor) -> Reply {
-    read_as_leader(broker, cursor).await.map_or(Reply::NotServed, Reply::Unshipped)
+pub(crate) async fn handle_request(cluster: &Cluster, cursor: UnshippedCursor) -> Reply {
+    read_as_leader(cluster, cursor).await.map_or(Reply::NotServed, Reply::Unshipped)
 }
 
-async fn read_as_leader(broker: &Broker, cursor: UnshippedCursor) -> Option<UnshippedBatch> {
+async fn read_as_leader(cluster: &Cluster, cursor: UnshippedCursor) -> Option<UnshippedBatch> {
     let group = GroupId::from(cursor.shard);
-    broker.raft().standby().led_groups().iter().find(|(led, _)| *led == group)?;
+    cluster.raft().standby().led_groups().iter().find(|(led, _)| *led == group)?;
     let reader = Reader {
-        replica: broker.raft().replica(cursor.shard)?,
-        divergence: divergence(broker)?,
+        replica: cluster.raft().replica(cursor.shard)?,
+        divergence: divergence(cluster)?,
         loader: MessageLoader::default(),
     };
-    let shared = broker.this().upgrade()?;
+    let shared = cluster.catalogue().clone();
     let names = move |queue| {
-        let catalogue = shared.catalogue().read();
+        let catalogue = shared.read();
         let spec = catalogue.queue_by_id(queue).filter(|spec| !is_internal(&spec.name))?;
         Some((spec.vhost.to_string(), spec.name.to_string()))
     };
@@ -81,12 +91,12 @@ async fn read_as_leader(broker: &Broker, cursor: UnshippedCursor) -> Option<Unsh
     let batch =
         batch.inspect_err(|error| tracing::warn!(%error, "failed to read unshipped messages")).ok()?;
     // A rejoin may have started to replace the data during the read.
-    divergence(broker).map(|_| batch)
+    divergence(cluster).map(|_| batch)
 }
 
 /// Returns what the new primary has of this cluster's data, if this cluster is fenced.
-fn divergence(broker: &Broker) -> Option<Divergence> {
-    let catalogue = broker.catalogue().read();
+fn divergence(cluster: &Cluster) -> Option<Divergence> {
+    let catalogue = cluster.catalogue().read();
     catalogue.pairing().filter(|_| catalogue.role() == Role::Fenced)?.divergence.clone()
 }
 
@@ -155,6 +165,7 @@ impl Reader {
 fn to_browsed(lane: QueueLane, stored: StoredMessage) -> BrowsedMessage {
     let due_at = lane.due_time(&stored);
     let mut message = stored.message;
+    warren_message::take_earlier_failures(&mut message.properties);
     warren_message::amqp10::to_amqp_091(&mut message);
     BrowsedMessage {
         number: lane.number(stored.position),

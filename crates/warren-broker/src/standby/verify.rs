@@ -8,22 +8,22 @@ use warren_proto::standby::{Comparison, Cut, Digest, Digests, Encoding as _, Rem
 use warren_rpc::remote::{Keys, RemoteClient};
 
 use super::calls;
-use crate::context::Broker;
+use super::state::StandbyNode;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits for the digests that both clusters' leaders are computing, and compares them.
 pub(super) async fn compare(
-    broker: &Broker,
+    standby: &StandbyNode,
     cut: &Cut,
     address: &str,
     keys: &Keys,
 ) -> Result<Comparison, String> {
-    let client = RemoteClient::new(broker.peers());
+    let client = RemoteClient::new(standby.broker.peers());
     let request = RemoteRequest { kind: Some(Kind::Digests(cut.digests)) }.encode_to_vec();
     let (own, primary) = loop {
-        let own = calls::collect_digests(broker, cut.digests).await?;
+        let own = calls::collect_digests(standby, cut.digests).await?;
         let response = client.call(address, keys, request.clone().into(), POLL_TIMEOUT).await;
         let primary = Digests::decode(response.map_err(|error| error.to_string())?)
             .map_err(|error| error.to_string())?;

@@ -5,14 +5,13 @@ use warren_proto::stream::{Activity, ActivityRequest, Consumer, Publisher, reque
 use warren_types::QueueHost;
 
 use super::rpc::call;
-use super::state::ListedConsumer;
-use crate::context::Broker;
-use crate::node::questions::NODE_TIMEOUT;
+use super::state::{ListedConsumer, Streams};
+use crate::cluster::requests::NODE_TIMEOUT;
 
-impl Broker {
+impl Streams {
     /// Lists the stream publishers and consumers of every node that responds.
     pub async fn stream_activity(&self) -> Activity {
-        let peers = self.peers().table();
+        let peers = self.cluster.peers().table();
         let others = peers.iter().filter(|(_, peer)| peer.is_connected()).map(|(node, _)| *node);
         let calls: Vec<_> = others
             .map(|node| call(self, node, request::Kind::Activity(ActivityRequest {}), NODE_TIMEOUT))
@@ -30,7 +29,7 @@ impl Broker {
     /// Lists this node's stream publishers and consumers.
     #[must_use]
     pub fn local_stream_activity(&self) -> Activity {
-        let connections: Vec<_> = self.streams().connections.lock().values().cloned().collect();
+        let connections: Vec<_> = self.connections.lock().values().cloned().collect();
         let mut all = Activity::default();
         for listing in connections {
             let listing = listing.lock();
@@ -52,7 +51,7 @@ impl Broker {
         let (QueueHost::Shard(shard), true) = (listed.stream.host, listed.consumer.is_active) else {
             return 0;
         };
-        let Some(replica) = self.raft().replica(shard) else { return listed.consumer.lag };
+        let Some(replica) = self.cluster.raft().replica(shard) else { return listed.consumer.lag };
         let bounds = replica.stream_bounds(listed.stream.id);
         bounds.next.0.saturating_sub(bounds.first.0.max(listed.next.saturating_add(1)))
     }

@@ -4,43 +4,52 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 use warren_proto::stream::{GroupRequest, GroupResponse, request, response};
 use warren_queue::GROUP_LEASE;
+use warren_types::chunk::OwnerKind;
 use warren_types::{AmqpError, QueueSpec, ReplyCode};
 
+use super::group_position::GroupPosition;
+use super::owner::StreamOwner;
 use super::rpc::{call_leader, stream_id};
+use super::state::Streams;
 use super::status::await_writes;
-use crate::client::requests::ask::{LEADER_TIMEOUT, leader_timeout};
-use crate::context::Broker;
-use crate::node::serving_period::ServingPeriod;
+use crate::cluster::serving_period::ServingPeriod;
+use crate::session::ask::{LEADER_TIMEOUT, leader_timeout};
 
 /// How often a member that is stopping renews its membership.
 const STOPPING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A member of a group.
 pub(crate) struct Member {
-    broker: Arc<Broker>,
+    streams: Arc<Streams>,
     spec: Arc<QueueSpec>,
     request: GroupRequest,
+    pub(crate) position: Arc<GroupPosition>,
     /// The time until which the member may stay active, unless the leader has told it to stop.
     lease_until: Option<Instant>,
 }
 
 impl Member {
-    /// Joins a group. `partition` is the stream's index in its super stream.
+    /// Joins a group. `partition` is the stream's index in its super stream, and `member` is unique on this node.
     ///
     /// # Errors
     /// Returns 406 if the other members disagree about `partition`, or 541 if the leader does not respond.
     pub(crate) async fn join(
-        broker: Arc<Broker>,
+        streams: Arc<Streams>,
         spec: Arc<QueueSpec>,
         name: String,
         partition: Option<u32>,
+        member: u64,
     ) -> Result<Self, AmqpError> {
-        let (session, member) = (broker.session_id().0, broker.next_number());
+        let session = streams.cluster.session_id().0;
+        let position =
+            Arc::new(GroupPosition::new(StreamOwner::new(&streams, &spec, OwnerKind::Group, &name)).await?);
         let request = GroupRequest {
+            since: Some(position.merge_since(None)),
             stream: stream_id(&spec),
             name,
             partition,
@@ -48,7 +57,7 @@ impl Member {
             member,
             ..GroupRequest::default()
         };
-        let mut member = Self { broker, spec, request, lease_until: None };
+        let mut member = Self { streams, spec, request, position, lease_until: None };
         match timeout(LEADER_TIMEOUT, member.renew()).await {
             Ok(response) if response.is_refused => {
                 let text = "a group's consumers must all name the same super stream, or none";
@@ -61,7 +70,7 @@ impl Member {
 
     /// Returns the period of service in which [`Self::run`] must be spawned.
     pub(crate) fn serving_period(&self) -> Arc<ServingPeriod> {
-        self.broker.serving_period()
+        self.streams.cluster.serving_period()
     }
 
     /// Stays in the group until `stopped` closes. `notify` is told when the consumer must start or stop, and after a
@@ -106,10 +115,12 @@ impl Member {
     /// Waits until the client has stopped and its last offset is stored, since the next consumer starts from there.
     /// Returns false if the subscription has ended instead.
     async fn await_stop(&mut self, stopped: &mut mpsc::Receiver<()>) -> bool {
-        let (broker, spec) = (Arc::clone(&self.broker), Arc::clone(&self.spec));
+        let (streams, spec) = (Arc::clone(&self.streams), Arc::clone(&self.spec));
+        let position = Arc::clone(&self.position);
         let stop = async {
             stopped.recv().await?;
-            let _no_leader = await_writes(&broker, &spec).await;
+            position.save().await;
+            let _no_leader = await_writes(&streams, &spec).await;
             Some(())
         };
         let renew = async {
@@ -127,7 +138,8 @@ impl Member {
 
     async fn leave(&mut self) {
         if self.request.is_active {
-            let _no_leader = await_writes(&self.broker, &self.spec).await;
+            self.position.save().await;
+            let _no_leader = await_writes(&self.streams, &self.spec).await;
         }
         (self.request.is_active, self.request.is_leaving) = (false, true);
         self.renew().await;
@@ -136,12 +148,17 @@ impl Member {
     /// Reports the member's state to the leader, and retries until it responds.
     async fn renew(&mut self) -> GroupResponse {
         loop {
+            // A busy session must not delay the renewal. The next one tries again.
+            if self.request.is_active {
+                self.position.save().now_or_never();
+            }
             self.request.sequence += 1;
             let (sent_at, request) = (Instant::now(), request::Kind::Group(self.request.clone()));
             if let Some(response::Kind::Group(response)) =
-                call_leader(&self.broker, &self.spec, request).await
+                call_leader(&self.streams, &self.spec, request).await
             {
                 self.request.rank = response.rank;
+                self.request.since = Some(self.position.merge_since(response.since));
                 self.lease_until = response.may_be_active.then_some(sent_at + GROUP_LEASE);
                 return response;
             }

@@ -2,8 +2,10 @@
 //! about streams, and keeps consumers in their groups. [`crate::client::streams`] holds the state of each connection.
 
 pub(crate) mod chunks;
+pub(crate) mod group_position;
 mod listing;
 pub(crate) mod member;
+pub(crate) mod owner;
 pub(crate) mod reader;
 pub(crate) mod rpc;
 pub(crate) mod serve;

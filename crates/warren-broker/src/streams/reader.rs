@@ -17,7 +17,7 @@ use warren_types::{Position, QueueHost, QueueSpec, ShardId};
 use super::chunks::{self, Read, ReadOptions};
 use super::rpc::{call_leader, stream_id};
 use super::serve::READ_WAIT;
-use crate::context::Broker;
+use super::state::Streams;
 
 /// The bounds of a read's size. It grows while the client keeps up, so a stalled one holds little memory.
 const READ_MIN_BYTES: usize = 64 << 10;
@@ -29,7 +29,7 @@ const LAG_INTERVALS_MAX: usize = 4;
 
 /// A subscription's cursor in its stream.
 pub(crate) struct Reader {
-    broker: Arc<Broker>,
+    streams: Arc<Streams>,
     spec: Arc<QueueSpec>,
     options: ReadOptions,
     offset: u64,
@@ -40,12 +40,17 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    pub(crate) fn new(broker: Arc<Broker>, spec: Arc<QueueSpec>, offset: u64, options: ReadOptions) -> Self {
+    pub(crate) fn new(
+        streams: Arc<Streams>,
+        spec: Arc<QueueSpec>,
+        offset: u64,
+        options: ReadOptions,
+    ) -> Self {
         let shard = match spec.host {
-            QueueHost::Shard(shard) => Some((shard, follow(&broker, shard))),
+            QueueHost::Shard(shard) => Some((shard, follow(&streams, shard))),
             QueueHost::Node(_) => None,
         };
-        Self { broker, spec, options, offset, read_bytes: READ_MIN_BYTES, read_at: Instant::now(), shard }
+        Self { streams, spec, options, offset, read_bytes: READ_MIN_BYTES, read_at: Instant::now(), shard }
     }
 
     /// Waits for more of the stream. The result has no chunks if the filter has discarded all of them.
@@ -63,7 +68,7 @@ impl Reader {
 
     async fn read(&self) -> Option<Read> {
         let shard = self.shard.as_ref().filter(|(_, is_lagging)| !is_lagging.load(Ordering::Relaxed));
-        let Some(replica) = shard.and_then(|(shard, _)| self.broker.raft().replica(*shard)) else {
+        let Some(replica) = shard.and_then(|(shard, _)| self.streams.cluster.raft().replica(*shard)) else {
             return Box::pin(self.read_from_leader()).await;
         };
         let arrival = replica.watch_stream(self.spec.id, Position(self.offset).next());
@@ -86,7 +91,7 @@ impl Reader {
             .clone()
             .map(|ChunkFilter { values, unfiltered }| Filter { values, unfiltered });
         let request = ReadRequest { stream: stream_id(&self.spec), offset: self.offset, filter };
-        match call_leader(&self.broker, &self.spec, request::Kind::Read(request)).await? {
+        match call_leader(&self.streams, &self.spec, request::Kind::Read(request)).await? {
             response::Kind::Read(response) => Read::from_response(response),
             _ => None,
         }
@@ -95,20 +100,20 @@ impl Reader {
 
 /// Keeps this node's replica of a shard up to date for as long as the returned flag is held. The flag is set while the
 /// replica is too far behind.
-fn follow(broker: &Arc<Broker>, shard: ShardId) -> Arc<AtomicBool> {
-    let mut flags = broker.streams().is_lagging.lock();
+fn follow(streams: &Arc<Streams>, shard: ShardId) -> Arc<AtomicBool> {
+    let mut flags = streams.is_lagging.lock();
     let flag = flags.entry(shard).or_default();
     if let Some(is_lagging) = flag.upgrade() {
         return is_lagging;
     }
     let is_lagging = Arc::new(AtomicBool::new(false));
     *flag = Arc::downgrade(&is_lagging);
-    let (broker, flag) = (Arc::clone(broker), flag.clone());
+    let (streams, flag) = (Arc::clone(streams), flag.clone());
     tokio::spawn(async move {
-        let (mut leader_progress, mut leaders) = (VecDeque::new(), broker.leaders());
+        let (mut leader_progress, mut leaders) = (VecDeque::new(), streams.cluster.leaders());
         while flag.strong_count() > 0 {
-            if let Some(replica) = broker.raft().replica(shard) {
-                leader_progress.extend(broker.raft().follow_commits(shard).await);
+            if let Some(replica) = streams.cluster.raft().replica(shard) {
+                leader_progress.extend(streams.cluster.raft().follow_commits(shard).await);
                 leader_progress.retain(|index| *index > replica.applied().0);
                 leader_progress.truncate(LAG_INTERVALS_MAX * 2);
                 if let Some(flag) = flag.upgrade() {

@@ -8,7 +8,7 @@ use warren_rpc::CallError;
 use warren_types::{NodeId, QueueHost, QueueSpec};
 
 use super::serve;
-use crate::context::Broker;
+use super::state::Streams;
 
 /// The first byte of a request. It sets these requests apart from an operator's, which use the same call, and makes an
 /// older release refuse them, because no Protocol Buffers message starts with it.
@@ -32,34 +32,35 @@ pub(crate) fn stream_id(spec: &QueueSpec) -> Option<StreamId> {
 
 /// Sends a request to a node, which may be this one.
 pub(super) async fn call(
-    broker: &Broker,
+    streams: &Streams,
     node: NodeId,
     kind: request::Kind,
     timeout: Duration,
 ) -> Option<response::Kind> {
     let request = Request { kind: Some(kind) };
-    if node == broker.node() {
-        return serve::respond(broker, request).await.kind;
+    if node == streams.cluster.node() {
+        return serve::respond(streams, request).await.kind;
     }
     let payload = [&[MARKER], &request.encode_to_vec()[..]].concat().into();
-    let response = broker.peers().call(node, warren_rpc::BROKER, 0, payload, timeout).await.ok()?;
+    let response = streams.cluster.peers().call(node, warren_rpc::BROKER, 0, payload, timeout).await.ok()?;
     Response::decode(response).ok()?.kind
 }
 
 /// Sends a request to the stream's leader once. If there is no response, returns `None` when it is time to try again.
 pub(super) async fn call_leader(
-    broker: &Broker,
+    streams: &Streams,
     spec: &QueueSpec,
     kind: request::Kind,
 ) -> Option<response::Kind> {
-    let mut leaders = broker.leaders();
-    if let Some(leader) = broker.queue_leader(spec.host) {
+    let mut leaders = streams.cluster.leaders();
+    if let Some(leader) = streams.cluster.queue_leader(spec.host) {
         let is_replaced = async {
-            while broker.queue_leader(spec.host) == Some(leader) && leaders.changed().await.is_ok() {}
+            while streams.cluster.queue_leader(spec.host) == Some(leader) && leaders.changed().await.is_ok() {
+            }
         };
         tokio::select! {
             biased;
-            response = call(broker, leader, kind, RESPONSE_TIMEOUT) => {
+            response = call(streams, leader, kind, RESPONSE_TIMEOUT) => {
                 if response.is_some() {
                     return response;
                 }

@@ -11,11 +11,12 @@ use warren_proto::stream::{
 use warren_proto::stream::{request, response};
 use warren_raft::blocking;
 use warren_store::Replica;
+use warren_types::chunk::OwnerKind;
 use warren_types::stream::ChunkFilter;
 use warren_types::{Position, QueueHost, QueueId, ShardId, UnixMillis};
 
 use super::chunks;
-use crate::context::Broker;
+use super::state::Streams;
 
 /// How long a read waits for new messages before it returns none.
 pub(super) const READ_WAIT: Duration = Duration::from_secs(1);
@@ -23,17 +24,17 @@ pub(super) const READ_WAIT: Duration = Duration::from_secs(1);
 const REMOTE_READ_BYTES: usize = 512 << 10;
 
 /// Handles a request. The response has no kind if this node cannot answer it.
-pub(crate) async fn respond(broker: &Broker, request: Request) -> Response {
+pub(crate) async fn respond(streams: &Streams, request: Request) -> Response {
     let kind = match request.kind {
-        Some(request::Kind::Read(request)) => read(broker, request).await.map(response::Kind::Read),
-        Some(request::Kind::Status(request)) => status(broker, request).await.map(response::Kind::Status),
+        Some(request::Kind::Read(request)) => read(streams, request).await.map(response::Kind::Read),
+        Some(request::Kind::Status(request)) => status(streams, request).await.map(response::Kind::Status),
         Some(request::Kind::Group(request)) => {
-            match request.stream.and_then(|id| broker.hosts().get(host(id))) {
+            match request.stream.and_then(|id| streams.sessions.hosts.get(host(id))) {
                 Some(host) => Some(response::Kind::Group(host.consumer_groups.respond(&request).await)),
                 None => None,
             }
         }
-        Some(request::Kind::Activity(_)) => Some(response::Kind::Activity(broker.local_stream_activity())),
+        Some(request::Kind::Activity(_)) => Some(response::Kind::Activity(streams.local_stream_activity())),
         None => None,
     };
     Response { kind }
@@ -44,13 +45,13 @@ fn host(stream: StreamId) -> QueueHost {
 }
 
 /// Returns the stream's replica if this node hosts its shard, which means that it has applied every commit.
-fn led_replica(broker: &Broker, stream: Option<StreamId>) -> Option<(Replica, QueueId)> {
-    let stream = stream.filter(|stream| broker.hosts().get(host(*stream)).is_some())?;
-    Some((broker.raft().replica(ShardId(stream.shard))?, QueueId(stream.queue)))
+fn led_replica(streams: &Streams, stream: Option<StreamId>) -> Option<(Replica, QueueId)> {
+    let stream = stream.filter(|stream| streams.sessions.hosts.get(host(*stream)).is_some())?;
+    Some((streams.cluster.raft().replica(ShardId(stream.shard))?, QueueId(stream.queue)))
 }
 
-async fn read(broker: &Broker, request: ReadRequest) -> Option<ReadResponse> {
-    let (replica, queue) = led_replica(broker, request.stream)?;
+async fn read(streams: &Streams, request: ReadRequest) -> Option<ReadResponse> {
+    let (replica, queue) = led_replica(streams, request.stream)?;
     let arrival = replica.watch_stream(queue, Position(request.offset).next());
     if tokio::time::timeout(READ_WAIT, arrival).await.is_err() {
         return Some(ReadResponse { next: request.offset, ..ReadResponse::default() });
@@ -61,8 +62,8 @@ async fn read(broker: &Broker, request: ReadRequest) -> Option<ReadResponse> {
     chunks::read(&replica, queue, request.offset, REMOTE_READ_BYTES, &options).await.ok()?.into_response()
 }
 
-async fn status(broker: &Broker, request: StatusRequest) -> Option<Status> {
-    let (replica, queue) = led_replica(broker, request.stream)?;
+async fn status(streams: &Streams, request: StatusRequest) -> Option<Status> {
+    let (replica, queue) = led_replica(streams, request.stream)?;
     let bounds = replica.stream_bounds(queue);
     let offset = |position: Position| position.0 - 1;
     let mut status = Status {
@@ -97,5 +98,6 @@ async fn status(broker: &Broker, request: StatusRequest) -> Option<Status> {
 }
 
 fn list(references: &References) -> Vec<Reference> {
-    references.iter().map(|(name, value)| Reference { name: Bytes::copy_from_slice(name), value }).collect()
+    let of_clients = references.iter().filter(|(name, _)| OwnerKind::of(name).is_none());
+    of_clients.map(|(name, value)| Reference { name: Bytes::copy_from_slice(name), value }).collect()
 }

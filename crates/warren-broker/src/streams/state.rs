@@ -5,18 +5,29 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use warren_catalogue::{Catalogue, STREAMS_FORMAT};
+use warren_catalogue::{Catalogue, Feature};
 use warren_proto::stream::{Consumer, Owner, Publisher};
 use warren_types::{AmqpError, ConnectionId, QueueSpec, ReplyCode, ShardId};
 
+use crate::cluster::Cluster;
+use crate::session::Sessions;
+
 /// A node's stream connections, and the replicas that they read from.
-#[derive(Default)]
-pub(crate) struct Streams {
+pub struct Streams {
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) sessions: Arc<Sessions>,
     pub(crate) connections: Mutex<BTreeMap<ConnectionId, Arc<Mutex<Listing>>>>,
     /// The number of messages that have been delivered.
     pub(crate) delivered: AtomicU64,
     /// For each shard with readers, whether this node's replica is too far behind to serve them.
     pub(super) is_lagging: Mutex<BTreeMap<ShardId, Weak<AtomicBool>>>,
+}
+
+impl Streams {
+    pub(crate) fn new(cluster: Arc<Cluster>, sessions: Arc<Sessions>) -> Arc<Self> {
+        let (connections, delivered, is_lagging) = Default::default();
+        Arc::new(Self { cluster, sessions, connections, delivered, is_lagging })
+    }
 }
 
 /// A connection's publishers and subscriptions, as operators see them.
@@ -40,11 +51,7 @@ pub(crate) struct ListedConsumer {
 /// # Errors
 /// Returns 541 with the name of a node that runs an older release.
 pub(crate) fn check_upgraded(catalogue: &Catalogue) -> Result<(), AmqpError> {
-    // A member that has not started yet has not reported its format.
-    let Some(old) = catalogue.nodes().find(|node| node.incarnation > 0 && node.log_format < STREAMS_FORMAT)
-    else {
-        return Ok(());
-    };
-    let text = format!("node '{}' must be upgraded before clients can use the stream protocol", old.name);
-    Err(AmqpError::new(ReplyCode::InternalError, text))
+    catalogue.require(Feature::StreamProtocol).map_err(|awaiting| {
+        AmqpError::new(ReplyCode::InternalError, awaiting.protocol_refusal("the stream protocol"))
+    })
 }

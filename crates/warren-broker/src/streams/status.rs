@@ -7,17 +7,10 @@ use warren_types::stream::StreamOffset;
 use warren_types::{AmqpError, QueueSpec};
 
 use super::rpc::{call_leader, stream_id};
-use super::state::check_upgraded;
-use crate::client::requests::ask::{LEADER_TIMEOUT, ask, leader_timeout};
-use crate::context::Broker;
+use super::state::{Streams, check_upgraded};
+use crate::session::ask::{LEADER_TIMEOUT, ask, leader_timeout};
 
-impl Broker {
-    /// Returns the number of replicas that a shard has besides its leader.
-    #[must_use]
-    pub fn followers_per_shard(&self) -> usize {
-        self.catalogue().read().shards().next().map_or(0, |shard| shard.replicas.len().saturating_sub(1))
-    }
-
+impl Streams {
     /// Returns a stream's offsets and size, with its producers and stored offsets.
     ///
     /// # Errors
@@ -28,24 +21,24 @@ impl Broker {
 }
 
 /// Waits until the leader has applied the chunks and stored offsets that this node has sent it so far.
-pub(super) async fn await_writes(broker: &Broker, spec: &QueueSpec) -> Result<(), AmqpError> {
-    ask(broker, spec, SessionRequest::Info { queue: spec.id, uses: false, after_deaths: false })
+pub(super) async fn await_writes(streams: &Streams, spec: &QueueSpec) -> Result<(), AmqpError> {
+    ask(&streams.sessions, spec, SessionRequest::Info { queue: spec.id, uses: false, after_deaths: false })
         .await
         .map(drop)
 }
 
 /// Returns a stream's status, which reflects every confirmed publish, and everything that this node has sent to it.
 pub(crate) async fn status(
-    broker: &Broker,
+    streams: &Streams,
     spec: &QueueSpec,
     extra: Option<Extra>,
 ) -> Result<Status, AmqpError> {
-    check_upgraded(&broker.catalogue().read())?;
-    await_writes(broker, spec).await?;
+    check_upgraded(&streams.cluster.catalogue().read())?;
+    await_writes(streams, spec).await?;
     let request = request::Kind::Status(StatusRequest { stream: stream_id(spec), extra });
     let retried = async {
         loop {
-            if let Some(response::Kind::Status(status)) = call_leader(broker, spec, request.clone()).await {
+            if let Some(response::Kind::Status(status)) = call_leader(streams, spec, request.clone()).await {
                 return status;
             }
         }
@@ -55,7 +48,7 @@ pub(crate) async fn status(
 
 /// Returns the first offset of the chunk at which a subscription starts.
 pub(crate) async fn resolve(
-    broker: &Broker,
+    streams: &Streams,
     spec: &QueueSpec,
     offset: StreamOffset,
 ) -> Result<u64, AmqpError> {
@@ -64,7 +57,7 @@ pub(crate) async fn resolve(
         StreamOffset::Since(time) => Some(Extra::ChunkAtTimeMs(time.0)),
         StreamOffset::First | StreamOffset::Last | StreamOffset::Next => None,
     };
-    let status = status(broker, spec, extra).await?;
+    let status = status(streams, spec, extra).await?;
     Ok(match offset {
         StreamOffset::First => status.first,
         StreamOffset::Last => status.last_chunk,

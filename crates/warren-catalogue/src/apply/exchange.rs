@@ -9,6 +9,7 @@ use super::Effect;
 use crate::arguments::validate_exchange_arguments;
 use crate::equivalence::check_exchange_equivalence;
 use crate::event_exchange::event_exchange;
+use crate::feature::Feature;
 use crate::names::{
     amqp_error, check_exchange_deletable, check_exchange_name, check_length, check_not_default_exchange,
     exchange_resource, history_queue_name, no_vhost,
@@ -23,7 +24,8 @@ impl Catalogue {
         declared: &ExchangeRecord,
     ) -> Result<Effect, AmqpError> {
         check_not_default_exchange(&declared.name)?;
-        let is_event_exchange = *declared == event_exchange() && self.supports_event_exchange();
+        // Older releases refuse its name, so this one must too while they are members, or the replicas would diverge.
+        let is_event_exchange = *declared == event_exchange() && self.supports(Feature::EventExchange);
         let state = self.vhosts.get_mut(vhost).ok_or_else(|| no_vhost(vhost))?;
         if let Some(existing) = state.exchanges.get(declared.name.as_str()) {
             check_exchange_equivalence(vhost, &existing.record, declared)?;

@@ -118,7 +118,7 @@ impl Catalogue {
             Command::DeleteQueue { queue } => Ok(self.delete_queue(*queue)),
             Command::Bind(binding) => self.bind(binding),
             Command::Unbind(binding) => self.unbind(binding),
-            Command::SetPolicy(policy) => self.set_policy(policy),
+            Command::SetPolicy(_) | Command::SetPolicies(_) => self.set_policies(command.policies()),
             Command::ClearPolicy { vhost, name, operator } => Ok(self.clear_policy(vhost, name, *operator)),
             Command::SetVhostMetadata { vhost, metadata } => self.set_vhost_metadata(vhost, metadata),
             Command::SetVhostLimits { vhost, limits } => self.set_vhost_limits(vhost, *limits),

@@ -11,6 +11,7 @@ use warren_proto::standby::{Announcement, Change, Offer, Pairing, Peer, PeerUpda
 use warren_types::AmqpError;
 
 use super::Effect;
+use crate::feature::Feature;
 use crate::role::{refusal, role_refusal};
 use crate::state::Catalogue;
 
@@ -50,7 +51,11 @@ impl Catalogue {
                 return require(&old, Role::Standby).and_then(|()| self.mirror(&items.items));
             }
             Kind::Promote(succession) => {
-                let new = promote(&old, succession)?;
+                let mut new = promote(&old, succession)?;
+                // The former primary may never report again. Releases before this feature forget its format.
+                if self.supports(Feature::RabbitMqRouting) {
+                    new.peer_log_format = self.peer_log_format();
+                }
                 effect = self.take_over_definitions();
                 new
             }

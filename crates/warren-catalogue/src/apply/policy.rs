@@ -1,43 +1,67 @@
 //! Applies the commands that set and clear policies.
 
-use warren_proto::catalogue::PolicyRecord;
-use warren_types::AmqpError;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use warren_proto::catalogue::{Command, PolicyRecord};
+use warren_types::{AmqpError, Feature};
 
 use super::Effect;
-use crate::DEDUPLICATION_POLICIES_FORMAT;
 use crate::names::{check_name, no_vhost};
 use crate::policy::Policy;
-use crate::policy_keys::{deduplication_key, validation_error};
 use crate::state::Catalogue;
 
 impl Catalogue {
-    pub(super) fn set_policy(&mut self, record: &PolicyRecord) -> Result<Effect, AmqpError> {
-        self.check_all_nodes_accept(record)?;
-        self.check_nodes_support_policy(record)?;
-        let vhost = self.vhosts.get_mut(record.vhost.as_str()).ok_or_else(|| no_vhost(&record.vhost))?;
-        check_name("policy name", &record.name)?;
-        let known = vhost.policies.get(record.operator, &record.name);
-        if known == Some(record) {
-            return Ok(Effect::unchanged());
+    pub(super) fn set_policies(&mut self, records: &[PolicyRecord]) -> Result<Effect, AmqpError> {
+        let (mut effect, mut changed) = (Effect::unchanged(), Vec::new());
+        for record in records {
+            self.check_nodes_support_policy(record)?;
+            let vhost = self.vhosts.get(record.vhost.as_str()).ok_or_else(|| no_vhost(&record.vhost))?;
+            check_name("policy name", &record.name)?;
+            let known = vhost.policies.get(record.operator, &record.name);
+            if known != Some(record) {
+                changed.push((record.vhost.as_str(), Policy::compile(record.clone())?));
+                let created = effect.created || known.is_none();
+                effect = Effect { created, changed: true, ..effect }.with_topology_change(&record.vhost);
+            }
         }
-        let created = known.is_none();
-        vhost.policies.insert(Policy::compile(record.clone())?);
-        vhost.apply_policies();
-        Ok(Effect { created, ..Effect::changed() }.with_topology_change(&record.vhost))
+        for (vhost, policy) in changed {
+            if let Some(vhost) = self.vhosts.get_mut(vhost) {
+                vhost.policies.insert(policy);
+            }
+        }
+        for vhost in &effect.changed_vhosts {
+            if let Some(vhost) = self.vhosts.get_mut(vhost) {
+                vhost.apply_policies();
+            }
+        }
+        Ok(effect)
     }
 
-    /// Refuses a policy with deduplication keys if a member runs a release that does not support them.
+    /// Returns the stored policy that a record would replace.
+    #[must_use]
+    pub fn policy_replaced_by(&self, record: &PolicyRecord) -> Option<&PolicyRecord> {
+        self.vhosts.get(record.vhost.as_str())?.policies.get(record.operator, &record.name)
+    }
+
+    /// Returns the commands that set these policies. Of two with one name, the later wins.
     ///
-    /// Older releases refuse unknown keys when they apply the command. This release must do the same while
-    /// such a node is a member, and when it replays their logs, or the catalogues would diverge.
-    fn check_all_nodes_accept(&self, record: &PolicyRecord) -> Result<(), AmqpError> {
-        let Some(key) = deduplication_key(&record.definition) else { return Ok(()) };
-        // A member that has not started yet has not reported its format.
-        let mut started = self.nodes().filter(|node| node.incarnation > 0);
-        let Some(old) = started.find(|node| node.log_format < DEDUPLICATION_POLICIES_FORMAT) else {
-            return Ok(());
-        };
-        Err(validation_error(&format!("{key} cannot be used until node {} is upgraded", old.name)))
+    /// If they were set one by one, a queue could briefly get a policy that it has neither before nor afterwards, and
+    /// lose messages to its limits. During an upgrade they have to be, in an order that prevents this for new policies
+    /// and changed priorities.
+    #[must_use]
+    pub fn policy_commands(&self, records: Vec<PolicyRecord>) -> Vec<Command> {
+        let keyed = records.into_iter().map(|one| ((one.vhost.clone(), one.operator, one.name.clone()), one));
+        let mut records: Vec<_> = keyed.collect::<BTreeMap<_, _>>().into_values().collect();
+        if self.supports(Feature::PolicySets) {
+            let vhosts = records.chunk_by(|one, next| one.vhost == next.vhost);
+            return vhosts.map(|records| Command::SetPolicies(records.to_vec())).collect();
+        }
+        records.sort_by_key(|new| match self.policy_replaced_by(new) {
+            Some(old) if old.priority > new.priority => (Some(old.priority), Reverse(new.priority)),
+            _ => (None, Reverse(new.priority)),
+        });
+        records.into_iter().map(Command::SetPolicy).collect()
     }
 
     pub(super) fn clear_policy(&mut self, vhost: &str, name: &str, operator: bool) -> Effect {

@@ -60,6 +60,7 @@ impl Catalogue {
         let id = spec.id;
         if let Some(state) = self.vhosts.get_mut(&vhost_name) {
             state.put_queue(spec);
+            state.declarers.insert(id, &declare.user);
         }
         Ok(Effect { queue: Some(id), ..Effect::created() }.with_topology_change(&vhost_name))
     }
@@ -107,6 +108,9 @@ impl Catalogue {
             let Some(spec) = self.queue_index.remove(queue) else { continue };
             if let Some(vhost) = self.vhosts.get_mut(&spec.vhost) {
                 vhost.remove_queue(queue);
+                let first_from =
+                    |start| vhost.queues.iter_from(move |id| *id < start).next().map(|(id, _)| *id);
+                vhost.declarers.remove(queue, first_from);
             }
             effect.touch(&spec.vhost);
             effect.deleted_queues.push(queue);

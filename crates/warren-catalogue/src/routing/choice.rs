@@ -1,5 +1,4 @@
-//! Exchanges that ignore binding keys and pick one destination, either by a hash modulo the number
-//! of destinations (`x-modulus-hash`) or at random (`x-random`, `x-local-random`).
+//! Exchanges that ignore binding keys and pick one destination at random (`x-random`, `x-local-random`).
 
 use super::{Target, Targets};
 use crate::binding_key::BindingKey;

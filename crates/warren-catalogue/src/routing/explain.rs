@@ -80,18 +80,14 @@ fn binding_matches(
 ) -> bool {
     let mut alone = Router::new(&exchange.record);
     // This cannot fail, because the binding was validated when it was created.
-    let _taken = alone.insert(binding, arguments);
+    let _taken = alone.insert(binding, arguments, Default::default);
     let mut found = false;
     let mut find = |_: &Target| found = true;
     match &alone {
         Router::Direct(direct) => direct.visit(routing_key, &mut find),
         Router::Topic(topic) => topic.visit(routing_key, &mut find),
         Router::Headers(by_headers) => by_headers.visit(headers, &mut find),
-        Router::Fanout(_)
-        | Router::ConsistentHash(_)
-        | Router::ModulusHash(_)
-        | Router::Random(_)
-        | Router::LocalRandom(_) => return true,
+        Router::Fanout(_) | Router::Hash(_) | Router::Random(_) | Router::LocalRandom(_) => return true,
     }
     found
 }

@@ -5,6 +5,7 @@
 //! shard, like any durable queue, so the metadata group stores no messages. Publishes are routed to
 //! it as if it were bound.
 
+use warren_types::scalar::boolean;
 use warren_types::table::ShortString;
 use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode};
 
@@ -45,7 +46,7 @@ pub(crate) fn check(arguments: &FieldTable) -> Result<(), AmqpError> {
 
 /// Whether a message with these headers is stored in the history.
 pub(crate) fn should_store(headers: &FieldTable) -> bool {
-    headers.inner().get(NO_STORE_HEADER) != Some(&AMQPValue::Boolean(true))
+    headers.inner().get(NO_STORE_HEADER).and_then(boolean) != Some(true)
 }
 
 /// The arguments of an exchange's history queue.

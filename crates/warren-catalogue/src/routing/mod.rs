@@ -14,8 +14,10 @@ mod targets;
 mod topic;
 mod walk;
 
+use std::sync::Arc;
+
 use warren_proto::catalogue::{BindingRecord, ExchangeKind, ExchangeRecord};
-use warren_types::{AmqpError, FieldTable, QueueHost, QueueId, ReplyCode};
+use warren_types::{AMQPValue, AmqpError, FieldTable, QueueHost, QueueId, ReplyCode};
 
 use crate::binding_key::{BindingKey, Target};
 use crate::names::amqp_error;
@@ -23,13 +25,14 @@ use crate::names::amqp_error;
 use choice::Choice;
 use direct::Direct;
 use fanout::Fanout;
-use hash::{ConsistentHash, HashOn};
+pub use hash::hash_ring_bucket;
+use hash::{HashOn, HashRouter};
 use headers::Headers;
 use targets::Targets;
 use topic::Topic;
 
 /// A property that `x-consistent-hash` may hash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HashedProperty {
     /// `message-id`.
     MessageId,
@@ -37,6 +40,12 @@ pub enum HashedProperty {
     CorrelationId,
     /// `timestamp`.
     Timestamp,
+    /// `message-id` with the type that it has in the publisher's protocol.
+    NativeMessageId,
+    /// `correlation-id` with the type that it has in the publisher's protocol.
+    NativeCorrelationId,
+    /// An application property or annotation of an AMQP 1.0 message.
+    NativeHeader(Arc<str>),
 }
 
 /// The parts of a message that routing uses.
@@ -46,8 +55,8 @@ pub struct RouteInput<'a> {
     pub routing_keys: &'a [&'a str],
     /// Reads the message's headers. It is called at most once, and only if an exchange needs them.
     pub headers: &'a dyn Fn() -> Option<FieldTable>,
-    /// Reads a property as bytes. It is called only if an exchange needs it.
-    pub property: &'a dyn Fn(HashedProperty) -> Option<Vec<u8>>,
+    /// Reads a property. It is called only if an exchange needs it.
+    pub property: &'a dyn Fn(HashedProperty) -> Option<AMQPValue>,
     /// Returns a random number. It is called only if an exchange routes at random.
     pub random: &'a dyn Fn() -> u64,
     /// Returns whether a queue host is on the publisher's node. It is called only if an exchange needs it.
@@ -173,8 +182,7 @@ pub(crate) enum Router {
     Fanout(Fanout),
     Topic(Topic),
     Headers(Headers),
-    ConsistentHash(ConsistentHash),
-    ModulusHash(Choice),
+    Hash(Box<HashRouter>),
     Random(Choice),
     LocalRandom(Choice),
 }
@@ -206,8 +214,9 @@ impl Router {
             ExchangeKind::Fanout | ExchangeKind::RecentHistory => Self::Fanout(Fanout::default()),
             ExchangeKind::Topic => Self::Topic(Topic::default()),
             ExchangeKind::Headers => Self::Headers(Headers::default()),
-            ExchangeKind::ConsistentHash => Self::ConsistentHash(ConsistentHash::new(&exchange.arguments)),
-            ExchangeKind::ModulusHash => Self::ModulusHash(Choice::default()),
+            ExchangeKind::ConsistentHash | ExchangeKind::ModulusHash => {
+                Self::Hash(Box::new(HashRouter::new(exchange)))
+            }
             ExchangeKind::Random => Self::Random(Choice::default()),
             ExchangeKind::LocalRandom => Self::LocalRandom(Choice::default()),
             // Unreachable: an invalid `x-delayed-type` is refused when the exchange is declared.
@@ -215,19 +224,24 @@ impl Router {
         }
     }
 
-    /// Adds a new binding.
+    /// Adds a new binding. `name` returns the name of its destination.
     ///
     /// # Errors
     /// Returns a 406 error if the binding is invalid for this exchange type. The router is unchanged in that
     /// case.
-    pub(crate) fn insert(&mut self, key: &BindingKey, arguments: &FieldTable) -> Result<(), AmqpError> {
+    pub(crate) fn insert(
+        &mut self,
+        key: &BindingKey,
+        arguments: &FieldTable,
+        name: impl FnOnce() -> Arc<str>,
+    ) -> Result<(), AmqpError> {
         match self {
             Self::Direct(direct) => direct.insert(key),
             Self::Fanout(fanout) => fanout.insert(key),
             Self::Topic(topic) => topic.insert(key)?,
             Self::Headers(headers) => headers.insert(key, arguments)?,
-            Self::ConsistentHash(hash) => hash.insert(key)?,
-            Self::ModulusHash(choice) | Self::Random(choice) => choice.insert(key),
+            Self::Hash(hash) => hash.insert(key, name())?,
+            Self::Random(choice) => choice.insert(key),
             Self::LocalRandom(choice) => {
                 check_empty(&key.routing_key)?;
                 choice.insert(key);
@@ -243,8 +257,8 @@ impl Router {
             Self::Fanout(fanout) => fanout.remove(key),
             Self::Topic(topic) => topic.remove(key),
             Self::Headers(headers) => headers.remove(key),
-            Self::ConsistentHash(hash) => hash.remove(key),
-            Self::ModulusHash(choice) | Self::Random(choice) | Self::LocalRandom(choice) => {
+            Self::Hash(hash) => hash.remove(key),
+            Self::Random(choice) | Self::LocalRandom(choice) => {
                 choice.remove(key);
             }
         }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use warren_proto::catalogue::ExchangeKind;
 use warren_types::{AmqpError, FieldTable};
 
-use super::hash::{HashOn, stable_hash};
 use super::history;
 use super::{RouteInput, RouteSet, Router};
 use crate::binding_key::Target;
@@ -143,7 +142,6 @@ impl<'a> Walk<'a, '_> {
         let mut matched = false;
         let (out, next, steps) = (&mut *self.out, &mut self.next, &mut self.steps);
         let headers_of = || self.headers.get_or_init(|| (message.headers)().unwrap_or_default());
-        let hash_of_keys = || stable_hash(message.routing_keys.iter().map(|key| key.as_bytes()));
         let is_local = |target: &Target| match target {
             Target::Queue(queue) => vhost.queues.get(queue).is_some_and(|spec| (message.is_local)(spec.host)),
             Target::Exchange(_) => false,
@@ -177,21 +175,10 @@ impl<'a> Walk<'a, '_> {
                     headers.visit(headers_of(), &mut found);
                 }
             }
-            Router::ConsistentHash(hash) => {
-                let number = match &hash.on {
-                    HashOn::RoutingKeys => hash_of_keys(),
-                    HashOn::Header(name) => {
-                        is_message_dependent = true;
-                        HashOn::hash_header(headers_of().inner().get(name.as_str()))
-                    }
-                    HashOn::Property(property) => {
-                        is_message_dependent = true;
-                        HashOn::hash_property((message.property)(*property).as_deref())
-                    }
-                };
-                hash.pick(number).into_iter().for_each(&mut found);
+            Router::Hash(hash) => {
+                is_message_dependent = hash.is_message_dependent();
+                hash.pick(message, headers_of).into_iter().for_each(&mut found);
             }
-            Router::ModulusHash(choice) => choice.pick(hash_of_keys()).into_iter().for_each(&mut found),
             Router::Random(choice) => {
                 is_message_dependent = true;
                 choice.pick((message.random)()).into_iter().for_each(&mut found);

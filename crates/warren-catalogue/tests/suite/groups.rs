@@ -3,12 +3,14 @@
 
 use crate::world::*;
 use warren_catalogue::{
-    AWAITS_BACKLOG, ApplyTo, Catalogue, GROUPS_FORMAT, ParameterRecord, PolicyRecord, adapt_to_default_type,
+    AWAITS_BACKLOG, ApplyTo, Catalogue, Feature, ParameterRecord, PolicyRecord, adapt_to_default_type,
     check_new_queue,
 };
 use warren_proto::catalogue::{Command, DeclareQueue, NodeUp};
 use warren_types::groups::{GroupBy, GroupLimits, Grouping, Rate};
 use warren_types::{AMQPValue, FieldTable, QueueSettings, RetryScope, table::DecimalValue};
+
+const GROUPS_FORMAT: u32 = Feature::Groups.log_format();
 
 /// Parses `KEY=VALUE` pairs, separated by spaces. A value that is not a number or a boolean is a string.
 fn fields(pairs: &str) -> FieldTable {
@@ -48,6 +50,7 @@ fn declaration(arguments: &str) -> DeclareQueue {
 fn policy(name: &str, priority: i64, definition: &str) -> PolicyRecord {
     let (vhost, pattern, definition) = ("/".to_owned(), String::new(), fields(definition));
     PolicyRecord {
+        reach: warren_catalogue::PolicyReach::Legacy,
         vhost,
         name: name.to_owned(),
         pattern,

@@ -42,7 +42,9 @@ fn routes_like_fanout_and_honours_the_no_store_header() {
     assert_eq!(routed_queues(&catalogue, "news", &["k"], &none()), ["q"]);
     let no_store = |value| table([("x-recent-history-no-store", value)]);
     assert_eq!(routed_histories(&catalogue, "news", &no_store(AMQPValue::Boolean(true))), [] as [QueueId; 0]);
-    for other in [AMQPValue::Boolean(false), text("true"), int(1)] {
+    // STOMP headers are always text.
+    assert_eq!(routed_histories(&catalogue, "news", &no_store(text("true"))), [] as [QueueId; 0]);
+    for other in [AMQPValue::Boolean(false), text("false"), int(1)] {
         assert_eq!(routed_histories(&catalogue, "news", &no_store(other)), [history]);
     }
 }
@@ -120,6 +122,7 @@ fn the_history_is_hidden_from_limits_lookups_and_policies() {
     apply(
         &mut catalogue,
         Command::SetPolicy(PolicyRecord {
+            reach: warren_catalogue::PolicyReach::Legacy,
             vhost: "/".to_owned(),
             name: "all".to_owned(),
             operator: false,

@@ -394,6 +394,7 @@ fn a_deduplication_policy_is_refused_until_every_node_accepts_it() {
     let mut definition = warren_types::FieldTable::default();
     definition.insert("deduplication-scope".into(), warren_types::AMQPValue::LongString("queue".into()));
     let set = Command::SetPolicy(PolicyRecord {
+        reach: warren_catalogue::PolicyReach::Legacy,
         vhost: "/".to_owned(),
         name: "p".to_owned(),
         pattern: String::new(),
@@ -408,7 +409,7 @@ fn a_deduplication_policy_is_refused_until_every_node_accepts_it() {
     for (node, incarnation) in nodes {
         assert!(catalogue.apply(&set).unwrap_err().text.contains("is upgraded"));
         let Command::NodeUp(up) = node_up(node, incarnation, &[]) else { panic!() };
-        let log_format = warren_catalogue::DEDUPLICATION_POLICIES_FORMAT;
+        let log_format = warren_catalogue::Feature::DeduplicationPolicies.log_format();
         apply(&mut catalogue, Command::NodeUp(NodeUp { log_format, ..up }));
     }
     apply(&mut catalogue, set);

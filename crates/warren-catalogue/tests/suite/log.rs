@@ -76,6 +76,7 @@ fn declare_queue() -> impl Strategy<Value = Command> {
                 arguments,
                 home,
                 avoid: vec![],
+                user: String::new(),
             })
         })
 }
@@ -86,7 +87,15 @@ fn declare_exchange() -> impl Strategy<Value = Command> {
     (vhost(), exchange_name(), kind, any::<[bool; 3]>(), arguments()).prop_map(
         |(vhost, name, kind, [durable, auto_delete, internal], arguments)| Command::DeclareExchange {
             vhost,
-            exchange: ExchangeRecord { name, kind, durable, auto_delete, internal, arguments },
+            exchange: ExchangeRecord {
+                name,
+                kind,
+                durable,
+                auto_delete,
+                internal,
+                arguments,
+                hashing: Default::default(),
+            },
         },
     )
 }
@@ -143,6 +152,7 @@ fn user_command() -> impl Strategy<Value = Command> {
                 let definition = table([("max-length", AMQPValue::LongLongInt(priority))]);
                 let apply_to = ApplyTo::Queues;
                 Command::SetPolicy(PolicyRecord {
+                    reach: warren_catalogue::PolicyReach::Legacy,
                     vhost,
                     name,
                     operator,

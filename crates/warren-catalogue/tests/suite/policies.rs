@@ -10,6 +10,7 @@ use warren_types::{AMQPValue, FieldTable};
 
 fn policy(name: &str, pattern: &str, priority: i64, definition: FieldTable) -> PolicyRecord {
     PolicyRecord {
+        reach: warren_catalogue::PolicyReach::Legacy,
         vhost: "/".to_owned(),
         name: name.to_owned(),
         operator: false,
@@ -195,4 +196,35 @@ fn policies_round_trip_through_commands_and_snapshots() {
     }
     let clear = Command::ClearPolicy { vhost: "/".to_owned(), name: "p".to_owned(), operator: true };
     assert_eq!(Command::decode(&clear.encode()), Ok(clear));
+}
+
+#[test]
+fn a_refused_set_of_policies_changes_nothing() {
+    let mut catalogue = with_queue("orders", none());
+    let limit = || table([("max-length", int(1))]);
+    let command =
+        Command::SetPolicies(vec![policy("good", ".*", 0, limit()), policy("bad", "(", 0, limit())]);
+    assert_eq!(Command::decode(&command.encode()).unwrap(), command);
+    catalogue.apply(&command).unwrap_err();
+    assert_eq!(applied_policies(&catalogue, "orders").0, None);
+}
+
+#[test]
+fn during_an_upgrade_new_priorities_never_select_a_third_policy() {
+    let policies = |priorities: [i64; 3]| {
+        let named = ["a", "b", "c"].into_iter().zip(priorities);
+        named.map(|(name, priority)| policy(name, ".*", priority, table([("max-length", int(1))])))
+    };
+    for number in 0..64 {
+        let mut catalogue = with_queue("orders", none());
+        policies([15, 25, 5]).for_each(|policy| set(&mut catalogue, policy));
+        let new = [number % 4 * 10, number / 4 % 4 * 10 + 1, number / 16 * 10 + 2];
+        let mut seen = vec!["b".to_owned()];
+        for command in catalogue.policy_commands(policies(new).collect()) {
+            assert!(matches!(command, Command::SetPolicy(_)));
+            catalogue.apply(&command).unwrap();
+            seen.extend(applied_policies(&catalogue, "orders").0.map(str::to_owned));
+        }
+        assert!(seen.iter().all(|name| name == "b" || Some(name) == seen.last()), "{new:?}: {seen:?}");
+    }
 }

@@ -159,7 +159,7 @@ fn exactly_one_of_key_header_and_property_is_hashed() {
         add(&mut catalogue, &format!("q{i}"), "1");
     }
     let with_id = |id: &str, key: &str| {
-        let property = |property| (property == HashedProperty::MessageId).then(|| id.as_bytes().to_vec());
+        let property = |property| (property == HashedProperty::MessageId).then(|| text(id));
         route_one(&catalogue, RouteInput { property: &property, ..RouteInput::new(&[key], &|| None) })
             .unwrap()
     };
@@ -168,15 +168,12 @@ fn exactly_one_of_key_header_and_property_is_hashed() {
 }
 
 #[test]
-fn a_different_hash_argument_is_inequivalent() {
+fn a_redeclaration_ignores_the_hash_arguments() {
     let mut catalogue = with_exchange(ExchangeKind::ConsistentHash);
     let arguments = table([("hash-header", text("h"))]);
     let again = ExchangeRecord { arguments, ..exchange("x", ExchangeKind::ConsistentHash) };
-    assert_eq!(
-        refused(&mut catalogue, declare(again)),
-        "406 inequivalent arg 'hash-header' for exchange 'x' in vhost '/': received the value 'h' of type \
-         'longstr' but current is none"
-    );
+    assert!(!apply(&mut catalogue, declare(again)).created);
+    assert!(catalogue.exchange("/", "x").unwrap().arguments.inner().is_empty());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Pairing two clusters, mirroring the primary's definitions, and changes of role.
 
 use proptest::prelude::*;
-use warren_catalogue::{Catalogue, STANDBY_FORMAT};
+use warren_catalogue::{Catalogue, Feature};
 use warren_proto::catalogue::{Command, Form, NodeUp};
 use warren_proto::standby::change::Kind;
 use warren_proto::standby::{
@@ -12,6 +12,8 @@ use warren_types::{NodeId, QueueHost};
 use crate::world::{
     apply, declared, exclusive, form, node, node_up, owner, queue, refused, transient, world,
 };
+
+const STANDBY_FORMAT: u32 = Feature::Standby.log_format();
 
 fn change(catalogue: &Catalogue, kind: Kind) -> Command {
     let epoch = catalogue.pairing().map_or(0, |pairing| pairing.epoch);

@@ -7,22 +7,19 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use ureq::Agent;
-use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
+use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
 use warren_api::HealthCheck;
+pub(crate) use warren_types::uri::escape as encode;
 
 pub(crate) use super::failure::Failure;
 use super::socket::Socket;
 
 /// Maximum size of a response, enough for a list of several hundred thousand queues.
-pub(crate) const RESPONSE_MAX_BYTES: u64 = 512 * 1024 * 1024;
-
-/// All characters except the unreserved ones of RFC 3986.
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const RESPONSE_MAX_BYTES: u64 = 512 * 1024 * 1024;
 
 /// The HTTP method of a mutating request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,13 +32,14 @@ pub(crate) enum WriteMethod {
 
 /// A client for a node's HTTP API.
 pub(crate) struct Api {
+    agent: Agent,
     transport: Transport,
     timeout_s: u64,
 }
 
 enum Transport {
     /// HTTP or HTTPS with basic authentication.
-    Tcp { agent: Box<Agent>, base: String, authorization: String },
+    Tcp { base: String, authorization: String },
     /// A local node's admin socket, which authenticates the caller by its user ID.
     Socket(Socket),
 }
@@ -59,6 +57,12 @@ impl Api {
     /// # Errors
     /// Returns [`Failure::Usage`] if an argument is malformed.
     pub(crate) fn new(node: &str, user: &str, timeout_s: u64, ca: Option<&Path>) -> Result<Self, Failure> {
+        let roots = ca.map_or(Ok(RootCerts::WebPki), load_ca)?;
+        Self::with_tls(node, user, timeout_s, TlsConfig::builder().root_certs(roots).build())
+    }
+
+    /// Like [`Self::new`], with all TLS options.
+    pub(crate) fn with_tls(node: &str, user: &str, timeout_s: u64, tls: TlsConfig) -> Result<Self, Failure> {
         let base = match node.split_once("://") {
             Some(("http" | "https", _)) => node.to_owned(),
             Some((scheme, _)) => {
@@ -71,25 +75,18 @@ impl Api {
         if !user.contains(':') {
             return Err(Failure::Usage("invalid --user: expected NAME:PASSWORD".to_owned()));
         }
-        let config = Agent::config_builder()
-            .timeout_global(Some(Duration::from_secs(timeout_s)))
-            .http_status_as_error(false)
-            .max_redirects(0)
-            // Never send an operator's credentials through a proxy from the environment.
-            .proxy(None)
-            .tls_config(TlsConfig::builder().root_certs(ca.map_or(Ok(RootCerts::WebPki), load_ca)?).build())
-            .build();
         let transport = Transport::Tcp {
-            agent: Box::new(config.into()),
             base: base.trim_end_matches('/').to_owned(),
             authorization: basic_auth_header(user),
         };
-        Ok(Self { transport, timeout_s })
+        Ok(Self { agent: config(timeout_s, tls).into(), transport, timeout_s })
     }
 
     /// Creates a client for a local node's admin socket.
     pub(crate) fn from_socket(socket: Socket, timeout_s: u64) -> Self {
-        Self { transport: Transport::Socket(socket), timeout_s }
+        let agent =
+            Agent::with_parts(config(timeout_s, TlsConfig::default()), socket.clone(), socket.clone());
+        Self { agent, transport: Transport::Socket(socket), timeout_s }
     }
 
     /// Returns the admin socket, if this client uses one.
@@ -111,6 +108,13 @@ impl Api {
     /// Gets the raw JSON at `path`, for output that must keep every field.
     pub(crate) fn get(&self, path: &str) -> Result<Value, Failure> {
         self.send("GET", path, &[], None)?.into_body(path)
+    }
+
+    /// Gets the text at `path` over TCP, without credentials.
+    pub(crate) fn get_text(&self, path: &str) -> Option<String> {
+        let Transport::Tcp { base, .. } = &self.transport else { return None };
+        let mut response = self.agent.get(format!("{base}{path}")).call().ok()?;
+        response.body_mut().with_config().limit(RESPONSE_MAX_BYTES).read_to_string().ok()
     }
 
     /// Gets `path` and parses the response.
@@ -201,68 +205,61 @@ impl Api {
         headers: &[(&str, &str)],
         body: Option<&str>,
     ) -> Result<Response, Failure> {
-        match &self.transport {
-            Transport::Socket(socket) => {
-                let response =
-                    socket.request(method, path, headers, body, Duration::from_secs(self.timeout_s));
-                let response = response.map_err(|error| self.socket_failure(&error))?;
-                Ok(Response {
-                    status: response.status,
-                    date: response.date,
-                    body: parse(response.status, &response.body)?,
-                })
+        let (base, own) = match &self.transport {
+            Transport::Tcp { base, authorization } => {
+                (base.as_str(), ("authorization", authorization.as_str()))
             }
-            Transport::Tcp { agent, base, authorization } => {
-                let mut request = ureq::http::Request::builder().method(method).uri(format!("{base}{path}"));
-                let own = [("authorization", authorization.as_str())];
-                let has_credentials = headers.iter().any(|(name, _)| *name == "authorization");
-                for (name, value) in own.iter().filter(|_| !has_credentials).chain(headers) {
-                    request = request.header(*name, *value);
-                }
-                let invalid = |error: ureq::http::Error| Failure::Usage(format!("invalid --node: {error}"));
-                let response = match body {
-                    Some(body) => agent.run(request.body(body).map_err(invalid)?),
-                    None => agent.run(request.body(()).map_err(invalid)?),
-                };
-                self.read(response.map_err(|error| self.tcp_failure(error))?)
-            }
+            Transport::Socket(_) => ("http://localhost", ("content-type", "application/json")),
+        };
+        let mut request = ureq::http::Request::builder().method(method).uri(format!("{base}{path}"));
+        let is_overridden = headers.iter().any(|(name, _)| *name == own.0);
+        for (name, value) in [own].iter().filter(|_| !is_overridden).chain(headers) {
+            request = request.header(*name, *value);
         }
-    }
-
-    fn read(&self, mut response: ureq::http::Response<ureq::Body>) -> Result<Response, Failure> {
+        let invalid = |error: ureq::http::Error| Failure::Usage(format!("invalid --node: {error}"));
+        let response = match body {
+            Some(body) => self.agent.run(request.body(body).map_err(invalid)?),
+            None => self.agent.run(request.body(()).map_err(invalid)?),
+        };
+        let mut response = response.map_err(|error| self.failure(error))?;
         let status = response.status().as_u16();
         let date = response.headers().get("date").and_then(|date| date.to_str().ok()).map(str::to_owned);
         let body = response.body_mut().with_config().limit(RESPONSE_MAX_BYTES).read_to_string();
-        let body = body.map_err(|error| self.tcp_failure(error))?;
+        let body = body.map_err(|error| self.failure(error))?;
         Ok(Response { status, date, body: parse(status, &body)? })
     }
 
-    fn address(&self) -> String {
-        match &self.transport {
+    fn failure(&self, error: ureq::Error) -> Failure {
+        let node = match &self.transport {
             Transport::Tcp { base, .. } => base.clone(),
             Transport::Socket(socket) => socket.path.display().to_string(),
+        };
+        match error {
+            ureq::Error::Timeout(_) => Failure::Timeout { node, timeout_s: self.timeout_s },
+            ureq::Error::BadUri(reason) => Failure::Usage(format!("invalid --node: {reason}")),
+            error if self.socket().is_none() => Failure::Unreachable { node, reason: error.to_string() },
+            ureq::Error::Io(error)
+                if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::InvalidData) =>
+            {
+                Failure::Unreachable { node, reason: error.to_string() }
+            }
+            ureq::Error::BodyExceedsLimit(_) => {
+                Failure::InvalidResponse("the response is too large".to_owned())
+            }
+            _ => Failure::InvalidResponse("malformed or incomplete HTTP response".to_owned()),
         }
     }
+}
 
-    fn socket_failure(&self, error: &std::io::Error) -> Failure {
-        let node = self.address();
-        match error.kind() {
-            ErrorKind::TimedOut => Failure::Timeout { node, timeout_s: self.timeout_s },
-            ErrorKind::InvalidData => Failure::InvalidResponse(error.to_string()),
-            _ => Failure::Unreachable { node, reason: error.to_string() },
-        }
-    }
-
-    fn tcp_failure(&self, error: ureq::Error) -> Failure {
-        let node = self.address();
-        if let ureq::Error::Timeout(_) = error {
-            return Failure::Timeout { node, timeout_s: self.timeout_s };
-        }
-        if let ureq::Error::BadUri(reason) = error {
-            return Failure::Usage(format!("invalid --node: {reason}"));
-        }
-        Failure::Unreachable { node, reason: error.to_string() }
-    }
+fn config(timeout_s: u64, tls: TlsConfig) -> ureq::config::Config {
+    Agent::config_builder()
+        .timeout_global(Some(Duration::from_secs(timeout_s)))
+        .http_status_as_error(false)
+        .max_redirects(0)
+        // Never send an operator's credentials through a proxy from the environment.
+        .proxy(None)
+        .tls_config(tls)
+        .build()
 }
 
 fn basic_auth_header(user: &str) -> String {
@@ -278,21 +275,24 @@ fn parse(status: u16, body: &str) -> Result<Value, Failure> {
 }
 
 fn load_ca(path: &Path) -> Result<RootCerts, Failure> {
-    let invalid = |reason: &dyn std::fmt::Display| {
-        Failure::Usage(format!("invalid --ca: {}: {reason}", path.display()))
-    };
-    let bytes = std::fs::read(path).map_err(|error| invalid(&error))?;
-    let text = warren_types::text::strip_bom(&bytes).map_err(|error| invalid(&error))?;
+    let invalid = |reason| Failure::Usage(format!("invalid --ca: {}: {reason}", path.display()));
+    Ok(RootCerts::Specific(Arc::new(load_certificates(path).map_err(invalid)?)))
+}
+
+/// Reads the certificates of a PEM file. The error does not name the file.
+pub(crate) fn load_certificates(path: &Path) -> Result<Vec<Certificate<'static>>, String> {
+    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    let text = warren_types::text::strip_bom(&bytes).map_err(|error| error.to_string())?;
     let mut certificates = Vec::new();
     for item in parse_pem(&text) {
-        if let PemItem::Certificate(certificate) = item.map_err(|error| invalid(&error))? {
+        if let PemItem::Certificate(certificate) = item.map_err(|error| error.to_string())? {
             certificates.push(certificate);
         }
     }
     if certificates.is_empty() {
-        return Err(invalid(&"the file contains no certificate"));
+        return Err("the file contains no certificate".to_owned());
     }
-    Ok(RootCerts::Specific(Arc::new(certificates)))
+    Ok(certificates)
 }
 
 impl Response {
@@ -323,11 +323,6 @@ pub(crate) fn decode<T: DeserializeOwned>(response: Value) -> Result<T, Failure>
 
 fn to_json(request: &impl Serialize) -> Result<Value, Failure> {
     serde_json::to_value(request).map_err(|error| Failure::Usage(error.to_string()))
-}
-
-/// Percent-encodes a path segment or a query value.
-pub(crate) fn encode(part: &str) -> String {
-    utf8_percent_encode(part, RESERVED).to_string()
 }
 
 #[cfg(test)]

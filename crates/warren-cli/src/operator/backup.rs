@@ -5,20 +5,18 @@
 //! manifest lists the other files with their checksums, and is written last.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use warren_api::{Backup, BackupPart};
-use warren_broker::RestoreError;
 use warren_types::ShardId;
 
 use super::api::{Api, Failure, decode};
@@ -29,8 +27,9 @@ const MANIFEST: &str = "backup.json";
 const CATALOGUE: &str = "catalogue";
 /// The version of the directory layout. Every release reads all earlier versions.
 const FORMAT: u32 = 1;
-/// Maximum size of a part in a shard's backup file. Nodes send parts of at most 1 MiB.
-const PART_MAX_BYTES: u32 = 16 << 20;
+
+/// Creates a store in a data directory from the shards' files and the catalogue. The binary supplies it.
+pub(crate) type CreateStore = fn(&Path, &[(ShardId, PathBuf)], &[u8]) -> Result<(), String>;
 
 /// The command line of `warren backup`.
 #[derive(Debug, Args)]
@@ -187,7 +186,7 @@ fn download(api: &Api, path: &str, backup: &Backup, directory: &Path) -> Result<
 }
 
 /// Runs `warren restore`. After a failure the data directory is incomplete, and a node refuses to start from it.
-pub(crate) fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
+pub(crate) fn restore(arguments: &RestoreArguments, create_store: CreateStore) -> Result<(), Failure> {
     let backup = &arguments.backup;
     let configured = || warren_config::configured_data_dir(&warren_config::variables());
     let data_dir = &arguments.data_dir.clone().or_else(configured).ok_or_else(|| {
@@ -200,21 +199,11 @@ pub(crate) fn restore(arguments: &RestoreArguments) -> Result<(), Failure> {
     let failed = |reason: String| Failure::Failed(format!("failed to restore the backup: {reason}"));
     // Only the node's user may read its files.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
-    let (restoring, cluster) =
-        warren_broker::begin_restore(data_dir).map_err(|error| failed(error.to_string()))?;
-    for file in &manifest.files {
-        if let Some(shard) = file.shard {
-            let file_path = backup.join(&file.name);
-            let parts = Parts(BufReader::new(File::open(&file_path).map_err(io_error(&file_path))?));
-            restoring
-                .shard(ShardId(shard), parts)
-                .map_err(|error| failed(format!("{}: {error}", file.name)))?;
-        }
-    }
+    let shard_file = |file: &ManifestEntry| Some((ShardId(file.shard?), backup.join(&file.name)));
+    let shards: Vec<_> = manifest.files.iter().filter_map(shard_file).collect();
     let file_path = backup.join(CATALOGUE);
     let catalogue = fs::read(&file_path).map_err(io_error(&file_path))?;
-    restoring.finish(&catalogue, cluster).map_err(|error| failed(error.to_string()))?;
-    warren_broker::finish_restore(data_dir).map_err(|error| failed(error.to_string()))?;
+    create_store(data_dir, &shards, &catalogue).map_err(failed)?;
     if rustix::process::geteuid().is_root() {
         assign_to_directory_owner(data_dir, &existing).map_err(io_error(data_dir))?;
     }
@@ -287,53 +276,4 @@ fn verify(backup: &Path, entry: &ManifestEntry) -> Result<(), Failure> {
         "{} is corrupt: its checksum does not match the manifest",
         file_path.display()
     )))
-}
-
-/// Iterates over the length-prefixed chunks of a shard's backup file.
-struct Parts<R>(R);
-
-impl<R: Read> Iterator for Parts<R> {
-    type Item = Result<Bytes, RestoreError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let mut length = [0; 4];
-        match self.0.read(&mut length) {
-            Ok(0) => return None,
-            Ok(read) => {
-                if let Err(error) = self.0.read_exact(length.get_mut(read..).unwrap_or_default()) {
-                    return Some(Err(RestoreError::Source(error.to_string())));
-                }
-            }
-            Err(error) => return Some(Err(RestoreError::Source(error.to_string()))),
-        }
-        let length = u32::from_le_bytes(length);
-        if length > PART_MAX_BYTES {
-            return Some(Err(RestoreError::Source("invalid part length".to_owned())));
-        }
-        let mut part = vec![0; length as usize];
-        Some(match self.0.read_exact(&mut part) {
-            Ok(()) => Ok(part.into()),
-            Err(error) => Err(RestoreError::Source(error.to_string())),
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parts_round_trip_and_a_truncated_one_is_an_error() {
-        let mut file = Vec::new();
-        for part in ["one", "two"] {
-            file.extend_from_slice(&u32::try_from(part.len()).unwrap().to_le_bytes());
-            file.extend_from_slice(part.as_bytes());
-        }
-        let all: Result<Vec<Bytes>, _> = Parts(file.as_slice()).collect();
-        assert_eq!(all.unwrap(), ["one", "two"]);
-        for end in [2, 5, 9, 13] {
-            assert!(Parts(&file[..end]).any(|part| part.is_err()), "{end}");
-        }
-        assert!(Parts([255; 8].as_slice()).any(|part| part.is_err()));
-    }
 }

@@ -30,10 +30,11 @@ pub(crate) fn named(data_dir: Option<&Path>) -> Option<Socket> {
 /// Returns the sockets that accept connections: first those in the standard locations, then the others that the kernel
 /// lists.
 pub(crate) fn sockets() -> Vec<Socket> {
-    let mut found: Vec<Socket> = SYSTEM_DATA_DIRS
-        .iter()
-        .map(|directory| socket_in_directory(Path::new(directory), Trust::Explicit))
-        .collect();
+    // Any user may have created a directory that is relative to the working directory.
+    let chosen = Some(config::local_data_dir(&config::variables())).filter(|path| path.is_absolute());
+    let standard = chosen.into_iter().chain(SYSTEM_DATA_DIRS.map(PathBuf::from));
+    let mut found: Vec<Socket> =
+        standard.map(|directory| socket_in_directory(&directory, Trust::Explicit)).collect();
     found.push(socket_in_directory(
         &std::path::absolute(DEFAULT_DATA_DIR).unwrap_or_else(|_| DEFAULT_DATA_DIR.into()),
         Trust::Discovered,

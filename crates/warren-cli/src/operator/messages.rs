@@ -63,13 +63,16 @@ pub(crate) struct MoveArguments {
     /// Copy the messages instead of moving them.
     #[arg(long)]
     copy: bool,
+    /// Also move the messages that are scheduled or wait for a retry. Scheduled messages keep their due times.
+    #[arg(long)]
+    include_delayed: bool,
     #[command(flatten)]
     location: VhostOption,
     #[command(flatten)]
     connection: Connection,
 }
 
-fn path(location: &VhostOption, queue: &str) -> String {
+pub(super) fn path(location: &VhostOption, queue: &str) -> String {
     format!("/api/warren/queues/{}/{}", encode(&location.vhost), encode(queue))
 }
 
@@ -136,14 +139,17 @@ pub(crate) fn move_messages(arguments: &MoveArguments) -> Result<(), Failure> {
         total.held += batch.held;
         total.refused += batch.refused;
         total.left = batch.left;
+        total.delayed_left = batch.delayed_left;
         if batch.next.is_none() {
             break;
         }
         (request.from, request.until) = (batch.next, Some(batch.until));
     }
     if arguments.connection.output == Output::Json {
-        let MoveResult { moved, held, refused, left, .. } = total;
-        return print_json(&json!({ "moved": moved, "held": held, "refused": refused, "left": left }));
+        let MoveResult { moved, held, refused, left, delayed_left, .. } = total;
+        return print_json(
+            &json!({ "moved": moved, "held": held, "refused": refused, "left": left, "delayed_left": delayed_left }),
+        );
     }
     print_stdout(&format!("{}\n", summary(&total, arguments.copy)));
     Ok(())
@@ -156,7 +162,16 @@ fn summary(total: &MoveResult, copied: bool) -> String {
             text += &format!(", {count} {state}");
         }
     }
-    format!("{text}, {} left", total.left)
+    format!("{text}, {} left{}", total.left, delayed_note(if copied { 0 } else { total.delayed_left }))
+}
+
+/// Returns the end of a summary, which mentions the delayed messages that a move or purge has left behind.
+pub(super) fn delayed_note(left: u64) -> String {
+    if left == 0 {
+        String::new()
+    } else {
+        format!("; {left} delayed still in the queue (see --include-delayed)")
+    }
 }
 
 fn move_request(arguments: &MoveArguments) -> MoveRequest {
@@ -174,6 +189,7 @@ fn move_request(arguments: &MoveArguments) -> MoveRequest {
         positions: (!arguments.position.is_empty()).then(|| arguments.position.clone()),
         search: arguments.search.clone(),
         copy: arguments.copy.then_some(true),
+        include_delayed: arguments.include_delayed.then_some(true),
         ..MoveRequest::default()
     }
 }

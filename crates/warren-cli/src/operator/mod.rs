@@ -23,6 +23,7 @@ pub(crate) mod standby;
 mod status;
 mod table;
 mod top;
+mod upgrade;
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -36,7 +37,7 @@ use crate::escape::escape_json;
 
 pub(crate) use self::api::Failure;
 use self::api::{Api, decode};
-pub(crate) use self::backup::{BackupArguments, RestoreArguments, backup, restore};
+pub(crate) use self::backup::{BackupArguments, CreateStore, RestoreArguments, backup, restore};
 pub(crate) use self::doctor::{DoctorArguments, doctor};
 pub(crate) use self::explain_access::{ExplainAccessArguments, explain_access};
 pub(crate) use self::groups::{Groups, groups};
@@ -56,6 +57,7 @@ pub(crate) use self::shards::{ShardsArguments, shards};
 pub(crate) use self::standby::{Standby, standby};
 pub(crate) use self::status::status;
 pub(crate) use self::top::{TopArguments, top};
+pub(crate) use self::upgrade::{Upgrade, upgrade};
 
 /// The URL to use if no node is given and none is found on this machine.
 pub(crate) const DEFAULT_NODE: &str = "http://127.0.0.1:15672";

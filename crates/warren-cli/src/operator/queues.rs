@@ -1,12 +1,13 @@
-//! `warren queues`: lists, pauses and resumes queues.
+//! `warren queues`: lists, pauses, resumes and purges queues.
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use warren_api::Queue;
+use warren_api::{PurgeRequest, PurgeResult, Queue};
 
 use super::Connection;
-use super::api::{Failure, encode};
+use super::api::{Failure, WriteMethod, encode};
 use super::manage::VhostOption;
+use super::messages::{self, delayed_note};
 use super::table::{Table, or_dash};
 
 /// The arguments of `warren queues`.
@@ -30,6 +31,14 @@ enum Queues {
     Pause(QueueTarget),
     /// Resume a paused queue's deliveries.
     Resume(QueueTarget),
+    /// Delete a queue's messages that are ready or wait for a retry.
+    Purge {
+        #[command(flatten)]
+        target: QueueTarget,
+        /// Also delete the scheduled messages.
+        #[arg(long)]
+        include_delayed: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -76,10 +85,24 @@ pub(crate) fn queues(arguments: &QueuesArguments) -> Result<(), Failure> {
     let (target, action) = match &arguments.command {
         None => return list(&arguments.list),
         Some(Queues::List(arguments)) => return list(arguments),
+        Some(Queues::Purge { target, include_delayed }) => return purge(target, *include_delayed),
         Some(Queues::Pause(target)) => (target, "pause"),
         Some(Queues::Resume(target)) => (target, "resume"),
     };
     target.connection.api()?.put(&target.path(action), &json!({})).map_err(|failure| target.explain(failure))
+}
+
+fn purge(target: &QueueTarget, include_delayed: bool) -> Result<(), Failure> {
+    let path = format!("{}/purge", messages::path(&target.location, &target.queue));
+    let request = PurgeRequest { include_delayed: Some(include_delayed) };
+    let response = target
+        .connection
+        .api()?
+        .request(WriteMethod::Post, &path, &json!(request))
+        .map_err(|failure| target.explain(failure))?;
+    target.connection.print(response, |result: PurgeResult| {
+        format!("{} purged{}\n", result.purged, delayed_note(result.delayed_left.unwrap_or_default()))
+    })
 }
 
 fn list(arguments: &ListArguments) -> Result<(), Failure> {
@@ -96,6 +119,11 @@ fn table(queues: &[Queue], is_wide: bool) -> Table {
     if is_wide {
         columns.extend(["state", "delayed", "groups", "oldest s"]);
     }
+    let fixed = columns.len();
+    let has_waiting = queues.iter().any(|queue| queue.messages_delayed.max(queue.groups_held) > Some(0));
+    if has_waiting {
+        columns.extend(["retrying", "scheduled", "held"]);
+    }
     let mut table = Table::new(&columns, 2);
     for queue in queues {
         let cells = [
@@ -110,7 +138,12 @@ fn table(queues: &[Queue], is_wide: bool) -> Table {
             or_dash(queue.groups),
             or_dash(queue.oldest_message_age_ms.map(|age_ms| age_ms / 1000)),
         ];
-        table.row(cells.into_iter().take(columns.len()));
+        let retrying = queue
+            .messages_delayed
+            .zip(queue.messages_scheduled)
+            .map(|(all, scheduled)| all.saturating_sub(scheduled));
+        let waiting = [retrying, queue.messages_scheduled, queue.messages_held].map(or_dash);
+        table.row(cells.into_iter().take(fixed).chain(waiting).take(columns.len()));
     }
     table
 }
@@ -123,7 +156,7 @@ mod tests {
     #[test]
     fn the_queue_table_has_one_row_per_queue() {
         let queue = json!({ "vhost": "/", "name": "hello", "messages_ready": 3, "messages_unacknowledged": 1,
-            "consumers": 2, "leader": "warren@a", "state": "paused", "messages_delayed": 4,
+            "consumers": 2, "leader": "warren@a", "state": "paused", "messages_delayed": 0,
             "oldest_message_age_ms": 61_900 });
         let queues = [decode(queue).unwrap()];
         assert_eq!(
@@ -133,7 +166,7 @@ mod tests {
         assert_eq!(
             table(&queues, true).plain(),
             "vhost\tname\tready\tunacked\tconsumers\tleader\tstate\tdelayed\tgroups\toldest s\n\
-             /\thello\t3\t1\t2\twarren@a\tpaused\t4\t-\t61\n"
+             /\thello\t3\t1\t2\twarren@a\tpaused\t0\t-\t61\n"
         );
     }
 }

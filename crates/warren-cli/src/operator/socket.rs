@@ -1,12 +1,16 @@
-//! HTTP over a local node's admin socket. It uses HTTP/1.0 with one request per connection, so a response ends when the
-//! connection closes.
+//! A local node's admin socket, as a transport for the HTTP client.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
-use super::api::RESPONSE_MAX_BYTES;
+use ureq::Error;
+use ureq::config::Config;
+use ureq::http::Uri;
+use ureq::unversioned::resolver::{ResolvedSocketAddrs, Resolver};
+use ureq::unversioned::transport::{
+    Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport,
+};
 
 /// The user ID of root.
 const ROOT_UID: u32 = 0;
@@ -28,17 +32,6 @@ pub(crate) struct Socket {
     pub(crate) path: PathBuf,
     /// The users that are trusted to own the listening process.
     pub(crate) trust: Trust,
-}
-
-/// An HTTP response.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Response {
-    /// The HTTP status.
-    pub(crate) status: u16,
-    /// The `Date` header.
-    pub(crate) date: Option<String>,
-    /// The body, which is JSON or empty.
-    pub(crate) body: String,
 }
 
 impl Socket {
@@ -67,85 +60,67 @@ impl Socket {
     pub(crate) fn process(&self) -> io::Result<rustix::process::Pid> {
         Ok(rustix::net::sockopt::socket_peercred(self.connect()?)?.pid)
     }
+}
 
-    /// Sends a request and reads the response, within `timeout`.
-    ///
-    /// # Errors
-    /// Returns [`ErrorKind::TimedOut`] if the timeout expires, [`ErrorKind::InvalidData`] if the response is
-    /// malformed, or any error from [`Self::connect`].
-    pub(crate) fn request(
-        &self,
-        method: &str,
-        path: &str,
-        headers: &[(&str, &str)],
-        body: Option<&str>,
-        timeout: Duration,
-    ) -> io::Result<Response> {
-        let deadline = Instant::now() + timeout;
-        let mut stream = self.connect()?;
-        stream.set_write_timeout(Some(timeout.max(Duration::from_millis(1))))?;
-        let mut request = format!("{method} {path} HTTP/1.0\r\nhost: localhost\r\n");
-        for (name, value) in headers {
-            request += &format!("{name}: {value}\r\n");
-        }
-        if let Some(body) = body {
-            request += &format!("content-type: application/json\r\ncontent-length: {}\r\n", body.len());
-        }
-        request += "\r\n";
-        request += body.unwrap_or_default();
-        // A server that rejects a request closes early, and its response is more useful than a broken pipe error.
-        let sent = stream.write_all(request.as_bytes());
-        let bytes = read(&mut stream, deadline)?;
-        match parse(&bytes) {
-            Some(response) => Ok(response),
-            None => Err(sent.err().unwrap_or_else(|| {
-                io::Error::new(ErrorKind::InvalidData, "malformed or incomplete HTTP response")
-            })),
-        }
+impl Resolver for Socket {
+    fn resolve(&self, _: &Uri, _: &Config, _: NextTimeout) -> Result<ResolvedSocketAddrs, Error> {
+        Ok(self.empty())
     }
 }
 
-fn read(stream: &mut UnixStream, deadline: Instant) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let mut chunk = vec![0; 64 * 1024];
-    loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(ErrorKind::TimedOut.into());
+impl Connector for Socket {
+    type Out = Connection;
+
+    fn connect(&self, details: &ConnectionDetails, _: Option<()>) -> Result<Option<Connection>, Error> {
+        let buffers =
+            LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());
+        Ok(Some(Connection { stream: self.connect()?, buffers, write_error: None }))
+    }
+}
+
+/// A connection that carries one request.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    stream: UnixStream,
+    buffers: LazyBuffers,
+    /// Reported only if there is no response, because a server that rejects a request closes early.
+    write_error: Option<io::Error>,
+}
+
+impl Transport for Connection {
+    fn buffers(&mut self) -> &mut dyn Buffers {
+        &mut self.buffers
+    }
+
+    fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), Error> {
+        if self.write_error.is_none() {
+            self.stream.set_write_timeout(timeout.not_zero().as_deref().copied())?;
+            let output = self.buffers.output().get(..amount).unwrap_or_default();
+            self.write_error = self.stream.write_all(output).err();
         }
-        stream.set_read_timeout(Some(left))?;
-        match stream.read(&mut chunk) {
-            Ok(0) => return Ok(bytes),
-            Ok(count) => bytes.extend_from_slice(chunk.get(..count).unwrap_or_default()),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return Err(ErrorKind::TimedOut.into()),
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            // The server may have sent a complete response without reading the whole request.
-            Err(error) if error.kind() == ErrorKind::ConnectionReset && !bytes.is_empty() => {
-                return Ok(bytes);
+        Ok(())
+    }
+
+    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
+        if timeout.after.is_zero() {
+            return Err(Error::Timeout(timeout.reason));
+        }
+        self.stream.set_read_timeout(timeout.not_zero().as_deref().copied())?;
+        match self.stream.read(self.buffers.input_append_buf()) {
+            Ok(0) => self.write_error.take().map_or(Ok(false), |error| Err(error.into())),
+            Ok(count) => {
+                self.buffers.input_appended(count);
+                Ok(true)
             }
-            Err(error) => return Err(error),
-        }
-        if bytes.len() as u64 > RESPONSE_MAX_BYTES {
-            return Err(io::Error::new(ErrorKind::InvalidData, "the response is too large"));
+            Err(error) if error.kind() == ErrorKind::Interrupted => self.await_input(timeout),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Err(Error::Timeout(timeout.reason)),
+            Err(error) => Err(error.into()),
         }
     }
-}
 
-/// Parses a response. Returns `None` if it is malformed or incomplete.
-fn parse(bytes: &[u8]) -> Option<Response> {
-    let text = std::str::from_utf8(bytes).ok()?;
-    let (head, body) = text.split_once("\r\n\r\n")?;
-    let mut lines = head.split("\r\n");
-    let status = lines.next()?.strip_prefix("HTTP/1.")?.split(' ').nth(1)?.parse().ok()?;
-    let mut date = None;
-    for (name, value) in lines.filter_map(|line| line.split_once(':')) {
-        match name.to_ascii_lowercase().as_str() {
-            "content-length" if value.trim().parse() != Ok(body.len()) => return None,
-            "date" => date = Some(value.trim().to_owned()),
-            _ => {}
-        }
+    fn is_open(&mut self) -> bool {
+        false
     }
-    Some(Response { status, date, body: body.to_owned() })
 }
 
 /// Returns the admin socket of the node with this data directory.
@@ -155,28 +130,41 @@ pub(crate) fn socket_in_directory(directory: &Path, trust: Trust) -> Socket {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::net::UnixListener;
+
     use super::*;
+    use crate::operator::api::{Api, Failure};
+
+    /// Sends `body` to a server that responds after the first 4 KiB and closes the connection.
+    fn fail(body: &str, response: &'static str) -> Failure {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = socket_in_directory(folder.path(), Trust::Discovered);
+        let listener = UnixListener::bind(&socket.path).unwrap();
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let _length = stream.read(&mut [0; 4096]).unwrap();
+            stream.write_all(response.as_bytes()).unwrap();
+        });
+        let api = Api::from_socket(socket, 60);
+        if body.is_empty() { api.get("/").unwrap_err() } else { api.put("/", &body).unwrap_err() }
+    }
 
     #[test]
-    fn an_incomplete_response_is_rejected() {
-        let response = "HTTP/1.0 404 Not Found\r\nDate: now\r\ncontent-length: 2\r\n\r\n{}";
-        assert_eq!(
-            parse(response.as_bytes()),
-            Some(Response { status: 404, date: Some("now".to_owned()), body: "{}".to_owned() })
-        );
+    fn an_incomplete_response_is_rejected_and_an_early_one_is_read() {
         for broken in ["HTTP/1.0 200 OK\r\ncontent-length: 9\r\n\r\n{}", "HTTP/1.0 200 OK\r\n", "SSH-2.0", ""]
         {
-            assert_eq!(parse(broken.as_bytes()), None, "{broken}");
+            assert!(matches!(fail("", broken), Failure::InvalidResponse(_)), "{broken}");
         }
+        let refusal = "HTTP/1.1 403 Forbidden\r\ncontent-length: 2\r\n\r\n{}";
+        assert!(matches!(fail(&"x".repeat(4 << 20), refusal), Failure::AccessDenied(_)));
     }
 
     #[test]
     fn a_request_to_a_silent_server_times_out() {
         let folder = tempfile::tempdir().unwrap();
         let socket = socket_in_directory(folder.path(), Trust::Discovered);
-        let _listener = std::os::unix::net::UnixListener::bind(&socket.path).unwrap();
-        let result = socket.request("GET", "/", &[], None, Duration::from_millis(20));
-        assert_eq!(result.unwrap_err().kind(), ErrorKind::TimedOut);
+        let _listener = UnixListener::bind(&socket.path).unwrap();
         assert_eq!(socket.process().unwrap(), rustix::process::getpid());
+        assert!(matches!(Api::from_socket(socket, 1).get("/"), Err(Failure::Timeout { .. })));
     }
 }

@@ -56,9 +56,9 @@ pub(crate) const QUEUES: &[Tool] = &[Tool::Queues];
 /// The `tools` value of a command that only `rabbitmq-streams` offers.
 pub(crate) const STREAMS: &[Tool] = &[Tool::Streams];
 
-/// The definition of one command of RabbitMQ's tools.
+/// The definition of one command of RabbitMQ's tools. `Command<()>` is a definition that has no action yet.
 #[derive(Clone, Copy)]
-pub(crate) struct Command {
+pub(crate) struct Command<A = Action> {
     pub(crate) name: &'static str,
     /// The tools that offer this command.
     pub(crate) tools: &'static [Tool],
@@ -73,7 +73,39 @@ pub(crate) struct Command {
     pub(crate) banner: &'static str,
     /// The description shown in the help. A command with an empty description is not listed.
     pub(crate) about: &'static str,
-    pub(crate) action: Action,
+    pub(crate) action: A,
+}
+
+impl Command<()> {
+    /// Starts the definition of a command without arguments, options or a banner.
+    pub(crate) const fn new(name: &'static str, tools: &'static [Tool]) -> Self {
+        Self { name, tools, usage: "", arity: (0, 0), flags: &[], banner: "", about: "", action: () }
+    }
+
+    pub(crate) const fn about(self, about: &'static str) -> Self {
+        Self { about, ..self }
+    }
+
+    pub(crate) const fn usage(self, usage: &'static str) -> Self {
+        Self { usage, ..self }
+    }
+
+    pub(crate) const fn arity(self, min: usize, max: usize) -> Self {
+        Self { arity: (min, max), ..self }
+    }
+
+    pub(crate) const fn flags(self, flags: &'static [Flag]) -> Self {
+        Self { flags, ..self }
+    }
+
+    pub(crate) const fn banner(self, banner: &'static str) -> Self {
+        Self { banner, ..self }
+    }
+
+    pub(crate) const fn action(self, action: Action) -> Command {
+        let Self { name, tools, usage, arity, flags, banner, about, action: () } = self;
+        Command { name, tools, usage, arity, flags, banner, about, action }
+    }
 }
 
 /// How a command runs.
@@ -154,16 +186,11 @@ impl Command {
 mod tests {
     use super::*;
 
-    const SET: Command = Command {
-        name: "set",
-        tools: CTL,
-        usage: "<name> <value>",
-        arity: (2, 3),
-        flags: &[],
-        banner: "Setting \"{0}\" to [{rest}] for vhost \"{vhost}\" on {node} ...",
-        about: "",
-        action: Action::NoOp(""),
-    };
+    const SET: Command = Command::new("set", CTL)
+        .usage("<name> <value>")
+        .arity(2, 3)
+        .banner("Setting \"{0}\" to [{rest}] for vhost \"{vhost}\" on {node} ...")
+        .action(Action::NoOp(""));
 
     fn line(text: &str) -> CommandLine {
         CommandLine::parse(&text.split(' ').map(str::to_owned).collect::<Vec<_>>(), SET.flags)

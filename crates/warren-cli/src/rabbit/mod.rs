@@ -37,10 +37,18 @@ pub fn run(tool: Tool, given: &[String]) -> ExitCode {
             (false, false) => fail(&overview(tool), EX_USAGE),
         };
     };
+    if let ("autocomplete", Some(prefix)) = (name, general.arguments.get(1)) {
+        let mut names: Vec<&str> = commands(tool)
+            .map(|command| command.name)
+            .filter(|name| name.starts_with(prefix.as_str()))
+            .collect();
+        names.sort_unstable();
+        return show(&names.join("\n"));
+    }
     if name == "help" {
-        return match general.arguments.get(1) {
+        return match general.arguments.get(1).map(String::as_str) {
+            None | Some("help" | "autocomplete") => show(&overview(tool)),
             Some(name) => command_help(tool, name),
-            None => show(&overview(tool)),
         };
     }
     let Some(command) = commands(tool).find(|command| command.name == name) else {
@@ -80,7 +88,10 @@ pub fn run(tool: Tool, given: &[String]) -> ExitCode {
 
 /// Runs a command, and returns its output and the name of the node that it ran on.
 fn execute(command: &Command, line: &CommandLine) -> Result<(Output, String), CommandError> {
-    command.check(line)?;
+    // The options of an unsupported command are unknown, and its advice helps more than a usage error.
+    if !matches!(command.action, Action::Unsupported(_)) {
+        command.check(line)?;
+    }
     if let Some(unknown) = line.option("formatter").filter(|name| !FORMATTERS.contains(name)) {
         let text = format!("unknown formatter '{unknown}'; expected one of {}", FORMATTERS.join(", "));
         return Err(CommandError::Argument { code: EX_USAGE, text });

@@ -46,6 +46,8 @@ pub(crate) enum Cell {
     Plain(Value),
     /// An AMQP field table, which is shown with its types.
     Typed(Value),
+    /// A policy's definition, which is an object in JSON.
+    Definition(Value),
 }
 
 impl Cell {
@@ -58,8 +60,8 @@ impl Cell {
     fn display(&self) -> String {
         match self {
             Self::Plain(value) => display(value),
-            Self::Typed(Value::Object(fields)) => term(&Value::Object(fields.clone())),
-            Self::Typed(_) => "[]".to_owned(),
+            Self::Typed(fields) | Self::Definition(fields) if fields.is_object() => term(fields),
+            Self::Typed(_) | Self::Definition(_) => "[]".to_owned(),
         }
     }
 
@@ -75,13 +77,13 @@ impl Cell {
     fn display_bordered(&self) -> String {
         match self {
             Self::Plain(Value::Array(items)) => items.iter().map(display).collect::<Vec<_>>().join(", "),
-            Self::Plain(_) | Self::Typed(_) => self.display(),
+            Self::Plain(_) | Self::Typed(_) | Self::Definition(_) => self.display(),
         }
     }
 
     fn json(&self) -> Value {
         match self {
-            Self::Plain(value) => value.clone(),
+            Self::Plain(value) | Self::Definition(value) => value.clone(),
             Self::Typed(value) => typed(value),
         }
     }
@@ -242,7 +244,7 @@ impl Rows {
             Cell::Plain(Value::String(text)) => {
                 format!("<<\"{}\">>", escaped(text).replace('"', "\\\""))
             }
-            Cell::Plain(_) | Cell::Typed(_) => escaped(&cell.display()),
+            Cell::Plain(_) | Cell::Typed(_) | Cell::Definition(_) => escaped(&cell.display()),
         };
         let rows: Vec<String> = self
             .rows

@@ -118,6 +118,9 @@ const IGNORED_KEYS: &[&str] = &[
      ssl.session_lifetime",
     // Storage, replication and flow control, which Warren does differently.
     "classic_queue.** classic_queue_default_version classic_queue_flow_control quorum_queue.** quorum_cluster_size
+     quorum_membership_reconciliation_enabled quorum_membership_reconciliation_auto_remove
+     quorum_membership_reconciliation_interval quorum_membership_reconciliation_trigger_interval
+     quorum_membership_reconciliation_target_group_size
      quorum_commands_soft_limit raft.** metadata_store.** mirroring_sync_batch_size mirroring_sync_max_throughput
      mirroring_flow_control mnesia_table_loading_retry_limit mnesia_table_loading_retry_timeout
      mnesia_table_loading_timeout message_store_shutdown_timeout msg_store_shutdown_timeout msg_store_file_size_limit

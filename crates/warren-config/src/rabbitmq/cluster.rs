@@ -35,12 +35,12 @@ impl AdoptedSettings {
     /// # Errors
     /// Returns an error if the file cannot be written.
     pub fn record(&self, data_dir: &Path) -> std::io::Result<()> {
-        if warren_broker::has_identity(data_dir)
+        if crate::data_files::has_identity(data_dir)
             || (self.0.is_empty() && !data_dir.join(ADOPTED_SETTINGS_FILE).exists())
         {
             return Ok(());
         }
-        warren_broker::write_data_file(
+        crate::data_files::write_data_file(
             data_dir,
             ADOPTED_SETTINGS_FILE,
             &Vec::from_iter(self.0.iter().copied()).join("\n"),
@@ -51,6 +51,8 @@ impl AdoptedSettings {
 /// The cluster keys of RabbitMQ's configuration. They are applied last, once the data directory is known.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterKeys {
+    /// The number of members that the cluster is meant to have.
+    pub(crate) target_size: Option<usize>,
     cookie: Option<Entry>,
     cookie_files: Vec<PathBuf>,
     interface: Option<Entry>,
@@ -116,7 +118,9 @@ impl ClusterKeys {
                     .invalid(&node, &format!("{:?} is not a node name such as rabbit@host", node.value)),
             }
         }
+        let target_size = translation.keys.get("cluster_formation.target_cluster_size_hint");
         Self {
+            target_size: target_size.and_then(|entry| entry.value.parse().ok()),
             cookie: translation.variables.take(SETCOOKIE),
             cookie_files,
             interface,
@@ -130,7 +134,7 @@ impl ClusterKeys {
 
     /// Adds the settings that Warren's own sources do not set.
     pub(crate) fn apply(self, data_dir: &Path, output: Output<'_>) -> AdoptedSettings {
-        let recorded = warren_broker::has_identity(data_dir).then(|| {
+        let recorded = crate::data_files::has_identity(data_dir).then(|| {
             let path = data_dir.join(ADOPTED_SETTINGS_FILE);
             if !path.exists() {
                 return String::new();
@@ -220,11 +224,14 @@ impl Resolver<'_> {
             host.value != "localhost" && !host.value.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
         };
         let remote: Vec<&Entry> = keys.hosts.iter().filter(is_remote).collect();
+        // RabbitMQ names a node after the short form of the host name.
+        let is_own = |host: &Entry| {
+            host.value == keys.own_host || keys.own_host.split('.').next() == Some(host.value.as_str())
+        };
         let usable = discovery.as_ref().filter(|(_, result)| result.is_ok()).map(|(entry, _)| entry);
         if (usable.is_some() || !remote.is_empty()) && self.must_stay_closed() {
             // A node that lists only itself needs no open port.
-            let Some(peer) = usable.or_else(|| remote.into_iter().find(|host| host.value != keys.own_host))
-            else {
+            let Some(peer) = usable.or_else(|| remote.iter().copied().find(|host| !is_own(host))) else {
                 return;
             };
             let text = format!(
@@ -235,7 +242,11 @@ impl Resolver<'_> {
             return self.error(peer.origin.clone(), text);
         }
         let Some((Entry { key, origin, .. }, discovery)) = discovery else {
-            if let Some(first) = keys.hosts.first() {
+            // A node that lists only itself has no seed. It may advertise another spelling of its address, and
+            // would then wait for itself. An old member without a secret needs the seed to keep its port open.
+            let is_alone = matches!(keys.hosts.as_slice(), [only] if is_own(only))
+                && (remote.is_empty() || self.has_access_policy());
+            if let Some(first) = keys.hosts.first().filter(|_| !is_alone) {
                 let values = keys.hosts.iter().map(|host| format!("{}:{port}", host.value)).collect();
                 self.output.given.insert("seeds", RawValue { values, origin: first.origin.clone() });
             }

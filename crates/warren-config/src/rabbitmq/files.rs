@@ -1,6 +1,6 @@
 //! Finds RabbitMQ's files and merges them, key by key and in RabbitMQ's order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -43,6 +43,11 @@ impl Layout {
         let directories: Vec<PathBuf> = standard.into_iter().chain(beside_main).collect();
         let homes = variable("HOME").map(Path::to_owned).into_iter().chain([root.join("var/lib/rabbitmq")]);
         Self { homes: homes.filter(|_| !directories.is_empty()).collect(), directories }
+    }
+
+    /// Whether a variable or flag points to RabbitMQ's files.
+    pub(super) fn is_in_use(&self) -> bool {
+        !self.directories.is_empty()
     }
 
     /// Returns the possible paths of the Erlang cookie, in order of preference.
@@ -89,6 +94,13 @@ pub fn enabled_plugins_file(environment: &BTreeMap<String, String>) -> Result<Op
     }
 }
 
+/// Returns the plugins in `RABBITMQ_ENABLED_PLUGINS`, if that variable replaces the file.
+pub fn enabled_plugins_variable(environment: &BTreeMap<String, String>) -> Option<BTreeSet<String>> {
+    let mut translation = Translation::default();
+    read_variables(&mut translation, None, environment, &crate::host_name());
+    Some(variables::plugin_list(&translation)?.listed.into_iter().map(|entry| entry.key).collect())
+}
+
 /// Reads the environment and `rabbitmq-env.conf` into `translation`.
 fn read_variables(
     translation: &mut Translation,
@@ -98,7 +110,7 @@ fn read_variables(
 ) -> Layout {
     let layout = Layout::new(named, environment);
     variables::read_environment(translation, environment);
-    if !layout.directories.is_empty() {
+    if layout.is_in_use() {
         variables::read_unprefixed(translation, environment);
     }
     let env_file = environment.get("RABBITMQ_CONF_ENV_FILE").filter(|path| !path.is_empty());

@@ -77,12 +77,33 @@ fn amqp(translation: &mut Translation) {
 }
 
 fn management(translation: &mut Translation) {
+    let [has_plain_address, has_tls_address, has_legacy_address] = ["tcp", "ssl", "listener"].map(|kind| {
+        ["", ".listener", ".ip", ".port"]
+            .iter()
+            .any(|part| translation.keys.get(&format!("management.{kind}{part}")).is_some())
+    });
     let [mut plain, mut secure] = http_pair(translation, &MANAGEMENT);
     // `management.listener` is the older notation for a listener of either kind.
     let is_tls = translation.keys.take("management.listener.ssl").is_some_and(|entry| entry.value != "false");
     let legacy = http(translation, "management.listener", 15672);
-    let slot = if is_tls { &mut secure } else { &mut plain };
-    match (&slot, legacy) {
+    let has_both_kinds = plain.is_some() && secure.is_some();
+    let (slot, has_address) =
+        if is_tls { (&mut secure, has_tls_address) } else { (&mut plain, has_plain_address) };
+    let port = |addresses: &[String]| Some(addresses.first()?.rsplit_once(':')?.1.to_owned());
+    match (&mut *slot, legacy) {
+        // RabbitMQ opens up to two listeners, and kolla-ansible relies on this one.
+        (Some((default, _)), Some((addresses, origin)))
+            if has_legacy_address
+                && !has_address
+                && !has_both_kinds
+                && port(&addresses).is_some_and(|own| Some(own) != port(&default[..])) =>
+        {
+            default.extend(addresses);
+            translation.warnings.push(format!(
+                "{origin}: the HTTP API listens on {}, because management.listener and a newer key each open a listener",
+                default.join(" and ")
+            ));
+        }
         (Some(_), Some((_, origin))) => translation.warnings.push(format!(
             "{origin}: management.listener is ignored, because a newer key configures this listener"
         )),
@@ -148,7 +169,7 @@ fn http(translation: &mut Translation, prefix: &str, default_port: u16) -> Addre
     }
 }
 
-fn address(ip: Option<&Entry>, port: Option<&Entry>, default_port: u16) -> String {
+pub(super) fn address(ip: Option<&Entry>, port: Option<&Entry>, default_port: u16) -> String {
     let port = port.map_or(default_port.to_string(), |entry| entry.value.clone());
     join(ip.map_or("", |entry| &entry.value), &port)
 }

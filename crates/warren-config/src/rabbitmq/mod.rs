@@ -10,6 +10,7 @@ mod auth;
 mod auth_terms;
 mod classification;
 mod cluster;
+mod data_paths;
 mod direct;
 mod files;
 mod keys;
@@ -21,6 +22,7 @@ mod terms;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tls_variables;
 mod translation;
 mod variables;
 
@@ -30,7 +32,8 @@ use std::path::Path;
 pub(crate) use self::auth::Auth;
 pub use self::cluster::AdoptedSettings;
 pub(crate) use self::cluster::{ClusterKeys, Output};
-pub use self::files::enabled_plugins_file;
+pub(crate) use self::data_paths::DataPaths;
+pub use self::files::{enabled_plugins_file, enabled_plugins_variable};
 pub(crate) use self::keys::is_within;
 pub use self::schema::{KeyClass, schema_keys};
 pub(crate) use self::translation::{AuthKeys, RejectedKey, Translation};
@@ -41,11 +44,14 @@ pub(crate) fn read(
     named: Option<&Path>,
     environment: &BTreeMap<String, String>,
     host_name: &str,
-) -> (Translation, ClusterKeys) {
+    ignored_keys: &[String],
+) -> (Translation, ClusterKeys, DataPaths) {
     let mut translation = Translation::default();
     let layout = files::read(&mut translation, named, environment, host_name);
+    tls_variables::reject_ignored(&mut translation, ignored_keys);
+    let data_paths = DataPaths::read(&mut translation, layout.is_in_use(), host_name);
     let cluster = translate(&mut translation, layout.cookie_files(), host_name);
-    (translation, cluster)
+    (translation, cluster, data_paths)
 }
 
 fn translate(
@@ -54,6 +60,7 @@ fn translate(
     host_name: &str,
 ) -> ClusterKeys {
     logins::reject_encrypted_values(translation);
+    tls_variables::translate(translation);
     // This must run before `tls` and `logins` remove their keys, whose presence enables listeners.
     listeners::translate(translation);
     logins::translate(translation);

@@ -50,7 +50,7 @@ impl Image {
     fn start(&self) {
         let data_dir = self.root.path().join("data");
         self.load().adoption.record(&data_dir).unwrap();
-        warren_broker::write_data_file(&data_dir, "node-id", "1").unwrap();
+        crate::data_files::write_data_file(&data_dir, "node-id", "1").unwrap();
     }
 
     pub(super) fn errors(&self) -> Vec<String> {
@@ -163,7 +163,7 @@ fn keys_become_settings() {
         conf(text).assert_settings(expected);
     }
     let relative = conf("disk_free_limit.relative = 2.0").load().config.broker.disk_free_limit_bytes;
-    assert_eq!(relative, 2 * warren_broker::available_memory());
+    assert_eq!(relative, 2 * crate::available_memory());
 }
 
 #[test]

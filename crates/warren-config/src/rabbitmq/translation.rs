@@ -36,6 +36,8 @@ pub(crate) struct Translation {
     pub(crate) settings: BTreeMap<&'static str, RawValue>,
     pub(crate) auth: AuthKeys,
     pub(crate) errors: Vec<ConfigError>,
+    /// An error in a variable that matters only for the default data directory.
+    pub(super) data_path_error: Option<ConfigError>,
     pub(crate) rejected_keys: Vec<RejectedKey>,
     pub(crate) warnings: Vec<String>,
     /// The main configuration file, if one was read.

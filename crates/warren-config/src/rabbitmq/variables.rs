@@ -7,13 +7,13 @@ use super::keys::Entry;
 use super::plugin_list::PluginList;
 use super::terms;
 use super::translation::Translation;
-use crate::origin::Origin;
+use crate::origin::{ConfigError, Origin};
 use crate::plugins::BUILT_IN_PLUGINS;
 use crate::syntax::{env_file, erlang};
 
 const PREFIX: &str = "RABBITMQ_";
 
-/// The variables that Warren uses. The others name RabbitMQ's own directories or tune the Erlang VM.
+/// The variables that Warren uses. The others name RabbitMQ's logs and plugins, or tune the Erlang VM.
 const SUPPORTED_VARIABLES: &[&str] = &[
     "ADVANCED_CONFIG_FILE",
     "CONFIG_FILE",
@@ -25,18 +25,17 @@ const SUPPORTED_VARIABLES: &[&str] = &[
     "ENABLED_PLUGINS",
     "ENABLED_PLUGINS_FILE",
     "ERLANG_COOKIE",
+    "MNESIA_BASE",
+    "MNESIA_DIR",
     "NODENAME",
     "NODE_IP_ADDRESS",
     "NODE_PORT",
+    "QUORUM_DIR",
     "SERVER_ADDITIONAL_ERL_ARGS",
     "SERVER_ERL_ARGS",
     "SERVER_START_ARGS",
+    "STREAM_DIR",
 ];
-
-/// Suffixes of the variables that configured TLS in RabbitMQ's image before 3.9. They follow `SSL_` or
-/// `MANAGEMENT_SSL_`.
-const REMOVED_TLS_OPTIONS: &[&str] =
-    &["CACERTFILE", "CERTFILE", "DEPTH", "FAIL_IF_NO_PEER_CERT", "KEYFILE", "VERIFY"];
 
 /// The key for an Erlang cookie that does not come from the `RABBITMQ_ERLANG_COOKIE` environment variable.
 /// Such a cookie applies only to new nodes, because earlier releases read only that variable.
@@ -47,18 +46,12 @@ pub(super) fn read_environment(translation: &mut Translation, environment: &BTre
     for (name, value) in environment.iter().filter(|(_, value)| !value.is_empty()) {
         let Some(short) = name.strip_prefix(PREFIX) else { continue };
         let origin = Origin::Variable(name.clone());
-        let tls_option = short.trim_start_matches("MANAGEMENT_").strip_prefix("SSL_");
-        if SUPPORTED_VARIABLES.contains(&short) {
+        if SUPPORTED_VARIABLES.contains(&short) || super::tls_variables::is_tls_variable(name) {
             translation.variables.set(name, value, origin);
         } else if short == "PASSWORD" && !environment.contains_key("RABBITMQ_DEFAULT_PASS") {
             translation.warnings.push(format!(
                 "ignoring {name}, a variable of Bitnami's image; set RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS"
             ));
-        } else if tls_option.is_some_and(|option| REMOVED_TLS_OPTIONS.contains(&option)) {
-            translation.reject(
-                &Entry { key: name.clone(), value: String::new(), origin },
-                "RabbitMQ's image removed this variable in 3.9; configure TLS in rabbitmq.conf instead",
-            );
         }
     }
 }
@@ -113,12 +106,17 @@ pub(super) fn read_file(
         match assignment.value.as_deref() {
             Some("") => {}
             Some(value) => translation.variables.set(fallback_key(short), value, origin_at(assignment.line)),
-            None => translation.error(
-                origin_at(assignment.line),
-                format!(
+            None => {
+                let origin = origin_at(assignment.line);
+                let text = format!(
                     "{short}: only a shell can compute this value; use a literal value, or set {name} instead"
-                ),
-            ),
+                );
+                if matches!(*short, "MNESIA_BASE" | "MNESIA_DIR" | "QUORUM_DIR" | "STREAM_DIR") {
+                    translation.data_path_error = Some(ConfigError { origin, text });
+                } else {
+                    translation.error(origin, text);
+                }
+            }
         }
     }
 }

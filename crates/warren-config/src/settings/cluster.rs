@@ -1,125 +1,72 @@
 //! The settings for forming and securing a cluster.
 
-use super::{Privacy, Setting, list, scalar};
+use super::{Setting, list, scalar, switch};
 
 pub(super) const CLUSTER: &[Setting] = &[
-    scalar(
-        "cluster_name",
-        "NAME",
-        Some(""),
-        "Name of the cluster, unless the global parameter cluster_name is set",
-    ),
-    scalar("cluster_listen", "ADDR:PORT", Some("0.0.0.0:25672"), "Listen address for traffic between nodes"),
-    scalar(
-        "cluster_advertise",
-        "HOST:PORT",
-        None,
+    scalar("cluster_name", "NAME")
+        .help("Name of the cluster, unless the global parameter cluster_name is set"),
+    scalar("cluster_listen", "ADDR:PORT")
+        .default("0.0.0.0:25672")
+        .help("Listen address for traffic between nodes"),
+    scalar("cluster_advertise", "HOST:PORT").computed_default().help(
         "Address at which other nodes reach this node [default: cluster_listen, with the host name in \
          place of a wildcard address]",
     ),
-    list(
-        "seeds",
-        "HOST:PORT",
-        Some(""),
-        "Cluster addresses of all initial members, which may include this node. If empty, the node forms \
-         a single-node cluster",
+    list("seeds", "HOST:PORT").help(
+        "Cluster addresses of all initial members, which may include this node. If empty, the node \
+         forms a single-node cluster",
     ),
-    scalar(
-        "seeds_dns",
-        "HOST:PORT",
-        Some(""),
+    scalar("seeds_dns", "HOST:PORT").help(
         "DNS name that resolves to the seeds. A new node waits until the name resolves to at least \
          'expect' addresses",
     ),
-    scalar(
-        "expect",
-        "N",
-        None,
+    scalar("expect", "N").computed_default().help(
         "Minimum number of nodes that form a new cluster; must be more than half of the seeds [default: \
          the number of seeds, or 1]",
     ),
-    scalar(
-        "bootstrap_wait_ms",
-        "MS",
-        None,
-        "How long a node with an empty data directory waits to be contacted by an existing cluster before it \
-         forms a new one; 0 disables the check [default: 2500, or 0 without any cluster setting]",
+    scalar("bootstrap_wait_ms", "MS").computed_default().help(
+        "How long a node with an empty data directory waits to be contacted by an existing cluster \
+         before it forms a new one; 0 disables the check [default: 2500, or 0 without any cluster \
+         setting]",
     ),
-    scalar(
-        "kubernetes_statefulset",
-        "NAME",
-        Some(""),
-        "StatefulSet of this node's pod. The node then discovers its seeds and zone through the Kubernetes \
-         API, and leaves the cluster before a scale-down removes its pod",
+    scalar("kubernetes_statefulset", "NAME").help(
+        "StatefulSet of this node's pod. The node then discovers its seeds and zone through the \
+         Kubernetes API, and leaves the cluster before a scale-down removes its pod",
     ),
-    scalar(
-        "zone",
-        "NAME",
-        Some(""),
-        "Availability zone or rack of this node. The replicas of a shard are spread across zones",
-    ),
-    scalar(
-        "shards",
-        "N",
-        Some("16"),
-        "Number of shards in a new cluster (1 to 1024). `warren shards grow` adds more later",
-    ),
-    scalar(
-        "replication_factor",
-        "N",
-        Some("3"),
-        "Number of replicas of each shard (1 to 9), limited by the number of nodes",
-    ),
-    Setting {
-        privacy: Privacy::Secret,
-        ..scalar(
-            "cluster_secret",
-            "SECRET",
-            Some(""),
-            "Shared secret that authenticates the nodes to each other, at least 16 bytes. Prefer \
+    scalar("zone", "NAME")
+        .help("Availability zone or rack of this node. The replicas of a shard are spread across zones"),
+    scalar("shards", "N")
+        .default("16")
+        .help("Number of shards in a new cluster (1 to 1024). `warren shards grow` adds more later"),
+    scalar("replication_factor", "N")
+        .default("3")
+        .help("Number of replicas of each shard (1 to 9), limited by the number of nodes"),
+    scalar("cluster_secret", "SECRET").secret().help(
+        "Shared secret that authenticates the nodes to each other, at least 16 bytes. Prefer \
          cluster_secret_file",
-        )
-    },
-    scalar(
-        "cluster_secret_file",
-        "FILE",
-        Some(""),
+    ),
+    scalar("cluster_secret_file", "FILE").help(
         "File that holds the cluster secret, reloaded every few seconds. To rotate the secret, add the \
          new one on a line above the old one on each node in turn, then remove the old one",
     ),
-    scalar(
-        "cluster_tls_cert",
-        "FILE",
-        Some(""),
+    scalar("cluster_tls_cert", "FILE").help(
         "This node's certificate (PEM), as an alternative to a cluster secret. Its CA should issue \
          certificates to this cluster's nodes only",
     ),
-    scalar("cluster_tls_key", "FILE", Some(""), "Private key of cluster_tls_cert (PEM)"),
-    scalar(
-        "cluster_tls_ca",
-        "FILE",
-        Some(""),
-        "CA certificate for verifying other nodes (PEM). Any certificate that it issued is accepted as a \
-         node's, unless cluster_tls_names is set",
+    scalar("cluster_tls_key", "FILE").help("Private key of cluster_tls_cert (PEM)"),
+    scalar("cluster_tls_ca", "FILE").help(
+        "CA certificate for verifying other nodes (PEM). Any certificate that it issued is accepted as \
+         a node's, unless cluster_tls_names is set",
     ),
-    list(
-        "cluster_tls_names",
-        "HOST",
-        Some(""),
-        "Allowed host names in node certificates; each must contain at least one. Required if the same CA \
-         issues client certificates (tls_ca)",
+    list("cluster_tls_names", "HOST").help(
+        "Allowed host names in node certificates; each must contain at least one. Required if the same \
+         CA issues client certificates (tls_ca)",
     ),
-    scalar(
-        "cluster_encrypt",
-        "true|false",
-        Some("true"),
+    switch("cluster_encrypt", true).help(
         "Encrypt traffic between nodes. If false on all nodes, they authenticate each other but send \
          plain text",
     ),
-    scalar(
-        "cluster_insecure",
-        "true|false",
-        Some("false"),
+    switch("cluster_insecure", false).help(
         "Confirm that the cluster port is meant to be open to any host, without a secret or certificates",
     ),
 ];

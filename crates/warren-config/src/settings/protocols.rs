@@ -1,283 +1,166 @@
 //! The settings of queues, links and the messaging protocols.
 
-use super::{Privacy, Setting, list, scalar};
+use super::{Setting, list, scalar, switch};
 
 pub(super) const QUEUES: &[Setting] = &[
-    scalar(
-        "default_queue_type",
-        "classic|quorum|stream",
-        Some("classic"),
-        "Default queue type of virtual hosts that have none of their own",
-    ),
-    scalar(
-        "max_message_size_bytes",
-        "BYTES",
-        Some("16777216"),
-        "Maximum size of a message body. A larger publish is refused with 406",
-    ),
-    scalar(
-        "consumer_timeout_ms",
-        "MS",
-        Some("1800000"),
+    scalar("default_queue_type", "classic|quorum|stream")
+        .default("classic")
+        .help("Default queue type of virtual hosts that have none of their own"),
+    scalar("max_message_size_bytes", "BYTES")
+        .default("16777216")
+        .help("Maximum size of a message body. A larger publish is refused with 406"),
+    scalar("consumer_timeout_ms", "MS").default("1800000").help(
         "Time that a consumer of a quorum queue may hold an unacknowledged delivery before it is \
          requeued; 0 disables the timeout",
     ),
-    scalar(
-        "deduplication_scope",
-        "window|queue",
-        Some("window"),
-        "Default scope for new queues with x-message-deduplication. window remembers the most recent keys; \
-         queue drops a duplicate only while the original is queued, like RabbitMQ's plugin",
+    scalar("deduplication_scope", "window|queue").default("window").help(
+        "Default scope for new queues with x-message-deduplication. window remembers the most recent \
+         keys; queue drops a duplicate only while the original is queued, like RabbitMQ's plugin",
     ),
 ];
 
 pub(super) const AMQP: &[Setting] = &[
-    scalar(
-        "announced_version",
-        "VERSION",
-        Some(warren_broker::RABBITMQ_VERSION),
+    scalar("announced_version", "VERSION").default(warren_types::RABBITMQ_VERSION).help(
         "RabbitMQ version reported to AMQP clients, such as 3.13.7. Some clients adapt to it: from 4.0 \
          on, kombu (Celery) stops using a global prefetch, so due tasks wait behind tasks with an ETA",
     ),
-    scalar(
-        "heartbeat_s",
-        "SECONDS",
-        Some("60"),
-        "Heartbeat timeout proposed to AMQP clients; 0 proposes no heartbeats",
-    ),
-    scalar("frame_max_bytes", "BYTES", Some("131072"), "Maximum size of an AMQP frame (4096 to 16777216)"),
-    scalar("channel_max", "N", Some("2047"), "Maximum number of channels per AMQP connection (1 to 65535)"),
-    scalar(
-        "consumer_max_per_channel",
-        "N",
-        Some("4294967295"),
-        "Maximum number of consumers per AMQP channel",
-    ),
-    scalar(
-        "handshake_timeout_ms",
-        "MS",
-        Some("10000"),
-        "Timeout for the AMQP handshake, from connect to connection.open",
-    ),
-    scalar("amqp10_sessions_max", "N", Some("64"), "Maximum number of sessions per AMQP 1.0 connection"),
-    scalar("amqp10_links_max", "N", Some("256"), "Maximum number of links per AMQP 1.0 session"),
-    scalar(
-        "amqp10_address_v1",
-        "true|false",
-        Some("false"),
-        "Accept the version 1 addresses of AMQP 1.0, such as /queue/NAME",
-    ),
+    scalar("heartbeat_s", "SECONDS")
+        .default("60")
+        .help("Heartbeat timeout proposed to AMQP clients; 0 proposes no heartbeats"),
+    scalar("frame_max_bytes", "BYTES")
+        .default("131072")
+        .help("Maximum size of an AMQP frame (4096 to 16777216)"),
+    scalar("channel_max", "N")
+        .default("2047")
+        .help("Maximum number of channels per AMQP connection (1 to 65535)"),
+    scalar("consumer_max_per_channel", "N")
+        .default("4294967295")
+        .help("Maximum number of consumers per AMQP channel"),
+    scalar("handshake_timeout_ms", "MS")
+        .default("10000")
+        .help("Timeout for the AMQP handshake, from connect to connection.open"),
+    scalar("amqp10_sessions_max", "N")
+        .default("64")
+        .help("Maximum number of sessions per AMQP 1.0 connection"),
+    scalar("amqp10_links_max", "N").default("256").help("Maximum number of links per AMQP 1.0 session"),
+    switch("amqp10_address_v1", false)
+        .help("Accept the version 1 addresses of AMQP 1.0, such as /queue/NAME"),
 ];
 
 pub(super) const MQTT: &[Setting] = &[
-    scalar("mqtt_vhost", "NAME", Some("/"), "Virtual host for MQTT clients that do not specify one"),
-    scalar("mqtt_exchange", "NAME", Some("amq.topic"), "Topic exchange that MQTT clients publish to"),
-    scalar(
-        "mqtt_allow_anonymous",
-        "true|false",
-        Some("true"),
-        "Authenticate MQTT clients that send no user name as anonymous_login_user",
-    ),
-    scalar(
-        "mqtt_certificate_login",
-        "true|false",
-        Some("false"),
-        "Authenticate MQTT clients that send no user name by their TLS certificate",
-    ),
-    scalar(
-        "mqtt_session_expiry_max_s",
-        "SECONDS",
-        Some("86400"),
-        "Maximum session expiry interval for MQTT; 4294967295 allows sessions that never expire",
-    ),
-    scalar("mqtt_prefetch", "N", Some("10"), "Maximum number of unacknowledged messages per MQTT client"),
-    scalar(
-        "mqtt_session_queues",
-        "classic|quorum",
-        Some("classic"),
-        "Queue type for persistent MQTT sessions; both types are replicated",
-    ),
-    scalar(
-        "mqtt_packet_max_bytes_before_login",
-        "BYTES",
-        Some("65536"),
-        "Maximum size of an MQTT CONNECT packet",
-    ),
-    scalar("mqtt_packet_max_bytes", "BYTES", Some("16777216"), "Maximum size of an MQTT packet"),
-    scalar(
-        "mqtt_topic_alias_max",
-        "N",
-        Some("16"),
-        "Maximum number of topic aliases per MQTT connection, in each direction",
-    ),
-    scalar(
-        "mqtt_disconnect_on_unauthorized",
-        "true|false",
-        Some("true"),
-        "Disconnect an MQTT client that attempts an unauthorized operation",
-    ),
-    scalar("mqtt_login_timeout_ms", "MS", Some("10000"), "Timeout for receiving an MQTT CONNECT packet"),
-    scalar(
-        "mqtt_sparkplug",
-        "true|false",
-        Some("false"),
-        "Keep the first level of Sparkplug topics, such as spBv1.0, as one word in routing keys",
-    ),
-    scalar(
-        "mqtt_client_id_from",
-        "none|distinguished_name|subject_alternative_name",
-        Some("none"),
-        "Field of the client certificate that an MQTT client identifier must match",
-    ),
-    scalar(
-        "mqtt_client_id_san_type",
-        "dns|ip|email|uri|other_name",
-        Some("dns"),
-        "Type of the subject alternative name that mqtt_client_id_from uses",
-    ),
-    scalar(
-        "mqtt_client_id_san_index",
-        "N",
-        Some("0"),
-        "Zero-based index among the subject alternative names of type mqtt_client_id_san_type",
-    ),
-    scalar("mqtt_subscriptions_max", "N", Some("100000"), "Maximum number of subscriptions per MQTT session"),
-    scalar(
-        "mqtt_retained_max",
-        "N",
-        Some("100000"),
-        "Maximum number of retained messages per virtual host; further topics are refused",
-    ),
-    scalar(
-        "mqtt_retained_max_bytes",
-        "BYTES",
-        Some("268435456"),
+    scalar("mqtt_vhost", "NAME").default("/").help("Virtual host for MQTT clients that do not specify one"),
+    scalar("mqtt_exchange", "NAME").default("amq.topic").help("Topic exchange that MQTT clients publish to"),
+    switch("mqtt_allow_anonymous", true)
+        .help("Authenticate MQTT clients that send no user name as anonymous_login_user"),
+    switch("mqtt_certificate_login", false)
+        .help("Authenticate MQTT clients that send no user name by their TLS certificate"),
+    scalar("mqtt_session_expiry_max_s", "SECONDS")
+        .default("86400")
+        .help("Maximum session expiry interval for MQTT; 4294967295 allows sessions that never expire"),
+    scalar("mqtt_prefetch", "N")
+        .default("10")
+        .help("Maximum number of unacknowledged messages per MQTT client"),
+    scalar("mqtt_session_queues", "classic|quorum")
+        .default("classic")
+        .help("Queue type for persistent MQTT sessions; both types are replicated"),
+    scalar("mqtt_packet_max_bytes_before_login", "BYTES")
+        .default("65536")
+        .help("Maximum size of an MQTT CONNECT packet"),
+    scalar("mqtt_packet_max_bytes", "BYTES").default("16777216").help("Maximum size of an MQTT packet"),
+    scalar("mqtt_topic_alias_max", "N")
+        .default("16")
+        .help("Maximum number of topic aliases per MQTT connection, in each direction"),
+    switch("mqtt_disconnect_on_unauthorized", true)
+        .help("Disconnect an MQTT client that attempts an unauthorized operation"),
+    scalar("mqtt_login_timeout_ms", "MS")
+        .default("10000")
+        .help("Timeout for receiving an MQTT CONNECT packet"),
+    switch("mqtt_sparkplug", false)
+        .help("Keep the first level of Sparkplug topics, such as spBv1.0, as one word in routing keys"),
+    scalar("mqtt_client_id_from", "none|distinguished_name|subject_alternative_name")
+        .default("none")
+        .help("Field of the client certificate that an MQTT client identifier must match"),
+    scalar("mqtt_client_id_san_type", "dns|ip|email|uri|other_name")
+        .default("dns")
+        .help("Type of the subject alternative name that mqtt_client_id_from uses"),
+    scalar("mqtt_client_id_san_index", "N")
+        .default("0")
+        .help("Zero-based index among the subject alternative names of type mqtt_client_id_san_type"),
+    scalar("mqtt_subscriptions_max", "N")
+        .default("100000")
+        .help("Maximum number of subscriptions per MQTT session"),
+    scalar("mqtt_retained_max", "N")
+        .default("100000")
+        .help("Maximum number of retained messages per virtual host; further topics are refused"),
+    scalar("mqtt_retained_max_bytes", "BYTES").default("268435456").help(
         "Maximum total size of the retained messages of a virtual host. Every node keeps them in memory",
     ),
 ];
 
 pub(super) const STOMP: &[Setting] = &[
-    scalar(
-        "stomp_default_user",
-        "NAME",
-        Some(""),
-        "User for STOMP clients that send no login [default: anonymous_login_user]",
-    ),
-    Setting {
-        privacy: Privacy::Secret,
-        ..scalar("stomp_default_password", "PASSWORD", Some(""), "Password of stomp_default_user")
-    },
-    scalar(
-        "stomp_default_vhost",
-        "NAME",
-        Some("/"),
-        "Virtual host for STOMP clients that send no host header",
-    ),
-    scalar("stomp_topic_exchange", "NAME", Some("amq.topic"), "Exchange for STOMP /topic/ destinations"),
-    scalar(
-        "stomp_nack_requeue",
-        "true|false",
-        Some("true"),
-        "Requeue the message when a STOMP NACK has no requeue header",
-    ),
-    scalar(
-        "stomp_implicit_connect",
-        "true|false",
-        Some("false"),
-        "Allow STOMP clients to omit the CONNECT frame",
-    ),
-    scalar(
-        "stomp_cert_login",
-        "true|false",
-        Some("false"),
-        "Authenticate STOMP clients that send no login by their TLS certificate",
-    ),
-    scalar(
-        "stomp_hide_server_info",
-        "true|false",
-        Some("false"),
-        "Omit the server name and version from the STOMP CONNECTED frame",
-    ),
-    scalar("stomp_frame_max_bytes", "BYTES", Some("4194304"), "Maximum size of a STOMP frame"),
-    scalar(
-        "stomp_frame_max_before_login_bytes",
-        "BYTES",
-        Some("65536"),
-        "Maximum size of a STOMP frame before login",
-    ),
-    scalar("stomp_login_timeout_ms", "MS", Some("10000"), "Timeout for a STOMP login"),
+    scalar("stomp_default_user", "NAME")
+        .help("User for STOMP clients that send no login [default: anonymous_login_user]"),
+    scalar("stomp_default_password", "PASSWORD").secret().help("Password of stomp_default_user"),
+    scalar("stomp_default_vhost", "NAME")
+        .default("/")
+        .help("Virtual host for STOMP clients that send no host header"),
+    scalar("stomp_topic_exchange", "NAME")
+        .default("amq.topic")
+        .help("Exchange for STOMP /topic/ destinations"),
+    switch("stomp_nack_requeue", true).help("Requeue the message when a STOMP NACK has no requeue header"),
+    switch("stomp_implicit_connect", false).help("Allow STOMP clients to omit the CONNECT frame"),
+    switch("stomp_cert_login", false)
+        .help("Authenticate STOMP clients that send no login by their TLS certificate"),
+    switch("stomp_hide_server_info", false)
+        .help("Omit the server name and version from the STOMP CONNECTED frame"),
+    scalar("stomp_frame_max_bytes", "BYTES").default("4194304").help("Maximum size of a STOMP frame"),
+    scalar("stomp_frame_max_before_login_bytes", "BYTES")
+        .default("65536")
+        .help("Maximum size of a STOMP frame before login"),
+    scalar("stomp_login_timeout_ms", "MS").default("10000").help("Timeout for a STOMP login"),
 ];
 
 pub(super) const STREAM: &[Setting] = &[
-    scalar(
-        "stream_advertised_host",
-        "HOST",
-        Some(""),
-        "Host name at which stream clients reach this node [default: the address that the client connected to]",
+    scalar("stream_advertised_host", "HOST").help(
+        "Host name at which stream clients reach this node [default: the address that the client \
+         connected to]",
     ),
-    scalar(
-        "stream_advertised_port",
-        "PORT",
-        Some("0"),
-        "Port at which stream clients reach this node; 0 advertises the port that the client connected to",
+    scalar("stream_advertised_port", "PORT").default("0").help(
+        "Port at which stream clients reach this node; 0 advertises the port that the client connected \
+         to",
     ),
-    scalar(
-        "stream_advertised_tls_host",
-        "HOST",
-        Some(""),
-        "Host name at which stream clients reach this node over TLS [default: stream_advertised_host]",
+    scalar("stream_advertised_tls_host", "HOST")
+        .help("Host name at which stream clients reach this node over TLS [default: stream_advertised_host]"),
+    scalar("stream_advertised_tls_port", "PORT").default("0").help(
+        "Port at which stream clients reach this node over TLS; 0 advertises the port that the client \
+         connected to",
     ),
-    scalar(
-        "stream_advertised_tls_port",
-        "PORT",
-        Some("0"),
-        "Port at which stream clients reach this node over TLS; 0 advertises the port that the client connected to",
-    ),
-    scalar("stream_frame_max", "BYTES", Some("1048576"), "Maximum frame size proposed to stream clients"),
-    scalar(
-        "stream_initial_frame_max",
-        "BYTES",
-        Some("8192"),
-        "Maximum frame size during a stream client's handshake",
-    ),
-    scalar(
-        "stream_heartbeat",
-        "SECONDS",
-        Some("60"),
-        "Heartbeat interval proposed to stream clients; 0 disables heartbeats",
-    ),
-    scalar(
-        "stream_max_unconfirmed",
-        "N",
-        Some("50000"),
-        "Number of unconfirmed messages at which the node stops reading from a stream connection",
-    ),
-    scalar(
-        "stream_max_super_stream_partitions",
-        "N",
-        Some("1000"),
-        "Maximum number of partitions of a super stream",
-    ),
-    scalar(
-        "stream_max_batch_bytes",
-        "BYTES",
-        Some("67108864"),
-        "Maximum uncompressed size of a sub-entry batch",
-    ),
+    scalar("stream_frame_max", "BYTES")
+        .default("1048576")
+        .help("Maximum frame size proposed to stream clients"),
+    scalar("stream_initial_frame_max", "BYTES")
+        .default("8192")
+        .help("Maximum frame size during a stream client's handshake"),
+    scalar("stream_heartbeat", "SECONDS")
+        .default("60")
+        .help("Heartbeat interval proposed to stream clients; 0 disables heartbeats"),
+    scalar("stream_max_unconfirmed", "N")
+        .default("50000")
+        .help("Number of unconfirmed messages at which the node stops reading from a stream connection"),
+    scalar("stream_max_super_stream_partitions", "N")
+        .default("1000")
+        .help("Maximum number of partitions of a super stream"),
+    scalar("stream_max_batch_bytes", "BYTES")
+        .default("67108864")
+        .help("Maximum uncompressed size of a sub-entry batch"),
 ];
 
 pub(super) const LINKS: &[Setting] = &[
-    list(
-        "link_allowed_hosts",
-        "HOST[:PORT]",
-        Some("*"),
-        "Hosts that shovels, federation and migration may connect to: names, *.domain, addresses or CIDR \
-         ranges. An empty list allows none",
+    list("link_allowed_hosts", "HOST[:PORT]").default("*").help(
+        "Hosts that shovels, federation and migration may connect to: names, *.domain, addresses or \
+         CIDR ranges. An empty list allows none",
     ),
-    list(
-        "link_allowed_files",
-        "PATH",
-        Some("*"),
+    list("link_allowed_files", "PATH").default("*").help(
         "Directories and files from which links may load certificates and keys. An empty list allows \
          none",
     ),

@@ -1,6 +1,6 @@
 //! The TLS settings. The AMQP, MQTT, STOMP and stream listeners share one group; every HTTP listener has its own.
 
-use super::{Privacy, Setting, list, scalar};
+use super::{Setting, list, scalar, switch};
 
 /// The names of the TLS settings for one group of listeners.
 pub(crate) struct TlsKeys {
@@ -38,114 +38,58 @@ pub(crate) const WEB_MQTT: TlsKeys = keys!("web_mqtt_");
 pub(crate) const WEB_STOMP: TlsKeys = keys!("web_stomp_");
 
 pub(super) const MESSAGING_SETTINGS: &[Setting] = &[
-    scalar(
-        "tls_cert",
-        "FILE",
-        Some(""),
+    scalar("tls_cert", "FILE").help(
         "Server certificate and its intermediate certificates (PEM). Reloaded every few seconds and on \
          SIGHUP",
     ),
-    scalar("tls_key", "FILE", Some(""), "Private key of tls_cert (PEM)"),
-    Setting {
-        privacy: Privacy::Secret,
-        ..scalar(
-            MESSAGING.key_password,
-            "PASSWORD",
-            Some(""),
-            "Password of tls_key, if it is an encrypted PKCS#8 key",
-        )
-    },
-    scalar("tls_ca", "FILE", Some(""), "CA certificates for verifying client certificates (PEM)"),
-    scalar(
-        "tls_verify_peer",
-        "true|false",
-        Some("false"),
-        "Request a client certificate, and verify it against tls_ca",
-    ),
-    scalar(
-        "tls_fail_if_no_peer_cert",
-        "true|false",
-        Some("false"),
-        "Refuse clients that present no certificate. Requires tls_verify_peer",
-    ),
-    scalar(
-        MESSAGING.verify_depth,
-        "N",
-        Some("10"),
-        "Maximum number of intermediate certificates that a client may present",
-    ),
-    list(
-        MESSAGING.versions,
-        "VERSION",
-        Some(""),
-        "Allowed TLS versions: tlsv1.2, tlsv1.3. If empty, both are allowed",
-    ),
-    list(
-        MESSAGING.ciphers,
-        "SUITE",
-        Some(""),
-        "Allowed cipher suites, by IANA or OpenSSL name. If empty, all supported suites are allowed",
-    ),
-    scalar(
-        "tls_login_from",
-        "distinguished_name|common_name|subject_alternative_name",
-        Some("distinguished_name"),
-        "Field of the client certificate that holds the user name for SASL EXTERNAL",
-    ),
-    scalar(
-        "tls_login_san_type",
-        "dns|ip|email|uri|other_name",
-        Some("dns"),
-        "Type of the subject alternative name that tls_login_from uses",
-    ),
-    scalar(
-        "tls_login_san_index",
-        "N",
-        Some("0"),
-        "Zero-based index among the subject alternative names of type tls_login_san_type",
-    ),
-    scalar("tls_handshake_timeout_ms", "MS", Some("5000"), "Timeout for a client's TLS handshake"),
+    scalar("tls_key", "FILE").help("Private key of tls_cert (PEM)"),
+    scalar(MESSAGING.key_password, "PASSWORD")
+        .secret()
+        .help("Password of tls_key, if it is an encrypted PKCS#8 key"),
+    scalar("tls_ca", "FILE").help("CA certificates for verifying client certificates (PEM)"),
+    switch("tls_verify_peer", false).help("Request a client certificate, and verify it against tls_ca"),
+    switch("tls_fail_if_no_peer_cert", false)
+        .help("Refuse clients that present no certificate. Requires tls_verify_peer"),
+    scalar(MESSAGING.verify_depth, "N")
+        .default("10")
+        .help("Maximum number of intermediate certificates that a client may present"),
+    list(MESSAGING.versions, "VERSION")
+        .help("Allowed TLS versions: tlsv1.2, tlsv1.3. If empty, both are allowed"),
+    list(MESSAGING.ciphers, "SUITE")
+        .help("Allowed cipher suites, by IANA or OpenSSL name. If empty, all supported suites are allowed"),
+    scalar("tls_login_from", "distinguished_name|common_name|subject_alternative_name")
+        .default("distinguished_name")
+        .help("Field of the client certificate that holds the user name for SASL EXTERNAL"),
+    scalar("tls_login_san_type", "dns|ip|email|uri|other_name")
+        .default("dns")
+        .help("Type of the subject alternative name that tls_login_from uses"),
+    scalar("tls_login_san_index", "N")
+        .default("0")
+        .help("Zero-based index among the subject alternative names of type tls_login_san_type"),
+    scalar("tls_handshake_timeout_ms", "MS").default("5000").help("Timeout for a client's TLS handshake"),
 ];
 
 macro_rules! group {
     ($keys:ident, $listener:literal) => {
         &[
-            scalar(
-                $keys.cert,
-                "FILE",
-                Some(""),
-                concat!(
-                    "Certificate chain of ",
-                    $listener,
-                    " (PEM). If unset, tls_cert is used with its key, versions and cipher suites"
-                ),
-            ),
-            scalar($keys.key, "FILE", Some(""), concat!("Like tls_key, for ", $listener)),
-            Setting {
-                privacy: Privacy::Secret,
-                ..scalar(
-                    $keys.key_password,
-                    "PASSWORD",
-                    Some(""),
-                    concat!("Like tls_key_password, for ", $listener),
-                )
-            },
-            scalar($keys.ca, "FILE", Some(""), concat!("Like tls_ca, for ", $listener)),
-            scalar(
-                $keys.verify_peer,
-                "true|false",
-                Some("false"),
-                concat!("Like tls_verify_peer, for ", $listener),
-            ),
-            scalar(
-                $keys.fail_if_no_peer_cert,
-                "true|false",
-                Some("false"),
-                concat!("Like tls_fail_if_no_peer_cert, for ", $listener),
-            ),
-            scalar($keys.verify_depth, "N", Some("10"), concat!("Like tls_verify_depth, for ", $listener)),
-            list($keys.versions, "VERSION", Some(""), concat!("Like tls_versions, for ", $listener)),
-            list($keys.ciphers, "SUITE", Some(""), concat!("Like tls_ciphers, for ", $listener)),
+            scalar($keys.cert, "FILE").help(concat!(
+                "Certificate chain of ",
+                $listener,
+                " (PEM). If unset, tls_cert is used with its key, versions and cipher suites"
+            )),
+            scalar($keys.key, "FILE").help(concat!("Like tls_key, for ", $listener)),
+            scalar($keys.key_password, "PASSWORD")
+                .secret()
+                .help(concat!("Like tls_key_password, for ", $listener)),
+            scalar($keys.ca, "FILE").help(concat!("Like tls_ca, for ", $listener)),
+            switch($keys.verify_peer, false).help(concat!("Like tls_verify_peer, for ", $listener)),
+            switch($keys.fail_if_no_peer_cert, false)
+                .help(concat!("Like tls_fail_if_no_peer_cert, for ", $listener)),
+            scalar($keys.verify_depth, "N")
+                .default("10")
+                .help(concat!("Like tls_verify_depth, for ", $listener)),
+            list($keys.versions, "VERSION").help(concat!("Like tls_versions, for ", $listener)),
+            list($keys.ciphers, "SUITE").help(concat!("Like tls_ciphers, for ", $listener)),
         ]
     };
 }

@@ -106,7 +106,7 @@ impl Shell<'_> {
             if !is_quoted && (next.is_whitespace() || next == ';') {
                 break;
             }
-            self.cursor.next();
+            self.cursor.next_char();
             let part = match next {
                 '"' => {
                     is_quoted = !is_quoted;
@@ -115,7 +115,7 @@ impl Shell<'_> {
                 '\'' if !is_quoted => Some(self.cursor.take_until("'").ok_or_else(unclosed)?.to_owned()),
                 '\\' if self.cursor.eat("\n") || self.cursor.eat("\r\n") => continue,
                 '\\' if !is_quoted || matches!(self.cursor.peek(), Some('"' | '\\' | '$' | '`')) => {
-                    self.cursor.next().map(String::from)
+                    self.cursor.next_char().map(String::from)
                 }
                 '`' => {
                     let command = self.cursor.take_until("`").ok_or_else(unclosed)?;

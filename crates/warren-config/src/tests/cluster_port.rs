@@ -64,7 +64,7 @@ fn the_cluster_secret_is_validated_and_never_printed() {
     assert_eq!(from_variable.errors, []);
     assert_eq!(
         from_variable.config.broker.cluster_credentials,
-        warren_broker::security::Credentials::SecretFile(file.clone().into())
+        warren_tls::cluster::Credentials::SecretFile(file.clone().into())
     );
     let text = "a secret of some length";
     let loaded = Fixture::default().flag("cluster_secret", &[text]).load();

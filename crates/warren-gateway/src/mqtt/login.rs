@@ -3,8 +3,8 @@
 use warren_broker::Broker;
 use warren_broker::client::login::{LoginError, OpenError};
 use warren_mqtt::{Connect, Reason};
+use warren_types::AmqpError;
 use warren_types::connection::Credentials;
-use warren_types::{AmqpError, ReplyCode};
 
 use super::settings::Settings;
 
@@ -85,10 +85,9 @@ fn lookup_parameter(broker: &Broker, name: &str, key: &str) -> Option<String> {
 pub(super) fn login_failure(error: &OpenError, broker: &Broker, vhost: &str) -> (Reason, String) {
     match error {
         OpenError::Login(error @ LoginError::LoopbackOnly(_)) => (Reason::NotAuthorized, error.to_string()),
+        OpenError::Login(error @ LoginError::Starting) => (Reason::ServerUnavailable, error.to_string()),
         OpenError::Login(error) => (Reason::BadUserNameOrPassword, error.to_string()),
-        OpenError::Vhost(AmqpError { text, code: ReplyCode::ConnectionForced }) => {
-            (Reason::ServerUnavailable, text.clone())
-        }
+        OpenError::Vhost(error) if error.is_temporary() => (Reason::ServerUnavailable, error.text.clone()),
         // A missing virtual host is reported to the client as a wrong password.
         OpenError::Vhost(AmqpError { text, .. }) if !broker.has_vhost(vhost) => {
             (Reason::BadUserNameOrPassword, text.clone())

@@ -4,10 +4,12 @@
 //! | --- | --- |
 //! | `session`, `login` | carry out the machine's actions |
 //! | `retained` | the task that reads and writes a virtual host's retained messages |
+//! | `import` | copies another broker's retained messages |
 //! | `wills` | wills that survive their node, delayed wills, and changed session expiry intervals |
 
 mod changes;
 mod groups;
+mod import;
 mod login;
 mod retained;
 mod session;
@@ -22,6 +24,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use warren_broker::Broker;
 use warren_mqtt::connection::{self, Action, Connection, Event};
 
+pub(crate) use self::import::RetainedImport;
 use self::session::MqttSession;
 pub(crate) use self::settings::Settings;
 use crate::driver::{self, Machine, Now, Step};

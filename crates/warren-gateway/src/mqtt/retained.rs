@@ -16,7 +16,7 @@ use warren_broker::{InjectedBug, Journals, is_bug_injected};
 use warren_mqtt::Reason;
 use warren_mqtt::connection::Failure;
 use warren_mqtt::stored::names::RETAINED;
-use warren_mqtt::stored::retained::{Limits, Retained};
+use warren_mqtt::stored::retained::{Limits, Retained, cleared_during};
 use warren_mqtt::topic::Sparkplug;
 use warren_rpc::Throttle;
 use warren_types::{AmqpError, Message, Position, QueueId, QueueSpec, ReplyCode};
@@ -47,7 +47,8 @@ type Put = (Vec<Message>, oneshot::Sender<Vec<Result<(), Failure>>>);
 #[derive(Debug)]
 enum Request {
     Put(Put),
-    Match(Vec<String>, oneshot::Sender<Result<Matches, AmqpError>>),
+    /// The messages that match each filter. Without filters, the clears of the migration in progress.
+    Match(Option<Vec<String>>, oneshot::Sender<Result<Matches, AmqpError>>),
 }
 
 /// A handle to the retained messages of one virtual host. It is cheap to clone.
@@ -70,6 +71,7 @@ impl RetainedStore {
             unread: (0, 0),
             cleared_at: Instant::now(),
             quota_log,
+            kept_clears_bytes: 0,
         };
         task.journals.broker().serving_period().spawn(task.run(received));
         Self(requests)
@@ -85,6 +87,15 @@ impl RetainedStore {
     /// Returns the retained messages that match each filter. The result includes every message that has been
     /// confirmed on any node.
     pub(super) async fn matching(&self, filters: Vec<String>) -> Result<Matches, AmqpError> {
+        self.query(Some(filters)).await
+    }
+
+    /// Returns the records that have cleared a topic during the migration in progress.
+    pub(super) async fn clears(&self) -> Result<Matches, AmqpError> {
+        self.query(None).await
+    }
+
+    async fn query(&self, filters: Option<Vec<String>>) -> Result<Matches, AmqpError> {
         let (reply, replied) = oneshot::channel();
         let _stopping = self.0.send(Request::Match(filters, reply)).await;
         replied.await.map_err(|_| unavailable())?
@@ -108,6 +119,8 @@ struct Task {
     /// When expired messages were last cleared.
     cleared_at: Instant,
     quota_log: Throttle,
+    /// The size of the clears that the last compaction has kept.
+    kept_clears_bytes: usize,
 }
 
 impl Task {
@@ -129,7 +142,7 @@ impl Task {
             let read = if is_stale { Ok(()) } else { self.catch_up().await };
             for (filters, reply) in queries {
                 let _gone = reply.send(match &read {
-                    Ok(()) => self.matching(&filters).await,
+                    Ok(()) => self.matching(filters.as_deref()).await,
                     Err(error) => Err(error.clone()),
                 });
             }
@@ -139,7 +152,10 @@ impl Task {
         }
     }
 
-    async fn matching(&self, filters: &[String]) -> Result<Matches, AmqpError> {
+    async fn matching(&self, filters: Option<&[String]>) -> Result<Matches, AmqpError> {
+        let Some(filters) = filters else {
+            return Ok(vec![self.retained.clears(self.journals.migration()).map(Arc::downgrade).collect()]);
+        };
         let (mut matches, mut count) = (Vec::with_capacity(filters.len()), 0);
         for filter in filters {
             let found: Vec<_> = self.retained.matching(filter).collect();
@@ -171,7 +187,10 @@ impl Task {
             .iter()
             .zip(&admitted)
             .filter(|(_, fits)| **fits)
-            .map(|(message, _)| (*message).clone())
+            .map(|(message, _)| match message.body.is_empty().then(|| self.journals.migration()).flatten() {
+                Some(migration) => cleared_during(message, migration),
+                None => (*message).clone(),
+            })
             .collect();
         if records.len() < messages.len() && self.quota_log.pass().is_some() {
             warn!(vhost = %self.journals.vhost(), "message not retained: retained message limit reached");
@@ -275,7 +294,8 @@ impl Task {
     /// bounds the size of the streams even under saturation.
     async fn compact(&mut self) -> Result<(), AmqpError> {
         let stored: usize = self.streams.values().map(|stream| stream.bytes).sum();
-        let current = self.retained.bytes() + self.retained.count() * RECORD_OVERHEAD;
+        let current =
+            self.retained.bytes() + self.retained.count() * RECORD_OVERHEAD + self.kept_clears_bytes;
         let Some(latest) = self.streams.keys().next_back().copied() else { return Ok(()) };
         if stored <= 2 * current + self.limits.bytes.clamp(SLACK_MIN, SLACK_MAX) {
             return Ok(());
@@ -292,6 +312,8 @@ impl Task {
         let Some((generation, target)) = old.pop_last() else { return Ok(()) };
         self.catch_up().await?;
         self.clear_expired();
+        self.kept_clears_bytes =
+            self.retained.keep_clears(self.journals.migration(), self.limits.bytes, RECORD_OVERHEAD);
         let copies: Vec<Message> = self.retained.copies_for(generation).collect();
         for batch in copies.chunks(COPY_BATCH) {
             if !self.journals.append(&target.name, batch.to_vec()).await? {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tracing::info;
 use warren_broker::BrokerConfig;
+use warren_config::{GatewayConfig, MqttConfig, SessionQueues};
 use warren_mqtt::stored::retained::Limits;
 use warren_mqtt::topic::Sparkplug;
 use warren_mqtt::{Reason, connection};
@@ -13,15 +14,13 @@ use warren_rpc::Throttle;
 use warren_types::ShortStr;
 
 use super::wills::Stores;
-use crate::config::GatewayConfig;
-use crate::mqtt_config::{MqttConfig, SessionQueues};
 
 /// The settings and stores that all MQTT connections of a gateway share.
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(super) config: MqttConfig,
     pub(super) machine: Arc<connection::Settings>,
-    pub(super) login_from: crate::config::CertificateNameSource,
+    pub(super) login_from: warren_config::CertificateNameSource,
     pub(super) has_anonymous: bool,
     pub(super) stores: Arc<Stores>,
     /// Rate-limits the log lines about rejected clients, because any client can trigger them.

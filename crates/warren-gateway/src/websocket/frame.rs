@@ -1,19 +1,19 @@
 //! The server side of WebSocket framing (RFC 6455), without I/O. Payload is streamed, so a message of any
 //! size needs no buffer here. The protocol on top enforces the size limits.
+//!
+//! tungstenite parses and writes the frame headers. Its `WebSocket` is not used, because it allocates a frame's
+//! declared length at once, even before login, and keeps buffers as large as the connection's largest message.
+
+use std::io::Cursor;
 
 use bytes::{Buf, BufMut, BytesMut};
+use tungstenite::protocol::frame::FrameHeader;
+use tungstenite::protocol::frame::coding::{self, Data, OpCode};
 
 use crate::socket::CloseCode;
 
 /// The maximum payload size of a control frame, in bytes.
 const CONTROL_MAX: usize = 125;
-
-/// The type of a message's payload.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    Text,
-    Binary,
-}
 
 /// A control frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,19 +23,10 @@ pub(super) enum Control {
     Close(Option<CloseCode>),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Opcode {
-    Continuation,
-    Data(Kind),
-    Close,
-    Ping,
-    Pong,
-}
-
 /// A frame whose payload is incomplete.
 #[derive(Clone, Copy, Debug)]
 struct PartialFrame {
-    opcode: Opcode,
+    opcode: OpCode,
     is_last: bool,
     remaining: u64,
     mask: [u8; 4],
@@ -47,7 +38,7 @@ pub(super) struct Decoder {
     accepts_text: bool,
     frame: Option<PartialFrame>,
     /// The type of the fragmented message in progress.
-    message: Option<Kind>,
+    message: Option<Data>,
     utf8: Utf8,
 }
 
@@ -79,14 +70,13 @@ impl Decoder {
                     None => return Ok(None),
                 },
             };
-            if matches!(frame.opcode, Opcode::Close | Opcode::Ping | Opcode::Pong) {
+            if let OpCode::Control(opcode) = frame.opcode {
                 let length = usize::try_from(frame.remaining).unwrap_or(usize::MAX);
                 if input.len() < length {
                     return Ok(None);
                 }
                 let mut payload = input.split_to(length);
                 unmask(&mut payload, &mut frame.mask);
-                let opcode = frame.opcode;
                 self.frame = None;
                 return control(opcode, &payload).map(Some);
             }
@@ -97,7 +87,7 @@ impl Decoder {
             frame.remaining -= length as u64;
             capacity -= length;
             let (is_complete, is_last) = (frame.remaining == 0, frame.is_last);
-            if self.message == Some(Kind::Text) {
+            if self.message == Some(Data::Text) {
                 self.utf8.check(&chunk)?;
                 if is_complete && is_last && self.utf8.has_partial_char() {
                     return Err(CloseCode::NOT_UTF_8);
@@ -119,52 +109,36 @@ impl Decoder {
     /// Checks that a frame may follow the previous one.
     fn check(&mut self, head: &PartialFrame) -> Result<(), CloseCode> {
         match (head.opcode, self.message) {
-            (Opcode::Data(Kind::Text), None) if !self.accepts_text => Err(CloseCode::UNSUPPORTED),
-            (Opcode::Data(kind), None) => {
+            (OpCode::Data(Data::Continue), Some(_)) | (OpCode::Control(_), _) => Ok(()),
+            (OpCode::Data(Data::Continue), None) | (OpCode::Data(_), Some(_)) => {
+                Err(CloseCode::PROTOCOL_ERROR)
+            }
+            (OpCode::Data(Data::Text), None) if !self.accepts_text => Err(CloseCode::UNSUPPORTED),
+            (OpCode::Data(kind), None) => {
                 self.message = Some(kind);
                 Ok(())
             }
-            (Opcode::Continuation, Some(_)) | (Opcode::Close | Opcode::Ping | Opcode::Pong, _) => Ok(()),
-            (Opcode::Continuation, None) | (Opcode::Data(_), Some(_)) => Err(CloseCode::PROTOCOL_ERROR),
         }
     }
 }
 
 /// Decodes a frame header, once it is complete.
 fn read_header(input: &mut BytesMut) -> Result<Option<PartialFrame>, CloseCode> {
-    let [first, second, rest @ ..] = &input[..] else { return Ok(None) };
-    let opcode = match first & 0x0f {
-        0 => Opcode::Continuation,
-        1 => Opcode::Data(Kind::Text),
-        2 => Opcode::Data(Kind::Binary),
-        8 => Opcode::Close,
-        9 => Opcode::Ping,
-        10 => Opcode::Pong,
-        _ => return Err(CloseCode::PROTOCOL_ERROR),
-    };
-    let (is_last, is_masked) = (first & 0x80 != 0, second & 0x80 != 0);
+    let mut cursor = Cursor::new(&input[..]);
+    let parsed = FrameHeader::parse(&mut cursor).map_err(|_| CloseCode::PROTOCOL_ERROR)?;
+    let Some((header, remaining)) = parsed else { return Ok(None) };
+    let length = cursor.position() as usize;
+    input.advance(length);
     // No extension was negotiated, and clients must mask their frames.
-    if first & 0x70 != 0 || !is_masked {
+    let FrameHeader { is_final: is_last, rsv1: false, rsv2: false, rsv3: false, opcode, mask: Some(mask) } =
+        header
+    else {
         return Err(CloseCode::PROTOCOL_ERROR);
-    }
-    let (remaining, rest) = match second & 0x7f {
-        126 => match rest.split_first_chunk::<2>() {
-            Some((length, rest)) => (u16::from_be_bytes(*length).into(), rest),
-            None => return Ok(None),
-        },
-        127 => match rest.split_first_chunk::<8>() {
-            Some((length, rest)) => (u64::from_be_bytes(*length), rest),
-            None => return Ok(None),
-        },
-        length => (length.into(), rest),
     };
-    let is_control = matches!(opcode, Opcode::Close | Opcode::Ping | Opcode::Pong);
+    let is_control = matches!(opcode, OpCode::Control(_));
     if is_control && (!is_last || remaining > CONTROL_MAX as u64) || remaining > i64::MAX as u64 {
         return Err(CloseCode::PROTOCOL_ERROR);
     }
-    let Some((mask, rest)) = rest.split_first_chunk::<4>() else { return Ok(None) };
-    let (mask, length) = (*mask, input.len() - rest.len());
-    input.advance(length);
     Ok(Some(PartialFrame { opcode, is_last, remaining, mask }))
 }
 
@@ -180,10 +154,10 @@ fn unmask(payload: &mut [u8], mask: &mut [u8; 4]) {
     mask.rotate_left(rest.len());
 }
 
-fn control(opcode: Opcode, payload: &[u8]) -> Result<Control, CloseCode> {
+fn control(opcode: coding::Control, payload: &[u8]) -> Result<Control, CloseCode> {
     match opcode {
-        Opcode::Ping => Ok(Control::Ping(payload.to_vec())),
-        Opcode::Close => match payload {
+        coding::Control::Ping => Ok(Control::Ping(payload.to_vec())),
+        coding::Control::Close => match payload {
             [] => Ok(Control::Close(None)),
             [high, low, reason @ ..] => {
                 let code = u16::from_be_bytes([*high, *low]);
@@ -195,7 +169,7 @@ fn control(opcode: Opcode, payload: &[u8]) -> Result<Control, CloseCode> {
             }
             [_] => Err(CloseCode::PROTOCOL_ERROR),
         },
-        Opcode::Pong | Opcode::Continuation | Opcode::Data(_) => Ok(Control::Pong),
+        coding::Control::Pong | coding::Control::Reserved(_) => Ok(Control::Pong),
     }
 }
 
@@ -243,66 +217,32 @@ impl Utf8 {
     }
 }
 
-fn write_header(opcode: u8, length: usize, out: &mut BytesMut) {
-    out.put_u8(0x80 | opcode);
-    match length {
-        0..126 => out.put_u8(length as u8),
-        126..=0xffff => {
-            out.put_u8(126);
-            out.put_u16(length as u16);
-        }
-        _ => {
-            out.put_u8(127);
-            out.put_u64(length as u64);
-        }
-    }
+/// Appends an unfragmented frame.
+pub(super) fn write_frame(opcode: OpCode, payload: &[u8], out: &mut BytesMut) {
+    let (header, length) = (FrameHeader { opcode, ..FrameHeader::default() }, payload.len() as u64);
+    out.reserve(header.len(length) + payload.len());
+    // Writing to memory cannot fail.
+    drop(header.format(length, &mut (&mut *out).writer()));
+    out.put_slice(payload);
 }
 
 /// Appends a message. Text that is not valid UTF-8 is sent as binary, since browsers would close the
 /// connection.
-pub(super) fn write_message(kind: Kind, payload: &[u8], out: &mut BytesMut) {
-    let is_text = kind == Kind::Text && std::str::from_utf8(payload).is_ok();
-    out.reserve(payload.len() + 10);
-    write_header(if is_text { 1 } else { 2 }, payload.len(), out);
-    out.put_slice(payload);
-}
-
-/// Appends a control frame.
-pub(super) fn write_control(control: &Control, out: &mut BytesMut) {
-    match control {
-        Control::Ping(payload) => {
-            write_header(9, payload.len(), out);
-            out.put_slice(payload);
-        }
-        Control::Pong => write_header(10, 0, out),
-        Control::Close(code) => {
-            write_header(8, if code.is_some() { 2 } else { 0 }, out);
-            if let Some(CloseCode(code)) = code {
-                out.put_u16(*code);
-            }
-        }
-    }
-}
-
-/// Appends a pong.
-pub(super) fn write_pong(payload: &[u8], out: &mut BytesMut) {
-    write_header(10, payload.len(), out);
-    out.put_slice(payload);
+pub(super) fn write_message(kind: Data, payload: &[u8], out: &mut BytesMut) {
+    let is_text = kind == Data::Text && std::str::from_utf8(payload).is_ok();
+    write_frame(OpCode::Data(if is_text { Data::Text } else { Data::Binary }), payload, out);
 }
 
 /// Encodes a masked frame, as a client would send it.
 #[cfg(test)]
 pub(super) fn masked(first: u8, payload: &[u8]) -> Vec<u8> {
-    let mut out = BytesMut::new();
-    write_header(0, payload.len(), &mut out);
+    let header = FrameHeader { mask: Some([0x12, 0x34, 0x56, 0x78]), ..FrameHeader::default() };
+    let mut out = Vec::new();
+    tungstenite::protocol::frame::Frame::from_payload(header, payload.to_vec().into())
+        .format(&mut out)
+        .unwrap();
     out[0] = first;
-    out[1] |= 0x80;
-    let mut mask = [0x12, 0x34, 0x56, 0x78];
-    out.put_slice(&mask);
-    let mut payload = payload.to_vec();
-    unmask(&mut payload, &mut mask);
-    out.put_slice(&payload);
-    out.to_vec()
+    out
 }
 
 #[cfg(test)]
@@ -377,15 +317,27 @@ mod tests {
     }
 
     #[test]
+    fn a_corrupt_byte_gives_the_same_result_for_any_chunk_size() {
+        let valid =
+            [masked(0x01, b"\xe2"), masked(0x89, b"p"), masked(0x80, b"\x82\xac"), masked(0x88, &[3, 232])];
+        let valid = valid.concat();
+        for (index, byte) in (0..valid.len()).flat_map(|index| (0..=255).map(move |byte| (index, byte))) {
+            let mut input = [valid.clone()];
+            input[0][index] = byte;
+            assert_eq!(decode(&input, 1), decode(&input, 100), "{input:02x?}");
+        }
+    }
+
+    #[test]
     fn encodes_minimal_lengths_and_invalid_utf8_as_binary() {
         let head = |kind, payload: &[u8]| {
             let mut out = BytesMut::new();
             write_message(kind, payload, &mut out);
             out[..out.len() - payload.len()].to_vec()
         };
-        assert_eq!(head(Kind::Text, b"x"), [0x81, 1]);
-        assert_eq!(head(Kind::Text, b"\xff"), [0x82, 1]);
-        assert_eq!(head(Kind::Binary, &[0; 126]), [0x82, 126, 0, 126]);
-        assert_eq!(head(Kind::Binary, &[0; 65_536]), [0x82, 127, 0, 0, 0, 0, 0, 1, 0, 0]);
+        assert_eq!(head(Data::Text, b"x"), [0x81, 1]);
+        assert_eq!(head(Data::Text, b"\xff"), [0x82, 1]);
+        assert_eq!(head(Data::Binary, &[0; 126]), [0x82, 126, 0, 126]);
+        assert_eq!(head(Data::Binary, &[0; 65_536]), [0x82, 127, 0, 0, 0, 0, 0, 1, 0, 0]);
     }
 }

@@ -10,7 +10,7 @@ use http::{Method, Request, Response, StatusCode};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::origins::{Fallback, Origins};
-use crate::protocol::Protocol;
+use warren_config::Protocol;
 
 /// The suffix that the server appends to the client's key (RFC 6455 §1.3).
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
@@ -141,7 +141,7 @@ pub(super) fn accept<B>(
     let accept_key = digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key.as_bytes(), KEY_SUFFIX.as_bytes()].concat());
     let accept_key = HeaderValue::from_str(&STANDARD.encode(accept_key));
     let accept_key = accept_key.map_err(|_| RejectedUpgrade(StatusCode::BAD_REQUEST))?;
-    let is_proxied = crate::address::is_proxied(headers);
+    let is_proxied = warren_broker::interfaces::address::is_proxied(headers);
     Ok(AcceptedUpgrade { protocol, credentials: credentials(headers), is_proxied, subprotocol, accept_key })
 }
 

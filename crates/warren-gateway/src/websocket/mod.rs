@@ -6,7 +6,6 @@ mod handshake;
 mod stream;
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,9 +17,12 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tracing::debug;
+use warren_broker::interfaces::{WebClient, WebSocketEndpoint};
 use warren_broker::{Admission, Broker};
+use warren_tls::server::TlsStream;
 
 use self::handshake::AcceptedUpgrade;
 pub(crate) use self::handshake::OfferedProtocols;
@@ -28,7 +30,6 @@ use self::stream::WebSocketStream;
 use crate::origins::Origins;
 use crate::service::Services;
 use crate::socket::{Capacity, Socket, WebSocketHandle};
-use crate::tls::TlsInfo;
 
 /// How long the HTTP request may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -100,22 +101,11 @@ where
     let upgraded = timeout(HANDSHAKE_TIMEOUT, upgrade).await.ok()?.ok()?;
     let parts = upgraded.downcast::<TokioIo<S>>().ok()?;
     if accepted.is_proxied {
-        socket.origin = crate::address::proxied_origin(socket.origin);
+        socket.origin = warren_broker::interfaces::address::proxied_origin(socket.origin);
     }
     let web = WebSocketHandle::new(accepted.credentials);
     socket.web = Some(web.clone());
     Some(WebSocketStream::new(parts.io.into_inner(), &parts.read_buf, accepted.protocol, web))
-}
-
-/// The addresses and TLS details of an HTTP connection that is being upgraded.
-#[derive(Clone, Debug)]
-pub struct WebClient {
-    /// The client's address.
-    pub peer: SocketAddr,
-    /// The address that the client has connected to.
-    pub local: SocketAddr,
-    /// The result of the TLS handshake; `None` without TLS.
-    pub tls: Option<TlsInfo>,
 }
 
 /// Serves WebSocket clients on the HTTP API's port. They select their protocol with the subprotocol header.
@@ -123,13 +113,20 @@ pub struct WebClient {
 pub struct WebSockets {
     pub(crate) services: Services,
     pub(crate) admission: Admission,
-    pub(crate) protocols: Vec<crate::protocol::Protocol>,
+    pub(crate) protocols: Vec<warren_config::Protocol>,
+}
+
+impl WebSocketEndpoint for WebSockets {
+    fn accept(&self, request: Request<()>, client: WebClient) -> Response<()> {
+        match client.tls {
+            Some(_) => self.accept_on::<TlsStream<TcpStream>>(request, client),
+            None => self.accept_on::<TcpStream>(request, client),
+        }
+    }
 }
 
 impl WebSockets {
-    /// Responds to an upgrade request, and spawns a task that serves the client. `S` is the type of the
-    /// underlying stream.
-    pub fn accept<S, B>(&self, mut request: Request<B>, client: WebClient) -> Response<()>
+    fn accept_on<S>(&self, mut request: Request<()>, client: WebClient) -> Response<()>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {

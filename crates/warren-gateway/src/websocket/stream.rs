@@ -10,9 +10,10 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
+use tungstenite::protocol::frame::coding::{self, Data, OpCode};
+use warren_config::Protocol;
 
-use super::frame::{Control, Decoder, Kind, write_control, write_message, write_pong};
-use crate::protocol::Protocol;
+use super::frame::{Control, Decoder, write_frame, write_message};
 use crate::socket::{CloseCode, WebSocketHandle};
 
 /// The size of the read buffer. It is on the stack, so an idle connection holds no buffer.
@@ -35,7 +36,7 @@ enum Stage {
 pub(crate) struct WebSocketStream<S> {
     stream: S,
     decoder: Decoder,
-    kind: Kind,
+    kind: Data,
     /// Input that is not decoded yet.
     input: BytesMut,
     /// Encoded frames that the socket has not accepted yet.
@@ -62,12 +63,12 @@ where
     /// Wraps an upgraded connection. `input` holds the bytes that followed the upgrade request.
     pub(super) fn new(stream: S, input: &[u8], protocol: Protocol, web: WebSocketHandle) -> Self {
         let kind = match protocol {
-            Protocol::Stomp => Kind::Text,
-            Protocol::Amqp | Protocol::Mqtt | Protocol::Stream => Kind::Binary,
+            Protocol::Stomp => Data::Text,
+            Protocol::Amqp | Protocol::Mqtt | Protocol::Stream => Data::Binary,
         };
         Self {
             stream,
-            decoder: Decoder::new(kind == Kind::Text),
+            decoder: Decoder::new(kind == Data::Text),
             kind,
             input: BytesMut::from(input),
             output: BytesMut::new(),
@@ -106,7 +107,12 @@ where
     fn close(&mut self, code: Option<CloseCode>) {
         if self.stage == Stage::Open {
             self.stage = Stage::Closing;
-            write_control(&Control::Close(code), &mut self.output);
+            let code = code.map(|code| code.0.to_be_bytes());
+            write_frame(
+                OpCode::Control(coding::Control::Close),
+                code.as_slice().as_flattened(),
+                &mut self.output,
+            );
         }
     }
 
@@ -120,7 +126,7 @@ where
             match decoded {
                 Ok(Some(Control::Ping(payload))) => {
                     if self.output.len() < PONGS_MAX_BYTES {
-                        write_pong(&payload, &mut self.output);
+                        write_frame(OpCode::Control(coding::Control::Pong), &payload, &mut self.output);
                     }
                 }
                 Ok(Some(Control::Pong)) => {}
@@ -147,7 +153,7 @@ where
             self.last_ping = Some(now);
             self.idle_timer.as_mut().reset(now + self.idle_timeout);
             if self.stage == Stage::Open {
-                write_control(&Control::Ping(Vec::new()), &mut self.output);
+                write_frame(OpCode::Control(coding::Control::Ping), &[], &mut self.output);
                 // If the socket is full, the next read retries.
                 if let Poll::Ready(sent) = self.poll_send(context) {
                     sent?;

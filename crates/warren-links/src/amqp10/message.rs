@@ -11,7 +11,7 @@ const FIRST_ACQUIRER: usize = 3;
 
 /// Parses a received message. RabbitMQ and Warren report its exchange and routing key in annotations. For other
 /// brokers, the subject serves as the routing key.
-pub(super) fn parse(tag: u64, payload: &Bytes) -> Result<Delivery, MessageError> {
+pub(crate) fn parse(tag: u64, payload: &Bytes) -> Result<Delivery, MessageError> {
     let published = Published::parse(payload)?;
     let sections = Sections::parse(payload)?;
     let value = |section: Option<&[u8]>| section.map(|mut bytes| decode(&mut bytes)).transpose();
@@ -29,7 +29,7 @@ pub(super) fn parse(tag: u64, payload: &Bytes) -> Result<Delivery, MessageError>
 }
 
 /// Encodes a message of any format in two parts. The second one is not copied.
-pub(super) fn encode(message: &Message) -> [Bytes; 2] {
+pub(crate) fn encode(message: &Message) -> [Bytes; 2] {
     let mut head = BytesMut::new();
     let rest = encode_delivery(message, History::default(), &mut head);
     [head.freeze(), rest]

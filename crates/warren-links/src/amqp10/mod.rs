@@ -1,8 +1,8 @@
-//! An AMQP 1.0 connection as one end of a shovel. The protocol is in [`warren_amqp10::client`]; this module adds
+//! An AMQP 1.0 connection of a shovel or a migration. The protocol is in [`warren_amqp10::client`]; this module adds
 //! the socket and the timers. Like the AMQP 0-9-1 client, it has no background task.
 
 mod end;
-mod message;
+pub(crate) mod message;
 mod requests;
 #[cfg(test)]
 mod tests;
@@ -25,7 +25,7 @@ const TICK_MAX: Duration = Duration::from_secs(30);
 
 /// A connection with an open session.
 pub(crate) struct Connection {
-    client: Client,
+    pub(crate) client: Client,
     reader: ReadHalf<Box<dyn Stream>>,
     writer: WriteHalf<Box<dyn Stream>>,
     input: BytesMut,
@@ -119,12 +119,12 @@ impl Connection {
     }
 
     /// Returns an event that has already arrived.
-    fn take(&mut self) -> Result<Option<Event>, ClientError> {
+    pub(crate) fn take(&mut self) -> Result<Option<Event>, ClientError> {
         Ok(self.client.next_event(&mut self.input)?)
     }
 
     /// Discards events until `select` returns a value.
-    async fn wait_for<T>(
+    pub(crate) async fn wait_for<T>(
         &mut self,
         timeout: Duration,
         select: impl Fn(Event) -> Option<T>,
@@ -142,7 +142,7 @@ impl Connection {
     }
 
     /// Returns after a read, after everything is written, or at a heartbeat. This method is cancel safe.
-    async fn drive_io(&mut self, reads: bool) -> Result<(), ClientError> {
+    pub(crate) async fn drive_io(&mut self, reads: bool) -> Result<(), ClientError> {
         if reads {
             self.input.reserve(READ_BUFFER_BYTES);
         } else {

@@ -1,5 +1,6 @@
 //! The connection handshake, from the protocol header to `connection.open-ok`.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use warren_amqp::Limits;
@@ -7,8 +8,8 @@ use warren_amqp::client::calls::{self, client_properties, tune_ok};
 use warren_amqp::client::{PROTOCOL_HEADER, ServerFrame};
 use warren_amqp::methods::{AMQPClass, connection};
 use warren_broker::LinkLimits;
-use warren_types::ShortStr;
 use warren_types::table::{self, AMQPValue, FieldTable};
+use warren_types::{NATIVE_MARKER_PROPERTY, ShortStr};
 
 use super::transport::{self, Stream};
 use super::{ClientError, Connection, Reading, protocol_error};
@@ -40,6 +41,8 @@ pub struct Login {
     pub name: String,
     /// The timeout of the connection attempt.
     pub timeout: Duration,
+    /// Whether a Warren broker should deliver AMQP 1.0 messages unconverted.
+    pub keeps_amqp10: bool,
 }
 
 impl Login {
@@ -62,6 +65,7 @@ impl Login {
             frame_max: uri.frame_max,
             name: name.to_owned(),
             timeout: Duration::from_millis(uri.connection_timeout_ms),
+            keeps_amqp10: false,
         }
     }
 
@@ -138,9 +142,11 @@ impl Connection {
             let capabilities = capabilities.inner().iter().filter(|(_, value)| is_true(value));
             self.capabilities = capabilities.map(|(name, _)| name.to_string()).collect();
         }
-        if let Some(AMQPValue::LongString(name)) = start.server_properties.inner().get("cluster_name") {
-            self.cluster_name = Some(name.to_string());
-        }
+        let property =
+            |key: &str| start.server_properties.inner().get(key).and_then(warren_message::scalar_text);
+        self.cluster_name = property("cluster_name");
+        self.version = property("version").unwrap_or_default();
+        self.is_warren = property("platform").is_some_and(|platform| platform.starts_with("Warren"));
         let offered = String::from_utf8_lossy(start.mechanisms.as_bytes()).into_owned();
         let is_offered = |mechanism: &Mechanism| offered.split(' ').any(|name| name == mechanism.name());
         let mechanism = login.mechanisms.iter().copied().find(is_offered);
@@ -148,6 +154,11 @@ impl Connection {
         let mut properties = client_properties(&login.name);
         for (key, value) in [("product", "Warren"), ("version", env!("CARGO_PKG_VERSION"))] {
             properties.insert(key.into(), AMQPValue::LongString(value.into()));
+        }
+        if login.keeps_amqp10 && self.is_warren {
+            let marker = format!("x-{:x}", RandomState::new().hash_one(0));
+            properties.insert(NATIVE_MARKER_PROPERTY.into(), AMQPValue::LongString(marker.as_str().into()));
+            self.native_marker = Some(marker);
         }
         let start_ok = connection::StartOk {
             client_properties: properties,

@@ -4,8 +4,8 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use warren_config::uri::AmqpUri;
 //! use warren_links::client::{Connection, Consume, Event, Outcome};
-//! use warren_links::uri::AmqpUri;
 //!
 //! let uri = AmqpUri::parse("amqp://guest:guest@localhost")?;
 //! let mut broker = Connection::connect(&uri, "example").await?;
@@ -53,7 +53,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use warren_amqp::client::{Decoder, ServerFrame, encode_heartbeat, encode_method};
 use warren_amqp::methods::{AMQPClass, basic, channel, connection};
-use warren_types::ChannelNumber;
+use warren_message::{Properties, without_header};
+use warren_types::{ChannelNumber, MessageFormat};
 
 pub use self::calls::{Consume, Outcome};
 pub use self::error::ClientError;
@@ -106,6 +107,11 @@ pub struct Connection {
     has_written: bool,
     capabilities: Vec<String>,
     cluster_name: Option<String>,
+    /// The RabbitMQ version that the broker announces.
+    pub(crate) version: String,
+    pub(crate) is_warren: bool,
+    /// The header that marks an unconverted AMQP 1.0 message.
+    native_marker: Option<String>,
 }
 
 impl std::fmt::Debug for Connection {
@@ -142,6 +148,9 @@ impl Connection {
             has_written: false,
             capabilities: Vec::new(),
             cluster_name: None,
+            version: String::new(),
+            is_warren: false,
+            native_marker: None,
         }
     }
 
@@ -269,7 +278,14 @@ impl Connection {
     }
 
     /// Queues a frame as an event, or returns it if it is the response to a request.
-    fn dispatch(&mut self, frame: ServerFrame) -> Result<Option<(u16, Response)>, ClientError> {
+    fn dispatch(&mut self, mut frame: ServerFrame) -> Result<Option<(u16, Response)>, ClientError> {
+        if let Some(marker) = &self.native_marker
+            && let ServerFrame::Deliver { message, .. } | ServerFrame::GetOk { message, .. } = &mut frame
+            && Properties::new(&message.properties).has_any_header(&[marker.as_str()])
+        {
+            (message.properties, message.format) =
+                (without_header(&message.properties, marker), MessageFormat::AMQP_10);
+        }
         let event = match frame {
             ServerFrame::Heartbeat => return Ok(None),
             ServerFrame::ProtocolHeader(_) => {

@@ -6,20 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use warren_broker::LinkLimits;
+pub use warren_broker::interfaces::Wire as Stream;
 
 use super::error::ClientError;
 use super::tls;
 use crate::limits::{check_host, host_not_allowed};
 use crate::uri::{ServerNameIndication, TlsOptions};
-
-/// A bidirectional byte stream.
-pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
 /// Connects to a host. The timeout covers name resolution, all addresses, and the TLS handshake.
 pub(crate) async fn dial(

@@ -1,18 +1,13 @@
 //! Validates and parses the parameters of upstreams and upstream sets.
 
 use serde_json::{Map, Value};
+pub(crate) use warren_broker::interfaces::links::{UPSTREAM, UPSTREAM_PATTERN, UPSTREAM_SET};
 
 use crate::fields::{Field, FieldType, uris, validate_object};
 use crate::json::term;
 use crate::pump::AckMode;
 use crate::uri::AmqpUri;
 
-/// The runtime parameter component for upstreams.
-pub(crate) const UPSTREAM: &str = "federation-upstream";
-/// The runtime parameter component for upstream sets.
-pub(crate) const UPSTREAM_SET: &str = "federation-upstream-set";
-/// The policy key that selects upstreams by a name pattern.
-pub(crate) const UPSTREAM_PATTERN: &str = "federation-upstream-pattern";
 /// The set of all upstreams, which always exists.
 const ALL_UPSTREAMS_SET: &str = "all";
 
@@ -78,14 +73,6 @@ pub(crate) fn validate(component: &str, name: &str, value: &Value) -> Vec<String
         }
         (_, other) => vec![format!("{name} not a list {}", term(other))],
     }
-}
-
-/// Returns an error message if a policy has more than one of the federation keys.
-pub(crate) fn validate_policy(has: impl Fn(&str) -> bool) -> Option<&'static str> {
-    let keys = [UPSTREAM, UPSTREAM_SET, UPSTREAM_PATTERN];
-    (keys.iter().filter(|key| has(key)).count() > 1).then_some(
-        "cannot specify federation-upstream, federation-upstream-set or federation-upstream-pattern together",
-    )
 }
 
 /// The upstreams and upstream sets of a virtual host, by name.
@@ -183,6 +170,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use warren_broker::interfaces::links::validate_policy;
 
     #[test]
     fn invalid_upstreams_and_sets_are_refused_with_rabbitmqs_error_texts() {

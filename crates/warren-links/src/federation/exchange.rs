@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use serde_json::Map;
 use tokio::time::Instant;
 use warren_broker::admin::ExchangeInfo;
 use warren_message::{Properties, Property, with_header, with_property};
@@ -13,13 +12,14 @@ use warren_types::{Message, ShortStr};
 
 use super::bindings::{Bindings, LocalExchange, upstream_bindings};
 use super::hops::{BrokerId, entry, may_forward};
-use super::{Downstream, FederationLink, PURPOSE_ARGUMENT, RECEIVED_FROM_HEADER, report_failure};
+use super::{
+    ConnectedEnds, Downstream, FederationLink, PURPOSE_ARGUMENT, RECEIVED_FROM_HEADER, run_attempts,
+};
 use crate::client::{ClientError, Connection, Consume, Delivery, ExchangeDeclare, QueueDeclare};
 use crate::cluster::{Cluster, Identity};
 use crate::headers::prepend;
 use crate::json::ToLongString as _;
-use crate::pump::{self, AckMode, Control, End, Exit, LinkContext, Rules, Side};
-use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
+use crate::pump::{AckMode, Control, End, LinkContext, Rules, Side};
 use crate::records::{self, Records};
 use crate::status::Status;
 use crate::uri::AmqpUri;
@@ -43,20 +43,8 @@ pub(super) async fn run(
     mut context: LinkContext,
 ) {
     let Downstream::Exchange(exchange) = &link.downstream else { return };
-    let mut reconnect = Reconnect::new(Duration::from_secs(link.upstream.reconnect_delay_s));
-    loop {
-        let outcome = run_once(link, exchange, identity, cluster, status, &mut context).await;
-        report_failure(&outcome, status);
-        match outcome {
-            AttemptOutcome::Stopped | AttemptOutcome::Finished => break,
-            AttemptOutcome::Failed { was_stable, reason } => {
-                reconnect.record_failure(was_stable, identity, &reason)
-            }
-        }
-        if !wait_to_reconnect(&mut reconnect, &context.stop).await {
-            break;
-        }
-    }
+    run_attempts(link, identity, status, &mut context, || open(link, exchange, identity, cluster, status))
+        .await;
     if context.is_deleted() && !link.upstream.keeps_resources {
         let cleaning = clean_up(link, identity, cluster);
         if !matches!(tokio::time::timeout(CLEANUP_TIMEOUT, cleaning).await, Ok(Ok(()))) {
@@ -114,54 +102,13 @@ async fn clean_up(link: &FederationLink, identity: &Identity, cluster: &Cluster)
     Ok(())
 }
 
-async fn run_once(
-    link: &FederationLink,
-    exchange: &ExchangeInfo,
-    identity: &Identity,
-    cluster: &Cluster,
-    status: &Status,
-    context: &mut LinkContext,
-) -> AttemptOutcome {
-    status.set_starting();
-    let opening = open(link, exchange, identity, cluster, status);
-    let opened = match context.stop.run_until_cancelled(opening).await {
-        None => return AttemptOutcome::Stopped,
-        Some(Err((side, error))) => return AttemptOutcome::failed(None, side, &error),
-        Some(Ok(opened)) => opened,
-    };
-    let ConnectedEnds { mut source, mut destination, mut rules, uri } = opened;
-    let mut ends = Map::new();
-    ends.insert("uri".to_owned(), uri.into());
-    ends.insert("local_connection".to_owned(), identity.name.as_str().into());
-    status.set_running(ends);
-    let since = Instant::now();
-    let both = (&mut source, &mut destination);
-    let exit = pump::run(both, link.upstream.ack_mode, &mut rules, status, context).await;
-    if !context.lease.is_valid() {
-        return AttemptOutcome::Stopped;
-    }
-    tokio::join!(source.connection.close(), destination.connection.close());
-    match exit {
-        Exit::Finished => AttemptOutcome::Finished,
-        Exit::Stopped => AttemptOutcome::Stopped,
-        Exit::Failed(side, error) => AttemptOutcome::failed(Some(since), side, &error),
-    }
-}
-
-struct ConnectedEnds<'a> {
-    source: End,
-    destination: End,
-    rules: ExchangeRules<'a>,
-    uri: String,
-}
-
 async fn open<'a>(
     link: &'a FederationLink,
     exchange: &'a ExchangeInfo,
     identity: &Identity,
     cluster: &'a Cluster,
     status: &Status,
-) -> Result<ConnectedEnds<'a>, (Side, ClientError)> {
+) -> Result<ConnectedEnds<ExchangeRules<'a>>, (Side, ClientError)> {
     let destination = link.open_downstream(identity, cluster, status).await?;
     let cluster_name = pin_cluster_name(link, cluster).await.map_err(|error| (Side::Destination, error))?;
     let opening = status.track_request(Side::Source, async {

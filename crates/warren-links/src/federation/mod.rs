@@ -8,8 +8,10 @@ mod hops;
 mod queue;
 
 use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
 use serde_json::{Map, Value};
+use tokio::time::Instant;
 use warren_broker::admin::{Admin, ExchangeInfo, ParameterRecord, Pattern, PolicyInfo};
 use warren_types::QueueSpec;
 use warren_types::table::AMQPValue;
@@ -17,8 +19,8 @@ use warren_types::table::AMQPValue;
 use self::definition::{UPSTREAM, UPSTREAM_PATTERN, UPSTREAM_SET, Upstream, UpstreamSelector, Upstreams};
 use crate::client::ClientError;
 use crate::cluster::{Cluster, Identity, local_user, uses_backends};
-use crate::pump::{AckMode, End, LinkContext, Side};
-use crate::reconnect::AttemptOutcome;
+use crate::pump::{self, AckMode, End, Exit, LinkContext, Rules, Side};
+use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::records::Id;
 use crate::status::Status;
 use crate::uri::{AmqpUri, Endpoint};
@@ -209,7 +211,7 @@ pub(crate) fn links(admin: &dyn Admin, parameters: &[ParameterRecord]) -> Vec<Fe
         let patterns: Vec<Pattern> = upstreams
             .values()
             .filter(|(policy, _)| policy.apply_to != "exchanges")
-            .filter_map(|(policy, _)| Pattern::compile(&policy.pattern).ok())
+            .filter_map(|(policy, _)| Pattern::for_policy(&policy.pattern, policy.has_legacy_reach).ok())
             .collect();
         if patterns.is_empty() {
             continue;
@@ -245,5 +247,68 @@ fn may_be_federated(spec: &QueueSpec) -> bool {
 fn report_failure(outcome: &AttemptOutcome, status: &Status) {
     if let AttemptOutcome::Failed { reason, .. } = outcome {
         status.set_failed(reason);
+    }
+}
+
+struct ConnectedEnds<R> {
+    source: End,
+    destination: End,
+    rules: R,
+    uri: String,
+}
+
+/// Forwards messages until the link is stopped. `open` connects both ends, at first and after each failure.
+async fn run_attempts<R: Rules, F: Future<Output = Result<ConnectedEnds<R>, (Side, ClientError)>>>(
+    link: &FederationLink,
+    identity: &Identity,
+    status: &Status,
+    context: &mut LinkContext,
+    open: impl Fn() -> F,
+) {
+    let mut reconnect = Reconnect::new(Duration::from_secs(link.upstream.reconnect_delay_s));
+    loop {
+        let outcome = run_once(link, identity, status, context, open()).await;
+        report_failure(&outcome, status);
+        match outcome {
+            AttemptOutcome::Stopped | AttemptOutcome::Finished => break,
+            AttemptOutcome::Failed { was_stable, reason } => {
+                reconnect.record_failure(was_stable, identity, &reason)
+            }
+        }
+        if !wait_to_reconnect(&mut reconnect, &context.stop).await {
+            break;
+        }
+    }
+}
+
+async fn run_once<R: Rules>(
+    link: &FederationLink,
+    identity: &Identity,
+    status: &Status,
+    context: &mut LinkContext,
+    opening: impl Future<Output = Result<ConnectedEnds<R>, (Side, ClientError)>>,
+) -> AttemptOutcome {
+    status.set_starting();
+    let opened = match context.stop.run_until_cancelled(opening).await {
+        None => return AttemptOutcome::Stopped,
+        Some(Err((side, error))) => return AttemptOutcome::failed(None, side, &error),
+        Some(Ok(opened)) => opened,
+    };
+    let ConnectedEnds { mut source, mut destination, mut rules, uri } = opened;
+    let mut ends = Map::new();
+    ends.insert("uri".to_owned(), uri.into());
+    ends.insert("local_connection".to_owned(), identity.name.as_str().into());
+    status.set_running(ends);
+    let since = Instant::now();
+    let both = (&mut source, &mut destination);
+    let exit = pump::run(both, link.upstream.ack_mode, &mut rules, status, context).await;
+    if !context.lease.is_valid() {
+        return AttemptOutcome::Stopped;
+    }
+    tokio::join!(source.connection.close(), destination.connection.close());
+    match exit {
+        Exit::Finished => AttemptOutcome::Finished,
+        Exit::Stopped => AttemptOutcome::Stopped,
+        Exit::Failed(side, error) => AttemptOutcome::failed(Some(since), side, &error),
     }
 }

@@ -3,20 +3,18 @@
 
 use std::time::Duration;
 
-use serde_json::Map;
 use tokio::time::Instant;
 use warren_message::{Properties, Property, with_header, with_property};
 use warren_types::table::{AMQPValue, FieldTable, integer};
 use warren_types::{Message, ShortStr};
 
 use super::hops::{entry, take_visits};
-use super::{Downstream, FederationLink, RECEIVED_FROM_HEADER, report_failure};
+use super::{ConnectedEnds, Downstream, FederationLink, RECEIVED_FROM_HEADER, run_attempts};
 use crate::client::{ClientError, Connection, Consume, Delivery, QueueDeclare};
 use crate::cluster::{Cluster, Identity};
 use crate::headers::{prepend, sanitize_properties};
 use crate::json::ToLongString as _;
-use crate::pump::{self, AckMode, Control, End, Exit, LinkContext, Rules, Side};
-use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
+use crate::pump::{AckMode, Control, End, LinkContext, Rules, Side};
 use crate::status::Status;
 
 /// The priority of a link's consumer. It is below the default, so ordinary consumers are served first.
@@ -32,66 +30,32 @@ pub(super) async fn run(
     status: &Status,
     mut context: LinkContext,
 ) {
-    let mut reconnect = Reconnect::new(Duration::from_secs(link.upstream.reconnect_delay_s));
-    loop {
-        let outcome = run_once(link, identity, cluster, status, &mut context).await;
-        report_failure(&outcome, status);
-        match outcome {
-            AttemptOutcome::Stopped | AttemptOutcome::Finished => return,
-            AttemptOutcome::Failed { was_stable, reason } => {
-                reconnect.record_failure(was_stable, identity, &reason)
-            }
-        }
-        if !wait_to_reconnect(&mut reconnect, &context.stop).await {
-            return;
-        }
-    }
+    run_attempts(link, identity, status, &mut context, || open(link, identity, cluster, status)).await;
 }
 
-async fn run_once(
-    link: &FederationLink,
+async fn open<'a>(
+    link: &'a FederationLink,
     identity: &Identity,
-    cluster: &Cluster,
+    cluster: &'a Cluster,
     status: &Status,
-    context: &mut LinkContext,
-) -> AttemptOutcome {
-    status.set_starting();
-    let opened = match context.stop.run_until_cancelled(open(link, identity, cluster, status)).await {
-        None => return AttemptOutcome::Stopped,
-        Some(Err((side, error))) => return AttemptOutcome::failed(None, side, &error),
-        Some(Ok(opened)) => opened,
-    };
-    let (mut source, mut destination, uri) = opened;
-    let mut ends = Map::new();
-    ends.insert("uri".to_owned(), uri.as_str().into());
-    ends.insert("local_connection".to_owned(), identity.name.as_str().into());
-    status.set_running(ends);
-    let mut rules =
-        QueueRules { cluster, link, uri, is_consuming: false, budget: u64::MAX, consumer_cached_until: None };
-    let since = Instant::now();
-    let both = (&mut source, &mut destination);
-    let exit = pump::run(both, link.upstream.ack_mode, &mut rules, status, context).await;
-    if !context.lease.is_valid() {
-        return AttemptOutcome::Stopped;
-    }
-    tokio::join!(source.connection.close(), destination.connection.close());
-    match exit {
-        Exit::Finished => AttemptOutcome::Finished,
-        Exit::Stopped => AttemptOutcome::Stopped,
-        Exit::Failed(side, error) => AttemptOutcome::failed(Some(since), side, &error),
-    }
-}
-
-async fn open(
-    link: &FederationLink,
-    identity: &Identity,
-    cluster: &Cluster,
-    status: &Status,
-) -> Result<(End, End, String), (Side, ClientError)> {
+) -> Result<ConnectedEnds<QueueRules<'a>>, (Side, ClientError)> {
     let destination = link.open_downstream(identity, cluster, status).await?;
     let opening = status.track_request(Side::Source, async {
         let (connection, uri) = cluster.connect(&link.upstream.uris, identity).await?;
-        Ok((prepare(link, connection).await?, destination, uri.to_string()))
+        let rules = QueueRules {
+            cluster,
+            link,
+            uri: uri.to_string(),
+            is_consuming: false,
+            budget: u64::MAX,
+            consumer_cached_until: None,
+        };
+        Ok(ConnectedEnds {
+            source: prepare(link, connection).await?,
+            destination,
+            rules,
+            uri: uri.to_string(),
+        })
     });
     opening.await.map_err(|error| (Side::Source, error))
 }

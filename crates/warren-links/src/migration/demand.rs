@@ -5,6 +5,8 @@ use super::Mode;
 /// Maximum number of moved messages that may wait in the local queue for a consumer. The remaining messages
 /// stay available to the old broker's consumers.
 const READ_AHEAD_MESSAGES: u64 = 1000;
+/// The priority of a link's consumer. It is below the default, so the old broker's own consumers take precedence.
+pub(super) const CONSUMER_PRIORITY: i32 = -1;
 
 /// The condition under which a broker automatically deletes a queue that has no consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

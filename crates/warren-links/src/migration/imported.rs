@@ -2,7 +2,7 @@
 //! the old broker from one that was changed or deleted on this cluster, which must not be imported again.
 
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
+use warren_api::migrate::fingerprint;
 use warren_broker::admin::{Admin, AdminError, ParameterRecord};
 
 use super::{Migration, set_all};
@@ -13,20 +13,13 @@ const PREFIX: &str = "internal_migration_imported_";
 /// 256 KiB.
 const FINGERPRINTS_PER_RECORD: usize = 8192;
 
-/// Returns the fingerprint of an object of this kind, as 16 hexadecimal digits.
-#[must_use]
-pub fn fingerprint(kind: &str, object: &Value) -> String {
-    let digest = Sha256::digest(format!("{kind}:{object}"));
-    digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn is_record(parameter: &ParameterRecord) -> bool {
     parameter.vhost.is_none() && parameter.name.starts_with(PREFIX)
 }
 
 /// All recorded fingerprints.
 #[must_use]
-pub fn imported(parameters: &[ParameterRecord]) -> Vec<String> {
+pub(crate) fn imported(parameters: &[ParameterRecord]) -> Vec<String> {
     let records = parameters.iter().filter(|one| is_record(one));
     records.flat_map(|one| serde_json::from_str::<Vec<String>>(&one.value).unwrap_or_default()).collect()
 }
@@ -36,7 +29,7 @@ pub fn imported(parameters: &[ParameterRecord]) -> Vec<String> {
 /// # Errors
 /// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write
 /// fails.
-pub async fn record_imported(admin: &dyn Admin, fingerprints: &[String]) -> Result<(), AdminError> {
+pub(crate) async fn record_imported(admin: &dyn Admin, fingerprints: &[String]) -> Result<(), AdminError> {
     Migration::current(&admin.parameters()).ok_or(AdminError::NotFound)?;
     let record = |chunk: &[String]| {
         let value = Value::from(chunk);

@@ -4,11 +4,17 @@
 //! old broker's address and the mode. A cluster runs at most one migration at a time. Streams are copied by
 //! links of another kind, in `stream`.
 
+mod comparison;
+pub(crate) mod control;
+mod counter;
 mod demand;
+mod dual;
 mod follow;
 mod imported;
+mod mixed_end;
 mod old_queue;
 mod replies;
+mod retained;
 mod rollback;
 mod stream;
 mod transfer;
@@ -20,23 +26,21 @@ use std::time::Duration;
 use futures_util::TryStreamExt as _;
 use futures_util::stream::iter;
 use serde_json::{Map, Value, json};
+use warren_api::MigrationStreamOptions as StreamOptions;
+use warren_api::migrate::{Mode, fingerprint, parse_address};
 use warren_broker::admin::{Admin, AdminError, ParameterRecord};
-use warren_broker::{AWAITS_BACKLOG, BacklogQueue, LinkedQueue};
+use warren_broker::{AWAITS_BACKLOG, BacklogQueue, LinkLimits, LinkedQueue};
+use warren_types::MIGRATION_PARAMETER;
 
-pub use self::imported::{fingerprint, imported, record_imported};
-pub use self::replies::REPLY_QUEUE_PREFIX;
 pub(crate) use self::replies::ReplyLink;
-pub use self::stream::{
-    COPY_REFERENCE, NO_STREAM_ADDRESS, References, StreamOptions, Tracking, link_stream, set_stream_options,
-};
+pub(crate) use self::retained::{RetainedLink, retained_links};
 pub(crate) use self::stream::{StreamLink, stream_links};
+use crate::client::{ClientError, Stream, dial};
 use crate::cluster::Cluster;
 use crate::pump::LinkContext;
 use crate::status::Status;
-use crate::uri::{AmqpUri, Endpoint, without_credentials};
+use crate::uri::{AmqpUri, Endpoint, parse_migration_source, without_credentials};
 
-/// The global parameter that describes the migration. Listings and exports hide it.
-const MIGRATION_PARAMETER: &str = "internal_migration";
 /// Maximum number of concurrent parameter writes.
 const CONCURRENT_WRITES: usize = 64;
 /// Delay before a link reconnects.
@@ -44,53 +48,28 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(2);
 /// How often a link checks whether its deleted queue has been declared again.
 const LOCAL_QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The direction in which the links move messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Mode {
-    /// Messages move to this cluster when its consumers need them.
-    Follow,
-    /// All messages move to this cluster.
-    Drain,
-    /// All messages move back to the old broker.
-    Return,
-}
-
-impl Mode {
-    /// The mode's name in the HTTP API.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Follow => "following",
-            Self::Drain => "finishing",
-            Self::Return => "returning",
-        }
-    }
-
-    /// Parses a mode from its name in the HTTP API.
-    #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
-        [Self::Follow, Self::Drain, Self::Return].into_iter().find(|mode| mode.name() == name)
-    }
-}
-
 /// A migration in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Migration {
+pub(crate) struct Migration {
+    /// Distinguishes this migration's counts from those of earlier ones.
+    pub(crate) id: u64,
     /// The old broker's URI, including the password.
-    pub uri: String,
+    pub(crate) uri: String,
     /// The URL of the old broker's HTTP API, which `warren migrate` queries. If empty, the default URL is
     /// used.
-    pub http: String,
+    pub(crate) http: String,
     /// The current mode.
-    pub mode: Mode,
+    pub(crate) mode: Mode,
+    /// Whether a rollback converts AMQP 1.0 messages to AMQP 0-9-1.
+    pub(crate) converts: bool,
     /// How streams are read.
-    pub streams: StreamOptions,
+    pub(crate) streams: StreamOptions,
 }
 
 impl Migration {
     /// The migration in progress, if any.
     #[must_use]
-    pub fn current(parameters: &[ParameterRecord]) -> Option<Self> {
+    pub(crate) fn current(parameters: &[ParameterRecord]) -> Option<Self> {
         Self::parse(
             &parameters.iter().find(|one| one.vhost.is_none() && one.name == MIGRATION_PARAMETER)?.value,
         )
@@ -105,26 +84,22 @@ impl Migration {
             filter_property: optional("filter_property"),
         };
         Some(Self {
+            id: value.get("id").and_then(Value::as_u64).unwrap_or_default(),
             uri: text("uri")?.to_owned(),
             http: optional("http"),
             mode: Mode::named(text("mode")?)?,
+            converts: value.get("converts") == Some(&Value::Bool(true)),
             streams,
         })
     }
 
     fn record(&self) -> ParameterRecord {
         let value = json!({
-            "uri": self.uri, "http": self.http, "mode": self.mode.name(),
+            "id": self.id, "uri": self.uri, "http": self.http, "mode": self.mode.name(), "converts": self.converts,
             "stream_address": self.streams.address, "filter_property": self.streams.filter_property,
         })
         .to_string();
         ParameterRecord { vhost: None, component: String::new(), name: MIGRATION_PARAMETER.to_owned(), value }
-    }
-
-    /// The old broker's URI without its credentials.
-    #[must_use]
-    pub fn redacted_uri(&self) -> String {
-        without_credentials(&self.uri)
     }
 }
 
@@ -140,21 +115,22 @@ fn queue_record(vhost: &str, queue: &str, waits: bool) -> ParameterRecord {
 /// Returns the linked queues. Each entry has the virtual host, the queue's name, and whether locally
 /// published messages wait behind the old broker's backlog.
 #[must_use]
-pub fn queues(parameters: &[ParameterRecord]) -> Vec<(String, String, bool)> {
+pub(crate) fn queues(parameters: &[ParameterRecord]) -> Vec<(String, String, bool)> {
     let of_queues = parameters.iter().filter(|one| one.component == AWAITS_BACKLOG);
     of_queues.filter_map(|one| Some((one.vhost.clone()?, one.name.clone(), one.value == "true"))).collect()
 }
 
-/// Parses the old broker's URI.
-///
-/// # Errors
-/// Returns an error message if the URI is invalid, or if it has no host and therefore refers to this cluster.
-pub fn parse_uri(uri: &str) -> Result<AmqpUri, String> {
-    let parsed = AmqpUri::parse(uri).map_err(|error| error.to_string())?;
-    if parsed.endpoint == Endpoint::Local {
-        return Err("the URI has no host, and this cluster cannot migrate to itself".to_owned());
-    }
-    Ok(parsed)
+/// Connects to another listener of the old broker, with the TLS settings of its URI.
+async fn dial_listener(
+    uri: &AmqpUri,
+    (host, port): (&str, u16),
+    limits: &LinkLimits,
+) -> Result<Box<dyn Stream>, ClientError> {
+    let tls = match &uri.endpoint {
+        Endpoint::Remote { tls, .. } => tls.as_ref(),
+        Endpoint::Local => None,
+    };
+    dial(host, port, tls, Duration::from_millis(uri.connection_timeout_ms), limits).await
 }
 
 /// Starts a migration and links these queues.
@@ -162,7 +138,7 @@ pub fn parse_uri(uri: &str) -> Result<AmqpUri, String> {
 /// # Errors
 /// Returns an [`AdminError`] if a write fails. The migration may then have started with only some of the
 /// queues. Call [`link`] to add the rest.
-pub async fn begin(
+pub(crate) async fn begin(
     admin: &dyn Admin,
     uri: &str,
     http: &str,
@@ -171,12 +147,15 @@ pub async fn begin(
     // An earlier release may have ended a migration without removing its fingerprints and stream links.
     imported::clear(admin).await?;
     stream::clear(admin).await?;
+    retained::clear(admin).await?;
     // Write the migration record first. Without it, a linked queue would hold messages back with no status to
     // show why.
     let migration = Migration {
+        id: admin.revision(),
         uri: uri.to_owned(),
         http: http.to_owned(),
         mode: Mode::Follow,
+        converts: false,
         streams: StreamOptions::default(),
     };
     admin.set_parameter(migration.record()).await?;
@@ -189,7 +168,7 @@ pub async fn begin(
 /// # Errors
 /// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write
 /// fails.
-pub async fn link(admin: &dyn Admin, new: &[(String, String)]) -> Result<(), AdminError> {
+pub(crate) async fn link(admin: &dyn Admin, new: &[(String, String)]) -> Result<(), AdminError> {
     let parameters = admin.parameters();
     let migration = Migration::current(&parameters).ok_or(AdminError::NotFound)?;
     let linked: BTreeSet<_> = queues(&parameters).into_iter().map(|(vhost, name, _)| (vhost, name)).collect();
@@ -204,11 +183,11 @@ pub async fn link(admin: &dyn Admin, new: &[(String, String)]) -> Result<(), Adm
 /// # Errors
 /// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write
 /// fails.
-pub async fn set_mode(admin: &dyn Admin, mode: Mode) -> Result<(), AdminError> {
+pub(crate) async fn set_mode(admin: &dyn Admin, mode: Mode, converts: bool) -> Result<(), AdminError> {
     let parameters = admin.parameters();
     let migration = Migration::current(&parameters).ok_or(AdminError::NotFound)?;
     let was_returning = migration.mode == Mode::Return;
-    admin.set_parameter(Migration { mode, ..migration }.record()).await?;
+    admin.set_parameter(Migration { mode, converts, ..migration }.record()).await?;
     let should_wait = mode != Mode::Return;
     if should_wait && !was_returning {
         // Queues that the operator has released stay released.
@@ -229,7 +208,7 @@ async fn set_all(admin: &dyn Admin, records: Vec<ParameterRecord>) -> Result<(),
 ///
 /// # Errors
 /// Returns [`AdminError::NotFound`] if the queue is not linked, or another [`AdminError`] if the write fails.
-pub async fn release(admin: &dyn Admin, vhost: &str, queue: &str) -> Result<(), AdminError> {
+pub(crate) async fn release(admin: &dyn Admin, vhost: &str, queue: &str) -> Result<(), AdminError> {
     let linked = queues(&admin.parameters());
     if !linked.iter().any(|(linked_vhost, name, _)| linked_vhost == vhost && name == queue) {
         return Err(AdminError::NotFound);
@@ -241,7 +220,7 @@ pub async fn release(admin: &dyn Admin, vhost: &str, queue: &str) -> Result<(), 
 ///
 /// # Errors
 /// Returns an [`AdminError`] if a write fails. The call is safe to retry.
-pub async fn end(admin: &dyn Admin) -> Result<(), AdminError> {
+pub(crate) async fn end(admin: &dyn Admin) -> Result<(), AdminError> {
     let parameters = admin.parameters();
     let linked = iter(queues(&parameters).into_iter().map(Ok));
     linked
@@ -250,6 +229,7 @@ pub async fn end(admin: &dyn Admin) -> Result<(), AdminError> {
         })
         .await?;
     stream::clear(admin).await?;
+    retained::clear(admin).await?;
     // Remove the migration record after the queues, so that an interrupted call can be retried.
     if parameters.iter().any(|one| one.vhost.is_none() && one.name == MIGRATION_PARAMETER) {
         admin.clear_parameter(None, "", MIGRATION_PARAMETER).await?;
@@ -262,14 +242,19 @@ pub async fn end(admin: &dyn Admin) -> Result<(), AdminError> {
 pub(crate) struct QueueLink {
     pub(crate) vhost: String,
     pub(crate) queue: String,
+    migration: u64,
     uri: String,
     mode: Mode,
+    converts: bool,
 }
 
 /// The queue links of the migration in progress.
 pub(crate) fn links(parameters: &[ParameterRecord]) -> Vec<QueueLink> {
-    let Some(Migration { uri, mode, .. }) = Migration::current(parameters) else { return Vec::new() };
-    let link = |(vhost, queue, _)| QueueLink { vhost, queue, uri: uri.clone(), mode };
+    let Some(Migration { id, uri, mode, converts, .. }) = Migration::current(parameters) else {
+        return Vec::new();
+    };
+    let link =
+        |(vhost, queue, _)| QueueLink { vhost, queue, migration: id, uri: uri.clone(), mode, converts };
     queues(parameters).into_iter().map(link).collect()
 }
 
@@ -296,8 +281,8 @@ impl QueueLink {
     /// Returns the values that restart the link when they change. Switching between following and draining
     /// must not restart it, because the old broker deletes an auto-delete queue and its messages if the link
     /// was its last consumer.
-    pub(crate) fn restart_key(&self) -> (&str, bool) {
-        (&self.uri, self.mode == Mode::Return)
+    pub(crate) fn restart_key(&self) -> (u64, &str, Option<bool>) {
+        (self.migration, &self.uri, (self.mode == Mode::Return).then_some(self.converts))
     }
 
     /// The connection name. `warren migrate` distinguishes links from clients by its prefix.
@@ -345,7 +330,14 @@ mod tests {
 
     fn migration(mode: Mode) -> Migration {
         let streams = StreamOptions { address: "old:2".to_owned(), filter_property: "region".to_owned() };
-        Migration { uri: "amqp://u:secret@old/v".to_owned(), http: "http://old:1".to_owned(), mode, streams }
+        Migration {
+            id: 7,
+            uri: "amqp://u:secret@old/v".to_owned(),
+            http: "http://old:1".to_owned(),
+            mode,
+            converts: true,
+            streams,
+        }
     }
 
     #[test]
@@ -353,7 +345,7 @@ mod tests {
         let migration = migration(Mode::Drain);
         let records = [migration.record(), queue_record("v", "q", true)];
         assert_eq!(Migration::current(&records), Some(migration.clone()));
-        assert!(!migration.redacted_uri().contains("secret"));
+        assert!(!without_credentials(&migration.uri).contains("secret"));
         let found = links(&records);
         assert_eq!((found[0].queue.as_str(), found[0].mode), ("q", Mode::Drain));
         assert!(!Value::Object(found[0].static_fields()).to_string().contains("secret"));
@@ -369,7 +361,7 @@ mod tests {
 
     #[test]
     fn a_cluster_cannot_migrate_to_itself() {
-        assert!(parse_uri("amqp:///v").is_err());
-        assert!(parse_uri("amqp://old").is_ok());
+        assert!(parse_migration_source("amqp:///v").is_err());
+        assert!(parse_migration_source("amqp://old").is_ok());
     }
 }

@@ -52,6 +52,14 @@ pub(super) async fn check(old: &mut Connection, name: &str) -> Result<Option<Que
     }
 }
 
+/// Whether a requester may be waiting for replies in this queue. Checking another client's exclusive queue fails.
+pub(super) async fn may_await_replies(old: &mut Connection, name: &str) -> Result<bool, ClientError> {
+    match check(old, name).await {
+        Err(ClientError::Channel { .. }) => Ok(true),
+        checked => Ok(checked?.is_some()),
+    }
+}
+
 /// Declares the queue on the old broker with the properties and bindings that it has on this cluster.
 pub(super) async fn declare(
     old: &mut Connection,

@@ -7,10 +7,13 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use serde_json::Map;
 use tokio::time::Instant;
+use warren_api::migrate::REPLY_QUEUE_PREFIX;
 use warren_broker::admin::{Admin, AdminError};
+use warren_message::amqp10::uri::queue_address;
+use warren_message::amqp10::{MessageProperties, Sections, Value, decode};
 use warren_message::{Properties, with_reply_to};
 use warren_types::table::{AMQPValue, FieldTable};
-use warren_types::{Message, ShortStr};
+use warren_types::{Message, MessageFormat, ShortStr};
 
 use super::RECONNECT_DELAY;
 use super::rollback::local_connection;
@@ -22,10 +25,19 @@ use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::status::Status;
 use crate::uri::AmqpUri;
 
-/// The name prefix of reply queues. The name of the old broker's queue follows it.
-pub const REPLY_QUEUE_PREFIX: &str = "migration.reply.";
 /// How long an unused reply queue is kept.
 const EXPIRES_MS: i64 = 300_000;
+
+/// Returns the queue that the message's `reply-to` names, if it does not exist on this cluster.
+pub(super) fn foreign_reply_queue<'a>(
+    admin: &dyn Admin,
+    vhost: &str,
+    message: &'a Message,
+) -> Option<&'a str> {
+    let name = Properties::new(&message.properties).reply_to()?;
+    (!name.is_empty() && !name.starts_with(REPLY_QUEUE_PREFIX) && admin.spec(vhost, name).is_none())
+        .then_some(name)
+}
 
 /// Rewrites the message's `reply-to` to a local reply queue, if the queue that it refers to does not exist on
 /// this cluster.
@@ -37,15 +49,9 @@ pub(super) async fn redirect_reply(
     vhost: &str,
     message: &mut Message,
 ) -> Result<(), AdminError> {
-    let Some(reply_to) = Properties::new(&message.properties).reply_to() else { return Ok(()) };
+    let Some(reply_to) = foreign_reply_queue(admin, vhost, message) else { return Ok(()) };
     let name = format!("{REPLY_QUEUE_PREFIX}{reply_to}");
     let Ok(short) = ShortStr::try_from(name.as_str()) else { return Ok(()) };
-    if reply_to.is_empty()
-        || reply_to.starts_with(REPLY_QUEUE_PREFIX)
-        || admin.spec(vhost, reply_to).is_some()
-    {
-        return Ok(());
-    }
     // The reply queue may have expired or been deleted since the last request.
     if admin.spec(vhost, &name).is_none() {
         let mut arguments = FieldTable::default();
@@ -53,7 +59,24 @@ pub(super) async fn redirect_reply(
         admin.declare_queue(vhost, &name, true, false, arguments).await?;
     }
     message.properties = with_reply_to(&message.properties, &short);
+    if message.format == MessageFormat::AMQP_10
+        && let Some(body) = with_reply_address(&message.body, &name)
+    {
+        message.body = body;
+    }
     Ok(())
+}
+
+/// Replaces `reply-to` in the sections of an AMQP 1.0 message.
+fn with_reply_address(body: &[u8], queue: &str) -> Option<Bytes> {
+    let sections = Sections::parse(body).ok().filter(|sections| sections.properties.is_some())?;
+    let reply_to = Value::String(queue_address(queue));
+    let properties =
+        MessageProperties { reply_to, ..sections.decode_properties().ok()? }.into_section().to_bytes();
+    let mut rest = sections.from_properties;
+    let before = body.get(..body.len() - rest.len())?;
+    decode(&mut rest).ok()?;
+    Some([before, &properties[..], rest].concat().into())
 }
 
 /// Undoes [`redirect_reply`] for a request that goes back to the old broker.
@@ -132,7 +155,7 @@ impl ReplyLink {
         let mut old = cluster.dial(&uri, &login).await.map_err(at(Side::Destination))?;
         let channel = old.open_channel().await.map_err(at(Side::Destination))?;
         old.select_confirms(channel).await.map_err(at(Side::Destination))?;
-        let source = local_connection(cluster, identity).await.map_err(at(Side::Source))?;
+        let source = local_connection(cluster, identity, false).await.map_err(at(Side::Source))?;
         Ok((source, End { connection: old, channel }))
     }
 }

@@ -1,18 +1,27 @@
 //! Rollback: appends the messages of a local queue to the old broker's queue.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::{Bytes, BytesMut};
 use serde_json::Map;
 use tokio::time::Instant;
+use warren_amqp10::client::LinkOptions;
 use warren_broker::{BacklogQueue, LinkedQueue};
+use warren_message::amqp10::descriptor::{APPLICATION_PROPERTIES, MESSAGE_ANNOTATIONS};
+use warren_message::amqp10::uri::queue_address;
+use warren_message::amqp10::{Sections, Value, from_field};
 use warren_message::{Properties, with_header};
 use warren_types::table::AMQPValue;
-use warren_types::{DeduplicationScope, Message, ShortStr};
+use warren_types::{DeduplicationScope, Message, MessageFormat, ShortStr};
 
 use super::demand::DeletionPolicy;
+use super::dual::{convert_if_lossless, entries};
+use super::mixed_end::MixedEnd;
 use super::replies::with_original_reply_to;
 use super::{QueueLink, RECONNECT_DELAY, old_queue, wait_for_local_queue};
+use crate::amqp10::Amqp10End;
 use crate::client::{ClientError, Consume, Delivery, Login};
 use crate::cluster::{Cluster, Identity};
 use crate::headers::sanitize_properties;
@@ -56,18 +65,17 @@ async fn run_once(
     status: &Status,
     context: &mut LinkContext,
 ) -> AttemptOutcome {
-    let local = BacklogQueue::new(cluster.local.broker(), &link.vhost, &link.queue);
+    let local = BacklogQueue::new(cluster.local.broker(), &link.vhost, &link.queue, link.migration);
     let login = Login::from_uri(uri, &link.vhost, &identity.name);
     let opening = async {
         let queue = wait_for_local_queue(&local, status).await;
         status.set_starting();
         let destination = open_destination(cluster, uri, &login, &local, &queue, status).await;
         let destination = destination.map_err(|error| (Side::Destination, error))?;
-        let source =
-            open_source(cluster, identity, &link.queue).await.map_err(|error| (Side::Source, error))?;
+        let source = open_source(cluster, identity, link).await.map_err(|error| (Side::Source, error))?;
         Ok((queue, source, destination))
     };
-    let (queue, mut source, mut destination) = match context.stop.run_until_cancelled(opening).await {
+    let (queue, source, destination) = match context.stop.run_until_cancelled(opening).await {
         None => return AttemptOutcome::Stopped,
         Some(Err((side, error))) => return AttemptOutcome::failed(None, side, &error),
         Some(Ok(opened)) => opened,
@@ -80,7 +88,11 @@ async fn run_once(
         queue: ShortStr::try_from(link.queue.as_str()).unwrap_or_default(),
         local: &local,
         key_header,
+        is_to_warren: destination.connection.is_warren,
     };
+    let opening = open_amqp10(cluster, link, identity, destination.connection.version.starts_with("3."));
+    let mut destination = MixedEnd::new(destination, Box::pin(opening));
+    let mut source = MixedEnd::new(source, Box::pin(std::future::pending()));
     let since = Instant::now();
     let ends = (&mut source, &mut destination);
     let exit = tokio::select! {
@@ -90,7 +102,7 @@ async fn run_once(
     if !context.lease.is_valid() {
         return AttemptOutcome::Stopped;
     }
-    tokio::join!(source.connection.close(), destination.connection.close());
+    tokio::join!(source.close(), destination.close());
     match exit {
         Exit::Finished => AttemptOutcome::Finished,
         Exit::Stopped => AttemptOutcome::Stopped,
@@ -138,6 +150,30 @@ async fn open_destination(
     Ok(End { connection: old, channel })
 }
 
+/// Attaches an AMQP 1.0 sender to the old broker's queue.
+async fn open_amqp10(
+    cluster: &Cluster,
+    link: &QueueLink,
+    identity: &Identity,
+    is_rabbitmq_3: bool,
+) -> Result<Amqp10End, ClientError> {
+    let refused = |cause: &dyn Display| {
+        ClientError::Protocol(format!(
+            "failed to return an AMQP 1.0 message unchanged: {cause}; `warren migrate back --accept-conversion` converts it"
+        ))
+    };
+    if is_rabbitmq_3 {
+        return Err(refused(&"that needs RabbitMQ 4"));
+    }
+    let mut uri = AmqpUri::parse_amqp10(&link.uri).map_err(|error| refused(&error))?;
+    uri.vhost = Some(link.vhost.clone());
+    let mut connection = cluster.connect_amqp10(&[uri], identity).await.map_err(|error| refused(&error))?.0;
+    let options =
+        LinkOptions { name: link.name(), address: queue_address(&link.queue), ..LinkOptions::default() };
+    connection.attach(options, None).await?;
+    Ok(Amqp10End::new(connection, true))
+}
+
 /// Renews the lease of an expiring queue on the old broker. Fails if the old broker has deleted the queue
 /// automatically, which makes the link declare it again.
 async fn keep_alive(
@@ -157,16 +193,20 @@ async fn keep_alive(
     }
 }
 
-async fn open_source(cluster: &Cluster, identity: &Identity, queue: &str) -> Result<End, ClientError> {
-    let mut source = local_connection(cluster, identity).await?;
-    source.connection.consume(source.channel, queue, Consume::default()).await?;
+async fn open_source(cluster: &Cluster, identity: &Identity, link: &QueueLink) -> Result<End, ClientError> {
+    let mut source = local_connection(cluster, identity, !link.converts).await?;
+    source.connection.consume(source.channel, &link.queue, Consume::default()).await?;
     Ok(source)
 }
 
 /// Opens a connection to this cluster, with one channel.
-pub(super) async fn local_connection(cluster: &Cluster, identity: &Identity) -> Result<End, ClientError> {
-    let uris = [AmqpUri::parse(LOCAL_URI).map_err(|error| ClientError::Protocol(error.to_string()))?];
-    let (mut connection, _) = cluster.connect(&uris, identity).await?;
+pub(super) async fn local_connection(
+    cluster: &Cluster,
+    identity: &Identity,
+    keeps_amqp10: bool,
+) -> Result<End, ClientError> {
+    let uri = AmqpUri::parse(LOCAL_URI).map_err(|error| ClientError::Protocol(error.to_string()))?;
+    let mut connection = cluster.connect_local(&uri, identity, keeps_amqp10).await?;
     let channel = connection.open_channel().await?;
     connection.prefetch(channel, PREFETCH).await?;
     Ok(End { connection, channel })
@@ -179,11 +219,51 @@ struct RollbackRules<'a> {
     local: &'a BacklogQueue,
     /// The header with the deduplication key, if the queue remembers the keys of consumed messages.
     key_header: Option<Arc<str>>,
+    is_to_warren: bool,
 }
 
-impl Rules for RollbackRules<'_> {
+impl RollbackRules<'_> {
+    /// Applies the changes in `properties` to the sections of an AMQP 1.0 message.
+    fn rewrite_sections(&self, message: &Message, properties: &Bytes) -> Option<Bytes> {
+        let (sections, properties) = (Sections::parse(&message.body).ok()?, Properties::new(properties));
+        let is_key = |(key, _): &(Value, Value)| {
+            self.key_header.is_some() && key.as_str() == self.key_header.as_deref()
+        };
+        let mut annotations = entries(sections.annotations)?;
+        annotations.retain(|entry| !is_key(entry));
+        for (name, value) in
+            properties.ordered_headers().iter().filter(|(name, _)| name.starts_with("x-original-"))
+        {
+            if Properties::new(&message.properties).header(name).as_ref() != Some(value) {
+                annotations.retain(|(key, _)| key.as_str() != Some(name.as_str()));
+                annotations.push((Value::symbol(name.as_str()), from_field(value)));
+            }
+        }
+        let mut body = BytesMut::new();
+        Value::described(MESSAGE_ANNOTATIONS, Value::Map(annotations)).encode(&mut body);
+        let (mut fields, mut application) =
+            (sections.decode_properties().ok()?, entries(sections.application_properties)?);
+        let reply_to = properties
+            .reply_to()
+            .filter(|name| Properties::new(&message.properties).reply_to() != Some(name));
+        if reply_to.is_none() && fields.user_id == Value::Null && !application.iter().any(is_key) {
+            body.extend_from_slice(sections.from_properties);
+            return Some(body.freeze());
+        }
+        fields.user_id = Value::Null;
+        fields.reply_to = reply_to.map_or(fields.reply_to, |name| Value::String(queue_address(name)));
+        fields.into_section().encode(&mut body);
+        application.retain(|entry| !is_key(entry));
+        Value::described(APPLICATION_PROPERTIES, Value::Map(application)).encode(&mut body);
+        body.extend_from_slice(sections.from_body);
+        Some(body.freeze())
+    }
+}
+
+impl<'a> Rules<MixedEnd<'a>> for RollbackRules<'_> {
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
-        let Message { exchange, routing_key, properties, body, .. } = &delivery.message;
+        let message = convert_if_lossless(&delivery.message, self.is_to_warren);
+        let Message { exchange, routing_key, properties, .. } = &message;
         let mut properties = with_original_reply_to(sanitize_properties(properties));
         // The old broker still remembers the key of a message that came from there, and would drop it.
         if let Some(header) = &self.key_header
@@ -198,24 +278,20 @@ impl Rules for RollbackRules<'_> {
                 properties = with_header(&properties, key, Some(&value));
             }
         }
-        let routing_key = self.queue.clone();
-        Some(Message {
-            exchange: ShortStr::default(),
-            routing_key,
-            properties,
-            body: body.clone(),
-            ..delivery.message
-        })
+        let rewritten =
+            (message.format == MessageFormat::AMQP_10).then(|| self.rewrite_sections(&message, &properties));
+        let (routing_key, body) = (self.queue.clone(), rewritten.flatten().unwrap_or(message.body));
+        Some(Message { exchange: ShortStr::default(), routing_key, properties, body, format: message.format })
     }
 
-    async fn poll(&mut self, _: &mut End, _: bool) -> Result<Control, ClientError> {
+    async fn poll(&mut self, _: &mut MixedEnd<'a>, _: bool) -> Result<Control, ClientError> {
         Ok(Control::Continue)
     }
 
-    async fn repair_destination(&mut self, destination: &mut End) -> Result<bool, ClientError> {
+    async fn repair_destination(&mut self, destination: &mut MixedEnd<'a>) -> Result<bool, ClientError> {
         let Some(queue) = self.local.definition() else { return Ok(false) };
-        if old_queue::check(&mut destination.connection, &queue.spec.name).await?.is_none() {
-            old_queue::declare(&mut destination.connection, self.local, &queue).await?;
+        if old_queue::check(&mut destination.plain.connection, &queue.spec.name).await?.is_none() {
+            old_queue::declare(&mut destination.plain.connection, self.local, &queue).await?;
         }
         Ok(true)
     }

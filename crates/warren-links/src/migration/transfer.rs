@@ -11,15 +11,22 @@ use warren_types::{MIGRATION_REDELIVERED_HEADER, Message};
 use crate::client::Delivery;
 
 /// The total size of in-flight messages at which the link stops reading.
-const IN_FLIGHT_MAX_BYTES: usize = 16 << 20;
+pub(super) const IN_FLIGHT_MAX_BYTES: usize = 16 << 20;
 /// The header that counts a message's failed deliveries.
 const DELIVERY_COUNT: &str = "x-delivery-count";
+
+/// Identifies a delivery, and the connection on which it must be acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tag {
+    Amqp091(u64),
+    Amqp10(u64),
+}
 
 /// The in-flight messages, and counts of all messages so far.
 #[derive(Default)]
 pub(super) struct Transfer {
     /// Deliveries, with their tags, that have not been sent to the local queue.
-    pub(super) unsent: Vec<(u64, Message)>,
+    pub(super) unsent: Vec<(Tag, Message)>,
     /// The messages that were sent to the local queue and are not yet acknowledged, in delivery order.
     sent: VecDeque<SentMessage>,
     bytes: usize,
@@ -32,7 +39,7 @@ pub(super) struct Transfer {
 
 /// A message that was sent to the local queue.
 struct SentMessage {
-    tag: u64,
+    tag: Tag,
     number: u64,
     bytes: usize,
     is_stored: bool,
@@ -50,6 +57,13 @@ impl Transfer {
         !self.sent.is_empty()
     }
 
+    /// Whether an ack of all AMQP 0-9-1 deliveries up to `tag` would cover only stored messages.
+    pub(super) fn is_stored_up_to(&self, tag: u64) -> bool {
+        let mut in_flight =
+            self.sent.iter().map(|sent| sent.tag).chain(self.unsent.iter().map(|(tag, _)| *tag));
+        !in_flight.any(|other| matches!(other, Tag::Amqp091(other) if other <= tag))
+    }
+
     pub(super) fn has_capacity(&self) -> bool {
         self.bytes < IN_FLIGHT_MAX_BYTES
     }
@@ -62,8 +76,7 @@ impl Transfer {
     }
 
     /// Adds a delivery from the old broker.
-    pub(super) fn receive(&mut self, delivery: Delivery, has_priorities: bool) {
-        let tag = delivery.tag;
+    pub(super) fn receive(&mut self, tag: Tag, delivery: Delivery, has_priorities: bool) {
         let message = with_redelivery_flag(delivery, has_priorities);
         self.received += 1;
         self.bytes += message.size();
@@ -73,7 +86,7 @@ impl Transfer {
 
     /// Records the delivery tags and sizes of messages sent to the local queue. Their sequence numbers start
     /// at `first`.
-    pub(super) fn sent(&mut self, first: u64, messages: Vec<(u64, usize)>) {
+    pub(super) fn sent(&mut self, first: u64, messages: Vec<(Tag, usize)>) {
         let numbered = (first..).zip(messages);
         self.sent.extend(numbered.map(|(number, (tag, bytes))| SentMessage {
             tag,
@@ -84,13 +97,13 @@ impl Transfer {
     }
 
     /// Applies the local queue's results. Calls `on_stored` with the size of each message that can now be
-    /// acknowledged, and returns the tag of the last one.
+    /// acknowledged, and returns their tags.
     pub(super) fn settle(
         &mut self,
         results: &[Put],
         mut on_stored: impl FnMut(usize),
-    ) -> Result<Option<u64>, NotStored> {
-        let Some(first) = self.sent.front().map(|sent| sent.number) else { return Ok(None) };
+    ) -> Result<Vec<Tag>, NotStored> {
+        let Some(first) = self.sent.front().map(|sent| sent.number) else { return Ok(Vec::new()) };
         for put in results {
             if !put.is_stored {
                 return Err(NotStored);
@@ -100,14 +113,14 @@ impl Transfer {
                 sent.is_stored = true;
             }
         }
-        let mut last = None;
+        let mut tags = Vec::new();
         while let Some(sent) = self.sent.pop_front_if(|sent| sent.is_stored) {
-            last = Some(sent.tag);
+            tags.push(sent.tag);
             self.bytes = self.bytes.saturating_sub(sent.bytes);
             self.stored += 1;
             on_stored(sent.bytes);
         }
-        Ok(last)
+        Ok(tags)
     }
 }
 
@@ -159,8 +172,11 @@ mod tests {
             assert_eq!(transfer.poll_limit(256), 1);
             let message = Message { body: vec![0; body_bytes].into(), ..Message::default() };
             let consumer_tag = ShortStr::default();
-            transfer
-                .receive(Delivery { channel: 1, consumer_tag, tag: 1, redelivered: false, message }, false);
+            transfer.receive(
+                Tag::Amqp091(1),
+                Delivery { channel: 1, consumer_tag, tag: 1, redelivered: false, message },
+                false,
+            );
             assert_eq!(transfer.poll_limit(256), expected, "{body_bytes}");
         }
     }

@@ -5,7 +5,7 @@ use warren_amqp10::client::{LinkOptions, ReceiverOptions};
 use warren_amqp10::{Described, Descriptor, Value};
 use warren_message::amqp10::from_field;
 use warren_types::BODY_MAX_BYTES;
-use warren_types::table::integer;
+use warren_types::table::{FieldTable, integer};
 
 use super::definition::Definition;
 use crate::amqp10::Amqp10End;
@@ -26,8 +26,14 @@ pub(super) struct Attachment<'a> {
 }
 
 impl<'a> Attachment<'a> {
-    pub(super) fn source(definition: &'a Definition, name: &str, address: &str, prefetch: u16) -> Self {
-        let arguments = definition.consumer_arguments.inner();
+    pub(super) fn source(
+        definition: &'a Definition,
+        name: &str,
+        address: &str,
+        prefetch: u16,
+        arguments: &FieldTable,
+    ) -> Self {
+        let arguments = arguments.inner();
         let priority = arguments.get(PRIORITY).and_then(integer).and_then(|number| number.try_into().ok());
         let filters = arguments.iter().filter(|(key, _)| key.as_str() != PRIORITY);
         let filters: Vec<_> = filters.map(|(key, value)| filter(key.as_str(), from_field(value))).collect();

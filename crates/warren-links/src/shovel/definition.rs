@@ -129,6 +129,8 @@ pub(crate) struct Definition {
     pub(crate) source_predeclared: bool,
     pub(crate) consumer_tag: String,
     pub(crate) consumer_arguments: FieldTable,
+    /// The consumer argument `x-stream-offset` as JSON, or empty.
+    pub(crate) stream_offset: String,
     pub(crate) prefetch: u16,
     pub(crate) delete_after: DeleteAfter,
     pub(crate) delete_after_s: Option<u64>,
@@ -237,6 +239,10 @@ impl Definition {
             source_arguments: table_at(object, "src-queue-args"),
             source_predeclared: boolean("src-predeclared", ""),
             consumer_tag: text("src-consumer-name").unwrap_or_default(),
+            stream_offset: value
+                .pointer("/src-consumer-args/x-stream-offset")
+                .map(Value::to_string)
+                .unwrap_or_default(),
             consumer_arguments: table_at(object, "src-consumer-args"),
             prefetch: prefetch.map_or(DEFAULT_PREFETCH, |count| u16::try_from(count).unwrap_or(u16::MAX)),
             delete_after,

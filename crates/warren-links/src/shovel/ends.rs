@@ -3,8 +3,9 @@
 use warren_types::{FieldTable, ShortStr};
 
 use super::definition::{Definition, Destination, Source};
+use super::position::Position;
 use super::rules::Countdown;
-use crate::client::{ClientError, Connection, Consume, QueueDeclare};
+use crate::client::{ClientError, Connection, Consume, QueueDeclare, QueueInfo};
 use crate::pump::{AckMode, End};
 
 const ACCESS_REFUSED: u16 = 403;
@@ -50,6 +51,7 @@ pub(super) async fn open_source(
     definition: &Definition,
     mut connection: Connection,
     count: &mut Countdown,
+    position: &mut Position<'_>,
 ) -> Result<(End, String), ClientError> {
     let mut channel = connection.open_channel().await?;
     let (queue, ready) = match &definition.source {
@@ -73,7 +75,7 @@ pub(super) async fn open_source(
         connection.prefetch(channel, definition.prefetch_for(count.remaining())).await?;
     }
     if count.remaining() != Some(0) {
-        let (tag, arguments) = (definition.consumer_tag.clone(), definition.consumer_arguments.clone());
+        let (tag, arguments) = (definition.consumer_tag.clone(), position.consumer_arguments().await?);
         connection.consume(channel, &queue, Consume { tag, no_ack, arguments }).await?;
     }
     Ok((End { connection, channel }, queue))
@@ -94,15 +96,13 @@ pub(super) async fn rebind(
     }
 }
 
-/// Whether the queue has ready messages and another consumer. A shovel that gets nothing from such a queue is
-/// waiting behind a single active consumer. A stream keeps its messages, but reports no consumers.
-pub(super) async fn has_backlog_for_others(
+/// Returns the queue's counts, unless the connection has no channel to spare.
+pub(super) async fn inspect(
     connection: &mut Connection,
     queue: &str,
-) -> Result<bool, ClientError> {
-    let Some(channel) = connection.spare_channel().await? else { return Ok(false) };
-    let info = connection.declare_passive(channel, queue).await?;
-    Ok(info.messages > 0 && info.consumers > 1)
+) -> Result<Option<QueueInfo>, ClientError> {
+    let Some(channel) = connection.spare_channel().await? else { return Ok(None) };
+    connection.declare_passive(channel, queue).await.map(Some)
 }
 
 /// Declares the destination queue again if it was deleted. Returns whether it exists.

@@ -3,8 +3,10 @@
 
 mod access;
 mod addresses;
+mod cursor;
 pub(crate) mod definition;
 mod ends;
+mod position;
 mod protocol;
 mod rules;
 
@@ -13,23 +15,25 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 use warren_broker::admin::Admin;
+pub(crate) use warren_broker::interfaces::links::SHOVEL as COMPONENT;
 
 use self::addresses::Attachment;
 use self::definition::{Definition, Destination, Source};
-use self::protocol::ShovelEnd;
+use self::position::Position;
+use self::protocol::{Protocol, ShovelEnd};
 use self::rules::{Countdown, ShovelRules, shovelled_entry};
 use crate::client::ClientError;
 use crate::cluster::{Cluster, Identity};
 use crate::pump::{self, Exit, LinkContext, Side};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
+use crate::records::Id;
 use crate::status::Status;
 use crate::uri::AmqpUri;
 
 /// The delay before another attempt to delete a finished shovel.
 const DELETE_RETRY_DELAY: Duration = Duration::from_secs(1);
-
-/// The runtime parameter component for shovels.
-pub(crate) const COMPONENT: &str = "shovel";
+/// How long a shovel that disconnects waits for its position to be stored.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns an error message for the first permission that the shovel needs and its owner lacks, if any.
 pub(crate) fn permission_error(admin: &dyn Admin, owner: &str, value: &Value) -> Option<String> {
@@ -57,6 +61,7 @@ pub(crate) fn static_fields(vhost: &str, name: &str, value: &Value) -> Map<Strin
 
 /// A shovel to run.
 pub(crate) struct Shovel {
+    pub(crate) id: Id,
     pub(crate) identity: Identity,
     pub(crate) vhost: String,
     pub(crate) name: String,
@@ -67,6 +72,7 @@ impl Shovel {
     /// Runs the shovel until it is asked to stop. Removes its parameter when it has completed its work.
     pub(crate) async fn run(self, cluster: &Cluster, status: &Status, mut context: LinkContext) {
         let mut count = Countdown::default();
+        let mut position = Position::load(cluster, &self.definition, self.id.clone(), &self.identity.vhost);
         let until = self
             .definition
             .delete_after_s
@@ -74,7 +80,8 @@ impl Shovel {
         let delay = Duration::from_secs(self.definition.reconnect_delay_s);
         let mut reconnect = Reconnect::new(delay);
         loop {
-            let outcome = self.run_once(cluster, status, &mut context, &mut count, until).await;
+            let outcome =
+                self.run_once(cluster, status, &mut context, &mut count, &mut position, until).await;
             match outcome {
                 AttemptOutcome::Stopped => return,
                 AttemptOutcome::Finished => return self.delete(cluster, status, &context).await,
@@ -108,11 +115,12 @@ impl Shovel {
         status: &Status,
         context: &mut LinkContext,
         count: &mut Countdown,
+        position: &mut Position<'_>,
         until: Option<Instant>,
     ) -> AttemptOutcome {
         status.set_starting();
         let definition = &self.definition;
-        let opening = self.open(cluster, status, count);
+        let opening = self.open(cluster, status, count, position);
         let opened = match context.stop.run_until_cancelled(opening).await {
             None => return AttemptOutcome::Stopped,
             Some(Err((side, error))) => return AttemptOutcome::failed(None, side, &error),
@@ -129,9 +137,16 @@ impl Shovel {
         let mut rules = ShovelRules::new(definition, count, queue, shovelled_entry, until);
         let since = Instant::now();
         let both = (&mut source, &mut destination);
-        let exit = pump::run(both, definition.ack_mode, &mut rules, status, context).await;
+        let exit = tokio::select! {
+            exit = pump::run(both, definition.ack_mode, &mut rules, status, context) => exit,
+            never = position.save_continuously() => match never {},
+        };
         if !context.lease.is_valid() {
             return AttemptOutcome::Stopped;
+        }
+        if !context.is_deleted() {
+            // A failure only causes duplicates.
+            drop(tokio::time::timeout(SAVE_TIMEOUT, position.save()).await);
         }
         tokio::join!(source.close(), destination.close());
         match exit {
@@ -146,10 +161,21 @@ impl Shovel {
         cluster: &Cluster,
         status: &Status,
         count: &mut Countdown,
+        position: &mut Position<'_>,
     ) -> Result<ConnectedEnds, (Side, ClientError)> {
         let destination = status.track_request(Side::Destination, self.open_destination(cluster)).await;
         let (destination, destination_uri) = destination.map_err(|error| (Side::Destination, error))?;
-        let source = status.track_request(Side::Source, self.open_source(cluster, count)).await;
+        let opening = async {
+            let connected_at = position::now();
+            let mut opened = self.open_source(cluster, count, position).await;
+            if opened.as_ref().is_err_and(|error| position.forget_if_refused(error)) {
+                opened = self.open_source(cluster, count, position).await;
+            }
+            let (mut source, queue, uri) = opened?;
+            source.cursor = position.start(connected_at).await?;
+            Ok((source, queue, uri))
+        };
+        let source = status.track_request(Side::Source, opening).await;
         let (source, queue, source_uri) = match source {
             Ok(opened) => opened,
             Err(error) => {
@@ -166,10 +192,15 @@ impl Shovel {
         if let Destination::Address(address) = &definition.destination {
             let attachment = Attachment::destination(definition, &self.name, address);
             let (end, uri) = attachment.open(cluster, &self.identity).await?;
-            return Ok((ShovelEnd::Amqp10(Box::new(end)), uri));
+            return Ok((ShovelEnd::new(Protocol::Amqp10(Box::new(end))), uri));
         }
         let (connection, uri) = cluster.connect(&definition.destination_uris, &self.identity).await?;
-        Ok((ShovelEnd::Amqp091(Box::new(ends::open_destination(definition, connection).await?)), uri))
+        Ok((
+            ShovelEnd::new(Protocol::Amqp091(Box::new(
+                ends::open_destination(definition, connection).await?,
+            ))),
+            uri,
+        ))
     }
 
     /// Also returns the name or the address of the queue that the shovel consumes from.
@@ -177,19 +208,26 @@ impl Shovel {
         &self,
         cluster: &Cluster,
         count: &mut Countdown,
+        position: &mut Position<'_>,
     ) -> Result<(ShovelEnd, String, &AmqpUri), ClientError> {
         let definition = &self.definition;
         if let Source::Address(address) = &definition.source {
             let needed = count.remaining().or(definition.delete_after.messages());
-            let attachment =
-                Attachment::source(definition, &self.name, address, definition.prefetch_for(needed));
+            let arguments = position.consumer_arguments().await?;
+            let attachment = Attachment::source(
+                definition,
+                &self.name,
+                address,
+                definition.prefetch_for(needed),
+                &arguments,
+            );
             let (end, uri) = attachment.open(cluster, &self.identity).await?;
             count.initialize(definition.delete_after, 0);
-            return Ok((ShovelEnd::Amqp10(Box::new(end)), address.clone(), uri));
+            return Ok((ShovelEnd::new(Protocol::Amqp10(Box::new(end))), address.clone(), uri));
         }
         let (connection, uri) = cluster.connect(&definition.source_uris, &self.identity).await?;
-        let (end, queue) = ends::open_source(definition, connection, count).await?;
-        Ok((ShovelEnd::Amqp091(Box::new(end)), queue, uri))
+        let (end, queue) = ends::open_source(definition, connection, count, position).await?;
+        Ok((ShovelEnd::new(Protocol::Amqp091(Box::new(end))), queue, uri))
     }
 }
 

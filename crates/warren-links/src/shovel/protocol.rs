@@ -2,12 +2,21 @@
 
 use warren_types::Message;
 
+use super::cursor::Cursor;
 use crate::amqp10::Amqp10End;
 use crate::client::{ClientError, Event};
 use crate::pump::{End, LinkEnd};
 
 /// A connected source or destination.
-pub(super) enum ShovelEnd {
+pub(super) struct ShovelEnd {
+    pub(super) protocol: Protocol,
+    /// Set for a source that may be a stream.
+    pub(super) cursor: Option<Cursor>,
+    /// The last tag that was acknowledged after its position had been committed. A second ack would close the channel.
+    acked: Option<u64>,
+}
+
+pub(super) enum Protocol {
     Amqp091(Box<End>),
     Amqp10(Box<Amqp10End>),
 }
@@ -16,48 +25,77 @@ pub(super) enum ShovelEnd {
 macro_rules! either {
     ($this:expr, $end:ident => $body:expr) => {
         match $this {
-            ShovelEnd::Amqp091($end) => $body,
-            ShovelEnd::Amqp10($end) => $body,
+            Protocol::Amqp091($end) => $body,
+            Protocol::Amqp10($end) => $body,
         }
     };
 }
 
 impl ShovelEnd {
+    pub(super) fn new(protocol: Protocol) -> Self {
+        Self { protocol, cursor: None, acked: None }
+    }
+
     pub(super) async fn close(self) {
-        either!(self, end => end.connection.close().await);
+        either!(self.protocol, end => end.connection.close().await);
     }
 }
 
 impl LinkEnd for ShovelEnd {
     fn take(&mut self) -> Result<Option<Event>, ClientError> {
-        either!(self, end => end.take())
+        let event = either!(&mut self.protocol, end => end.take())?;
+        self.cursor.take_if(|cursor| !cursor.is_needed());
+        if let (Some(Event::Delivered(delivery)), Some(cursor)) = (&event, &mut self.cursor)
+            && !cursor.on_delivery(delivery)?
+        {
+            if !cursor.is_settled {
+                either!(&mut self.protocol, end => end.ack(delivery.tag, false));
+            }
+            return self.take();
+        }
+        Ok(event)
     }
 
     async fn wait(&mut self, reads: bool) -> Result<(), ClientError> {
-        either!(self, end => end.wait(reads).await)
+        let io = async { either!(&mut self.protocol, end => end.wait(reads).await) };
+        let Some(committed) = self.cursor.as_mut().and_then(|cursor| cursor.committed.as_mut()) else {
+            return io.await;
+        };
+        tokio::select! {
+            result = io => return result,
+            Ok(()) = committed.changed() => {}
+        }
+        let tag = *committed.borrow();
+        if self.acked.replace(tag) != Some(tag) {
+            either!(&mut self.protocol, end => end.ack(tag, true));
+        }
+        Ok(())
     }
 
     fn backlog(&self) -> usize {
-        either!(self, end => end.backlog())
+        either!(&self.protocol, end => end.backlog())
     }
 
     fn publish(&mut self, message: &Message) -> u64 {
-        either!(self, end => end.publish(message))
+        either!(&mut self.protocol, end => end.publish(message))
     }
 
     fn ack(&mut self, tag: u64, multiple: bool) {
-        either!(self, end => end.ack(tag, multiple));
+        self.cursor.iter_mut().for_each(|cursor| cursor.on_ack(tag, multiple));
+        if self.cursor.as_ref().is_none_or(|cursor| cursor.committed.is_none()) {
+            either!(&mut self.protocol, end => end.ack(tag, multiple));
+        }
     }
 
     async fn requeue(&mut self) -> Result<(), ClientError> {
-        either!(self, end => end.requeue().await)
+        either!(&mut self.protocol, end => end.requeue().await)
     }
 
     fn refusal(&self) -> &str {
-        either!(self, end => end.refusal())
+        either!(&self.protocol, end => end.refusal())
     }
 
     fn stuck_message(&self) -> Option<String> {
-        either!(self, end => end.stuck_message())
+        either!(&self.protocol, end => end.stuck_message())
     }
 }

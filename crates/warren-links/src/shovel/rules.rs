@@ -14,7 +14,7 @@ use warren_types::{Message, MessageFormat, ShortStr};
 
 use super::definition::{Definition, DeleteAfter, Destination, Source};
 use super::ends;
-use super::protocol::ShovelEnd;
+use super::protocol::{Protocol, ShovelEnd};
 use crate::client::{ClientError, Delivery};
 use crate::headers::{prepend, sanitize_properties};
 use crate::json::ToLongString as _;
@@ -212,7 +212,7 @@ impl Rules<ShovelEnd> for ShovelRules<'_> {
     }
 
     async fn repair_destination(&mut self, destination: &mut ShovelEnd) -> Result<bool, ClientError> {
-        let ShovelEnd::Amqp091(destination) = destination else { return Ok(false) };
+        let Protocol::Amqp091(destination) = &mut destination.protocol else { return Ok(false) };
         ends::restore_queue(self.definition, &mut destination.connection).await
     }
 
@@ -221,12 +221,21 @@ impl Rules<ShovelEnd> for ShovelRules<'_> {
         source: &mut ShovelEnd,
         is_quiet: bool,
     ) -> Result<Option<String>, ClientError> {
-        let ShovelEnd::Amqp091(source) = source else { return Ok(None) };
-        let connection = &mut source.connection;
-        if let Source::Exchange(exchange, key) = &self.definition.source {
-            return ends::rebind(connection, &self.queue, exchange, key).await;
+        let info = match (&mut source.protocol, &self.definition.source) {
+            (Protocol::Amqp091(end), Source::Exchange(exchange, key)) => {
+                return ends::rebind(&mut end.connection, &self.queue, exchange, key).await;
+            }
+            (Protocol::Amqp091(end), _) if is_quiet => {
+                ends::inspect(&mut end.connection, &self.queue).await?
+            }
+            _ => None,
+        };
+        if let Some(cursor) = source.cursor.as_mut().filter(|_| is_quiet) {
+            // A stream reports no consumers.
+            cursor.on_silence(info.as_ref().is_some_and(|info| info.consumers == 0))?;
         }
-        let is_starved = is_quiet && ends::has_backlog_for_others(connection, &self.queue).await?;
+        // The shovel is waiting behind a single active consumer.
+        let is_starved = info.is_some_and(|info| info.messages > 0 && info.consumers > 1);
         // Require two consecutive checks, since a single check could see messages that have only just
         // arrived.
         let is_stalled = std::mem::replace(&mut self.was_starved, is_starved) && is_starved;
@@ -249,7 +258,7 @@ impl Rules<ShovelEnd> for ShovelRules<'_> {
         if self.until.is_some_and(|until| until <= Instant::now()) {
             return Ok(Control::Finished);
         }
-        let (ShovelEnd::Amqp091(source), true) = (source, self.is_queue_length) else {
+        let (Protocol::Amqp091(source), true) = (&mut source.protocol, self.is_queue_length) else {
             return Ok(Control::Continue);
         };
         // Other consumers may have taken messages that were counted at the start.

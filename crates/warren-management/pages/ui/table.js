@@ -142,17 +142,23 @@ export function chooseColumns(name, columns, refresh) {
   return { columns: columns.filter((column, index) => index === 0 || isShown(column)), chooser };
 }
 
+/** Text that has not been searched for yet, by its field's label. A render must not replace it.
+ * @type {Map<string, { text: string, timer: ReturnType<typeof setTimeout> }>} */
+const typing = new Map();
+
 /** A filter field. The `/` key focuses it.
  * @param {string} value
  * @param {string} label
  * @param {(text: string) => void} search */
 export function searchField(value, label, search) {
-  /** @type {ReturnType<typeof setTimeout> | undefined} */
-  let timer;
   const onInput = (/** @type {Event} */ event) => {
-    const { value } = /** @type {HTMLInputElement} */ (event.target);
-    clearTimeout(timer);
-    timer = setTimeout(() => search(value), 200);
+    const text = /** @type {HTMLInputElement} */ (event.target).value;
+    clearTimeout(typing.get(label)?.timer);
+    const timer = setTimeout(() => {
+      typing.delete(label);
+      search(text);
+    }, 200);
+    typing.set(label, { text, timer });
   };
-  return html`<input class="search" type="search" data-search placeholder="${label}  ( / )" aria-label=${label} .value=${live(value)} @input=${onInput} />`;
+  return html`<input class="search" type="search" data-search placeholder="${label}  ( / )" aria-label=${label} .value=${live(typing.get(label)?.text ?? value)} @input=${onInput} />`;
 }

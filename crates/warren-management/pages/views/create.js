@@ -3,40 +3,12 @@
 
 import { html } from "../vendor/lit-html/lit-html.js";
 import { get, send } from "../core/api.js";
+import { ARGUMENTS } from "../core/arguments.js";
 import { href, path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
 
 /** @typedef {import("../app.js").Context} Context */
 
-/** Queue settings by their policy key. The matching queue argument has the prefix `x-`. */
-export const SETTINGS = /** @type {[name: string, description: string, isNumber: boolean][]} */ ([
-  ["message-ttl", "Message TTL, in milliseconds", true],
-  ["expires", "Delete the queue after it has been unused for this many milliseconds", true],
-  ["max-length", "Maximum number of ready messages", true],
-  ["max-length-bytes", "Maximum total body size of ready messages", true],
-  ["overflow", "Overflow behaviour: drop-head, reject-publish or reject-publish-dlx", false],
-  ["dead-letter-exchange", "Exchange that receives rejected, expired and dropped messages", false],
-  ["dead-letter-routing-key", "Replacement routing key for dead-lettered messages", false],
-  ["delivery-limit", "Number of failed deliveries after which a message is dropped or dead-lettered", true],
-]);
-/** Settings for message groups, rate limits, message keys and retries. */
-export const DELIVERY_SETTINGS = /** @type {typeof SETTINGS} */ ([
-  ["group-by", "Where a message's group key comes from: routing-key, header:NAME or property:NAME", false],
-  ["group-concurrency", "Maximum number of unacknowledged messages per group. The default of 1 keeps strict order; 0 is unlimited", true],
-  ["group-rate", "Maximum deliveries per second for each group", true],
-  ["group-max-length", "Maximum number of ready messages per group", true],
-  ["group-on-failure", "What a group does after a message fails: continue, or hold until an operator resumes it", false],
-  ["delivery-rate", "Maximum deliveries per second for the whole queue", true],
-  ["message-keys", "If true, publishers can drop, replace or cancel messages by their x-message-key header", false],
-  ["delayed-retry-min", "Delay before the first retry, in milliseconds", true],
-  ["delayed-retry-max", "Maximum retry delay, in milliseconds", true],
-  ["delayed-retry-multiplier", "Factor by which the retry delay grows with each attempt, from 1 to 1000", true],
-  ["delayed-retry-jitter", "Maximum fraction by which a retry delay is randomly shortened, from 0 to 1", true],
-]);
-const ONLY_ARGUMENTS = /** @type {typeof SETTINGS} */ ([
-  ["single-active-consumer", "If true, deliver to one consumer at a time", false],
-  ["max-priority", "Maximum priority", true],
-]);
 const EXCHANGE_TYPES = ["direct", "fanout", "topic", "headers", "x-consistent-hash", "x-delayed-message", "x-random", "x-recent-history"];
 
 /** Parses a value as JSON, such as `true`, `5` or `[1]`. Anything else is a string.
@@ -60,7 +32,7 @@ export function parseTable(text) {
 /** A field for `name = value` lines, with buttons that insert the common names.
  * @param {string} label
  * @param {string} name
- * @param {typeof SETTINGS} suggestions
+ * @param {[name: string, description: string][]} suggestions
  * @param {string} [prefix]
  * @param {string} [value] */
 export function tableField(label, name, suggestions, prefix = "", value = "") {
@@ -101,7 +73,7 @@ export async function createQueue(context, vhost) {
         </select>
       </label>
       <label class="check"><input type="checkbox" name="durable" checked /> Durable</label>
-      ${tableField("Arguments", "arguments", [...SETTINGS, ...ONLY_ARGUMENTS, ...DELIVERY_SETTINGS], "x-")}
+      ${tableField("Arguments", "arguments", ARGUMENTS.filter(({ argument }) => argument).map(({ argument, help }) => [argument.replace(/^x-/, ""), help]), "x-")}
     `,
     action: "Add queue",
     run: async (values) => {
@@ -127,7 +99,7 @@ export async function createExchange(context, vhost) {
       <label>Type <select name="type">${EXCHANGE_TYPES.map((type) => html`<option>${type}</option>`)}</select></label>
       <label class="check"><input type="checkbox" name="durable" checked /> Durable</label>
       <label class="check"><input type="checkbox" name="internal" /> Internal (clients cannot publish to it)</label>
-      ${tableField("Arguments", "arguments", [["alternate-exchange", "Exchange that receives unroutable messages", false]])}
+      ${tableField("Arguments", "arguments", [["alternate-exchange", "Exchange that receives unroutable messages"]])}
     `,
     action: "Add exchange",
     run: async ({ vhost = "/", name = "", type, durable, internal, arguments: lines = "" }) => {

@@ -69,7 +69,7 @@ export function exchange(context) {
         <label>Destination <select name="type"><option value="q">queue</option><option value="e">exchange</option></select></label>
         <label>Name <input name="destination" required /></label>
         <label>Routing key <input name="key" /></label>
-        ${tableField("Arguments", "arguments", [["x-match", "For headers exchanges: all or any", false]])}
+        ${tableField("Arguments", "arguments", [["x-match", "For headers exchanges: all or any"]])}
       `,
       action: "Bind",
       run: ({ type = "q", destination = "", key, arguments: lines = "" }) => send("POST", path("bindings", vhost, "e", name, type, destination), { routing_key: key, arguments: parseTable(lines) }),

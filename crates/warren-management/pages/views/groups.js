@@ -91,7 +91,7 @@ export class Groups {
   /** @param {any} queue
    * @param {any} response */
   view(queue, response) {
-    if (!queue.group_by) {
+    if (!queue.group_by && !queue.groups_held) {
       return empty("This queue has no message groups", html`To group its messages, set <code>group-by</code> in a policy, or declare the queue with <code>x-group-by</code>.`);
     }
     const { route: { params }, set } = this.#context;
@@ -99,7 +99,7 @@ export class Groups {
     const sort = params.get("sort") ?? "ready";
     return html`
       ${facts([
-        ["Grouped by", html`<code class="user-key">${escapeInvisible(queue.group_by)}</code>`],
+        ["Grouped by", html`<code class="user-key">${escapeInvisible(response?.group_by ?? queue.group_by ?? "")}</code>`],
         ["Groups", count(queue.groups)],
         ["Ready", count(queue.messages_ready)],
         ["Unacked", count(queue.messages_unacknowledged)],

@@ -251,21 +251,22 @@ export class Messages {
   async #run(title, action, positions, copy, fields, target) {
     const succeeded = await openDialog({
       title,
-      body: fields,
+      body: html`${fields}<label class="check"><input type="checkbox" name="delayed" /> Include delayed messages</label>`,
       action,
       run: async (values) => {
         const to = target(values);
         const search = positions ? undefined : this.#filter.search || undefined;
-        const body = { positions, search, copy, ...(to === "to_origin" ? { to_origin: true } : { to }) };
-        const sum = { moved: 0, held: 0, refused: 0 };
+        const body = { positions, search, copy, include_delayed: values.delayed === "on", ...(to === "to_origin" ? { to_origin: true } : { to }) };
+        const sum = { moved: 0, held: 0, refused: 0, delayed: 0 };
         // The server moves one batch per request, and returns the position to continue from.
         for (let where = {}; ; ) {
           const part = await send("POST", `${this.#path}/move`, { ...body, ...where });
           for (const key of /** @type {const} */ (["moved", "held", "refused"])) sum[key] += part[key];
+          sum.delayed = copy ? 0 : part.delayed_left;
           if (part.next === null) break;
           where = { from: part.next, until: part.until };
         }
-        const others = [sum.held ? `${count(sum.held)} skipped (held by consumers)` : "", sum.refused ? `${count(sum.refused)} not accepted by any queue` : ""];
+        const others = [sum.held ? `${count(sum.held)} skipped (held by consumers)` : "", sum.refused ? `${count(sum.refused)} not accepted by any queue` : "", sum.delayed ? `${count(sum.delayed)} delayed left` : ""];
         notify([`${plural(sum.moved, "message")} ${copy ? "copied" : "moved"}`, ...others].filter(Boolean).join(", "));
       },
     });

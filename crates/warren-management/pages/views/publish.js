@@ -7,14 +7,14 @@ import { exchangeInPath, path } from "../core/route.js";
 import { openDialog, notify } from "../ui/dialog.js";
 import { tableField, parseTable } from "./create.js";
 
-const PROPERTIES = /** @type {[name: string, description: string, isNumber: boolean][]} */ ([
-  ["content_type", "MIME type, such as application/json", false],
-  ["priority", "0 to 255", true],
-  ["expiration", "Message TTL, in milliseconds", false],
-  ["correlation_id", "Matches a reply to its request", false],
-  ["reply_to", "Queue for the reply", false],
-  ["message_id", "Application-defined message ID", false],
-  ["type", "Application-defined message type", false],
+const PROPERTIES = /** @type {[name: string, description: string][]} */ ([
+  ["content_type", "MIME type, such as application/json"],
+  ["priority", "0 to 255"],
+  ["expiration", "Message TTL, in milliseconds"],
+  ["correlation_id", "Matches a reply to its request"],
+  ["reply_to", "Queue for the reply"],
+  ["message_id", "Application-defined message ID"],
+  ["type", "Application-defined message type"],
 ]);
 
 /** @param {import("../app.js").Context} context

@@ -3,11 +3,12 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { send } from "../core/api.js";
+import { ARGUMENTS } from "../core/arguments.js";
 import { bytes, change, count, duration, formatValue, plural, rate } from "../core/format.js";
 import { isReadOnly } from "../core/role.js";
 import { exchangeInPath, href, path } from "../core/route.js";
 import { Samples } from "../core/samples.js";
-import { openDialog, reportResult } from "../ui/dialog.js";
+import { notify, openDialog, reportResult } from "../ui/dialog.js";
 import { badge, card, empty, facts, head, loaded, notice, state, tabs } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 import { consumerColumns, consumerKey } from "./consumers.js";
@@ -32,19 +33,17 @@ const RATES = [
   { name: "redeliver", label: "Redelivered", colour: "ready" },
 ];
 
-/** Settings for which a policy takes precedence over an argument, by queue type. @type {Record<string, string[]>} */
-const POLICY_FIRST = { quorum: ["overflow", "delayed-retry-type"], stream: ["max-length-bytes", "max-age"] };
-
 /** Whether a policy's value applies instead of the argument's, by the rules in docs/queues.md.
  * @param {string} type the queue type
  * @param {string} name
  * @param {unknown} argument
  * @param {unknown} policy */
 function overridesArgument(type, name, argument, policy) {
-  if (POLICY_FIRST[type]?.includes(name)) return true;
+  const rule = ARGUMENTS.find(({ key }) => key === name)?.merge?.[type];
+  if (rule === "First" || rule === "Second") return rule === "Second";
   if (typeof argument !== "number" || typeof policy !== "number") return false;
   // The stricter limit applies. A concurrency of 0 means unlimited, and so does any negative limit.
-  if (name === "group-concurrency") return policy > 0 && (argument === 0 || policy < argument);
+  if (rule === "MinOrZero") return policy > 0 && (argument === 0 || policy < argument);
   return policy >= 0 && (argument < 0 || policy < argument);
 }
 
@@ -93,7 +92,16 @@ export function queue(context) {
     if (succeeded) location.hash = href(["queues"]);
   };
   const purge = async () => {
-    const succeeded = await openDialog({ title: `Purge all ready messages from ${name}?`, action: "Purge", danger: true, run: () => send("DELETE", `${apiPath}/contents`), done: "Queue purged" });
+    const succeeded = await openDialog({
+      title: `Purge all ready messages from ${name}?`,
+      body: html`<p>Messages that wait for a retry are purged too.</p><label class="check"><input type="checkbox" name="delayed" /> Include scheduled messages</label>`,
+      action: "Purge",
+      danger: true,
+      run: async ({ delayed }) => {
+        const { purged, delayed_left } = await send("POST", `${path("warren", "queues", vhost, name)}/purge`, { include_delayed: delayed === "on" });
+        notify(`${plural(purged, "message")} purged${delayed_left ? `, ${count(delayed_left)} scheduled left` : ""}`);
+      },
+    });
     if (succeeded) context.reload();
   };
   const pause = async () => {
@@ -119,7 +127,7 @@ export function queue(context) {
     const all = /** @type {[name: string, label: string, isShown: boolean][]} */ ([
       ["overview", "Overview", true],
       ["stream", "Offsets and lag", queue?.type === "stream"],
-      ["groups", "Groups", Boolean(queue?.group_by)],
+      ["groups", "Groups", Boolean(queue?.group_by || queue?.groups_held)],
       ["messages", "Messages", true],
       ["scheduled", "Scheduled", true],
     ]);
@@ -165,7 +173,7 @@ export function queue(context) {
         ["Total", html`${count(queue.messages)} <span class=${queue.messages_details?.rate > 0.05 ? "grows" : "steady"}>${change(queue.messages_details?.rate)}</span>`],
         ["Ready", count(queue.messages_ready)],
         ["Unacked", count(queue.messages_unacknowledged)],
-        ...(queue.messages_delayed ? [/** @type {[string, string]} */ (["Delayed", count(queue.messages_delayed)])] : []),
+        ...waitingFacts(queue),
         ["Oldest ready message", duration(queue.oldest_message_age_ms)],
         ...(queue.group_by ? [/** @type {[string, string]} */ (["Groups", count(queue.groups)])] : []),
         ["Message bytes", bytes(queue.message_bytes)],
@@ -227,6 +235,12 @@ export function queue(context) {
     if (succeeded) context.reload();
   }
 }
+
+/** The non-zero counts of messages that consumers cannot receive yet. @param {any} queue */
+const waitingFacts = ({ messages_delayed, messages_scheduled, messages_held }) =>
+  Object.entries({ Retrying: messages_delayed - messages_scheduled, Scheduled: messages_scheduled, Held: messages_held })
+    .filter(([, messages]) => messages > 0)
+    .map(([label, messages]) => /** @type {[string, string]} */ ([label, count(messages)]));
 
 /** Banners that explain why the queue is not delivering, or is ignoring a policy. @param {any} queue */
 const notices = ({ state, messages_ungrouped, policy_conflict }) => html`

@@ -38,13 +38,15 @@ export function queueState(queue) {
   return isActive ? state("good", "Running") : state("idle", "Idle");
 }
 
-/** Badges for a queue's declared properties. @param {any} queue */
+/** Badges for a queue's declared properties, and for its scheduled and held messages. @param {any} queue */
 export const features = (queue) => html`
   ${queue.durable ? nothing : badge("transient", "Not durable: lost when its node stops")}
   ${queue.auto_delete ? badge("auto-delete", "Deleted when its last consumer is cancelled") : nothing}
   ${queue.exclusive ? badge("exclusive", "Owned by one connection") : nothing}
   ${queue.dead_letters ? badge("DLX", "Has a dead letter exchange") : nothing}
   ${queue.group_by ? badge("grouped", `Grouped by ${queue.group_by}`) : nothing}
+  ${queue.messages_scheduled ? badge(`${count(queue.messages_scheduled)} scheduled`, "Messages that are not due yet") : nothing}
+  ${queue.messages_held ? badge(`${count(queue.messages_held)} held`, "Messages in groups that a failure has stopped") : nothing}
   ${queue.policy ? badge(queue.policy, "Policy") : nothing}
   ${queue.policy_conflict ? html`<span title=${queue.policy_conflict}>${state("warn", "Policy conflict")}</span>` : nothing}
 `;

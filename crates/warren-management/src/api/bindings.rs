@@ -5,12 +5,13 @@ use std::collections::HashSet;
 use serde_json::Value;
 use warren_api::Binding;
 use warren_broker::admin::BindingInfo;
+use warren_types::{fnv, uri};
 
 use super::ApiRequest;
 use crate::error::ApiError;
 use crate::field_table;
 use crate::offload::offload;
-use crate::request::query::{decode_segment, encode_segment};
+use crate::request::query::decode_segment;
 use crate::response::listing::Listing;
 use crate::response::reply::{Reply, to_value};
 
@@ -34,8 +35,7 @@ impl ApiRequest<'_> {
         Ok(Reply::Listing(Box::new(listing.await?)))
     }
 
-    pub(crate) async fn bindings_of_queue(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
-        self.require_queue(vhost, name).await?;
+    pub(crate) fn bindings_of_queue(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         Ok(Reply::list(self.admin.reader().bindings_to(vhost, name, true).iter().map(describe_binding)))
     }
 
@@ -45,7 +45,6 @@ impl ApiRequest<'_> {
         name: &str,
         end: End,
     ) -> Result<Reply, ApiError> {
-        self.exchange(vhost, name)?;
         let (reader, vhost, name) = (self.admin.reader(), vhost.to_owned(), name.to_owned());
         let listing = offload(move || match end {
             End::Source => Bindings(reader.bindings_from(&vhost, &name)),
@@ -96,7 +95,7 @@ impl ApiRequest<'_> {
         let properties = properties_key(&binding.routing_key, &field_table::to_json(&binding.arguments));
         self.admin.bind(binding).await.map_err(|error| ApiError::from_put_error(error, "not_found"))?;
         // The properties key is already percent-encoded, and is encoded again as a path segment.
-        Ok(Reply::CreatedAt(format!("{}/{}", encode_segment(destination), encode_segment(&properties))))
+        Ok(Reply::CreatedAt(format!("{}/{}", uri::escape(destination), uri::escape(&properties))))
     }
 
     pub(crate) async fn delete_binding(
@@ -176,6 +175,8 @@ fn describe_binding(binding: &BindingInfo) -> Binding {
 /// Describes a binding without its vhost and properties key.
 pub(super) fn describe_route(binding: &BindingInfo) -> Binding {
     Binding {
+        inactive: false,
+        encoded_arguments: None,
         source: binding.source.clone(),
         destination: binding.destination.clone(),
         destination_type: if binding.to_queue { "queue" } else { "exchange" }.into(),
@@ -189,20 +190,13 @@ pub(super) fn describe_route(binding: &BindingInfo) -> Binding {
 /// key (`~` if empty), or `KEY~HASH` if the binding has arguments.
 fn properties_key(routing_key: &str, arguments: &Value) -> String {
     // Escape the separator, so that the routing key `~` differs from an empty one.
-    let key = encode_segment(routing_key).replace('~', "%7E");
+    let key = uri::escape(routing_key).replace('~', "%7E");
     let without_arguments = arguments.as_object().is_none_or(serde_json::Map::is_empty);
     match (key.is_empty(), without_arguments) {
         (true, true) => "~".to_owned(),
         (false, true) => key,
-        (_, false) => format!("{key}~{:016x}", fnv1a(arguments.to_string().as_bytes())),
+        (_, false) => format!("{key}~{:016x}", fnv::hash64(arguments.to_string().bytes())),
     }
-}
-
-/// Computes the FNV-1a hash, which is used because it is stable across releases.
-pub(super) fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 #[cfg(test)]

@@ -7,6 +7,9 @@ mod check;
 mod dangling;
 mod errors;
 mod export;
+mod hashing;
+mod legacy;
+mod round_trip;
 pub(crate) mod startup;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,10 +19,11 @@ use warren_broker::admin::{
     AdminError, BindingInfo, ExchangeInfo, ParameterRecord, Password, PermissionInfo, PolicyInfo,
     TopicPermissionRecord, UserInfo, UserLimits, VhostLimits, VhostMetadata, is_internal_queue,
 };
-use warren_links::parameters::validate_definition;
+use warren_broker::interfaces::links::LinkAdmin;
 use warren_types::FieldTable;
 
 pub(super) use self::dangling::SKIP_DANGLING;
+use self::round_trip::{Exporter, Occasion, binding_arguments, keep_classic, without_implied_type};
 use super::access::users::{read_password, tags};
 use super::exchanges::read_exchange;
 use super::limits::{read_user_limits, read_vhost_limits};
@@ -28,14 +32,14 @@ use super::policies::read_policy;
 use super::vhosts::read_metadata;
 use super::{ApiRequest, check_name};
 use crate::error::ApiError;
-use crate::field_table;
 use crate::request::body::Object;
 use crate::response::reply::Reply;
 
 /// The prefix of names that are reserved for the broker.
 const RESERVED_PREFIX: &str = "amq.";
 
-/// One step of an import, which creates or updates one object. Steps run in the order of these variants.
+/// One step of an import, which creates or updates one object. Steps run in the order of these variants,
+/// except that shovels and federation upstreams come last.
 enum Step {
     User {
         name: String,
@@ -64,26 +68,48 @@ enum Step {
         durable: bool,
         auto_delete: bool,
         arguments: FieldTable,
+        /// Whether Warren has exported the queue as a classic queue.
+        was_classic: bool,
     },
     Binding(BindingInfo),
+    /// Takes a binding's destination out of the ring of a new consistent hash exchange.
+    LeaveRing(BindingInfo),
 }
 
 impl ApiRequest<'_> {
     /// Imports the definitions of the whole cluster, or of one virtual host.
     pub(crate) async fn import(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
+        self.import_on(Occasion::Request, vhost).await
+    }
+
+    async fn import_on(&self, occasion: Occasion, vhost: Option<&str>) -> Result<Reply, ApiError> {
         self.caller.require_administrator()?;
         if let Some(vhost) = vhost {
             self.require_parent_vhost(vhost)?;
         }
-        let mut steps = read(self.body, vhost).map_err(|first| errors::all(self.body, vhost, first))?;
+        let mut steps = read(self.links, self.body, vhost)
+            .map_err(|first| errors::all(self.links, self.body, vhost, first))?;
+        self.keep_policy_reach(occasion, &mut steps);
+        self.keep_queue_types(&mut steps)?;
+        let exceeded_limits = Exporter::of(self.body).lift_exceeded_limits(&mut steps);
         self.check_steps(&steps)?;
+        // A node must still start with the file that the earlier release has loaded.
+        if occasion == Occasion::Request {
+            self.refuse_legacy_routing(&steps)?;
+        }
         self.check_bindings(&mut steps)?;
         self.skip_unchanged(&mut steps)?;
         if self.flag("dry_run") {
             return Ok(Reply::document(&DryRunResult { dry_run: true, objects: steps.len() as u64 }));
         }
+        self.skip_existing_bindings(&mut steps);
+        steps.extend(exceeded_limits);
+        // A link starts at once. It would declare a missing queue without its arguments, or publish before the
+        // bindings exist.
+        steps.sort_by_key(|step| matches!(step, Step::Parameter(link) if link.vhost.is_some()));
         let exchanges: BTreeSet<(String, String)> =
             self.admin.exchanges(vhost).into_iter().map(|exchange| (exchange.vhost, exchange.name)).collect();
+        let mut policies = policies_of(&steps);
         for step in steps {
             let detail = step.detail();
             let done = match step {
@@ -107,12 +133,25 @@ impl ApiRequest<'_> {
                     Ok(false)
                 }
                 Step::Exchange(exchange) => self.admin.declare_exchange(exchange).await,
-                Step::Policy(policy) => self.admin.put_policy(policy).await,
+                // The first of these steps sets all policies together.
+                Step::Policy(_) => {
+                    self.admin.put_policies(std::mem::take(&mut policies)).await.map(|()| false)
+                }
                 Step::Queue { vhost, name, .. } if self.admin.spec(&vhost, &name).is_some() => Ok(false),
-                Step::Queue { vhost, name, durable, auto_delete, arguments } => {
+                Step::Queue { vhost, name, durable, auto_delete, mut arguments, was_classic } => {
+                    // A vhost that this import has created may have got the node's default type.
+                    if was_classic && let Some(metadata) = self.admin.vhost_metadata(&vhost) {
+                        keep_classic(&metadata.default_queue_type, &mut arguments);
+                    }
                     self.admin.declare_queue(&vhost, &name, durable, auto_delete, arguments).await
                 }
                 Step::Binding(binding) => self.admin.bind(binding).await,
+                Step::LeaveRing(binding)
+                    if exchanges.contains(&(binding.vhost.clone(), binding.source.clone())) =>
+                {
+                    Ok(false)
+                }
+                Step::LeaveRing(binding) => self.leave_ring(binding).await,
             };
             // A reference to a missing object makes the document invalid, so it is a 400 and not a 404.
             done.map_err(|error| match ApiError::from_put_error(error, "not_found") {
@@ -194,16 +233,28 @@ fn is_system_exchange(exchange: &str) -> bool {
 ///
 /// # Errors
 /// Returns 400 with a list of all errors.
-pub(super) fn validate(document: &Object) -> Result<(), ApiError> {
-    read(document, None).map(drop).map_err(|first| errors::all(document, None, first))
+pub(super) fn validate(links: &dyn LinkAdmin, document: &Object) -> Result<(), ApiError> {
+    read(links, document, None).map(drop).map_err(|first| errors::all(links, document, None, first))
+}
+
+/// Returns the policies and operator policies that an import of the document would set.
+pub(super) fn policies_in(links: &dyn LinkAdmin, document: &Object) -> Result<Vec<PolicyInfo>, ApiError> {
+    Ok(policies_of(&read(links, document, None)?))
+}
+
+fn policies_of(steps: &[Step]) -> Vec<PolicyInfo> {
+    steps
+        .iter()
+        .filter_map(|step| if let Step::Policy(one) = step { Some(one.clone()) } else { None })
+        .collect()
 }
 
 /// Parses a definitions document into import steps.
 ///
 /// # Errors
 /// Returns 400 for the first error.
-fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
-    let mut steps = Vec::new();
+fn read(links: &dyn LinkAdmin, document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
+    let (mut steps, exporter) = (Vec::new(), Exporter::of(document));
     if vhost.is_none() {
         for user in items(document, "users")? {
             steps.push(Step::User {
@@ -219,7 +270,7 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
             // Reject invalid metadata before anything is changed.
             read_metadata(&vhost, VhostMetadata::default())?;
             let limits = vhost.get("limits").map(read_vhost_limits).transpose()?;
-            steps.push(Step::Vhost { name, declared: vhost, limits });
+            steps.push(Step::Vhost { name, declared: without_implied_type(vhost), limits });
         }
         for permission in items(document, "permissions")? {
             let field = |key: &str| required_field(&permission, "permissions", key);
@@ -242,12 +293,8 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
             tracing::warn!(exchange = name, "skipping a system exchange in the definitions");
             continue;
         }
-        steps.push(Step::Exchange(read_exchange(
-            &exchange,
-            &vhost_of(&exchange, "exchanges")?,
-            &name,
-            true,
-        )?));
+        let info = read_exchange(&exchange, &vhost_of(&exchange, "exchanges")?, &name, true)?;
+        steps.push(Step::Exchange(ExchangeInfo { hashing: hashing::read(&exchange, exporter)?, ..info }));
     }
     if vhost.is_none() {
         for topic in items(document, "topic_permissions")? {
@@ -274,7 +321,10 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
     }
     for policy in items(document, "policies")? {
         let (name, vhost) = (required_field(&policy, "policies", "name")?, vhost_of(&policy, "policies")?);
-        steps.push(Step::Policy(read_policy(&policy, &vhost, &name, false)?));
+        steps.push(Step::Policy(PolicyInfo {
+            has_legacy_reach: exporter.has_legacy_reach(&policy)?,
+            ..read_policy(&policy, &vhost, &name, false)?
+        }));
     }
     for parameter in items(document, "parameters")? {
         let field = |key: &str| required_field(&parameter, "parameters", key);
@@ -283,7 +333,10 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
         let value = parameter.get("value").cloned().unwrap_or_default();
         if component == OPERATOR_POLICY {
             let policy = value.as_object().cloned().unwrap_or_default();
-            steps.push(Step::Policy(read_policy(&Object::new(policy), &vhost, &name, true)?));
+            steps.push(Step::Policy(PolicyInfo {
+                has_legacy_reach: exporter.has_legacy_reach(&parameter)?,
+                ..read_policy(&Object::new(policy), &vhost, &name, true)?
+            }));
             continue;
         }
         // An unknown component stops the import, since its parameters would otherwise be lost silently.
@@ -291,7 +344,7 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
             Kind::VhostLimits => Step::VhostLimits { limits: read_vhost_limits(&value)?, vhost },
             Kind::Link => {
                 parameter.text(crate::api::links::owners::OWNER)?;
-                check_link(validate_definition(&component, &name, &value))?;
+                check_link(links.validate_definition(&component, &name, &value))?;
                 Step::Parameter(record(Some(&vhost), &component, &name, &value))
             }
         });
@@ -307,7 +360,8 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
             name,
             durable: queue.boolean("durable", true)?,
             auto_delete: queue.boolean("auto_delete", false)?,
-            arguments: field_table::settings_from_json(queue.get("arguments"))?,
+            arguments: exporter.queue_arguments(&queue)?,
+            was_classic: exporter != Exporter::Other && queue.text("type")? == Some("classic"),
         });
     }
     for binding in items(document, "bindings")? {
@@ -324,14 +378,20 @@ fn read(document: &Object, vhost: Option<&str>) -> Result<Vec<Step>, ApiError> {
         if source.is_empty() || (to_queue && is_reserved) {
             continue;
         }
-        steps.push(Step::Binding(BindingInfo {
+        let info = BindingInfo {
             vhost: vhost_of(&binding, "bindings")?,
             source,
             destination,
             to_queue,
             routing_key: binding.text("routing_key")?.unwrap_or_default().to_owned(),
-            arguments: field_table::from_json(binding.get("arguments"))?,
-        }));
+            arguments: binding_arguments(&binding)?,
+        };
+        let leave = binding.boolean("inactive", false)?.then(|| Step::LeaveRing(info.clone()));
+        steps.push(Step::Binding(info));
+        steps.extend(leave);
+    }
+    if exporter == Exporter::LegacyWarren {
+        hashing::infer_queue_order(&mut steps);
     }
     Ok(steps)
 }

@@ -192,6 +192,7 @@ async fn read(management: &Management, caller: &Caller, target: &str) -> Result<
         query: &query,
         body: &Object::default(),
         listeners: &management.listeners(),
+        links: management.links()?,
         plugins: management.plugins,
         partition_limit: management.partition_limit,
         stats: management.stats(),

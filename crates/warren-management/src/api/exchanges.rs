@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use warren_api::Exchange;
-use warren_broker::admin::{ExchangeFlow, ExchangeInfo};
+use warren_broker::admin::{Destination, ExchangeFlow, ExchangeInfo, Hashing};
 
 use super::{ApiRequest, check_name, created, message_stats};
 use crate::auth::Target;
@@ -28,7 +28,11 @@ impl ApiRequest<'_> {
         let exchange = self.exchange(vhost, name)?;
         let flows = self.admin.exchange_flows().await;
         let flow = flows.iter().find(|flow| flow.vhost == vhost && flow.name == name);
-        Ok(Reply::document(&describe_exchange(&exchange, flow)))
+        Ok(Reply::document(&Exchange {
+            incoming: Some(Vec::new()),
+            outgoing: Some(Vec::new()),
+            ..describe_exchange(&exchange, flow)
+        }))
     }
 
     /// Looks up an exchange.
@@ -79,7 +83,16 @@ pub(super) fn read_exchange(
         internal: object.boolean("internal", false)?,
         arguments: field_table::settings_from_json(object.get("arguments"))?,
         policy: None,
+        hashing: None,
     })
+}
+
+fn describe_ring(exchange: &ExchangeInfo) -> Vec<warren_api::RingSpan> {
+    let Some(Hashing::RabbitMq { ring }) = exchange.hashing.clone() else { return Vec::new() };
+    let span = |(Destination::Queue(destination) | Destination::Exchange(destination), weight)| {
+        warren_api::RingSpan { destination, weight }
+    };
+    ring.into_iter().map(span).collect()
 }
 
 fn describe_exchange(exchange: &ExchangeInfo, flow: Option<&ExchangeFlow>) -> Exchange {
@@ -87,6 +100,8 @@ fn describe_exchange(exchange: &ExchangeInfo, flow: Option<&ExchangeFlow>) -> Ex
         name: exchange.name.clone(),
         vhost: exchange.vhost.clone(),
         kind: exchange.kind.clone(),
+        legacy_hashing: matches!(exchange.hashing, Some(Hashing::Legacy { .. })),
+        hash_ring: describe_ring(exchange),
         durable: exchange.durable,
         auto_delete: exchange.auto_delete,
         internal: exchange.internal,
@@ -94,5 +109,7 @@ fn describe_exchange(exchange: &ExchangeInfo, flow: Option<&ExchangeFlow>) -> Ex
         user_who_performed_action: String::new(),
         policy: exchange.policy.clone(),
         message_stats: flow.map(message_stats::for_exchange),
+        incoming: None,
+        outgoing: None,
     }
 }

@@ -35,12 +35,13 @@ pub(crate) fn accepts_clients(management: &Management) -> Reply {
 fn probe_unless_suspended(management: &Management, check: fn(&dyn Admin) -> Reply) -> Reply {
     match (management.suspension(), management.admin()) {
         (Some(reason), Some(admin)) if admin.ready().is_ok() => failed(reason),
+        (Some(reason), None) => failed(reason),
         _ => probe(management, check),
     }
 }
 
 /// Runs a check that needs the broker. It fails while the node is starting.
-pub(crate) fn probe(management: &Management, check: fn(&dyn Admin) -> Reply) -> Reply {
+pub(crate) fn probe(management: &Management, check: impl FnOnce(&dyn Admin) -> Reply) -> Reply {
     management.admin().map_or_else(|| failed("the node is starting"), |admin| check(admin.as_ref()))
 }
 

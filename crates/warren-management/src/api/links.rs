@@ -4,17 +4,18 @@
 //! a newer node is lost. [`warren_api::Shovel`] and [`warren_api::FederationLink`] describe them.
 
 mod migration;
+mod migration_check;
 pub(super) mod owners;
 
 use serde_json::Value;
 use warren_api::Parameter;
-use warren_links::parameters::{self, without_passwords};
+use warren_broker::interfaces::links::SHOVEL;
+use warren_config::uri::without_credentials;
 
 use super::ApiRequest;
 use crate::error::ApiError;
 use crate::response::reply::Reply;
 
-const SHOVEL: &str = "shovel";
 const FEDERATION: &str = "federation";
 
 impl ApiRequest<'_> {
@@ -33,6 +34,7 @@ impl ApiRequest<'_> {
     pub(crate) fn shovel(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         let definition = self.shovel_definition(vhost, name).ok_or(ApiError::ObjectNotFound)?;
         Ok(Reply::document(&Parameter {
+            legacy_reach: false,
             vhost: vhost.into(),
             component: SHOVEL.into(),
             name: name.into(),
@@ -46,18 +48,18 @@ impl ApiRequest<'_> {
         if let Some(definition) = self.shovel_definition(vhost, name) {
             check_deletable(&definition)?;
             self.admin.clear_parameter(Some(vhost), SHOVEL, name).await?;
-            parameters::wait_for_old_shovel(self.admin, SHOVEL, vhost, name).await;
+            self.links.wait_for_old_shovel(self.admin, SHOVEL, vhost, name).await;
         }
         Ok(Reply::NoContent)
     }
 
     pub(crate) async fn restart_shovel(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
-        let is_found = parameters::restart_shovel(self.admin, vhost, name).await?;
+        let is_found = self.links.restart_shovel(self.admin, vhost, name).await?;
         is_found.then_some(Reply::NoContent).ok_or(ApiError::ObjectNotFound)
     }
 
     pub(crate) async fn restart_federation_link(&self, vhost: &str, id: &str) -> Result<Reply, ApiError> {
-        let is_found = parameters::restart_link(self.admin, vhost, id).await?;
+        let is_found = self.links.restart_link(self.admin, vhost, id).await?;
         is_found.then_some(Reply::NoContent).ok_or(ApiError::ObjectNotFound)
     }
 
@@ -72,7 +74,7 @@ impl ApiRequest<'_> {
         vhost: Option<&str>,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<Reply, ApiError> {
-        let mut reports = parameters::reports(self.admin).await;
+        let mut reports = self.links.reports(self.admin).await;
         reports.retain_mut(|report| {
             let own = report.remove("component");
             let text = |key: &str| report.get(key).and_then(Value::as_str).unwrap_or_default();
@@ -93,5 +95,25 @@ pub(super) fn check_deletable(shovel: &Value) -> Result<(), ApiError> {
     match shovel.get("internal").and_then(Value::as_bool) {
         Some(true) => Err(ApiError::Disallowed("Protected".to_owned())),
         Some(false) | None => Ok(()),
+    }
+}
+
+/// Returns a parameter's value with the credentials and query strings removed from its URIs.
+fn without_passwords(value: &Value) -> Value {
+    let redact =
+        |uri: &Value| uri.as_str().map_or_else(|| uri.clone(), |uri| without_credentials(uri).into());
+    match value {
+        Value::Object(object) => {
+            let fields = object.iter().map(|(key, value)| {
+                let value = match value {
+                    Value::Array(uris) if key.ends_with("uri") => uris.iter().map(redact).collect(),
+                    uri if key.ends_with("uri") => redact(uri),
+                    other => other.clone(),
+                };
+                (key.clone(), value)
+            });
+            Value::Object(fields.collect())
+        }
+        other => other.clone(),
     }
 }

@@ -1,7 +1,7 @@
-//! Builds the `message_stats` (counters and their rates) of channels, connections and exchanges.
+//! Builds the `message_stats` (counters and their rates) of channels, connections, vhosts and exchanges.
 
 use warren_api::MessageStats;
-use warren_broker::admin::{ChannelCounts, ChannelInfo, ExchangeFlow};
+use warren_broker::admin::{ChannelCounts, ChannelInfo, ExchangeFlow, VhostFlow};
 
 use super::rates::counter;
 
@@ -12,9 +12,22 @@ pub(super) fn for_channels(channels: &[ChannelInfo]) -> Option<MessageStats> {
     };
     let (total, recent) = (sum(|channel| channel.total), sum(|channel| channel.recent));
     let ms = channels.iter().map(|channel| channel.recent_ms).max().unwrap_or_default();
-    if total == ChannelCounts::default() {
-        return None;
-    }
+    (total != ChannelCounts::default()).then(|| from_counts(total, recent, ms))
+}
+
+/// Adds one node's or one virtual host's traffic to `sum`.
+pub(super) fn add_flow(sum: &mut VhostFlow, flow: &VhostFlow) {
+    sum.total = sum.total.saturating_add(flow.total);
+    sum.recent = sum.recent.saturating_add(flow.recent);
+    sum.sockets = sum.sockets.saturating_add(flow.sockets);
+}
+
+pub(super) fn for_vhost(flow: &VhostFlow) -> Option<MessageStats> {
+    (flow.total != ChannelCounts::default())
+        .then(|| from_counts(flow.total, flow.recent, flow.sockets.recent_ms))
+}
+
+fn from_counts(total: ChannelCounts, recent: ChannelCounts, ms: u64) -> MessageStats {
     let read = |of: fn(&ChannelCounts) -> u64| counter(of(&total), of(&recent), ms);
     let mut stats = MessageStats::default();
     (stats.publish, stats.publish_details) = read(|counts| counts.publish);
@@ -30,7 +43,7 @@ pub(super) fn for_channels(channels: &[ChannelInfo]) -> Option<MessageStats> {
         read(|counts| counts.deliver + counts.deliver_no_ack + counts.get + counts.get_no_ack);
     (stats.redeliver, stats.redeliver_details) = read(|counts| counts.redeliver);
     (stats.ack, stats.ack_details) = read(|counts| counts.ack);
-    Some(stats)
+    stats
 }
 
 pub(super) fn for_exchange(flow: &ExchangeFlow) -> MessageStats {

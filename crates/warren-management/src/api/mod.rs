@@ -25,6 +25,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use warren_broker::admin::{Admin, StreamActivity};
+use warren_broker::interfaces::links::LinkAdmin;
+use warren_types::scalar::parse_boolean;
 
 pub(crate) use self::bindings::End;
 pub(crate) use self::cluster::memory::{
@@ -48,6 +50,7 @@ const NAME_MAX_BYTES: usize = 255;
 /// An authenticated request that has passed the checks of its route.
 pub(crate) struct ApiRequest<'a> {
     pub(crate) admin: &'a dyn Admin,
+    pub(crate) links: &'a dyn LinkAdmin,
     pub(crate) caller: &'a Caller,
     pub(crate) query: &'a [(String, String)],
     /// The request body.
@@ -95,7 +98,7 @@ impl ApiRequest<'_> {
 
     /// Returns whether a query parameter is `true`.
     pub(crate) fn flag(&self, key: &str) -> bool {
-        self.query.iter().any(|(name, value)| name == key && value == "true")
+        self.query.iter().any(|(name, value)| name == key && parse_boolean(value) == Some(true))
     }
 
     async fn snapshot(&self) -> Result<Arc<Snapshot>, ApiError> {

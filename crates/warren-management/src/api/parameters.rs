@@ -4,7 +4,7 @@
 use serde_json::Value;
 use warren_api::{GlobalParameter, Parameter, PolicyRequest};
 use warren_broker::admin::ParameterRecord;
-use warren_links::parameters as links;
+use warren_broker::interfaces::links::{SHOVEL, UPSTREAM, UPSTREAM_SET};
 
 use super::limits::{describe_vhost_limits, read_vhost_limits};
 use super::links::check_deletable;
@@ -40,7 +40,7 @@ pub(super) fn kind_of(component: &str, name: &str) -> Result<Kind, ApiError> {
         "policy" | OPERATOR_POLICY => {
             Err(ApiError::BadRequest("policies may not be set using this method".to_owned()))
         }
-        known if links::COMPONENTS.contains(&known) => Ok(Kind::Link),
+        SHOVEL | UPSTREAM | UPSTREAM_SET => Ok(Kind::Link),
         other => Err(ApiError::BadRequest(format!("Validation failed\n\ncomponent {other} not found\n"))),
     }
 }
@@ -78,10 +78,10 @@ impl ApiRequest<'_> {
             }
             Kind::Link => {
                 let owner = &self.new_link_owner();
-                check_link(links::validate(self.admin, owner, component, name, &value))?;
+                check_link(self.links.validate(self.admin, owner, component, name, &value))?;
                 let new = self.set_link(record(Some(vhost), component, name, &value), owner).await;
                 if matches!(new, Ok(false)) {
-                    links::wait_for_old_shovel(self.admin, component, vhost, name).await;
+                    self.links.wait_for_old_shovel(self.admin, component, vhost, name).await;
                 }
                 new.map(created).map_err(|error| ApiError::from_put_error(error, "vhost_not_found"))
             }
@@ -103,7 +103,7 @@ impl ApiRequest<'_> {
             Kind::Link => {
                 check_deletable(&parameter.value)?;
                 self.admin.clear_parameter(Some(vhost), component, name).await?;
-                links::wait_for_old_shovel(self.admin, component, vhost, name).await;
+                self.links.wait_for_old_shovel(self.admin, component, vhost, name).await;
             }
         }
         Ok(Reply::NoContent)
@@ -164,14 +164,15 @@ impl ApiRequest<'_> {
                     apply_to: Some(policy.apply_to),
                     priority: Some(policy.priority),
                 };
-                found.push(describe(&vhost, OPERATOR_POLICY, &policy.name, to_value(&value)));
+                let parameter = describe(&vhost, OPERATOR_POLICY, &policy.name, to_value(&value));
+                found.push(Parameter { legacy_reach: policy.has_legacy_reach, ..parameter });
             }
             let limits = describe_vhost_limits(self.admin.vhost_limits(&vhost));
             if !limits.is_empty() {
                 found.push(describe(&vhost, VHOST_LIMITS, LIMITS_PARAMETER, to_value(&limits)));
             }
             let shown = |record: &&ParameterRecord| {
-                record.vhost.as_deref() == Some(&*vhost) && !links::is_hidden(&record.component)
+                record.vhost.as_deref() == Some(&*vhost) && record.component != warren_broker::AWAITS_BACKLOG
             };
             for record in stored.iter().filter(shown) {
                 found.push(describe(&vhost, &record.component, &record.name, value_of(record)));
@@ -190,7 +191,7 @@ impl ApiRequest<'_> {
 
 /// Returns whether a global parameter is internal to the cluster. Users cannot change internal parameters.
 pub(super) fn is_internal(name: &str) -> bool {
-    name.starts_with(INTERNAL_PREFIX)
+    name.starts_with(INTERNAL_PREFIX) || name == warren_broker::admin::UPGRADE_HOLD
 }
 
 /// Checks that users may change a global parameter.
@@ -253,5 +254,12 @@ fn describe_global(record: &ParameterRecord) -> GlobalParameter {
 }
 
 fn describe(vhost: &str, component: &str, name: &str, value: Value) -> Parameter {
-    Parameter { vhost: vhost.into(), component: component.into(), name: name.into(), value, owner: None }
+    Parameter {
+        vhost: vhost.into(),
+        component: component.into(),
+        name: name.into(),
+        value,
+        owner: None,
+        legacy_reach: false,
+    }
 }

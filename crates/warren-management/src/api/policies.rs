@@ -1,8 +1,8 @@
 //! Policies and operator policies.
 
 use warren_api::Policy;
-use warren_broker::admin::PolicyInfo;
-use warren_links::parameters::validate_policy;
+use warren_broker::admin::{PolicyInfo, Resource};
+use warren_broker::interfaces::links::validate_policy;
 
 use super::{ApiRequest, check_name, created};
 use crate::error::ApiError;
@@ -14,6 +14,22 @@ impl ApiRequest<'_> {
     pub(crate) fn policies(&self, vhost: Option<&str>, operator: bool) -> Result<Reply, ApiError> {
         let mut policies = self.admin.policies(vhost, operator);
         policies.retain(|policy| self.caller.can_see(&policy.vhost));
+        Ok(Reply::list(policies.iter().map(describe_policy)))
+    }
+
+    /// Lists a vhost's policies. If the query names an object, it lists those that match it, by descending priority.
+    pub(crate) fn vhost_policies(&self, vhost: &str) -> Result<Reply, ApiError> {
+        let object = self.query.iter().find_map(|(key, name)| match key.as_str() {
+            "matching_queue" => Some(Resource::Queue(name)),
+            "matching_exchange" => Some(Resource::Exchange(name)),
+            _ => None,
+        });
+        let Some(object) = object else { return self.policies(Some(vhost), false) };
+        self.caller.require_vhost(self.admin, vhost)?;
+        let names = self.admin.matching_policies(vhost, object).ok_or(ApiError::ObjectNotFound)?;
+        let mut policies = self.admin.policies(Some(vhost), false);
+        policies.retain(|policy| names.binary_search(&policy.name).is_ok());
+        policies.sort_by_key(|policy| std::cmp::Reverse(policy.priority));
         Ok(Reply::list(policies.iter().map(describe_policy)))
     }
 
@@ -78,6 +94,7 @@ pub(super) fn read_policy(
         apply_to: object.text("apply-to")?.unwrap_or(if operator { "queues" } else { "all" }).to_owned(),
         priority,
         definition,
+        has_legacy_reach: false,
     })
 }
 
@@ -89,5 +106,6 @@ pub(super) fn describe_policy(policy: &PolicyInfo) -> Policy {
         apply_to: policy.apply_to.clone(),
         priority: policy.priority,
         definition: field_table::to_map(&policy.definition),
+        legacy_reach: policy.has_legacy_reach,
     }
 }

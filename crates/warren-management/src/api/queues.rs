@@ -2,7 +2,7 @@
 
 mod browse;
 mod describe;
-mod details;
+pub(super) mod details;
 mod groups;
 mod list;
 mod messages;
@@ -45,9 +45,13 @@ impl ApiRequest<'_> {
         let single_active_consumer_tag = find_tag(|consumer| consumer.activity_status == "single_active");
         let exclusive_consumer_tag = find_tag(|consumer| consumer.exclusive);
         consumers.extend(self.as_queue_consumers(activity, Some(vhost)));
+        let owner_pid_details = self.owner_of(&queue.spec).await;
         Ok(Reply::document(&Queue {
-            single_active_consumer_tag,
-            exclusive_consumer_tag,
+            single_active_consumer_tag: Some(single_active_consumer_tag),
+            exclusive_consumer_tag: Some(exclusive_consumer_tag),
+            owner_pid_details,
+            incoming: Some(Vec::new()),
+            deliveries: Some(Vec::new()),
             consumer_details: Some(consumers),
             ..describe_queue(&queue, &self.node_names())
         }))

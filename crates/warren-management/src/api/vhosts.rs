@@ -3,32 +3,27 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use warren_api::Vhost;
-use warren_broker::admin::VhostMetadata;
+use warren_api::{Rate, Vhost};
+use warren_broker::admin::{VhostFlow, VhostMetadata};
 
 use super::access::users::tags;
-use super::{ApiRequest, check_name, created};
+use super::rates::MessageCounters;
+use super::{ApiRequest, check_name, created, message_stats};
 use crate::error::ApiError;
 use crate::request::body::Object;
 use crate::response::reply::Reply;
+use crate::stats::{Totals, per_second};
 
 impl ApiRequest<'_> {
     pub(crate) async fn vhosts(&self) -> Result<Reply, ApiError> {
         let mut vhosts = self.admin.vhosts();
         vhosts.retain(|vhost| self.caller.is_monitor() || self.caller.can_see(vhost));
-        let state = self.cluster_state();
-        let snapshot = self.snapshot().await?;
-        let count = |vhost: &str| {
-            let totals = snapshot.totals.get(vhost);
-            totals.map(|totals| (totals.ready, totals.unacked)).unwrap_or_default()
-        };
-        Ok(Reply::list(vhosts.iter().map(|vhost| self.describe_vhost(vhost, &state, count(vhost)))))
+        Ok(Reply::list(self.describe_vhosts(&vhosts).await?))
     }
 
     pub(crate) async fn vhost(&self, name: &str) -> Result<Reply, ApiError> {
-        let totals = self.snapshot().await?.totals.get(name).copied().unwrap_or_default();
-        let (ready, unacked) = (totals.ready, totals.unacked);
-        Ok(Reply::document(&self.describe_vhost(name, &self.cluster_state(), (ready, unacked))))
+        let described = self.describe_vhosts(&[name.to_owned()]).await?;
+        described.first().map(Reply::document).ok_or(ApiError::ObjectNotFound)
     }
 
     pub(crate) async fn put_vhost(&self, name: &str) -> Result<Reply, ApiError> {
@@ -59,15 +54,29 @@ impl ApiRequest<'_> {
         running.map(|node| (node.name, "running".into())).collect()
     }
 
-    /// Builds the API representation of a virtual host. `counts` holds the numbers of ready and
-    /// unacknowledged messages in its queues.
+    async fn describe_vhosts(&self, names: &[String]) -> Result<Vec<Vhost>, ApiError> {
+        let (snapshot, node_flows) = tokio::join!(self.snapshot(), self.admin.vhost_flows());
+        let (snapshot, state) = (snapshot?, self.cluster_state());
+        let mut flows: BTreeMap<&str, VhostFlow> = BTreeMap::new();
+        for flow in &node_flows {
+            message_stats::add_flow(flows.entry(&flow.vhost).or_default(), flow);
+        }
+        let described = names.iter().map(String::as_str).map(|name| {
+            let totals = snapshot.totals.get(name).copied().unwrap_or_default();
+            self.describe_vhost(name, &state, &totals, &flows.remove(name).unwrap_or_default())
+        });
+        Ok(described.collect())
+    }
+
     fn describe_vhost(
         &self,
         name: &str,
         cluster_state: &BTreeMap<String, String>,
-        counts: (u64, u64),
+        totals: &Totals,
+        flow: &VhostFlow,
     ) -> Vhost {
-        let (ready, unacked) = counts;
+        let (ready, unacked, sockets) = (totals.ready, totals.unacked, flow.sockets);
+        let (ready_rate, unacked_rate) = MessageCounters::from_totals(totals).growth();
         let metadata = self.admin.vhost_metadata(name).unwrap_or_default();
         let default_queue_type = match metadata.default_queue_type.as_str() {
             "" => "classic",
@@ -75,16 +84,27 @@ impl ApiRequest<'_> {
         };
         Vhost {
             name: name.into(),
-            metadata: describe_metadata(&metadata),
+            metadata: warren_api::VhostMetadata {
+                default_queue_type: default_queue_type.into(),
+                ..describe_metadata(&metadata)
+            },
             default_queue_type: default_queue_type.into(),
             description: metadata.description,
             tags: metadata.tags,
             tracing: metadata.traced,
             protected_from_deletion: metadata.protected,
             cluster_state: cluster_state.clone(),
-            messages: ready + unacked,
+            messages: totals.messages(),
             messages_ready: ready,
             messages_unacknowledged: unacked,
+            messages_details: Rate::new(ready_rate + unacked_rate),
+            messages_ready_details: Rate::new(ready_rate),
+            messages_unacknowledged_details: Rate::new(unacked_rate),
+            recv_oct: sockets.received,
+            recv_oct_details: Rate::new(per_second(sockets.recent_received, sockets.recent_ms)),
+            send_oct: sockets.sent,
+            send_oct_details: Rate::new(per_second(sockets.recent_sent, sockets.recent_ms)),
+            message_stats: message_stats::for_vhost(flow),
         }
     }
 }

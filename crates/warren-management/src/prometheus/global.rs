@@ -7,7 +7,7 @@ use warren_broker::admin::{
     COMMIT_BOUNDS_US, NodeMetrics, QueueCounters, SIZE_BOUNDS, Sizes, StreamActivity, Traffic,
 };
 
-use super::{CONSUMERS_HELP, Kind, Page};
+use super::{CONSUMERS_HELP, Page};
 
 const PROTOCOL: &str = "protocol=\"amqp091\"";
 const STREAM_PROTOCOL: &str = "protocol=\"stream\"";
@@ -92,12 +92,12 @@ pub(super) fn write_publish_metrics(
         |of: fn(&PublisherStats) -> u64| protocols.iter().map(move |one| (one.labels.clone(), of(one)));
     let publishers = rows(|one| one.publishers);
     let help = "Channels that have published, and stream protocol publishers.";
-    page.rows("rabbitmq_global_publishers", help, Kind::Gauge, publishers);
+    page.rows("rabbitmq_global_publishers", help, publishers);
     let consumers = [
         (PROTOCOL.to_owned(), figures.totals.all().consumers),
         (STREAM_PROTOCOL.to_owned(), stream_clients.consumers.len() as u64),
     ];
-    page.rows("rabbitmq_global_consumers", CONSUMERS_HELP, Kind::Gauge, consumers.into_iter());
+    page.rows("rabbitmq_global_consumers", CONSUMERS_HELP, consumers.into_iter());
     let unroutable = "Unroutable messages that were";
     type Getter = fn(&PublisherStats) -> u64;
     let counters: [(&str, String, Getter); 6] = [
@@ -111,11 +111,11 @@ pub(super) fn write_publish_metrics(
         ("unroutable_dropped", format!("{unroutable} dropped."), |one| one.done.drop_unroutable),
     ];
     for (name, help, of) in counters {
-        page.rows(&format!("rabbitmq_global_messages_{name}_total"), &help, Kind::Counter, rows(of));
+        page.rows(&format!("rabbitmq_global_messages_{name}_total"), &help, rows(of));
         // Existing dashboards and alerts also use the older names of the two unroutable counters.
         if name.starts_with("unroutable") {
-            let all = protocols.iter().map(of).sum();
-            page.counter(&format!("rabbitmq_channel_messages_{name}_total"), &help, "", all);
+            let all: u64 = protocols.iter().map(of).sum();
+            page.single(&format!("rabbitmq_channel_messages_{name}_total"), &help, all);
         }
     }
     let name = "rabbitmq_message_size_bytes";
@@ -153,7 +153,7 @@ pub(super) fn write_delivery_metrics(page: &mut Page, figures: &NodeMetrics) {
         // The stream protocol has no acknowledgements, so RabbitMQ counts its deliveries only in the total.
         let labels = || format!("{STREAM_PROTOCOL},queue_type=\"rabbit_stream_queue\"");
         let rows = rows.chain((name == "delivered").then(|| (labels(), figures.stream_delivered)));
-        page.rows(&format!("rabbitmq_global_messages_{name}_total"), help, Kind::Counter, rows);
+        page.rows(&format!("rabbitmq_global_messages_{name}_total"), help, rows);
     }
 }
 

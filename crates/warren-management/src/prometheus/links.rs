@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use warren_broker::admin::Admin;
 
-use super::{Kind, Page, View, escape_label};
+use super::{Page, View, escape_label};
 
 /// Writes the shovel and federation metrics. States that no link is in are omitted, except for `running`,
 /// which alert rules need.
@@ -22,7 +22,7 @@ pub(super) fn links(page: &mut Page, admin: &dyn Admin, view: &View) {
             *counts.entry(report.get(state).and_then(Value::as_str).unwrap_or_default()).or_default() += 1;
         }
         let rows = counts.into_iter().map(|(state, count)| (format!("status=\"{state}\""), count));
-        page.rows(metric, help, Kind::Gauge, rows);
+        page.rows(metric, help, rows);
     }
     page.gauge("rabbitmq_shovel_static", "Always 0: there are no static shovels.", 0);
     // Links are few and are created by operators, so a series for each is affordable.
@@ -46,6 +46,6 @@ pub(super) fn links(page: &mut Page, admin: &dyn Admin, view: &View) {
             };
             Some((labels, report.get(field)?.as_u64()?))
         });
-        page.rows(metric, help, Kind::Counter, rows);
+        page.rows(metric, help, rows);
     }
 }

@@ -2,8 +2,8 @@
 
 use warren_broker::admin::{QueueInfo, WaitTimes};
 
+use super::Page;
 use super::global::seconds;
-use super::{Kind, Page};
 use crate::stats::age_ms;
 
 /// Writes the histogram of the time that messages spend in queues.
@@ -28,11 +28,11 @@ pub(super) fn write_per_queue(
     let help = "Time since the oldest ready message arrived, or 0 if no message is ready.";
     page.formatted_gauge(&format!("{prefix}_queue_oldest_message_age_seconds"), help, ages);
     let paused = known().map(|(queue, detail)| (label(queue), detail.is_paused.into()));
-    page.rows(&format!("{prefix}_queue_paused"), "1 while the queue is paused.", Kind::Gauge, paused);
+    page.rows(&format!("{prefix}_queue_paused"), "1 while the queue is paused.", paused);
     let grouped = known().filter(|(queue, _)| queue.group_by.is_some());
     let groups = grouped.map(|(queue, detail)| (label(queue), detail.groups));
     let help = "Message groups in a queue that has `x-group-by`.";
-    page.rows(&format!("{prefix}_queue_groups"), help, Kind::Gauge, groups);
+    page.rows(&format!("{prefix}_queue_groups"), help, groups);
 }
 
 fn ms_as_seconds(ms: u64) -> String {

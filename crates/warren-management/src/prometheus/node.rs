@@ -1,8 +1,12 @@
 //! Metrics of the node itself: process, churn, logins, peers and memory.
 
-use warren_broker::admin::{Admin, ProcessStats, Traffic};
+use std::sync::OnceLock;
+use std::time::UNIX_EPOCH;
 
-use super::{Kind, Page, escape_label};
+use warren_broker::admin::{Admin, NodeInfo, ProcessStats, Traffic};
+
+use super::global::seconds;
+use super::{Page, escape_label};
 use crate::api::{MEMORY_CATEGORIES, MEMORY_USED_CATEGORY};
 
 /// RabbitMQ's values for the state of a connection between nodes.
@@ -19,7 +23,7 @@ pub(super) fn churn(page: &mut Page, prefix: &str, done: &Traffic) {
         ("queues_created", "Queues created.", done.queue_created),
         ("queues_deleted", "Queues deleted.", done.queue_deleted),
     ] {
-        page.counter(&format!("{prefix}_{name}_total"), help, "", count);
+        page.single(&format!("{prefix}_{name}_total"), help, count);
     }
 }
 
@@ -46,6 +50,29 @@ pub(super) fn limits(page: &mut Page, prefix: &str, process: &ProcessStats) {
     }
 }
 
+pub(super) fn disk(page: &mut Page, prefix: &str, ProcessStats { disk, .. }: &ProcessStats) {
+    for (name, help, count) in [
+        ("read_ops", "Reads from files, including those that the page cache served.", disk.reads),
+        ("read_bytes", "Bytes read from the disk.", disk.read_bytes),
+        ("write_ops", "Writes to the write-ahead log.", disk.syncs),
+        ("write_bytes", "Bytes written to the disk.", disk.written_bytes),
+        ("sync_ops", "Syncs of the write-ahead log.", disk.syncs),
+    ] {
+        page.single(&format!("{prefix}_io_{name}_total"), help, count);
+    }
+    let help = "Time spent writing and syncing the write-ahead log.";
+    page.single(&format!("{prefix}_io_sync_time_seconds_total"), help, seconds(disk.sync_us));
+}
+
+pub(super) fn start_time(page: &mut Page, process: &ProcessStats) {
+    // Alerts treat any change as a restart, so the value must not follow adjustments of the clock.
+    static STARTED_S: OnceLock<u64> = OnceLock::new();
+    let started_s = STARTED_S.get_or_init(|| {
+        UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().saturating_sub(process.uptime_ms / 1000)
+    });
+    page.gauge("process_start_time_seconds", "Unix time at which the node started.", *started_s);
+}
+
 /// Writes the login counters. `by_source` adds labels for the client's address and user name.
 pub(super) fn logins(page: &mut Page, prefix: &str, admin: &dyn Admin, by_source: bool) {
     let attempts = admin.audit().attempts(by_source);
@@ -70,12 +97,7 @@ pub(super) fn logins(page: &mut Page, prefix: &str, admin: &dyn Admin, by_source
             (labels, attempt.succeeded * succeeded + attempt.failed * failed)
         });
         let none = missing.iter().map(|protocol| (format!("protocol=\"{protocol}\""), 0));
-        page.rows(
-            &format!("{prefix}_auth_attempts{detail}{name}_total"),
-            help,
-            Kind::Counter,
-            rows.chain(none),
-        );
+        page.rows(&format!("{prefix}_auth_attempts{detail}{name}_total"), help, rows.chain(none));
     }
 }
 
@@ -89,17 +111,20 @@ pub(super) fn links(page: &mut Page, admin: &dyn Admin) {
     let out_of_reach = if admin.ready().is_ok() { 0 } else { others().filter(|node| !node.running).count() };
     let help = "Nodes that this node is partitioned from.";
     page.gauge("rabbitmq_partitions", help, parted.max(out_of_reach) as u64);
+    let is_up = |node: &NodeInfo| {
+        node.running && !this.is_some_and(|this| this.partitioned_from.contains(&node.name))
+    };
+    let unreachable = others().filter(|node| !is_up(node)).count() as u64;
+    page.gauge(
+        "rabbitmq_unreachable_cluster_peers_count",
+        "Members that this node cannot reach.",
+        unreachable,
+    );
     let rows = others().map(|node| {
-        let cut = this.is_some_and(|this| this.partitioned_from.contains(&node.name));
-        let state = if node.running && !cut { LINK_UP } else { LINK_PENDING };
+        let state = if is_up(node) { LINK_UP } else { LINK_PENDING };
         (format!("peer=\"{}\"", escape_label(&node.name)), state)
     });
-    page.rows(
-        "erlang_vm_dist_node_state",
-        "State of the connection to a peer: 3 is up, 1 is down.",
-        Kind::Gauge,
-        rows,
-    );
+    page.rows("erlang_vm_dist_node_state", "State of the connection to a peer: 3 is up, 1 is down.", rows);
 }
 
 /// Writes the memory usage in RabbitMQ's categories. Warren knows only the total, which it reports in a

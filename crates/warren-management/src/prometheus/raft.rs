@@ -4,8 +4,8 @@
 
 use warren_broker::admin::{Admin, NodeMetrics, ShardInfo, StoreMetrics};
 
+use super::Page;
 use super::global::seconds;
-use super::{Kind, Page};
 
 type Getter = fn(&ShardInfo) -> Option<u64>;
 
@@ -29,27 +29,19 @@ fn local_shards(admin: &dyn Admin) -> Vec<ShardInfo> {
 pub(super) fn write_leader_moves(page: &mut Page, figures: &NodeMetrics) {
     let help = "Shards whose leadership this node has moved to another because of their traffic.";
     let series = figures.leader_moves.iter().map(|(reason, moves)| (format!("reason=\"{reason}\""), *moves));
-    page.rows("warren_leader_moves_total", help, Kind::Counter, series);
+    page.rows("warren_leader_moves_total", help, series);
 }
 
 pub(super) fn write_totals(page: &mut Page, admin: &dyn Admin, figures: &NodeMetrics) {
     let shards = local_shards(admin);
     for (older, newer, help, of) in METRICS {
         let sum: u64 = shards.iter().filter_map(of).sum();
-        if older.ends_with("_total") {
-            page.counter(&format!("rabbitmq_raft_{older}"), help, "", sum);
-        } else {
-            page.gauge(&format!("rabbitmq_raft_{older}"), help, sum);
-        }
+        page.single(&format!("rabbitmq_raft_{older}"), help, sum);
         page.gauge(&format!("rabbitmq_raft_{newer}"), help, sum);
     }
     let latest = figures.shard_commits.iter().map(|(_, commits)| commits.last_us).max().unwrap_or_default();
     for name in ["entry_commit_latency_seconds", "commit_latency_seconds", "max_commit_latency_seconds"] {
-        page.formatted_gauge(
-            &format!("rabbitmq_raft_{name}"),
-            LATENCY_HELP,
-            [(String::new(), seconds(latest))],
-        );
+        page.single(&format!("rabbitmq_raft_{name}"), LATENCY_HELP, seconds(latest));
     }
 }
 
@@ -69,7 +61,15 @@ pub(super) fn log(page: &mut Page, log: &StoreMetrics) {
         ("entries", "Entries appended to the write-ahead log.", log.log_entries),
         ("written_bytes", "Bytes written to the write-ahead log.", log.log_bytes),
     ] {
-        page.counter(&format!("warren_log_{name}_total"), help, "", count);
+        page.single(&format!("warren_log_{name}_total"), help, count);
+    }
+    // RabbitMQ's names for the same counters lack the `_total` suffix.
+    for (name, help, count) in [
+        ("batches", "Batches written to the write-ahead log.", log.log_syncs),
+        ("writes", "Entries written to the write-ahead log.", log.log_entries),
+        ("bytes_written", "Bytes written to the write-ahead log.", log.log_bytes),
+    ] {
+        page.gauge(&format!("rabbitmq_raft_{name}"), help, count);
     }
     page.gauge("warren_log_recent_bytes", "Bytes of recent log entries cached in memory.", log.tail_bytes);
 }
@@ -82,9 +82,8 @@ pub(super) fn write_per_shard(page: &mut Page, prefix: &str, admin: &dyn Admin, 
     let shards = local_shards(admin);
     for (older, newer, help, of) in METRICS {
         let rows = || shards.iter().filter_map(|shard| Some((label(shard), of(shard)?)));
-        let kind = if older.ends_with("_total") { Kind::Counter } else { Kind::Gauge };
-        page.rows(&format!("{prefix}_raft_{older}"), help, kind, rows());
-        page.rows(&format!("{prefix}_raft_{newer}"), help, Kind::Gauge, rows());
+        page.rows(&format!("{prefix}_raft_{older}"), help, rows());
+        page.rows(&format!("{prefix}_raft_{newer}"), help, rows());
     }
     for name in ["entry_commit_latency_seconds", "commit_latency_seconds"] {
         let rows = figures.shard_commits.iter();

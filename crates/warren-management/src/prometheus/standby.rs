@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use warren_broker::admin::{Admin, Role, Stage};
 
-use super::{Kind, Page};
+use super::Page;
 
 const ROLES: [Role; 4] = [Role::Primary, Role::Yielding, Role::Fenced, Role::Standby];
 const STAGES: [Stage; 5] =
@@ -22,13 +22,11 @@ pub(super) async fn write(page: &mut Page, admin: &dyn Admin) {
     page.rows(
         "warren_standby_role",
         "1 for this cluster's role, and 0 for the other roles.",
-        Kind::Gauge,
         ROLES.iter().map(|role| (format!("role=\"{}\"", role.as_str()), u64::from(*role == status.role))),
     );
     page.rows(
         "warren_standby_stage",
         "1 for the current stage of replication, and 0 for the other stages.",
-        Kind::Gauge,
         STAGES
             .iter()
             .map(|stage| (format!("stage=\"{}\"", stage.as_str()), u64::from(*stage == status.stage))),
@@ -36,7 +34,6 @@ pub(super) async fn write(page: &mut Page, admin: &dyn Admin) {
     page.rows(
         "warren_standby_epoch",
         "The number of promotions, plus one. Both clusters have the same `pair` label.",
-        Kind::Gauge,
         [(format!("pair=\"{:016x}\"", peer.pair_id), status.epoch)].into_iter(),
     );
     page.gauge(
@@ -64,7 +61,7 @@ pub(super) async fn write(page: &mut Page, admin: &dyn Admin) {
         ),
     ] {
         if let Some(value) = value {
-            page.formatted_gauge(name, help, [(String::new(), format!("{:.3}", value.as_secs_f64()))]);
+            page.single(name, help, format!("{:.3}", value.as_secs_f64()));
         }
     }
     let (remaining, _) = status.copying;
@@ -73,16 +70,14 @@ pub(super) async fn write(page: &mut Page, admin: &dyn Admin) {
         "Raft groups of which the standby still needs a snapshot.",
         remaining.into(),
     );
-    page.counter(
+    page.single(
         "warren_standby_snapshots_total",
         "Shard snapshots that the standby has started in this epoch.",
-        "",
         status.snapshots,
     );
-    page.counter(
+    page.single(
         "warren_standby_received_bytes_total",
         "Compressed bytes that the standby has received in this epoch.",
-        "",
         status.received_bytes,
     );
 }

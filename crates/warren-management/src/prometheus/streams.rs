@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use warren_broker::admin::{Admin, StreamActivity};
 use warren_types::QueueSpec;
 
-use super::{Kind, Page, escape_label};
+use super::{Page, escape_label};
 
 const LAG: &str = "stream_consumer_max_offset_lag";
 const LAG_HELP: &str = "Largest offset lag among the stream protocol consumers on this node.";
@@ -31,5 +31,5 @@ pub(super) fn write_lag_per_stream(
     let rows = lags.into_iter().map(|((vhost, stream), lag)| {
         (format!("vhost=\"{}\",queue=\"{}\"", escape_label(&vhost), escape_label(&stream)), lag)
     });
-    page.rows(&format!("{prefix}_{LAG}"), LAG_HELP, Kind::Gauge, rows);
+    page.rows(&format!("{prefix}_{LAG}"), LAG_HELP, rows);
 }

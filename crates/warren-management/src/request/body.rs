@@ -10,6 +10,7 @@ use axum::http::HeaderValue;
 use futures_util::StreamExt as _;
 use serde_json::{Map, Value};
 use tokio::sync::{Semaphore, SemaphorePermit};
+use warren_types::scalar::{double_to_integer, parse_boolean, parse_integer};
 use warren_types::text;
 
 use super::query;
@@ -194,16 +195,8 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Object, ApiError> {
 
 /// Reads an integer, which may also be written as `5.0` or `"5"`.
 pub(crate) fn integer(value: &Value) -> Option<i64> {
-    let text = || value.as_str().and_then(|text| text.parse().ok());
+    let text = || value.as_str().and_then(parse_integer);
     value.as_i64().or_else(text).or_else(|| double_to_integer(value.as_f64()?))
-}
-
-/// Converts a double to an integer if it represents one exactly.
-pub(crate) fn double_to_integer(number: f64) -> Option<i64> {
-    // Below this value, doubles represent every integer exactly.
-    const EXACT_INTEGER_LIMIT: f64 = 9_007_199_254_740_992.0;
-    #[expect(clippy::cast_possible_truncation, reason = "an integer within range")]
-    (number.fract() == 0.0 && number.abs() < EXACT_INTEGER_LIMIT).then_some(number as i64)
 }
 
 impl Object {
@@ -237,6 +230,10 @@ impl Object {
         self.members.get(key).filter(|value| !value.is_null())
     }
 
+    pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut Value> {
+        self.members.get_mut(key)
+    }
+
     /// Reads an optional string field.
     ///
     /// # Errors
@@ -255,9 +252,9 @@ impl Object {
         match self.get(key) {
             None => Ok(absent),
             Some(Value::Bool(flag)) => Ok(*flag),
-            Some(Value::String(text)) if text == "true" => Ok(true),
-            Some(Value::String(text)) if text == "false" => Ok(false),
-            Some(Value::String(text)) => Err(ApiError::term("not_boolean", text)),
+            Some(Value::String(text)) => {
+                parse_boolean(text).ok_or_else(|| ApiError::term("not_boolean", text))
+            }
             Some(other) => Err(ApiError::term("not_boolean", &other.to_string())),
         }
     }

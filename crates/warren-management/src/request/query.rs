@@ -1,30 +1,16 @@
 //! Percent-encoding of paths and query strings.
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use warren_types::uri;
 
 use crate::error::ApiError;
-
-/// The characters to percent-encode: all except the unreserved characters of RFC 3986.
-const ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-
-/// Encodes a path segment.
-pub(crate) fn encode_segment(text: &str) -> String {
-    utf8_percent_encode(text, ENCODE_SET).to_string()
-}
 
 /// Decodes a path segment. `+` is not a space here.
 ///
 /// # Errors
 /// Returns 400 for a `%` without two hex digits, or if the result is not UTF-8.
 pub(crate) fn decode_segment(part: &str) -> Result<String, ApiError> {
-    // The library passes malformed escapes through unchanged.
-    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
-    match percent_decode_str(part).decode_utf8() {
-        Ok(decoded) if part.split('%').skip(1).all(is_escape) => Ok(decoded.into_owned()),
-        Ok(_) | Err(_) => {
-            Err(ApiError::BadRequest("the path or query is not percent-encoded UTF-8".to_owned()))
-        }
-    }
+    uri::unescape(part)
+        .map_err(|_| ApiError::BadRequest("the path or query is not percent-encoded UTF-8".to_owned()))
 }
 
 /// Parses a query string into key-value pairs, in order. A key without `=` has an empty value.

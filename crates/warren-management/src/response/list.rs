@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use serde_json::{Map, Value};
 use warren_api::Page;
+use warren_types::scalar::{parse_boolean, parse_integer};
 
 use super::name_filter::NameFilter;
 use crate::error::ApiError;
@@ -46,7 +47,7 @@ impl ListQuery {
     pub(crate) fn read(pairs: &[(String, String)]) -> Result<Self, ApiError> {
         let get = |key: &str| pairs.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str());
         let bad = || ApiError::BadRequest("Pagination parameters are invalid".to_owned());
-        let number = |key: &str| get(key).map(|text| text.parse::<i64>().map_err(|_| bad())).transpose();
+        let number = |key: &str| get(key).map(|text| parse_integer::<i64>(text).ok_or_else(bad)).transpose();
         let (page, size) = (number("page")?, number("page_size")?);
         let positive = |number: i64| usize::try_from(number).ok().filter(|number| *number > 0);
         let page_size = size.map_or(Some(PAGE_SIZE_DEFAULT), positive).filter(|size| *size <= PAGE_SIZE_MAX);
@@ -59,7 +60,10 @@ impl ListQuery {
                 return Err(ApiError::BadPage("invalid_pagination_parameters", reason));
             }
         };
-        let name = NameFilter::new(get("name").unwrap_or_default(), get("use_regex") == Some("true"))?;
+        let name = NameFilter::new(
+            get("name").unwrap_or_default(),
+            get("use_regex").and_then(parse_boolean) == Some(true),
+        )?;
         let columns = get("columns").unwrap_or_default().split(',').filter(|column| !column.is_empty());
         let columns: Vec<String> = columns.map(str::to_owned).collect();
         if columns.len() > COLUMNS_MAX {
@@ -71,7 +75,7 @@ impl ListQuery {
             name,
             search: get("search").filter(|text| !text.is_empty()).map(str::to_lowercase),
             sort: get("sort").filter(|field| !field.is_empty()).map(str::to_owned),
-            reverse: get("sort_reverse") == Some("true"),
+            reverse: get("sort_reverse").and_then(parse_boolean) == Some(true),
             columns,
         })
     }

@@ -47,6 +47,8 @@ pub(crate) enum Returns {
     Events,
     /// Prometheus metrics.
     Metrics,
+    /// Plain text.
+    Text,
     /// The route always fails.
     Refused,
 }
@@ -204,6 +206,7 @@ fn responses(generator: &mut SchemaGenerator, returns: Returns) -> Value {
             vec![("200", body(description, "text/event-stream", schema::<Event>(generator)))]
         }
         Returns::Metrics => vec![("200", body("Metrics", "text/plain", json!({ "type": "string" })))],
+        Returns::Text => vec![("200", body("Success", "text/plain", json!({ "type": "string" })))],
         Returns::Refused => Vec::new(),
     };
     let default = ("default", body("An error. Some errors have no body", "application/json", error));

@@ -98,6 +98,15 @@ pub(super) const GROUPS: &[QueryParameter] = &[
 pub(super) const TRACKING: &[QueryParameter] =
     &[("type", "string", "`offset` for stored offsets only, or `writer` for publishing IDs only.")];
 
+pub(super) const MATCHING: &[QueryParameter] = &[
+    ("matching_queue", "string", "List only the policies that match this queue, by descending priority."),
+    (
+        "matching_exchange",
+        "string",
+        "List only the policies that match this exchange, by descending priority.",
+    ),
+];
+
 pub(super) const IMPORT: &[QueryParameter] = &[
     ("dry_run", "boolean", "Validate the definitions without importing them."),
     ("skip_dangling_bindings", "boolean", "Skip bindings whose source or destination does not exist."),

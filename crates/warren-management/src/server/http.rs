@@ -14,9 +14,9 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
-use warren_gateway::WebClient;
-use warren_gateway::address::{canonical, has_forwarded_header, proxied_origin};
-use warren_gateway::tls::{self, ServerTls};
+use warren_broker::interfaces::WebClient;
+use warren_broker::interfaces::address::{canonical, has_forwarded_header, proxied_origin};
+use warren_tls::server::{self as tls, ServerTls};
 
 use super::open_connections::{DRAIN_TIMEOUT, OpenConnections};
 use super::peer::Peer;
@@ -48,19 +48,6 @@ pub enum ListenerKind {
     Api,
     /// `/metrics` and `/health/...`.
     Metrics,
-}
-
-/// Selects which metrics require a login as a user with the `monitoring` tag.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum MetricsLogin {
-    /// All metrics are public.
-    #[default]
-    None,
-    /// Metrics with queue names and client addresses (`/metrics/per-object` and `/metrics/detailed`) require
-    /// a login.
-    Objects,
-    /// All metrics require a login.
-    All,
 }
 
 /// Serves at most `max_connections` connections at a time until `stop` is cancelled. At the limit, a new
@@ -165,7 +152,7 @@ pub(crate) async fn serve_connection<S>(
                 && request.uri().path() == WEB_SOCKET_PATH
                 && let Some(web_sockets) = shared.management.web_sockets()
             {
-                return Ok(web_sockets.accept::<S, _>(request, client).map(|()| Body::empty()));
+                return Ok(web_sockets.accept(request.map(drop), client).map(|()| Body::empty()));
             }
             let activity = match peer {
                 Peer::Operator => Activity::Authenticated,
@@ -277,6 +264,7 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::MetricsLogin;
     use crate::testing::FakeBroker;
     use axum::http::header;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -287,8 +275,8 @@ mod tests {
 
     /// Sends bytes to a listener of this kind and reads until it closes.
     async fn exchange(kind: ListenerKind, bytes: &[u8]) -> String {
-        let management = Management::new();
-        management.attach(Arc::new(FakeBroker::default()));
+        let management = Management::default();
+        management.attach(Arc::new(FakeBroker::default()), &warren_links::LinkOperations);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
@@ -339,8 +327,14 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
-        let server =
-            tokio::spawn(serve(Management::new(), listener, ListenerKind::Metrics, 2, None, stop.clone()));
+        let server = tokio::spawn(serve(
+            Management::default(),
+            listener,
+            ListenerKind::Metrics,
+            2,
+            None,
+            stop.clone(),
+        ));
         let mut first = TcpStream::connect(address).await.unwrap();
         let _second = TcpStream::connect(address).await.unwrap();
         let mut probe = TcpStream::connect(address).await.unwrap();
@@ -356,8 +350,8 @@ mod tests {
     #[tokio::test]
     async fn metrics_login_decides_which_pages_need_a_monitoring_user() {
         let status = async |login: MetricsLogin, path: &str, user: &str| {
-            let management = Management::new().with_metrics_login(login);
-            management.attach(Arc::new(FakeBroker::default()));
+            let management = Management { metrics_login: login, ..Management::default() };
+            management.attach(Arc::new(FakeBroker::default()), &warren_links::LinkOperations);
             let shared = shared(management, ListenerKind::Metrics);
             let mut request = Request::builder().uri(path);
             if !user.is_empty() {
@@ -394,7 +388,7 @@ mod tests {
             (ListenerKind::Api, "/api/session", Activity::Unauthenticated),
             (ListenerKind::Metrics, "/metrics", Activity::Unauthenticated),
         ] {
-            let shared = shared(Management::new(), kind);
+            let shared = shared(Management::default(), kind);
             let method = if path == "/api/queues" || path == "/metrics" { "GET" } else { "POST" };
             let request = |name: header::HeaderName| {
                 Request::builder().method(method).uri(path).header(name, "Basic eDp5").body(()).unwrap()
@@ -425,7 +419,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
         let server =
-            tokio::spawn(serve(Management::new(), listener, ListenerKind::Api, 9, None, stop.clone()));
+            tokio::spawn(serve(Management::default(), listener, ListenerKind::Api, 9, None, stop.clone()));
         let mut idle = TcpStream::connect(address).await.unwrap();
         idle.write_all(b"GET /health/live HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
         let mut reply = [0; 12];

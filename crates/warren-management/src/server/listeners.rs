@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use warren_api::{Table, WebContext};
-use warren_gateway::tls::ServerTls;
+use warren_tls::server::ServerTls;
 
 /// A listening socket.
 #[derive(Clone, Debug)]
@@ -22,6 +22,7 @@ impl Listener {
             protocol: self.protocol.into(),
             ip_address: self.address.ip().to_string(),
             port: self.address.port(),
+            tls: self.tls.is_some(),
             socket_opts: Table::new().into(),
         }
     }

@@ -99,8 +99,8 @@ mod tests {
         let _absent = std::fs::remove_file(&path);
         let listener = UnixListener::bind(&path).unwrap();
         let user = std::fs::metadata(&path).unwrap().uid();
-        let management = Management::new();
-        management.attach(Arc::new(FakeBroker::default()));
+        let management = Management::default();
+        management.attach(Arc::new(FakeBroker::default()), &warren_links::LinkOperations);
         let stop = CancellationToken::new();
         let server = tokio::spawn(serve_socket(management, listener, owner(user), 2, stop.clone()));
         let mut client = UnixStream::connect(&path).await.unwrap();

@@ -39,6 +39,10 @@ pub(crate) struct QueueStats {
     pub(crate) consumers: u32,
     pub(crate) ready: u64,
     pub(crate) unacked: u64,
+    pub(crate) retrying: u64,
+    pub(crate) scheduled: u64,
+    pub(crate) held: u64,
+    pub(crate) has_held_groups: bool,
     pub(crate) bytes: u64,
     /// When the oldest ready message arrived, in Unix milliseconds; 0 if no message is ready.
     pub(crate) oldest_ready_at: u64,
@@ -63,6 +67,10 @@ impl QueueStats {
             consumers: counts.consumers,
             ready: counts.ready,
             unacked: counts.unacked,
+            retrying: counts.detail.retrying,
+            scheduled: counts.delayed.saturating_sub(counts.detail.retrying),
+            held: counts.detail.held,
+            has_held_groups: counts.detail.held_groups > 0,
             bytes: counts.ready_bytes.saturating_add(counts.unacked_bytes),
             oldest_ready_at: counts.detail.oldest_ready_at,
             publish: rate(publish),
@@ -73,7 +81,7 @@ impl QueueStats {
     }
 
     pub(crate) fn messages(&self) -> u64 {
-        self.ready.saturating_add(self.unacked)
+        self.ready.saturating_add(self.unacked).saturating_add(self.retrying)
     }
 
     /// Returns the change in queue length per second.
@@ -94,6 +102,7 @@ pub(crate) struct Totals {
     pub(crate) consumers: u64,
     pub(crate) ready: u64,
     pub(crate) unacked: u64,
+    pub(crate) retrying: u64,
     /// Messages in streams, which retain consumed messages.
     pub(crate) in_streams: u64,
     /// The change in the number of messages per second, excluding streams.
@@ -106,6 +115,10 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
+    pub(crate) fn messages(&self) -> u64 {
+        self.ready + self.unacked + self.retrying
+    }
+
     fn add(&mut self, counts: &Counts, stats: &QueueStats, entry: &Entry<'_>) {
         match entry.class.is_stream() {
             true => self.in_streams += stats.messages(),
@@ -114,6 +127,7 @@ impl Totals {
         self.consumers += u64::from(counts.consumers);
         self.ready += counts.ready;
         self.unacked += counts.unacked;
+        self.retrying += stats.retrying;
         self.total = self.total.saturating_add(counts.total);
         self.inherited = self.inherited.saturating_add(counts.inherited);
         self.recent = self.recent.saturating_add(counts.recent);
@@ -125,6 +139,7 @@ impl Totals {
         self.consumers += other.consumers;
         self.ready += other.ready;
         self.unacked += other.unacked;
+        self.retrying += other.retrying;
         self.in_streams += other.in_streams;
         self.growth += other.growth;
         self.total = self.total.saturating_add(other.total);

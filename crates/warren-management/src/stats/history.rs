@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Map, Value};
 use tokio::time::Instant;
+use warren_broker::admin::ProcessStats;
 use warren_types::QueueId;
 
 use super::series::{Resolution, Sample, Series};
@@ -50,12 +51,14 @@ const SUM_FIELDS: [(&str, &[&str]); 2] = [
 
 pub(super) type QueueSample = [u64; QUEUE_FIELDS.len()];
 pub(super) type ClusterSample = [u64; QUEUE_FIELDS.len() + PUBLISHER_FIELDS.len()];
-pub(super) type NodeSample = [u64; NODE_FIELDS.len()];
+type NodeSample = [u64; NODE_FIELDS.len()];
 
 /// The samples that a node keeps.
 pub(crate) struct History {
     cluster: Mutex<Series<{ QUEUE_FIELDS.len() + PUBLISHER_FIELDS.len() }>>,
     nodes: Mutex<BTreeMap<String, Series<{ NODE_FIELDS.len() }>>>,
+    /// The last two samples of each node, from which its rates are computed.
+    processes: Mutex<BTreeMap<String, [ProcessStats; 2]>>,
     queues: Mutex<BTreeMap<QueueId, QueueHistory>>,
     last_request: Mutex<Option<Instant>>,
 }
@@ -78,6 +81,7 @@ impl Default for History {
         Self {
             cluster: Mutex::new(Series::new(&DAY_RESOLUTIONS)),
             nodes: Mutex::default(),
+            processes: Mutex::default(),
             queues: Mutex::default(),
             last_request: Mutex::default(),
         }
@@ -171,12 +175,23 @@ impl History {
     }
 
     /// Adds a node's sample. The history of a removed node stays until this node restarts.
-    pub(super) fn add_node(&self, name: &str, at_ms: u64, values: NodeSample) {
+    pub(super) fn add_node(&self, name: &str, at_ms: u64, stats: ProcessStats) {
+        let values: NodeSample = [stats.resident_bytes, stats.disk_free, stats.open_files, stats.connections];
+        lock(&self.processes)
+            .entry(name.to_owned())
+            .and_modify(|last| *last = [last[1], stats])
+            .or_insert([stats; 2]);
         let mut nodes = lock(&self.nodes);
         nodes
             .entry(name.to_owned())
             .or_insert_with(|| Series::new(&DAY_RESOLUTIONS))
             .push(Sample { at_ms, values });
+    }
+
+    /// Returns a node's statistics of a few seconds ago, or `current` if there are none from its current run.
+    pub(crate) fn earlier_process_stats(&self, name: &str, current: ProcessStats) -> ProcessStats {
+        let earlier = lock(&self.processes).get(name).map(|[earlier, _]| *earlier);
+        earlier.filter(|earlier| earlier.uptime_ms < current.uptime_ms).unwrap_or(current)
     }
 
     /// Starts or continues to record a queue's history. At the limit, this evicts the least recently used queue.

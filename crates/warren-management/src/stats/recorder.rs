@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use warren_broker::admin::{Admin, Counts, ProcessStats, QueueCounters, Traffic};
+use warren_broker::admin::{Admin, Counts, QueueCounters, Traffic};
 use warren_types::QueueId;
 
 use super::history::{ClusterSample, QueueSample, now_ms};
@@ -103,9 +103,8 @@ impl Recorder {
 
         let names: BTreeMap<_, _> = admin.nodes().into_iter().map(|node| (node.id, node.name)).collect();
         for (node, process_stats) in process_stats {
-            let ProcessStats { resident_bytes, disk_free, open_files, connections, .. } = process_stats;
             if let Some(name) = names.get(&node) {
-                stats.history.add_node(name, at_ms, [resident_bytes, disk_free, open_files, connections]);
+                stats.history.add_node(name, at_ms, process_stats);
             }
         }
 

@@ -158,7 +158,15 @@ impl Admin for FakeBroker {
             frame_max: 131_072,
             channel_max: 2047,
             mechanism: "PLAIN".to_owned(),
-            socket_stats: SocketStats { received: 300, reads: 2, sent: 400, writes: 3, waiting: 5 },
+            socket_stats: SocketStats {
+                received: 300,
+                reads: 2,
+                sent: 400,
+                writes: 3,
+                waiting: 5,
+                ..SocketStats::default()
+            },
+            is_direct: false,
             client_properties: FieldTable::default(),
             node: A,
             open: Vec::new(),
@@ -185,6 +193,7 @@ impl Admin for FakeBroker {
             internal: false,
             arguments: FieldTable::default(),
             policy: None,
+            hashing: None,
         };
         let all = vec![exchange("/", ""), exchange("/", "logs"), exchange("other", "")];
         all.into_iter().filter(|exchange| vhost.is_none_or(|vhost| exchange.vhost == vhost)).collect()
@@ -299,8 +308,7 @@ impl Admin for FakeBroker {
     }
 
     async fn declare_exchange(&self, exchange: ExchangeInfo) -> Result<bool, AdminError> {
-        let ExchangeInfo { vhost, name, kind, durable, auto_delete, internal, arguments, policy: _ } =
-            exchange;
+        let ExchangeInfo { vhost, name, kind, durable, auto_delete, internal, arguments, .. } = exchange;
         let arguments = crate::field_table::to_json(&arguments);
         self.record_change(format!(
             "exchange {vhost} {name} {kind} durable={durable} auto_delete={auto_delete} internal={internal} \
@@ -337,6 +345,7 @@ impl Admin for FakeBroker {
 
     fn policies(&self, vhost: Option<&str>, operator: bool) -> Vec<PolicyInfo> {
         let policy = |vhost: &str, name: &str| PolicyInfo {
+            has_legacy_reach: false,
             vhost: vhost.to_owned(),
             name: name.to_owned(),
             operator,
@@ -353,8 +362,12 @@ impl Admin for FakeBroker {
         all.into_iter().filter(|policy| vhost.is_none_or(|vhost| policy.vhost == vhost)).collect()
     }
 
+    fn matching_policies(&self, _: &str, _: warren_broker::admin::Resource<'_>) -> Option<Vec<String>> {
+        None
+    }
+
     async fn put_policy(&self, policy: PolicyInfo) -> Result<bool, AdminError> {
-        let PolicyInfo { vhost, name, operator, pattern, apply_to, priority, definition } = policy;
+        let PolicyInfo { vhost, name, operator, pattern, apply_to, priority, definition, .. } = policy;
         let definition = crate::field_table::to_json(&definition);
         self.record_change(format!(
             "policy {vhost} {name} operator={operator} {pattern} {apply_to} {priority} {definition}"
@@ -364,6 +377,13 @@ impl Admin for FakeBroker {
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, text).into());
         }
         Ok(name == "new")
+    }
+
+    async fn put_policies(&self, policies: Vec<PolicyInfo>) -> Result<(), AdminError> {
+        for policy in policies {
+            self.put_policy(policy).await?;
+        }
+        Ok(())
     }
 
     async fn delete_policy(&self, vhost: &str, name: &str, operator: bool) -> Result<(), AdminError> {

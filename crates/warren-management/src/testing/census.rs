@@ -26,6 +26,8 @@ pub(super) fn queues() -> [QueueInfo; 3] {
 fn queue(vhost: &str, name: &str, leader: Option<NodeId>, counts: Option<(u64, u64)>) -> QueueInfo {
     QueueInfo {
         active: None,
+        delivery_limit: None,
+        delayed_retry: None,
         inherited: QueueCounters::default(),
         spec: Arc::new(QueueSpec {
             id: QueueId((vhost.len() + name.len()) as u64),
@@ -58,6 +60,7 @@ fn queue(vhost: &str, name: &str, leader: Option<NodeId>, counts: Option<(u64, u
             oldest_ready_at: 4_000_000_000_000,
             groups: 2,
             ungrouped: 0,
+            ..Detail::default()
         }),
         total: counts.map(|_| QueueCounters { publish: 6, deliver: 3, ack: 2, ..QueueCounters::default() }),
         recent: (QueueCounters { publish: 5, ..QueueCounters::default() }, 5_000),
@@ -122,6 +125,10 @@ impl CatalogueReader for FakeReader {
         let leader =
             queues().into_iter().find(|queue| queue.spec.id == spec.id).and_then(|queue| queue.leader);
         queue(&spec.vhost, &spec.name, leader, counts.map(|counts| (counts.ready, counts.unacked)))
+    }
+
+    fn is_declared_by(&self, _: &str, _: QueueId, user: &str) -> bool {
+        user == "ann"
     }
 
     fn has_dead_letter_exchange(&self, _: QueueId) -> bool {

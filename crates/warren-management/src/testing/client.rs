@@ -41,9 +41,11 @@ impl Client {
     /// Creates a client without credentials.
     pub(crate) fn new(fake: FakeBroker) -> Self {
         let fake = Arc::new(fake);
-        let management =
-            Management::new().with_plugins(&["rabbitmq_management", "rabbitmq_mqtt", "rabbitmq_shovel"]);
-        management.attach(fake.clone());
+        let management = Management {
+            plugins: &["rabbitmq_management", "rabbitmq_mqtt", "rabbitmq_shovel"],
+            ..Management::default()
+        };
+        management.attach(fake.clone(), &warren_links::LinkOperations);
         management.add_listener("amqp", ([127, 0, 0, 1], 5672).into(), None);
         management.add_listener("http", ([127, 0, 0, 1], 15672).into(), None);
         Self {
@@ -58,7 +60,7 @@ impl Client {
 
     /// Creates a client of a node whose broker has not started yet.
     pub(crate) fn for_starting_node() -> Self {
-        Self { management: Management::new(), ..Self::of("guest") }
+        Self { management: Management::default(), ..Self::of("guest") }
     }
 
     pub(crate) fn with_authorization(mut self, header: &str) -> Self {

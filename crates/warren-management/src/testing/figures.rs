@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use warren_broker::admin::{
     CommitLatencies, ExchangeFlow, Metrics, NodeMetrics, ProtocolMetrics, QueueCounters, Sizes, StoreMetrics,
-    Totals, TotalsByType, Traffic, WaitTimes,
+    Totals, TotalsByType, Traffic, VhostFlow, WaitTimes,
 };
 use warren_types::ShardId;
 
@@ -22,6 +22,7 @@ impl Metrics for FakeBroker {
             unacked_bytes: unacked * 10,
             consumers: 2,
             counted: QueueCounters { publish: 6, deliver: 3, ack: 2, ..QueueCounters::default() },
+            ..Totals::default()
         };
         let mut published = Sizes { bytes: 1_100, ..Sizes::default() };
         published.to_confirm[0] = 2;
@@ -46,11 +47,16 @@ impl Metrics for FakeBroker {
             shard_commits: vec![(ShardId(1), commits)],
             log: StoreMetrics { log_syncs: 5, log_segments: Some(3), ..StoreMetrics::default() },
             leader_moves: vec![("locality", 2)],
+            ..NodeMetrics::default()
         }
     }
 
     async fn exchange_flows(&self) -> Vec<ExchangeFlow> {
         self.local_exchange_traffic()
+    }
+
+    async fn vhost_flows(&self) -> Vec<VhostFlow> {
+        Vec::new()
     }
 
     fn local_exchange_traffic(&self) -> Vec<ExchangeFlow> {
@@ -62,6 +68,7 @@ impl Metrics for FakeBroker {
             recent_in: 5,
             recent_out: 15,
             recent_ms: 5_000,
+            ..ExchangeFlow::default()
         }]
     }
 }

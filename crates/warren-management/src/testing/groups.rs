@@ -30,6 +30,11 @@ impl Groups for FakeBroker {
         Ok(())
     }
 
+    async fn purge_scheduled(&self, vhost: &str, queue: &str) -> Result<u64, AdminError> {
+        self.record_change(format!("purge scheduled {vhost} {queue}"));
+        Ok(5)
+    }
+
     async fn act_on_scheduled(
         &self,
         vhost: &str,

@@ -2,8 +2,8 @@
 
 use async_trait::async_trait;
 use tokio::sync::watch;
-use warren_broker::admin::{AdminError, LinkReporter, Links};
-use warren_types::NodeId;
+use warren_broker::admin::{AdminError, LinkReporter, Links, PlannedQueue, PolicyInfo};
+use warren_types::{NodeId, QueueSettings};
 
 use super::{A, B, FakeBroker};
 
@@ -19,6 +19,14 @@ impl Links for FakeBroker {
 
     fn link_limits(&self) -> warren_broker::LinkLimits {
         warren_broker::LinkLimits::default()
+    }
+
+    fn preview_settings(
+        &self,
+        _: Vec<PolicyInfo>,
+        queues: &[PlannedQueue],
+    ) -> Result<Vec<QueueSettings>, AdminError> {
+        Ok(vec![QueueSettings::default(); queues.len()])
     }
 
     fn cluster_identity(&self) -> String {

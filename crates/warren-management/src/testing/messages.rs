@@ -56,7 +56,15 @@ impl Messages for FakeBroker {
     ) -> Result<Moved, AdminError> {
         let user = user.map(Principal::name).unwrap_or_default();
         self.record_change(format!("move {user} {vhost} {queue} {request:?}"));
-        Ok(Moved { moved: 2, held: 1, refused: 0, left: 7, next: Some(9), until: UnixMillis(5) })
+        Ok(Moved {
+            moved: 2,
+            held: 1,
+            refused: 0,
+            left: 7,
+            delayed_left: 3,
+            next: Some(9),
+            until: UnixMillis(5),
+        })
     }
 
     fn route(

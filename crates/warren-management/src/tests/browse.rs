@@ -53,7 +53,8 @@ async fn messages_are_moved_to_a_queue_or_back_to_their_origin() {
     let reply = client
         .send("POST", path, r#"{"positions":[1,3],"to":{"exchange":"amq.default","routing_key":"q"}}"#)
         .await;
-    let expected = json!({ "moved": 2, "held": 1, "refused": 0, "left": 7, "next": 9, "until": 5 });
+    let expected =
+        json!({ "moved": 2, "held": 1, "refused": 0, "left": 7, "delayed_left": 3, "next": 9, "until": 5 });
     assert_eq!((reply.status.as_u16(), reply.body), (200, expected));
     assert_eq!(client.send("POST", path, r#"{"to_origin":true,"copy":true,"search":"x"}"#).await.status, 200);
     let changes = client.changes();

@@ -75,10 +75,10 @@ async fn definitions_omit_system_objects_and_are_imported_in_order() {
             "parameter None  cluster_name \"rabbits\"",
             "policy / p operator=false ^a all 0 {\"expires\":7}",
             "policy / o operator=true .* queues 2 {\"max-length\":9}",
-            "parameter Some(\"/\") shovel s {\"dest-uri\":\"amqp://\",\"src-queue\":\"a\",\"src-uri\":\"amqp://\"}",
             "limit vhost v connections=None queues=Some(7)",
             "declare / q durable=true auto_delete=false {\"x-max-length\":3}",
             "bind / x q queue=true k {}",
+            "parameter Some(\"/\") shovel s {\"dest-uri\":\"amqp://\",\"src-queue\":\"a\",\"src-uri\":\"amqp://\"}",
         ]
     );
 }

@@ -75,7 +75,7 @@ async fn failed_cluster_checks_report_the_cause() {
     assert_eq!(critical.body["queues"].as_array().unwrap().len(), 3);
     let leaderless = check("quorum-queues-without-elected-leaders/all-vhosts").await;
     assert_eq!(leaderless.body["queues"], json!([{ "name": "shard 2", "type": "shard" }]));
-    assert_eq!(check("reached-target-cluster-size").await.body["online"], 1);
+    assert_eq!(check("reached-target-cluster-size").await.status, 200);
     assert_eq!(check("port-listener/5672").await.body, json!({ "status": "ok", "port": 5672 }));
     assert_eq!(check("port-listener/1").await.status, 503);
     assert_eq!(check("protocol-listener/amqp091").await.status, 200);

@@ -86,7 +86,7 @@ async fn sessions_are_stored_locally_without_a_quorum() {
     let wrong = own.send("POST", "/api/session", r#"{"name":"guest","password":"x"}"#).await;
     assert_eq!((wrong.status.as_u16(), wrong.headers.contains_key(header::WWW_AUTHENTICATE)), (401, false));
     let login = own.send("POST", "/api/session", LOGIN).await;
-    assert_eq!(login.body, json!({ "name": "guest", "tags": ["administrator"] }));
+    assert_eq!(login.body, json!({ "name": "guest", "tags": ["administrator"], "is_internal_user": true }));
     let cookie = login.headers[header::SET_COOKIE].to_str().unwrap().split(';').next().unwrap().to_owned();
 
     let logged_in = own.with_header("cookie", &format!("other=1; {cookie}"));

@@ -125,6 +125,8 @@ fn example_body(path: &str) -> String {
     // These routes refuse unknown fields.
     if path.contains("/groups/") {
         return json!({ "key": "k" }).to_string();
+    } else if path.ends_with("/purge") {
+        return json!({ "include_delayed": true }).to_string();
     } else if path.ends_with("/pause") || path.ends_with("/resume") {
         return String::new();
     } else if let Some(step) = path.strip_prefix("/api/standby/") {
@@ -152,8 +154,8 @@ struct Node {
 impl Node {
     fn new(user: User) -> Self {
         let fake = Arc::new(FakeBroker::default());
-        let management = Management::new().with_metrics_login(MetricsLogin::All);
-        management.attach(fake.clone());
+        let management = Management { metrics_login: MetricsLogin::All, ..Management::default() };
+        management.attach(fake.clone(), &warren_links::LinkOperations);
         let node = Self { fake, management, user };
         node.set_eve(user, "hash");
         node
@@ -330,8 +332,10 @@ fn the_tables_follow_the_access_policy() {
         if role == Role::Public {
             let logins = ["/login", "/api/login", "/api/session"];
             let sign_on = ["/api/session/methods", "/api/session/challenge", "/api/session/token"];
-            let is_public =
-                pattern.contains("/health") || logins.contains(&pattern) || sign_on.contains(&pattern);
+            let is_public = pattern.contains("/health")
+                || pattern == "/api/version"
+                || logins.contains(&pattern)
+                || sign_on.contains(&pattern);
             let max_bytes = if pattern == "/login" { 65536 } else { 8192 };
             assert!(is_public && body.max_bytes() <= max_bytes, "{context}");
         }

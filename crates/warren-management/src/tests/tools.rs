@@ -42,7 +42,7 @@ async fn a_form_login_returns_a_token() {
     assert_eq!(
         reply.body,
         json!({ "token": { "type": "basic", "value": "Z3Vlc3Q6Z3Vlc3Q=" },
-            "user": { "name": "guest", "tags": ["administrator"] } })
+            "user": { "name": "guest", "tags": ["administrator"], "is_internal_user": true } })
     );
     for wrong in [body("guest", "wrong"), "username=guest".to_owned(), String::new()] {
         assert_eq!(client.send("POST", "/api/login", wrong.clone()).await.status, 401, "{wrong}");

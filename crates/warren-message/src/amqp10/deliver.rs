@@ -2,7 +2,8 @@
 //! bare message of an AMQP 1.0 publisher is returned byte for byte, and any other message is converted.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use warren_types::table::integer;
+use warren_types::scalar::integer;
+use warren_types::uri::escape;
 use warren_types::{AMQPValue, DeliveryCounts, FieldTable, Message, MessageFormat};
 
 use super::decode::{raw_bytes, raw_entries};
@@ -11,7 +12,7 @@ use super::encode;
 use super::fields::{from_field, from_seconds, parse_uuid, text_or_binary};
 use super::publish::ENCODED_BODY_TYPE;
 use super::sections::{MessageProperties, Sections};
-use super::uri::{escape, queue_address};
+use super::uri::queue_address;
 use super::value::Value;
 use crate::Properties;
 use crate::format::{CORRELATION_ID, MESSAGE_ID};
@@ -30,6 +31,21 @@ pub struct History {
     pub failures: u32,
     /// The counts for the annotations `x-acquired-count` and `x-delivery-count`.
     pub counts: DeliveryCounts,
+}
+
+impl History {
+    /// The history that a stream client sees. A stream counts no deliveries, so only earlier rejections are known.
+    pub(crate) fn in_stream(message: &Message) -> Self {
+        let Some(AMQPValue::FieldArray(deaths)) = Properties::new(&message.properties).header(X_DEATH) else {
+            return Self::default();
+        };
+        let is_rejection = |death: &&FieldTable| {
+            field(death, "reason").is_some_and(|reason| reason.as_str() == Some("rejected"))
+        };
+        let rejections =
+            tables(deaths.as_slice()).filter(is_rejection).map(count_of).fold(0, u64::saturating_add);
+        Self { failures: rejections.try_into().unwrap_or(u32::MAX), ..Self::default() }
+    }
 }
 
 type Annotations = Vec<(String, Value)>;
@@ -75,17 +91,13 @@ fn is_set_per_delivery(key: &str) -> bool {
 }
 
 fn put_header(properties: &Properties<'_>, history: History, deaths: &[AMQPValue], out: &mut BytesMut) {
-    let is_rejection = |death: &&FieldTable| {
-        field(death, "reason").is_some_and(|reason| reason.as_str() == Some("rejected"))
-    };
-    let rejections = tables(deaths).filter(is_rejection).map(count_of).fold(0, u64::saturating_add);
     encode::descriptor(HEADER, out);
     encode::list(out, |out| {
         encode::boolean(properties.is_persistent(), out);
         properties.priority().map_or(Value::Null, Value::UByte).encode(out);
         ttl(properties.expiration()).encode(out);
         encode::boolean(!history.redelivered && deaths.is_empty(), out);
-        encode::uint(history.failures.saturating_add(rejections.try_into().unwrap_or(u32::MAX)), out);
+        encode::uint(history.failures, out);
         5
     });
 }
@@ -174,25 +186,15 @@ fn convert(
     head: &mut BytesMut,
 ) -> Bytes {
     let properties = Properties::new(&message.properties);
-    let (mut section, mut application) = (convert_properties(&properties), Vec::new());
+    let (section, mut application) = (convert_properties(message), Vec::new());
+    let is_mqtt = message.format == MessageFormat::MQTT_RPC;
     for (key, value) in headers {
         match (key.as_str(), from_field(value)) {
             (X_DEATH | "x-opt-deaths" | "x-cc" | "x-basic-type", _) => {}
             (key, _) if is_set_per_delivery(key) || key.starts_with("x-mqtt-") => {}
-            ("x-message-id", id @ (Value::String(_) | Value::Binary(_)))
-                if section.message_id == Value::Null =>
-            {
-                section.message_id = id;
-            }
-            ("x-correlation-id", id @ (Value::String(_) | Value::Binary(_)))
-                if section.correlation_id == Value::Null =>
-            {
-                section.correlation_id = id;
-            }
-            ("x-reply-to-topic", Value::String(key)) if section.reply_to == Value::Null => {
-                let exchange = escape(&message.exchange.to_string_lossy());
-                section.reply_to = Value::String(format!("/exchanges/{exchange}/{}", escape(&key)));
-            }
+            // These only carry MQTT's properties. Applications also use `x-correlation-id` as a header of their own.
+            ("x-correlation-id", id) if is_mqtt && id.as_str().is_none_or(|id| id.len() > 255) => {}
+            ("x-reply-to-topic", _) if is_mqtt => {}
             ("CC", keys @ Value::List(_)) => annotations.push(("x-cc".to_owned(), keys)),
             // A symbol must be ASCII, and some clients fail on any other.
             (key, value) if key.starts_with("x-") && key.is_ascii() => {
@@ -227,17 +229,30 @@ fn is_body(bytes: &[u8]) -> bool {
         .is_ok_and(|sections| sections.body_kind.is_some() && sections.from_body.len() == bytes.len())
 }
 
-pub(super) fn convert_properties(properties: &Properties<'_>) -> MessageProperties {
-    let identifier = |index| {
-        let id = properties.find(index).and_then(|encoded| encoded.get(1..));
-        id.map_or(Value::Null, |id| parse_uuid(id).map_or_else(|| text_or_binary(id), Value::Uuid))
+/// Builds the properties section of a message that was published with another protocol.
+pub(super) fn convert_properties(message: &Message) -> MessageProperties {
+    let properties = Properties::new(&message.properties);
+    let header = |key| properties.header(key).as_ref().map(from_field);
+    let identifier = |index, key| match properties.find(index).and_then(|encoded| encoded.get(1..)) {
+        Some(id) => parse_uuid(id).map_or_else(|| text_or_binary(id), Value::Uuid),
+        None => {
+            header(key).filter(|id| matches!(id, Value::String(_) | Value::Binary(_))).unwrap_or_default()
+        }
     };
+    let correlation_id = match identifier(CORRELATION_ID, "x-correlation-id") {
+        Value::String(id) if message.format == MessageFormat::MQTT_RPC => Value::Binary(id.into_bytes()),
+        id => id,
+    };
+    let reply_to = properties.reply_to().map(queue_address).or_else(|| {
+        let key = escape(header("x-reply-to-topic")?.as_str()?);
+        Some(format!("/exchanges/{}/{key}", escape(&message.exchange.to_string_lossy())))
+    });
     let symbol = |text: Option<&str>| text.filter(|text| text.is_ascii()).map_or(Value::Null, Value::symbol);
     MessageProperties {
-        message_id: identifier(MESSAGE_ID),
+        message_id: identifier(MESSAGE_ID, "x-message-id"),
         user_id: properties.user_id_bytes().map_or(Value::Null, |user| Value::Binary(user.to_vec())),
-        reply_to: properties.reply_to().map_or(Value::Null, |queue| Value::String(queue_address(queue))),
-        correlation_id: identifier(CORRELATION_ID),
+        reply_to: reply_to.map_or(Value::Null, Value::String),
+        correlation_id,
         content_type: symbol(properties.content_type()),
         content_encoding: symbol(properties.content_encoding()),
         creation_time: properties.timestamp().map_or(Value::Null, from_seconds),

@@ -2,7 +2,7 @@
 //! becomes text or is dropped, so that no client receives something that it cannot decode.
 
 use warren_types::table::{FieldArray, ShortString};
-use warren_types::{AMQPValue, FieldTable};
+use warren_types::{AMQPValue, FieldTable, scalar};
 
 use super::value::Value;
 
@@ -52,6 +52,14 @@ pub fn to_field(value: &Value) -> Option<AMQPValue> {
         }
         Value::Described(described) => return to_field(&described.value),
     })
+}
+
+impl Value {
+    /// Reads an annotation or a link property as an integer, in any form that [`scalar::integer`] accepts.
+    #[must_use]
+    pub fn to_integer(&self) -> Option<i128> {
+        self.as_integer().or_else(|| scalar::integer(&to_field(self)?).map(i128::from))
+    }
 }
 
 /// Converts a value of a field table.

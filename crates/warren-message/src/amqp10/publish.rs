@@ -13,7 +13,7 @@ use super::sections::{
 use super::uri::unescape;
 use super::value::Value;
 use crate::scheduling_headers::{DELIVERY_TIME, ON_DUPLICATE};
-use crate::{OrderedHeaders, PropertiesBuilder};
+use crate::{OrderedHeaders, Properties, PropertiesBuilder, with_header};
 
 /// The AMQP 0-9-1 `type` of a message whose body consists of AMQP 1.0 sections.
 pub const ENCODED_BODY_TYPE: &str = "amqp-1.0";
@@ -22,6 +22,7 @@ pub const ENCODED_BODY_TYPE: &str = "amqp-1.0";
 const HEADERS_MAX_BYTES: usize = 96 * 1024;
 /// Additional space for headers that queues act on, so that other headers cannot displace them.
 const RESERVED_BYTES: usize = 256;
+const ID_HEADERS: [&str; 2] = ["x-message-id", "x-correlation-id"];
 
 /// A message from an AMQP 1.0 publisher, before it has an exchange and a routing key.
 #[derive(Clone, Debug, PartialEq)]
@@ -104,7 +105,26 @@ impl Published {
 #[inline]
 pub fn to_amqp_091(message: &mut Message) {
     if message.format == MessageFormat::AMQP_10 {
+        if Properties::new(&message.properties).has_any_header(&ID_HEADERS) {
+            restore_binary_ids(message);
+        }
         (message.body, message.format) = (payload(&message.body), MessageFormat::AMQP_091);
+    }
+}
+
+/// Turns the headers of binary identifiers into byte arrays. They are stored as strings, which every release can read.
+fn restore_binary_ids(message: &mut Message) {
+    let Ok(sections) = Sections::parse(&message.body) else { return };
+    let Ok(MessageProperties { message_id, correlation_id, .. }) = sections.decode_properties() else {
+        return;
+    };
+    for (key, id) in ID_HEADERS.into_iter().zip([message_id, correlation_id]) {
+        if let Value::Binary(id) = id
+            && Properties::new(&message.properties).has_any_header(&[key])
+        {
+            message.properties =
+                with_header(&message.properties, key, Some(&AMQPValue::ByteArray(id.into())));
+        }
     }
 }
 

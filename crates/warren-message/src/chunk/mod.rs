@@ -6,11 +6,11 @@ mod tests;
 mod unpack;
 
 use bytes::{Bytes, BytesMut};
-use warren_types::chunk::{Chunk, Entry};
+use warren_types::chunk::{Chunk, Entry, UNKNOWN_FILTER_VALUE};
 use warren_types::{AMQPValue, Message, MessageFormat, ShortStr};
 
-use crate::Properties;
 use crate::amqp10::{History, Published, Value, annotate, encode_delivery};
+use crate::{Properties, with_header};
 
 /// The header that holds a message's filter value.
 pub const FILTER_VALUE_HEADER: &str = "x-stream-filter-value";
@@ -63,7 +63,7 @@ pub fn split_chunk(chunk: &Message, skip: u32, max: usize) -> Vec<(u32, Message)
 pub fn encode_entry(message: &Message, out: &mut Vec<u8>) {
     // Enough for the header and the annotations of a typical message.
     let mut head = BytesMut::with_capacity(256);
-    let rest = encode_delivery(message, History::default(), &mut head);
+    let rest = encode_delivery(message, History::in_stream(message), &mut head);
     out.reserve(head.len() + rest.len());
     out.extend_from_slice(&head);
     out.extend_from_slice(&rest);
@@ -86,7 +86,10 @@ fn to_message(record: Bytes, routing_key: &ShortStr, filter: Option<&[u8]>) -> M
         body: record,
         format: MessageFormat::AMQP_091,
     });
-    if let Some(filter) = filter.filter(|filter| filter_value(&message).as_deref() != Some(filter)) {
+    if filter == Some(UNKNOWN_FILTER_VALUE) {
+        // AMQP 1.0 consumers do not see this header, and AMQP 0-9-1 consumers see no value.
+        message.properties = with_header(&message.properties, FILTER_VALUE_HEADER, Some(&AMQPValue::Void));
+    } else if let Some(filter) = filter.filter(|filter| filter_value(&message).as_deref() != Some(filter)) {
         let value = str::from_utf8(filter).map_or_else(|_| Value::Binary(filter.to_vec()), Value::string);
         annotate(&mut message, &Value::Map(vec![(Value::symbol(FILTER_VALUE_HEADER), value)]).to_bytes());
     }

@@ -10,6 +10,7 @@ mod text;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use warren_types::groups::{GROUP_KEY_MAX_BYTES, GroupBy};
+use warren_types::scalar::{double_to_integer, parse_integer};
 use warren_types::{AmqpError, Message, ReplyCode, UnixMillis};
 
 use crate::amqp10::{Value, lookup};
@@ -102,9 +103,18 @@ pub fn check_on_duplicate(message: &Message) -> Result<(), AmqpError> {
 
 /// Removes `x-on-duplicate`, so that a copy of the message does not act again in another queue.
 pub fn remove_on_duplicate(message: &mut Message) {
-    if text::encoded_header(message, ON_DUPLICATE).is_some() {
-        message.properties = headers::rewrite(&message.properties, ON_DUPLICATE, None);
-        lookup::remove_header(message, ON_DUPLICATE);
+    remove_header(message, ON_DUPLICATE);
+}
+
+/// Removes `x-opt-delivery-time`.
+pub fn remove_delivery_time(message: &mut Message) {
+    remove_header(message, DELIVERY_TIME);
+}
+
+fn remove_header(message: &mut Message, name: &str) {
+    if text::encoded_header(message, name).is_some() {
+        message.properties = headers::rewrite(&message.properties, name, None);
+        lookup::remove_header(message, name);
     }
 }
 
@@ -135,10 +145,10 @@ fn parse_time(message: &Message, tag: u8, value: &[u8]) -> Option<u64> {
         },
         b'S' | b'x' => {
             let digits = value.get(4..).map(<[u8]>::trim_ascii).filter(|digits| !digits.is_empty())?;
-            digits.iter().try_fold(0_u64, |ms, digit| {
-                Some(ms.saturating_mul(10).saturating_add(char::from(*digit).to_digit(10)?.into()))
-            })
+            let is_too_large = || digits.iter().all(u8::is_ascii_digit);
+            parse_integer(digits).or_else(|| is_too_large().then_some(u64::MAX))
         }
+        b'd' => u64::try_from(double_to_integer(f64::from_be_bytes(value.try_into().ok()?).ceil())?).ok(),
         _ => u64::try_from(text::integer(tag, value)?).ok(),
     }
 }

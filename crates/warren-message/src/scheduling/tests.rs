@@ -193,7 +193,7 @@ fn a_delivery_time_is_in_milliseconds_except_for_an_amqp_091_timestamp() {
         (text(" 1700000000123 "), Some(1_700_000_000_123)),
         (text(&"9".repeat(30)), Some(latest)),
         (AMQPValue::LongLongInt(-1), None),
-        (AMQPValue::Double(1.7e12), None),
+        (AMQPValue::Double(1.7e12), Some(1_700_000_000_000)),
         (text("-1"), None),
         (text("1.5"), None),
         (text(""), None),

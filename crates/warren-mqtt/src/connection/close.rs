@@ -54,6 +54,7 @@ pub(super) struct Closing {
     /// Whether the connection that has replaced this one resumes the session.
     successor_resumes: Option<bool>,
     has_flushed: bool,
+    has_stopped_waiting: bool,
 }
 
 impl Closing {
@@ -160,6 +161,10 @@ impl Connection {
             return true;
         }
         let Some(ending) = &self.closing.ending else { return false };
+        if self.inbound.is_blocked && !std::mem::replace(&mut self.closing.has_stopped_waiting, true) {
+            self.actions.push_back(Action::StopWaiting);
+            return true;
+        }
         let is_drained = self.backlog.packets.is_empty()
             && self.steps.is_idle()
             && self.inbound.is_drained()

@@ -117,6 +117,8 @@ pub enum Action {
     BeginChange(Vec<String>),
     /// The subscription change is complete, or has failed.
     EndChange,
+    /// The connection is closing during an alarm, so [`Action::Retain`] and [`Action::Authorize`] must no longer wait.
+    StopWaiting,
     /// Cancel a consumer.
     Cancel(SubscriptionId),
     /// Flush the output and close the socket. Contains the reason if the server initiated the close. Session

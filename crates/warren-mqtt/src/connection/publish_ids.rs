@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use warren_message::PublishId;
-use warren_types::Message;
+use warren_types::{Message, fnv};
 
 use super::Connection;
 
@@ -53,10 +53,8 @@ impl Connection {
     }
 
     pub(super) fn will_id(&self) -> PublishId {
-        // Use FNV-1a, because the hash is stored and must be the same in every release.
-        let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
         PublishId {
-            client: self.client.id.bytes().fold(0xcbf2_9ce4_8422_2325, mix),
+            client: fnv::hash64(self.client.id.bytes()),
             connection: self.token,
             slot: PublishId::WILL_SLOT,
             sequence: 0,

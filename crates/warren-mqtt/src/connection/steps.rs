@@ -108,7 +108,8 @@ impl Connection {
     fn request_for(&self, step: &mut Step) -> Option<Request> {
         let consume = |queue, ack_mode, exclusive| {
             let prefetch = if ack_mode == AckMode::Manual { self.client.in_flight_max } else { 0 };
-            let (tag, arguments) = (String::new(), FieldTable::default());
+            // The tag appears only in listings, and is the same as in RabbitMQ.
+            let (tag, arguments) = ("mqtt".to_owned(), FieldTable::default());
             Request::Consume(Consume {
                 queue,
                 tag,

@@ -51,14 +51,3 @@ fn string_array_header<const N: usize>(message: &Message, name: &str) -> Option<
     let values = values.as_slice().iter().map(warren_message::scalar_text);
     values.collect::<Option<Vec<String>>>()?.try_into().ok()
 }
-
-/// Returns a deep copy of the message. The original's slices would keep a whole read buffer alive.
-pub(crate) fn detached(message: &Message) -> Message {
-    Message {
-        exchange: message.exchange.detached(),
-        routing_key: message.routing_key.detached(),
-        properties: Bytes::copy_from_slice(&message.properties),
-        body: Bytes::copy_from_slice(&message.body),
-        format: message.format,
-    }
-}

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use warren_message::{Properties, PublishId, scalar_text};
 use warren_types::{AMQPValue, Message, ShortStr, UnixMillis};
 
-use super::{copy_with_header, detached, header, numbers, numbers_of, string_array, string_array_header};
+use super::{copy_with_header, header, numbers, numbers_of, string_array, string_array_header};
 use crate::convert::{DEDUPLICATION_KEY, Received};
 use crate::packet::Version as Protocol;
 use crate::topic::{self, Sparkplug};
@@ -20,6 +20,8 @@ use crate::topic::{self, Sparkplug};
 const VERSION_HEADER: &str = "x-mqtt-retained-version";
 /// The header with a message's [`Stamp`].
 const STAMP: &str = "x-mqtt-retained-stamp";
+/// The header with the ID of the migration during which a record has cleared its topic.
+const CLEARED_DURING: &str = "x-mqtt-retained-cleared-during";
 /// The header that holds the subscription filter for which a retained message is replayed.
 const FILTER: &str = "x-mqtt-retained-filter";
 /// The exchange name that marks a replayed retained message. Clients cannot declare this exchange, so they
@@ -69,6 +71,12 @@ pub(crate) fn replay_filter(message: &Message) -> Option<String> {
     string_array_header(message, FILTER).map(|[filter]| filter)
 }
 
+/// Marks a record that clears its topic during a migration, which must then not copy that topic again.
+#[must_use]
+pub fn cleared_during(record: &Message, migration: u64) -> Message {
+    copy_with_header(record, CLEARED_DURING, Some(&numbers(&[migration])))
+}
+
 /// The limits on the retained messages of one virtual host.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -96,6 +104,8 @@ struct Entry {
 pub struct Retained {
     sparkplug: Sparkplug,
     entries: BTreeMap<Bytes, Entry>,
+    /// The topics whose latest record is marked by [`cleared_during`], with the migration's ID.
+    clears: BTreeMap<Bytes, (u64, Arc<Message>)>,
     count: usize,
     bytes: usize,
 }
@@ -173,11 +183,15 @@ impl Retained {
             wills.truncate(WILLS_MAX - 1);
             wills.insert(0, will);
         }
-        let message = (!record.body.is_empty()).then(|| Arc::new(detached(record)));
+        let message = (!record.body.is_empty()).then(|| Arc::new(record.detached()));
         if let Some(message) = &message {
             self.count += 1;
             self.bytes += message.size() + topic.len();
         }
+        match message.is_none().then(|| numbers_of(record, CLEARED_DURING)).flatten() {
+            Some([migration]) => self.clears.insert(topic.clone(), (migration, Arc::new(record.detached()))),
+            None => self.clears.remove(&topic),
+        };
         let length = topic.len();
         let replaced = self.entries.insert(topic, Entry { version, generation, message, wills });
         self.subtract(length, replaced.and_then(|entry| entry.message));
@@ -194,8 +208,26 @@ impl Retained {
     pub fn drop_generations(&mut self, is_deleted: impl Fn(u32) -> bool) {
         let dropped: Vec<_> = self.entries.extract_if(.., |_, entry| is_deleted(entry.generation)).collect();
         for (topic, entry) in dropped {
+            self.clears.remove(&topic);
             self.subtract(topic.len(), entry.message);
         }
+    }
+
+    /// Returns the records that have cleared a topic during this migration.
+    pub fn clears(&self, migration: Option<u64>) -> impl Iterator<Item = &Arc<Message>> {
+        self.clears.values().filter(move |(id, _)| Some(*id) == migration).map(|(_, record)| record)
+    }
+
+    /// Keeps this migration's clears through the next compaction, up to `max_bytes`, and drops all others. Returns their
+    /// size, including `overhead` for each.
+    pub fn keep_clears(&mut self, migration: Option<u64>, max_bytes: usize, overhead: usize) -> usize {
+        let mut bytes = 0;
+        self.clears.retain(|_, (id, record)| {
+            let is_kept = Some(*id) == migration && bytes < max_bytes;
+            bytes += if is_kept { record.size() + overhead } else { 0 };
+            is_kept
+        });
+        bytes
     }
 
     /// Clears the topics whose message has expired.
@@ -217,14 +249,16 @@ impl Retained {
     /// Returns the records that must be copied into the given generation before earlier generations are
     /// deleted.
     pub fn copies_for(&self, generation: u32) -> impl Iterator<Item = Message> {
-        self.entries.values().filter(move |entry| entry.generation < generation).filter_map(|entry| {
-            let version = format!("{}/{}", entry.version.0, entry.version.1);
-            Some(copy_with_header(
-                entry.message.as_ref()?,
-                VERSION_HEADER,
-                Some(&AMQPValue::LongString(version.as_str().into())),
-            ))
-        })
+        self.entries.iter().filter(move |(_, entry)| entry.generation < generation).filter_map(
+            |(topic, entry)| {
+                let version = format!("{}/{}", entry.version.0, entry.version.1);
+                Some(copy_with_header(
+                    entry.message.as_ref().or_else(|| Some(&self.clears.get(topic)?.1))?,
+                    VERSION_HEADER,
+                    Some(&AMQPValue::LongString(version.as_str().into())),
+                ))
+            },
+        )
     }
 
     /// The messages that match a filter, ordered by topic. The references are weak so that a slow subscriber
@@ -271,6 +305,21 @@ mod tests {
         let body =
             |message: Weak<Message>| String::from_utf8_lossy(&message.upgrade().unwrap().body).into_owned();
         retained.matching(filter).map(body).collect()
+    }
+
+    #[test]
+    fn a_clear_survives_compaction_only_during_its_migration() {
+        for (migration, expected) in [(Some(7), 1), (Some(8), 0), (None, 0)] {
+            let (mut retained, mut compacted) = (Retained::default(), Retained::default());
+            let clear = |topic| cleared_during(&message(topic, ""), 7);
+            for (position, record) in (1..).zip([clear("a"), clear("b"), message("b", "1"), message("c", "")])
+            {
+                retained.apply(1, position, &record);
+            }
+            retained.keep_clears(migration, 1000, 0);
+            retained.copies_for(2).for_each(|copy| compacted.apply(2, 1, &copy));
+            assert_eq!((compacted.clears(Some(7)).count(), compacted.count()), (expected, 1));
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use warren_types::table::integer;
 use warren_types::{AMQPValue, DeliveryRef, Message, UnixMillis};
 
-use super::{copy_with_header, detached, empty_record, header, numbers, numbers_of};
+use super::{copy_with_header, empty_record, header, numbers, numbers_of};
 
 const PACKET_ID: &str = "x-mqtt-packet-id";
 const EPOCH: &str = "x-mqtt-epoch";
@@ -104,7 +104,7 @@ impl SessionLog {
                     (*latest, log.epoch) = (epoch, log.epoch.max(epoch.saturating_add(1)));
                 }
                 let message =
-                    || detached(&copy_with_header(&copy_with_header(record, PACKET_ID, None), EPOCH, None));
+                    || copy_with_header(&copy_with_header(record, PACKET_ID, None), EPOCH, None).detached();
                 match header(record, PUBLISHED) {
                     Some(_) => log.received.remove(&id),
                     None => log.received.insert(id, (message(), true)),
@@ -150,7 +150,7 @@ impl SessionLog {
         self.forget(id);
         self.received_bytes += message.size();
         self.unwritten.push(received_record(self.epoch, id, message));
-        self.received.insert(id, (detached(message), false));
+        self.received.insert(id, (message.detached(), false));
     }
 
     /// Drops a message whose record could not be written.

@@ -11,9 +11,7 @@ use warren_message::{Properties, Property, PropertyValue, scalar_text, with_prop
 use warren_types::table::integer;
 use warren_types::{AMQPValue, Message, ShortStr, UnixMillis};
 
-use super::{
-    copy_with_header, detached, empty_record, header, numbers, numbers_of, string_array, string_array_header,
-};
+use super::{copy_with_header, empty_record, header, numbers, numbers_of, string_array, string_array_header};
 use crate::convert::{PUBLISHED_AT, has_retain_flag};
 
 const NUMBER: &str = "x-mqtt-will-number";
@@ -85,14 +83,14 @@ impl StoredWill {
         );
         let Some([client_id, delay_s, expiration]) = string_array_header(record, DETAILS) else {
             let client_id = Properties::new(&record.properties).app_id().unwrap_or_default().to_owned();
-            return Some(Self { user, client_id, delay_s: 0, message: detached(&message) });
+            return Some(Self { user, client_id, delay_s: 0, message: message.detached() });
         };
         if let Some(expiration) = ShortStr::try_from(expiration.as_str()).ok().filter(|text| !text.is_empty())
         {
             let value = Some(PropertyValue::Text(&expiration));
             message.properties = with_property(&message.properties, Property::Expiration, value);
         }
-        Some(Self { user, client_id, delay_s: delay_s.parse().ok()?, message: detached(&message) })
+        Some(Self { user, client_id, delay_s: delay_s.parse().ok()?, message: message.detached() })
     }
 }
 

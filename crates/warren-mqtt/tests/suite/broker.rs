@@ -336,6 +336,7 @@ impl Broker {
             Action::Finish => self.finish(client),
             Action::RenewLog
             | Action::BeginChange(_)
+            | Action::StopWaiting
             | Action::EndChange
             | Action::Sent { .. }
             | Action::Skipped(..) => {}

@@ -7,9 +7,11 @@ use warren_types::{AmqpError, QueueId, ReplyCode};
 
 use super::wire;
 use crate::DecodeError;
+use crate::convert::{Context, Wire};
 use crate::generated::catalogue as pb;
 
 const MESSAGE_NAME: &str = "catalogue outcome";
+const CONTEXT: Context = Context::new(MESSAGE_NAME, usize::MAX);
 
 /// The result of a successful command, whether or not it changed the catalogue.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -34,12 +36,7 @@ impl Outcome {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let outcome = match &self.0 {
-            Ok(applied) => pb::outcome::Outcome::Applied(pb::Applied {
-                revision: applied.revision,
-                created: applied.created,
-                queue: applied.queue.map(|queue| queue.0),
-                deleted_queues: applied.deleted_queues.iter().map(|queue| queue.0).collect(),
-            }),
+            Ok(applied) => pb::outcome::Outcome::Applied(applied.to_wire()),
             Err(error) => pb::outcome::Outcome::Refused(pb::Refused {
                 code: error.code.code().into(),
                 text: error.text.clone(),
@@ -54,16 +51,10 @@ impl Outcome {
     /// Returns [`DecodeError`] if the bytes are corrupt, come from a newer version, or contain an unknown
     /// reply code.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let message = pb::Outcome::decode(bytes)
-            .map_err(|error| DecodeError::Malformed { what: MESSAGE_NAME, reason: error.to_string() })?;
+        let message = pb::Outcome::decode(bytes).map_err(|error| CONTEXT.malformed(error))?;
         wire::check_version(MESSAGE_NAME, message.version)?;
         Ok(Self(match message.outcome.ok_or(DecodeError::Unknown { what: MESSAGE_NAME })? {
-            pb::outcome::Outcome::Applied(applied) => Ok(Applied {
-                revision: applied.revision,
-                created: applied.created,
-                queue: applied.queue.map(QueueId),
-                deleted_queues: applied.deleted_queues.into_iter().map(QueueId).collect(),
-            }),
+            pb::outcome::Outcome::Applied(applied) => Ok(Applied::from_wire(applied, CONTEXT)?),
             pb::outcome::Outcome::Refused(refused) => {
                 let code = u16::try_from(refused.code)
                     .ok()

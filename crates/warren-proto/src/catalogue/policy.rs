@@ -20,6 +20,17 @@ pub struct PolicyRecord {
     pub priority: i64,
     /// The policy's settings. Never empty.
     pub definition: FieldTable,
+    /// The rule by which the policy's keys select queue types.
+    pub reach: PolicyReach,
+}
+
+/// The rule by which a policy's keys select queue types.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PolicyReach {
+    /// The rule of releases before log format 10.
+    Legacy,
+    /// RabbitMQ's rule.
+    RabbitMq,
 }
 
 /// The objects that a policy applies to.

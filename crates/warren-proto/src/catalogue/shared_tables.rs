@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use warren_types::FieldTable;
 
-use super::wire;
+use super::wire::Arguments;
 use crate::DecodeError;
+use crate::convert::{Codec, Context};
 
 /// Maximum number of cached tables.
 const TABLES_MAX: usize = 1024;
@@ -21,7 +23,7 @@ pub struct SharedTables(BTreeMap<Box<[u8]>, Arc<FieldTable>>);
 impl SharedTables {
     /// Returns a cached table that equals `table`, or a copy of `table`.
     pub fn share(&mut self, table: &FieldTable) -> Arc<FieldTable> {
-        let encoded = wire::table_to_wire(table);
+        let encoded = Arguments::to_wire(table);
         // Different tables can have the same encoding.
         match self.0.get(&*encoded).filter(|cached| ***cached == *table) {
             Some(cached) => Arc::clone(cached),
@@ -29,14 +31,10 @@ impl SharedTables {
         }
     }
 
-    pub(super) fn decode(
-        &mut self,
-        encoded: &[u8],
-        what: &'static str,
-    ) -> Result<Arc<FieldTable>, DecodeError> {
-        match self.0.get(encoded) {
+    pub(super) fn decode(&mut self, encoded: &Bytes, at: Context) -> Result<Arc<FieldTable>, DecodeError> {
+        match self.0.get(&**encoded) {
             Some(cached) => Ok(Arc::clone(cached)),
-            None => Ok(self.add(encoded, wire::table_from_wire(encoded, what)?)),
+            None => Ok(self.add(encoded, Arguments::from_wire(encoded.clone(), at)?)),
         }
     }
 

@@ -2,16 +2,17 @@
 
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
-use warren_types::{NodeId, UnixMillis};
+use warren_types::{NodeId, QueueId, UnixMillis};
 
-use super::command::STANDBY_VERSION;
-use super::topology::{BINDINGS, EncodedTopology, MESSAGE_NAME, QUEUES, malformed};
-use super::wire::{self, required};
+use super::command::{ROUTING_VERSION, STANDBY_VERSION};
+use super::topology::{BINDINGS, CONTEXT, EncodedTopology, MESSAGE_NAME, QUEUES, malformed};
+use super::wire;
 use super::{
     Duty, ExchangeRecord, NodeRecord, ParameterRecord, PermissionRecord, PolicyRecord, ShardRecord,
-    TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata, fields, limits,
+    TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata, fields,
 };
 use crate::DecodeError;
+use crate::convert::{Codec, Context, OmitDefault, Required, Wire};
 use crate::generated::catalogue as pb;
 use crate::standby::Pairing;
 
@@ -84,6 +85,8 @@ pub struct VhostSnapshot<'a> {
     pub metadata: VhostMetadata,
     /// The virtual host's limits.
     pub limits: VhostLimits,
+    /// The user who declared the queues from each id up to the next.
+    pub declarers: Vec<(QueueId, String)>,
 }
 
 /// The whole state. Every list is in a defined order, so equal states encode to equal bytes.
@@ -115,6 +118,8 @@ pub struct Snapshot<'a> {
     pub parameters: Vec<ParameterRecord>,
     /// The pairing with another cluster.
     pub pairing: Option<Pairing>,
+    /// Whether a policy or a hash exchange needs log format 10.
+    pub has_new_routing: bool,
 }
 
 impl<'a> Snapshot<'a> {
@@ -139,29 +144,17 @@ impl<'a> Snapshot<'a> {
     #[must_use]
     pub fn encode_head(&self) -> Vec<u8> {
         pb::Snapshot {
-            // An older release would ignore the pairing, and serve as a second primary.
-            version: if self.pairing.is_some() { STANDBY_VERSION } else { wire::VERSION },
+            version: match &self.pairing {
+                _ if self.has_new_routing => ROUTING_VERSION,
+                // An older release would ignore the pairing, and serve as a second primary.
+                Some(_) => STANDBY_VERSION,
+                None => wire::VERSION,
+            },
             revision: self.revision,
             next_queue: self.next_queue,
-            cluster: self.cluster.as_ref().map(|cluster| pb::Cluster {
-                id: cluster.id,
-                name: cluster.name.clone(),
-                replication: cluster.replication,
-                formed_ms: cluster.formed.0,
-                added_shards: cluster.added_shards.iter().map(wire::shard_to_wire).collect(),
-            }),
-            nodes: self
-                .nodes
-                .iter()
-                .map(|node| pb::NodeState {
-                    node: Some(wire::node_to_wire(&node.record())),
-                    http_address: node.http_address.clone(),
-                    incarnation: node.incarnation,
-                    duty: wire::duty_to_wire(node.duty),
-                    log_format: node.log_format,
-                })
-                .collect(),
-            shards: self.shards.iter().map(wire::shard_to_wire).collect(),
+            cluster: self.cluster.to_wire(),
+            nodes: self.nodes.to_wire(),
+            shards: self.shards.to_wire(),
             ..pb::Snapshot::default()
         }
         .encode_to_vec()
@@ -171,16 +164,12 @@ impl<'a> Snapshot<'a> {
     #[must_use]
     pub fn encode_tail(&self) -> Vec<u8> {
         pb::Snapshot {
-            users: self.users.iter().map(wire::user_to_wire).collect(),
-            permissions: self.permissions.iter().map(wire::permissions_to_wire).collect(),
-            removed: self.removed.iter().map(|node| node.0).collect(),
-            user_limits: self
-                .user_limits
-                .iter()
-                .map(|(user, limits)| limits::user_limits_to_wire(user, *limits))
-                .collect(),
-            topic_permissions: self.topic_permissions.iter().map(limits::topic_to_wire).collect(),
-            parameters: self.parameters.iter().map(limits::parameter_to_wire).collect(),
+            users: self.users.to_wire(),
+            permissions: self.permissions.to_wire(),
+            removed: self.removed.to_wire(),
+            user_limits: self.user_limits.to_wire(),
+            topic_permissions: self.topic_permissions.to_wire(),
+            parameters: self.parameters.to_wire(),
             pairing: self.pairing.as_ref().map(|pairing| pairing.encode_to_vec().into()),
             ..pb::Snapshot::default()
         }
@@ -200,49 +189,46 @@ impl<'a> Snapshot<'a> {
                 _ => message.merge(field.encoded).map_err(malformed)?,
             }
         }
-        if message.pairing.is_none() || message.version != STANDBY_VERSION {
+        let has_new_routing = message.version == ROUTING_VERSION;
+        if !has_new_routing && (message.pairing.is_none() || message.version != STANDBY_VERSION) {
             wire::check_version(MESSAGE_NAME, message.version)?;
         }
         Ok(Self {
+            has_new_routing,
             revision: message.revision,
             next_queue: message.next_queue,
-            cluster: message.cluster.map(cluster_from_wire).transpose()?,
-            nodes: message.nodes.into_iter().map(node_state_from_wire).collect::<Result<_, _>>()?,
-            shards: message.shards.into_iter().map(wire::shard_from_wire).collect::<Result<_, _>>()?,
+            cluster: Wire::from_wire(message.cluster, CONTEXT)?,
+            nodes: Wire::from_wire(message.nodes, CONTEXT)?,
+            shards: Wire::from_wire(message.shards, CONTEXT)?,
             vhosts: vhosts.into_iter().map(decode_vhost).collect::<Result<_, _>>()?,
-            users: message.users.into_iter().map(wire::user_from_wire).collect(),
-            permissions: message.permissions.into_iter().map(wire::permissions_from_wire).collect(),
-            removed: message.removed.into_iter().map(NodeId).collect(),
-            user_limits: message.user_limits.into_iter().map(limits::user_limits_from_wire).collect(),
-            topic_permissions: message.topic_permissions.into_iter().map(limits::topic_from_wire).collect(),
-            parameters: message.parameters.into_iter().map(limits::parameter_from_wire).collect(),
+            users: message.users,
+            permissions: message.permissions,
+            removed: Wire::from_wire(message.removed, CONTEXT)?,
+            user_limits: Wire::from_wire(message.user_limits, CONTEXT)?,
+            topic_permissions: message.topic_permissions,
+            parameters: message.parameters,
             pairing: message.pairing.map(Pairing::decode).transpose().map_err(malformed)?,
         })
     }
 }
 
-fn cluster_from_wire(cluster: pb::Cluster) -> Result<ClusterRecord, DecodeError> {
-    Ok(ClusterRecord {
-        id: cluster.id,
-        name: cluster.name,
-        replication: cluster.replication,
-        formed: UnixMillis(cluster.formed_ms),
-        added_shards: wire::shards_from_wire(cluster.added_shards)?,
-    })
-}
+impl Wire<pb::NodeState> for NodeState {
+    fn to_wire(&self) -> pb::NodeState {
+        pb::NodeState {
+            node: Some(self.record().to_wire()),
+            http_address: self.http_address.clone(),
+            incarnation: self.incarnation,
+            duty: self.duty.to_wire(),
+            log_format: self.log_format,
+        }
+    }
 
-fn node_state_from_wire(state: pb::NodeState) -> Result<NodeState, DecodeError> {
-    let node = wire::node_from_wire(required(state.node, MESSAGE_NAME, "node")?);
-    Ok(NodeState {
-        id: node.id,
-        name: node.name,
-        address: node.address,
-        zone: node.zone,
-        http_address: state.http_address,
-        incarnation: state.incarnation,
-        duty: wire::duty_from_wire(state.duty, MESSAGE_NAME)?,
-        log_format: state.log_format,
-    })
+    fn from_wire(wire: pb::NodeState, at: Context) -> Result<Self, DecodeError> {
+        let pb::NodeState { node, http_address, incarnation, duty, log_format } = wire;
+        let NodeRecord { id, name, address, zone } = Required::from_wire(node, at.field("node"))?;
+        let duty = Duty::from_wire(duty, at.field("duty"))?;
+        Ok(Self { id, name, address, zone, http_address, incarnation, duty, log_format })
+    }
 }
 
 impl VhostSnapshot<'_> {
@@ -252,21 +238,24 @@ impl VhostSnapshot<'_> {
         let before = pb::Vhost {
             name: self.name.clone(),
             topology_revision: self.topology_revision,
-            exchanges: self.exchanges.iter().map(wire::exchange_to_wire).collect(),
+            exchanges: self.exchanges.to_wire(),
             ..pb::Vhost::default()
         };
         let after = pb::Vhost {
             policies: self
                 .policies
                 .iter()
-                .map(|policy| pb::Policy { vhost: String::new(), ..wire::policy_to_wire(policy) })
+                .map(|policy| pb::Policy { vhost: String::new(), ..policy.to_wire() })
                 .collect(),
             // Default values are left out, so that a state without them has the same bytes as in earlier
             // releases.
-            metadata: (self.metadata != VhostMetadata::default())
-                .then(|| limits::metadata_to_wire(&self.metadata)),
-            limits: (self.limits != VhostLimits::default())
-                .then(|| limits::vhost_limits_to_wire(self.limits)),
+            metadata: OmitDefault::to_wire(&self.metadata),
+            limits: OmitDefault::to_wire(&self.limits),
+            declarers: self
+                .declarers
+                .iter()
+                .map(|(first, user)| pb::Declarer { first_queue: first.0, user: user.clone() })
+                .collect(),
             ..pb::Vhost::default()
         };
         let length = before.encoded_len() + topology_bytes + after.encoded_len();
@@ -296,15 +285,16 @@ fn decode_vhost(bytes: &[u8]) -> Result<VhostSnapshot<'_>, DecodeError> {
     let fields = bytes.get(start.unwrap_or(0)..end).unwrap_or_default().into();
     Ok(VhostSnapshot {
         topology_revision: vhost.topology_revision,
-        exchanges: vhost.exchanges.into_iter().map(wire::exchange_from_wire).collect::<Result<_, _>>()?,
+        exchanges: Wire::from_wire(vhost.exchanges, CONTEXT)?,
         topology: EncodedTopology { fields, queue_count },
         policies: vhost
             .policies
             .into_iter()
-            .map(|policy| Ok(PolicyRecord { vhost: vhost.name.clone(), ..wire::policy_from_wire(policy)? }))
+            .map(|policy| Ok(PolicyRecord { vhost: vhost.name.clone(), ..Wire::from_wire(policy, CONTEXT)? }))
             .collect::<Result<_, DecodeError>>()?,
-        metadata: vhost.metadata.map(limits::metadata_from_wire).unwrap_or_default(),
-        limits: vhost.limits.map(limits::vhost_limits_from_wire).unwrap_or_default(),
+        metadata: vhost.metadata.unwrap_or_default(),
+        limits: vhost.limits.unwrap_or_default(),
+        declarers: vhost.declarers.into_iter().map(|run| (QueueId(run.first_queue), run.user)).collect(),
         name: vhost.name,
     })
 }

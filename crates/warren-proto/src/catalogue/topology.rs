@@ -6,14 +6,16 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use prost::encoding::message;
-use warren_types::{FieldTable, NodeId, QueueHost, QueueId, QueueSpec, ShardId};
+use warren_types::{FieldTable, QueueId, QueueSpec};
 
-use super::wire::{self, required};
+use super::wire::Arguments;
 use super::{BindingRecord, SharedTables, fields};
 use crate::DecodeError;
+use crate::convert::{Codec, Context, Required, Wire};
 use crate::generated::catalogue as pb;
 
 pub(super) const MESSAGE_NAME: &str = "catalogue snapshot";
+pub(super) const CONTEXT: Context = Context::new(MESSAGE_NAME, usize::MAX);
 
 /// The field numbers of `Vhost.queues` and `Vhost.bindings`.
 pub(super) const QUEUES: u32 = 4;
@@ -37,19 +39,16 @@ impl EncodedTopology<'_> {
         let mut arguments: Option<&Arc<FieldTable>> = None;
         for queue in queues {
             if !arguments.replace(&queue.arguments).is_some_and(|last| Arc::ptr_eq(last, &queue.arguments)) {
-                encoded.arguments = wire::table_to_wire(&queue.arguments);
+                encoded.arguments = Arguments::to_wire(&queue.arguments);
             }
             encoded.name.clear();
             encoded.name.push_str(&queue.name);
             encoded = pb::Queue {
                 id: queue.id.0,
                 name: encoded.name,
-                host: Some(match queue.host {
-                    QueueHost::Shard(shard) => pb::queue::Host::Shard(shard.0),
-                    QueueHost::Node(node) => pb::queue::Host::Node(node.0),
-                }),
+                host: Some(queue.host.to_wire()),
                 durable: queue.durable,
-                exclusive: queue.exclusive.map(wire::owner_to_wire),
+                exclusive: queue.exclusive.to_wire(),
                 auto_delete: queue.auto_delete,
                 arguments: encoded.arguments,
             };
@@ -59,7 +58,7 @@ impl EncodedTopology<'_> {
         for mut binding in bindings {
             // The enclosing message names the virtual host for all of its bindings.
             binding.vhost.clear();
-            message::encode(BINDINGS, &wire::binding_to_wire(&binding), &mut fields);
+            message::encode(BINDINGS, &binding.to_wire(), &mut fields);
         }
         Self { fields: fields.into(), queue_count }
     }
@@ -90,14 +89,11 @@ impl EncodedTopology<'_> {
                 id: QueueId(queue.id),
                 vhost: Arc::clone(vhost),
                 name: Arc::from(queue.name.as_str()),
-                host: match required(queue.host, MESSAGE_NAME, "host")? {
-                    pb::queue::Host::Shard(shard) => QueueHost::Shard(ShardId(shard)),
-                    pb::queue::Host::Node(node) => QueueHost::Node(NodeId(node)),
-                },
+                host: Required::from_wire(queue.host, CONTEXT.field("host"))?,
                 durable: queue.durable,
-                exclusive: queue.exclusive.as_ref().map(wire::owner_from_wire),
+                exclusive: Wire::from_wire(queue.exclusive, CONTEXT)?,
                 auto_delete: queue.auto_delete,
-                arguments: tables.decode(&queue.arguments, MESSAGE_NAME)?,
+                arguments: tables.decode(&queue.arguments, CONTEXT.field("arguments"))?,
             })
         })
     }
@@ -105,7 +101,7 @@ impl EncodedTopology<'_> {
     /// Decodes the bindings, without the name of their virtual host. A corrupt binding yields an error.
     pub fn bindings(&self) -> impl Iterator<Item = Result<BindingRecord, DecodeError>> {
         self.messages(BINDINGS)
-            .map(|bytes| wire::binding_from_wire(pb::Binding::decode(bytes?).map_err(malformed)?))
+            .map(|bytes| Wire::from_wire(pb::Binding::decode(bytes?).map_err(malformed)?, CONTEXT))
     }
 
     fn messages(&self, number: u32) -> impl Iterator<Item = Result<&[u8], DecodeError>> {
@@ -117,5 +113,5 @@ impl EncodedTopology<'_> {
 }
 
 pub(super) fn malformed(error: prost::DecodeError) -> DecodeError {
-    DecodeError::Malformed { what: MESSAGE_NAME, reason: error.to_string() }
+    CONTEXT.malformed(error)
 }

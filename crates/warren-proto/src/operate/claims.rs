@@ -20,19 +20,4 @@ pub struct Claim {
     pub continues: bool,
 }
 
-impl Claim {
-    pub(super) fn to_wire(&self) -> wire::Claim {
-        wire::Claim {
-            vhost: self.vhost.clone(),
-            name: self.name.clone(),
-            since: self.since,
-            node: self.node.0,
-            continues: self.continues,
-        }
-    }
-
-    pub(super) fn from_wire(claim: wire::Claim) -> Self {
-        let wire::Claim { vhost, name, since, node, continues } = claim;
-        Self { vhost, name, since, node: NodeId(node), continues }
-    }
-}
+wire_structs! { Claim <=> wire::Claim { vhost, name, since, node, continues } }

@@ -1,10 +1,9 @@
 //! Descriptions of client connections, channels and consumers, and their encoding.
 
-use bytes::Bytes;
-use warren_types::{ConnectionId, FieldTable, NodeId, table};
+use warren_types::{ConnectionId, FieldTable, NodeId};
 
-use super::{ChannelCounts, MESSAGE_NAME, check_item_count};
-use crate::DecodeError;
+use super::{ChannelCounts, SocketStats, TlsInfo};
+use crate::convert::OmitDefault;
 use crate::generated::operate as wire;
 
 /// A client connection.
@@ -47,53 +46,38 @@ pub struct ConnectionInfo {
     pub open: Vec<ChannelInfo>,
     /// The result of the TLS handshake; `None` without TLS.
     pub tls: Option<TlsInfo>,
+    /// Whether the client is a shovel or another link that runs inside the node.
+    pub is_direct: bool,
 }
 
-/// Bytes transferred on a connection's socket, excluding TLS overhead.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SocketStats {
-    /// Bytes received from the client.
-    pub received: u64,
-    /// Number of socket reads.
-    pub reads: u64,
-    /// Bytes written to the socket.
-    pub sent: u64,
-    /// Number of socket writes.
-    pub writes: u64,
-    /// Bytes waiting to be sent to the client.
-    pub waiting: u64,
+impl ConnectionInfo {
+    /// Returns the channels that the client has opened.
+    pub fn opened_channels(&self) -> impl Iterator<Item = &ChannelInfo> {
+        self.open.iter().filter(|channel| channel.number != 0)
+    }
 }
 
-/// A connection's TLS parameters, named as in RabbitMQ.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsInfo {
-    /// The TLS version: `tlsv1.2` or `tlsv1.3`.
-    pub protocol: String,
-    /// The key exchange, such as `ecdhe_rsa`; `any` if the cipher suite does not specify one.
-    pub key_exchange: String,
-    /// The cipher, such as `aes_256_gcm`.
-    pub cipher: String,
-    /// The hash algorithm, such as `sha384`.
-    pub hash: String,
-    /// The client's certificate, if the client presented one.
-    pub peer: Option<PeerCertificate>,
-}
-
-/// A client's certificate. Names are formatted according to RFC 4514.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PeerCertificate {
-    /// The certificate's subject.
-    pub subject: String,
-    /// The certificate's issuer.
-    pub issuer: String,
-    /// The period in which the certificate is valid.
-    pub validity: String,
+impl SocketStats {
+    /// Adds the counts of another socket.
+    #[must_use]
+    pub fn saturating_add(self, other: Self) -> Self {
+        Self {
+            received: self.received.saturating_add(other.received),
+            reads: self.reads.saturating_add(other.reads),
+            sent: self.sent.saturating_add(other.sent),
+            writes: self.writes.saturating_add(other.writes),
+            waiting: self.waiting.saturating_add(other.waiting),
+            recent_received: self.recent_received.saturating_add(other.recent_received),
+            recent_sent: self.recent_sent.saturating_add(other.recent_sent),
+            recent_ms: self.recent_ms.max(other.recent_ms),
+        }
+    }
 }
 
 /// A channel.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ChannelInfo {
-    /// The channel's number.
+    /// The channel's number. A connection whose protocol has no channels reports its consumers under number 0.
     pub number: u16,
     /// Number of unacknowledged deliveries.
     pub unacknowledged: u64,
@@ -113,6 +97,18 @@ pub struct ChannelInfo {
     pub recent: ChannelCounts,
     /// The period that `recent` covers, in milliseconds.
     pub recent_ms: u64,
+    /// When a counter last increased, in Unix milliseconds; 0 if none has.
+    pub active_at: u64,
+    /// The number of publishes in the open transaction.
+    pub uncommitted_publishes: u64,
+    /// The number of deliveries that the open transaction settles.
+    pub uncommitted_acks: u64,
+    /// The state of an AMQP 1.0 session and its links, under the field names of the HTTP API.
+    pub session: Option<FieldTable>,
+    /// The counters for each exchange. Only metrics use them, so they are not sent to other nodes.
+    pub by_exchange: Vec<(String, ChannelCounts)>,
+    /// The counters for each queue. They are not sent to other nodes either.
+    pub by_queue: Vec<(String, ChannelCounts)>,
 }
 
 /// A consumer.
@@ -135,160 +131,22 @@ pub struct ConsumerInfo {
     pub session: u64,
     /// The consumer's subscription id within `session`.
     pub subscription: u64,
+    /// The acknowledgement timeout in milliseconds; 0 means none.
+    pub timeout_ms: u64,
 }
 
-pub(super) fn connection_to_wire(info: &ConnectionInfo) -> wire::Connection {
-    wire::Connection {
-        id: info.id.0,
-        name: info.name.clone(),
-        protocol: info.protocol.clone(),
-        user_provided_name: info.user_provided_name.clone(),
-        user: info.user.clone(),
-        vhost: info.vhost.clone(),
-        channels: info.channels.into(),
-        connected_at_ms: info.connected_at,
-        heartbeat_s: info.heartbeat_s.into(),
-        frame_max: info.frame_max,
-        client_properties: table_to_wire(&info.client_properties),
-        open: info.open.iter().map(channel_to_wire).collect(),
-        node: info.node.0,
-        blocked: info.blocked,
-        tls: info.tls.as_ref().map(tls_to_wire),
-        mechanism: info.mechanism.clone(),
-        channel_max: info.channel_max.into(),
-        socket_stats: Some(socket_stats_to_wire(info.socket_stats)),
+wire_structs! {
+    ConnectionInfo <=> wire::Connection {
+        id, node, name, protocol, user_provided_name, user, vhost, channels, connected_at as connected_at_ms,
+        heartbeat_s, frame_max, channel_max, mechanism, socket_stats via OmitDefault, client_properties,
+        blocked, open, tls, is_direct
     }
-}
-
-pub(super) fn connection_from_wire(info: wire::Connection) -> Result<ConnectionInfo, DecodeError> {
-    Ok(ConnectionInfo {
-        id: ConnectionId(info.id),
-        node: NodeId(info.node),
-        name: info.name,
-        protocol: info.protocol,
-        user_provided_name: info.user_provided_name,
-        user: info.user,
-        vhost: info.vhost,
-        channels: to_u16(info.channels, "channels")?,
-        connected_at: info.connected_at_ms,
-        heartbeat_s: to_u16(info.heartbeat_s, "heartbeat")?,
-        frame_max: info.frame_max,
-        channel_max: to_u16(info.channel_max, "channel_max")?,
-        mechanism: info.mechanism,
-        socket_stats: info.socket_stats.map(socket_stats_from_wire).unwrap_or_default(),
-        client_properties: table_from_wire(&info.client_properties)?,
-        blocked: info.blocked,
-        open: check_item_count(info.open)?.into_iter().map(channel_from_wire).collect::<Result<_, _>>()?,
-        tls: info.tls.map(tls_from_wire),
-    })
-}
-
-fn socket_stats_to_wire(socket_stats: SocketStats) -> wire::SocketStats {
-    let SocketStats { received, reads, sent, writes, waiting } = socket_stats;
-    wire::SocketStats { received, reads, sent, writes, waiting }
-}
-
-fn socket_stats_from_wire(socket_stats: wire::SocketStats) -> SocketStats {
-    let wire::SocketStats { received, reads, sent, writes, waiting } = socket_stats;
-    SocketStats { received, reads, sent, writes, waiting }
-}
-
-fn tls_to_wire(info: &TlsInfo) -> wire::Tls {
-    let certificate = |peer: &PeerCertificate| wire::PeerCertificate {
-        subject: peer.subject.clone(),
-        issuer: peer.issuer.clone(),
-        validity: peer.validity.clone(),
-    };
-    wire::Tls {
-        protocol: info.protocol.clone(),
-        key_exchange: info.key_exchange.clone(),
-        cipher: info.cipher.clone(),
-        hash: info.hash.clone(),
-        peer: info.peer.as_ref().map(certificate),
+    ChannelInfo <=> wire::Channel {
+        number, unacknowledged, unconfirmed, transactional, prefetch, global_prefetch, consumers,
+        total via OmitDefault, recent via OmitDefault, recent_ms, active_at as active_at_ms,
+        uncommitted_publishes, uncommitted_acks, session; local by_exchange, by_queue
     }
-}
-
-fn tls_from_wire(info: wire::Tls) -> TlsInfo {
-    let certificate =
-        |wire::PeerCertificate { subject, issuer, validity }| PeerCertificate { subject, issuer, validity };
-    TlsInfo {
-        protocol: info.protocol,
-        key_exchange: info.key_exchange,
-        cipher: info.cipher,
-        hash: info.hash,
-        peer: info.peer.map(certificate),
+    ConsumerInfo <=> wire::Consumer {
+        tag, queue, ack_required, exclusive, prefetch, arguments, session, subscription, timeout_ms
     }
-}
-
-fn channel_to_wire(info: &ChannelInfo) -> wire::Channel {
-    wire::Channel {
-        number: info.number.into(),
-        unacknowledged: info.unacknowledged,
-        unconfirmed: info.unconfirmed,
-        transactional: info.transactional,
-        prefetch: info.prefetch.into(),
-        global_prefetch: info.global_prefetch.into(),
-        consumers: info.consumers.iter().map(consumer_to_wire).collect(),
-        total: info.total.to_wire(),
-        recent: info.recent.to_wire(),
-        recent_ms: info.recent_ms,
-    }
-}
-
-fn channel_from_wire(info: wire::Channel) -> Result<ChannelInfo, DecodeError> {
-    Ok(ChannelInfo {
-        number: to_u16(info.number, "channel")?,
-        unacknowledged: info.unacknowledged,
-        unconfirmed: info.unconfirmed,
-        transactional: info.transactional,
-        prefetch: to_u16(info.prefetch, "prefetch")?,
-        global_prefetch: to_u16(info.global_prefetch, "prefetch")?,
-        consumers: check_item_count(info.consumers)?
-            .into_iter()
-            .map(consumer_from_wire)
-            .collect::<Result<_, _>>()?,
-        total: ChannelCounts::from_wire(info.total),
-        recent: ChannelCounts::from_wire(info.recent),
-        recent_ms: info.recent_ms,
-    })
-}
-
-fn consumer_to_wire(info: &ConsumerInfo) -> wire::Consumer {
-    wire::Consumer {
-        tag: info.tag.clone(),
-        queue: info.queue.clone(),
-        ack_required: info.ack_required,
-        exclusive: info.exclusive,
-        prefetch: info.prefetch.into(),
-        arguments: table_to_wire(&info.arguments),
-        session: info.session,
-        subscription: info.subscription,
-    }
-}
-
-fn consumer_from_wire(info: wire::Consumer) -> Result<ConsumerInfo, DecodeError> {
-    Ok(ConsumerInfo {
-        tag: info.tag,
-        queue: info.queue,
-        ack_required: info.ack_required,
-        exclusive: info.exclusive,
-        prefetch: to_u16(info.prefetch, "prefetch")?,
-        arguments: table_from_wire(&info.arguments)?,
-        session: info.session,
-        subscription: info.subscription,
-    })
-}
-
-fn table_to_wire(table: &FieldTable) -> Bytes {
-    let mut bytes = Vec::new();
-    table::encode(table, &mut bytes);
-    bytes.into()
-}
-
-fn table_from_wire(bytes: &[u8]) -> Result<FieldTable, DecodeError> {
-    table::decode(bytes).map_err(|_| DecodeError::Field { what: MESSAGE_NAME, field: "table" })
-}
-
-fn to_u16(number: u32, field: &'static str) -> Result<u16, DecodeError> {
-    u16::try_from(number).map_err(|_| DecodeError::Field { what: MESSAGE_NAME, field })
 }

@@ -1,11 +1,11 @@
-//! Per-channel and per-exchange counters, for listings.
+//! Per-channel counters, for listings.
 
 use crate::counters::counters;
-use crate::generated::operate::{ChannelCounts as WireCounts, ExchangeFlow as WireFlow};
+use crate::generated::operate as wire;
 
 counters! {
     /// A channel's traffic counters.
-    ChannelCounts as WireCounts {
+    ChannelCounts in wire {
         /// Messages published.
         publish,
         /// Messages confirmed.
@@ -28,36 +28,7 @@ counters! {
         redeliver,
         /// Messages acknowledged.
         ack,
-    }
-}
-
-/// An exchange's publish counters.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ExchangeFlow {
-    /// The exchange's virtual host.
-    pub vhost: String,
-    /// The exchange's name; empty for the default exchange.
-    pub name: String,
-    /// Messages published to the exchange.
-    pub publish_in: u64,
-    /// Messages routed out of the exchange, counted once per destination queue.
-    pub publish_out: u64,
-    /// The increase of `publish_in` in the last `recent_ms` milliseconds.
-    pub recent_in: u64,
-    /// The increase of `publish_out` in the last `recent_ms` milliseconds.
-    pub recent_out: u64,
-    /// The period that `recent_in` and `recent_out` cover, in milliseconds.
-    pub recent_ms: u64,
-}
-
-impl ExchangeFlow {
-    pub(super) fn to_wire(&self) -> WireFlow {
-        let Self { vhost, name, publish_in, publish_out, recent_in, recent_out, recent_ms } = self.clone();
-        WireFlow { vhost, name, publish_in, publish_out, recent_in, recent_out, recent_ms }
-    }
-
-    pub(super) fn from_wire(flow: WireFlow) -> Self {
-        let WireFlow { vhost, name, publish_in, publish_out, recent_in, recent_out, recent_ms } = flow;
-        Self { vhost, name, publish_in, publish_out, recent_in, recent_out, recent_ms }
+        /// Routed messages, counted once per destination queue.
+        routed,
     }
 }

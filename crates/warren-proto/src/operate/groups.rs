@@ -3,13 +3,15 @@
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
+use warren_types::QueueId;
 use warren_types::groups::{
     GROUP_KEY_MAX_BYTES, GroupInfo, GroupLimits, GroupList, GroupOrder, GroupOverrides, GroupQuery,
-    GroupState, QueueControl, Rate,
+    GroupState, QueueControl, Rate, ScheduledAction,
 };
-use warren_types::{QueueId, UnixMillis};
 
+use super::REQUEST;
 use crate::DecodeError;
+use crate::convert::{Codec, Context, OmitDefault, Required, Wire};
 use crate::generated::operate as wire;
 
 /// The reason why a queue's leader did not execute a request.
@@ -27,156 +29,105 @@ pub enum Refusal {
     Loading,
 }
 
-impl Refusal {
-    pub(super) fn to_wire(self) -> wire::Refused {
-        let refusal = match self {
-            Self::NoQueue => wire::Refusal::NoQueue,
-            Self::Stream => wire::Refusal::Stream,
-            Self::NotGrouped => wire::Refusal::NotGrouped,
-            Self::Unsupported => wire::Refusal::Unsupported,
-            Self::Loading => wire::Refusal::Loading,
-        };
-        wire::Refused { refusal: refusal.into() }
-    }
+wire_enums! {
+    Refusal <=> wire::Refusal { NoQueue, Stream, NotGrouped, Unsupported, Loading }
+    GroupOrder <=> wire::GroupOrder { Ready as ByReady, Unacked as ByUnacked, Age as ByAge }
+    GroupState <=> wire::GroupState { Running, Paused, Held as OnHold }
+}
 
-    pub(super) fn from_wire(refused: wire::Refused) -> Result<Self, DecodeError> {
-        match refused.refusal() {
-            wire::Refusal::NoQueue => Ok(Self::NoQueue),
-            wire::Refusal::Stream => Ok(Self::Stream),
-            wire::Refusal::NotGrouped => Ok(Self::NotGrouped),
-            wire::Refusal::Unsupported => Ok(Self::Unsupported),
-            wire::Refusal::Loading => Ok(Self::Loading),
-            wire::Refusal::Unspecified => Err(invalid("refusal")),
-        }
+wire_structs! {
+    GroupList <=> wire::Groups { groups, matching, total, ungrouped, group_by }
+    GroupInfo <=> wire::Group {
+        key, state, ready, unacked, delayed, oldest_ready_at as oldest_ready_at_ms, limits via Required,
+        overrides via OmitDefault
     }
+    GroupOverrides <=> wire::GroupLimits { concurrency, rate, max_length }
 }
 
 pub(super) fn control_to_wire(queue: QueueId, control: &QueueControl) -> wire::Control {
     let (command, key, overrides) = match control.clone() {
         QueueControl::Pause => (wire::Command::Pause, Bytes::new(), None),
         QueueControl::Resume => (wire::Command::Resume, Bytes::new(), None),
+        QueueControl::PurgeScheduled => (wire::Command::PurgeScheduled, Bytes::new(), None),
         QueueControl::PauseGroup(key) => (wire::Command::PauseGroup, key, None),
         QueueControl::ResumeGroup(key) => (wire::Command::ResumeGroup, key, None),
         QueueControl::PurgeGroup(key) => (wire::Command::PurgeGroup, key, None),
         QueueControl::LimitGroup(key, overrides) => (wire::Command::LimitGroup, key, Some(overrides)),
     };
-    wire::Control { queue: queue.0, command: command.into(), key, overrides: overrides.map(limits_to_wire) }
+    wire::Control { queue: queue.0, command: command.into(), key, overrides: overrides.to_wire() }
 }
 
 pub(super) fn control_from_wire(control: wire::Control) -> Result<QueueControl, DecodeError> {
     if control.key.len() > GROUP_KEY_MAX_BYTES {
-        return Err(invalid("key"));
+        return Err(REQUEST.field("key").invalid());
     }
     Ok(match control.command() {
         wire::Command::Pause => QueueControl::Pause,
         wire::Command::Resume => QueueControl::Resume,
+        wire::Command::PurgeScheduled => QueueControl::PurgeScheduled,
         wire::Command::PauseGroup => QueueControl::PauseGroup(control.key),
         wire::Command::ResumeGroup => QueueControl::ResumeGroup(control.key),
         wire::Command::PurgeGroup => QueueControl::PurgeGroup(control.key),
         wire::Command::LimitGroup => {
-            QueueControl::LimitGroup(control.key, limits_from_wire(control.overrides))
+            QueueControl::LimitGroup(control.key, OmitDefault::from_wire(control.overrides, REQUEST)?)
         }
-        wire::Command::Unspecified => return Err(invalid("command")),
+        wire::Command::Unspecified => return Err(REQUEST.field("command").invalid()),
     })
 }
 
 pub(super) fn query_to_wire(queue: QueueId, query: &GroupQuery) -> wire::ListGroups {
-    let order = match query.order {
-        GroupOrder::Ready => wire::GroupOrder::ByReady,
-        GroupOrder::Unacked => wire::GroupOrder::ByUnacked,
-        GroupOrder::Age => wire::GroupOrder::ByAge,
-    };
     wire::ListGroups {
         queue: queue.0,
-        order: order.into(),
+        order: query.order.to_wire(),
         count: query.count,
         key: query.key.clone(),
         prefix: query.prefix.clone(),
-        state: query.state.map(state_to_wire),
+        state: query.state.to_wire(),
     }
 }
 
 pub(super) fn query_from_wire(list: wire::ListGroups) -> Result<GroupQuery, DecodeError> {
-    let order = match wire::GroupOrder::try_from(list.order).map_err(|_| invalid("order"))? {
-        wire::GroupOrder::ByReady => GroupOrder::Ready,
-        wire::GroupOrder::ByUnacked => GroupOrder::Unacked,
-        wire::GroupOrder::ByAge => GroupOrder::Age,
-    };
-    let state = list.state.map(state_from_wire).transpose()?;
+    let order = Wire::from_wire(list.order, REQUEST.field("order"))?;
+    let state = Wire::from_wire(list.state, REQUEST.field("state"))?;
     Ok(GroupQuery { order, count: list.count, key: list.key, prefix: list.prefix, state })
 }
 
-pub(super) fn list_to_wire(list: &GroupList) -> wire::Groups {
-    let group = |group: &GroupInfo| {
-        let GroupLimits { concurrency, rate, max_length } = group.limits;
-        wire::Group {
-            key: group.key.clone(),
-            state: state_to_wire(group.state),
-            ready: group.ready,
-            unacked: group.unacked,
-            delayed: group.delayed,
-            oldest_ready_at_ms: group.oldest_ready_at.map(|time| time.0),
-            limits: Some(limits_to_wire(GroupOverrides { concurrency: Some(concurrency), rate, max_length })),
-            overrides: Some(limits_to_wire(group.overrides)),
-        }
-    };
-    let GroupList { groups, matching, total, ungrouped } = list;
-    let groups = groups.iter().map(group).collect();
-    wire::Groups { groups, matching: *matching, total: *total, ungrouped: *ungrouped }
+impl Wire<wire::GroupLimits> for GroupLimits {
+    fn to_wire(&self) -> wire::GroupLimits {
+        let Self { concurrency, rate, max_length } = *self;
+        GroupOverrides { concurrency: Some(concurrency), rate, max_length }.to_wire()
+    }
+
+    fn from_wire(wire: wire::GroupLimits, at: Context) -> Result<Self, DecodeError> {
+        let GroupOverrides { concurrency, rate, max_length } = Wire::from_wire(wire, at)?;
+        Ok(Self { concurrency: concurrency.unwrap_or(0), rate, max_length })
+    }
 }
 
-pub(super) fn list_from_wire(list: wire::Groups) -> Result<GroupList, DecodeError> {
-    let group = |group: wire::Group| {
-        let GroupOverrides { concurrency, rate, max_length } = limits_from_wire(group.limits);
-        Ok(GroupInfo {
-            key: group.key,
-            state: state_from_wire(group.state)?,
-            ready: group.ready,
-            unacked: group.unacked,
-            delayed: group.delayed,
-            oldest_ready_at: group.oldest_ready_at_ms.map(UnixMillis),
-            limits: GroupLimits { concurrency: concurrency.unwrap_or(0), rate, max_length },
-            overrides: limits_from_wire(group.overrides),
-        })
-    };
-    let wire::Groups { groups, matching, total, ungrouped } = list;
-    let groups = super::check_item_count(groups)?.into_iter().map(group).collect::<Result<_, _>>()?;
-    Ok(GroupList { groups, matching, total, ungrouped })
+impl Wire<u64> for Option<Rate> {
+    fn to_wire(&self) -> u64 {
+        self.map_or(0, |rate| rate.0.get())
+    }
+
+    fn from_wire(wire: u64, _: Context) -> Result<Self, DecodeError> {
+        Ok(NonZeroU64::new(wire).map(Rate))
+    }
 }
 
-fn limits_to_wire(limits: GroupOverrides) -> wire::GroupLimits {
-    let GroupOverrides { concurrency, rate, max_length } = limits;
-    wire::GroupLimits { concurrency, rate: rate.map_or(0, |rate| rate.0.get()), max_length }
-}
+impl Wire<bool> for ScheduledAction {
+    fn to_wire(&self) -> bool {
+        *self == Self::DeliverNow
+    }
 
-fn limits_from_wire(limits: Option<wire::GroupLimits>) -> GroupOverrides {
-    let wire::GroupLimits { concurrency, rate, max_length } = limits.unwrap_or_default();
-    GroupOverrides { concurrency, rate: NonZeroU64::new(rate).map(Rate), max_length }
-}
-
-fn state_to_wire(state: GroupState) -> i32 {
-    i32::from(match state {
-        GroupState::Running => wire::GroupState::Running,
-        GroupState::Paused => wire::GroupState::Paused,
-        GroupState::Held => wire::GroupState::OnHold,
-    })
-}
-
-fn state_from_wire(state: i32) -> Result<GroupState, DecodeError> {
-    Ok(match wire::GroupState::try_from(state).map_err(|_| invalid("state"))? {
-        wire::GroupState::Running => GroupState::Running,
-        wire::GroupState::Paused => GroupState::Paused,
-        wire::GroupState::OnHold => GroupState::Held,
-    })
-}
-
-fn invalid(field: &'static str) -> DecodeError {
-    DecodeError::Field { what: "message group request", field }
+    fn from_wire(wire: bool, _: Context) -> Result<Self, DecodeError> {
+        Ok(if wire { Self::DeliverNow } else { Self::Delete })
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use warren_types::groups::ScheduledAction;
+
+    use warren_types::UnixMillis;
 
     use super::*;
     use crate::operate::{OperatorRequest, Reply};
@@ -196,6 +147,7 @@ mod tests {
             QueueControl::PauseGroup(KEY),
             QueueControl::ResumeGroup(Bytes::new()),
             QueueControl::PurgeGroup(KEY),
+            QueueControl::PurgeScheduled,
             QueueControl::LimitGroup(KEY, overrides()),
             QueueControl::LimitGroup(KEY, GroupOverrides::default()),
         ];
@@ -228,7 +180,13 @@ mod tests {
             overrides: overrides(),
         };
         let groups = vec![held, GroupInfo { state: GroupState::Paused, ..GroupInfo::default() }];
-        let list = Reply::Groups(GroupList { groups, matching: 8, total: 9, ungrouped: 10 });
+        let list = Reply::Groups(GroupList {
+            groups,
+            matching: 8,
+            total: 9,
+            ungrouped: 10,
+            group_by: "routing-key".into(),
+        });
         let refusals =
             [Refusal::NoQueue, Refusal::Stream, Refusal::NotGrouped, Refusal::Unsupported, Refusal::Loading];
         let controlled = Reply::Controlled { purged: 1, has_more: true };
@@ -241,6 +199,6 @@ mod tests {
     fn a_command_with_an_oversized_key_is_rejected() {
         let control = QueueControl::PauseGroup(vec![b'k'; GROUP_KEY_MAX_BYTES + 1].into());
         let request = OperatorRequest::Control { queue: QUEUE, control };
-        assert_eq!(OperatorRequest::decode(&request.encode()), Err(invalid("key")));
+        assert_eq!(OperatorRequest::decode(&request.encode()), Err(REQUEST.field("key").invalid()));
     }
 }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use warren_types::{Message, QueueId, ShortStr, UnixMillis};
 
 use crate::DecodeError;
+use crate::convert::{Context, Wire};
 use crate::generated::operate as wire;
 
 const MESSAGE_NAME: &str = "browsed message";
@@ -93,6 +94,8 @@ pub struct Move {
     pub search: Bytes,
     /// Whether the originals stay in the queue.
     pub copy: bool,
+    /// Whether to include the messages that are scheduled or wait for a retry.
+    pub include_delayed: bool,
     /// The destination.
     pub to: MoveTo,
 }
@@ -122,56 +125,19 @@ pub struct Moved {
     pub refused: u64,
     /// Messages that have not been examined yet.
     pub left: u64,
+    /// Messages in the source queue that are scheduled or wait for a retry.
+    pub delayed_left: u64,
     /// The message number to continue from; `None` when the move is complete.
     pub next: Option<u64>,
     /// The cutoff time. Messages that arrived later are not moved.
     pub until: UnixMillis,
 }
 
-impl Browse {
-    pub(super) fn to_wire(&self) -> wire::Browse {
-        wire::Browse {
-            queue: self.queue.0,
-            from: self.from,
-            from_time_ms: self.from_time.map(|time| time.0),
-            count: self.count,
-            search: self.search.clone(),
-            body_max: self.body_max,
-            scheduled_only: self.scheduled_only,
-        }
-    }
-
-    pub(super) fn from_wire(browse: wire::Browse) -> Self {
-        let wire::Browse { queue, from, from_time_ms, count, search, body_max, scheduled_only } = browse;
-        let (queue, from_time) = (QueueId(queue), from_time_ms.map(UnixMillis));
-        Self { queue, from, from_time, count, search, body_max, scheduled_only }
-    }
-}
-
-impl Browsed {
-    pub(super) fn to_wire(&self) -> wire::Browsed {
-        let messages = self.messages.iter().map(BrowsedMessage::to_wire).collect();
-        wire::Browsed { messages, next: self.next, searched: self.searched }
-    }
-
-    pub(super) fn from_wire(browsed: wire::Browsed) -> Result<Self, DecodeError> {
-        let wire::Browsed { messages, next, searched } = browsed;
-        let messages = super::check_item_count(messages)?;
-        let messages = messages.into_iter().map(BrowsedMessage::from_wire).collect::<Result<_, _>>()?;
-        Ok(Self { messages, next, searched })
-    }
-}
-
-impl BrowsedMessage {
-    pub(super) fn to_wire(&self) -> wire::Message {
-        let state = match self.state {
-            MessageState::Ready => wire::State::Ready,
-            MessageState::Unacked => wire::State::Unacked,
-            MessageState::Delayed => wire::State::Delayed,
-        };
+impl Wire<wire::Message> for BrowsedMessage {
+    fn to_wire(&self) -> wire::Message {
         wire::Message {
             number: self.number,
-            state: state.into(),
+            state: self.state.to_wire(),
             redelivered: self.redelivered,
             exchange: self.message.exchange.bytes().clone(),
             routing_key: self.message.routing_key.bytes().clone(),
@@ -183,14 +149,9 @@ impl BrowsedMessage {
         }
     }
 
-    pub(super) fn from_wire(browsed: wire::Message) -> Result<Self, DecodeError> {
+    fn from_wire(browsed: wire::Message, at: Context) -> Result<Self, DecodeError> {
         let field = |field| DecodeError::Field { what: MESSAGE_NAME, field };
-        let state = match browsed.state() {
-            wire::State::Ready => MessageState::Ready,
-            wire::State::Unacked => MessageState::Unacked,
-            wire::State::Delayed => MessageState::Delayed,
-            wire::State::Unspecified => return Err(field("state")),
-        };
+        let state = Wire::from_wire(browsed.state, at.field("state"))?;
         let message = Message {
             exchange: ShortStr::from_raw(browsed.exchange).map_err(|_| field("exchange"))?,
             routing_key: ShortStr::from_raw(browsed.routing_key).map_err(|_| field("routing_key"))?,
@@ -210,67 +171,30 @@ impl BrowsedMessage {
     }
 }
 
-impl Removal {
-    pub(super) fn to_wire(self) -> wire::Removed {
-        let removal = match self {
-            Self::Done => wire::Removal::Done,
-            Self::Held => wire::Removal::Held,
-            Self::Gone => wire::Removal::Gone,
-        };
-        wire::Removed { removal: removal.into() }
+wire_structs! {
+    Browse <=> wire::Browse {
+        queue, from, from_time as from_time_ms, count, search, body_max, scheduled_only
     }
-
-    pub(super) fn from_wire(removed: wire::Removed) -> Result<Self, DecodeError> {
-        match removed.removal() {
-            wire::Removal::Done => Ok(Self::Done),
-            wire::Removal::Held => Ok(Self::Held),
-            wire::Removal::Gone => Ok(Self::Gone),
-            wire::Removal::Unspecified => Err(DecodeError::Field { what: MESSAGE_NAME, field: "removal" }),
-        }
-    }
+    Browsed <=> wire::Browsed { messages, next, searched }
+    Move <=> wire::Move { queue, numbers, from, until as until_ms, search, copy, include_delayed, to }
+    Moved <=> wire::Moved { moved, held, refused, left, delayed_left, next, until as until_ms }
 }
 
-impl Move {
-    pub(super) fn to_wire(&self) -> wire::Move {
-        let to = match &self.to {
-            MoveTo::Exchange { name, routing_key } => {
-                Some(wire::Destination { exchange: name.clone(), routing_key: routing_key.clone() })
-            }
-            MoveTo::Origin => None,
-        };
-        wire::Move {
-            queue: self.queue.0,
-            numbers: self.numbers.clone(),
-            from: self.from,
-            until_ms: self.until.map(|time| time.0),
-            search: self.search.clone(),
-            copy: self.copy,
-            to,
+wire_enums! {
+    MessageState <=> wire::State { Ready, Unacked, Delayed }
+    Removal <=> wire::Removal { Done, Held, Gone }
+}
+
+impl Wire<Option<wire::Destination>> for MoveTo {
+    fn to_wire(&self) -> Option<wire::Destination> {
+        match self.clone() {
+            Self::Exchange { name, routing_key } => Some(wire::Destination { exchange: name, routing_key }),
+            Self::Origin => None,
         }
     }
 
-    pub(super) fn from_wire(moving: wire::Move) -> Result<Self, DecodeError> {
-        let wire::Move { queue, numbers, from, until_ms, search, copy, to } = moving;
-        let to = match to {
-            Some(wire::Destination { exchange, routing_key }) => {
-                MoveTo::Exchange { name: exchange, routing_key }
-            }
-            None => MoveTo::Origin,
-        };
-        let (queue, until) = (QueueId(queue), until_ms.map(UnixMillis));
-        Ok(Self { queue, numbers: super::check_item_count(numbers)?, from, until, search, copy, to })
-    }
-}
-
-impl Moved {
-    pub(super) fn to_wire(self) -> wire::Moved {
-        let Self { moved, held, refused, left, next, until } = self;
-        wire::Moved { moved, held, refused, left, next, until_ms: until.0 }
-    }
-
-    pub(super) fn from_wire(moved: wire::Moved) -> Self {
-        let wire::Moved { moved, held, refused, left, next, until_ms } = moved;
-        Self { moved, held, refused, left, next, until: UnixMillis(until_ms) }
+    fn from_wire(wire: Option<wire::Destination>, _: Context) -> Result<Self, DecodeError> {
+        Ok(wire.map_or(Self::Origin, |to| Self::Exchange { name: to.exchange, routing_key: to.routing_key }))
     }
 }
 
@@ -298,6 +222,7 @@ mod tests {
             until: None,
             search: Bytes::new(),
             copy: true,
+            include_delayed: true,
             to,
         };
         for request in [
@@ -318,7 +243,15 @@ mod tests {
         };
         let messages =
             [MessageState::Ready, MessageState::Unacked, MessageState::Delayed].map(browsed).to_vec();
-        let moved = Moved { moved: 1, held: 2, refused: 3, left: 4, next: Some(5), until: UnixMillis(6) };
+        let moved = Moved {
+            moved: 1,
+            held: 2,
+            refused: 3,
+            left: 4,
+            delayed_left: 7,
+            next: Some(5),
+            until: UnixMillis(6),
+        };
         for reply in [
             Reply::Browsed(Browsed { messages, next: Some(3), searched: 4 }),
             Reply::Removed(Removal::Done),

@@ -26,23 +26,7 @@ pub struct ReplicaLag {
     pub entries: u64,
 }
 
-impl NodeStatus {
-    pub(super) fn to_wire(&self) -> wire::NodeStatus {
-        let lags = self.lags.iter().map(|lag| wire::ReplicaLag {
-            shard: lag.shard.map(|shard| shard.0),
-            node: lag.node.0,
-            entries: lag.entries,
-        });
-        let refuses_clients = self.refuses_clients;
-        wire::NodeStatus { protocols: self.protocols.clone(), lags: lags.collect(), refuses_clients }
-    }
-
-    pub(super) fn from_wire(status: wire::NodeStatus) -> Self {
-        let lags = status.lags.iter().map(|lag| ReplicaLag {
-            shard: lag.shard.map(ShardId),
-            node: NodeId(lag.node),
-            entries: lag.entries,
-        });
-        Self { refuses_clients: status.refuses_clients, protocols: status.protocols, lags: lags.collect() }
-    }
+wire_structs! {
+    NodeStatus <=> wire::NodeStatus { protocols, lags, refuses_clients }
+    ReplicaLag <=> wire::ReplicaLag { shard, node, entries }
 }

@@ -1,6 +1,9 @@
 //! Statistics of a node's process and host, for listings and metrics.
 
-use crate::generated::operate::ProcessStats as Wire;
+use super::Traffic;
+use crate::convert::OmitDefault;
+use crate::counters::counters;
+use crate::generated::operate as wire;
 
 /// Statistics of a node's process and host; 0 where the system does not report a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,38 +30,31 @@ pub struct ProcessStats {
     pub disk_limit: u64,
     /// Number of client connections.
     pub connections: u64,
+    /// Disk activity since the process started.
+    pub disk: DiskCounts,
+    /// The traffic of the node's clients since it started.
+    pub traffic: Traffic,
 }
 
-impl ProcessStats {
-    pub(super) fn to_wire(self) -> Wire {
-        Wire {
-            process_id: self.process_id,
-            uptime_ms: self.uptime_ms,
-            resident_bytes: self.resident_bytes,
-            memory_bytes: self.memory_bytes,
-            memory_limit: self.memory_limit,
-            open_files: self.open_files,
-            open_files_max: self.open_files_max,
-            processors: self.processors,
-            disk_free: self.disk_free,
-            disk_limit: self.disk_limit,
-            connections: self.connections,
-        }
+counters! {
+    /// A node's disk activity.
+    DiskCounts in wire {
+        /// Reads from files, including those that the page cache served.
+        reads,
+        /// Bytes read from the disk.
+        read_bytes,
+        /// Bytes written to the disk.
+        written_bytes,
+        /// Writes to the log, each of which is synced.
+        syncs,
+        /// The total duration of those writes and syncs, in microseconds.
+        sync_us,
     }
+}
 
-    pub(super) fn from_wire(process_stats: &Wire) -> Self {
-        Self {
-            process_id: process_stats.process_id,
-            uptime_ms: process_stats.uptime_ms,
-            resident_bytes: process_stats.resident_bytes,
-            memory_bytes: process_stats.memory_bytes,
-            memory_limit: process_stats.memory_limit,
-            open_files: process_stats.open_files,
-            open_files_max: process_stats.open_files_max,
-            processors: process_stats.processors,
-            disk_free: process_stats.disk_free,
-            disk_limit: process_stats.disk_limit,
-            connections: process_stats.connections,
-        }
+wire_structs! {
+    ProcessStats <=> wire::ProcessStats {
+        process_id, uptime_ms, resident_bytes, memory_bytes, memory_limit, open_files, open_files_max,
+        processors, disk_free, disk_limit, connections, disk via OmitDefault, traffic via OmitDefault
     }
 }

@@ -15,6 +15,7 @@ fn requests_and_responses_round_trip_and_corruption_is_rejected() {
         arguments: FieldTable::default(),
         session: 3,
         subscription: 4,
+        timeout_ms: 5,
     };
     let channel = ChannelInfo {
         number: 3,
@@ -27,6 +28,10 @@ fn requests_and_responses_round_trip_and_corruption_is_rejected() {
         total: ChannelCounts { publish: 9, ack: 8, ..ChannelCounts::default() },
         recent: ChannelCounts { deliver: 7, ..ChannelCounts::default() },
         recent_ms: 6,
+        active_at: 7,
+        uncommitted_acks: 8,
+        session: Some(FieldTable::default()),
+        ..ChannelInfo::default()
     };
     let connection = ConnectionInfo {
         id: ConnectionId(9),
@@ -42,9 +47,19 @@ fn requests_and_responses_round_trip_and_corruption_is_rejected() {
         frame_max: 131_072,
         channel_max: 2047,
         mechanism: "PLAIN".to_owned(),
-        socket_stats: SocketStats { received: 1, reads: 2, sent: 3, writes: 4, waiting: 5 },
+        socket_stats: SocketStats {
+            received: 1,
+            reads: 2,
+            sent: 3,
+            writes: 4,
+            waiting: 5,
+            recent_received: 6,
+            recent_sent: 7,
+            recent_ms: 8,
+        },
         client_properties: FieldTable::default(),
         blocked: true,
+        is_direct: true,
         open: vec![channel],
         tls: Some(TlsInfo {
             protocol: "tlsv1.3".to_owned(),
@@ -55,13 +70,14 @@ fn requests_and_responses_round_trip_and_corruption_is_rejected() {
                 subject: "CN=client".to_owned(),
                 issuer: "CN=authority".to_owned(),
                 validity: "from - to".to_owned(),
+                serial_number: "1F".to_owned(),
             }),
         }),
     };
     let counts = ClientCounts { vhost_connections: 1, user_connections: 2, user_channels: 3 };
     let traffic = Traffic { publish: 1, queue_deleted: 2, ..Traffic::default() };
     let process_stats =
-        ProcessStats { process_id: 1, processors: 2, connections: 3, ..ProcessStats::default() };
+        ProcessStats { process_id: 1, processors: 2, connections: 3, traffic, ..ProcessStats::default() };
     let flow = Flow { total: traffic, recent: Traffic::default(), recent_ms: 5 };
     for reply in [
         Reply::Connections(vec![connection]),
@@ -74,6 +90,7 @@ fn requests_and_responses_round_trip_and_corruption_is_rejected() {
             ..ExchangeFlow::default()
         }]),
         Reply::Flow(flow),
+        Reply::Vhosts(vec![VhostFlow { vhost: "/".to_owned(), ..VhostFlow::default() }]),
         Reply::Links(vec!["{}".to_owned()]),
         Reply::ProcessStats(process_stats),
         Reply::Attempts(vec![Attempt { protocol: "http".to_owned(), failed: 2, ..Attempt::default() }]),
@@ -92,6 +109,7 @@ fn requests_and_responses_round_trip_and_corruption_is_rejected() {
         OperatorRequest::CloseAll { filter: ConnectionFilter::User("u".to_owned()), reason: "r".to_owned() },
         OperatorRequest::Revision(u64::MAX),
         OperatorRequest::Flow,
+        OperatorRequest::Vhosts,
         OperatorRequest::Exchanges,
         OperatorRequest::Links,
         OperatorRequest::ProcessStats,

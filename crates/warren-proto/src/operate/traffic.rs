@@ -1,7 +1,8 @@
 //! Traffic counters of a node's clients, for listings and metrics.
 
+use crate::convert::OmitDefault;
 use crate::counters::counters;
-use crate::generated::operate::{Flow as WireFlow, Traffic as WireTraffic};
+use crate::generated::operate as wire;
 
 /// Traffic counters of a node's clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -14,23 +15,9 @@ pub struct Flow {
     pub recent_ms: u64,
 }
 
-impl Flow {
-    pub(super) fn to_wire(self) -> WireFlow {
-        WireFlow { total: self.total.to_wire(), recent: self.recent.to_wire(), recent_ms: self.recent_ms }
-    }
-
-    pub(super) fn from_wire(flow: &WireFlow) -> Self {
-        Self {
-            total: Traffic::from_wire(flow.total),
-            recent: Traffic::from_wire(flow.recent),
-            recent_ms: flow.recent_ms,
-        }
-    }
-}
-
 counters! {
     /// Counts of client operations.
-    Traffic as WireTraffic {
+    Traffic in wire {
         /// Messages that clients have published.
         publish,
         /// Messages that were confirmed to publishers that asked for confirms.
@@ -65,3 +52,5 @@ counters! {
         drop_undeliverable,
     }
 }
+
+wire_structs! { Flow <=> wire::Flow { total via OmitDefault, recent via OmitDefault, recent_ms } }

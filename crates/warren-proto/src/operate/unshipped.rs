@@ -3,9 +3,7 @@
 use warren_types::{Position, QueueId, ShardId};
 
 use super::messages::BrowsedMessage;
-use super::{MESSAGE_NAME, check_item_count};
-use crate::DecodeError;
-use crate::error::decode_all;
+use crate::convert::Required;
 use crate::generated::operate as wire;
 
 /// The place at which a read of unshipped messages starts.
@@ -39,34 +37,10 @@ pub struct UnshippedBatch {
     pub next: Option<UnshippedCursor>,
 }
 
-impl UnshippedCursor {
-    pub(super) fn to_wire(self) -> wire::UnshippedCursor {
-        wire::UnshippedCursor { shard: self.shard.0, lane: self.lane.0, after: self.after.0 }
-    }
-
-    pub(super) fn from_wire(cursor: wire::UnshippedCursor) -> Self {
-        Self { shard: ShardId(cursor.shard), lane: QueueId(cursor.lane), after: Position(cursor.after) }
-    }
-}
-
-impl UnshippedBatch {
-    pub(super) fn to_wire(&self) -> wire::UnshippedBatch {
-        let messages = self.messages.iter().map(|unshipped| wire::UnshippedMessage {
-            vhost: unshipped.vhost.clone(),
-            queue: unshipped.queue.clone(),
-            message: Some(unshipped.message.to_wire()),
-        });
-        wire::UnshippedBatch { messages: messages.collect(), next: self.next.map(UnshippedCursor::to_wire) }
-    }
-
-    pub(super) fn from_wire(batch: wire::UnshippedBatch) -> Result<Self, DecodeError> {
-        let messages = decode_all(check_item_count(batch.messages)?, |unshipped| {
-            let wire::UnshippedMessage { vhost, queue, message } = unshipped;
-            let message = message.ok_or(DecodeError::Field { what: MESSAGE_NAME, field: "message" })?;
-            Ok(UnshippedMessage { vhost, queue, message: BrowsedMessage::from_wire(message)? })
-        })?;
-        Ok(Self { messages, next: batch.next.map(UnshippedCursor::from_wire) })
-    }
+wire_structs! {
+    UnshippedCursor <=> wire::UnshippedCursor { shard, lane, after }
+    UnshippedMessage <=> wire::UnshippedMessage { vhost, queue, message via Required }
+    UnshippedBatch <=> wire::UnshippedBatch { messages, next }
 }
 
 #[cfg(test)]

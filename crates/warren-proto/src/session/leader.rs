@@ -5,14 +5,15 @@ use prost::Message as _;
 use warren_types::{Message, Position, QueueId, RequestId, SessionId, SubscriptionId};
 
 use super::wire::{MAX_ITEMS, check_length, check_limit, decode_short_str, malformed};
-use super::{
-    Counts, DeleteOutcome, Delivery, Detail, LeaderFrame, QueueCounters, SessionResponse, SubscribeOutcome,
-};
+use super::{Counts, DeleteOutcome, Delivery, Detail, LeaderFrame, SessionResponse, SubscribeOutcome};
 use crate::DecodeError;
-use crate::error::{decode_all, message_format};
+use crate::convert::{Context, OmitDefault, Wire};
+use crate::error::message_format;
 use crate::generated::session as wire;
+use crate::generated::session::reply::Response;
 
 const FRAME_NAME: &str = "session LeaderFrame";
+const CONTEXT: Context = Context::new(FRAME_NAME, MAX_ITEMS);
 
 impl LeaderFrame {
     /// Encodes the frame (`proto/session.proto`). Each body is copied once.
@@ -37,16 +38,18 @@ impl LeaderFrame {
                 Frame::Deliver(wire::Deliver {
                     subscription: subscription.0,
                     queue: queue.0,
-                    deliveries: deliveries.iter().map(delivery_to_wire).collect(),
+                    deliveries: deliveries.to_wire(),
                     active_since: *active_since,
                     more: *more,
                 })
             }
-            Self::Subscribed { subscription, outcome, next_offset } => {
+            Self::Subscribed { subscription, outcome, next_offset, order, active_since } => {
                 Frame::Subscribed(wire::SubscribeReply {
                     subscription: subscription.0,
-                    outcome: subscribe_outcome_to_wire(*outcome).into(),
+                    outcome: outcome.to_wire(),
                     next_offset: *next_offset,
+                    order: *order,
+                    active_since: *active_since,
                 })
             }
             Self::Drained { subscription, limit } => {
@@ -59,7 +62,7 @@ impl LeaderFrame {
                 Frame::Cancelled(wire::Cancelled { subscription: subscription.0 })
             }
             Self::Reply { request, response } => {
-                Frame::Reply(wire::Reply { request: request.0, response: Some(response_to_wire(response)) })
+                Frame::Reply(wire::Reply { request: request.0, response: Some(response.to_wire()) })
             }
             Self::Pace { queue, pause_ms } => {
                 pace = Some(wire::Pace { queue: queue.0, pause_ms: *pause_ms });
@@ -98,20 +101,19 @@ impl LeaderFrame {
                 Self::Confirmed { up_to_seq: confirmed.up_to_seq, rejected: confirmed.rejected }
             }
             Frame::Settled(settled) => Self::Settled { up_to_seq: settled.up_to_seq },
-            Frame::Deliver(deliver) => {
-                check_limit(FRAME_NAME, "deliver.deliveries", deliver.deliveries.len(), MAX_ITEMS)?;
-                Self::Deliver {
-                    subscription: SubscriptionId(deliver.subscription),
-                    queue: QueueId(deliver.queue),
-                    deliveries: decode_all(deliver.deliveries, delivery_from_wire)?,
-                    active_since: deliver.active_since,
-                    more: deliver.more,
-                }
-            }
+            Frame::Deliver(deliver) => Self::Deliver {
+                subscription: SubscriptionId(deliver.subscription),
+                queue: QueueId(deliver.queue),
+                deliveries: Wire::from_wire(deliver.deliveries, CONTEXT.field("deliver.deliveries"))?,
+                active_since: deliver.active_since,
+                more: deliver.more,
+            },
             Frame::Subscribed(reply) => Self::Subscribed {
                 subscription: SubscriptionId(reply.subscription),
-                outcome: subscribe_outcome_from_wire(reply.outcome)?,
+                outcome: Wire::from_wire(reply.outcome, CONTEXT.field("subscribed.outcome"))?,
                 next_offset: reply.next_offset,
+                order: reply.order,
+                active_since: reply.active_since,
             },
             Frame::Drained(wire::Drained { subscription, limit }) => {
                 Self::Drained { subscription: SubscriptionId(subscription), limit }
@@ -124,8 +126,9 @@ impl LeaderFrame {
             }
             Frame::Reply(reply) => Self::Reply {
                 request: RequestId(reply.request),
-                response: response_from_wire(
+                response: Wire::from_wire(
                     reply.response.ok_or(DecodeError::Unknown { what: "session Reply" })?,
+                    CONTEXT,
                 )?,
             },
             Frame::NotLeader(wire::NotLeader {}) => Self::NotLeader,
@@ -133,110 +136,65 @@ impl LeaderFrame {
     }
 }
 
-fn delivery_to_wire(delivery: &Delivery) -> wire::Delivery {
-    wire::Delivery {
-        position: delivery.position.0,
-        redelivered: delivery.redelivered,
-        delivery_count: delivery.delivery_count,
-        acquired_count: delivery.acquired_count,
-        exchange: delivery.message.exchange.bytes().clone(),
-        routing_key: delivery.message.routing_key.bytes().clone(),
-        properties: delivery.message.properties.clone(),
-        body: delivery.message.body.clone(),
-        format: delivery.message.format.0.into(),
-    }
-}
-
-fn delivery_from_wire(delivery: wire::Delivery) -> Result<Delivery, DecodeError> {
-    if delivery.position == 0 {
-        return Err(DecodeError::Field { what: FRAME_NAME, field: "delivery.position" });
-    }
-    Ok(Delivery {
-        position: Position(delivery.position),
-        redelivered: delivery.redelivered,
-        delivery_count: delivery.delivery_count,
-        acquired_count: delivery.acquired_count,
-        message: Message {
-            exchange: decode_short_str(FRAME_NAME, "delivery.exchange", delivery.exchange)?,
-            routing_key: decode_short_str(FRAME_NAME, "delivery.routing_key", delivery.routing_key)?,
-            properties: delivery.properties,
-            body: delivery.body,
-            format: message_format(FRAME_NAME, delivery.format)?,
-        },
-    })
-}
-
-fn subscribe_outcome_to_wire(outcome: SubscribeOutcome) -> wire::SubscribeOutcome {
-    match outcome {
-        SubscribeOutcome::Subscribed => wire::SubscribeOutcome::Subscribed,
-        SubscribeOutcome::ExclusiveUse => wire::SubscribeOutcome::ExclusiveUse,
-        SubscribeOutcome::NoQueue => wire::SubscribeOutcome::NoQueue,
-    }
-}
-
-fn subscribe_outcome_from_wire(outcome: i32) -> Result<SubscribeOutcome, DecodeError> {
-    match wire::SubscribeOutcome::try_from(outcome) {
-        Ok(wire::SubscribeOutcome::Subscribed) => Ok(SubscribeOutcome::Subscribed),
-        Ok(wire::SubscribeOutcome::ExclusiveUse) => Ok(SubscribeOutcome::ExclusiveUse),
-        Ok(wire::SubscribeOutcome::NoQueue) => Ok(SubscribeOutcome::NoQueue),
-        Err(_) => Err(DecodeError::Field { what: FRAME_NAME, field: "subscribed.outcome" }),
-    }
-}
-
-fn response_to_wire(response: &SessionResponse) -> wire::reply::Response {
-    match response {
-        SessionResponse::Got { delivery, remaining } => wire::reply::Response::Get(wire::GetReply {
-            delivery: delivery.as_ref().map(delivery_to_wire),
-            remaining: *remaining,
-        }),
-        SessionResponse::Info(counts) => wire::reply::Response::Info(counts_to_wire(counts)),
-        SessionResponse::Purged(count) => wire::reply::Response::Purged(*count),
-        SessionResponse::CheckDelete(outcome) => {
-            wire::reply::Response::CheckDelete(delete_outcome_to_wire(*outcome))
+impl Wire<wire::Delivery> for Delivery {
+    fn to_wire(&self) -> wire::Delivery {
+        wire::Delivery {
+            position: self.position.0,
+            redelivered: self.redelivered,
+            delivery_count: self.delivery_count,
+            acquired_count: self.acquired_count,
+            exchange: self.message.exchange.bytes().clone(),
+            routing_key: self.message.routing_key.bytes().clone(),
+            properties: self.message.properties.clone(),
+            body: self.message.body.clone(),
+            format: self.message.format.0.into(),
         }
-        SessionResponse::List(queues) => wire::reply::Response::List(wire::ListReply {
-            queues: queues.iter().map(counts_to_wire).collect(),
-        }),
-        SessionResponse::Browsed { deliveries, last } => wire::reply::Response::Browse(wire::BrowseReply {
-            deliveries: deliveries.iter().map(delivery_to_wire).collect(),
-            last: last.0,
-        }),
-        SessionResponse::NoQueue => wire::reply::Response::NoQueue(true),
+    }
+
+    fn from_wire(delivery: wire::Delivery, _: Context) -> Result<Self, DecodeError> {
+        if delivery.position == 0 {
+            return Err(DecodeError::Field { what: FRAME_NAME, field: "delivery.position" });
+        }
+        Ok(Delivery {
+            position: Position(delivery.position),
+            redelivered: delivery.redelivered,
+            delivery_count: delivery.delivery_count,
+            acquired_count: delivery.acquired_count,
+            message: Message {
+                exchange: decode_short_str(FRAME_NAME, "delivery.exchange", delivery.exchange)?,
+                routing_key: decode_short_str(FRAME_NAME, "delivery.routing_key", delivery.routing_key)?,
+                properties: delivery.properties,
+                body: delivery.body,
+                format: message_format(FRAME_NAME, delivery.format)?,
+            },
+        })
     }
 }
 
-fn response_from_wire(response: wire::reply::Response) -> Result<SessionResponse, DecodeError> {
-    Ok(match response {
-        wire::reply::Response::Get(get) => SessionResponse::Got {
-            delivery: get.delivery.map(delivery_from_wire).transpose()?,
-            remaining: get.remaining,
-        },
-        wire::reply::Response::Info(counts) => SessionResponse::Info(Box::new(counts_from_wire(&counts))),
-        wire::reply::Response::Purged(count) => SessionResponse::Purged(count),
-        wire::reply::Response::CheckDelete(reply) => {
-            SessionResponse::CheckDelete(delete_outcome_from_wire(reply)?)
-        }
-        wire::reply::Response::List(list) => {
-            check_limit(FRAME_NAME, "list.queues", list.queues.len(), MAX_ITEMS)?;
-            SessionResponse::List(list.queues.iter().map(counts_from_wire).collect())
-        }
-        wire::reply::Response::Browse(reply) => {
-            check_limit(FRAME_NAME, "browse.deliveries", reply.deliveries.len(), MAX_ITEMS)?;
-            let deliveries = reply.deliveries.into_iter().map(delivery_from_wire);
-            SessionResponse::Browsed {
-                deliveries: deliveries.collect::<Result<_, DecodeError>>()?,
-                last: Position(reply.last),
-            }
-        }
-        wire::reply::Response::NoQueue(_) => SessionResponse::NoQueue,
-    })
+wire_oneof! {
+    SessionResponse <=> Response {
+        Got { delivery, remaining } <=> Get(wire::GetReply { delivery, remaining }),
+        Purged(count) <=> Purged(count),
+        List(queues) <=> List(wire::ListReply { queues }),
+        Browsed { deliveries, last } <=> Browse(wire::BrowseReply { deliveries, last }),
+    }
+    to_wire {
+        Self::Info(counts) => Response::Info(counts.to_wire()),
+        Self::CheckDelete(outcome) => Response::CheckDelete(delete_outcome_to_wire(*outcome)),
+        Self::NoQueue => Response::NoQueue(true),
+    }
+    from_wire {
+        Response::Info(counts) => Self::Info(Box::new(Counts::from_wire(counts, CONTEXT)?)),
+        Response::CheckDelete(reply) => Self::CheckDelete(delete_outcome_from_wire(reply)?),
+        Response::NoQueue(_) => Self::NoQueue,
+    }
 }
 
 impl Counts {
     /// Encodes the counts of several queues.
     #[must_use]
     pub fn encode_list(list: &[Self]) -> Bytes {
-        wire::ListReply { queues: list.iter().map(counts_to_wire).collect() }.encode_to_vec().into()
+        wire::ListReply { queues: list.iter().map(Self::to_wire).collect() }.encode_to_vec().into()
     }
 
     /// Decodes the result of [`Self::encode_list`]. No bytes give an empty list.
@@ -247,67 +205,7 @@ impl Counts {
         const NAME: &str = "list of queue counts";
         check_length(NAME, bytes.len())?;
         let list = wire::ListReply::decode(bytes).map_err(|error| malformed(NAME, &error))?;
-        check_limit(NAME, "queues", list.queues.len(), MAX_ITEMS)?;
-        Ok(list.queues.iter().map(counts_from_wire).collect())
-    }
-}
-
-fn counts_to_wire(counts: &Counts) -> wire::Counts {
-    wire::Counts {
-        queue: counts.queue.0,
-        ready: counts.ready,
-        unacked: counts.unacked,
-        consumers: counts.consumers,
-        ready_bytes: counts.ready_bytes,
-        delayed: counts.delayed,
-        active: counts.active.map(|(session, subscription)| wire::ActiveConsumer {
-            session: session.0,
-            subscription: subscription.0,
-        }),
-        total: counts.total.to_wire(),
-        inherited: counts.inherited.to_wire(),
-        recent: counts.recent.to_wire(),
-        recent_ms: counts.recent_ms,
-        unacked_bytes: counts.unacked_bytes,
-        detail: (counts.detail != Detail::default()).then_some(wire::Detail {
-            loaded: counts.detail.loaded,
-            loaded_bytes: counts.detail.loaded_bytes,
-            capacity: counts.detail.capacity,
-            head_timestamp: counts.detail.head_timestamp,
-            active_at_ms: counts.detail.active_at,
-            is_paused: counts.detail.is_paused,
-            oldest_ready_at_ms: counts.detail.oldest_ready_at,
-            groups: counts.detail.groups,
-            ungrouped: counts.detail.ungrouped,
-        }),
-    }
-}
-
-fn counts_from_wire(counts: &wire::Counts) -> Counts {
-    Counts {
-        queue: QueueId(counts.queue),
-        ready: counts.ready,
-        unacked: counts.unacked,
-        consumers: counts.consumers,
-        ready_bytes: counts.ready_bytes,
-        delayed: counts.delayed,
-        active: counts.active.map(|active| (SessionId(active.session), SubscriptionId(active.subscription))),
-        total: QueueCounters::from_wire(counts.total),
-        inherited: QueueCounters::from_wire(counts.inherited),
-        recent: QueueCounters::from_wire(counts.recent),
-        recent_ms: counts.recent_ms,
-        unacked_bytes: counts.unacked_bytes,
-        detail: counts.detail.as_ref().map_or_else(Detail::default, |detail| Detail {
-            loaded: detail.loaded,
-            loaded_bytes: detail.loaded_bytes,
-            capacity: detail.capacity,
-            head_timestamp: detail.head_timestamp,
-            active_at: detail.active_at_ms,
-            is_paused: detail.is_paused,
-            oldest_ready_at: detail.oldest_ready_at_ms,
-            groups: detail.groups,
-            ungrouped: detail.ungrouped,
-        }),
+        Wire::from_wire(list.queues, Context::new(NAME, MAX_ITEMS).field("queues"))
     }
 }
 
@@ -326,5 +224,28 @@ fn delete_outcome_from_wire(reply: wire::DeleteReply) -> Result<DeleteOutcome, D
         Ok(wire::DeleteOutcome::InUse) => Ok(DeleteOutcome::InUse),
         Ok(wire::DeleteOutcome::NotEmpty) => Ok(DeleteOutcome::NotEmpty),
         Err(_) => Err(DecodeError::Field { what: FRAME_NAME, field: "check_delete.outcome" }),
+    }
+}
+
+wire_structs! {
+    Counts <=> wire::Counts {
+        queue, ready, unacked, consumers, ready_bytes, unacked_bytes, delayed, active, total via OmitDefault,
+        inherited via OmitDefault, recent via OmitDefault, recent_ms, detail via OmitDefault
+    }
+    Detail <=> wire::Detail {
+        loaded, loaded_bytes, capacity, head_timestamp, active_at as active_at_ms, is_paused,
+        oldest_ready_at as oldest_ready_at_ms, groups, ungrouped, dead_letters, retrying, held_groups, held
+    }
+}
+
+wire_enums! { SubscribeOutcome <=> wire::SubscribeOutcome { Subscribed, ExclusiveUse, NoQueue } }
+
+impl Wire<wire::ActiveConsumer> for (SessionId, SubscriptionId) {
+    fn to_wire(&self) -> wire::ActiveConsumer {
+        wire::ActiveConsumer { session: self.0.to_wire(), subscription: self.1.to_wire() }
+    }
+
+    fn from_wire(wire: wire::ActiveConsumer, _: Context) -> Result<Self, DecodeError> {
+        Ok((SessionId(wire.session), SubscriptionId(wire.subscription)))
     }
 }

@@ -72,6 +72,7 @@ fn every_kind_of_home_frame_survives_a_round_trip() {
         ack_mode: AckMode::Automatic,
         single_active: true,
         active: Some(u64::MAX),
+        order: Some(6),
         offset: Some(StreamOffset::Since(warren_types::UnixMillis(5))),
         filter: Some(StreamFilter {
             values: vec![b"a".to_vec(), Vec::new()],
@@ -110,13 +111,21 @@ fn every_kind_of_home_frame_survives_a_round_trip() {
                     round: 2,
                     is_backlog: true,
                     has_trusted_id: true,
+                    is_redrive: true,
                 },
                 SessionPublish { queues: vec![queue], ..SessionPublish::default() },
             ],
         },
         HomeFrame::Subscribe(subscribe),
         HomeFrame::Unsubscribe { subscription },
-        HomeFrame::Settle { seq: 1, queue, ranges: ranges.clone(), rejected: true, deferrable: true },
+        HomeFrame::Settle {
+            seq: 1,
+            queue,
+            ranges: ranges.clone(),
+            rejected: true,
+            failed: true,
+            deferrable: true,
+        },
         HomeFrame::Return { seq: 2, queue, ranges, failed: true, delivered: false },
         HomeFrame::Credit { subscription, messages: 3, bytes: 4 },
         HomeFrame::SetPrefetch { subscription, prefetch: 6 },
@@ -162,7 +171,13 @@ fn every_kind_of_leader_frame_survives_a_round_trip() {
     ];
     for outcome in [SubscribeOutcome::Subscribed, SubscribeOutcome::ExclusiveUse, SubscribeOutcome::NoQueue] {
         for next_offset in [None, Some(0), Some(7)] {
-            frames.push(LeaderFrame::Subscribed { subscription, outcome, next_offset });
+            frames.push(LeaderFrame::Subscribed {
+                subscription,
+                outcome,
+                next_offset,
+                order: 4,
+                active_since: 5,
+            });
         }
     }
     let counts = Counts {
@@ -188,6 +203,7 @@ fn every_kind_of_leader_frame_survives_a_round_trip() {
         recent: QueueCounters::default(),
         recent_ms: 17,
         detail: Detail {
+            dead_letters: 3,
             loaded: 18,
             loaded_bytes: 19,
             capacity: 20,
@@ -197,6 +213,9 @@ fn every_kind_of_leader_frame_survives_a_round_trip() {
             oldest_ready_at: 23,
             groups: 24,
             ungrouped: 25,
+            retrying: 26,
+            held_groups: 27,
+            held: 28,
         },
     };
     for response in [
@@ -261,7 +280,14 @@ fn rejects_out_of_range_values() {
     use wire::home_frame::Frame;
     let settle = |first, count| {
         let ranges = vec![wire::PositionRange { first, count }];
-        Frame::Settle(wire::Settle { seq: 1, queue: 1, rejected: false, ranges, deferrable: false })
+        Frame::Settle(wire::Settle {
+            seq: 1,
+            queue: 1,
+            rejected: false,
+            failed: false,
+            ranges,
+            deferrable: false,
+        })
     };
     let publish = |first_seq, queues: Vec<u64>, routing_key: Vec<u8>| {
         let messages = vec![wire::Publish { queues, routing_key: routing_key.into(), ..Default::default() }];

@@ -4,6 +4,8 @@ use bytes::Bytes;
 use warren_types::{BODY_MAX_BYTES, Position, PositionRange, ShortStr};
 
 use crate::DecodeError;
+use crate::convert::{Codec, Context};
+use crate::error::decode_all;
 use crate::generated::session as wire;
 
 /// Maximum size of an incoming frame: the largest body, plus space for the rest of a batch. A frame that
@@ -38,32 +40,29 @@ pub(super) fn decode_short_str(
     ShortStr::from_raw(bytes).map_err(|_| DecodeError::Field { what, field })
 }
 
-/// Encodes ranges of positions. Empty ranges cannot be represented and are omitted.
-pub(super) fn ranges_to_wire(ranges: &[PositionRange]) -> Vec<wire::PositionRange> {
-    ranges
-        .iter()
-        .filter(|range| range.count() > 0)
-        .map(|range| wire::PositionRange { first: range.first.0, count: range.count() })
-        .collect()
-}
+/// Ranges of positions.
+pub(super) struct Ranges;
 
-/// Decodes ranges of positions, checking that each starts at 1 or later and does not overflow `u64`. A range
-/// may still be longer than any queue, so callers must not iterate over its positions.
-pub(super) fn ranges_from_wire(
-    what: &'static str,
-    ranges: &[wire::PositionRange],
-) -> Result<Vec<PositionRange>, DecodeError> {
-    check_limit(what, "ranges", ranges.len(), MAX_ITEMS)?;
-    ranges
-        .iter()
-        .map(|range| {
-            let last = range.count.checked_sub(1).and_then(|more| range.first.checked_add(more));
-            match last {
-                Some(last) if range.first != 0 => {
-                    Ok(PositionRange { first: Position(range.first), last: Position(last) })
+impl Codec<Vec<PositionRange>, Vec<wire::PositionRange>> for Ranges {
+    /// Empty ranges cannot be represented and are omitted.
+    fn to_wire(ranges: &Vec<PositionRange>) -> Vec<wire::PositionRange> {
+        let ranges = ranges.iter().filter(|range| range.count() > 0);
+        ranges.map(|range| wire::PositionRange { first: range.first.0, count: range.count() }).collect()
+    }
+
+    /// Checks that each range starts at 1 or later and does not overflow `u64`. A range may still be longer than any
+    /// queue, so callers must not iterate over its positions.
+    fn from_wire(ranges: Vec<wire::PositionRange>, at: Context) -> Result<Vec<PositionRange>, DecodeError> {
+        if ranges.len() > MAX_ITEMS {
+            return Err(at.invalid());
+        }
+        decode_all(ranges, |wire::PositionRange { first, count }| {
+            match count.checked_sub(1).and_then(|more| first.checked_add(more)) {
+                Some(last) if first != 0 => {
+                    Ok(PositionRange { first: Position(first), last: Position(last) })
                 }
-                Some(_) | None => Err(DecodeError::Field { what, field: "ranges" }),
+                Some(_) | None => Err(at.invalid()),
             }
         })
-        .collect()
+    }
 }

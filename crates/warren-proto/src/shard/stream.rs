@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use warren_types::chunk::OwnerKind;
 use warren_types::{Message, Position, QueueId};
 
 /// The number of producers, and of stored offsets, that a stream remembers. Replicas must agree on it.
@@ -49,12 +50,13 @@ pub struct StreamState {
 }
 
 /// Numbers that clients keep in a stream under a name. Beyond [`REFERENCES_MAX`] names, the one that was written
-/// longest ago is forgotten.
+/// longest ago is forgotten. Each kind of owner has a limit of its own, so it cannot displace other names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct References {
-    /// Each name's value and its key in `by_age`.
+    /// Each name's value and its age.
     values: BTreeMap<Arc<[u8]>, (u64, u64)>,
-    by_age: BTreeMap<u64, Arc<[u8]>>,
+    by_age: BTreeMap<(Option<OwnerKind>, u64), Arc<[u8]>>,
+    counts: BTreeMap<Option<OwnerKind>, usize>,
 }
 
 impl References {
@@ -66,14 +68,19 @@ impl References {
 
     /// Sets the value of a name.
     pub fn set(&mut self, name: &[u8], value: u64) {
-        let age = self.by_age.last_key_value().map_or(0, |(newest, _)| newest + 1);
-        let known = self.values.get(name).and_then(|(_, age)| self.by_age.remove(age));
+        let kind = OwnerKind::of(name);
+        let of_kind = (kind, 0)..=(kind, u64::MAX);
+        let age = self.by_age.range(of_kind.clone()).next_back().map_or(0, |((_, newest), _)| newest + 1);
+        let known = self.values.get(name).and_then(|(_, age)| self.by_age.remove(&(kind, *age)));
         let name = known.unwrap_or_else(|| Arc::from(name));
-        self.by_age.insert(age, Arc::clone(&name));
-        self.values.insert(name, (value, age));
-        if self.values.len() > REFERENCES_MAX
-            && let Some((_, oldest)) = self.by_age.pop_first()
-        {
+        self.by_age.insert((kind, age), Arc::clone(&name));
+        if self.values.insert(name, (value, age)).is_some() {
+            return;
+        }
+        let count = self.counts.entry(kind).or_default();
+        if *count < REFERENCES_MAX {
+            *count += 1;
+        } else if let Some((_, oldest)) = self.by_age.extract_if(of_kind, |_, _| true).next() {
             self.values.remove(&oldest);
         }
     }
@@ -83,7 +90,7 @@ impl References {
         self.set(name, self.get(name).map_or(value, |known| known.max(value)));
     }
 
-    /// Iterates over the names and their values, from the one that was written longest ago.
+    /// Iterates over the names and their values, by kind and then from the one that was written longest ago.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&[u8], u64)> {
         self.by_age.values().map(|name| (&**name, self.get(name).unwrap_or_default()))
     }
@@ -96,11 +103,13 @@ mod tests {
     #[test]
     fn the_name_that_was_written_longest_ago_is_forgotten() {
         let mut references = References::default();
+        let shovel = OwnerKind::Shovel.reference(b"idle");
+        references.set(&shovel, 7);
         (0..REFERENCES_MAX).for_each(|number| references.set(&number.to_be_bytes(), 1));
         references.set(&0_usize.to_be_bytes(), 2);
         references.set(b"new", 3);
         let value = |number: usize| references.get(&number.to_be_bytes());
         assert_eq!((value(0), value(1), value(2)), (Some(2), None, Some(1)));
-        assert_eq!(references.iter().len(), REFERENCES_MAX);
+        assert_eq!((references.iter().len(), references.get(&shovel)), (REFERENCES_MAX + 1, Some(7)));
     }
 }

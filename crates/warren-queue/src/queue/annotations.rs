@@ -1,5 +1,5 @@
 //! The annotations that consumers add to messages with the `modified` outcome. They are applied when a message is
-//! delivered again or dead-lettered. They are only in this leader's memory.
+//! delivered again or dead-lettered. `stored::returns` keeps them for the next leader.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +32,17 @@ impl Annotations {
         let Some(merged) = merge_annotations(known, added).ok().filter(fits) else { return };
         self.bytes += merged.len() + ENTRY_BYTES;
         self.bytes -= self.by_position.insert(position, merged).map_or(0, |old| old.len() + ENTRY_BYTES);
+    }
+
+    /// Returns a message's annotations, which are empty if it has none.
+    pub(super) fn get(&self, position: Position) -> Bytes {
+        self.by_position.get(&position).cloned().unwrap_or_default()
+    }
+
+    /// Adds the annotations that an earlier leader stored. Those that were added since then take precedence.
+    pub(super) fn restore(&mut self, position: Position, stored: &[u8]) {
+        let newer = self.get(position);
+        [stored, &newer].into_iter().filter(|map| !map.is_empty()).for_each(|map| self.add(position, map));
     }
 
     /// Applies the annotations of the message at this position, if it has any.

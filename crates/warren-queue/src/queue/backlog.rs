@@ -58,19 +58,23 @@ impl Queue {
     /// Whether the next message has to wait for the backlog.
     pub(super) fn is_held_back(&self) -> bool {
         let Some(hold) = &self.hold else { return false };
-        let (id, head) = self.head();
+        let (id, head) = self.lanes.head();
         if id.is_backlog() || matches!(head, Head::Empty) {
             return false;
         }
         let released = hold.released.get(&id).copied().unwrap_or(id.start());
-        self.lane(id).is_some_and(|lane| lane.first_ready() > released)
+        self.lanes.get(id).is_some_and(|lane| lane.first_ready() > released)
     }
 
     /// Releases the messages held back in `snapshot` and takes a new snapshot with the id `number`. If
     /// `snapshot` is not the latest one, nothing is released and the latest snapshot is kept.
     pub(crate) fn release(&mut self, snapshot: u64, number: u64, now: UnixMillis) -> BacklogState {
-        let tails: BTreeMap<LaneId, Position> =
-            self.lanes().filter(|lane| !lane.id.is_backlog()).map(|lane| (lane.id, lane.tail())).collect();
+        let tails: BTreeMap<LaneId, Position> = self
+            .lanes
+            .iter()
+            .filter(|lane| !lane.id.is_backlog())
+            .map(|lane| (lane.id, lane.tail()))
+            .collect();
         let mut last = number;
         if let Some(hold) = &mut self.hold {
             if let Some((known, _)) = &hold.snapshot
@@ -81,17 +85,17 @@ impl Queue {
                 hold.released = tails;
             }
         }
-        let backlog = self.lanes().filter(|lane| lane.id.is_backlog());
+        let backlog = self.lanes.iter().filter(|lane| lane.id.is_backlog());
         let waiting = backlog.map(super::Lane::ready).sum();
         // Messages moved without a consumer here would overtake those that consumers still receive from the
         // other broker.
-        let polled = now.0.saturating_sub(self.last_polled.0) < POLL_ACTIVITY_WINDOW_MS;
+        let polled = now.0.saturating_sub(self.usage.last_polled().0) < POLL_ACTIVITY_WINDOW_MS;
         let counts = self.counts();
         BacklogState {
             snapshot: last,
             holds: self.is_held_back(),
             waiting,
-            is_used: !self.consumers.is_empty() || !self.gets.is_empty() || polled,
+            is_used: !self.consumers.is_empty() || self.consumers.has_gets() || polled,
             ready: counts.ready,
             unacked: counts.unacked,
         }

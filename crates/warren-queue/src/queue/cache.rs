@@ -23,8 +23,8 @@ const LOAD_BYTES_MIN: u64 = 64 << 10;
 /// The total size of the loaded messages of a host's queues, and its limit.
 #[derive(Debug)]
 pub(crate) struct Cache {
-    pub(crate) used: u64,
-    pub(crate) limit: u64,
+    used: u64,
+    limit: u64,
 }
 
 impl Cache {
@@ -32,8 +32,29 @@ impl Cache {
         Self { used: 0, limit }
     }
 
+    pub(crate) fn used(&self) -> u64 {
+        self.used
+    }
+
+    pub(crate) fn set_limit(&mut self, limit: u64) {
+        self.limit = limit;
+    }
+
+    pub(super) fn free(&self) -> u64 {
+        self.limit.saturating_sub(self.used)
+    }
+
+    pub(super) fn is_crowded(&self) -> bool {
+        !self.has_capacity(self.limit / 8)
+    }
+
     pub(crate) fn has_capacity(&self, bytes: u64) -> bool {
         self.used.saturating_add(bytes) <= self.limit
+    }
+
+    /// Whether the cache exceeds its limit by less than one read.
+    pub(super) fn has_spare_capacity(&self) -> bool {
+        self.used.saturating_sub(self.limit) < LOAD_BYTES
     }
 
     pub(crate) fn add(&mut self, bytes: u64) {
@@ -60,14 +81,18 @@ pub(crate) struct LoadRequest {
 impl Queue {
     /// Total size of the queue's messages in memory, in bytes.
     pub(crate) fn loaded_bytes(&self) -> u64 {
-        self.lanes().map(Lane::loaded_bytes).sum()
+        self.lanes.iter().map(Lane::loaded_bytes).sum()
     }
 
     /// Starts the next read, if the first ready message is not in memory or the window is running
     /// low.
     pub(crate) fn start_next_load(&mut self, now: UnixMillis, cache: &Cache) -> Option<LoadRequest> {
-        if let Some(dead) = self.dead_letters.start_next_read() {
-            let lane = self.lane_at(dead.first);
+        if self.is_loading_stored_state() {
+            // The TTLs of the stored messages are not known yet.
+            return None;
+        }
+        if let Some(dead) = self.inventory.dead_letters().start_next_read() {
+            let lane = self.lanes.at(dead.first);
             if lane.loading.is_some() {
                 return None;
             }
@@ -81,11 +106,16 @@ impl Queue {
             return Some(request);
         }
         // A grouped queue reads its own deliveries.
-        let demand = self.groups.is_none() && self.has_demand();
-        let capacity = cache.limit.saturating_sub(cache.used).clamp(LOAD_BYTES_MIN, LOAD_BYTES);
+        let demand = !self.schedule.is_grouped() && self.has_demand();
+        let capacity = cache.free().clamp(LOAD_BYTES_MIN, LOAD_BYTES);
         let max_messages = if demand { LOAD_MESSAGES } else { LOAD_MESSAGES_IDLE };
-        let id = if demand { self.next_to_read()? } else { self.lane_with_unloaded_head(now)? };
-        let lane = self.lane_mut(id);
+        let id = match demand.then(|| self.next_to_read()) {
+            Some(Some(id)) => id,
+            // A length limit waits for the first message of every lane, even if deliveries do not need it yet.
+            Some(None) if !self.exceeds_limit() => return None,
+            Some(None) | None => self.lane_with_unloaded_head(now)?,
+        };
+        let lane = self.lanes.get_mut(id);
         let ReadNeed::After(after) = lane.next_read() else { return None };
         let request = LoadRequest { after, max_messages, max_bytes: capacity, tail: lane.tail() };
         lane.loading = Some(request);
@@ -94,7 +124,7 @@ impl Queue {
 
     /// Returns the first lane, in delivery order, that has too few messages in memory.
     fn next_to_read(&self) -> Option<LaneId> {
-        for lane in self.lanes() {
+        for lane in self.lanes.iter() {
             match lane.next_read() {
                 ReadNeed::After(_) => return Some(lane.id),
                 ReadNeed::Sufficient => return None,
@@ -114,7 +144,7 @@ impl Queue {
         now: UnixMillis,
         cache: &mut Cache,
     ) {
-        let Some(request) = self.lane_mut(lane).loading.take() else { return };
+        let Some(request) = self.lanes.get_mut(lane).loading.take() else { return };
         let mut seen = request.after;
         for stored in messages {
             let stored = StoredMessage { position: lane.position(stored.position), ..stored };
@@ -125,13 +155,13 @@ impl Queue {
             }
             self.drop_lost(lane, seen, before(position));
             seen = position;
-            if self.dead_letters.read(position, &stored.message) {
+            if self.inventory.dead_letters_mut().read(&stored) {
                 continue;
             }
-            if self.expiring.as_ref().is_some_and(|expiring| expiring.is_removed(position)) {
+            if self.deadlines.is_removed(position) {
                 continue;
             }
-            let lane = self.lane_mut(lane);
+            let lane = self.lanes.get_mut(lane);
             if position > lane.loaded_to {
                 // The store may return a position above the tail before this leader has processed
                 // its record. Skip it: the record is still to come.
@@ -144,7 +174,7 @@ impl Queue {
         }
         let covered = if end { seen.max(request.tail) } else { seen };
         self.drop_lost(lane, seen, covered);
-        let lane = self.lane_mut(lane);
+        let lane = self.lanes.get_mut(lane);
         if request.after <= lane.loaded_to {
             lane.loaded_to = lane.loaded_to.max(covered.min(lane.tail()));
         }
@@ -152,16 +182,16 @@ impl Queue {
 
     /// Removes all loaded messages from memory; they still count as ready.
     pub(crate) fn unload(&mut self, cache: &mut Cache) {
-        self.lanes_mut().for_each(|lane| lane.unload(cache));
+        self.lanes.iter_mut().for_each(|lane| lane.unload(cache));
     }
 
     fn load_into_window(&mut self, stored: StoredMessage, now: UnixMillis, cache: &mut Cache) {
         let since = enqueued_at(&stored, now);
-        let expires = self.expires(since, &stored.message);
+        let expires = self.expires(stored.position, since, &stored.message);
         cache.add(size_of(&stored.message));
         let (position, body) = (stored.position, body_size(&stored.message));
         let failures = self.migrated_delivery_count(position, &stored.message);
-        let lane = self.lane_at(position);
+        let lane = self.lanes.at(position);
         lane.loaded_to = position;
         if lane.window.is_empty() {
             lane.latest_loaded_expiry = UnixMillis(0);
@@ -177,35 +207,34 @@ impl Queue {
             message: stored.message,
         });
         if overtakes {
-            self.track_expiry(expires, position, body);
+            self.deadlines.track_expiry(expires, position, body);
         }
     }
 
     pub(super) fn load_into_requeued(&mut self, stored: StoredMessage, now: UnixMillis, cache: &mut Cache) {
         let since = enqueued_at(&stored, now);
-        let expires = self.expires(since, &stored.message);
+        let expires = self.expires(stored.position, since, &stored.message);
         cache.add(size_of(&stored.message));
         let position = stored.position;
-        if self.unknown_size.remove(position) {
-            self.ready_bytes = self.ready_bytes.saturating_add(body_size(&stored.message));
-        }
-        let unseen = self.lane_at(position).unseen.remove(position);
+        self.inventory.learn_size(position, body_size(&stored.message));
+        let unseen = self.lanes.at(position).unseen.remove(position);
         // The leader's count may be ahead of the store's, because a return may be in flight to the log.
-        let counted = self.counts.get(&position).copied().unwrap_or_default();
+        let counted = self.redeliveries.failures(position);
         let delivery_count = counted.max(stored.delivery_count);
         if delivery_count > 0 {
-            self.counts.insert(position, delivery_count);
+            self.redeliveries.set_failures(position, delivery_count);
         }
         let ready =
             Ready { position, redelivered: !unseen, delivery_count, since, expires, message: stored.message };
-        if self.settings.delivery_limit.is_some_and(|limit| u64::from(delivery_count) > limit) {
+        // The failures in `counted` were within the limit at the time, even if a policy has lowered it since.
+        if delivery_count > counted && self.exceeds_delivery_limit(delivery_count) {
             // An earlier leader counted these failures, but lost leadership before it removed the
             // message.
             self.discard(ready, DeathReason::DeliveryLimit, cache);
             return;
         }
-        self.track_expiry(expires, position, body_size(&ready.message));
-        self.lane_at(position).requeued.insert(position, ready);
+        self.deadlines.track_expiry(expires, position, body_size(&ready.message));
+        self.lanes.at(position).requeued.insert(position, ready);
     }
 
     /// Drops returned positions in this range that the store no longer has. This happens only if the leader
@@ -215,15 +244,14 @@ impl Queue {
             return;
         }
         let range = warren_types::PositionRange { first: after.next(), last: up_to };
-        self.dead_letters.drop_missing(range);
-        let lane = self.lane_mut(lane);
+        self.inventory.dead_letters_mut().drop_missing(range);
+        let lane = self.lanes.get_mut(lane);
         if lane.returned.is_empty() {
             return;
         }
         for lost in lane.take_returned(range) {
             debug_assert!(false, "returned but not in the store: {lost:?}");
-            self.live = self.live.saturating_sub(lost.count());
-            self.unknown_size.take_range(lost);
+            lost.iter().for_each(|position| self.inventory.remove_ready(position, 0));
             self.report_settled(lost);
         }
     }
@@ -269,6 +297,6 @@ impl Lane {
 }
 
 /// Returns the time at which the message was enqueued, or `now` if no time was stored.
-fn enqueued_at(stored: &StoredMessage, now: UnixMillis) -> UnixMillis {
+pub(super) fn enqueued_at(stored: &StoredMessage, now: UnixMillis) -> UnixMillis {
     if stored.time == UnixMillis(0) { now } else { stored.time }
 }

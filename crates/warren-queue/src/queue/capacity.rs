@@ -4,9 +4,9 @@
 
 use warren_message::Properties;
 use warren_proto::session::Detail;
-use warren_types::UnixMillis;
+use warren_types::{Position, UnixMillis};
 
-use super::Queue;
+use super::{MessageState, Queue};
 
 /// The period of the moving average.
 const PERIOD_MS: u64 = 5_000;
@@ -21,14 +21,14 @@ pub(crate) struct Capacity {
 }
 
 impl Capacity {
-    fn at(self, now: UnixMillis) -> u32 {
+    pub(super) fn at(self, now: UnixMillis) -> u32 {
         let elapsed = now.0.saturating_sub(self.updated_at.0).min(PERIOD_MS);
         let now = if self.has_capacity { 1000 } else { 0 };
         let mean = (u64::from(self.permille) * (PERIOD_MS - elapsed) + now * elapsed) / PERIOD_MS;
         u32::try_from(mean).unwrap_or_default()
     }
 
-    fn update(&mut self, has_capacity: bool, now: UnixMillis) {
+    pub(super) fn update(&mut self, has_capacity: bool, now: UnixMillis) {
         if has_capacity != self.has_capacity {
             *self = Self { permille: self.at(now), has_capacity, updated_at: now };
         }
@@ -40,18 +40,20 @@ impl Queue {
     /// removed.
     pub(crate) fn update_capacity(&mut self, now: UnixMillis) {
         let has_capacity = self.consumers.has_capacity();
-        self.capacity.update(has_capacity, now);
+        self.meter.update_capacity(has_capacity, now);
     }
 
     pub(super) fn detail(&self, now: UnixMillis) -> Detail {
-        let loaded: u64 = self.lanes().map(|lane| (lane.window.len() + lane.requeued.len()) as u64).sum();
-        let head = self.head_lane().peek();
+        let loaded: u64 =
+            self.lanes.iter().map(|lane| (lane.window.len() + lane.requeued.len()) as u64).sum();
+        let head = self.lanes.head_lane().peek();
         let (groups, ungrouped) = self.group_counts();
+        let (held_groups, held) = self.schedule.groups().map_or((0, 0), |groups| groups.scheduler().held());
         Detail {
             loaded,
             // Estimated from the mean size of the ready messages, because summing them would be slow.
-            loaded_bytes: self.estimated_ready_bytes() / self.ready().max(1) * loaded,
-            capacity: self.capacity.at(now),
+            loaded_bytes: self.inventory.estimated_ready_bytes() / self.ready().max(1) * loaded,
+            capacity: self.meter.capacity_at(now),
             head_timestamp: head.and_then(|ready| Properties::new(&ready.message.properties).timestamp()),
             active_at: self.meter.active_at().0,
             is_paused: self.is_paused(),
@@ -59,7 +61,21 @@ impl Queue {
             oldest_ready_at: 0,
             groups,
             ungrouped,
+            dead_letters: self.inventory.count(MessageState::DeadLettering),
+            retrying: self.inventory.count(MessageState::Retrying),
+            held_groups,
+            held,
         }
+    }
+
+    /// Returns the position of the oldest message, unless that message is in memory.
+    pub(crate) fn unloaded_head(&self) -> Option<Position> {
+        if self.schedule.is_stream() {
+            return None;
+        }
+        let lane = self.lanes.head_lane();
+        let unacked = self.inventory.unacked().iter().map(|(position, _)| position).min();
+        unacked.or_else(|| (self.ready() > 0 && lane.peek().is_none()).then(|| lane.first_ready()))
     }
 }
 

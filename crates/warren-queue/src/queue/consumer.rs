@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use warren_proto::session::{ConsumerCredit, Delivery, PREFETCH_PAUSED, Subscribe};
 use warren_types::{AckMode, SessionId, SubscriptionId};
 
+use super::Get;
 use single::SingleActiveState;
 pub(crate) use single::SubscribeContext;
 
@@ -46,6 +47,8 @@ pub(crate) struct Consumer {
     /// Deliveries chosen in this flush, to be sent in one frame.
     pub(crate) outbox: Vec<Delivery>,
     in_rotation: bool,
+    /// The consumer's place in the order of subscription.
+    order: u64,
 }
 
 impl Consumer {
@@ -101,10 +104,13 @@ pub(crate) struct Consumers {
     deferred: Vec<ConsumerKey>,
     /// The number of delivery rounds that the consumers in `deferred` have waited.
     deferred_rounds: u8,
+    last_order: u64,
     /// Bytes in flight to all consumers.
     in_transit: u64,
     /// The consumers that have requested a drain. Some may have left or cancelled the drain since.
     draining: BTreeSet<ConsumerKey>,
+    /// The pending `basic.get` requests, which are served before the consumers.
+    gets: VecDeque<Get>,
 }
 
 impl Consumers {
@@ -116,8 +122,10 @@ impl Consumers {
             single: None,
             deferred: Vec::new(),
             deferred_rounds: 0,
+            last_order: 0,
             in_transit: 0,
             draining: BTreeSet::new(),
+            gets: VecDeque::new(),
         }
     }
 
@@ -152,6 +160,11 @@ impl Consumers {
         self.all.contains_key(&key)
     }
 
+    /// Returns a consumer's place in the order of subscription, or 0 if the queue does not have it.
+    pub(crate) fn order(&self, key: ConsumerKey) -> u64 {
+        self.all.get(&key).map_or(0, |consumer| consumer.order)
+    }
+
     /// Whether this consumer must be refused, because it or an existing consumer is exclusive.
     pub(crate) fn refuses(&self, key: ConsumerKey, exclusive: bool) -> bool {
         self.all.iter().any(|(other, consumer)| *other != key && (exclusive || consumer.exclusive))
@@ -162,6 +175,10 @@ impl Consumers {
         let key = (session, subscribe.subscription);
         self.remove_from_rotation(key);
         let old = self.all.get(&key);
+        // A consumer keeps its place unless a leader has dropped it. New places follow those of earlier terms.
+        let kept = old.map(|old| old.order).or_else(|| subscribe.order.filter(|_| arrival.recovery));
+        let order = kept.unwrap_or_else(|| self.last_order.max(arrival.term.0 << 32).saturating_add(1));
+        self.last_order = self.last_order.max(order);
         let consumer = Consumer {
             prefetch: subscribe.prefetch,
             credit: subscribe.credit,
@@ -174,6 +191,7 @@ impl Consumers {
             suspended: false,
             outbox: Vec::new(),
             in_rotation: false,
+            order,
         };
         let is_new = old.is_none();
         self.in_transit -= self.all.get(&key).map_or(0, |old| old.in_flight_bytes);
@@ -233,6 +251,42 @@ impl Consumers {
         self.complete_handover();
         self.refresh(key);
         true
+    }
+
+    pub(crate) fn push_get(&mut self, get: Get) {
+        self.gets.push_back(get);
+    }
+
+    pub(super) fn pop_get(&mut self) -> Option<Get> {
+        self.gets.pop_front()
+    }
+
+    pub(crate) fn take_gets(&mut self) -> impl Iterator<Item = Get> {
+        self.gets.drain(..)
+    }
+
+    pub(crate) fn cancel_gets(&mut self, session: SessionId) {
+        self.gets.retain(|get| get.session != session);
+    }
+
+    pub(crate) fn has_gets(&self) -> bool {
+        !self.gets.is_empty()
+    }
+
+    pub(super) fn get_count(&self) -> u64 {
+        self.gets.len() as u64
+    }
+
+    /// Whether a consumer or a `basic.get` can accept a message.
+    pub(super) fn has_demand(&mut self) -> bool {
+        self.has_gets() || self.has_capacity()
+    }
+
+    /// Frees the credit of deliveries that a consumer no longer holds. A `basic.get` has no consumer.
+    pub(super) fn release(&mut self, (key, count): (Option<ConsumerKey>, u32)) {
+        if let Some(key) = key {
+            self.update(key, |consumer| consumer.unacked = consumer.unacked.saturating_sub(count));
+        }
     }
 
     /// Whether any consumer can accept a message.

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use warren_proto::shard::StoredMessage;
 use warren_types::{Message, Position, PositionRange, QueueId, QueueSettings};
 
 use super::size_of;
@@ -22,18 +23,29 @@ const MAX_RETAINED: usize = 65_536;
 /// `in_flight`.
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetters {
-    /// Dead letters whose bodies have yet to be read from the store, each with its key in `order`.
-    unread: BTreeMap<Position, (DeathReason, u64)>,
+    /// Dead letters whose bodies have yet to be read from the store.
+    unread: BTreeMap<Position, Unread>,
     /// The unread dead letters in the order in which they left the queue. They are published in
     /// this order.
     order: BTreeMap<u64, Position>,
     /// The next key in `order`.
     next: u64,
-    /// Dead letters to pass to the broker in this flush.
-    due: VecDeque<(Position, DeathReason, Message)>,
+    /// Dead letters to pass to the broker in this flush, with their failed deliveries.
+    due: VecDeque<(Position, DeathReason, u32, Message)>,
     /// Dead letters that the broker is publishing, with their sizes.
     in_flight: BTreeMap<Position, u64>,
     bytes: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Unread {
+    reason: DeathReason,
+    /// The key in `order`.
+    rank: u64,
+    /// The failed deliveries that this leader knows of. The store also has those under earlier leaders.
+    failures: u32,
+    /// Whether a rejection adds a failure that neither count includes.
+    has_failed: bool,
 }
 
 impl DeadLetters {
@@ -68,18 +80,26 @@ impl DeadLetters {
     }
 
     /// Adds a message that is in memory.
-    pub(crate) fn add(&mut self, position: Position, reason: DeathReason, message: Message) {
+    pub(crate) fn add(&mut self, position: Position, reason: DeathReason, failures: u32, message: Message) {
         self.bytes = self.bytes.saturating_add(size_of(&message));
-        self.due.push_back((position, reason, message));
+        self.due.push_back((position, reason, failures, message));
     }
 
     /// Adds a message whose body must be read first.
-    pub(crate) fn add_unread(&mut self, position: Position, reason: DeathReason) {
-        if let Some((_, rank)) = self.unread.insert(position, (reason, self.next)) {
+    pub(crate) fn add_unread(&mut self, position: Position, reason: DeathReason, failures: u32) {
+        let unread = Unread { reason, rank: self.next, failures, has_failed: false };
+        if let Some(Unread { rank, .. }) = self.unread.insert(position, unread) {
             self.order.remove(&rank);
         }
         self.order.insert(self.next, position);
         self.next += 1;
+    }
+
+    /// Records that the rejection of this unread dead letter was a failed delivery.
+    pub(crate) fn count_failed_rejection(&mut self, position: Position) {
+        if let Some(unread) = self.unread.get_mut(&position) {
+            unread.has_failed = true;
+        }
     }
 
     /// Returns the positions to read next: the first unread dead letter and the consecutive ones that follow
@@ -101,22 +121,26 @@ impl DeadLetters {
     }
 
     /// Accepts a message that was read from the store. Returns false if it is not a dead letter.
-    pub(crate) fn read(&mut self, position: Position, message: &Message) -> bool {
-        let Some((reason, rank)) = self.unread.get(&position).copied() else { return false };
+    pub(crate) fn read(&mut self, stored: &StoredMessage) -> bool {
+        let position = stored.position;
+        let Some(Unread { reason, rank, failures, has_failed }) = self.unread.get(&position).copied() else {
+            return false;
+        };
         // A message that is out of order is read again when its turn comes.
         if self.is_full() || self.order.keys().next() != Some(&rank) {
             return true;
         }
         self.unread.remove(&position);
         self.order.remove(&rank);
-        self.add(position, reason, message.clone());
+        let failures = failures.max(stored.delivery_count).saturating_add(has_failed.into());
+        self.add(position, reason, failures, stored.message.clone());
         true
     }
 
     /// Drops unread dead letters in this range, which the store no longer has.
     pub(crate) fn drop_missing(&mut self, range: PositionRange) {
         while range.count() > 0
-            && let Some((position, (_, rank))) = self.unread.range(range.first..=range.last).next()
+            && let Some((position, Unread { rank, .. })) = self.unread.range(range.first..=range.last).next()
         {
             let (position, rank) = (*position, *rank);
             self.unread.remove(&position);
@@ -131,12 +155,19 @@ impl DeadLetters {
         settings: &Arc<QueueSettings>,
     ) -> impl Iterator<Item = Box<DeadLetter>> + use<> {
         let due = std::mem::take(&mut self.due);
-        for (position, _, message) in &due {
+        for (position, .., message) in &due {
             self.in_flight.insert(*position, size_of(message));
         }
         let settings = Arc::clone(settings);
-        due.into_iter().map(move |(position, reason, message)| {
-            Box::new(DeadLetter { queue, position, reason, message, settings: Arc::clone(&settings) })
+        due.into_iter().map(move |(position, reason, failures, message)| {
+            Box::new(DeadLetter {
+                queue,
+                position,
+                reason,
+                failures,
+                message,
+                settings: Arc::clone(&settings),
+            })
         })
     }
 
@@ -154,7 +185,7 @@ impl DeadLetters {
 
     /// Iterates over the positions of all dead letters. The store must keep these messages.
     pub(crate) fn positions(&self) -> impl Iterator<Item = Position> {
-        let due = self.due.iter().map(|(position, _, _)| *position);
+        let due = self.due.iter().map(|(position, ..)| *position);
         self.unread.keys().copied().chain(due).chain(self.in_flight.keys().copied())
     }
 }

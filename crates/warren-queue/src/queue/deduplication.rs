@@ -43,8 +43,8 @@ pub(crate) struct DeduplicationWindow {
     load_range: Option<(Position, Position)>,
     loading: bool,
     /// The keys for deduplication with the scope `queue`.
-    pub(crate) queued: QueuedKeys,
-    pub(crate) publish_ids: PublishIds,
+    queued: QueuedKeys,
+    publish_ids: PublishIds,
 }
 
 /// Returns the message's deduplication key, if the configured header holds a string, a number or a boolean.
@@ -76,18 +76,26 @@ pub(crate) fn key(message: &Message, settings: &Deduplication) -> Option<Bytes> 
     if key.len() <= MAX_KEY_BYTES {
         return Some(key.into());
     }
-    Some([&b"h"[..], &hash(&key).to_be_bytes()].concat().into())
-}
-
-/// Computes the 128-bit FNV-1a hash. The hash is stored, so it must be the same in every version.
-fn hash(bytes: &[u8]) -> u128 {
-    let mix = |hash: u128, byte: &u8| {
-        (hash ^ u128::from(*byte)).wrapping_mul(0x0000_0000_0100_0000_0000_0000_0000_013b)
-    };
-    bytes.iter().fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d, mix)
+    Some([&b"h"[..], &warren_types::fnv::hash128(key.iter().copied()).to_be_bytes()].concat().into())
 }
 
 impl DeduplicationWindow {
+    pub(super) fn queued(&self) -> &QueuedKeys {
+        &self.queued
+    }
+
+    pub(crate) fn queued_mut(&mut self) -> &mut QueuedKeys {
+        &mut self.queued
+    }
+
+    pub(crate) fn publish_ids(&self) -> &PublishIds {
+        &self.publish_ids
+    }
+
+    pub(crate) fn publish_ids_mut(&mut self) -> &mut PublishIds {
+        &mut self.publish_ids
+    }
+
     /// Prepares to load the keys stored in the local replica.
     pub(crate) fn open(&mut self, state: &QueueState) {
         let end = LaneId::KEYS.position(Position(state.next_position.0.saturating_sub(1)));

@@ -12,12 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_message::Properties;
 use warren_message::scheduling::delivery_time;
-use warren_proto::shard::{QueueState, StoredMessage};
-use warren_types::{Message, Position, PositionRange, UnixMillis};
+use warren_proto::shard::{Op, QueueState, StoredMessage};
+use warren_types::{Message, Position, PositionRange, QueueId, UnixMillis};
 
-use super::before;
+use super::{before, body_size};
 use crate::PositionSet;
-use crate::lane::LaneId;
+use crate::lane::{self, LaneId};
+use crate::read::detached;
 
 /// The base-2 logarithm of a bucket's width in milliseconds, which is about nine minutes. Bucket numbers have
 /// 15 bits, so they wrap around after 198 days. Of these, 50 days (the maximum delay) are in the future and
@@ -38,6 +39,29 @@ const READ_BYTES: u64 = 4 << 20;
 const MAX_MESSAGES_PER_SCAN: u32 = 4096;
 /// The longest time that a message stays in one bucket. One that is due later moves to another bucket then.
 const MAX_STAY_MS: u64 = u32::MAX as u64;
+
+/// A number of messages and their total body size.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Amount {
+    pub(crate) messages: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Amount {
+    fn one(bytes: u64) -> Self {
+        Self { messages: 1, bytes }
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        self.messages += other.messages;
+        self.bytes = self.bytes.saturating_add(other.bytes);
+    }
+
+    fn subtract(&mut self, other: Self) {
+        self.messages = self.messages.saturating_sub(other.messages);
+        self.bytes = self.bytes.saturating_sub(other.bytes);
+    }
+}
 
 #[derive(Debug)]
 enum DueTimes {
@@ -78,9 +102,16 @@ pub(crate) struct Delayed {
     buckets: BTreeMap<LaneId, Bucket>,
     /// The known due times, in order.
     due: BTreeSet<(UnixMillis, Position)>,
+    /// Due messages that were read before others with an earlier due time, and wait for those.
+    read_early: BTreeMap<(UnixMillis, Position), Message>,
     live: u64,
-    /// The due messages that are being moved into the queue.
+    /// The messages that have been taken out of their buckets, and whose settlement is not applied yet.
     moving: PositionSet,
+    /// The stored messages that are not in `moving`, and the accepted ones that are not stored yet.
+    waiting: Amount,
+    admitted: Amount,
+    /// The messages in `moving` that an operator is moving to another queue, with their wake times and sizes.
+    withdrawn: BTreeMap<Position, (UnixMillis, u64)>,
     /// When to check next for a bucket to read; `None` means immediately.
     next_scan: Option<UnixMillis>,
 }
@@ -122,9 +153,64 @@ impl Delayed {
 
     /// Takes a message out of its bucket before it is due. The caller records its settlement or move. Returns false if
     /// the message has left already.
-    pub(crate) fn take(&mut self, position: Position, wake_at: UnixMillis) -> bool {
+    pub(crate) fn take(&mut self, position: Position, wake_at: UnixMillis, bytes: u64) -> bool {
         self.due.remove(&(wake_at, position));
-        self.buckets.get_mut(&LaneId::at(position)).is_some_and(|bucket| bucket.gone.insert(position))
+        if !self.buckets.get_mut(&LaneId::at(position)).is_some_and(|bucket| bucket.gone.insert(position)) {
+            return false;
+        }
+        self.moving.insert(position);
+        if self.is_applied(position) {
+            self.waiting.subtract(Amount::one(bytes));
+        }
+        true
+    }
+
+    /// Like [`Self::take`], for a message that was read from the store.
+    pub(crate) fn take_stored(&mut self, stored: &StoredMessage) -> bool {
+        let StoredMessage { position, time, message, .. } = stored;
+        self.is_applied(*position) && self.take(*position, Self::wake_at(*time, message), body_size(message))
+    }
+
+    /// Keeps a message from becoming due while an operator moves it. Returns false if it has left already.
+    pub(super) fn withdraw(&mut self, stored: &StoredMessage) -> bool {
+        let entry = (Self::wake_at(stored.time, &stored.message), body_size(&stored.message));
+        self.take_stored(stored) && self.withdrawn.insert(stored.position, entry).is_none()
+    }
+
+    /// Ends a withdrawal. Returns false if there was none; otherwise the caller records the settlement.
+    pub(super) fn remove_withdrawn(&mut self, position: Position) -> bool {
+        self.withdrawn.remove(&position).is_some()
+    }
+
+    /// Undoes [`Self::withdraw`].
+    pub(super) fn restore(&mut self, position: Position) {
+        let Some((wake_at, bytes)) = self.withdrawn.remove(&position) else { return };
+        self.bucket(LaneId::at(position)).gone.remove(position);
+        self.moving.remove(position);
+        self.due.insert((wake_at, position));
+        self.waiting.add(Amount::one(bytes));
+    }
+
+    /// Removes the waiting messages without reading them. Returns their number, and the operations to record.
+    pub(crate) fn purge(&mut self, queue: QueueId) -> (u64, Vec<Op>) {
+        let (mut moving, mut ops) = (self.moving.clone(), Vec::new());
+        for (id, bucket) in self.buckets.iter_mut().filter(|(_, bucket)| bucket.live > 0) {
+            let applied = PositionRange { first: id.start().next(), last: before(bucket.next) };
+            let keep: Vec<_> = moving.take_range(applied).into_iter().map(lane::stored_range).collect();
+            bucket.gone.insert_range(applied);
+            bucket.live = keep.iter().map(|range| range.count()).sum();
+            ops.push(Op::Purge { queue: id.of(queue), up_to: lane::stored(applied.last), keep });
+        }
+        self.live = self.buckets.values().map(|bucket| bucket.live).sum();
+        self.due = self.due.iter().copied().filter(|(_, position)| self.has(*position)).collect();
+        (std::mem::take(&mut self.waiting).messages, ops)
+    }
+
+    /// Returns the accepted messages that have not left their buckets.
+    pub(super) fn waiting(&self) -> Amount {
+        let mut waiting = self.waiting;
+        waiting.add(self.admitted);
+        waiting
     }
 
     /// Number of delayed messages.
@@ -146,6 +232,7 @@ impl Delayed {
     pub(crate) fn open(&mut self, lane: LaneId, state: &QueueState) {
         let next = lane.position(state.next_position.max(Position(1)));
         self.live += state.live;
+        self.waiting.add(Amount { messages: state.live, bytes: state.live_bytes });
         let times = if state.live == 0 { DueTimes::Known } else { DueTimes::Unknown };
         self.buckets.insert(
             lane,
@@ -163,7 +250,12 @@ impl Delayed {
     }
 
     /// Increments the number of messages in flight to the bucket, or decrements it if `more` is false.
-    pub(crate) fn admit(&mut self, lane: LaneId, more: bool) {
+    pub(crate) fn admit(&mut self, lane: LaneId, bytes: u64, more: bool) {
+        if more {
+            self.admitted.add(Amount::one(bytes));
+        } else {
+            self.admitted.subtract(Amount::one(bytes));
+        }
         let bucket = self.bucket(lane);
         bucket.admitted =
             if more { bucket.admitted.saturating_add(1) } else { bucket.admitted.saturating_sub(1) };
@@ -183,6 +275,9 @@ impl Delayed {
             self.due.insert((Self::wake_at(recorded, message), position));
         }
         self.live += 1;
+        if self.has(position) {
+            self.waiting.add(Amount::one(body_size(message)));
+        }
     }
 
     /// Starts the next read, if one is needed. Reading the due times of an upcoming bucket takes precedence
@@ -193,12 +288,34 @@ impl Delayed {
         {
             return Some(read);
         }
+        if self
+            .due
+            .first()
+            .and_then(|(_, at)| self.buckets.get(&LaneId::at(*at)))
+            .is_some_and(|bucket| bucket.loading)
+        {
+            return None;
+        }
         let capacity = MAX_MOVES_IN_FLIGHT
             .saturating_sub(usize::try_from(self.moving.count()).unwrap_or(usize::MAX))
             .min(MAX_MESSAGES_PER_READ);
-        let mut due: Vec<Position> =
-            self.due.iter().take_while(|(at, _)| *at <= now).take(capacity).map(|(_, at)| *at).collect();
+        self.read_early.retain(|key, _| self.due.contains(key));
+        let is_full = self.read_early.values().map(super::size_of).sum::<u64>() >= READ_BYTES;
+        let next = self.due.iter().take_while(|(at, _)| *at <= now).take(if is_full {
+            capacity.min(1)
+        } else {
+            capacity
+        });
+        // The first message is always read, because only a read releases the messages behind it.
+        let unread = next.filter(|key| !self.read_early.contains_key(key) || self.due.first() == Some(key));
+        let mut due: Vec<Position> = unread.map(|(_, at)| *at).collect();
         let lane = LaneId::at(*due.first()?);
+        let is_earlier_scan = |(other, bucket): (&LaneId, &Bucket)| {
+            matches!(bucket.times, DueTimes::Reading(_)) && start_ms(*other, now) < start_ms(lane, now)
+        };
+        if self.next_scan.is_none() && self.buckets.iter().any(is_earlier_scan) {
+            return None;
+        }
         due.retain(|position| LaneId::at(*position) == lane);
         due.sort_unstable();
         let bucket = self.buckets.get_mut(&lane).filter(|bucket| !bucket.loading)?;
@@ -262,18 +379,22 @@ impl Delayed {
             self.due.extend(times.filter(|(_, position)| !bucket.gone.contains(*position)));
             return Vec::new();
         }
+        let last =
+            self.due.iter().take_while(|(at, _)| *at <= now).take(MAX_MESSAGES_PER_READ).last().copied();
         let mut due = Vec::new();
         for stored in messages {
             let key = (Self::wake_at(stored.time, &stored.message), lane.position(stored.position));
-            if key.0 <= now && self.due.remove(&key) {
-                bucket.gone.insert(key.1);
-                self.moving.insert(key.1);
-                due.push((key, stored.message));
+            if Some(key) <= last && self.due.contains(&key) {
+                let is_next = self.due.first() == Some(&key);
+                self.read_early.insert(key, if is_next { stored.message } else { detached(stored.message) });
+            }
+            while let Some(&(at, position)) = self.due.first()
+                && let Some(message) = self.read_early.remove(&(at, position))
+            {
+                due.extend(self.take(position, at, body_size(&message)).then_some((position, message)));
             }
         }
-        due.sort_unstable_by_key(|(key, _)| *key);
-
-        due.into_iter().map(|((_, position), message)| (position, message)).collect()
+        due
     }
 
     /// Records that messages of the bucket were settled in the log.

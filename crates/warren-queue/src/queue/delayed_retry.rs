@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_types::{DelayedRetry, Position, PositionRange, RetryScope, UnixMillis};
 
+use super::policy::NO_EXPIRY;
 use super::stored::RetryEntry;
 use super::{Cache, Queue, ReturnMode};
 use crate::scheduler::Status;
@@ -25,12 +26,16 @@ struct Waiting {
     until: Option<UnixMillis>,
     /// Size of the body; 0 if it is unknown.
     size: u32,
+    /// The end of the TTL, if it is known.
+    expires: UnixMillis,
 }
 
 /// A queue's returned messages that are waiting for a delayed retry.
 #[derive(Debug, Default)]
 pub(crate) struct DelayedRetries {
     messages: BTreeMap<Position, Waiting>,
+    /// The total of the known body sizes.
+    bytes: u64,
     /// Messages whose delay has started, ordered by the time at which it ends.
     due: BTreeSet<(UnixMillis, Position)>,
     /// Messages whose delay has not begun.
@@ -42,6 +47,10 @@ pub(crate) struct DelayedRetries {
 impl DelayedRetries {
     pub(crate) fn len(&self) -> u64 {
         self.messages.len() as u64
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     pub(crate) fn contains(&self, position: Position) -> bool {
@@ -57,15 +66,17 @@ impl DelayedRetries {
         self.messages.keys().copied()
     }
 
-    /// Removes all delayed messages and returns their positions.
-    pub(super) fn take(&mut self) -> impl Iterator<Item = Position> + use<> {
-        let all = std::mem::take(self);
-        all.messages.into_keys()
+    pub(super) fn add(&mut self, position: Position, delay: Delay, size: u32, expires: UnixMillis) {
+        self.messages.insert(position, Waiting { until: None, size, expires });
+        self.bytes += u64::from(size);
+        self.unstarted.push((position, delay));
     }
 
-    pub(super) fn add(&mut self, position: Position, delay: Delay, size: u32) {
-        self.messages.insert(position, Waiting { until: None, size });
-        self.unstarted.push((position, delay));
+    pub(super) fn learn_expiry(&mut self, position: Position, expires: UnixMillis, size: u32) {
+        if let Some(waiting) = self.messages.get_mut(&position) {
+            self.bytes = self.bytes.saturating_sub(waiting.size.into()) + u64::from(size);
+            (waiting.expires, waiting.size) = (expires, size);
+        }
     }
 
     /// Returns the earliest time at which a delay ends.
@@ -87,12 +98,14 @@ impl DelayedRetries {
     }
 
     fn start(&mut self, position: Position, until: UnixMillis) {
-        self.messages.entry(position).or_insert(Waiting { until: None, size: 0 }).until = Some(until);
+        self.messages.entry(position).or_insert(Waiting { until: None, size: 0, expires: NO_EXPIRY }).until =
+            Some(until);
         self.due.insert((until, position));
     }
 
     fn remove(&mut self, position: Position) -> Option<Waiting> {
         let waiting = self.messages.remove(&position)?;
+        self.bytes = self.bytes.saturating_sub(waiting.size.into());
         if let Some(until) = waiting.until {
             self.due.remove(&(until, position));
         }
@@ -118,16 +131,16 @@ impl Queue {
     /// Keeps the delay of a returned message that is withheld, because another client may hold it by now.
     pub(super) fn defer_retry(&mut self, position: Position, mode: ReturnMode, size: u32) {
         if let Some(delay) = self.retry_delay(mode) {
-            self.retries.deferred.push((position, delay, size));
+            self.inventory.retries_mut().deferred.push((position, delay, size));
         }
     }
 
     /// Delays the returned messages that are still withheld when the claims are complete.
     pub(super) fn apply_deferred_retries(&mut self) {
-        for (position, delay, size) in std::mem::take(&mut self.retries.deferred) {
-            if self.withheld.remove(position) {
-                self.retries.add(position, delay, size);
-                self.report_status(position, Status::Delayed);
+        for (position, delay, size) in std::mem::take(&mut self.inventory.retries_mut().deferred) {
+            if !self.inventory.take_withheld(PositionRange::one(position)).is_empty() {
+                self.inventory.retries_mut().add(position, delay, size, NO_EXPIRY);
+                self.schedule.report_status(position, Status::Delayed);
             }
         }
     }
@@ -135,26 +148,29 @@ impl Queue {
     /// Starts the delays of messages returned in this flush, and requeues those whose delay is over. `may_store` is
     /// false while a node could not read stored due times.
     pub(crate) fn end_retry_delays(&mut self, now: UnixMillis, may_store: bool) {
-        if self.retries.messages.is_empty() || self.is_loading_stored_state() {
+        if self.inventory.retries().messages.is_empty() || self.is_loading_stored_state() {
             return;
         }
-        for (position, delay) in std::mem::take(&mut self.retries.unstarted) {
-            if self.retries.messages.get(&position).is_some_and(|waiting| waiting.until.is_none()) {
+        for (position, delay) in std::mem::take(&mut self.inventory.retries_mut().unstarted) {
+            if self.inventory.retries().messages.get(&position).is_some_and(|waiting| waiting.until.is_none())
+            {
                 let retry = self.next_retry(position, delay, now);
-                self.retries.start(position, retry.until);
+                self.inventory.retries_mut().start(position, retry.until);
                 if may_store {
                     self.stored.get_or_insert_default().set_retry(position, retry);
                 }
             }
         }
-        while let Some(&(_, position)) = self.retries.due.first().filter(|(until, _)| *until <= now) {
+        while let Some(&(_, position)) =
+            self.inventory.retries().due.first().filter(|(until, _)| *until <= now)
+        {
             self.make_ready(position);
         }
     }
 
     /// Ends a message's delay early.
     pub(crate) fn end_retry_delay(&mut self, position: Position) {
-        if let Some(stored) = self.stored.as_deref_mut().filter(|stored| !stored.lane.is_loading()) {
+        if let Some(stored) = self.stored.as_deref_mut().filter(|stored| !stored.is_loading()) {
             stored.set_retry(position, RetryEntry { until: UnixMillis(0), ..stored.retry(position) });
         }
         self.make_ready(position);
@@ -162,7 +178,7 @@ impl Queue {
 
     /// Continues the delays that an earlier leader stored, once all of them have been read.
     pub(super) fn restore_retries(&mut self, now: UnixMillis, cache: &mut Cache) {
-        let Some(stored) = self.stored.as_deref().filter(|stored| !stored.lane.is_loading()) else { return };
+        let Some(stored) = self.stored.as_deref().filter(|stored| !stored.is_loading()) else { return };
         for (position, retry) in stored.retries().collect::<Vec<_>>() {
             if self.status_of(position).is_none() {
                 self.forget_retries(PositionRange::one(position));
@@ -170,26 +186,29 @@ impl Queue {
             }
             // Size 0 leaves the byte count alone, so read the size first if the message is in memory.
             let size = self
-                .lane_at(position)
+                .lanes
+                .at(position)
                 .requeued
                 .get(&position)
                 .map_or(0, |ready| super::stored_size(&ready.message));
-            if retry.until > now && (self.withheld.remove(position) || self.take_ready(position, size, cache))
+            if retry.until > now
+                && (!self.inventory.take_withheld(PositionRange::one(position)).is_empty()
+                    || self.take_ready(position, size, cache))
             {
-                self.retries.start(position, retry.until);
-                self.report_status(position, Status::Delayed);
+                self.inventory.retries_mut().start(position, retry.until);
+                self.schedule.report_status(position, Status::Delayed);
             }
         }
     }
 
     /// Removes the stored retries of messages that have left the queue. Returns true if there were any.
     pub(crate) fn forget_retries(&mut self, range: PositionRange) -> bool {
-        let stored = self.stored.as_deref_mut().filter(|stored| !stored.lane.is_loading());
+        let stored = self.stored.as_deref_mut().filter(|stored| !stored.is_loading());
         stored.is_some_and(|stored| stored.remove_retries(range, |_| true))
     }
 
-    fn is_loading_stored_state(&self) -> bool {
-        self.stored.as_ref().is_some_and(|stored| stored.lane.is_loading())
+    pub(crate) fn is_loading_stored_state(&self) -> bool {
+        self.stored.as_ref().is_some_and(|stored| stored.is_loading())
     }
 
     fn next_retry(&self, position: Position, delay: Delay, now: UnixMillis) -> RetryEntry {
@@ -203,7 +222,7 @@ impl Queue {
             (Delay::Backoff { .. }, None) => (before.attempts, 0),
             (Delay::Backoff { failed }, Some(retry)) => {
                 let counts = failed || retry.multiplier_permille.is_some();
-                let failures = self.counts.get(&position).copied().unwrap_or_default();
+                let failures = self.redeliveries.failures(position);
                 let attempts = before.attempts.saturating_add(counts.into()).max(failures);
                 (attempts, backoff_ms(retry, attempts.max(1), position.0 ^ now.0.rotate_left(32)))
             }
@@ -211,18 +230,31 @@ impl Queue {
         RetryEntry { until: UnixMillis(now.0.saturating_add(ms)), attempts }
     }
 
-    fn make_ready(&mut self, position: Position) {
-        let Some(Waiting { size, .. }) = self.retries.remove(position) else { return };
-        let indexed = || Some(self.groups.as_ref()?.scheduler.entry(position)?.size);
-        let size = if size == 0 { indexed().unwrap_or_default() } else { size };
-        let lane = self.lane_at(position);
-        lane.head_expires_at = None;
-        lane.returned.insert(position);
-        if size == 0 {
-            self.unknown_size.insert(position);
+    /// Makes a ready message wait for the rest of an earlier delay.
+    pub(super) fn resume_retry(
+        &mut self,
+        position: Position,
+        (size, expires): (u32, UnixMillis),
+        until: UnixMillis,
+        cache: &mut Cache,
+    ) {
+        if self.take_ready(position, size, cache) {
+            self.inventory.retries_mut().add(position, Delay::Requested(0), size, expires);
+            self.inventory.retries_mut().start(position, until);
+            self.schedule.report_status(position, Status::Delayed);
         }
-        self.ready_bytes = self.ready_bytes.saturating_add(u64::from(size));
-        self.report_status(position, Status::Ready);
+    }
+
+    pub(super) fn make_ready(&mut self, position: Position) {
+        let Some(Waiting { size, expires, .. }) = self.inventory.retries_mut().remove(position) else {
+            return;
+        };
+        let indexed = || Some(self.schedule.groups()?.scheduler().entry(position)?.size);
+        let size = if size == 0 { indexed().unwrap_or_default() } else { size };
+        self.lanes.at(position).add_returned(PositionRange::one(position));
+        self.inventory.enter_ready(position, size);
+        self.deadlines.track_expiry(expires, position, size.into());
+        self.schedule.report_status(position, Status::Ready);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Delivers ready messages to consumers that have capacity. The `enqueue` and `settle` modules make messages
 //! ready, and the deliveries are sent in session frames.
 
+use warren_message::take_earlier_failures;
 use warren_proto::session::Delivery;
 use warren_types::UnixMillis;
 
@@ -37,41 +38,49 @@ impl Queue {
     /// after a leader change, because they come first in the queue.
     pub(crate) fn deliver(&mut self, now: UnixMillis, cache: &mut Cache, batch: &mut DeliveryBatch<'_>) {
         self.deliver_round(now, cache, batch);
-        if self.consumers.admit_deferred(self.waits_for_mark) {
+        if self.consumers.admit_deferred(self.lanes.waits_for_mark()) {
             self.deliver_round(now, cache, batch);
+        }
+        if let Some(stored) = &mut self.stored
+            && !self.lanes.waits_for_mark()
+            && !self.schedule.groups().is_some_and(|groups| groups.needs_fetch())
+        {
+            stored.withdraw_announcements();
         }
     }
 
     fn deliver_round(&mut self, now: UnixMillis, cache: &mut Cache, batch: &mut DeliveryBatch<'_>) {
-        self.waits_for_mark = false;
-        if !self.withheld.is_empty() {
+        self.lanes.set_waits_for_mark(false);
+        if !self.inventory.withheld().is_empty() {
             return;
         }
         if self.awaits_stored_state() {
-            self.waits_for_mark =
-                self.ready() > 0 && (!self.gets.is_empty() || self.consumers.has_capacity());
+            self.lanes.set_waits_for_mark(self.ready() > 0 && self.consumers.has_demand());
             return;
         }
-        if self.groups.is_some() {
+        if self.schedule.is_grouped() {
             return self.deliver_groups(now, cache, batch);
         }
-        while !self.gets.is_empty() || self.consumers.has_capacity() {
+        while self.consumers.has_demand() {
             if self.is_held_back() || self.is_throttled(now) {
                 return self.answer_gets_empty(batch);
             }
             // If expired messages cannot be removed because too many dead letters are pending, the messages
             // behind them are delivered.
             let expired = self.head_has_expired(now);
-            let (id, head) = self.head();
+            let (id, head) = self.lanes.head();
             let ready = match head {
                 Head::AwaitsMark if !expired => {
-                    self.waits_for_mark = true;
+                    self.lanes.set_waits_for_mark(true);
                     if !self.consumers.is_empty() {
-                        self.lane_mut(id).record_stall();
+                        self.lanes.get_mut(id).record_stall();
                     }
                     return;
                 }
-                Head::InWindow | Head::InRequeued | Head::AwaitsMark => self.lane_mut(id).pop(),
+                Head::InWindow | Head::InRequeued if !expired && self.announce_delivery() => {
+                    return self.lanes.set_waits_for_mark(true);
+                }
+                Head::InWindow | Head::InRequeued | Head::AwaitsMark => self.lanes.get_mut(id).pop(),
                 Head::NotLoaded => return,
                 Head::Empty => {
                     return self.answer_gets_empty(batch);
@@ -83,24 +92,25 @@ impl Queue {
                 continue;
             }
             cache.remove(size_of(&ready.message));
-            self.untrack_expiry(&ready);
+            self.deadlines.untrack_expiry(ready.position);
             if self.settings.delivery_rate.is_some() {
-                self.rate.record(self.settings.delivery_rate, now);
+                self.advance_clock(now);
             }
             self.deliver_one(ready, now, batch);
         }
     }
 
     pub(super) fn answer_gets_empty(&mut self, batch: &mut DeliveryBatch<'_>) {
-        self.meter.total.get_empty += self.gets.len() as u64;
-        batch.gets.extend(self.gets.drain(..).map(|get| (get, None, 0)));
+        self.meter.total_mut().get_empty += self.consumers.get_count();
+        batch.gets.extend(self.consumers.take_gets().map(|get| (get, None, 0)));
     }
 
     pub(super) fn deliver_one(&mut self, mut ready: Ready, now: UnixMillis, batch: &mut DeliveryBatch<'_>) {
         let position = ready.position;
         let body = body_size(&ready.message);
+        let earlier_failures = take_earlier_failures(&mut ready.message.properties);
         if ready.redelivered {
-            self.annotations.apply(position, &mut ready.message);
+            self.redeliveries.annotations().apply(position, &mut ready.message);
         } else {
             batch.wait_times.record(now.0.saturating_sub(ready.since.0));
         }
@@ -114,26 +124,33 @@ impl Queue {
             redelivered,
             auto_ack,
         };
-        self.meter.total.redeliver += u64::from(redelivered);
-        self.ready_bytes = self.ready_bytes.saturating_sub(body);
-        let lane = self.lane_at(position);
+        self.meter.total_mut().redeliver += u64::from(redelivered);
+        self.inventory.leave_ready(position, body);
+        let lane = self.lanes.at(position);
         lane.delivered_to = lane.delivered_to.max(position);
         if ready.delivery_count > 0 {
-            self.counts.insert(position, ready.delivery_count);
+            self.redeliveries.set_failures(position, ready.delivery_count);
         }
         // Returns under earlier leaders can only be inferred from the delivery count and the
         // redelivered flag.
         let acquired_count = match (self.settings.is_quorum, ready.redelivered) {
             (true, true) => {
-                let here = self.acquired.get(&position).copied().unwrap_or_default();
+                let here = self.redeliveries.returns(position);
                 here.max(ready.delivery_count).max(1)
             }
-            (true, false) | (false, _) => 0,
+            (true, false) => earlier_failures,
+            (false, _) => 0,
         };
-        if let Some(get) = self.gets.pop_front() {
-            self.unacked.insert(position, holder(get.session, None, get.auto_ack));
-            self.last_fetched = now;
-            let total = &mut self.meter.total;
+        // Failures in earlier queues are only reported. If they counted towards the delivery limit, a dead-letter
+        // queue would drop a poison message on its first return.
+        ready.delivery_count = ready.delivery_count.saturating_add(earlier_failures);
+        // As in RabbitMQ, a classic queue does not flag a dead letter that goes straight to a waiting consumer.
+        ready.redelivered |= earlier_failures > 0
+            && (self.settings.is_quorum || position <= self.lanes.at(position).examined_to);
+        if let Some(get) = self.consumers.pop_get() {
+            self.inventory.hold(position, holder(get.session, None, get.auto_ack));
+            self.usage.record_fetch(now);
+            let total = self.meter.total_mut();
             *(if get.auto_ack { &mut total.get_no_ack } else { &mut total.get }) += 1;
             let remaining = self.ready();
             batch.gets.push((get, Some(delivery(ready, acquired_count)), remaining));
@@ -155,9 +172,9 @@ impl Queue {
             batch.consumers.push(key);
         }
         let (session, subscription) = key;
-        let total = &mut self.meter.total;
+        let total = self.meter.total_mut();
         *(if auto_ack { &mut total.deliver_no_ack } else { &mut total.deliver }) += 1;
-        self.unacked.insert(position, holder(session, Some(subscription), auto_ack));
+        self.inventory.hold(position, holder(session, Some(subscription), auto_ack));
     }
 }
 

@@ -19,7 +19,7 @@ impl Queue {
         since: UnixMillis,
         cache: &mut Cache,
     ) {
-        if self.stream.is_some() {
+        if self.schedule.is_stream() {
             self.stream_committed(position, message);
             return;
         }
@@ -32,7 +32,7 @@ impl Queue {
                 self.group_committed(position, &key, size);
             }
         }
-        if self.message_keys.as_deref_mut().is_some_and(|keys| keys.superseded.remove(position)) {
+        if self.message_keys.as_deref_mut().is_some_and(|keys| keys.take_superseded(position)) {
             self.remove_waiting(position, size, cache);
         }
     }
@@ -40,10 +40,9 @@ impl Queue {
     /// Counts a message that was accepted into `lane` until its record is applied.
     pub(crate) fn admit(&mut self, lane: LaneId, message: &Message) {
         if lane.is_bucket() {
-            self.delayed.get_or_insert_default().admit(lane, true);
+            self.inventory.scheduled_or_default().admit(lane, body_size(message), true);
         } else {
-            self.admitted += 1;
-            self.admitted_bytes = self.admitted_bytes.saturating_add(body_size(message));
+            self.inventory.admit(body_size(message));
             self.group_admitted(message);
         }
     }
@@ -51,10 +50,9 @@ impl Queue {
     /// Undoes [`Self::admit`], because the message was applied or never will be.
     pub(crate) fn finish_admission(&mut self, lane: LaneId, message: &Message) {
         if lane.is_bucket() {
-            self.delayed.get_or_insert_default().admit(lane, false);
+            self.inventory.scheduled_or_default().admit(lane, body_size(message), false);
         } else if lane.is_ready() && !message.format.is_for_streams() {
-            self.admitted = self.admitted.saturating_sub(1);
-            self.admitted_bytes = self.admitted_bytes.saturating_sub(body_size(message));
+            self.inventory.finish_admission(body_size(message));
             self.finish_group_admission(message);
         }
     }
@@ -67,15 +65,15 @@ impl Queue {
         may_cache: bool,
         cache: &mut Cache,
     ) {
-        self.meter.total.publish += 1;
+        self.meter.total_mut().publish += 1;
         let size = size_of(&message);
-        self.live += 1;
-        let (is_alone, body) = (self.live == 1, body_size(&message));
-        self.ready_bytes = self.ready_bytes.saturating_add(body);
+        let (is_alone, body) =
+            (self.inventory.live() == 0 && self.inventory.withdrawn().is_empty(), body_size(&message));
+        self.inventory.enqueue(1, body);
         let failures = self.migrated_delivery_count(position, &message);
-        let expires = self.expires(since, &message);
-        self.may_expire |= expires != NO_EXPIRY;
-        let lane = self.lane_at(position);
+        let expires = self.expires(position, since, &message);
+        self.deadlines.expect_expiry(expires != NO_EXPIRY);
+        let lane = self.lanes.at(position);
         debug_assert!(position >= lane.next, "positions must ascend");
         let follows = lane.loaded_to >= lane.tail();
         lane.next = position.next();
@@ -86,17 +84,19 @@ impl Queue {
         let overtakes = expires < lane.latest_expiry;
         lane.latest_expiry = lane.latest_expiry.max(expires);
         if overtakes {
-            self.track_expiry(expires, position, body);
+            self.deadlines.record_out_of_order(position, lane.latest_expiry);
+            self.deadlines.track_expiry(expires, position, body);
         }
         if !follows {
             return;
         }
-        let lane = self.lane_at(position);
+        let lane = self.lanes.at(position);
         let is_first = lane.window.is_empty();
         // A waiting consumer takes the first message immediately, so it needs no cache space.
-        let stays = may_cache
-            && (cache.has_capacity(size) || (is_first && self.groups.is_none() && self.has_demand()));
-        let lane = self.lane_at(position);
+        let stays = (may_cache && (cache.has_capacity(size) || (is_first && !self.schedule.is_grouped() && self.has_demand())))
+// A message with a TTL of 0 leaves at once too, and would expire while it is read back.
+|| (expires <= since && cache.has_spare_capacity());
+        let lane = self.lanes.at(position);
         if stays {
             cache.add(size);
             lane.loaded_to = position;
@@ -124,13 +124,13 @@ impl Queue {
         piggyback: bool,
         mut reserve: impl FnMut(QueueId, Position),
     ) {
-        if self.stream.is_some() {
+        if self.schedule.is_stream() {
             return;
         }
         let id = self.id;
-        if self.groups.as_ref().is_some_and(|groups| groups.has_started()) {
+        if self.schedule.groups().is_some_and(|groups| groups.has_started()) {
             // Any message may be next, so the mark stays at the tail. That also tells a new leader which messages are live.
-            for lane in self.lanes_mut().filter(|lane| before(lane.predicted) > lane.mark_proposed) {
+            for lane in self.lanes.iter_mut().filter(|lane| before(lane.predicted) > lane.mark_proposed) {
                 lane.mark_proposed = before(lane.predicted);
                 reserve(lane.id.of(id), lane::stored(lane.mark_proposed));
             }
@@ -138,12 +138,12 @@ impl Queue {
         }
         let capacity =
             if ahead.is_some() { self.consumers.capacity(1 << 16) } else { self.immediate_capacity() };
-        let capacity = capacity.saturating_add(self.gets.len() as u64);
+        let capacity = capacity.saturating_add(self.consumers.get_count());
         if capacity == 0 && (!piggyback || self.consumers.is_empty()) {
             return;
         }
         let ahead = ahead.filter(|_| !self.consumers.is_empty());
-        for lane in self.lanes_mut() {
+        for lane in self.lanes.iter_mut() {
             if let Some(up_to) = lane.next_reservation(capacity, ahead, piggyback) {
                 lane.mark_proposed = up_to;
                 reserve(lane.id.of(id), lane::stored(up_to));

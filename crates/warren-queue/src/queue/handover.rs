@@ -15,15 +15,16 @@ impl Queue {
     /// Describes the state that a new leader would lose or handle differently, if there is any.
     pub(crate) fn handover_obstacle(&self, now: UnixMillis) -> Option<&'static str> {
         let is_consumed = !self.consumers.is_empty();
-        if !self.dead_letters.is_empty() {
+        if !self.inventory.dead_letters().is_empty() {
             Some("dead letters are in flight")
-        } else if !(self.counts.is_empty() && self.acquired.is_empty() && self.annotations.is_empty())
-            || self.retries.len() > 0
+        } else if self.stored.as_ref().is_some_and(|stored| stored.has_unstored_returns()) {
+            Some("a queue has too many requeued messages")
+        } else if self.hold.is_some()
+            || !self.inventory.withdrawn().is_empty()
+            || self.usage.deleting().is_some()
         {
-            Some("a queue has requeued messages")
-        } else if self.hold.is_some() || !self.withdrawn.is_empty() || self.deleting.is_some() {
             Some("a queue is being migrated, edited or deleted")
-        } else if self.groups.is_some() && (is_consumed || self.live > 0) {
+        } else if self.schedule.is_grouped() && (is_consumed || self.inventory.live() > 0) {
             Some("a queue has message groups")
         } else if self.is_paused() && self.reserved_undelivered() > 0 {
             Some("a paused queue has messages below its delivered mark")
@@ -38,19 +39,21 @@ impl Queue {
         }
     }
 
-    /// Nodes attach to a new leader one after another, so for a moment it sees only some of the consumers.
+    /// Whether the queue has state that a leader of release 0.2.0 would not restore.
+    pub(crate) fn needs_takeover_support(&self) -> bool {
+        !self.redeliveries.is_empty()
+            || self.inventory.retries().len() > 0
+            || self.deadlines.is_tracking()
+            || self.consumers.active().is_some()
+            || self.consumers.iter().any(|(_, consumer)| consumer.exclusive || consumer.priority != 0)
+    }
+
+    /// A handover pauses deliveries, and limits would remove or refuse the messages that arrive meanwhile. Under a rate
+    /// limit, consumers take too long to use up the delivered mark.
     fn consumer_obstacle(&self, now: UnixMillis) -> Option<&'static str> {
-        let settings = &self.settings;
-        let is_ranked =
-            self.consumers.iter().any(|(_, consumer)| consumer.exclusive || consumer.priority != 0);
-        if is_ranked || settings.single_active_consumer {
-            Some("a queue has exclusive, prioritized or single active consumers")
-        } else if self.stream.is_some() {
+        if self.schedule.is_stream() {
             None
-        } else if settings.max_length.is_some()
-            || settings.max_length_bytes.is_some()
-            || settings.delivery_rate.is_some()
-        {
+        } else if self.has_length_limit() || self.settings.delivery_rate.is_some() {
             Some("a queue with consumers has a length or rate limit")
         } else if self.expires_soon(now) {
             Some("a queue with consumers has a short message TTL")
@@ -61,40 +64,42 @@ impl Queue {
 
     /// If the response were lost, the home node would repeat the request, and the message would be flagged as redelivered.
     fn may_have_get_in_flight(&self, now: UnixMillis) -> bool {
-        now.0.saturating_sub(self.last_fetched.0) < GET_RESPONSE_MS
-            && self.unacked.values().any(|holder| holder.subscription.is_none())
+        now.0.saturating_sub(self.usage.last_fetched().0) < GET_RESPONSE_MS
+            && self.inventory.unacked().values().any(|holder| holder.subscription.is_none())
     }
 
     fn expires_soon(&self, now: UnixMillis) -> bool {
         let soon = UnixMillis(now.0.saturating_add(EXPIRY_MARGIN_MS));
         self.settings.message_ttl_ms.is_some_and(|ttl_ms| ttl_ms < EXPIRY_MARGIN_MS)
-            || self.may_expire && self.lanes().flat_map(|lane| &lane.window).any(|ready| ready.expires < soon)
+            || self.deadlines.may_expire()
+                && self.lanes.iter().flat_map(|lane| &lane.window).any(|ready| ready.expires < soon)
     }
 
     /// The number of messages that the consumers can take at once. Their prefetch counts overstate it for large messages.
     pub(crate) fn immediate_capacity(&self) -> u64 {
-        let bytes = self.ready_bytes.saturating_add(self.admitted_bytes);
-        let mean_size = bytes / self.ready().saturating_add(self.admitted).max(1);
+        let bytes = self.inventory.ready_bytes().saturating_add(self.inventory.admitted_bytes());
+        let mean_size = bytes / self.ready().saturating_add(self.inventory.admitted()).max(1);
         self.consumers.capacity((DRAIN_BYTES / mean_size.max(1)).clamp(1, 1 << 16))
     }
 
     /// The number of ready messages that no client has received, but that a new leader would flag as redelivered.
     pub(crate) fn reserved_undelivered(&self) -> u64 {
-        if self.stream.is_some() { 0 } else { self.lanes().map(Lane::reserved_undelivered).sum() }
+        if self.schedule.is_stream() { 0 } else { self.lanes.iter().map(Lane::reserved_undelivered).sum() }
     }
 
     /// Whether the reserved messages cannot be delivered unless a mark is raised, because a message with a higher
     /// priority is ahead of them.
     pub(crate) fn needs_mark_to_drain(&self) -> bool {
-        self.waits_for_mark
-            && self.lanes().all(|lane| lane.mark >= lane.mark_proposed)
+        self.lanes.waits_for_mark()
+            && self.lanes.iter().all(|lane| lane.mark >= lane.mark_proposed)
             && self.reserved_undelivered() > 0
     }
 
     /// Whether a home node may not have received a delivery yet, and so could not claim it from a new leader. A
     /// stream's consumers continue after the last offset that they received.
     pub(crate) fn has_unclaimable_deliveries(&self) -> bool {
-        self.stream.is_none() && self.consumers.iter().any(|(_, consumer)| consumer.in_flight_messages > 0)
+        !self.schedule.is_stream()
+            && self.consumers.iter().any(|(_, consumer)| consumer.in_flight_messages > 0)
     }
 }
 

@@ -71,10 +71,10 @@ impl Queue {
     /// Starts a browse. A queue that is not a stream returns no messages. If the queue is not in
     /// this node's catalogue yet, it is assumed to be a stream, as it is in the caller's catalogue.
     pub(crate) fn browse(&mut self, browse: Browse) -> Option<SessionResponse> {
-        if !self.known {
-            self.stream.get_or_insert_default();
+        if !self.settings.is_known() {
+            self.schedule.make_stream();
         }
-        match self.stream.as_deref_mut() {
+        match self.schedule.stream_mut() {
             Some(stream) => {
                 stream.browsing.waiting.push_back(browse);
                 None
@@ -85,15 +85,15 @@ impl Queue {
 
     /// Takes the responses of completed browses.
     pub(crate) fn take_browsed(&mut self) -> Vec<(SessionId, RequestId, SessionResponse)> {
-        self.stream
-            .as_deref_mut()
+        self.schedule
+            .stream_mut()
             .map(|stream| std::mem::take(&mut stream.browsing.responses))
             .unwrap_or_default()
     }
 
     /// Drops the session's browse requests. The session resends them when it reattaches.
     pub(crate) fn stop_browsing(&mut self, session: SessionId) {
-        if let Some(stream) = self.stream.as_deref_mut() {
+        if let Some(stream) = self.schedule.stream_mut() {
             stream.browsing.waiting.retain(|browse| browse.session != session);
             stream.browsing.responses.retain(|(of, ..)| *of != session);
         }
@@ -101,7 +101,7 @@ impl Queue {
 
     /// Ends all browses because the queue was deleted, and returns the requests that still need a response.
     pub(crate) fn end_browsing(&mut self) -> Vec<(SessionId, RequestId)> {
-        let Some(stream) = self.stream.as_deref_mut() else { return Vec::new() };
+        let Some(stream) = self.schedule.stream_mut() else { return Vec::new() };
         let reading = stream.browsing.reading.take().map(|(browse, ..)| browse);
         let waiting = stream.browsing.waiting.drain(..).chain(reading);
         waiting.map(|browse| (browse.session, browse.request)).collect()

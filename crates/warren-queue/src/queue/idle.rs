@@ -3,7 +3,7 @@
 use warren_proto::shard::QueueState;
 use warren_types::{Position, UnixMillis};
 
-use super::{Lane, Queue};
+use super::{Lane, Queue, Usage};
 use crate::lane::LaneId;
 use crate::rate_limiter::RateLimiter;
 
@@ -12,6 +12,8 @@ use crate::rate_limiter::RateLimiter;
 pub(crate) struct IdleQueue {
     next: Position,
     mark: Position,
+    /// The next position of the empty state lane; 0 if the queue has none.
+    state_next: Position,
     used: bool,
     rate: RateLimiter,
     /// When the queue last had a consumer or a `basic.get`.
@@ -26,6 +28,7 @@ impl IdleQueue {
         Self {
             next: Position(1),
             mark: Position(0),
+            state_next: Position(0),
             used: false,
             rate: RateLimiter::default(),
             last_used: now,
@@ -42,57 +45,68 @@ impl IdleQueue {
     }
 
     /// Whether a lane's stored state fits the compact form. A queue that is marked as used does not, because the new
-    /// leader may have to auto-delete it.
+    /// leader may have to auto-delete it, or rank its consumers.
     pub(crate) fn fits(state: &QueueState) -> bool {
-        LaneId::split(state.queue).1 == LaneId::DEFAULT && state.live == 0 && !state.used
+        matches!(LaneId::split(state.queue).1, LaneId::DEFAULT | LaneId::STATE)
+            && state.live == 0
+            && !state.used
     }
 
-    /// Takes over a queue whose only lane [fits](Self::fits).
-    pub(crate) fn open(state: &QueueState, now: UnixMillis) -> Self {
+    pub(crate) fn has_state_lane(&self) -> bool {
+        self.state_next > Position(0)
+    }
+
+    /// Takes over one lane of a queue whose lanes all [fit](Self::fits).
+    pub(crate) fn open(&mut self, state: &QueueState, now: UnixMillis) {
+        if LaneId::split(state.queue).1 == LaneId::STATE {
+            self.state_next = state.next_position.max(Position(1));
+            return;
+        }
         let has_delivered = state.mark > Position(0);
-        Self {
+        *self = Self {
             next: LaneId::DEFAULT.position(state.next_position.max(Position(1))),
             mark: LaneId::DEFAULT.position(state.mark),
             // The previous leader may have delivered a moment ago, and rate limits must hold across the change.
-            rate: if has_delivered { RateLimiter::after_delivery_at(now) } else { RateLimiter::default() },
-            ..Self::new(now)
-        }
+            rate: if has_delivered {
+                RateLimiter::after_delivery_at(now).assumed()
+            } else {
+                RateLimiter::default()
+            },
+            ..*self
+        };
     }
 }
 
 impl Queue {
     /// Returns the compact form, or `None` if the queue has state that it would lose. Counters are not included.
     pub(crate) fn to_idle(&self, now: UnixMillis) -> Option<IdleQueue> {
-        let lane = &self.default_lane;
-        let is_empty = self.live == 0
-            && self.admitted == 0
-            && self.removed.is_empty()
-            && self.dead_letters.is_empty()
-            && self.withdrawn.is_empty();
+        let lane = self.lanes.default_lane();
+        let state_next = self.stored.as_ref().map_or(Some(Position(0)), |stored| stored.next_if_empty())?;
         let is_unused = self.consumers.is_empty()
-            && self.gets.is_empty()
-            && self.after_dead_letters.is_empty()
-            && self.deleting.is_none()
-            && self.refuse_until <= now;
-        let is_settled = !self.touched
-            && self.timer.is_none()
-            && self.counted_in_flight_bytes == 0
+            && !self.consumers.has_gets()
+            && !self.hosting.has_deferred()
+            && self.usage.deleting().is_none()
+            && self.usage.refuse_until() <= now;
+        let is_settled = !self.hosting.is_touched()
+            && self.hosting.timer().is_none()
+            && self.hosting.counted_in_flight_bytes() == 0
             && lane.loading.is_none()
             && (lane.predicted, lane.mark_proposed) == (lane.next, lane.mark);
-        let is_plain = self.known
+        let is_plain = self.settings.is_known()
             && !self.settings.is_linked
-            && !self.has_side_lanes()
-            && self.priority_lanes.is_empty()
-            && self.expiring.is_none()
-            && self.delayed.is_none()
+            && self.message_keys.is_none()
+            && self.lanes.iter().count() == 1
+            && !self.deadlines.is_tracking()
+            && self.inventory.scheduled().is_none()
             && self.window.is_none()
-            && self.stream.is_none();
-        (is_empty && is_unused && is_settled && is_plain).then_some(IdleQueue {
+            && !self.schedule.is_stream();
+        (self.inventory.is_empty() && is_unused && is_settled && is_plain).then_some(IdleQueue {
             next: lane.next,
             mark: lane.mark,
-            used: self.used,
-            rate: self.rate,
-            last_used: self.last_used,
+            state_next,
+            used: self.usage.had_consumer(),
+            rate: self.deadlines.rate(),
+            last_used: self.usage.last_used(),
             lease_ms: self.settings.expires_ms.unwrap_or_default(),
         })
     }
@@ -100,22 +114,33 @@ impl Queue {
     /// Continues a newly created queue from its compact form.
     pub(crate) fn resume(&mut self, idle: IdleQueue) {
         let tail = super::before(idle.next);
-        let mark = if self.uses_delivered_marks { idle.mark } else { Position(u64::MAX) };
-        self.default_lane = Lane::new(LaneId::DEFAULT, idle.next, mark, mark.min(tail));
+        let mark = if self.lanes.uses_delivered_marks() { idle.mark } else { Position(u64::MAX) };
+        let lane = self.lanes.get_mut(LaneId::DEFAULT);
+        *lane = Lane::new(LaneId::DEFAULT, idle.next, mark, mark.min(tail));
         // The store may still hold messages whose removal is in flight, and they must not be read back.
-        self.default_lane.loaded_to = tail;
-        (self.used, self.rate, self.last_used) = (idle.used, idle.rate, idle.last_used);
+        lane.loaded_to = tail;
+        self.usage = Usage::new(idle.used, idle.last_used);
+        *self.deadlines.rate_mut() = idle.rate;
+        if idle.has_state_lane() {
+            self.stored.get_or_insert_default().lane_mut().resume(idle.state_next);
+        }
+    }
+
+    /// Whether the state lane has entries about messages that have all left. Serving the queue removes them.
+    pub(crate) fn has_obsolete_state(&self) -> bool {
+        self.stored.as_ref().is_some_and(|stored| stored.has_earlier_ttls() || stored.expiries().is_some())
+            && self.inventory.is_empty()
     }
 
     /// Whether the periodic sweep has work to do for this queue, even if nothing else happens to it.
     pub(crate) fn needs_sweep(&self) -> bool {
-        !self.known
-            || self.deleting.is_some()
-            || !self.after_dead_letters.is_empty()
-            || self.expiring.is_some()
+        !self.settings.is_known()
+            || self.usage.deleting().is_some()
+            || self.hosting.has_deferred()
+            || self.deadlines.is_tracking()
             || self.window.is_some()
-            || self.delayed.as_ref().is_some_and(|delayed| delayed.lanes().next().is_some())
+            || self.inventory.scheduled().is_some_and(|delayed| delayed.lanes().next().is_some())
             || self.settings.stream.as_ref().is_some_and(|stream| stream.max_age_ms.is_some())
-            || self.lanes().any(Lane::is_decaying)
+            || self.lanes.iter().any(Lane::is_decaying)
     }
 }

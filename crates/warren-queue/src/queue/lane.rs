@@ -22,38 +22,38 @@ const MAX_RESERVE_AHEAD: u64 = 4096;
 pub(crate) struct Lane {
     pub(crate) id: LaneId,
     /// The position that the next applied message gets.
-    pub(crate) next: Position,
+    pub(super) next: Position,
     /// The position that the next message gets once all proposed records are applied.
     pub(crate) predicted: Position,
     /// The committed delivered mark. Positions up to here may be delivered.
-    pub(crate) mark: Position,
+    pub(super) mark: Position,
     /// The delivered mark once all proposed records are applied.
-    pub(crate) mark_proposed: Position,
+    pub(super) mark_proposed: Position,
     /// The number of positions by which the delivered mark is raised beyond the consumers' credit. It doubles
     /// each time a delivery has to wait for the mark.
     reserve_ahead: u64,
     /// The value of the delivered mark when a delivery last had to wait for it.
     stalled_at: Position,
     /// An upper bound on the positions that have ever been delivered.
-    pub(crate) delivered_to: Position,
+    pub(super) delivered_to: Position,
     /// The position up to which every live message is tracked in memory, in one of the collections that the
     /// `queue` module lists.
-    pub(crate) loaded_to: Position,
-    pub(crate) window: VecDeque<Ready>,
-    pub(crate) requeued: BTreeMap<Position, Ready>,
-    pub(crate) returned: PositionSet,
+    pub(super) loaded_to: Position,
+    pub(super) window: VecDeque<Ready>,
+    pub(super) requeued: BTreeMap<Position, Ready>,
+    pub(super) returned: PositionSet,
     /// The positions in `returned` that no client has received.
-    pub(crate) unseen: PositionSet,
-    pub(crate) loading: Option<LoadRequest>,
+    pub(super) unseen: PositionSet,
+    pub(super) loading: Option<LoadRequest>,
     /// The position up to which messages have been offered to consumers at least once.
-    pub(crate) examined_to: Position,
+    pub(super) examined_to: Position,
     /// The expiry time of the first message, if it was evicted from memory. The message need not be read back
     /// before then.
-    pub(crate) head_expires_at: Option<UnixMillis>,
+    pub(super) head_expires_at: Option<UnixMillis>,
     /// The latest expiry time of the messages in the lane.
-    pub(crate) latest_expiry: UnixMillis,
+    pub(super) latest_expiry: UnixMillis,
     /// The latest expiry time of the messages in `window`.
-    pub(crate) latest_loaded_expiry: UnixMillis,
+    pub(super) latest_loaded_expiry: UnixMillis,
 }
 
 impl Lane {
@@ -143,6 +143,11 @@ impl Lane {
     /// consumers first, even with a time to live of 0.
     pub(super) fn head_has_expired(&self, now: UnixMillis) -> bool {
         self.peek().is_some_and(|ready| ready.expires <= now && ready.position <= self.examined_to)
+    }
+
+    /// Whether the first ready message must be read to expire it, or to learn when it expires.
+    pub(super) fn unloaded_head_may_have_expired(&self, now: UnixMillis) -> bool {
+        matches!(self.head(), Head::NotLoaded) && self.head_expires_at.is_none_or(|until| until <= now)
     }
 
     /// Takes the first ready message, if it is in memory.
@@ -243,6 +248,19 @@ impl Lane {
         }
     }
 
+    /// Makes messages ready again that are not in memory.
+    pub(super) fn add_returned(&mut self, range: PositionRange) {
+        self.head_expires_at = None;
+        self.returned.insert_range(range);
+    }
+
+    /// Removes all ready messages.
+    pub(super) fn purge(&mut self, cache: &mut Cache) {
+        cache.remove(self.loaded_bytes());
+        (self.window, self.requeued, self.returned, self.unseen, self.head_expires_at) = Default::default();
+        self.loaded_to = self.loaded_to.max(self.tail());
+    }
+
     /// Takes a ready message of a grouped queue, if it is in memory.
     pub(super) fn take_requeued(&mut self, position: Position) -> Option<Ready> {
         if self.head_expires_at.is_some() && position <= self.first_ready() {
@@ -289,53 +307,77 @@ impl Lane {
     }
 }
 
-impl Queue {
+/// The lanes that hold a queue's ready messages.
+#[derive(Debug)]
+pub(crate) struct Lanes {
+    /// In a priority queue, it holds the messages of the default priority.
+    default_lane: Lane,
+    /// The lanes of the other priorities that have been used.
+    others: BTreeMap<LaneId, Lane>,
+    uses_delivered_marks: bool,
+    waits_for_mark: bool,
+}
+
+impl Lanes {
+    pub(super) fn new(uses_delivered_marks: bool) -> Self {
+        let default_lane = Lane::empty(LaneId::DEFAULT, uses_delivered_marks);
+        Self { default_lane, others: BTreeMap::new(), uses_delivered_marks, waits_for_mark: false }
+    }
+
+    /// Whether deliveries need a committed delivered mark.
+    pub(crate) fn uses_delivered_marks(&self) -> bool {
+        self.uses_delivered_marks
+    }
+
+    /// Whether the first ready message is waiting for the delivered mark to be committed.
+    pub(crate) fn waits_for_mark(&self) -> bool {
+        self.waits_for_mark
+    }
+
+    pub(crate) fn set_waits_for_mark(&mut self, waits: bool) {
+        self.waits_for_mark = waits;
+    }
+
+    pub(super) fn default_lane(&self) -> &Lane {
+        &self.default_lane
+    }
+
     /// Returns the lane, creating it if it does not exist.
-    pub(crate) fn lane_mut(&mut self, id: LaneId) -> &mut Lane {
+    pub(crate) fn get_mut(&mut self, id: LaneId) -> &mut Lane {
         if id == LaneId::DEFAULT {
             return &mut self.default_lane;
         }
-        self.priority_lanes.entry(id).or_insert_with(|| Lane::empty(id, self.uses_delivered_marks))
+        self.others.entry(id).or_insert_with(|| Lane::empty(id, self.uses_delivered_marks))
     }
 
     /// Returns the lane, if it exists.
-    pub(crate) fn lane(&self, id: LaneId) -> Option<&Lane> {
-        if id == LaneId::DEFAULT { Some(&self.default_lane) } else { self.priority_lanes.get(&id) }
+    pub(crate) fn get(&self, id: LaneId) -> Option<&Lane> {
+        if id == LaneId::DEFAULT { Some(&self.default_lane) } else { self.others.get(&id) }
     }
 
     /// Returns the lane that contains `position`, creating it if necessary.
-    pub(crate) fn lane_at(&mut self, position: Position) -> &mut Lane {
-        self.lane_mut(LaneId::at(position))
+    pub(crate) fn at(&mut self, position: Position) -> &mut Lane {
+        self.get_mut(LaneId::at(position))
     }
 
     /// All lanes, in the order in which they are served.
-    pub(crate) fn lanes(&self) -> impl Iterator<Item = &Lane> {
-        let above = self.priority_lanes.range(..LaneId::FIRST_LOW_PRIORITY).rev().map(|(_, lane)| lane);
-        let below = self.priority_lanes.range(LaneId::FIRST_LOW_PRIORITY..).rev().map(|(_, lane)| lane);
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Lane> {
+        let above = self.others.range(..LaneId::FIRST_LOW_PRIORITY).rev().map(|(_, lane)| lane);
+        let below = self.others.range(LaneId::FIRST_LOW_PRIORITY..).rev().map(|(_, lane)| lane);
         above.chain(std::iter::once(&self.default_lane)).chain(below)
     }
 
     /// All lanes, in no particular order.
-    pub(crate) fn lanes_mut(&mut self) -> impl Iterator<Item = &mut Lane> {
-        std::iter::once(&mut self.default_lane).chain(self.priority_lanes.values_mut())
-    }
-
-    /// Returns all lanes that may have messages in the log, except the default lane.
-    pub(crate) fn stored_lanes(&self) -> Vec<LaneId> {
-        let buckets = self.delayed.iter().flat_map(|delayed| delayed.lanes());
-        let keys = self.window.iter().map(|_| LaneId::KEYS);
-        let side = [LaneId::STATE, LaneId::GROUP_INDEX, LaneId::MESSAGE_KEYS]
-            .into_iter()
-            .filter(|_| self.has_side_lanes());
-        self.priority_lanes.keys().copied().chain(buckets).chain(keys).chain(side).collect()
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Lane> {
+        std::iter::once(&mut self.default_lane).chain(self.others.values_mut())
     }
 
     /// Returns the first non-empty lane in delivery order, and the state of its first message.
     pub(super) fn head(&self) -> (LaneId, Head) {
-        if self.priority_lanes.is_empty() {
+        if self.others.is_empty() {
             return (LaneId::DEFAULT, self.default_lane.head());
         }
-        let heads = self.lanes().map(|lane| (lane.id, lane.head()));
+        let heads = self.iter().map(|lane| (lane.id, lane.head()));
         let mut filled = heads.filter(|(_, head)| !matches!(head, Head::Empty));
         filled.next().unwrap_or((LaneId::DEFAULT, Head::Empty))
     }
@@ -343,24 +385,41 @@ impl Queue {
     /// Returns the lane that holds the next message to deliver.
     pub(super) fn head_lane(&self) -> &Lane {
         let (id, _) = self.head();
-        self.lane(id).unwrap_or(&self.default_lane)
+        self.get(id).unwrap_or(&self.default_lane)
+    }
+}
+
+impl Queue {
+    /// Returns all lanes that may have messages in the log, except the default lane.
+    pub(crate) fn stored_lanes(&self) -> Vec<LaneId> {
+        let buckets = self.inventory.scheduled().into_iter().flat_map(|delayed| delayed.lanes());
+        let keys = self.window.iter().map(|_| LaneId::KEYS);
+        let side = [LaneId::STATE, LaneId::GROUP_INDEX, LaneId::MESSAGE_KEYS]
+            .into_iter()
+            .filter(|_| self.has_side_lanes());
+        self.lanes.others.keys().copied().chain(buckets).chain(keys).chain(side).collect()
     }
 
     /// Records that a lane's delivered mark is committed.
     pub(crate) fn reserved(&mut self, lane: LaneId, up_to: Position) {
-        self.lane_mut(lane).reserved(up_to);
+        self.lanes.get_mut(lane).reserved(up_to);
     }
 
     /// Records that every ready message has been offered to consumers once.
     pub(crate) fn mark_examined(&mut self) {
-        for lane in self.lanes_mut() {
+        for lane in self.lanes.iter_mut() {
             lane.examined_to = lane.tail();
         }
     }
 
+    /// Whether any message has yet to be offered to consumers.
+    pub(crate) fn has_unexamined(&self) -> bool {
+        !self.schedule.is_stream() && self.lanes.iter().any(|lane| lane.examined_to < lane.tail())
+    }
+
     /// Periodic cleanup, called every few seconds.
     pub(crate) fn decay(&mut self) {
-        self.lanes_mut().for_each(Lane::decay);
+        self.lanes.iter_mut().for_each(Lane::decay);
         self.prune_expiring();
     }
 }

@@ -10,12 +10,14 @@ use warren_proto::shard::StoredMessage;
 use warren_types::{Position, PositionRange};
 
 use super::stored::{KeyEntry, SideLane, decode_tombstone, encode_tombstone};
+use super::{Cache, MessageStatus, Queue};
 use crate::PositionSet;
+use crate::lane::LaneId;
 
 /// The keys of one queue's messages, including messages that are proposed but not applied.
 #[derive(Debug, Default)]
 pub(crate) struct MessageKeys {
-    pub(crate) lane: SideLane,
+    lane: SideLane,
     /// Each message's key, and the position of its entry.
     by_message: BTreeMap<Position, (KeyEntry, Position)>,
     by_key: KeyIndex,
@@ -24,7 +26,7 @@ pub(crate) struct MessageKeys {
     /// The entries that record such departures for the next leader, in case this one fails before it finds the keys.
     tombstones: Vec<Position>,
     /// The messages that were replaced or cancelled before their own record was applied.
-    pub(crate) superseded: PositionSet,
+    superseded: PositionSet,
 }
 
 /// The messages by key. Most keys have one message, which a hash table finds with far fewer cache misses than a tree.
@@ -73,6 +75,22 @@ impl KeyIndex {
 }
 
 impl MessageKeys {
+    pub(crate) fn is_loading(&self) -> bool {
+        self.lane.is_loading()
+    }
+
+    pub(crate) fn lane_mut(&mut self) -> &mut SideLane {
+        &mut self.lane
+    }
+
+    pub(crate) fn supersede(&mut self, message: Position) {
+        self.superseded.insert(message);
+    }
+
+    pub(super) fn take_superseded(&mut self, message: Position) -> bool {
+        self.superseded.remove(message)
+    }
+
     /// Accepts entries that an earlier leader stored.
     pub(super) fn load(&mut self, entries: &[StoredMessage], end: bool) {
         self.lane.finish_read(entries, end);
@@ -103,6 +121,10 @@ impl MessageKeys {
         self.by_message.insert(message, (key, entry));
     }
 
+    pub(crate) fn hash_at(&self, message: Position) -> Option<[u8; 16]> {
+        self.by_message.get(&message).map(|(key, _)| key.hash)
+    }
+
     /// Iterates over the messages with this key.
     pub(crate) fn find(&self, hash: [u8; 16]) -> impl Iterator<Item = (Position, KeyEntry)> {
         self.by_key.find(hash).filter_map(|message| Some((message, self.by_message.get(&message)?.0)))
@@ -127,5 +149,65 @@ impl MessageKeys {
             self.by_key.remove(key.hash, message);
             self.lane.remove(entry);
         }
+    }
+}
+
+impl Queue {
+    /// Removes the returned messages that were replaced while a consumer held them, unless they are still delivered
+    /// before the newer value. The caller records their settlement.
+    pub(crate) fn remove_stale(&mut self, cache: &mut Cache) -> Vec<PositionRange> {
+        let is_known = self.inventory.withheld().is_empty()
+            && !self.message_keys.as_ref().is_some_and(|keys| keys.is_loading());
+        let Some(stored) = self.stored.as_deref_mut().filter(|stored| is_known && !stored.is_loading())
+        else {
+            return Vec::new();
+        };
+        let mut removed = Vec::new();
+        for position in stored.take_unchecked_replaced() {
+            let Some(&(key, _)) = self.message_keys.as_ref().and_then(|keys| keys.by_message.get(&position))
+            else {
+                self.stored.get_or_insert_default().forget_replaced(PositionRange::one(position), |_| true);
+                continue;
+            };
+            let is_stale = match self.status_of(position) {
+                Some(MessageStatus::Ready { .. }) => {
+                    let Some(precedes) = self.precedes_newest_value(position, key.hash) else {
+                        self.stored.get_or_insert_default().recheck_if_replaced(position);
+                        continue;
+                    };
+                    !precedes
+                }
+                Some(MessageStatus::Delayed) => true,
+                Some(MessageStatus::Unacked { .. }) | None => false,
+            };
+            if is_stale && self.remove_waiting(position, key.size, cache) {
+                removed.push(position);
+            }
+        }
+        PositionRange::collect(removed)
+    }
+
+    /// Whether the newest message with this key is ready behind the one at `position`, in the same lane and group.
+    /// Returns `None` until their groups are loaded.
+    fn precedes_newest_value(&self, position: Position, hash: [u8; 16]) -> Option<bool> {
+        let group = |position| match self.schedule.groups() {
+            Some(groups) => groups.scheduler().entry(position).map(|entry| entry.key),
+            None => Some(&[][..]),
+        };
+        let newest = self.message_keys.iter().flat_map(|keys| keys.find(hash)).filter(|&(other, _)| {
+            other > position
+                && LaneId::at(other) == LaneId::at(position)
+                && matches!(self.status_of(other), Some(MessageStatus::Ready { .. }))
+                && !self.stored.as_ref().is_some_and(|stored| stored.is_replaced(other))
+        });
+        let is_loading = self.schedule.groups().is_some_and(|groups| groups.is_loading());
+        for (other, _) in newest {
+            match group(position).zip(group(other)) {
+                Some((old, new)) if old == new => return Some(true),
+                None if is_loading => return None,
+                Some(_) | None => {}
+            }
+        }
+        Some(false)
     }
 }

@@ -4,10 +4,13 @@
 use warren_proto::session::QueueCounters;
 use warren_types::UnixMillis;
 
+use super::capacity::Capacity;
+
 /// The current totals, and earlier samples of them.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
-    pub(crate) total: QueueCounters,
+    total: QueueCounters,
+    capacity: Capacity,
     /// Earlier samples; `None` for a queue without any activity yet.
     samples: Option<Box<Samples>>,
 }
@@ -30,8 +33,25 @@ impl Meter {
         let last = (total, active_at);
         Self {
             total,
+            capacity: Capacity::default(),
             samples: Some(Box::new(Samples { last, checkpoints: [last; 2], increased_at: active_at })),
         }
+    }
+
+    pub(crate) fn total(&self) -> QueueCounters {
+        self.total
+    }
+
+    pub(crate) fn total_mut(&mut self) -> &mut QueueCounters {
+        &mut self.total
+    }
+
+    pub(super) fn update_capacity(&mut self, has_capacity: bool, now: UnixMillis) {
+        self.capacity.update(has_capacity, now);
+    }
+
+    pub(super) fn capacity_at(&self, now: UnixMillis) -> u32 {
+        self.capacity.at(now)
     }
 
     /// Takes a sample. Call it whenever the counters may have changed; it costs one copy.
@@ -82,7 +102,7 @@ mod tests {
     }
 
     fn publish(meter: &mut Meter, count: u64, now: u64) {
-        meter.total.publish += count;
+        meter.total_mut().publish += count;
         meter.sample(UnixMillis(now));
     }
 
@@ -97,7 +117,7 @@ mod tests {
                 assert!((9..=11).contains(&rate), "{count} in {ms} ms at {second}");
             }
         }
-        assert_eq!(meter.total.publish, 600);
+        assert_eq!(meter.total().publish, 600);
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! `shard`.
 //!
 //! A queue has one [`Lane`] of messages, or one for each priority in use. Every live position is in
-//! exactly one of these collections. The last four exist once per lane.
+//! exactly one of these collections. The first three belong to the [`Inventory`], and the others exist once per lane.
 //!
 //! | Collection | The message is | Above `delivered_to`? |
 //! | --- | --- | --- |
@@ -18,8 +18,7 @@
 //! | `window` | never delivered, and loaded | yes, up to `loaded_to` |
 //! | (the store) | never delivered, and not loaded | above `loaded_to` |
 //!
-//! Delayed messages are in `delayed` until they enter the queue. Messages that are being
-//! dead-lettered are in `dead_letters`, and no longer count as live.
+//! [`MessageState`] also lists the states before and after these, in which a message does not count as live.
 
 mod annotations;
 mod backlog;
@@ -27,16 +26,19 @@ mod cache;
 mod capacity;
 mod consumer;
 mod dead_letters;
+mod deadlines;
 mod deduplication;
 mod delayed;
 mod delayed_retry;
 mod deliver;
 mod enqueue;
-mod expiring;
 mod groups;
 mod handover;
 mod history;
+mod hosting;
 mod idle;
+pub(crate) mod invariant;
+mod inventory;
 mod lane;
 mod message_keys;
 mod meter;
@@ -45,22 +47,24 @@ mod priority;
 mod publish_ids;
 mod queued_keys;
 mod recover;
+mod redeliveries;
 mod remove;
+mod schedule;
+mod settings;
 mod settle;
 mod side_lanes;
 mod stored;
 mod stream;
 mod stream_filter;
 mod stream_log;
+mod tally;
 mod throttle;
+mod usage;
 mod withdrawn;
-
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use warren_proto::session::Counts;
 use warren_types::{
-    Message, Position, QueueId, QueueSettings, RequestId, SessionId, SubscriptionId, UnixMillis,
+    Message, Position, PositionRange, QueueId, RequestId, SessionId, SubscriptionId, UnixMillis,
 };
 
 pub(crate) use backlog::BacklogHold;
@@ -86,11 +90,17 @@ pub(crate) use stream::Stream;
 pub use withdrawn::MessageStatus;
 pub(crate) use withdrawn::Withdrawn;
 
-use crate::DeathReason;
-use crate::held::Held;
-use crate::lane::LaneId;
-use crate::positions::PositionSet;
-use crate::rate_limiter::RateLimiter;
+use self::deadlines::Deadlines;
+use self::hosting::Hosting;
+use self::inventory::{Inventory, MessageState};
+use self::lane::Lanes;
+use self::redeliveries::Redeliveries;
+use self::schedule::Schedule;
+use self::settings::Settings;
+use self::usage::Usage;
+
+/// The range of all positions.
+const EVERYTHING: PositionRange = PositionRange { first: Position(1), last: Position(u64::MAX) };
 
 /// The session and consumer that hold an unacknowledged delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,135 +146,82 @@ pub(crate) struct Get {
     pub(crate) auto_ack: bool,
 }
 
-/// The leader's in-memory state of one queue.
+/// The leader's in-memory state of one queue. Each part keeps its own invariants, and `Queue` coordinates them.
 #[derive(Debug)]
 pub(crate) struct Queue {
     pub(crate) id: QueueId,
-    /// The default lane. In a priority queue, it holds the messages of the default priority.
-    pub(crate) default_lane: Lane,
-    /// The lanes of the other priorities that have been used.
-    pub(crate) priority_lanes: BTreeMap<LaneId, Lane>,
-    /// Whether deliveries need a committed delivered mark.
-    pub(crate) uses_delivered_marks: bool,
-    /// The number of messages in the queue, excluding those whose settlement is in flight.
-    pub(crate) live: u64,
-    /// The total body size of the ready messages, excluding those whose size is unknown.
-    pub(crate) ready_bytes: u64,
-    /// Returned messages that an earlier leader delivered. Their size is unknown, and is added to
-    /// `ready_bytes` when they are read.
-    pub(crate) unknown_size: PositionSet,
-    /// The mean size of the messages in `unknown_size`, according to the replica.
-    pub(crate) unknown_size_mean: u64,
-    /// The highest position that a client is known to have received from this leader.
-    pub(crate) seen_to: Position,
-    pub(crate) withheld: PositionSet,
-    pub(crate) unacked: Held<Holder>,
-    /// Returned messages that are delayed before they are delivered again.
-    pub(crate) retries: DelayedRetries,
-    /// The non-zero delivery counts of delivered and returned messages.
-    pub(crate) counts: BTreeMap<Position, u32>,
-    /// How many times each message was returned to this leader, whether or not the delivery failed. Tracked
-    /// only if deliveries carry `x-acquired-count`.
-    pub(crate) acquired: BTreeMap<Position, u32>,
-    pub(crate) annotations: annotations::Annotations,
+    pub(crate) settings: Settings,
+    pub(crate) inventory: Inventory,
+    pub(crate) lanes: Lanes,
+    pub(crate) schedule: Schedule,
     pub(crate) consumers: Consumers,
-    pub(crate) gets: VecDeque<Get>,
-    /// Whether the queue has ever had a consumer. The flag may not be recorded in the log yet.
-    pub(crate) used: bool,
-    /// When the queue's deletion was requested. It accepts no consumers in the meantime.
-    pub(crate) deleting: Option<UnixMillis>,
-    /// The time until which the queue refuses new consumers.
-    pub(crate) refuse_until: UnixMillis,
-    /// Whether the queue is on the host's list of queues to serve in this flush.
-    pub(crate) touched: bool,
-    /// When the queue was last served.
-    pub(crate) served_at: UnixMillis,
-    /// Whether the queue is in the host's set of queues to sweep.
-    pub(crate) is_tracked: bool,
-    /// Whether the queue is in the host's set of queues that may have messages in the cache.
-    pub(crate) may_be_cached: bool,
-    /// Bytes in flight to the queue's consumers, as last counted by the host.
-    pub(crate) counted_in_flight_bytes: u64,
-    /// Whether the first ready message is waiting for the delivered mark to be committed.
-    pub(crate) waits_for_mark: bool,
-    /// The queue's settings, from its arguments and policies.
-    pub(crate) settings: Arc<QueueSettings>,
-    /// Whether the catalogue had the queue when the settings were last read.
-    pub(crate) known: bool,
-    /// The catalogue's revision at which the settings were last read.
-    pub(crate) configured_at: u64,
-    /// The number and total body size of accepted messages whose record has not been applied yet.
-    pub(crate) admitted: u64,
-    pub(crate) admitted_bytes: u64,
-    /// Whether any of the messages may have a time to live.
-    pub(crate) may_expire: bool,
-    /// The time of the queue's next timer, at which the host serves it even without new input.
-    pub(crate) timer: Option<UnixMillis>,
-    /// Messages that have left the queue and whose removal must still be recorded.
-    pub(crate) removed: Vec<(DeathReason, Position)>,
-    pub(crate) dead_letters: dead_letters::DeadLetters,
-    /// The expiry times of messages that expire out of order; `None` if there are none.
-    pub(crate) expiring: Option<Box<expiring::ExpiryIndex>>,
-    /// Requests whose response is deferred until no dead letter is in flight. There is at most one per client
-    /// connection.
-    pub(crate) after_dead_letters: Vec<(SessionId, RequestId)>,
-    /// The delayed messages, or `None` if the queue has never had any.
-    pub(crate) delayed: Option<Box<Delayed>>,
+    pub(crate) redeliveries: Redeliveries,
+    deadlines: Deadlines,
+    pub(crate) usage: Usage,
+    pub(crate) hosting: Hosting,
+    pub(crate) meter: Meter,
+    /// Tracks the local messages that are held back while a backlog is migrated from another broker.
+    hold: Option<Box<BacklogHold>>,
     /// The deduplication keys; `None` if the queue has never had any.
     pub(crate) window: Option<Box<DeduplicationWindow>>,
-    /// Tracks the local messages that are held back while a backlog is migrated from another broker.
-    pub(crate) hold: Option<Box<BacklogHold>>,
-    /// The state of a stream, if the queue is one.
-    pub(crate) stream: Option<Box<Stream>>,
-    /// The message groups, if the queue has `x-group-by`.
-    pub(crate) groups: Option<Box<groups::Groups>>,
     /// The keys for replacing and cancelling messages; `None` if no message has had one.
     pub(crate) message_keys: Option<Box<message_keys::MessageKeys>>,
     /// The state that a new leader continues from; `None` if the queue has never had any.
     pub(crate) stored: Option<Box<stored::StoredState>>,
-    /// The queue's last delivery, as far as rate limits need to know it.
-    pub(crate) rate: RateLimiter,
-    /// When the queue last had a consumer or a `basic.get`.
-    pub(crate) last_used: UnixMillis,
-    /// When the queue last had a `basic.get`; 0 if never.
-    pub(crate) last_polled: UnixMillis,
-    /// When a `basic.get` last received a message.
-    last_fetched: UnixMillis,
-    pub(crate) meter: meter::Meter,
-    pub(crate) capacity: capacity::Capacity,
-    /// Messages that an operator is deleting or moving. They no longer count as live.
-    pub(crate) withdrawn: Withdrawn,
 }
 
 impl Queue {
+    /// Creates an empty queue. `uses_delivered_marks` is whether deliveries need a committed delivered mark.
+    pub(crate) fn new(
+        id: QueueId,
+        in_flight_limit: InFlightLimit,
+        uses_delivered_marks: bool,
+        now: UnixMillis,
+    ) -> Self {
+        Self {
+            id,
+            settings: Settings::default(),
+            inventory: Inventory::default(),
+            lanes: Lanes::new(uses_delivered_marks),
+            schedule: Schedule::default(),
+            consumers: Consumers::new(in_flight_limit),
+            redeliveries: Redeliveries::default(),
+            deadlines: Deadlines::default(),
+            usage: Usage::new(false, now),
+            hosting: Hosting::new(now),
+            meter: Meter::default(),
+            hold: None,
+            window: None,
+            message_keys: None,
+            stored: None,
+        }
+    }
+
     /// Returns the number of ready messages, which excludes delivered, withheld and delayed ones.
     pub(crate) fn ready(&self) -> u64 {
-        let held = self.unacked.len() as u64;
-        self.live
-            .saturating_sub(held)
-            .saturating_sub(self.withheld.count())
-            .saturating_sub(self.retries.len())
+        self.inventory.count(MessageState::Ready)
     }
 
     /// Whether a consumer or a `basic.get` would take a message now.
     pub(crate) fn has_demand(&mut self) -> bool {
-        self.withheld.is_empty()
-            && (!self.gets.is_empty() || self.consumers.has_capacity())
+        self.inventory.withheld().is_empty()
+            && self.consumers.has_demand()
             && !self.is_paused()
-            && self.groups.as_ref().is_none_or(|groups| groups.scheduler.peek().is_some())
+            && self.schedule.groups().is_none_or(|groups| groups.scheduler().peek().is_some())
     }
 
     pub(crate) fn counts(&self) -> Counts {
+        let count = |state| self.inventory.count(state);
         Counts {
             queue: self.id,
             ready: self.ready(),
             // Clients may still hold the messages in `withheld`, so they count as unacknowledged.
-            unacked: self.live.saturating_sub(self.ready()).saturating_sub(self.retries.len()),
+            unacked: count(MessageState::Unacked) + count(MessageState::Withheld),
             consumers: u32::try_from(self.consumers.len()).unwrap_or(u32::MAX),
-            ready_bytes: self.estimated_ready_bytes(),
-            delayed: self.delayed.as_ref().map_or(0, |delayed| delayed.len()) + self.retries.len(),
+            ready_bytes: self.inventory.estimated_ready_bytes(),
+            delayed: count(MessageState::Scheduled) + count(MessageState::Retrying),
             active: self.consumers.active(),
-            total: self.meter.total,
+            total: self.meter.total(),
             ..Counts::default()
         }
     }
@@ -272,7 +229,7 @@ impl Queue {
     /// Returns the queue's counts, including the activity of the last few seconds.
     pub(crate) fn counts_at(&self, now: UnixMillis) -> Counts {
         let (recent, recent_ms) = self.meter.recent(now);
-        let unacked_bytes = self.unacked.values().map(|holder| u64::from(holder.size)).sum();
+        let unacked_bytes = self.inventory.unacked().values().map(|holder| u64::from(holder.size)).sum();
         Counts { recent, recent_ms, unacked_bytes, detail: self.detail(now), ..self.counts() }
     }
 }

@@ -15,7 +15,7 @@ impl Queue {
     /// Chooses the lane for a message migrated from another broker's queue. In a queue with `x-max-priority`,
     /// only the message's priority matters.
     pub(crate) fn lane_for_backlog(&self, message: &Message) -> LaneId {
-        if self.settings.max_priority.is_some() || self.stream.is_some() {
+        if !self.has_backlog_lanes() {
             return self.lane_for(message);
         }
         let level = match self.settings.is_quorum {
@@ -33,7 +33,7 @@ impl Queue {
             );
         }
         // A priority would let a message overtake others of its group.
-        if !self.settings.is_quorum || self.groups.is_some() {
+        if !self.settings.is_quorum || self.schedule.is_grouped() {
             return LaneId::DEFAULT;
         }
         // The default priority maps to the default lane, because most messages have no priority.

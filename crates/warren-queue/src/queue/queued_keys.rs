@@ -137,7 +137,7 @@ impl Queue {
 
     /// Returns the state of the message with this key, if it is still in the queue.
     pub(crate) fn key_owner(&self, key: &Bytes, now: UnixMillis) -> Option<KeyOwner> {
-        let key_owner = *self.window.as_ref()?.queued.key_owners.get(key)?;
+        let key_owner = *self.window.as_ref()?.queued().key_owners.get(key)?;
         let is_queued = match key_owner {
             KeyOwner::Published | KeyOwner::Due => true,
             KeyOwner::At { position, expires } => now < expires && self.holds_key_of(position),
@@ -147,8 +147,8 @@ impl Queue {
 
     fn holds_key_of(&self, position: Position) -> bool {
         // An operator may be moving the message to this same queue, so its copy must not be dropped.
-        let is_leaving = self.withdrawn.contains(position)
-            || self.unacked.get(position).is_some_and(|holder| holder.auto_ack);
+        let is_leaving = self.inventory.withdrawn().contains(position)
+            || self.inventory.unacked().get(position).is_some_and(|holder| holder.auto_ack);
         !is_leaving && self.status_of(position).is_some()
     }
 
@@ -162,8 +162,8 @@ impl Queue {
         message: &Message,
         now: UnixMillis,
     ) -> Option<Bytes> {
-        let expires = self.expires(now, message);
-        let keys = &mut self.window.get_or_insert_default().queued;
+        let expires = self.expires(lane.all().last, now, message);
+        let keys = self.window.get_or_insert_default().queued_mut();
         if keys.key_owners.len().max(keys.records.len()) >= KEYS_MAX {
             return None;
         }
@@ -175,10 +175,10 @@ impl Queue {
     /// `window` are left unchanged.
     pub(crate) fn assign_key(&mut self, body: &mut Bytes) {
         let Some(mut record) = KeyRecord::decode(body) else { return };
-        record.message = super::before(self.lane_at(record.message).predicted);
+        record.message = super::before(self.lanes.at(record.message).predicted);
         *body = record.encode();
         let key_owner = KeyOwner::At { position: record.message, expires: record.expires };
-        self.window.get_or_insert_default().queued.key_owners.insert(record.key, key_owner);
+        self.window.get_or_insert_default().queued_mut().key_owners.insert(record.key, key_owner);
     }
 
     /// Releases the keys of the messages in these ranges, and returns the records to settle.
@@ -187,9 +187,9 @@ impl Queue {
         let Some(window) = self.window.as_deref_mut() else { return released };
         for range in messages {
             if window.is_loading() {
-                window.queued.left_while_loading.insert_range(range);
+                window.queued_mut().left_while_loading.insert_range(range);
             }
-            window.queued.release(range, &mut released);
+            window.queued_mut().release(range, &mut released);
         }
         released
     }
@@ -199,12 +199,12 @@ impl Queue {
     pub(crate) fn release_stale_keys(&mut self) -> Vec<Position> {
         let (mut released, mut from) = (Vec::new(), Position(0));
         while let Some(message) =
-            self.window.as_ref().and_then(|window| window.queued.first_at_or_after(from))
+            self.window.as_ref().and_then(|window| window.queued().first_at_or_after(from))
         {
             if self.status_of(message).is_some() {
                 from = LaneId::at(message).all().last.next();
             } else if let Some(window) = self.window.as_deref_mut() {
-                window.queued.release(PositionRange::one(message), &mut released);
+                window.queued_mut().release(PositionRange::one(message), &mut released);
             }
         }
         released

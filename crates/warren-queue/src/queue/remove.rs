@@ -10,15 +10,14 @@ impl Queue {
     /// Removes a message that is ready or waits for a retry, without dead-lettering it. The caller records the
     /// settlement. Returns false if there is no such message.
     pub(crate) fn remove_waiting(&mut self, position: Position, size: u32, cache: &mut Cache) -> bool {
-        if self.retries.take_range(PositionRange::one(position)).is_empty()
+        if self.inventory.retries_mut().take_range(PositionRange::one(position)).is_empty()
             && !self.take_ready(position, size, cache)
         {
             return false;
         }
-        self.live = self.live.saturating_sub(1);
-        self.counts.remove(&position);
-        self.acquired.remove(&position);
-        self.report_status(position, Status::Leaving);
+        self.inventory.remove(1);
+        self.redeliveries.forget(position);
+        self.schedule.report_status(position, Status::Leaving);
         true
     }
 
@@ -30,18 +29,18 @@ impl Queue {
         reason: DeathReason,
         cache: &mut Cache,
     ) {
-        if let Some(ready) = self.lane_at(position).take_requeued(position) {
+        if let Some(ready) = self.lanes.at(position).take_requeued(position) {
             self.discard(ready, reason, cache);
         } else if self.take_ready(position, size, cache) {
-            self.live = self.live.saturating_sub(1);
+            self.inventory.remove(1);
             self.discard_unread(position, reason);
         }
     }
 
     /// Takes a ready message out of its lane. It still counts as live. Returns false if it is not ready.
     pub(super) fn take_ready(&mut self, position: Position, size: u32, cache: &mut Cache) -> bool {
-        let is_removed = self.expiring.as_ref().is_some_and(|expiring| expiring.is_removed(position));
-        let lane = self.lane_at(position);
+        let is_removed = self.deadlines.is_removed(position);
+        let lane = self.lanes.at(position);
         let is_first = position <= lane.first_ready();
         if lane.returned.remove(position) {
             lane.unseen.remove(position);
@@ -52,17 +51,15 @@ impl Queue {
         } else if is_removed {
             return false;
         }
-        let lane = self.lane_at(position);
+        let lane = self.lanes.at(position);
         lane.head_expires_at = lane.head_expires_at.filter(|_| !is_first);
         if position > lane.delivered_to {
             // The store has the message until its settlement is applied, and a read must not bring it back.
-            self.expiring.get_or_insert_default().mark_removed(position);
-        } else if let Some(expiring) = &mut self.expiring {
-            expiring.remove(position);
+            self.deadlines.mark_removed(position);
+        } else {
+            self.deadlines.untrack_expiry(position);
         }
-        if !self.unknown_size.remove(position) {
-            self.ready_bytes = self.ready_bytes.saturating_sub(size.into());
-        }
+        self.inventory.leave_ready(position, size.into());
         true
     }
 }

@@ -23,10 +23,16 @@ impl Queue {
     /// could not read the stored state.
     pub(crate) fn prepare(&mut self, now: UnixMillis, revision: u64, may_store: bool) {
         if self.settings.delivery_rate.is_some() {
-            self.rate.clamp(now);
+            self.deadlines.rate_mut().clamp(now);
         }
-        if self.stored.is_some() {
-            self.prepare_groups(now, revision.max(self.configured_at), may_store);
+        if may_store {
+            self.store_expiries();
+        }
+        if let Some(stored) = &mut self.stored {
+            if may_store {
+                stored.store_ttls(|| self.inventory.is_empty());
+            }
+            self.prepare_groups(now, revision.max(self.settings.revision()), may_store);
         }
     }
 
@@ -39,22 +45,23 @@ impl Queue {
     ) {
         let read =
             |purpose, lane: LaneId, range| Read::new(purpose, vec![lane.range(range)], ENTRIES_PER_READ);
-        let state = self.stored.as_deref_mut().and_then(|stored| stored.lane.start_read());
-        let keys = self.message_keys.as_deref_mut().and_then(|keys| keys.lane.start_read());
+        let state = self.stored.as_deref_mut().and_then(|stored| stored.lane_mut().start_read());
+        let keys = self.message_keys.as_deref_mut().and_then(|keys| keys.lane_mut().start_read());
         let reads = [
             state.map(|range| read(Purpose::State, LaneId::STATE, range)),
             self.start_fetch(cache),
             self.start_loading_read(),
+            self.start_expiries_read(),
             keys.map(|range| read(Purpose::MessageKeys, LaneId::MESSAGE_KEYS, range)),
         ];
-        let generation = self.stored.as_ref().map_or(0, |stored| stored.generation);
+        let generation = self.stored.as_ref().map_or(0, |stored| stored.generation());
         outputs.extend(reads.into_iter().flatten().map(|read| read.into_output(self.id, generation)));
         self.write_group_index();
         if let Some(stored) = &mut self.stored {
             stored.flush(self.id, changes);
         }
         if let Some(keys) = &mut self.message_keys {
-            keys.lane.flush(self.id, LaneId::MESSAGE_KEYS, changes);
+            keys.lane_mut().flush(self.id, LaneId::MESSAGE_KEYS, changes);
         }
     }
 
@@ -70,15 +77,23 @@ impl Queue {
             messages.iter_mut().for_each(|stored| stored.position = lane.position(stored.position));
         }
         let last = messages.last().map(|last| last.position).filter(|_| !end);
-        let is_current = self.stored.as_ref().is_some_and(|stored| stored.generation == ticket.generation);
+        let is_current = self.stored.as_ref().is_some_and(|stored| stored.generation() == ticket.generation);
         match ticket.purpose {
             Purpose::State => {
                 self.stored.iter_mut().for_each(|stored| stored.load(&messages, end));
+                if !self.is_loading_stored_state() {
+                    self.configure_groups();
+                    self.restore_clocks(now);
+                    self.restore_returns(cache);
+                    self.restore_expiries();
+                }
                 self.restore_retries(now, cache);
             }
+            Purpose::Sizes => self.inventory.on_sizes_read(&messages, &ticket.ranges_up_to(last)),
+            Purpose::Expiries => self.on_expiries_read(&messages, last, now),
             Purpose::MessageKeys => self.message_keys.iter_mut().for_each(|keys| keys.load(&messages, end)),
             Purpose::Index | Purpose::Scan | Purpose::Unplaced | Purpose::Fetch
-                if !is_current || self.groups.is_none() => {}
+                if !is_current || !self.schedule.is_grouped() => {}
             Purpose::Index => self.on_index_read(&messages, end),
             Purpose::Scan => self.on_scan_read(&messages, end),
             Purpose::Unplaced => self.on_unplaced_read(&messages, &ticket.ranges_up_to(last)),

@@ -128,19 +128,18 @@ impl Queue {
     /// Appends a committed message to the stream.
     pub(super) fn stream_committed(&mut self, position: Position, message: Message) {
         let records = u64::from(message.records());
-        self.meter.total.publish += records;
-        self.live += records;
-        self.ready_bytes = self.ready_bytes.saturating_add(body_size(&message));
+        self.meter.total_mut().publish += records;
+        self.inventory.enqueue(records, body_size(&message));
         if let Some(log) = self.stream_log() {
             log.committed(position, &message);
             self.recount_stream();
         }
-        let lane = self.lane_at(position);
+        let lane = self.lanes.at(position);
         lane.next = Position(position.0.saturating_add(records));
         lane.predicted = lane.predicted.max(lane.next);
         let counts = self.max_messages().is_some();
-        let first = self.live == 1;
-        let Some(stream) = self.stream.as_deref_mut() else { return };
+        let first = self.inventory.live() == 1;
+        let Some(stream) = self.schedule.stream_mut() else { return };
         if counts {
             stream.track_head(position, body_size(&message), first);
         }
@@ -168,15 +167,15 @@ impl Queue {
         offset: StreamOffset,
         filter: Option<&StreamFilter>,
     ) -> Option<u64> {
-        let tail = self.default_lane.tail();
-        let stream = self.stream.get_or_insert_default();
+        let tail = self.lanes.default_lane().tail();
+        let stream = self.schedule.make_stream()?;
         let cursor = match offset {
             StreamOffset::First => Cursor::At(Position(1)),
             StreamOffset::Last => {
                 Cursor::At(stream.log.as_ref().and_then(StreamLog::last).unwrap_or(tail).max(Position(1)))
             }
             StreamOffset::Next => Cursor::At(tail.next()),
-            StreamOffset::Offset(offset) => Cursor::At(Position(offset.saturating_add(1)).min(tail.next())),
+            StreamOffset::Offset(offset) => Cursor::At(Position(offset.saturating_add(1))),
             StreamOffset::Since(since) => Cursor::Seeking { low: 1, high: tail.next().0, since },
         };
         let held = stream.claimed.remove(&key).unwrap_or_default();
@@ -184,19 +183,15 @@ impl Queue {
         let filter = filter.map(|filter| Box::new(ReaderFilter::new(filter)));
         stream.readers.insert(key, Reader { cursor, filter, held });
         self.consumers.update(key, |consumer| consumer.unacked = unacked);
-        match (offset, cursor) {
-            // The requested offset is beyond the end as this node sees it. This node may be a
-            // deposed leader, which must not move the reader back to messages that it has already
-            // received. So the home node keeps the requested offset for the next leader.
-            (StreamOffset::Offset(requested), Cursor::At(at)) if requested > before(at).0 => None,
-            (_, Cursor::At(at)) => Some(before(at).0),
-            (_, Cursor::Seeking { .. }) => None,
+        match cursor {
+            Cursor::At(at) => Some(before(at).0),
+            Cursor::Seeking { .. } => None,
         }
     }
 
     /// Removes a reader.
     pub(crate) fn stop_reading(&mut self, key: ConsumerKey) {
-        if let Some(stream) = self.stream.as_deref_mut() {
+        if let Some(stream) = self.schedule.stream_mut() {
             stream.readers.remove(&key);
         }
     }
@@ -207,7 +202,7 @@ impl Queue {
         session: SessionId,
         claims: &[(Option<SubscriptionId>, PositionSet)],
     ) {
-        let Some(stream) = self.stream.as_deref_mut() else { return };
+        let Some(stream) = self.schedule.stream_mut() else { return };
         stream.claimed.retain(|(of, _), _| *of != session);
         for (subscription, positions) in claims {
             if let Some(subscription) = subscription {
@@ -219,7 +214,7 @@ impl Queue {
 
     /// Accepts the acknowledgement of a reader's deliveries, which frees credit.
     pub(crate) fn stream_settle(&mut self, session: SessionId, ranges: &[PositionRange], acked: bool) {
-        let Some(stream) = self.stream.as_deref_mut() else { return };
+        let Some(stream) = self.schedule.stream_mut() else { return };
         for range in ranges {
             let slot = |subscription: SubscriptionId| subscription.0 << POSITION_BITS >> POSITION_BITS;
             let wanted = range.first.0 >> POSITION_BITS;
@@ -233,13 +228,13 @@ impl Queue {
                 auto_ack = consumer.auto_ack;
                 consumer.unacked = consumer.unacked.saturating_sub(freed);
             });
-            self.meter.total.ack += if acked && !auto_ack { count } else { 0 };
+            self.meter.total_mut().ack += if acked && !auto_ack { count } else { 0 };
         }
     }
 
     /// Puts messages that are in memory into the outboxes of readers that have capacity.
     pub(crate) fn serve_readers(&mut self, now: UnixMillis) {
-        let Some(stream) = self.stream.as_deref_mut() else { return };
+        let Some(stream) = self.schedule.stream_mut() else { return };
         stream.served_at = now;
         let Some(first) = stream.recent.front().map(|(position, _)| position.0) else { return };
         for (key, reader) in &mut stream.readers {
@@ -265,7 +260,7 @@ impl Queue {
 
     /// Takes the deliveries chosen for readers since the last call.
     pub(crate) fn take_outboxes(&mut self) -> Vec<(ConsumerKey, Vec<Delivery>)> {
-        let Some(stream) = self.stream.as_deref() else { return Vec::new() };
+        let Some(stream) = self.schedule.stream() else { return Vec::new() };
         let consumers = &mut self.consumers;
         let outboxes = stream.readers.keys().map(|key| (*key, consumers.take_outbox(*key)));
         outboxes.filter(|(_, outbox)| !outbox.is_empty()).collect()
@@ -274,10 +269,10 @@ impl Queue {
     /// Starts the next read: for a reader's search by time, for a reader whose messages are not in
     /// memory, or for retention.
     pub(crate) fn start_next_stream_read(&mut self) -> Option<StreamRead> {
-        let (tail, live) = (self.default_lane.tail(), self.live);
+        let (tail, live) = (self.lanes.default_lane().tail(), self.inventory.live());
         let over = self.exceeds_retention();
         let consumers = &self.consumers;
-        let stream = self.stream.as_deref_mut()?;
+        let stream = self.schedule.stream_mut()?;
         if stream.reading.is_some() {
             return None;
         }
@@ -330,7 +325,7 @@ impl Queue {
 
     /// Accepts the result of a read.
     pub(crate) fn stream_loaded(&mut self, messages: Vec<StoredMessage>, end: bool) {
-        let Some(stream) = self.stream.as_deref_mut() else { return };
+        let Some(stream) = self.schedule.stream_mut() else { return };
         match stream.reading.take() {
             Some(ReadPurpose::Next(key, tail)) => {
                 let Some(reader) = stream.readers.get_mut(&key) else { return };
@@ -383,9 +378,9 @@ impl Queue {
     /// known. The last message is always kept.
     pub(crate) fn retain(&mut self, now: UnixMillis) {
         let max_age = self.settings.stream.as_ref().and_then(|stream| stream.max_age_ms);
-        while self.live > 1 {
+        while self.inventory.live() > 1 {
             let over = self.exceeds_retention();
-            let Some(stream) = self.stream.as_deref_mut() else { return };
+            let Some(stream) = self.schedule.stream_mut() else { return };
             let Some((position, size, time)) = stream.head.front().copied() else { return };
             if stream.log.as_mut().is_some_and(|log| log.see_oldest(position)) {
                 stream.head.clear();
@@ -398,10 +393,9 @@ impl Queue {
             }
             stream.head.pop_front();
             stream.first = position.next();
-            self.live -= 1;
-            self.ready_bytes = self.ready_bytes.saturating_sub(size);
+            self.inventory.remove_ready(position, size);
             let reason = if over { DeathReason::MaxLength } else { DeathReason::Expired };
-            self.removed.push((reason, position));
+            self.inventory.record_drop(position, reason);
             // The next read of the head might find nothing, if the log starts with batches that cannot be unpacked.
             if stream.log.as_mut().is_some_and(|log| log.see_oldest(position.next())) {
                 stream.head.clear();
@@ -413,7 +407,7 @@ impl Queue {
     /// Schedules a retention check and returns true if the stream has a maximum age. Called periodically.
     pub(crate) fn schedule_age_check(&mut self) -> bool {
         let ages = self.settings.stream.as_ref().is_some_and(|stream| stream.max_age_ms.is_some());
-        match self.stream.as_deref_mut() {
+        match self.schedule.stream_mut() {
             Some(stream) if ages => {
                 stream.check_age = true;
                 stream.log.iter_mut().for_each(StreamLog::recheck);
@@ -425,34 +419,38 @@ impl Queue {
 
     /// Returns the state of the stream's storage in segments, if it has any.
     pub(crate) fn stream_log(&mut self) -> Option<&mut StreamLog> {
-        self.stream.as_deref_mut()?.log.as_mut()
+        self.schedule.stream_mut()?.log.as_mut()
     }
 
     /// Continues a stream that is stored in segments. The queue's older messages, if any, must be open already.
     pub(crate) fn recover_stream(&mut self, state: StreamState) {
-        let has_older = self.live > 0;
-        self.live += state.tail.messages.saturating_sub(state.head.messages);
-        self.ready_bytes += state.tail.bytes.saturating_sub(state.head.bytes);
-        (self.default_lane.next, self.default_lane.predicted) = (state.tail.position, state.tail.position);
-        self.stream.get_or_insert_default().log = Some(StreamLog::recover(state, has_older));
+        let has_older = self.inventory.live() > 0;
+        let StreamState { head, tail, .. } = state;
+        self.inventory
+            .enqueue(tail.messages.saturating_sub(head.messages), tail.bytes.saturating_sub(head.bytes));
+        let lane = self.lanes.get_mut(lane::LaneId::DEFAULT);
+        (lane.next, lane.predicted) = (tail.position, tail.position);
+        if let Some(stream) = self.schedule.make_stream() {
+            stream.log = Some(StreamLog::recover(state, has_older));
+        }
     }
 
     /// Records that the replicas store the stream's further messages in segments.
     pub(crate) fn stream_opened(&mut self) {
-        let (next, has_older) = (self.default_lane.next, self.live > 0);
+        let (next, has_older) = (self.lanes.default_lane().next, self.inventory.live() > 0);
         self.stream_log().into_iter().for_each(|log| log.opened(next, has_older));
     }
 
     /// Returns when a search for a new head may start, if retention needs one.
     pub(crate) fn next_head_search(&self) -> Option<UnixMillis> {
-        let stream = self.stream.as_deref().filter(|stream| stream.check_age || self.exceeds_retention())?;
+        let stream = self.schedule.stream().filter(|stream| stream.check_age || self.exceeds_retention())?;
         stream.log.as_ref()?.next_search()
     }
 
     /// Starts a search for a new head if one is due. Returns the maximum size and the oldest timestamp to keep.
     pub(crate) fn start_head_search(&mut self, now: UnixMillis) -> Option<(Option<u64>, Option<UnixMillis>)> {
         self.next_head_search()?;
-        let stream = self.stream.as_deref_mut()?;
+        let stream = self.schedule.stream_mut()?;
         stream.log.as_mut()?.start_search(now).then(|| stream.check_age = false)?;
         let max_age = self.settings.stream.as_ref().and_then(|stream| stream.max_age_ms);
         Some((self.settings.max_length_bytes, max_age.map(|age| UnixMillis(now.0.saturating_sub(age) + 1))))
@@ -460,7 +458,7 @@ impl Queue {
 
     /// Accepts the result of a search. Returns the new head if the replicas must trim the stream.
     pub(crate) fn head_found(&mut self, found: Option<StreamPoint>) -> Option<StreamPoint> {
-        let stream = self.stream.as_deref_mut()?;
+        let stream = self.schedule.stream_mut()?;
         let head = stream.log.as_mut()?.finish_search(found)?;
         stream.first = head.position;
         self.recount_stream();
@@ -469,7 +467,7 @@ impl Queue {
 
     fn recount_stream(&mut self) {
         if let Some(totals) = self.stream_log().and_then(|log| log.totals()) {
-            (self.live, self.ready_bytes) = totals;
+            self.inventory.recount(totals);
         }
     }
 
@@ -478,8 +476,8 @@ impl Queue {
     }
 
     fn exceeds_retention(&self) -> bool {
-        self.settings.max_length_bytes.is_some_and(|max| self.ready_bytes > max)
-            || self.max_messages().is_some_and(|max| self.live > max)
+        self.settings.max_length_bytes.is_some_and(|max| self.inventory.ready_bytes() > max)
+            || self.max_messages().is_some_and(|max| self.inventory.live() > max)
     }
 }
 

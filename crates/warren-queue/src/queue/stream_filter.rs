@@ -39,6 +39,8 @@ impl ReaderFilter {
             Some(AMQPValue::LongString(value)) => {
                 self.filter.values.iter().any(|wanted| wanted == value.as_bytes())
             }
+            // The filter value of a migrated message may be unknown.
+            Some(AMQPValue::Void) => true,
             Some(_) | None => self.filter.unfiltered,
         }
     }

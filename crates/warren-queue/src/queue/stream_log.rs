@@ -2,7 +2,7 @@
 //! it deduplicates new chunks, and applies retention by asking the store where to cut.
 
 use warren_proto::shard::{References, StreamPoint, StreamState};
-use warren_types::chunk::{Chunk, StoredOffset};
+use warren_types::chunk::{Chunk, OwnerKind, StoredOffset};
 use warren_types::{Message, Position, UnixMillis};
 
 /// The minimum interval between searches for a new head. A full stream would otherwise start one for every publish.
@@ -15,7 +15,7 @@ pub(crate) struct StreamLog {
     extent: Option<(StreamPoint, StreamPoint)>,
     /// The first position of the newest chunk or message.
     last: Option<Position>,
-    /// Each producer's last publishing id, including those of chunks that are not committed yet.
+    /// Each producer's last publishing id and each owner's epoch, including those that are not committed yet.
     producers: References,
     /// Whether the messages from before the stream was opened are gone. Until then, they are removed one by one.
     holds_oldest: bool,
@@ -47,8 +47,23 @@ impl StreamLog {
         }
     }
 
+    /// Returns whether a chunk or a stored offset has anything to store, or `None` if its writer has been fenced.
+    pub(crate) fn admit(&mut self, message: &mut Message) -> Option<bool> {
+        let epoch = message.take_epoch();
+        (self.current_epoch(message) <= Some(epoch)).then(|| self.deduplicate(message))
+    }
+
+    /// Returns the epoch of the owner that wrote a message, if it has one.
+    fn current_epoch(&self, message: &Message) -> Option<u64> {
+        if let Some(stored) = StoredOffset::of(message) {
+            return OwnerKind::of(stored.reference).and_then(|_| self.producers.get(stored.reference));
+        }
+        let chunk = Chunk::of(message).filter(|chunk| !chunk.producer.is_empty())?;
+        self.producers.get(&OwnerKind::Producer.reference(chunk.producer))
+    }
+
     /// Removes the entries that a chunk's producer has published before. Returns whether anything is left to store.
-    pub(crate) fn deduplicate(&mut self, message: &mut Message) -> bool {
+    fn deduplicate(&mut self, message: &mut Message) -> bool {
         if let Some(stored) = StoredOffset::of(message).filter(|stored| stored.is_producer) {
             self.producers.raise(stored.reference, stored.offset);
         }
@@ -94,6 +109,11 @@ impl StreamLog {
     pub(crate) fn totals(&self) -> Option<(u64, u64)> {
         let (head, tail) = self.extent.filter(|_| self.holds_oldest)?;
         Some((tail.messages.saturating_sub(head.messages), tail.bytes.saturating_sub(head.bytes)))
+    }
+
+    /// Returns how many messages were ever appended, and how many of them retention has removed.
+    pub(crate) fn appended_and_removed(&self) -> (u64, u64) {
+        self.extent.map_or((0, 0), |(head, tail)| (tail.messages, head.messages))
     }
 
     /// Records that the limits have changed, or that time has passed for a stream with a maximum age.
@@ -150,6 +170,27 @@ mod tests {
             [stored(b"a", &[4]), stored(b"b", &[4]), stored(b"", &[4]), stored(b"", &[4])],
             [0, 1, 1, 1]
         );
+    }
+
+    #[test]
+    fn writes_from_an_earlier_epoch_are_refused() {
+        let (mut log, reference) = (StreamLog::default(), &OwnerKind::Producer.reference(b"a"));
+        let stored = |offset, is_producer| {
+            StoredOffset { reference, offset, is_producer }.into_message(ShortStr::default())
+        };
+        for (epoch, original, expected) in [
+            (0, stored(1, true), Some(true)),
+            (0, chunk(b"a", &[100]), None),
+            (0, stored(5, false), None),
+            (0, chunk(b"b", &[1]), Some(true)),
+            (1, chunk(b"a", &[1]), Some(true)),
+            (1, chunk(b"a", &[1]), Some(false)),
+            (1, stored(5, false), Some(true)),
+        ] {
+            let mut message = original.clone();
+            message.set_epoch(epoch);
+            assert_eq!((log.admit(&mut message), message), (expected, original));
+        }
     }
 
     #[test]

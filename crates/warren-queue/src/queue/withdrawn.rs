@@ -31,10 +31,23 @@ pub enum MessageStatus {
 }
 
 /// Ready messages that are hidden from consumers while an operator deletes or moves them.
+/// One that was waiting for a retry has the time at which its delay ends.
 #[derive(Debug, Default)]
-pub(crate) struct Withdrawn(BTreeMap<Position, Ready>);
+pub(crate) struct Withdrawn(BTreeMap<Position, (Ready, Option<UnixMillis>)>);
 
 impl Withdrawn {
+    pub(super) fn len(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    pub(super) fn insert(&mut self, ready: Ready, retry_at: Option<UnixMillis>) {
+        self.0.insert(ready.position, (ready, retry_at));
+    }
+
+    pub(super) fn remove(&mut self, position: Position) -> Option<(Ready, Option<UnixMillis>)> {
+        self.0.remove(&position)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -46,37 +59,31 @@ impl Withdrawn {
     pub(super) fn positions(&self) -> impl Iterator<Item = Position> {
         self.0.keys().copied()
     }
-
-    /// Drops all messages that an operator is deleting or moving, because the queue is purged. Returns how
-    /// many there were.
-    pub(super) fn clear(&mut self) -> u64 {
-        std::mem::take(&mut self.0).len() as u64
-    }
 }
 
 impl Queue {
     /// Returns the status of a stored message, or `None` if it has left the queue.
     pub(crate) fn status_of(&self, position: Position) -> Option<MessageStatus> {
         let id = LaneId::at(position);
-        if id.is_bucket() || self.retries.contains(position) {
+        if id.is_bucket() || self.inventory.retries().contains(position) {
             return Some(MessageStatus::Delayed);
         }
-        if let Some(stream) = &self.stream {
+        if let Some(stream) = self.schedule.stream() {
             return stream.is_retained(position).then_some(MessageStatus::Ready { redelivered: false });
         }
 
-        if let Some(holder) = self.unacked.get(position) {
+        if let Some(holder) = self.inventory.unacked().get(position) {
             return Some(MessageStatus::Unacked { redelivered: holder.redelivered });
         }
-        if self.withheld.contains(position) {
+        if self.inventory.withheld().contains(position) {
             return Some(MessageStatus::Unacked { redelivered: true });
         }
-        if let Some(ready) = self.withdrawn.0.get(&position) {
+        if let Some((ready, _)) = self.inventory.withdrawn().0.get(&position) {
             return Some(MessageStatus::Unacked { redelivered: ready.redelivered });
         }
-        let lane = self.lane(id)?;
+        let lane = self.lanes.get(id)?;
         let redelivered = if position > lane.loaded_to {
-            if self.expiring.as_ref().is_some_and(|expiring| expiring.is_removed(position)) {
+            if self.deadlines.is_removed(position) {
                 return None;
             }
             false
@@ -92,15 +99,22 @@ impl Queue {
     }
 
     /// Hides a message from consumers so that an operator can delete or move it. `stored` is the message as
-    /// read from the store. Returns false if the message is not ready.
+    /// read from the store. Returns false if the message is neither ready nor delayed.
     pub(crate) fn withdraw(&mut self, stored: StoredMessage, now: UnixMillis, cache: &mut Cache) -> bool {
         let position = stored.position;
+        if LaneId::at(position).is_bucket() {
+            return self.inventory.scheduled_mut().is_some_and(|scheduled| scheduled.withdraw(&stored));
+        }
+        let retry_at = self.inventory.retries().until(position);
+        if retry_at.is_some() {
+            self.make_ready(position);
+        }
         let Some(MessageStatus::Ready { redelivered }) = self.status_of(position) else { return false };
-        let is_applied = self.lane(LaneId::at(position)).is_some_and(|lane| position <= lane.tail());
-        if self.stream.is_some() || !is_applied {
+        let is_applied = self.lanes.get(LaneId::at(position)).is_some_and(|lane| position <= lane.tail());
+        if self.schedule.is_stream() || !is_applied {
             return false;
         }
-        let lane = self.lane_at(position);
+        let lane = self.lanes.at(position);
         lane.head_expires_at = None;
         let in_memory = lane.remove_loaded(&PositionSet::from_iter([PositionRange::one(position)])).pop();
         let ready = match in_memory {
@@ -111,51 +125,61 @@ impl Queue {
             None => {
                 lane.returned.remove(position);
                 lane.unseen.remove(position);
-                let counted = self.counts.get(&position).copied().unwrap_or_default();
+                let counted = self.redeliveries.failures(position);
                 let since = if stored.time == UnixMillis(0) { now } else { stored.time };
                 Ready {
                     position,
                     redelivered,
                     delivery_count: counted.max(stored.delivery_count),
                     since,
-                    expires: self.expires(since, &stored.message),
+                    expires: self.expires(position, since, &stored.message),
                     message: stored.message,
                 }
             }
         };
-        self.expiring.get_or_insert_default().mark_removed(position);
-        self.live = self.live.saturating_sub(1);
-        if !self.unknown_size.remove(position) {
-            self.ready_bytes = self.ready_bytes.saturating_sub(body_size(&ready.message));
-        }
-        self.withdrawn.0.insert(position, ready);
-        self.report_status(position, Status::Leaving);
+        self.deadlines.mark_removed(position);
+        self.inventory.withdraw(ready, retry_at);
+        self.schedule.report_status(position, Status::Leaving);
         true
     }
 
     /// Permanently removes a message that [`Self::withdraw`] hid from consumers. Returns false if it was
     /// purged in the meantime.
     pub(crate) fn remove_withdrawn(&mut self, position: Position) -> bool {
-        self.counts.remove(&position);
-        self.acquired.remove(&position);
-        self.withdrawn.0.remove(&position).is_some()
+        self.redeliveries.forget(position);
+        self.inventory.take_withdrawn(position).is_some()
+            || self.inventory.scheduled_mut().is_some_and(|scheduled| scheduled.remove_withdrawn(position))
     }
 
-    /// Undoes [`Self::withdraw`]: the message becomes ready again at its original position.
+    /// Undoes [`Self::withdraw`]: the message returns to its original position and state.
     pub(crate) fn restore(&mut self, position: Position, cache: &mut Cache) {
-        let Some(mut ready) = self.withdrawn.0.remove(&position) else { return };
-        if let Some(expiring) = &mut self.expiring {
-            expiring.mark_restored(position);
+        if let Some(scheduled) = self.inventory.scheduled_mut() {
+            scheduled.restore(position);
         }
+        let Some((ready, retry_at)) = self.inventory.take_withdrawn(position) else { return };
+        let (size, expires) =
+            (super::stored_size(&ready.message), self.expires(position, ready.since, &ready.message));
+        // The message may have been withdrawn before a new leader had read the earlier TTLs.
+        self.restore_ready(Ready { expires, ..ready }, cache);
+        if let Some(until) = retry_at {
+            self.resume_retry(position, (size, expires), until, cache);
+        }
+        if let Some(stored) = &mut self.stored {
+            stored.recheck_if_replaced(position);
+        }
+    }
+
+    fn restore_ready(&mut self, mut ready: Ready, cache: &mut Cache) {
+        let position = ready.position;
+        self.deadlines.mark_restored(position);
         let body = body_size(&ready.message);
-        self.live += 1;
-        self.report_status(position, Status::Ready);
-        self.ready_bytes = self.ready_bytes.saturating_add(body);
-        let expires = ready.expires;
+        self.inventory.enqueue(1, body);
+        self.schedule.report_status(position, Status::Ready);
+        self.deadlines.track_expiry(ready.expires, position, body);
         // A client that has received a later message gets this one out of order, as after a return.
-        let seen_to = self.seen_to.max(self.unacked.last().unwrap_or(Position(0)));
+        let seen_to = self.redeliveries.seen_to().max(self.inventory.unacked().last().unwrap_or(Position(0)));
         ready.redelivered |= position < seen_to;
-        let lane = self.lane_at(position);
+        let lane = self.lanes.at(position);
         lane.head_expires_at = None;
         if position > lane.loaded_to {
             // The message is read again when it reaches the head.
@@ -167,6 +191,5 @@ impl Queue {
         } else if let Err(index) = lane.window.binary_search_by_key(&position, |ready| ready.position) {
             lane.window.insert(index, ready);
         }
-        self.track_expiry(expires, position, body);
     }
 }

@@ -8,7 +8,7 @@ use warren_types::groups::{GroupLimits, GroupState};
 use warren_types::{Position, UnixMillis};
 
 use super::{GroupControl, Status};
-use crate::lane::group_order;
+use crate::lane::{LaneId, group_order};
 use crate::position_map::PositionMap;
 use crate::rate_limiter::RateLimiter;
 
@@ -97,6 +97,8 @@ pub(super) struct Group {
     /// When the group was created or last served, on the scheduler's counter.
     pub(super) turn: u64,
     pub(super) rate: RateLimiter,
+    /// Whether the time of the last delivery may be stored.
+    pub(super) has_clock: bool,
     pub(super) place: Place,
     pub(super) control: Option<Box<GroupControl>>,
 }
@@ -114,12 +116,24 @@ impl Group {
             turn,
             rate,
             place: Place::Nowhere,
+            has_clock: false,
             control: None,
         }
     }
 
     pub(super) fn state(&self) -> GroupState {
         self.control.as_ref().map_or(GroupState::Running, |control| control.state)
+    }
+
+    /// Returns what the group contributes to the number of held groups, and of their ready messages.
+    pub(super) fn held(&self) -> (u64, u64) {
+        if self.state() == GroupState::Held { (1, self.ready.into()) } else { (0, 0) }
+    }
+
+    /// Returns the number of returned dead letters in the line. They may have overtaken messages that were delivered.
+    pub(super) fn redriven(&self) -> usize {
+        let is_redriven = |position: &Position| LaneId::at(*position).redrive_level().is_some();
+        if self.line.front().is_some_and(is_redriven) { self.line.partition_point(is_redriven) } else { 0 }
     }
 
     /// Returns the limits in effect, given those of the queue.

@@ -15,12 +15,13 @@ mod tests;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use warren_types::groups::{GroupLimits, GroupOverrides, GroupState};
 use warren_types::{Position, UnixMillis};
 
 use self::group::{Group, GroupIndex, Place, Slot};
 use crate::position_map::PositionMap;
-use crate::rate_limiter::RateLimiter;
+use crate::rate_limiter::{RateLimiter, is_slow};
 
 /// How far the clock must be set back for the rate limiters of all groups to be corrected, in milliseconds.
 const CLOCK_STEP_MS: u64 = 1000;
@@ -50,6 +51,8 @@ pub(crate) enum Status {
 pub(crate) struct GroupControl {
     pub(crate) state: GroupState,
     pub(crate) overrides: GroupOverrides,
+    /// The level of the lane in which the failed message can return ahead of the rest of a held group.
+    pub(crate) redrive_level: u8,
 }
 
 /// The message to deliver next.
@@ -79,11 +82,15 @@ pub(crate) struct Scheduler {
     /// The groups with more ready messages than their maximum length.
     too_long: BTreeSet<GroupIndex>,
     last_turn: u64,
+    /// The keys of freed groups that had a stored clock.
+    expired_clocks: Vec<Arc<[u8]>>,
     /// The number of groups in `throttled` that exist only for their rate limit.
     resting: u64,
     /// The number of messages that are `Settling`, `Leaving` or `Dropped`, and the number that are `Dropped`.
     uncommitted: u64,
     dropped: u64,
+    /// The number of held groups, and of their ready messages.
+    held: (u64, u64),
 }
 
 impl Scheduler {
@@ -101,9 +108,11 @@ impl Scheduler {
             throttled: BTreeSet::new(),
             too_long: BTreeSet::new(),
             last_turn: 0,
+            expired_clocks: Vec::new(),
             resting: 0,
             uncommitted: 0,
             dropped: 0,
+            held: (0, 0),
         }
     }
 
@@ -123,13 +132,52 @@ impl Scheduler {
         self.initial_rate = RateLimiter::default();
     }
 
+    /// Sets the time of a group's last delivery to the stored one.
+    pub(crate) fn restore_clock(&mut self, key: &[u8], time: UnixMillis) {
+        let index = self.find_or_create(key);
+        let rate =
+            is_slow(self.limits_of(index).rate).then(|| RateLimiter::after_delivery_at(time.min(self.now)));
+        if let Some(group) = self.group_mut(index) {
+            (group.rate, group.has_clock) = (rate.unwrap_or(group.rate), true);
+        }
+        self.refresh(index);
+    }
+
+    /// Takes the keys of the groups whose stored clock is no longer needed.
+    pub(crate) fn take_expired_clocks(&mut self) -> Vec<Arc<[u8]>> {
+        std::mem::take(&mut self.expired_clocks)
+    }
+
+    /// Returns the keys of the groups with a slow rate, among the next `count` groups to be served.
+    pub(crate) fn upcoming_slow(&self, count: usize) -> impl Iterator<Item = Bytes> {
+        let groups = self.eligible.iter().take(count).filter_map(|(_, _, index)| self.group(*index));
+        groups
+            .filter(|group| is_slow(group.limits(self.limits).rate))
+            .map(|group| Bytes::copy_from_slice(&group.key))
+    }
+
+    /// Continues the rate limits of an earlier scheduler with the same groups.
+    pub(crate) fn continue_rates(&mut self, earlier: &Self) {
+        (self.now, self.initial_rate) = (earlier.now, earlier.initial_rate);
+        for old in earlier.groups.iter().flatten() {
+            if old.rate.blocked_until(old.limits(self.limits).rate, self.now).is_some() {
+                let index = self.find_or_create(&old.key);
+                self.group_mut(index).into_iter().for_each(|group| group.rate = old.rate);
+                self.set_control(&old.key, old.control.as_deref().copied().unwrap_or_default());
+            }
+        }
+    }
+
     /// Replaces a group's state and overrides.
     pub(crate) fn set_control(&mut self, key: &[u8], control: GroupControl) {
         let index = self.find_or_create(key);
         let was_unordered = self.limits_of(index).concurrency == 0;
         let Some(group) = self.group_mut(index) else { return };
+        let before = group.held();
         group.control = (control != GroupControl::default()).then(|| Box::new(control));
         let has_blockers = group.total > group.ready + group.in_flight + group.settling;
+        let after = group.held();
+        self.held = (self.held.0 - before.0 + after.0, self.held.1 - before.1 + after.1);
         if was_unordered && has_blockers && self.limits_of(index).concurrency > 0 {
             self.restore_lines();
         }
@@ -157,7 +205,7 @@ impl Scheduler {
         if self.slots.insert(position, slot) {
             self.count(index, status, true);
             if let Some(group) = self.group_mut(index).filter(|_| slot.is_in_line()) {
-                ahead = group.join_line(position);
+                ahead = group.join_line(position).saturating_sub(group.redriven());
             }
         }
         // A ready message behind others changes neither the group's first message nor its eligibility.
@@ -206,6 +254,7 @@ impl Scheduler {
         let Some(group) = self.group_mut(index) else { return };
         group.turn = turn;
         group.rate.record(rate, now);
+        group.has_clock |= is_slow(rate);
         if let Some(position) = group.line.front().copied() {
             self.set_status(position, Status::InFlight);
         }
@@ -214,6 +263,11 @@ impl Scheduler {
     /// Returns when a rate limit next allows a delivery.
     pub(crate) fn next_wake(&self) -> Option<UnixMillis> {
         self.throttled.first().map(|(until, _)| *until)
+    }
+
+    /// Returns the number of held groups, and of their ready messages.
+    pub(crate) fn held(&self) -> (u64, u64) {
+        self.held
     }
 
     /// Whether a pending commit may make a group eligible.
@@ -253,6 +307,9 @@ impl Scheduler {
         }
         if let Some(group) = self.group_mut(index) {
             group.count(status, is_added);
+            if status == Status::Ready && group.state() == GroupState::Held {
+                change(&mut self.held.1);
+            }
         }
     }
 
@@ -317,6 +374,7 @@ impl Scheduler {
     fn free_group(&mut self, index: GroupIndex) {
         let Some(group) = self.groups.get_mut(index.get()).and_then(Option::take) else { return };
         self.by_key.remove(&group.key);
+        self.expired_clocks.extend(group.has_clock.then_some(group.key));
         self.free.push(index);
         // Return the memory of a backlog that has drained.
         if self.by_key.is_empty() && self.groups.len() > 1024 {

@@ -37,7 +37,7 @@ fn step() -> impl Strategy<Value = Step> {
     let overrides = (prop::option::of(0..3_u32), rate(), max_length())
         .prop_map(|(concurrency, rate, max_length)| GroupOverrides { concurrency, rate, max_length });
     let control = (select(&[GroupState::Running, GroupState::Paused, GroupState::Held][..]), overrides)
-        .prop_map(|(state, overrides)| GroupControl { state, overrides });
+        .prop_map(|(state, overrides)| GroupControl { state, overrides, redrive_level: 0 });
     prop_oneof![
         6 => select(KEYS).prop_map(|key| Step::Add(key, Ready)),
         2 => (select(KEYS), status()).prop_map(|(key, status)| Step::Add(key, status)),

@@ -20,8 +20,8 @@ pub(super) struct DeliveryTracker {
     /// The settlements of this batch that are not in a frame yet.
     settling: BTreeMap<QueueId, PositionSet>,
     /// Rejected deliveries in the order of rejection, which is the order of dead-lettering. The
-    /// ranges of each entry are ascending.
-    rejecting: Vec<(QueueId, Vec<PositionRange>)>,
+    /// ranges of each entry are ascending, and its flag is whether the deliveries count as failed.
+    rejecting: Vec<(QueueId, bool, Vec<PositionRange>)>,
     returning: BTreeMap<(QueueId, ReturnReason), PositionSet>,
     /// The settlement and return frames that the leader has not confirmed yet. The first has the sequence
     /// number `first_seq`.
@@ -81,12 +81,12 @@ impl DeliveryTracker {
         }
     }
 
-    /// Settles deliveries as acknowledged or, if `rejected` is set, as rejected without requeue.
+    /// Settles deliveries that are not requeued.
     pub(super) fn settle(
         &mut self,
         queue: QueueId,
         positions: impl IntoIterator<Item = Position>,
-        rejected: bool,
+        outcome: Settlement,
     ) {
         let mut run: Option<PositionRange> = None;
         for position in positions {
@@ -94,13 +94,13 @@ impl DeliveryTracker {
                 Some(run) if run.last.next() == position => run.last = position,
                 Some(_) | None => {
                     if let Some(done) = run.replace(PositionRange::one(position)) {
-                        self.settle_range(queue, done, rejected);
+                        self.settle_range(queue, done, outcome);
                     }
                 }
             }
         }
         if let Some(done) = run {
-            self.settle_range(queue, done, rejected);
+            self.settle_range(queue, done, outcome);
         }
     }
 
@@ -153,11 +153,25 @@ impl DeliveryTracker {
         let deferrable = !std::mem::take(&mut self.awaited);
         for (queue, positions) in std::mem::take(&mut self.settling) {
             let (seq, ranges) = (self.next_seq(), positions.ranges().collect());
-            self.unsettled.push_back(HomeFrame::Settle { seq, queue, ranges, rejected: false, deferrable });
+            self.unsettled.push_back(HomeFrame::Settle {
+                seq,
+                queue,
+                ranges,
+                rejected: false,
+                failed: false,
+                deferrable,
+            });
         }
-        for (queue, ranges) in std::mem::take(&mut self.rejecting) {
+        for (queue, failed, ranges) in std::mem::take(&mut self.rejecting) {
             let seq = self.next_seq();
-            self.unsettled.push_back(HomeFrame::Settle { seq, queue, ranges, rejected: true, deferrable });
+            self.unsettled.push_back(HomeFrame::Settle {
+                seq,
+                queue,
+                ranges,
+                rejected: true,
+                failed,
+                deferrable,
+            });
         }
         for ((queue, reason), positions) in std::mem::take(&mut self.returning) {
             let (seq, ranges) = (self.next_seq(), positions.ranges().collect());
@@ -177,6 +191,7 @@ impl DeliveryTracker {
                 queue,
                 ranges: Vec::new(),
                 rejected: false,
+                failed: false,
                 deferrable,
             });
         }
@@ -244,7 +259,7 @@ impl DeliveryTracker {
                 HomeFrame::Settle { queue, ranges, .. } => (queue, ranges, false),
                 HomeFrame::Return { queue, ranges, .. } => (queue, ranges, true),
                 HomeFrame::Modify { queue, ranges, modification, .. } => {
-                    (queue, ranges, modification.outcome != Settlement::Reject)
+                    (queue, ranges, matches!(modification.outcome, Settlement::Requeue { .. }))
                 }
                 _ => continue,
             };
@@ -254,22 +269,24 @@ impl DeliveryTracker {
         claims
     }
 
-    fn settle_range(&mut self, queue: QueueId, range: PositionRange, rejected: bool) {
+    fn settle_range(&mut self, queue: QueueId, range: PositionRange, outcome: Settlement) {
         self.release(queue, range);
-        if !rejected {
+        if outcome == Settlement::Ack {
             self.settling.entry(queue).or_default().insert_range(range);
             return;
         }
+        let failed = outcome == Settlement::Reject;
         match self.rejecting.last_mut() {
-            Some((known, ranges))
-                if *known == queue && ranges.last().is_some_and(|last| last.last < range.first) =>
+            Some((known, has_failed, ranges))
+                if (*known, *has_failed) == (queue, failed)
+                    && ranges.last().is_some_and(|last| last.last < range.first) =>
             {
                 match ranges.last_mut().filter(|last| last.last.next() == range.first) {
                     Some(last) => last.last = range.last,
                     None => ranges.push(range),
                 }
             }
-            Some(_) | None => self.rejecting.push((queue, vec![range])),
+            Some(_) | None => self.rejecting.push((queue, failed, vec![range])),
         }
     }
 

@@ -12,7 +12,7 @@ use warren_proto::session::{
     Attach, ConsumerCredit, Delivery, HomeFrame, SessionRequest, SessionResponse, Subscribe, SubscribeOutcome,
 };
 use warren_types::link::Modification;
-use warren_types::request::{Grant, ReturnReason};
+use warren_types::request::{Grant, ReturnReason, Settlement};
 use warren_types::{
     Message, Position, PositionRange, PublishToken, QueueId, RequestId, SessionPublish, SubscriptionId,
 };
@@ -315,7 +315,12 @@ impl HomeSession {
 
     /// Settles deliveries as acknowledged or, if `rejected` is set, as rejected without requeue.
     pub fn settle(&mut self, queue: QueueId, positions: impl IntoIterator<Item = Position>, rejected: bool) {
-        self.holding.settle(queue, positions, rejected);
+        self.holding.settle(queue, positions, if rejected { Settlement::Reject } else { Settlement::Ack });
+    }
+
+    /// Rejects deliveries without counting them as failed.
+    pub fn discard(&mut self, queue: QueueId, positions: impl IntoIterator<Item = Position>) {
+        self.holding.settle(queue, positions, Settlement::Discard);
     }
 
     /// Asks the leader to record the pending settlements and returns without delay, because a client is

@@ -1,6 +1,6 @@
 //! The leader's end of each session: its sequence numbers and its stream.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use warren_proto::session::{HomeFrame, LeaderFrame, SessionRequest};
 use warren_types::{NodeId, QueueId, RequestId, SessionId, SubscriptionId, UnixMillis};
@@ -21,7 +21,7 @@ pub(crate) struct WaitingRequest {
 }
 
 /// A home node's session with this host.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Session {
     /// The home node; `None` for a session that is only known from the log.
     pub(crate) node: Option<NodeId>,
@@ -41,9 +41,9 @@ pub(crate) struct Session {
     /// The last sequence number that was admitted, whether or not it is applied.
     pub(crate) admitted_seq: Option<u64>,
     /// The sequence number up to which settlements and returns are recorded.
-    pub(crate) settled_seq: u64,
-    pub(crate) confirm_due: bool,
-    pub(crate) settled_due: bool,
+    settled_seq: u64,
+    confirm_due: bool,
+    settled_due: bool,
     /// The sequence numbers of refused publishes that the home node has not acknowledged yet, in ascending
     /// order.
     pub(crate) rejected: VecDeque<u64>,
@@ -67,39 +67,6 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Returns whether so many frames are waiting for the catalogue that the leader should stop reading more.
-    pub(crate) fn has_too_many_waiting(&self) -> bool {
-        self.waiting.len() > 64
-    }
-
-    /// Creates a session without a stream.
-    pub(crate) fn unattached(applied_seq: Option<u64>, now: UnixMillis) -> Self {
-        Self {
-            node: None,
-            incarnation: 0,
-            epoch: 0,
-            key: None,
-            lost_at: now,
-            reachable_at: now,
-            holds_resources: false,
-            applied_seq,
-            admitted_seq: applied_seq,
-            settled_seq: 0,
-            confirm_due: false,
-            settled_due: false,
-            rejected: VecDeque::new(),
-            learned: 0,
-            reported_seq: 0,
-            subscriptions: BTreeMap::new(),
-            requests: VecDeque::new(),
-            requests_awaiting_claims: Vec::new(),
-            gone: VecDeque::new(),
-            is_resending: false,
-            returned_seq: 0,
-            waiting: VecDeque::new(),
-        }
-    }
-
     /// Returns the refused publishes that are applied and not yet reported on this stream, and
     /// marks them as reported.
     pub(crate) fn take_unreported_rejections(&mut self, up_to_seq: u64) -> Vec<u64> {
@@ -135,16 +102,86 @@ impl Session {
     }
 }
 
+/// The reason why a session's frames or requests are waiting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Blocker {
+    /// A publish is waiting for the catalogue or for a queue's keys, and blocks the frames behind it.
+    Publish,
+    /// A request is waiting for a delivered mark.
+    Mark,
+    /// A request is waiting for the takeover to end.
+    Claims,
+}
+
 /// All sessions of a host.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions {
-    pub(crate) by_id: BTreeMap<SessionId, Session>,
+    by_id: BTreeMap<SessionId, Session>,
     streams: BTreeMap<SessionKey, SessionId>,
     /// Sessions that get a frame at the end of the flush; may contain duplicates.
     due: Vec<SessionId>,
+    blocked: BTreeSet<(Blocker, SessionId)>,
 }
 
 impl Sessions {
+    /// Returns a session. If it is new, it has no stream, and its last applied publish is `applied_seq`.
+    pub(crate) fn open(&mut self, id: SessionId, applied_seq: Option<u64>, now: UnixMillis) -> &mut Session {
+        self.by_id.entry(id).or_insert_with(|| Session {
+            lost_at: now,
+            reachable_at: now,
+            applied_seq,
+            admitted_seq: applied_seq,
+            ..Session::default()
+        })
+    }
+
+    pub(crate) fn get(&self, id: &SessionId) -> Option<&Session> {
+        self.by_id.get(id)
+    }
+
+    pub(crate) fn get_mut(&mut self, id: &SessionId) -> Option<&mut Session> {
+        self.by_id.get_mut(id)
+    }
+
+    pub(crate) fn remove(&mut self, id: &SessionId) -> Option<Session> {
+        self.by_id.remove(id)
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&SessionId, &Session)> {
+        self.by_id.iter()
+    }
+
+    pub(crate) fn on_reachable(&mut self, node: NodeId, now: UnixMillis) {
+        for session in self.by_id.values_mut().filter(|session| session.node == Some(node)) {
+            session.reachable_at = now;
+        }
+    }
+
+    pub(crate) fn block(&mut self, id: SessionId, blocker: Blocker) {
+        self.blocked.insert((blocker, id));
+    }
+
+    pub(crate) fn is_blocked(&self, blocker: Blocker) -> bool {
+        self.blocked.iter().any(|(by, _)| *by == blocker)
+    }
+
+    /// Takes the sessions that are waiting for `blocker`, so that they can be retried.
+    pub(crate) fn unblock(&mut self, blocker: Blocker) -> Vec<SessionId> {
+        self.blocked.extract_if(.., |(by, _)| *by == blocker).map(|(_, id)| id).collect()
+    }
+
+    pub(crate) fn pending_requests(&self) -> usize {
+        self.by_id
+            .values()
+            .map(|session| session.requests.len() + session.requests_awaiting_claims.len())
+            .sum()
+    }
+
+    /// Whether so many frames are blocked behind a publish that the leader should stop reading more.
+    pub(crate) fn has_too_many_waiting(&self) -> bool {
+        self.blocked.iter().filter_map(|(_, id)| self.get(id)).any(|session| session.waiting.len() > 64)
+    }
+
     pub(crate) fn session_for_stream(&self, key: SessionKey) -> Option<SessionId> {
         self.streams.get(&key).copied()
     }

@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use warren_proto::session::{Attach, LeaderFrame};
 use warren_types::{NodeId, QueueId, SessionId, SubscriptionId, UnixMillis};
 
-use super::{HostLeader, touch};
+use super::HostLeader;
+use super::phase::Phase;
 use crate::positions::PositionSet;
 use crate::queue::ReturnMode;
 use crate::session::leader::Session;
-use crate::{LeaderConfig, Output, QueueDirectory, SessionKey};
+use crate::{Output, QueueDirectory, SessionKey};
 
 /// The deliveries of one queue that a home node claims, by consumer.
 type Claims = Vec<(Option<SubscriptionId>, PositionSet)>;
@@ -34,7 +35,7 @@ impl HostLeader {
         if let Some(old) = self.detach(id, now) {
             outputs.push(Output::Send(old, LeaderFrame::NotLeader));
         }
-        let session = self.sessions.by_id.entry(id).or_insert_with(|| Session::unattached(None, now));
+        let session = self.sessions.open(id, None, now);
         session.node = Some(attach.node);
         session.incarnation = attach.incarnation;
         session.epoch = attach.epoch;
@@ -56,10 +57,8 @@ impl HostLeader {
 
         self.apply_claims(id, &attach);
         self.sync_subscriptions(now, directory, id, &attach, outputs);
-        if let Some(recovery) = &mut self.recovery {
-            recovery.nodes.remove(&attach.node);
-        }
-        self.release_if_claimed();
+        self.stop_waiting_for(attach.node);
+        self.finish_takeover(now, directory, outputs);
     }
 
     /// Records that the session has lost its stream, and returns that stream. Until the session
@@ -67,10 +66,13 @@ impl HostLeader {
     pub(super) fn detach(&mut self, id: SessionId, now: UnixMillis) -> Option<SessionKey> {
         let key = self.sessions.unbind(id, now)?;
         for queue in self.queues.values_mut() {
-            queue.gets.retain(|get| get.session != id);
+            queue.consumers.cancel_gets(id);
             queue.stop_browsing(id);
         }
-        let session = self.sessions.by_id.get(&id)?;
+        let session = self.sessions.get(&id)?;
+        if let Phase::TakingOver(takeover) = &mut self.phase {
+            takeover.on_detached(id, session.node, now);
+        }
         for (subscription, queue) in &session.subscriptions {
             if let Some(queue) = self.queues.get_mut(queue) {
                 queue.consumers.suspend((id, *subscription));
@@ -93,29 +95,25 @@ impl HostLeader {
             }
             self.release(now, directory, id, outputs);
         }
-        if let Some(recovery) = &mut self.recovery {
-            recovery.nodes.remove(&node);
-        }
-        self.release_if_claimed();
+        self.stop_waiting_for(node);
+        self.finish_takeover(now, directory, outputs);
     }
 
     /// Whether deliveries are held for a node that has not attached yet, or has lost its stream.
     #[must_use]
     pub fn awaits_claims(&self) -> bool {
-        self.recovery.as_ref().is_some_and(|recovery| !recovery.nodes.is_empty())
-            || self.sessions.by_id.values().any(|session| session.key.is_none() && session.holds_resources)
+        self.phase.is_taking_over()
+            || self.sessions.iter().any(|(_, session)| session.key.is_none() && session.holds_resources)
     }
 
     /// Restarts the node's grace period. On a saturated link, the node's `Attach` frame can be delayed for
     /// many seconds, and its unconfirmed acks follow that frame. Requeueing its deliveries now would undo
     /// those acks.
     pub(super) fn on_node_reachable(&mut self, now: UnixMillis, node: NodeId) {
-        if let Some(recovery) = self.recovery.as_mut().filter(|recovery| recovery.nodes.contains(&node)) {
-            recovery.until = claim_deadline(&self.config, recovery.since, now);
+        if let Phase::TakingOver(takeover) = &mut self.phase {
+            takeover.on_reachable(node, now);
         }
-        for session in self.sessions.by_id.values_mut().filter(|session| session.node == Some(node)) {
-            session.reachable_at = now;
-        }
+        self.sessions.on_reachable(node, now);
     }
 
     /// Requeues the deliveries of sessions that have not reattached in time, and drops sessions
@@ -130,8 +128,7 @@ impl HostLeader {
             session.key.is_none() && now.0 >= session.lost_at.0.saturating_add(ms)
         };
         let is_overdue = |session: &Session| {
-            session.key.is_none()
-                && now >= claim_deadline(&self.config, session.lost_at, session.reachable_at)
+            session.key.is_none() && now >= self.config.claim_deadline(session.lost_at, session.reachable_at)
         };
         for id in self.sessions_where(|session| session.holds_resources && is_overdue(session)) {
             self.release(now, directory, id, outputs);
@@ -142,39 +139,20 @@ impl HostLeader {
         }
     }
 
-    /// Requeues the messages that an earlier leader may have delivered, once every node has claimed its
-    /// deliveries.
-    pub(super) fn release_if_claimed(&mut self) {
-        if self.recovery.as_ref().is_some_and(|recovery| recovery.nodes.is_empty()) {
-            self.release_withheld();
-        }
-    }
-
-    pub(super) fn release_withheld(&mut self) {
-        self.keys_newly_loaded = true;
-        for queue in self.queues.values_mut() {
-            queue.consumers.choose_active();
-            if !queue.withheld.is_empty() || !queue.consumers.is_empty() {
-                queue.release_withheld();
-                touch(queue, &mut self.touched);
-            }
-        }
-    }
-
     /// Returns whether the `Attach` is stale, because the session or its node has attached again since.
     fn is_stale(&self, key: SessionKey, attach: &Attach) -> bool {
         if self.sessions.session_for_stream(key).is_some_and(|session| session != attach.session) {
             return true;
         }
         let repeated =
-            self.sessions.by_id.get(&attach.session).is_some_and(|session| session.epoch >= attach.epoch);
+            self.sessions.get(&attach.session).is_some_and(|session| session.epoch >= attach.epoch);
         repeated || self.sessions_of_node(attach).any(|age| age > (attach.incarnation, attach.session))
     }
 
     /// Returns the incarnation and id of each session of the attaching node. Newer sessions compare as greater, because
     /// a node that resumes serving without a restart increments its session id.
     fn sessions_of_node(&self, attach: &Attach) -> impl Iterator<Item = (u64, SessionId)> {
-        let of_node = self.sessions.by_id.iter().filter(|(_, session)| session.node == Some(attach.node));
+        let of_node = self.sessions.iter().filter(|(_, session)| session.node == Some(attach.node));
         of_node.map(|(id, session)| (session.incarnation, *id))
     }
 
@@ -208,7 +186,7 @@ impl HostLeader {
         }
         for (queue_id, queue) in &mut self.queues {
             let claims = claims.remove(queue_id).unwrap_or_default();
-            if queue.stream.is_some() {
+            if queue.schedule.is_stream() {
                 queue.claim_for_readers(id, &claims);
                 continue;
             }
@@ -217,7 +195,7 @@ impl HostLeader {
                 let ranges: Vec<_> = positions.ranges().collect();
                 queue.claim(id, subscription, &ranges, &mut self.cache);
             }
-            touch(queue, &mut self.touched);
+            self.worklist.touch(queue);
         }
     }
 
@@ -232,7 +210,7 @@ impl HostLeader {
     ) {
         let named: BTreeMap<SubscriptionId, QueueId> =
             attach.subscriptions.iter().map(|subscribe| (subscribe.subscription, subscribe.queue)).collect();
-        let gone: Vec<SubscriptionId> = self.sessions.by_id.get(&id).map_or_else(Vec::new, |session| {
+        let gone: Vec<SubscriptionId> = self.sessions.get(&id).map_or_else(Vec::new, |session| {
             let gone = |(subscription, queue): (&SubscriptionId, &QueueId)| {
                 (named.get(subscription) != Some(queue)).then_some(*subscription)
             };
@@ -260,7 +238,7 @@ impl HostLeader {
         id: SessionId,
         outputs: &mut Vec<Output>,
     ) {
-        let Some(session) = self.sessions.by_id.get_mut(&id) else { return };
+        let Some(session) = self.sessions.get_mut(&id) else { return };
         session.holds_resources = false;
         let subscriptions: Vec<SubscriptionId> = session.subscriptions.keys().copied().collect();
         for queue in self.queues.values_mut() {
@@ -273,7 +251,7 @@ impl HostLeader {
                 )
                 .is_empty()
             {
-                touch(queue, &mut self.touched);
+                self.worklist.touch(queue);
             }
         }
         for subscription in subscriptions {
@@ -282,7 +260,7 @@ impl HostLeader {
     }
 
     fn close(&mut self, id: SessionId) {
-        if let Some(session) = self.sessions.by_id.remove(&id)
+        if let Some(session) = self.sessions.remove(&id)
             // A session without an admitted publish is not in the log.
             && session.admitted_seq.is_some()
         {
@@ -293,13 +271,6 @@ impl HostLeader {
     }
 
     fn sessions_where(&self, wanted: impl Fn(&Session) -> bool) -> Vec<SessionId> {
-        self.sessions.by_id.iter().filter(|(_, session)| wanted(session)).map(|(id, _)| *id).collect()
+        self.sessions.iter().filter(|(_, session)| wanted(session)).map(|(id, _)| *id).collect()
     }
-}
-
-/// Returns the deadline for a node to claim its deliveries. The wait began at `since`, and the node was last
-/// reachable at `reachable_at`.
-fn claim_deadline(config: &LeaderConfig, since: UnixMillis, reachable_at: UnixMillis) -> UnixMillis {
-    let grace_end = since.max(reachable_at).0.saturating_add(config.claim_grace_ms);
-    UnixMillis(grace_end.min(since.0.saturating_add(config.claim_limit_ms)))
 }

@@ -3,7 +3,9 @@
 use warren_proto::session::{LeaderFrame, Subscribe, SubscribeOutcome};
 use warren_types::{QueueId, SessionId, SubscriptionId, UnixMillis};
 
-use super::{HostLeader, touch};
+use super::HostLeader;
+use super::phase::Phase;
+use crate::lane::LaneId;
 use crate::queue::{Consumer, ConsumerKey, Consumers, SubscribeContext};
 use crate::{Output, QueueDirectory};
 
@@ -26,17 +28,29 @@ impl HostLeader {
         subscription: SubscriptionId,
         change: impl FnOnce(&mut Consumers, ConsumerKey),
     ) {
-        let Some(id) = self.sessions.by_id.get(&session).and_then(|of| of.subscriptions.get(&subscription))
-        else {
+        let Some(id) = self.sessions.get(&session).and_then(|of| of.subscriptions.get(&subscription)) else {
             return;
         };
         if let Some(queue) = self.queues.get_mut(id) {
             change(&mut queue.consumers, (session, subscription));
-            touch(queue, &mut self.touched);
+            self.worklist.touch(queue);
         }
     }
 
     pub(super) fn subscribe(
+        &mut self,
+        now: UnixMillis,
+        directory: &dyn QueueDirectory,
+        session: SessionId,
+        subscribe: &Subscribe,
+        outputs: &mut Vec<Output>,
+    ) {
+        if !self.postpone_subscription(session, subscribe) {
+            self.decide_subscription(now, directory, session, subscribe, outputs);
+        }
+    }
+
+    pub(super) fn decide_subscription(
         &mut self,
         now: UnixMillis,
         directory: &dyn QueueDirectory,
@@ -53,7 +67,11 @@ impl HostLeader {
         {
             next_offset = queue.read_from((session, subscription), offset, subscribe.filter.as_ref());
         }
-        let frame = LeaderFrame::Subscribed { subscription, outcome, next_offset };
+        let order = self
+            .queues
+            .get(&subscribe.queue)
+            .map_or(0, |queue| queue.consumers.order((session, subscription)));
+        let frame = LeaderFrame::Subscribed { subscription, outcome, next_offset, order, active_since: 0 };
         self.sessions.send(session, frame, outputs);
     }
 
@@ -69,35 +87,41 @@ impl HostLeader {
         if spec.is_none() && subscribe.queue <= directory.newest() {
             return SubscribeOutcome::NoQueue;
         }
-        let recovery = self.recovery.as_ref().is_some_and(|recovery| !recovery.nodes.is_empty());
+        let recovery = self.phase.is_taking_over();
         let term = self.config.term;
         let Some(queue) = self.queue(now, subscribe.queue, directory) else {
             return SubscribeOutcome::NoQueue;
         };
         let known = queue.consumers.contains(key);
-        if !known && (queue.deleting.is_some() || now < queue.refuse_until) {
+        if !known && (queue.usage.deleting().is_some() || now < queue.usage.refuse_until()) {
             return SubscribeOutcome::NoQueue;
         }
         if queue.consumers.refuses(key, subscribe.exclusive) {
             return SubscribeOutcome::ExclusiveUse;
         }
         let by_priority = queue.settings.active_by_priority;
-        let deferred = queue.waits_for_mark && queue.consumers.has_capacity();
+        let deferred = queue.lanes.waits_for_mark() && queue.consumers.has_capacity();
         queue.consumers.add(session, subscribe, SubscribeContext { recovery, term, by_priority, deferred });
-        queue.last_used = now;
+        queue.usage.record_use(now);
+        let is_ranked =
+            subscribe.priority != 0 || (subscribe.exclusive && directory.may_share(subscribe.queue));
+        let record_rank = is_ranked && directory.supports_groups() && queue.mark_ranked();
         // A queue that is not in this node's catalogue yet might be auto-delete.
-        let record_use = !queue.used && spec.is_none_or(|spec| spec.auto_delete);
-        queue.used |= record_use;
+        let record_use = !queue.usage.had_consumer() && spec.is_none_or(|spec| spec.auto_delete);
+        queue.usage.record_consumer(record_use);
         if !known {
             // The consumer may hold deliveries from an earlier stream.
             queue.recount(session);
         }
         let id = subscribe.queue;
         self.touch(id);
+        if record_rank {
+            self.batcher.mark_used(LaneId::STATE.of(id));
+        }
         if record_use {
             self.batcher.mark_used(id);
         }
-        if let Some(of) = self.sessions.by_id.get_mut(&session) {
+        if let Some(of) = self.sessions.get_mut(&session) {
             of.holds_resources = true;
             of.subscriptions.insert(subscribe.subscription, id);
         }
@@ -112,8 +136,10 @@ impl HostLeader {
         subscription: SubscriptionId,
         outputs: &mut Vec<Output>,
     ) {
-        let Some(id) =
-            self.sessions.by_id.get_mut(&session).and_then(|of| of.subscriptions.remove(&subscription))
+        if let Phase::TakingOver(takeover) = &mut self.phase {
+            takeover.cancel_subscription((session, subscription));
+        }
+        let Some(id) = self.sessions.get_mut(&session).and_then(|of| of.subscriptions.remove(&subscription))
         else {
             return;
         };
@@ -121,8 +147,8 @@ impl HostLeader {
             && queue.consumers.remove((session, subscription))
         {
             queue.stop_reading((session, subscription));
-            queue.last_used = now;
-            touch(queue, &mut self.touched);
+            queue.usage.record_use(now);
+            self.worklist.touch(queue);
             self.auto_delete(now, directory, id, outputs);
         }
     }
@@ -135,19 +161,23 @@ impl HostLeader {
         id: QueueId,
         outputs: &mut Vec<Output>,
     ) {
+        if let Phase::TakingOver(takeover) = &mut self.phase {
+            return takeover.postpone_auto_delete(id);
+        }
         let has_moved_away = self.has_moved_away(id, directory);
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let hold = self.config.delete_hold_ms;
-        let requested = queue.deleting.is_some_and(|requested| now.0 < requested.0.saturating_add(hold));
-        if requested || !queue.used || !queue.consumers.is_empty() {
+        let requested =
+            queue.usage.deleting().is_some_and(|requested| now.0 < requested.0.saturating_add(hold));
+        if requested || !queue.usage.had_consumer() || !queue.consumers.is_empty() {
             return;
         }
         if directory.queue(id).is_some_and(|spec| spec.auto_delete) && !has_moved_away {
             if queue.settings.is_linked {
-                self.deferred_auto_deletes.insert(id);
+                self.migrations.defer_auto_delete(id);
                 return;
             }
-            queue.deleting = Some(now);
+            queue.usage.start_deletion(now);
             outputs.push(Output::DeleteQueue { queue: id });
             self.track(id);
         }

@@ -1,13 +1,14 @@
 //! Operator commands and queries for pausing, message groups and scheduled messages.
 
+use warren_message::scheduling::remove_delivery_time;
 use warren_proto::shard::{SettleReason, StoredMessage};
 use warren_types::groups::{GroupList, GroupQuery, GroupState, QueueControl, ScheduledAction};
 use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
-use super::{HostLeader, touch};
+use super::HostLeader;
+use crate::QueueDirectory;
 use crate::lane::{self, LaneId};
 use crate::queue::{Delayed, stored_size};
-use crate::{QueueDirectory, WaitTimes};
 
 /// The result of a [`QueueControl`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -72,11 +73,11 @@ impl HostLeader {
         }
         self.queue(now, id, directory).ok_or(ControlError::NoQueue)?;
         let queue = self.queues.get_mut(&id).ok_or(ControlError::NoQueue)?;
-        touch(queue, &mut self.touched);
-        if queue.stream.is_some() {
+        self.worklist.touch(queue);
+        if queue.schedule.is_stream() {
             return Err(ControlError::Stream);
         }
-        if !queue.known || queue.stored.as_ref().is_some_and(|stored| stored.lane.is_loading()) {
+        if !queue.settings.is_known() || queue.stored.as_ref().is_some_and(|stored| stored.is_loading()) {
             return Err(ControlError::Loading);
         }
         queue.prepare(now, directory.revision(), true);
@@ -92,25 +93,31 @@ impl HostLeader {
                 }
                 true
             }
+            QueueControl::PurgeScheduled => {
+                let (purged, ops) =
+                    queue.inventory.scheduled_mut().map(|scheduled| scheduled.purge(id)).unwrap_or_default();
+                controlled.purged = purged;
+                ops.into_iter().for_each(|purge| self.batcher.purge(purge));
+                true
+            }
             QueueControl::PauseGroup(_)
             | QueueControl::ResumeGroup(_)
             | QueueControl::LimitGroup(..)
             | QueueControl::PurgeGroup(_)
-                if queue.groups.is_none() =>
+                if !queue.schedule.is_grouped() =>
             {
                 return Err(ControlError::NotGrouped);
             }
             QueueControl::PauseGroup(key) => {
                 queue.control_group(&key, |group| group.state = GroupState::Paused)
             }
-            QueueControl::ResumeGroup(key) => {
-                queue.control_group(&key, |group| group.state = GroupState::Running)
-            }
+            QueueControl::ResumeGroup(key) => queue
+                .control_group(&key, |group| (group.state, group.redrive_level) = (GroupState::Running, 0)),
             QueueControl::LimitGroup(key, overrides) => {
                 queue.control_group(&key, |group| group.overrides = overrides)
             }
             QueueControl::PurgeGroup(_)
-                if queue.groups.as_ref().is_some_and(|groups| groups.is_loading()) =>
+                if queue.schedule.groups().is_some_and(|groups| groups.is_loading()) =>
             {
                 false
             }
@@ -140,24 +147,27 @@ impl HostLeader {
         query: &GroupQuery,
     ) -> Result<(GroupList, Vec<Option<StoredAt>>), ControlError> {
         let queue = self.queues.get(&id).ok_or(ControlError::NoQueue)?;
-        let groups = queue.groups.as_ref().ok_or(ControlError::NotGrouped)?;
+        let groups = queue.schedule.groups().ok_or(ControlError::NotGrouped)?;
         if !groups.has_started() {
             return Err(ControlError::Loading);
         }
-        let (list, first) = groups.scheduler.list(query);
+        let (list, first) = groups.scheduler().list(query);
         let first = first.into_iter().map(|position| Some(StoredAt::new(id, position?))).collect();
-        Ok((GroupList { ungrouped: queue.group_counts().1, ..list }, first))
+        Ok((
+            GroupList { group_by: groups.by().to_string(), ungrouped: queue.group_counts().1, ..list },
+            first,
+        ))
     }
 
     /// Returns the first ready message of each lane that may have one.
     #[must_use]
     pub fn first_ready(&self, id: QueueId) -> Vec<StoredAt> {
         let queue = self.queues.get(&id);
-        if queue.is_some_and(|queue| queue.stream.is_some()) {
+        if queue.is_some_and(|queue| queue.schedule.is_stream()) {
             return vec![StoredAt { lane: id, position: Position(0) }];
         }
         let queue = queue.filter(|queue| queue.ready() > 0);
-        let lanes = queue.into_iter().flat_map(|queue| queue.lanes()).filter(|lane| lane.ready() > 0);
+        let lanes = queue.into_iter().flat_map(|queue| queue.lanes.iter()).filter(|lane| lane.ready() > 0);
         lanes.map(|lane| StoredAt::new(id, lane.first_ready())).collect()
     }
 
@@ -167,10 +177,10 @@ impl HostLeader {
     pub fn due_time(&self, id: QueueId, stored: &StoredMessage) -> Option<UnixMillis> {
         let queue = self.queues.get(&id)?;
         if LaneId::at(stored.position).is_bucket() {
-            let is_waiting = queue.delayed.as_ref()?.has(stored.position);
+            let is_waiting = queue.inventory.scheduled()?.has(stored.position);
             return is_waiting.then(|| Delayed::due_at(stored.time, &stored.message));
         }
-        queue.retries.until(stored.position)
+        queue.inventory.retries().until(stored.position)
     }
 
     /// Deletes or releases a message that is scheduled or waits for a retry, and emits
@@ -185,18 +195,17 @@ impl HostLeader {
         ticket: u64,
     ) -> bool {
         let Some(queue) = self.queues.get_mut(&id) else { return false };
-        let StoredMessage { position, time, message, .. } = stored;
+        let position = stored.position;
         let is_scheduled = LaneId::at(position).is_bucket();
-        let is_waiting = match queue.delayed.as_deref_mut().filter(|_| is_scheduled) {
-            Some(delayed) => {
-                delayed.is_applied(position) && delayed.take(position, Delayed::wake_at(time, &message))
-            }
-            None => queue.retries.contains(position),
+        let is_waiting = match queue.inventory.scheduled_mut().filter(|_| is_scheduled) {
+            Some(delayed) => delayed.take_stored(&stored),
+            None => queue.inventory.retries().contains(position),
         };
         if !is_waiting {
             return false;
         }
-        touch(queue, &mut self.touched);
+        self.worklist.touch(queue);
+        let mut message = stored.message;
         match action {
             ScheduledAction::Delete => {
                 if !is_scheduled {
@@ -204,16 +213,14 @@ impl HostLeader {
                 }
                 self.batcher.settle(id, SettleReason::Dropped, vec![PositionRange::one(position)]);
             }
-            ScheduledAction::DeliverNow if is_scheduled => self.enqueue_due(now, id, position, message),
+            ScheduledAction::DeliverNow if is_scheduled => {
+                // The time is still in the future, and would schedule a dead letter or a moved copy again.
+                remove_delivery_time(&mut message);
+                self.enqueue_due(now, id, position, message);
+            }
             ScheduledAction::DeliverNow => queue.end_retry_delay(position),
         }
         self.batcher.defer_removal(ticket);
         true
-    }
-
-    /// Returns the times that messages have waited for their first delivery under this leader.
-    #[must_use]
-    pub fn wait_times(&self) -> WaitTimes {
-        self.wait_times
     }
 }

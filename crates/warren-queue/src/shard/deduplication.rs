@@ -6,7 +6,7 @@ use warren_types::{
     Deduplication, DeduplicationScope, Message, Position, PositionRange, QueueId, UnixMillis,
 };
 
-use super::{HostLeader, touch};
+use super::HostLeader;
 use crate::Output;
 use crate::lane::{self, LaneId};
 use crate::queue::{DeduplicationWindow, KeyOwner, KeyRecord, PublishIds, Queue, key};
@@ -113,12 +113,12 @@ impl HostLeader {
     /// the next step.
     pub(super) fn on_keys_loaded(&mut self, id: QueueId, messages: &[StoredMessage], end: bool) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        touch(queue, &mut self.touched);
+        self.worklist.touch(queue);
         if let Some(window) = queue.window.as_deref_mut()
             && window.loaded(messages, end)
         {
-            self.keys_newly_loaded = true;
-            let obsolete = window.queued.finish_loading();
+            self.admission.request_retry();
+            let obsolete = window.queued_mut().finish_loading();
             self.settle_keys(id, obsolete);
         }
     }
@@ -149,9 +149,9 @@ impl HostLeader {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let window = queue.window.get_or_insert_default();
         if let Some(record) = KeyRecord::decode(key) {
-            window.queued.stored(record, position);
+            window.queued_mut().stored(record, position);
         } else if let Some(publish_id) = PublishIds::decode(key) {
-            window.publish_ids.recorded(publish_id, position);
+            window.publish_ids_mut().recorded(publish_id, position);
         } else if let Some(gone) = window.recorded(key, position) {
             self.settle_keys(id, vec![gone]);
         }
@@ -171,14 +171,14 @@ impl HostLeader {
     pub(super) fn trim_windows(&mut self, now: UnixMillis, ids: &[QueueId]) {
         let mut gone = Vec::new();
         let windows = ids.iter().filter_map(|id| self.queues.get(id)?.window.as_deref());
-        let ids_limit = PublishIds::fair_share(windows.map(|window| &window.publish_ids));
+        let ids_limit = PublishIds::fair_share(windows.map(|window| window.publish_ids()));
         for id in ids {
             let Some(queue) = self.queues.get_mut(id).filter(|queue| queue.window.is_some()) else {
                 continue;
             };
             gone.push((*id, queue.release_stale_keys()));
             if let Some(window) = queue.window.as_deref_mut().filter(|window| !window.is_loading()) {
-                gone.push((*id, window.publish_ids.trim_to(ids_limit, now)));
+                gone.push((*id, window.publish_ids_mut().trim_to(ids_limit, now)));
             }
             let settings = queue
                 .settings
@@ -186,7 +186,7 @@ impl HostLeader {
                 .clone()
                 .filter(|settings| settings.scope == DeduplicationScope::Window);
             let nothing = Deduplication::window("", 0);
-            let settings = settings.or_else(|| queue.known.then_some(nothing));
+            let settings = settings.or_else(|| queue.settings.is_known().then_some(nothing));
             if let (Some(window), Some(settings)) = (queue.window.as_deref_mut(), settings)
                 && !window.is_loading()
             {

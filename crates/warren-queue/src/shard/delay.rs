@@ -4,8 +4,8 @@ use warren_message::scheduling::delivery_time;
 use warren_proto::shard::{SettleReason, StoredMessage};
 use warren_types::{Message, Overflow, Position, PositionRange, QueueId, UnixMillis};
 
+use super::HostLeader;
 use super::deduplication::{self, DueCheck};
-use super::{HostLeader, touch};
 use crate::lane::{self, LaneId};
 use crate::queue::{Delayed, KeyOwner};
 use crate::{DeathReason, Output};
@@ -14,11 +14,13 @@ impl HostLeader {
     /// Requests reads of the queue's delayed messages that are due or soon will be.
     pub(super) fn load_delayed(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        if queue.is_loading_keys() && queue.queue_scoped_deduplication().is_some() {
-            // Due messages are checked against the keys. The queue is served again once they are loaded.
+        if (queue.is_loading_keys() && queue.queue_scoped_deduplication().is_some())
+            || queue.message_keys.as_ref().is_some_and(|keys| keys.is_loading())
+        {
+            // Due messages need the keys. The queue is served again once they are loaded.
             return;
         }
-        let Some(delayed) = queue.delayed.as_deref_mut() else { return };
+        let Some(delayed) = queue.inventory.scheduled_mut() else { return };
         while let Some(read) = delayed.start_next_read(now) {
             outputs.push(Output::Load {
                 queue: LaneId::at(read.after).of(id),
@@ -40,8 +42,8 @@ impl HostLeader {
         end: bool,
     ) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        touch(queue, &mut self.touched);
-        let Some(delayed) = queue.delayed.as_deref_mut() else { return };
+        self.worklist.touch(queue);
+        let Some(delayed) = queue.inventory.scheduled_mut() else { return };
         for (position, message) in delayed.loaded(lane, messages, end, now) {
             let Some(queue) = self.queues.get_mut(&id) else { return };
             match delivery_time(&message).filter(|due| *due > now) {
@@ -49,7 +51,8 @@ impl HostLeader {
                 Some(due) => {
                     let to = Delayed::lane(due, now);
                     queue.admit(to, &message);
-                    self.batcher.move_message(lane.of(id), lane::stored(position), to.of(id), message, None);
+                    let from = LaneId::at(position).of(id);
+                    self.batcher.move_message(from, lane::stored(position), to.of(id), message, None);
                 }
                 None => self.enqueue_due(now, id, position, message),
             }
@@ -68,10 +71,10 @@ impl HostLeader {
         };
         if queue.settings.overflow == Overflow::RejectPublishDeadLetter
             && queue.has_dead_letter_exchange()
-            && !queue.dead_letters.is_full()
-            && queue.refuses(&message)
+            && !queue.inventory.dead_letters().is_full()
+            && queue.refuses_due(&message)
         {
-            return queue.dead_letters.add(position, DeathReason::MaxLength, message);
+            return queue.inventory.dead_letters_mut().add(position, DeathReason::MaxLength, 0, message);
         }
         let to = queue.lane_for(&message);
         queue.admit(to, &message);

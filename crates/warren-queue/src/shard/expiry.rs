@@ -20,9 +20,15 @@ pub(super) struct ExpiryChecks {
     by_queue: BTreeMap<QueueId, UnixMillis>,
     /// When the host was last waiting for claims. Any queue may be in use until every node has reported its consumers.
     awaited_claims_at: UnixMillis,
+    /// When to check for auto-delete queues whose consumers were lost with the previous leader.
+    abandoned_check: Option<UnixMillis>,
 }
 
 impl ExpiryChecks {
+    pub(super) fn new(abandoned_check: UnixMillis) -> Self {
+        Self { abandoned_check: Some(abandoned_check), ..Self::default() }
+    }
+
     /// Ensures that the queue is checked no later than `at`.
     pub(super) fn schedule(&mut self, id: QueueId, at: UnixMillis) {
         if self.by_queue.get(&id).is_none_or(|scheduled| at < *scheduled) {
@@ -48,7 +54,7 @@ impl ExpiryChecks {
 impl HostLeader {
     /// Returns when the next queue must be checked for expiry.
     pub(super) fn next_expiry_check(&self) -> Option<UnixMillis> {
-        self.expiry_checks.by_time.first().map(|(at, _)| *at).filter(|_| !self.is_recovering())
+        self.expiry_checks.by_time.first().map(|(at, _)| *at).filter(|_| !self.phase.is_taking_over())
     }
 
     /// Whether any queue with `x-expires` has no consumers.
@@ -64,9 +70,13 @@ impl HostLeader {
         directory: &dyn QueueDirectory,
         outputs: &mut Vec<Output>,
     ) {
-        if self.is_recovering() {
+        if self.phase.is_taking_over() {
             self.expiry_checks.awaited_claims_at = now;
             return;
+        }
+        if self.expiry_checks.abandoned_check.take_if(|at| now >= *at).is_some() {
+            let ids: Vec<QueueId> = self.queues.keys().copied().collect();
+            ids.into_iter().for_each(|id| self.auto_delete(now, directory, id, outputs));
         }
         for _ in 0..CHECKS_PER_TICK {
             let Some(id) = self.expiry_checks.pop_due(now) else { break };
@@ -78,7 +88,7 @@ impl HostLeader {
             if self.expiry_deadline(now, id).is_some_and(|due| due <= now)
                 && let Some(queue) = self.queues.get_mut(&id)
             {
-                queue.deleting = Some(now);
+                queue.usage.start_deletion(now);
                 outputs.push(Output::DeleteQueue { queue: id });
                 self.track(id);
             }
@@ -98,18 +108,15 @@ impl HostLeader {
     fn expiry_deadline(&mut self, now: UnixMillis, id: QueueId) -> Option<UnixMillis> {
         let queue = self.queues.get_mut(&id).filter(|queue| queue.consumers.is_empty())?;
         let lease = queue.settings.expires_ms?;
-        if queue.settings.is_linked || !queue.gets.is_empty() {
-            queue.last_used = now;
+        if queue.settings.is_linked || queue.consumers.has_gets() {
+            queue.usage.record_use(now);
             return Some(UnixMillis(now.0.saturating_add(POLL_INTERVAL_MS)));
         }
-        let due = queue.last_used.max(self.expiry_checks.awaited_claims_at).0.saturating_add(lease);
-        let retry =
-            queue.deleting.map_or(0, |requested| requested.0.saturating_add(self.config.delete_hold_ms));
+        let due = queue.usage.last_used().max(self.expiry_checks.awaited_claims_at).0.saturating_add(lease);
+        let retry = queue
+            .usage
+            .deleting()
+            .map_or(0, |requested| requested.0.saturating_add(self.config.delete_hold_ms));
         Some(UnixMillis(due.max(retry)))
-    }
-
-    /// Whether a node has yet to report its consumers to this leader.
-    fn is_recovering(&self) -> bool {
-        self.recovery.as_ref().is_some_and(|recovery| !recovery.nodes.is_empty())
     }
 }

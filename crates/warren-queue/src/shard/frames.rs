@@ -5,8 +5,9 @@ use warren_proto::shard::{EnqueuedMessage, SettleReason};
 use warren_types::request::Settlement;
 use warren_types::{PositionRange, QueueId, SessionId, SessionPublish, UnixMillis};
 
-use super::{HostLeader, touch};
+use super::HostLeader;
 use crate::queue::ReturnMode;
+use crate::session::leader::Blocker;
 use crate::{DeathReason, Output, QueueDirectory};
 
 impl HostLeader {
@@ -18,14 +19,21 @@ impl HostLeader {
         frame: HomeFrame,
         outputs: &mut Vec<Output>,
     ) {
-        if self.recovery.is_some()
+        if self.phase.is_taking_over()
             && !matches!(
                 frame,
                 HomeFrame::Settle { .. } | HomeFrame::Return { .. } | HomeFrame::Modify { .. }
             )
-            && let Some(session) = self.sessions.by_id.get_mut(&session)
+            && let Some(session) = self.sessions.get_mut(&session)
         {
             session.is_resending = false;
+        }
+        if let HomeFrame::Settle { queue, rejected: true, .. }
+        | HomeFrame::Return { queue, .. }
+        | HomeFrame::Modify { queue, .. } = &frame
+        {
+            // A policy may just have set a dead-letter exchange or lifted the delivery limit.
+            self.reconfigure(now, *queue, directory);
         }
         match frame {
             // `step` handles this frame.
@@ -33,11 +41,13 @@ impl HostLeader {
             HomeFrame::Publish { first_seq, messages } => {
                 self.on_publish(now, directory, session, first_seq, messages, outputs);
             }
-            HomeFrame::Subscribe(subscribe) => {
+            HomeFrame::Subscribe(mut subscribe) => {
+                // Release 0.2.0 does not mark its consumers as new.
+                subscribe.order = None;
                 // Existing consumers get the ready messages first, even if the new one subscribes
                 // in the same batch.
                 let queue = self.queues.get(&subscribe.queue);
-                if queue.is_some_and(|queue| queue.touched && !queue.consumers.is_empty()) {
+                if queue.is_some_and(|queue| queue.hosting.is_touched() && !queue.consumers.is_empty()) {
                     self.deliver(now, outputs);
                 }
                 self.subscribe(now, directory, session, &subscribe, outputs);
@@ -45,12 +55,12 @@ impl HostLeader {
             HomeFrame::Unsubscribe { subscription } => {
                 self.unsubscribe(now, directory, session, subscription, outputs);
             }
-            HomeFrame::Settle { seq, queue, ranges, rejected, deferrable } => {
+            HomeFrame::Settle { seq, queue, ranges, rejected, failed, deferrable } => {
                 if !deferrable {
                     self.batcher.expedite();
                 }
                 let reason = if rejected { SettleReason::Rejected } else { SettleReason::Acked };
-                self.on_settle(session, seq, queue, &ranges, reason);
+                self.on_settle(session, seq, queue, &ranges, reason, failed);
             }
             HomeFrame::Return { seq, queue, ranges, failed, delivered } => {
                 let mode = ReturnMode {
@@ -66,7 +76,8 @@ impl HostLeader {
                     queue.annotate(session, &ranges, &modification.annotations);
                 }
                 let Settlement::Requeue { failed } = modification.outcome else {
-                    return self.on_settle(session, seq, queue, &ranges, SettleReason::Rejected);
+                    let failed = modification.outcome == Settlement::Reject;
+                    return self.on_settle(session, seq, queue, &ranges, SettleReason::Rejected, failed);
                 };
                 let delay_ms = modification.not_before.0.checked_sub(now.0);
                 let maybe_redelivered = self.may_have_been_redelivered(session);
@@ -85,13 +96,19 @@ impl HostLeader {
                 });
             }
             HomeFrame::SetPrefetch { subscription, prefetch } => {
+                if let Some(subscribe) = self.phase.postponed_mut((session, subscription)) {
+                    subscribe.prefetch = prefetch;
+                }
                 self.update_consumer(session, subscription, |consumer| consumer.prefetch = prefetch);
             }
             HomeFrame::Grant { subscription, grant } => {
+                if let Some(subscribe) = self.phase.postponed_mut((session, subscription)) {
+                    subscribe.credit.iter_mut().for_each(|credit| credit.grant = grant);
+                }
                 self.update_consumers(session, subscription, |consumers, key| consumers.grant(key, grant));
             }
             HomeFrame::Learned { up_to_seq } => {
-                if let Some(session) = self.sessions.by_id.get_mut(&session) {
+                if let Some(session) = self.sessions.get_mut(&session) {
                     session.learned(up_to_seq);
                 }
             }
@@ -110,7 +127,7 @@ impl HostLeader {
         messages: Vec<SessionPublish>,
         outputs: &mut Vec<Output>,
     ) {
-        let Some(session) = self.sessions.by_id.get_mut(&id) else { return };
+        let Some(session) = self.sessions.get_mut(&id) else { return };
         let before = session.admitted_seq;
         let Some(repeated) = session.admit(first_seq, messages.len() as u64) else {
             if let Some(key) = self.detach(id, now) {
@@ -123,10 +140,11 @@ impl HostLeader {
         while let Some((seq, mut publish)) = rest.next() {
             let Some(extras) = self.admit(now, directory, id, seq, &mut publish, outputs) else {
                 let messages = std::iter::once(publish).chain(rest.map(|(_, publish)| publish)).collect();
-                if let Some(session) = self.sessions.by_id.get_mut(&id) {
+                if let Some(session) = self.sessions.get_mut(&id) {
                     let first = seq == first_seq.saturating_add(repeated);
                     session.admitted_seq = if first { before } else { Some(seq.saturating_sub(1)) };
                     session.waiting.push_front(HomeFrame::Publish { first_seq: seq, messages });
+                    self.sessions.block(id, Blocker::Publish);
                 }
                 return;
             };
@@ -146,22 +164,20 @@ impl HostLeader {
         directory: &dyn QueueDirectory,
         outputs: &mut Vec<Output>,
     ) {
-        if self.waiting.is_empty()
-            || !(self.keys_newly_loaded || self.refreshed_at != Some(directory.revision()))
+        if !self.sessions.is_blocked(Blocker::Publish)
+            || !(self.admission.take_retry() || self.catalogue.revision() != Some(directory.revision()))
         {
             return;
         }
-        self.keys_newly_loaded = false;
         self.refresh(now, directory);
-        for id in std::mem::take(&mut self.waiting) {
-            while let Some(session) = self.sessions.by_id.get_mut(&id)
+        for id in self.sessions.unblock(Blocker::Publish) {
+            while let Some(session) = self.sessions.get_mut(&id)
                 && let Some(frame) = session.waiting.pop_front()
             {
                 let left = session.waiting.len();
                 self.on_frame(now, directory, id, frame, outputs);
-                let left_now = self.sessions.by_id.get(&id).map_or(0, |session| session.waiting.len());
+                let left_now = self.sessions.get(&id).map_or(0, |session| session.waiting.len());
                 if left_now > left {
-                    self.waiting.insert(id);
                     break;
                 }
             }
@@ -170,11 +186,11 @@ impl HostLeader {
 
     /// Returns whether the session has frames that are waiting for a catalogue update.
     pub(super) fn has_waiting_frames(&self, session: SessionId) -> bool {
-        self.sessions.by_id.get(&session).is_some_and(|session| !session.waiting.is_empty())
+        self.sessions.get(&session).is_some_and(|session| !session.waiting.is_empty())
     }
 
     pub(super) fn defer_frame(&mut self, session: SessionId, frame: HomeFrame) {
-        if let Some(session) = self.sessions.by_id.get_mut(&session) {
+        if let Some(session) = self.sessions.get_mut(&session) {
             session.waiting.push_back(frame);
         }
     }
@@ -186,16 +202,17 @@ impl HostLeader {
         id: QueueId,
         ranges: &[PositionRange],
         reason: SettleReason,
+        failed: bool,
     ) {
-        if let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.stream.is_some()) {
+        if let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.schedule.is_stream()) {
             queue.stream_settle(session, ranges, reason == SettleReason::Acked);
-            touch(queue, &mut self.touched);
+            self.worklist.touch(queue);
         } else if let Some(queue) = self.queues.get_mut(&id) {
             let settled = queue.settle(session, ranges, reason == SettleReason::Acked);
-            touch(queue, &mut self.touched);
+            self.worklist.touch(queue);
             if queue.holds_back_group(&settled) {
                 self.batcher.urge();
-            } else if queue.groups.is_some() {
+            } else if queue.schedule.is_grouped() {
                 // The group's next message may be in a pending record.
                 self.batcher.expedite();
             }
@@ -203,12 +220,22 @@ impl HostLeader {
                 settled.iter().for_each(|range| queue.report_settled(*range));
             }
             if reason == SettleReason::Rejected
-                && (queue.has_dead_letter_exchange() || queue.groups.is_some())
+                && (queue.has_dead_letter_exchange() || queue.schedule.is_grouped())
             {
                 for position in settled.iter().flat_map(|range| range.iter()) {
+                    if self.catalogue.supports_groups() {
+                        queue.store_rejection((session, seq), position, failed);
+                    }
                     queue.discard_unread(position, DeathReason::Rejected);
+                    if failed {
+                        queue.inventory.dead_letters_mut().count_failed_rejection(position);
+                    }
                 }
             } else {
+                if reason == SettleReason::Rejected {
+                    let messages = settled.iter().map(|range| range.count()).sum();
+                    self.metrics.count_deaths(&queue.settings, DeathReason::Rejected, messages);
+                }
                 self.batcher.settle(id, reason, settled);
             }
         }
@@ -218,8 +245,7 @@ impl HostLeader {
     /// Whether the session may have returned the same messages to an earlier leader, which may have delivered
     /// them to a client whose home node has not attached yet.
     fn may_have_been_redelivered(&self, session: SessionId) -> bool {
-        self.recovery.as_ref().is_some_and(|recovery| !recovery.nodes.is_empty())
-            && self.sessions.by_id.get(&session).is_some_and(|session| session.is_resending)
+        self.phase.is_taking_over() && self.sessions.get(&session).is_some_and(|session| session.is_resending)
     }
 
     fn on_return(
@@ -230,20 +256,24 @@ impl HostLeader {
         ranges: &[PositionRange],
         mut mode: ReturnMode,
     ) {
-        if let Some(of) = self.sessions.by_id.get_mut(&session) {
+        if let Some(of) = self.sessions.get_mut(&session) {
             // A resent return was already counted.
             mode.failed &= seq > of.returned_seq;
             of.returned_seq = of.returned_seq.max(seq);
         }
-        if let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.stream.is_some()) {
+        if let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.schedule.is_stream()) {
             // Nothing is requeued to a stream, because its messages stay for all readers.
             queue.stream_settle(session, ranges, false);
-            touch(queue, &mut self.touched);
+            self.worklist.touch(queue);
         } else if let Some(queue) = self.queues.get_mut(&id) {
-            let given = queue.return_deliveries(session, ranges, mode);
-            touch(queue, &mut self.touched);
-            if mode.failed {
-                self.batcher.return_deliveries(id, given);
+            self.worklist.touch(queue);
+            if self.catalogue.supports_groups() && queue.stores_return(mode) {
+                queue.return_and_store((session, seq), ranges, mode);
+            } else {
+                let given = queue.return_deliveries(session, ranges, mode);
+                if mode.failed {
+                    self.batcher.return_deliveries(id, given);
+                }
             }
         }
         self.batcher.defer_settled(session, seq);

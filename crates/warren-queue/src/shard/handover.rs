@@ -6,24 +6,13 @@
 
 use warren_types::UnixMillis;
 
-use super::{HostLeader, touch};
+use super::HostLeader;
+use super::phase::{HandoverStage, Phase};
 use crate::queue::Queue;
+use crate::session::leader::Blocker;
 
 /// The maximum number of active queues in a shard that is handed over. Each check scans them all.
 const QUEUES_MAX: usize = 10_000;
-
-/// How far a handover has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum HandoverStage {
-    /// Delivered marks cover only the messages that consumers can take at once. Deliveries continue.
-    Shrinking,
-    /// Delivered marks are not raised, so deliveries end at the marks.
-    Draining,
-    /// No frames are read, and the pending operations are being committed.
-    Flushing,
-    /// Leadership can be transferred. The caller must not step the state machine in the meantime.
-    Ready,
-}
 
 impl HostLeader {
     /// Starts or continues a handover, and returns its stage. Call it after a [`flush`](Self::flush), every few
@@ -39,12 +28,14 @@ impl HostLeader {
         let fits = |queue: &Queue| queue.reserved_undelivered() <= queue.immediate_capacity();
         let is_drained =
             |queue: &Queue| queue.reserved_undelivered() == 0 && !queue.has_unclaimable_deliveries();
-        let is_shrinking = self.handover.is_none_or(|stage| stage == HandoverStage::Shrinking);
+        let is_shrinking = self.phase.handover().is_none_or(|stage| stage == HandoverStage::Shrinking);
         let stage = if is_shrinking && !self.queues.values().all(|queue| fits(queue)) {
             HandoverStage::Shrinking
-        } else if !self.queues.values().all(|queue| is_drained(queue)) || !self.waiting.is_empty() {
+        } else if !self.queues.values().all(|queue| is_drained(queue))
+            || self.sessions.is_blocked(Blocker::Publish)
+        {
             HandoverStage::Draining
-        } else if self.batcher.has_ops() || !self.in_flight.is_empty() {
+        } else if self.batcher.has_ops() || self.proposals.in_flight() > 0 {
             HandoverStage::Flushing
         } else {
             HandoverStage::Ready
@@ -54,22 +45,18 @@ impl HostLeader {
             self.cancel_handover();
             return Err("a message with a higher priority is ahead of the reserved ones");
         }
-        self.handover = Some(stage);
+        self.phase = Phase::HandingOver(stage);
         Ok(stage)
     }
 
     /// Resumes normal operation. Call [`flush`](Self::flush) afterwards.
     pub fn cancel_handover(&mut self) {
-        if self.handover.take().is_some() {
-            for queue in self.queues.values_mut().filter(|queue| queue.waits_for_mark) {
-                touch(queue, &mut self.touched);
+        if self.phase.handover().is_some() {
+            self.phase = Phase::Serving;
+            for queue in self.queues.values_mut().filter(|queue| queue.lanes.waits_for_mark()) {
+                self.worklist.touch(queue);
             }
         }
-    }
-
-    /// Whether a handover has stopped reading frames.
-    pub(super) fn is_flushing(&self) -> bool {
-        self.handover >= Some(HandoverStage::Flushing)
     }
 
     /// Describes why clients would notice a change of leader even after a handover, if they would.
@@ -79,8 +66,12 @@ impl HostLeader {
             Some("the shard has too many active queues")
         } else if self.awaits_claims() {
             Some("a node has not attached")
-        } else if self.refused_in_flight > 0 {
+        } else if self.admission.has_dead_letters_in_flight() {
             Some("dead letters are in flight")
+        } else if !self.catalogue.supports_takeover()
+            && self.queues.values().any(|queue| queue.needs_takeover_support())
+        {
+            Some("a node with an older release would not restore the state of a queue")
         } else if self.has_expiring_queues() {
             // Each move restarts the timer, so a shard with periodic bursts would never delete the queue.
             Some("a queue's x-expires timer is running")

@@ -2,6 +2,7 @@
 //! `HostLeader::queue` restores their full state on the next use.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeBounds;
 
 use warren_proto::session::{Counts, QueueCounters};
 use warren_types::{QueueId, UnixMillis};
@@ -15,7 +16,7 @@ const COUNTERS_MAX: usize = 1024;
 /// The idle queues of one host.
 #[derive(Debug, Default)]
 pub(super) struct IdleQueues {
-    pub(super) by_id: BTreeMap<QueueId, IdleQueue>,
+    by_id: BTreeMap<QueueId, IdleQueue>,
     /// The counters of recently active queues, and when they last increased.
     counters: BTreeMap<QueueId, (QueueCounters, UnixMillis)>,
     /// The keys of `counters`, least recently active first.
@@ -25,16 +26,36 @@ pub(super) struct IdleQueues {
 impl IdleQueues {
     pub(super) fn insert(&mut self, id: QueueId, queue: IdleQueue, meter: &Meter) {
         self.by_id.insert(id, queue);
-        if meter.total == QueueCounters::default() {
+        if meter.total() == QueueCounters::default() {
             return;
         }
-        self.counters.insert(id, (meter.total, meter.active_at()));
+        self.counters.insert(id, (meter.total(), meter.active_at()));
         self.by_activity.insert((meter.active_at(), id));
         if self.counters.len() > COUNTERS_MAX
             && let Some((_, oldest)) = self.by_activity.pop_first()
         {
             self.counters.remove(&oldest);
         }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    pub(super) fn contains(&self, id: QueueId) -> bool {
+        self.by_id.contains_key(&id)
+    }
+
+    pub(super) fn ids(&self, range: impl RangeBounds<QueueId>) -> impl Iterator<Item = QueueId> {
+        self.by_id.range(range).map(|(id, _)| *id)
+    }
+
+    pub(super) fn get_mut(&mut self, id: QueueId) -> Option<&mut IdleQueue> {
+        self.by_id.get_mut(&id)
+    }
+
+    pub(super) fn get_or_insert(&mut self, id: QueueId, now: UnixMillis) -> &mut IdleQueue {
+        self.by_id.entry(id).or_insert_with(|| IdleQueue::new(now))
     }
 
     /// Removes a queue, and returns it with the counters that were kept.

@@ -60,8 +60,8 @@ impl HostLeader {
         let in_use = self
             .queues
             .values()
-            .map(|queue| counters(queue.id, queue.meter.total, queue.meter.active_at().0));
-        let mut list = self.inherited.add_to_list(in_use.chain(self.idle.list()).collect());
+            .map(|queue| counters(queue.id, queue.meter.total(), queue.meter.active_at().0));
+        let mut list = self.metrics.inherited().add_to_list(in_use.chain(self.idle.list()).collect());
         list.retain(|counts| counts.total != QueueCounters::default());
         list.sort_by_key(|counts| Reverse(counts.detail.active_at));
         let most_recent = list.into_iter().take(QUEUES_MAX);
@@ -71,6 +71,7 @@ impl HostLeader {
     /// Continues from the previous leader's [counters](Self::counters_to_pass_on).
     pub fn inherit_counters(&mut self, counters: &[Counts]) {
         let entry = |counts: &Counts| (counts.queue, (counts.total, counts.detail.active_at));
-        self.inherited = InheritedCounters(counters.iter().take(QUEUES_MAX).map(entry).collect());
+        *self.metrics.inherited_mut() =
+            InheritedCounters(counters.iter().take(QUEUES_MAX).map(entry).collect());
     }
 }

@@ -4,9 +4,10 @@
 use warren_proto::shard::{SettleReason, StoredMessage};
 use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
-use super::{HostLeader, touch};
+use super::HostLeader;
+use crate::lane::LaneId;
 use crate::queue::MessageStatus;
-use crate::{PositionSet, QueueLane};
+use crate::{PositionSet, QueueLane, StoredAt};
 
 impl HostLeader {
     /// Returns the lanes of a queue that have stored messages, ordered by message number. The result is empty
@@ -14,15 +15,22 @@ impl HostLeader {
     #[must_use]
     pub fn parts(&self, id: QueueId) -> Vec<QueueLane> {
         let Some(queue) = self.queues.get(&id) else { return Vec::new() };
-        let is_stream = queue.stream.is_some();
-        let ready = queue.lanes().map(|lane| (lane.id, lane.tail()));
-        let delayed = queue.delayed.iter().flat_map(|delayed| delayed.parts());
+        let is_stream = queue.schedule.is_stream();
+        let ready = queue.lanes.iter().map(|lane| (lane.id, lane.tail()));
+        let delayed = queue.inventory.scheduled().into_iter().flat_map(|delayed| delayed.parts());
         let mut parts: Vec<QueueLane> = ready
             .chain(delayed)
             .map(|(lane, last)| QueueLane { stored: lane.of(id), last: crate::lane::stored(last), is_stream })
             .collect();
         parts.sort_unstable_by_key(QueueLane::start);
         parts
+    }
+
+    /// Returns where the store has a queue's oldest message, unless that message is in memory.
+    #[must_use]
+    pub fn unloaded_head(&self, id: QueueId) -> Option<StoredAt> {
+        let position = self.queues.get(&id)?.unloaded_head()?;
+        Some(StoredAt { lane: LaneId::at(position).of(id), position: crate::lane::stored(position) })
     }
 
     /// Returns the status of each stored message, or `None` for messages that have left the queue.
@@ -35,7 +43,24 @@ impl HostLeader {
     /// Hides the ready messages among `messages` from consumers until they are removed or restored, and
     /// returns their positions. Pass the messages as they were read from the store, but with their positions
     /// in the queue.
-    pub fn withdraw(&mut self, now: UnixMillis, id: QueueId, messages: Vec<StoredMessage>) -> Vec<Position> {
+    pub fn withdraw(
+        &mut self,
+        now: UnixMillis,
+        id: QueueId,
+        mut messages: Vec<StoredMessage>,
+    ) -> Vec<Position> {
+        let Some(queue) = self.queues.get(&id) else { return Vec::new() };
+        messages.retain(|stored| queue.status_of(stored.position) != Some(MessageStatus::Delayed));
+        self.withdraw_delayed(now, id, messages)
+    }
+
+    /// Like [`Self::withdraw`], but includes the messages that are scheduled or wait for a retry.
+    pub fn withdraw_delayed(
+        &mut self,
+        now: UnixMillis,
+        id: QueueId,
+        messages: Vec<StoredMessage>,
+    ) -> Vec<Position> {
         let Some(queue) = self.queues.get_mut(&id) else { return Vec::new() };
         let mut withdrawn = Vec::new();
         for message in messages {
@@ -44,7 +69,7 @@ impl HostLeader {
                 withdrawn.push(position);
             }
         }
-        touch(queue, &mut self.touched);
+        self.worklist.touch(queue);
         withdrawn
     }
 
@@ -52,7 +77,7 @@ impl HostLeader {
     pub fn restore(&mut self, id: QueueId, positions: &[Position]) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         positions.iter().for_each(|position| queue.restore(*position, &mut self.cache));
-        touch(queue, &mut self.touched);
+        self.worklist.touch(queue);
     }
 
     /// Permanently removes messages that [`Self::withdraw`] hid from consumers. Emits
@@ -62,7 +87,7 @@ impl HostLeader {
             let there = positions.iter().filter(|position| queue.remove_withdrawn(**position));
             let gone: PositionSet = there.map(|position| PositionRange::one(*position)).collect();
             self.batcher.settle(id, SettleReason::Acked, gone.ranges().collect());
-            touch(queue, &mut self.touched);
+            self.worklist.touch(queue);
         }
         self.batcher.defer_removal(ticket);
     }

@@ -9,28 +9,58 @@ use warren_types::{
     Message, Overflow, Position, PositionRange, QueueId, SessionId, SessionPublish, UnixMillis,
 };
 
+use super::HostLeader;
 use super::deduplication::{self, KeyLookup};
-use super::{HostLeader, touch};
 use crate::batcher::PublishExtras;
 use crate::lane::LaneId;
 use crate::queue::{Delayed, Queue};
 use crate::session::leader::Sessions;
 use crate::{DeadLetter, DeathReason, Output, QueueDirectory};
 
-/// Number of queues inherited from an earlier leader whose first message is checked per tick. Their reads
-/// share the cache.
-const HEAD_CHECKS_PER_TICK: usize = 64;
 /// Maximum number of refused publishes being dead-lettered at a time; further ones are dropped.
 const REFUSED_IN_FLIGHT_MAX: usize = 1024;
+
+/// The host-wide state for admitting publishes.
+#[derive(Debug)]
+pub(super) struct Admission {
+    /// Number of refused publishes that are being dead-lettered.
+    refused_in_flight: usize,
+    has_message_keys: bool,
+    should_retry: bool,
+}
+
+impl Admission {
+    pub(super) fn new(has_message_keys: bool) -> Self {
+        Self { refused_in_flight: 0, has_message_keys, should_retry: false }
+    }
+
+    /// Whether any queue has had message keys. Records of other hosts need not be checked for them.
+    pub(super) fn has_message_keys(&self) -> bool {
+        self.has_message_keys
+    }
+
+    pub(super) fn has_dead_letters_in_flight(&self) -> bool {
+        self.refused_in_flight > 0
+    }
+
+    /// Retries the blocked publishes in this step, because a queue has loaded its keys or the takeover has ended.
+    pub(super) fn request_retry(&mut self) {
+        self.should_retry = true;
+    }
+
+    pub(super) fn take_retry(&mut self) -> bool {
+        std::mem::take(&mut self.should_retry)
+    }
+}
 
 impl Queue {
     /// Responds to the requests that were waiting for the in-flight dead letters.
     pub(super) fn respond_after_dead_letters(&mut self, sessions: &Sessions, outputs: &mut Vec<Output>) {
-        if self.after_dead_letters.is_empty() {
+        if !self.hosting.has_deferred() {
             return;
         }
         let counts = self.counts();
-        for (session, request) in std::mem::take(&mut self.after_dead_letters) {
+        for (session, request) in self.hosting.take_deferred() {
             let response = SessionResponse::Info(Box::new(counts));
             sessions.send(session, LeaderFrame::Reply { request, response }, outputs);
         }
@@ -44,41 +74,15 @@ impl HostLeader {
     /// The time of the next queue timer. Call [`flush`](Self::flush) by then.
     #[must_use]
     pub fn next_timer(&self) -> Option<UnixMillis> {
-        self.timers.first().map(|(at, _)| *at)
-    }
-
-    /// Returns the deadline for batching the pending operations. Call [`flush`](Self::flush) at that time; a
-    /// small delay is harmless.
-    #[must_use]
-    pub fn batch_deadline(&self) -> Option<UnixMillis> {
-        self.batch_deadline
-    }
-
-    /// Checks the first messages of queues inherited from an earlier leader, and requests the deletion of
-    /// expired queues.
-    pub(super) fn check_queues(
-        &mut self,
-        now: UnixMillis,
-        directory: &dyn QueueDirectory,
-        outputs: &mut Vec<Output>,
-    ) {
-        self.refresh(now, directory);
-        for _ in 0..HEAD_CHECKS_PER_TICK {
-            let Some(id) = self.unexamined.pop() else { break };
-            self.touch(id);
-        }
-        self.expire_queues(now, directory, outputs);
+        self.worklist.next_timer()
     }
 
     /// Serves the queues whose timer is due.
     pub(super) fn wake(&mut self, now: UnixMillis) {
-        while let Some((at, id)) = self.timers.first().copied()
-            && at <= now
-        {
-            self.timers.pop_first();
+        while let Some(id) = self.worklist.pop_due(now) {
             if let Some(queue) = self.queues.get_mut(&id) {
-                queue.timer = None;
-                touch(queue, &mut self.touched);
+                self.worklist.set_timer(queue, None);
+                self.worklist.touch(queue);
             }
         }
     }
@@ -88,13 +92,14 @@ impl HostLeader {
     pub(super) fn record_removals(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         // A failed message stays in the store until its group is held.
-        let must_wait = queue.groups.as_ref().is_some_and(|groups| groups.has_unresolved_failures());
-        if !queue.removed.is_empty() && !must_wait {
-            let removed = std::mem::take(&mut queue.removed);
+        let must_wait = queue.schedule.groups().is_some_and(|groups| groups.has_unresolved_failures());
+        if !queue.inventory.dropped().is_empty() && !must_wait {
+            let removed = queue.inventory.take_dropped();
             for same in removed.chunk_by(|(a, _), (b, _)| a == b) {
                 let Some((reason, _)) = same.first() else { continue };
                 let mut positions: Vec<Position> = same.iter().map(|(_, position)| *position).collect();
                 positions.sort_unstable();
+                self.metrics.count_deaths(&queue.settings, *reason, positions.len() as u64);
                 if *reason == DeathReason::DeliveryLimit {
                     outputs
                         .push(Output::DeliveryLimitDropped { queue: id, messages: positions.len() as u64 });
@@ -102,36 +107,31 @@ impl HostLeader {
                 self.batcher.settle(id, reason.settle_reason(), PositionRange::collect(positions));
             }
         }
-        if queue.dead_letters.is_empty() {
+        if queue.inventory.dead_letters().is_empty() {
             queue.respond_after_dead_letters(&self.sessions, outputs);
-        } else if !must_wait {
+        } else if !must_wait && !queue.is_loading_stored_state() {
+            // The stored state has the annotations of the dead letters.
             let settings = std::sync::Arc::clone(&queue.settings);
-            for mut dead in queue.dead_letters.take_due(id, &settings) {
-                queue.annotations.apply(dead.position, &mut dead.message);
+            for mut dead in queue.inventory.dead_letters_mut().take_due(id, &settings) {
+                queue.redeliveries.annotations().apply(dead.position, &mut dead.message);
+                self.metrics.count_deaths(&settings, dead.reason, 1);
                 outputs.push(Output::DeadLetter(dead));
             }
         }
         let next = queue.next_timer(now).into_iter().chain(queue.next_head_search()).min();
-        if next != queue.timer {
-            if let Some(old) = queue.timer {
-                self.timers.remove(&(old, id));
-            }
-            if let Some(next) = next {
-                self.timers.insert((next, id));
-            }
-            queue.timer = next;
-        }
+        self.worklist.set_timer(queue, next);
     }
 
     /// Settles a dead letter that its destination queues have stored.
     pub(super) fn on_dead_lettered(&mut self, id: QueueId, position: Position) {
         if position == Position(0) {
-            self.refused_in_flight = self.refused_in_flight.saturating_sub(1);
+            self.admission.refused_in_flight = self.admission.refused_in_flight.saturating_sub(1);
             return;
         }
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        if queue.dead_letters.complete(position) {
-            touch(queue, &mut self.touched);
+        if queue.inventory.dead_letters_mut().complete(position) {
+            self.metrics.count_dead_letter_stored(&queue.settings);
+            self.worklist.touch(queue);
             self.batcher.settle(id, SettleReason::DeadLettered, vec![PositionRange::one(position)]);
         }
     }
@@ -150,13 +150,19 @@ impl HostLeader {
         publish: &mut SessionPublish,
         outputs: &mut Vec<Output>,
     ) -> Option<PublishExtras> {
-        let SessionPublish { queues, message, delay_ms, round, is_backlog, has_trusted_id } = publish;
+        let SessionPublish { queues, message, delay_ms, round, is_backlog, has_trusted_id, is_redrive } =
+            publish;
         let publish_id = if *has_trusted_id { PublishId::of(message) } else { None };
         let is_backlog = *is_backlog;
         if publish_id.is_some() && queues.iter().any(|id| self.is_loading_publish_ids(*id)) {
             return None;
         }
-        if self.has_message_keys && self.awaits_message_keys(queues, message) {
+        if self.admission.has_message_keys && self.awaits_message_keys(queues, message) {
+            return None;
+        }
+        if *is_redrive
+            && queues.iter().filter_map(|id| self.queues.get(id)).any(|queue| queue.is_loading_stored_state())
+        {
             return None;
         }
         let scheduled_for = delivery_time(message).filter(|due| *due > now && !is_backlog);
@@ -170,7 +176,7 @@ impl HostLeader {
         if queues.len() > 1 {
             let mut unknown = |id: &QueueId| {
                 let Some(queue) = self.queue(now, *id, directory) else { return false };
-                queue.is_loading_keys() || (!queue.known && *id > directory.newest())
+                queue.is_loading_keys() || (!queue.settings.is_known() && *id > directory.newest())
             };
             if queues.iter().any(&mut unknown) {
                 return None;
@@ -185,7 +191,7 @@ impl HostLeader {
                 removed = true;
                 return false;
             };
-            if !queue.known && directory.queue(*id).is_none() {
+            if !queue.settings.is_known() && directory.queue(*id).is_none() {
                 // A queue above the newest id is still to appear in the catalogue; any other was deleted.
                 let is_pending = *id > directory.newest();
                 known &= !is_pending;
@@ -193,7 +199,7 @@ impl HostLeader {
                 return is_pending;
             }
             let is_stream_client = message.format.is_for_streams();
-            let queue = if queue.stream.as_ref().is_some_and(|stream| stream.log.is_none()) {
+            let queue = if queue.schedule.stream().is_some_and(|stream| stream.log.is_none()) {
                 self.open_stream(*id, is_stream_client, directory);
                 let Some(queue) = self.queues.get_mut(id) else { return false };
                 queue
@@ -201,7 +207,7 @@ impl HostLeader {
                 queue
             };
             if is_stream_client {
-                let is_new = queue.stream_log().map(|log| log.deduplicate(message));
+                let is_new = queue.stream_log().and_then(|log| log.admit(message));
                 refused |= is_new.is_none();
                 return is_new == Some(true);
             }
@@ -220,17 +226,20 @@ impl HostLeader {
             };
             // Migrated messages are never rejected, because the queue would then wait for its backlog
             // forever.
-            if due.is_none() && !is_backlog && queue.refuses(message) && !queue.absorbs(message) {
+            if !is_backlog && queue.refuses(message, due.is_some()) && !queue.absorbs(message, due.is_some())
+            {
                 refused = true;
                 let dead_letters = queue.settings.overflow == Overflow::RejectPublishDeadLetter
                     && queue.has_dead_letter_exchange();
                 let settings = std::sync::Arc::clone(&queue.settings);
-                if dead_letters && self.refused_in_flight < REFUSED_IN_FLIGHT_MAX {
-                    self.refused_in_flight += 1;
+                if dead_letters && self.admission.refused_in_flight < REFUSED_IN_FLIGHT_MAX {
+                    self.admission.refused_in_flight += 1;
+                    self.metrics.count_deaths(&settings, DeathReason::MaxLength, 1);
                     outputs.push(Output::DeadLetter(Box::new(DeadLetter {
                         queue: *id,
                         position: Position(0),
                         reason: DeathReason::MaxLength,
+                        failures: 0,
                         message: message.clone(),
                         settings,
                     })));
@@ -240,11 +249,12 @@ impl HostLeader {
             let lane = match due {
                 Some(due) => Delayed::lane(due, now),
                 None if is_backlog => queue.lane_for_backlog(message),
+                None if *is_redrive => queue.lane_for_redrive(message),
                 None => queue.lane_for(message),
             };
             queue.admit(lane, message);
             let has_message_keys = queue.settings.has_message_keys;
-            self.has_message_keys |= has_message_keys;
+            self.admission.has_message_keys |= has_message_keys;
             if let Some(stored) = key.and_then(|key| self.record_key(now, (*id, lane), key, message)) {
                 keys.push((LaneId::KEYS.of(*id), stored));
             }
@@ -254,7 +264,7 @@ impl HostLeader {
             *id = lane.of(*id);
             true
         });
-        if refused && let Some(session) = self.sessions.by_id.get_mut(&session) {
+        if refused && let Some(session) = self.sessions.get_mut(&session) {
             session.rejected.push_back(seq);
         }
         if known && removed && !refused && queues.is_empty() {

@@ -9,7 +9,7 @@ use warren_message::scheduling::{OnDuplicate, message_key, on_duplicate, remove_
 use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, SettleReason};
 use warren_types::{Message, Position, PositionRange, QueueId, UnixMillis};
 
-use super::{HostLeader, touch};
+use super::HostLeader;
 use crate::PositionSet;
 use crate::batcher::INTERNAL_SESSION;
 use crate::lane::{self, LaneId};
@@ -32,8 +32,10 @@ impl HostLeader {
         let Some(hash) = hash_of(message).filter(|_| on_duplicate(message).is_some()) else { return false };
         queues.iter().filter_map(|id| self.queues.get(id)).any(|queue| {
             let Some(keys) = &queue.message_keys else { return false };
-            keys.lane.is_loading()
-                || (!queue.withheld.is_empty() && keys.find(hash).any(|(at, _)| queue.withheld.contains(at)))
+            keys.is_loading()
+                || queue.is_loading_stored_state()
+                || (!queue.inventory.withheld().is_empty()
+                    && keys.find(hash).any(|(at, _)| queue.inventory.withheld().contains(at)))
         })
     }
 
@@ -63,8 +65,11 @@ impl HostLeader {
         }
         let mut changes = SideChanges::default();
         for id in decisions.queues {
+            if let Some(stored) = self.queues.get_mut(&id).and_then(|queue| queue.stored.as_deref_mut()) {
+                stored.flush(id, &mut changes);
+            }
             if let Some(keys) = self.queues.get_mut(&id).and_then(|queue| queue.message_keys.as_deref_mut()) {
-                keys.lane.flush(id, LaneId::MESSAGE_KEYS, &mut changes);
+                keys.lane_mut().flush(id, LaneId::MESSAGE_KEYS, &mut changes);
             }
         }
         self.batcher.append_side_changes(changes, ops);
@@ -87,20 +92,28 @@ impl HostLeader {
     }
 
     fn decide_publishes(&mut self, now: UnixMillis, enqueue: &mut Enqueue, decisions: &mut Decisions) {
-        // A scheduled message that is due has had its effect already.
-        let may_act = enqueue.session != INTERNAL_SESSION;
+        let is_internal = enqueue.session == INTERNAL_SESSION;
         let mut copies = Vec::new();
         for (index, enqueued) in enqueue.messages.iter_mut().enumerate() {
             let EnqueuedMessage { seq, queues, message } = enqueued;
             let mut acted_on = Vec::new();
             queues.retain(|stored| {
                 let (id, lane) = LaneId::split(*stored);
-                let has_keys = self.queues.get(&id).is_some_and(|queue| queue.settings.has_message_keys);
-                if !has_keys || !lane.holds_messages() {
+                let Some(queue) = self.queues.get(&id).filter(|_| lane.holds_messages()) else { return true };
+                if is_internal {
+                    // A scheduled message that is due has had its effect already, and keeps the key that it had.
+                    let hash =
+                        self.batcher.origin_of(*seq).and_then(|origin| queue.scheduled_key(origin, message));
+                    if queue.settings.has_message_keys || queue.message_keys.is_some() {
+                        self.assign_key(now, *stored, hash, message, decisions);
+                    }
+                    return true;
+                }
+                if !queue.settings.has_message_keys {
                     return true;
                 }
                 let hash = hash_of(message);
-                let action = hash.filter(|_| may_act).and_then(|hash| Some((hash, on_duplicate(message)?)));
+                let action = hash.and_then(|hash| Some((hash, on_duplicate(message)?)));
                 if action.is_some_and(|(hash, action)| !self.act(id, hash, action, decisions)) {
                     self.finish_admission_in(*stored, message);
                     return false;
@@ -135,23 +148,26 @@ impl HostLeader {
         for (position, key) in waiting.collect::<Vec<_>>() {
             let lane = LaneId::at(position);
             if lane.is_bucket() {
-                if !queue.delayed.get_or_insert_default().take(position, key.wake_at) {
+                if !queue.inventory.scheduled_or_default().take(position, key.wake_at, key.size.into()) {
                     // The message is due, and its move into the queue has not been proposed.
                     let moving = self.batcher.cancel_move(id, position);
                     moving
                         .into_iter()
                         .for_each(|(to, message)| queue.finish_admission(LaneId::split(to).1, &message));
                 }
-            } else if position > queue.lane_at(position).tail() {
-                queue.message_keys.get_or_insert_default().superseded.insert(position);
+            } else if position > queue.lanes.at(position).tail() {
+                queue.message_keys.get_or_insert_default().supersede(position);
             } else {
                 queue.remove_waiting(position, key.size, &mut self.cache);
             }
             queue.message_keys.get_or_insert_default().release(PositionRange::one(position));
             decisions.removed.entry(lane.of(id)).or_default().insert(lane::stored(position));
         }
+        if action == OnDuplicate::Replace {
+            queue.mark_held_as_replaced(hash);
+        }
         decisions.queues.push(id);
-        touch(queue, &mut self.touched);
+        self.worklist.touch(queue);
         action == OnDuplicate::Replace
     }
 
@@ -168,8 +184,8 @@ impl HostLeader {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let position = match decisions.last.get(&stored) {
             Some(last) => last.next(),
-            None if lane.is_bucket() => *queue.delayed.get_or_insert_default().predicted(lane),
-            None => queue.lane_mut(lane).predicted,
+            None if lane.is_bucket() => *queue.inventory.scheduled_or_default().predicted(lane),
+            None => queue.lanes.get_mut(lane).predicted,
         };
         decisions.last.insert(stored, position);
         if let Some(hash) = hash {
@@ -182,8 +198,25 @@ impl HostLeader {
 }
 
 impl Queue {
+    /// Returns the key that a scheduled message got when it was published.
+    fn scheduled_key(&self, position: Position, message: &Message) -> Option<[u8; 16]> {
+        let keys = self.message_keys.as_ref()?;
+        // An operator can release a message before the keys are loaded.
+        keys.hash_at(position)
+            .or_else(|| hash_of(message).filter(|_| keys.is_loading() && self.settings.has_message_keys))
+    }
+
+    /// Marks the messages with this key that cannot be removed now, because a consumer or an operator holds them.
+    fn mark_held_as_replaced(&mut self, hash: [u8; 16]) {
+        for (position, _) in self.message_keys.iter().flat_map(|keys| keys.find(hash)) {
+            if matches!(self.status_of(position), Some(MessageStatus::Unacked { .. })) {
+                self.stored.get_or_insert_default().mark_replaced(position);
+            }
+        }
+    }
+
     /// Whether the publish will not make the queue longer, so that no length limit may refuse it.
-    pub(super) fn absorbs(&self, message: &Message) -> bool {
+    pub(super) fn absorbs(&self, message: &Message, is_scheduled: bool) -> bool {
         let Some(hash) = Some(message).filter(|_| self.settings.has_message_keys).and_then(hash_of) else {
             return false;
         };
@@ -191,28 +224,36 @@ impl Queue {
         match on_duplicate(message) {
             Some(OnDuplicate::Cancel) => true,
             Some(OnDuplicate::Drop) => found.any(|(at, _)| self.is_waiting(at)),
-            Some(OnDuplicate::Replace) => found.any(|(at, old)| self.makes_room(at, old.size, message)),
+            Some(OnDuplicate::Replace) => {
+                found.any(|(at, old)| self.makes_room(at, old.size, message, is_scheduled))
+            }
             None => false,
         }
     }
 
     /// Whether removing the message at `position`, of `size` bytes, makes room for its replacement.
-    fn makes_room(&self, position: Position, size: u32, replacement: &Message) -> bool {
+    fn makes_room(&self, position: Position, size: u32, replacement: &Message, is_scheduled: bool) -> bool {
         let growth = u64::from(stored_size(replacement).saturating_sub(size));
-        let bytes = self.estimated_ready_bytes().saturating_add(self.admitted_bytes).saturating_add(growth);
-        !LaneId::at(position).is_bucket()
-            && self.is_waiting(position)
+        let bytes = self
+            .inventory
+            .estimated_ready_bytes()
+            .saturating_add(self.inventory.admitted_bytes())
+            .saturating_add(self.inventory.delayed().bytes)
+            .saturating_add(growth);
+        let joins_group = !is_scheduled
+            && (LaneId::at(position).is_bucket() || self.is_in_other_group(position, replacement));
+        self.is_waiting(position)
             && (growth == 0 || self.settings.max_length_bytes.is_none_or(|max| bytes <= max))
-            && !(self.group_refuses(replacement) && self.is_in_other_group(position, replacement))
+            && !(joins_group && self.group_refuses(replacement))
     }
 
     /// Whether a message that has a key is scheduled or ready, or will be once its record is applied.
     fn is_waiting(&self, position: Position) -> bool {
         let lane = LaneId::at(position);
         if lane.is_bucket() {
-            return self.delayed.as_ref().is_some_and(|delayed| delayed.has(position));
+            return self.inventory.scheduled().is_some_and(|delayed| delayed.has(position));
         }
-        self.lane(lane).is_none_or(|lane| position > lane.tail())
+        self.lanes.get(lane).is_none_or(|lane| position > lane.tail())
             || matches!(self.status_of(position), Some(MessageStatus::Ready { .. } | MessageStatus::Delayed))
     }
 }

@@ -6,6 +6,8 @@
 //! queue whose consumers are slow or at their prefetch limit is not throttled, because buffering is the
 //! purpose of a queue, and the memory alarm limits its size.
 
+use std::collections::BTreeMap;
+
 use warren_types::{QueueId, UnixMillis};
 
 use super::HostLeader;
@@ -27,9 +29,22 @@ const PERIOD_MS: u64 = 100;
 const FAST_CONSUMER_MESSAGES: u64 = 500;
 const FAST_CONSUMER_BYTES: u64 = 1 << 20;
 
+/// The in-memory queues that have grown large.
+#[derive(Debug, Default)]
+pub(super) struct Paces(BTreeMap<QueueId, Pace>);
+
+impl Paces {
+    /// Ends the throttling of a deleted queue.
+    pub(super) fn clear(&mut self, id: QueueId, outputs: &mut Vec<Output>) {
+        if self.0.remove(&id).is_some_and(|pace| pace.pause_ms > 0) {
+            outputs.push(Output::Pace { queue: id, pause_ms: 0 });
+        }
+    }
+}
+
 /// The throttling state of a queue that has grown large.
 #[derive(Debug)]
-pub(super) struct Pace {
+struct Pace {
     period_start: UnixMillis,
     messages: u64,
     bytes: u64,
@@ -79,18 +94,19 @@ impl HostLeader {
         outputs: &mut Vec<Output>,
     ) {
         let Some(queue) = self.queues.get(&id) else { return };
-        let waiting = queue.ready_bytes.saturating_add(queue.ready().saturating_mul(MESSAGE_OVERHEAD));
-        let known = self.paces.get_mut(&id);
+        let waiting =
+            queue.inventory.ready_bytes().saturating_add(queue.ready().saturating_mul(MESSAGE_OVERHEAD));
+        let known = self.flow.paces().0.get_mut(&id);
         let pace = match known {
             Some(pace) => pace,
             None if waiting < THRESHOLD_BYTES => return,
-            None => self.paces.entry(id).or_insert_with(|| Pace::new(now)),
+            None => self.flow.paces().0.entry(id).or_insert_with(|| Pace::new(now)),
         };
         pace.count(now, messages, bytes);
         let pause_ms = pace.pause_for(waiting);
         let before = std::mem::replace(&mut pace.pause_ms, pause_ms);
         if pause_ms == 0 && waiting < THRESHOLD_BYTES / 2 {
-            self.paces.remove(&id);
+            self.flow.paces().0.remove(&id);
         }
         if pause_ms != before {
             outputs.push(Output::Pace { queue: id, pause_ms });
@@ -99,15 +115,8 @@ impl HostLeader {
 
     /// Ends the throttling of queues whose consumers have stopped.
     pub(super) fn update_paces(&mut self, now: UnixMillis, outputs: &mut Vec<Output>) {
-        let ids: Vec<QueueId> = self.paces.keys().copied().collect();
+        let ids: Vec<QueueId> = self.flow.paces().0.keys().copied().collect();
         ids.into_iter().for_each(|id| self.set_pace(now, id, 0, 0, outputs));
-    }
-
-    /// Ends the throttling of a deleted queue.
-    pub(super) fn clear_pace(&mut self, id: QueueId, outputs: &mut Vec<Output>) {
-        if self.paces.remove(&id).is_some_and(|pace| pace.pause_ms > 0) {
-            outputs.push(Output::Pace { queue: id, pause_ms: 0 });
-        }
     }
 }
 

@@ -42,7 +42,7 @@ impl HostLeader {
     ) -> bool {
         [id, QueueId(id.0 | COMPANION_FLAG)].into_iter().any(|id| {
             let keys = self.queues.get_mut(&id).and_then(|queue| queue.window.as_deref_mut());
-            keys.is_some_and(|keys| keys.publish_ids.renew(publish_id, now))
+            keys.is_some_and(|keys| keys.publish_ids_mut().renew(publish_id, now))
         })
     }
 
@@ -54,8 +54,8 @@ impl HostLeader {
         id: QueueId,
         publish_id: PublishId,
     ) -> Option<(QueueId, Bytes)> {
-        let id = if self.queues.get(&id)?.stream.is_some() { QueueId(id.0 | COMPANION_FLAG) } else { id };
-        let ids = &mut self.queue(now, id, directory)?.window.get_or_insert_default().publish_ids;
+        let id = if self.queues.get(&id)?.schedule.is_stream() { QueueId(id.0 | COMPANION_FLAG) } else { id };
+        let ids = self.queue(now, id, directory)?.window.get_or_insert_default().publish_ids_mut();
         ids.add(publish_id, now, None);
         let evicted = ids.trim(now);
         self.settle_keys(id, evicted);

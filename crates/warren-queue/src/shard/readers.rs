@@ -4,7 +4,7 @@ use warren_proto::session::LeaderFrame;
 use warren_proto::shard::{Op, StreamPoint};
 use warren_types::{QueueId, UnixMillis};
 
-use super::{HostLeader, touch};
+use super::HostLeader;
 use crate::{Output, QueueDirectory};
 
 impl HostLeader {
@@ -14,7 +14,7 @@ impl HostLeader {
         queue.serve_readers(now);
         for ((session, subscription), deliveries) in queue.take_outboxes() {
             let auto_ack = queue.consumers.is_auto_ack((session, subscription));
-            let total = &mut queue.meter.total;
+            let total = queue.meter.total_mut();
             *(if auto_ack { &mut total.deliver_no_ack } else { &mut total.deliver }) +=
                 deliveries.len() as u64;
             let frame =
@@ -53,7 +53,7 @@ impl HostLeader {
         is_stream_client: bool,
         directory: &dyn QueueDirectory,
     ) {
-        let Some(stream) = self.queues.get_mut(&id).and_then(|queue| queue.stream.as_deref_mut()) else {
+        let Some(stream) = self.queues.get_mut(&id).and_then(|queue| queue.schedule.stream_mut()) else {
             return;
         };
         if stream.log.is_none() && (is_stream_client || directory.allows_segments(id)) {
@@ -68,6 +68,6 @@ impl HostLeader {
         if let Some(head) = queue.head_found(head) {
             self.batcher.change_stream(Op::TrimStream { queue: id, head });
         }
-        touch(queue, &mut self.touched);
+        self.worklist.touch(queue);
     }
 }

@@ -1,45 +1,90 @@
 //! Turns pending operations into records, and applied records into confirms and enqueued messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use warren_proto::session::LeaderFrame;
-use warren_proto::shard::{AppliedRecord, Enqueue, Op};
+use warren_proto::shard::{AppliedRecord, Enqueue, Op, Record};
 use warren_types::{Position, QueueId, UnixMillis};
 
-use super::handover::HandoverStage;
-use super::{HostLeader, deduplication, touch};
-use crate::batcher::{Completions, RecordLimits, record};
+use super::phase::HandoverStage;
+use super::{HostLeader, deduplication};
+use crate::batcher::{Completions, RecordLimits};
+use crate::group_commit::GroupCommit;
 use crate::lane::LaneId;
 use crate::{Output, QueueDirectory};
 
+/// The records in flight, and the timing of the next one.
+#[derive(Debug)]
+pub(super) struct Proposals {
+    group_commit: GroupCommit,
+    /// The deadline for proposing the pending operations, if none of them is urgent.
+    batch_deadline: Option<UnixMillis>,
+    /// Proposed records, in order, with the responses to send once each is applied.
+    in_flight: VecDeque<Completions>,
+    /// Total size of the messages in those records, in bytes.
+    in_flight_bytes: usize,
+    /// Queues whose first message is waiting for a delivered mark.
+    awaiting_mark: BTreeSet<QueueId>,
+}
+
+impl Proposals {
+    pub(super) fn new(publish_delay_ms: u64, now: UnixMillis) -> Self {
+        Self {
+            group_commit: GroupCommit::new(publish_delay_ms, now),
+            batch_deadline: None,
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
+            awaiting_mark: BTreeSet::new(),
+        }
+    }
+
+    /// The number of records that are proposed but not yet applied.
+    pub(super) fn in_flight(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    /// Raises the queue's delivered mark in this flush.
+    pub(super) fn request_mark(&mut self, id: QueueId) {
+        self.awaiting_mark.insert(id);
+    }
+}
+
 impl HostLeader {
+    /// Returns the deadline for batching the pending operations. Call [`flush`](Self::flush) at that time; a
+    /// small delay is harmless.
+    #[must_use]
+    pub fn batch_deadline(&self) -> Option<UnixMillis> {
+        self.proposals.batch_deadline
+    }
+
     /// Proposes pending operations, one record per free slot. Delivered marks are piggybacked on
     /// these records. A mark gets its own record only if a delivery is waiting for it.
     pub(super) fn propose(&mut self, now: UnixMillis, outputs: &mut Vec<Output>) {
         let limits = RecordLimits { bytes: self.config.record_bytes, messages: self.config.record_messages };
         self.update_batch_deadline(now);
-        while self.in_flight.len() < self.config.proposals_in_flight.max(1)
-            && self.in_flight_bytes < self.config.in_flight_bytes
-            && (self.batcher.has_ops() && self.batch_deadline.is_none() || !self.awaiting_mark.is_empty())
+        while self.proposals.in_flight.len() < self.config.proposals_in_flight.max(1)
+            && self.proposals.in_flight_bytes < self.config.in_flight_bytes
+            && (self.batcher.has_ops() && self.proposals.batch_deadline.is_none()
+                || !self.proposals.awaiting_mark.is_empty())
         {
-            self.batch_deadline = None;
+            self.proposals.batch_deadline = None;
             let exists = |stored: QueueId| {
                 let id = LaneId::split(stored).0;
-                self.queues.contains_key(&id) || self.idle.by_id.contains_key(&id)
+                self.queues.contains_key(&id) || self.idle.contains(id)
             };
             let (mut ops, completions) = self.batcher.take(limits, exists);
             self.set_acked_rejection_seq(&mut ops);
-            if self.has_message_keys {
+            if self.admission.has_message_keys() {
                 self.apply_message_keys(now, &mut ops);
             }
             let mut piggybacked = self.predict_positions(&mut ops);
             let alone = piggybacked.is_empty();
-            piggybacked.append(&mut self.awaiting_mark);
+            piggybacked.append(&mut self.proposals.awaiting_mark);
             for id in piggybacked {
                 let Some(queue) = self.queues.get_mut(&id) else { continue };
                 let reserve = |queue, up_to| ops.push(Op::Reserve { queue, up_to });
                 // A grouped queue's mark must stay at its tail, even during a handover.
-                match self.handover.filter(|_| queue.groups.is_none()) {
+                match self.phase.handover().filter(|_| !queue.schedule.is_grouped()) {
                     None => queue.reserve(Some(self.config.reserve_ahead), !alone, reserve),
                     Some(HandoverStage::Shrinking) => queue.reserve(None, false, reserve),
                     Some(HandoverStage::Draining | HandoverStage::Flushing | HandoverStage::Ready) => {}
@@ -50,8 +95,8 @@ impl HostLeader {
                 self.defer(completions, outputs);
                 break;
             }
-            self.in_flight_bytes += completions.bytes;
-            self.in_flight.push_back(completions);
+            self.proposals.in_flight_bytes += completions.bytes;
+            self.proposals.in_flight.push_back(completions);
             if cfg!(debug_assertions) && self.config.confirm_early {
                 for op in &ops {
                     if let Op::Enqueue(enqueue) = op {
@@ -59,7 +104,7 @@ impl HostLeader {
                     }
                 }
             }
-            outputs.push(Output::Record(record(now, ops)));
+            outputs.push(Output::Record(Record { time: now, ops }));
         }
         if !self.batcher.has_ops()
             && let Some(completions) = self.batcher.take_completions()
@@ -72,18 +117,18 @@ impl HostLeader {
     /// because at a low rate they would otherwise cost as much as publishes. Publishes are batched only if
     /// that does not slow publishers down.
     fn update_batch_deadline(&mut self, now: UnixMillis) {
-        if !self.batcher.has_ops() || self.batcher.is_urgent() || self.is_flushing() {
-            self.batch_deadline = None;
+        if !self.batcher.has_ops() || self.batcher.is_urgent() || self.phase.is_flushing() {
+            self.proposals.batch_deadline = None;
             return;
         }
         let within_ms = match self.batcher.published() {
-            Some(published) => self.group_commit.wait_ms(now, published),
+            Some(published) => self.proposals.group_commit.wait_ms(now, published),
             None if self.batcher.is_awaited() => self.config.awaited_ack_delay_ms,
             None => self.config.deferrable_ack_delay_ms,
         };
         let latest = UnixMillis(now.0.saturating_add(within_ms));
-        let until = self.batch_deadline.map_or(latest, |until| until.min(latest));
-        self.batch_deadline = Some(until).filter(|until| now < *until);
+        let until = self.proposals.batch_deadline.map_or(latest, |until| until.min(latest));
+        self.proposals.batch_deadline = Some(until).filter(|until| now < *until);
     }
 
     /// Sets in each `Refuse` the sequence number up to which the home node has acknowledged rejected
@@ -91,7 +136,7 @@ impl HostLeader {
     fn set_acked_rejection_seq(&self, ops: &mut [Op]) {
         for op in ops {
             if let Op::Refuse { session, learned, .. } = op {
-                *learned = self.sessions.by_id.get(session).map_or(0, |of| of.learned);
+                *learned = self.sessions.get(session).map_or(0, |of| of.learned);
             }
         }
     }
@@ -113,12 +158,12 @@ impl HostLeader {
                             if lane == LaneId::KEYS {
                                 queue.assign_key(&mut enqueued.message.body);
                             } else if lane.is_bucket() {
-                                let predicted = queue.delayed.get_or_insert_default().predicted(lane);
+                                let predicted = queue.inventory.scheduled_or_default().predicted(lane);
                                 *predicted = predicted.next();
                             } else if lane == LaneId::STATE || lane == LaneId::GROUP_INDEX {
                                 piggybacked.insert(id);
-                            } else if lane.is_ready() && queue.stream.is_none() {
-                                let lane = queue.lane_mut(lane);
+                            } else if lane.is_ready() && !queue.schedule.is_stream() {
+                                let lane = queue.lanes.get_mut(lane);
                                 lane.predicted = lane.predicted.next();
                                 if last.replace(id) != Some(id) {
                                     piggybacked.insert(id);
@@ -154,7 +199,7 @@ impl HostLeader {
 
     /// Defers completions that need no new record until all records proposed so far are applied.
     fn defer(&mut self, completions: Completions, outputs: &mut Vec<Output>) {
-        match self.in_flight.back_mut() {
+        match self.proposals.in_flight.back_mut() {
             Some(last) => last.add(completions),
             None => self.complete(completions, outputs),
         }
@@ -178,10 +223,10 @@ impl HostLeader {
                 Op::Settle { queue, ranges, .. } if LaneId::split(queue).1.is_bucket() => {
                     let (id, lane) = LaneId::split(queue);
                     if let Some(queue) = self.queues.get_mut(&id)
-                        && let Some(delayed) = queue.delayed.as_deref_mut()
+                        && let Some(delayed) = queue.inventory.scheduled_mut()
                     {
                         delayed.moved(lane, &ranges);
-                        touch(queue, &mut self.touched);
+                        self.worklist.touch(queue);
                     }
                 }
                 // The queue was updated when the settlement was decided. Now the store has caught
@@ -191,10 +236,10 @@ impl HostLeader {
                     if let Some(queue) = self.queues.get_mut(&id).filter(|_| lane.is_ready()) {
                         queue.removed_from_store(lane, &ranges);
                         for range in ranges.iter().map(|range| lane.range(*range)) {
-                            queue.annotations.remove(range, |_| true);
+                            queue.redeliveries.annotations_mut().remove(range, |_| true);
                             queue.report_settled(range);
-                            if queue.forget_retries(range) || queue.groups.is_some() {
-                                touch(queue, &mut self.touched);
+                            if queue.forget_retries(range) || queue.schedule.is_grouped() {
+                                self.worklist.touch(queue);
                             }
                         }
                     }
@@ -203,7 +248,7 @@ impl HostLeader {
                     let (queue, lane) = LaneId::split(queue);
                     if let Some(queue) = self.queues.get_mut(&queue) {
                         queue.reserved(lane, lane.position(up_to));
-                        touch(queue, &mut self.touched);
+                        self.worklist.touch(queue);
                     }
                 }
                 Op::OpenStream { queue } => {
@@ -223,8 +268,8 @@ impl HostLeader {
                 Op::Import(_) => {}
             }
         }
-        if let Some(completions) = self.in_flight.pop_front() {
-            self.in_flight_bytes = self.in_flight_bytes.saturating_sub(completions.bytes);
+        if let Some(completions) = self.proposals.in_flight.pop_front() {
+            self.proposals.in_flight_bytes = self.proposals.in_flight_bytes.saturating_sub(completions.bytes);
             self.complete(completions, outputs);
         }
         self.retry_stalled_requests(now, directory, outputs);
@@ -254,18 +299,18 @@ impl HostLeader {
                         self.key_recorded(id, &message.body, lane.position(position));
                     }
                 } else if lane.is_bucket() {
-                    if let (Some(delayed), Some(message)) = (queue.delayed.as_deref_mut(), copy) {
+                    if let (Some(delayed), Some(message)) = (queue.inventory.scheduled_mut(), copy) {
                         delayed.committed(lane.position(position), &message, recorded);
-                        touch(queue, &mut self.touched);
+                        self.worklist.touch(queue);
                     }
                 } else if lane == LaneId::STATE {
                     queue.stored.iter_mut().for_each(|stored| stored.committed(position));
-                    touch(queue, &mut self.touched);
+                    self.worklist.touch(queue);
                 } else if let Some(message) = copy.filter(|_| lane.is_ready()) {
                     // Use the same time that a later read from the store would return.
                     let since = if recorded == UnixMillis(0) { now } else { recorded };
                     queue.committed(lane.position(position), message, since, &mut self.cache);
-                    touch(queue, &mut self.touched);
+                    self.worklist.touch(queue);
                 }
             }
         }

@@ -4,18 +4,20 @@
 //! starts a scan of all of the host's queues. The scan runs in small steps, so that it never stalls the host, and a
 //! queue that is used in the meantime gets its new settings immediately.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use warren_types::{QueueId, QueueSettings, UnixMillis};
 
-use super::{HostLeader, touch};
+use super::HostLeader;
 use crate::QueueDirectory;
-use crate::queue::IdleQueue;
 
 /// Maximum number of queues of each kind (declared, in use, idle) that one step of a scan visits.
 const QUEUES_PER_STEP: usize = 256;
+/// Number of queues inherited from an earlier leader whose first message is checked per tick. Their reads
+/// share the cache.
+const HEAD_CHECKS_PER_TICK: usize = 64;
 /// The pause between the steps of a scan.
 const STEP_INTERVAL_MS: u64 = 10;
 /// The number of distinct settings that are remembered for sharing.
@@ -23,25 +25,84 @@ const SHARED_SETTINGS_MAX: usize = 8;
 
 /// A scan of the queues with an id in `after + 1..=up_to`.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Scan {
+struct Scan {
     after: QueueId,
     up_to: QueueId,
     /// The catalogue's settings revision when the scan began.
     settings_revision: u64,
 }
 
-/// The most recent distinct settings. Queues are usually declared alike, and then share one copy.
+/// How far the queues have followed the catalogue.
 #[derive(Debug, Default)]
-pub(super) struct SharedSettings(VecDeque<Arc<QueueSettings>>);
+pub(super) struct CatalogueSync {
+    refreshed_at: Option<u64>,
+    /// The catalogue's settings revision that all queues in use are up to date with.
+    refreshed_settings_revision: u64,
+    configured_at: u64,
+    /// The id up to which newly declared queues have been refreshed.
+    refreshed_to: QueueId,
+    /// The running scan for changed settings.
+    scan: Option<Scan>,
+    /// When to continue a refresh that is incomplete.
+    next_refresh: Option<UnixMillis>,
+    /// The most recent distinct settings. Queues are usually declared alike, and then share one copy.
+    shared: VecDeque<Arc<QueueSettings>>,
+    /// Queues that have moved here, although this node's catalogue still places them elsewhere.
+    unannounced: BTreeSet<QueueId>,
+    /// Queues inherited from an earlier leader whose first message has not been checked for expiry yet.
+    unexamined: Vec<QueueId>,
+    supports_groups: bool,
+    supports_takeover: bool,
+}
 
-impl SharedSettings {
+impl CatalogueSync {
+    /// The catalogue's revision at the last refresh.
+    pub(super) fn revision(&self) -> Option<u64> {
+        self.refreshed_at
+    }
+
+    /// The catalogue's last revision that all queues in use are up to date with.
+    pub(super) fn configured_at(&self) -> u64 {
+        self.configured_at
+    }
+
+    /// Whether every node can read side lanes, as of the last refresh.
+    pub(super) fn supports_groups(&self) -> bool {
+        self.supports_groups
+    }
+
+    pub(super) fn supports_takeover(&self) -> bool {
+        self.supports_takeover
+    }
+
+    pub(super) fn has_stale_settings(&self, directory: &dyn QueueDirectory) -> bool {
+        self.refreshed_settings_revision != directory.settings_revision()
+    }
+
     pub(super) fn share(&mut self, settings: Arc<QueueSettings>) -> Arc<QueueSettings> {
-        if let Some(shared) = self.0.iter().find(|shared| **shared == settings) {
+        if let Some(shared) = self.shared.iter().find(|shared| **shared == settings) {
             return Arc::clone(shared);
         }
-        self.0.truncate(SHARED_SETTINGS_MAX - 1);
-        self.0.push_front(Arc::clone(&settings));
+        self.shared.truncate(SHARED_SETTINGS_MAX - 1);
+        self.shared.push_front(Arc::clone(&settings));
         settings
+    }
+
+    /// Records that the host has started to serve a queue.
+    pub(super) fn add(&mut self, id: QueueId, directory: &dyn QueueDirectory) {
+        self.unannounced.extend(directory.is_on_other_host(id).then_some(id));
+    }
+
+    pub(super) fn remove(&mut self, id: QueueId) {
+        self.unannounced.remove(&id);
+    }
+
+    pub(super) fn is_unannounced(&self, id: QueueId) -> bool {
+        self.unannounced.contains(&id)
+    }
+
+    pub(super) fn remove_announced(&mut self, directory: &dyn QueueDirectory) {
+        self.unannounced.retain(|id| directory.is_on_other_host(*id));
     }
 }
 
@@ -49,34 +110,44 @@ impl HostLeader {
     /// Returns when the leader needs a tick ahead of the periodic one, to expire a queue or to continue a scan.
     #[must_use]
     pub fn next_tick(&self) -> Option<UnixMillis> {
-        self.next_expiry_check().into_iter().chain(self.next_refresh).min()
+        self.next_expiry_check()
+            .into_iter()
+            .chain(self.catalogue.next_refresh)
+            .chain(self.phase.reattach_deadline())
+            .min()
     }
 
     /// Refreshes newly declared queues, and starts or continues a scan of the others if their settings may have changed.
     pub(super) fn refresh(&mut self, now: UnixMillis, directory: &dyn QueueDirectory) {
         let (newest, settings_revision) = (directory.newest(), directory.settings_revision());
-        self.supports_groups = directory.supports_groups();
-        if self.refreshed_at.replace(directory.revision()).is_none() {
+        self.catalogue.supports_groups = directory.supports_groups();
+        self.catalogue.supports_takeover = directory.supports_takeover();
+        if self.catalogue.refreshed_at.replace(directory.revision()).is_none() {
             self.configure_inherited(now, directory);
-            (self.refreshed_to, self.refreshed_settings_revision) = (newest, settings_revision);
-            self.scan = Some(Scan { after: QueueId(0), up_to: newest, settings_revision });
-        } else if self.scan.is_none() && self.refreshed_settings_revision != settings_revision {
+            (self.catalogue.refreshed_to, self.catalogue.refreshed_settings_revision) =
+                (newest, settings_revision);
+            self.catalogue.scan = Some(Scan { after: QueueId(0), up_to: newest, settings_revision });
+        } else if self.catalogue.scan.is_none()
+            && self.catalogue.refreshed_settings_revision != settings_revision
+        {
             // A running scan is never restarted, because frequent changes would keep it from reaching the last queues.
-            self.scan = Some(Scan { after: QueueId(0), up_to: self.refreshed_to, settings_revision });
+            self.catalogue.scan =
+                Some(Scan { after: QueueId(0), up_to: self.catalogue.refreshed_to, settings_revision });
         }
-        self.refreshed_to = self.refresh_step(now, directory, self.refreshed_to, newest);
-        if let Some(scan) = self.scan {
+        self.catalogue.refreshed_to = self.refresh_step(now, directory, self.catalogue.refreshed_to, newest);
+        if let Some(scan) = self.catalogue.scan {
             let after = self.refresh_step(now, directory, scan.after, scan.up_to);
-            self.scan = (after < scan.up_to).then_some(Scan { after, ..scan });
-            if self.scan.is_none() {
-                self.refreshed_settings_revision = scan.settings_revision;
+            self.catalogue.scan = (after < scan.up_to).then_some(Scan { after, ..scan });
+            if self.catalogue.scan.is_none() {
+                self.catalogue.refreshed_settings_revision = scan.settings_revision;
             }
         }
-        let is_current = self.refreshed_settings_revision == settings_revision && self.refreshed_to == newest;
+        let is_current = self.catalogue.refreshed_settings_revision == settings_revision
+            && self.catalogue.refreshed_to == newest;
         if is_current {
-            self.configured_at = directory.revision();
+            self.catalogue.configured_at = directory.revision();
         }
-        self.next_refresh = (!is_current || self.scan.is_some())
+        self.catalogue.next_refresh = (!is_current || self.catalogue.scan.is_some())
             .then_some(UnixMillis(now.0.saturating_add(STEP_INTERVAL_MS)));
     }
 
@@ -85,24 +156,26 @@ impl HostLeader {
         let revision = directory.settings_revision();
         // A queue can be used here before its declaration arrives, which does not change the
         // settings revision.
-        let is_due =
-            self.queues.get(&id).is_some_and(|queue| !queue.known || queue.configured_at != revision);
+        let is_due = self
+            .queues
+            .get(&id)
+            .is_some_and(|queue| !queue.settings.is_known() || queue.settings.revision() != revision);
         // A queue that has moved away keeps its old revision, so that `Self::queue` refuses it.
         if !is_due || self.has_moved_away(id, directory) {
             return;
         }
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        queue.configured_at = revision;
+        queue.settings.set_revision(revision);
         let Some(settings) = directory.settings(id) else { return };
-        if settings != queue.settings || !queue.known {
+        if settings != *queue.settings || !queue.settings.is_known() {
             if let Some(lease) = settings.expires_ms {
                 if queue.settings.expires_ms != Some(lease) {
-                    queue.last_used = now;
+                    queue.usage.record_use(now);
                 }
-                self.expiry_checks.schedule(id, UnixMillis(queue.last_used.0.saturating_add(lease)));
+                self.expiry_checks.schedule(id, UnixMillis(queue.usage.last_used().0.saturating_add(lease)));
             }
-            queue.configure(self.shared_settings.share(settings));
-            touch(queue, &mut self.touched);
+            queue.configure(self.catalogue.share(settings));
+            self.worklist.touch(queue);
         }
     }
 
@@ -113,13 +186,21 @@ impl HostLeader {
             self.track(id);
             self.reconfigure(now, id, directory);
             let Some(queue) = self.queues.get_mut(&id) else { continue };
-            if queue.live > 0 || queue.delayed.is_some() {
-                self.unexamined.push(id);
+            if queue.inventory.live() > 0 || queue.inventory.scheduled().is_some() {
+                self.catalogue.unexamined.push(id);
             }
             // Publishes and deliveries wait until these keys and side lanes are read.
             if queue.window.is_some() || queue.has_side_lanes() {
-                touch(queue, &mut self.touched);
+                self.worklist.touch(queue);
             }
+        }
+    }
+
+    /// Checks the first messages of some inherited queues for expiry.
+    pub(super) fn examine_inherited(&mut self) {
+        for _ in 0..HEAD_CHECKS_PER_TICK {
+            let Some(id) = self.catalogue.unexamined.pop() else { break };
+            self.touch(id);
         }
     }
 
@@ -138,8 +219,7 @@ impl HostLeader {
         let declared = directory.leases(self.config.host, after, QUEUES_PER_STEP);
         let in_use: Vec<QueueId> =
             self.queues.range(range).map(|(id, _)| *id).take(QUEUES_PER_STEP).collect();
-        let idle: Vec<QueueId> =
-            self.idle.by_id.range(range).map(|(id, _)| *id).take(QUEUES_PER_STEP).collect();
+        let idle: Vec<QueueId> = self.idle.ids(range).take(QUEUES_PER_STEP).collect();
         let last = QUEUES_PER_STEP - 1;
         let limits = [declared.get(last).map(|(id, _)| id), in_use.get(last), idle.get(last)];
         let end = limits.into_iter().flatten().fold(up_to, |end, id| end.min(*id));
@@ -151,7 +231,7 @@ impl HostLeader {
             }
         }
         for (id, lease) in declared {
-            if let Some(idle) = self.idle.by_id.get_mut(&id) {
+            if let Some(idle) = self.idle.get_mut(id) {
                 idle.set_lease(now, lease);
             }
             let Some(lease) = lease.filter(|_| id <= end && !self.queues.contains_key(&id)) else { continue };
@@ -159,7 +239,7 @@ impl HostLeader {
                 // A migration counts as a use until it ends, which only the full state keeps track of.
                 self.queue(now, id, directory);
             } else {
-                let idle = self.idle.by_id.entry(id).or_insert_with(|| IdleQueue::new(now));
+                let idle = self.idle.get_or_insert(id, now);
                 idle.set_lease(now, Some(lease));
                 self.expiry_checks.schedule(id, UnixMillis(idle.last_used.0.saturating_add(lease)));
             }

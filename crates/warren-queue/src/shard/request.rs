@@ -3,9 +3,9 @@
 use warren_proto::session::{Counts, DeleteOutcome, Delivery, LeaderFrame, SessionRequest, SessionResponse};
 use warren_types::{AckMode, QueueId, RequestId, SessionId, UnixMillis};
 
-use super::{HostLeader, touch};
+use super::HostLeader;
 use crate::queue::{Browse, Get};
-use crate::session::leader::WaitingRequest;
+use crate::session::leader::{Blocker, WaitingRequest};
 use crate::{Output, QueueDirectory};
 
 /// Maximum number of times that a request waits for a delivered mark. Under steady load another mark is
@@ -25,7 +25,7 @@ impl HostLeader {
         kind: SessionRequest,
         outputs: &mut Vec<Output>,
     ) {
-        let Some(session) = self.sessions.by_id.get_mut(&id) else { return };
+        let Some(session) = self.sessions.get_mut(&id) else { return };
         let after_seq = session.admitted_seq.unwrap_or_default();
         session.requests.push_back(WaitingRequest { after_seq, request, kind, stalls: 0 });
         self.process_ready_requests(now, directory, id, outputs);
@@ -40,15 +40,15 @@ impl HostLeader {
         outputs: &mut Vec<Output>,
     ) {
         loop {
-            let Some(session) = self.sessions.by_id.get_mut(&id) else { return };
+            let Some(session) = self.sessions.get_mut(&id) else { return };
             let applied = session.applied_seq.unwrap_or_default();
             let Some(waiting) = session.requests.pop_front_if(|waiting| waiting.after_seq <= applied) else {
                 return;
             };
             if self.must_await_claims(&waiting.kind) {
-                if let Some(session) = self.sessions.by_id.get_mut(&id) {
+                if let Some(session) = self.sessions.get_mut(&id) {
                     session.requests_awaiting_claims.push(waiting);
-                    self.awaiting_claims.insert(id);
+                    self.sessions.block(id, Blocker::Claims);
                 }
                 continue;
             }
@@ -58,14 +58,14 @@ impl HostLeader {
             // a channel.
             self.deliver(now, outputs);
             if stalls < STALLS_MAX && self.consumer_awaits_mark(&kind) {
-                if let Some(session) = self.sessions.by_id.get_mut(&id) {
+                if let Some(session) = self.sessions.get_mut(&id) {
                     session.requests.push_front(WaitingRequest {
                         after_seq,
                         request,
                         kind,
                         stalls: stalls + 1,
                     });
-                    self.stalled.insert(id);
+                    self.sessions.block(id, Blocker::Mark);
                 }
                 return;
             }
@@ -85,21 +85,27 @@ impl HostLeader {
         else {
             return false;
         };
-        self.queues.get_mut(queue).is_some_and(|queue| queue.waits_for_mark && queue.consumers.has_capacity())
+        self.queues
+            .get_mut(queue)
+            .is_some_and(|queue| queue.lanes.waits_for_mark() && queue.consumers.has_capacity())
     }
 
     /// Returns whether the request must wait, because it needs the number of ready messages while home nodes
     /// can still claim deliveries. A `basic.get` waits in its queue instead.
     fn must_await_claims(&self, kind: &SessionRequest) -> bool {
+        if self.awaits_consumers(kind) {
+            return true;
+        }
         match kind {
             SessionRequest::Info { queue, .. }
             | SessionRequest::Purge { queue }
             | SessionRequest::CheckDelete { queue, .. } => self
                 .queues
                 .get(queue)
-                .is_some_and(|queue| !queue.withheld.is_empty() || queue.is_briefly_loading()),
+                .is_some_and(|queue| !queue.inventory.withheld().is_empty() || queue.is_briefly_loading()),
             SessionRequest::List => {
-                self.recovery.is_some() && self.queues.values().any(|queue| !queue.withheld.is_empty())
+                self.phase.is_taking_over()
+                    && self.queues.values().any(|queue| !queue.inventory.withheld().is_empty())
             }
             SessionRequest::Get { .. } | SessionRequest::Browse { .. } => false,
         }
@@ -112,16 +118,16 @@ impl HostLeader {
         directory: &dyn QueueDirectory,
         outputs: &mut Vec<Output>,
     ) {
-        for id in std::mem::take(&mut self.awaiting_claims) {
-            let Some(session) = self.sessions.by_id.get_mut(&id) else { continue };
+        for id in self.sessions.unblock(Blocker::Claims) {
+            let Some(session) = self.sessions.get_mut(&id) else { continue };
             let awaiting_claims = std::mem::take(&mut session.requests_awaiting_claims);
             let (awaiting_claims, ready): (Vec<_>, Vec<_>) =
                 awaiting_claims.into_iter().partition(|waiting| self.must_await_claims(&waiting.kind));
-            let Some(session) = self.sessions.by_id.get_mut(&id) else { continue };
+            let Some(session) = self.sessions.get_mut(&id) else { continue };
             ready.into_iter().rev().for_each(|waiting| session.requests.push_front(waiting));
             if !awaiting_claims.is_empty() {
                 session.requests_awaiting_claims = awaiting_claims;
-                self.awaiting_claims.insert(id);
+                self.sessions.block(id, Blocker::Claims);
             }
             self.process_ready_requests(now, directory, id, outputs);
         }
@@ -134,7 +140,7 @@ impl HostLeader {
         directory: &dyn QueueDirectory,
         outputs: &mut Vec<Output>,
     ) {
-        for id in std::mem::take(&mut self.stalled) {
+        for id in self.sessions.unblock(Blocker::Mark) {
             self.process_ready_requests(now, directory, id, outputs);
         }
     }
@@ -154,14 +160,14 @@ impl HostLeader {
                 let Some(queue) = self.queue(now, *queue, directory) else {
                     return Some(SessionResponse::NoQueue);
                 };
-                if queue.stream.is_some() {
+                if queue.schedule.is_stream() {
                     // Home nodes refuse `basic.get` from a stream.
                     return Some(SessionResponse::Got { delivery: None, remaining: 0 });
                 }
                 let auto_ack = *ack_mode == AckMode::Automatic;
-                queue.gets.push_back(Get { session, request, auto_ack });
-                queue.last_used = now;
-                queue.last_polled = now;
+                queue.consumers.push_get(Get { session, request, auto_ack });
+                queue.usage.record_use(now);
+                queue.usage.record_poll(now);
                 let id = queue.id;
                 self.touch(id);
                 None
@@ -170,11 +176,11 @@ impl HostLeader {
                 if self.queues.get(queue).is_some_and(|queue| {
                     // At-least-once dead letters may never be accepted by a queue, so do not wait
                     // for them.
-                    !queue.dead_letters.is_empty() && !queue.settings.keeps_dead_letters
+                    !queue.inventory.dead_letters().is_empty() && !queue.settings.keeps_dead_letters
                 }) =>
             {
                 if let Some(queue) = self.queues.get_mut(queue) {
-                    queue.after_dead_letters.push((session, request));
+                    queue.hosting.defer(session, request);
                 }
                 self.track(*queue);
                 None
@@ -188,7 +194,7 @@ impl HostLeader {
             SessionRequest::Info { queue, uses, after_deaths: _ } => {
                 let counts = self.counts_for_info(now, *queue, *uses, directory);
                 Some(match counts.or_else(|| self.exists(*queue, directory).then(|| empty_counts(*queue))) {
-                    Some(counts) => SessionResponse::Info(Box::new(self.inherited.add_to(counts))),
+                    Some(counts) => SessionResponse::Info(Box::new(self.metrics.inherited().add_to(counts))),
                     None => SessionResponse::NoQueue,
                 })
             }
@@ -199,7 +205,7 @@ impl HostLeader {
             SessionRequest::List => {
                 let in_use = self.queues.values().map(|queue| queue.counts_at(now));
                 Some(SessionResponse::List(
-                    self.inherited.add_to_list(in_use.chain(self.idle.list()).collect()),
+                    self.metrics.inherited().add_to_list(in_use.chain(self.idle.list()).collect()),
                 ))
             }
             SessionRequest::Browse { queue, after, max_messages } => {
@@ -223,7 +229,7 @@ impl HostLeader {
         uses: bool,
         directory: &dyn QueueDirectory,
     ) -> Option<Counts> {
-        if let Some(idle) = self.idle.by_id.get_mut(&id) {
+        if let Some(idle) = self.idle.get_mut(id) {
             if uses {
                 idle.last_used = now;
             }
@@ -238,7 +244,7 @@ impl HostLeader {
             self.queue(now, id, directory);
         }
         let queue = self.queues.get_mut(&id)?;
-        queue.last_used = now;
+        queue.usage.record_use(now);
         Some(queue.counts_at(now))
     }
 
@@ -255,12 +261,12 @@ impl HostLeader {
             return Some(SessionResponse::NoQueue);
         }
         let Some(queue) = self.queues.get_mut(&id) else { return Some(SessionResponse::Purged(0)) };
-        if queue.stream.is_some() {
+        if queue.schedule.is_stream() {
             // Home nodes refuse to purge a stream, but this response would be correct anyway.
             return Some(SessionResponse::Purged(0));
         }
         let purged = queue.purge(&mut self.cache);
-        touch(queue, &mut self.touched);
+        self.worklist.touch(queue);
         if purged.had_dead_letters_in_flight {
             outputs.push(Output::Purged { queue: id });
         }
@@ -295,7 +301,7 @@ impl HostLeader {
             return SessionResponse::CheckDelete(DeleteOutcome::InUse);
         }
         if if_unused {
-            queue.refuse_until = refuse_until;
+            queue.usage.refuse_consumers(refuse_until);
         }
         SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages: queue.ready() })
     }
@@ -304,7 +310,8 @@ impl HostLeader {
     fn is_being_deleted(&self, now: UnixMillis, id: QueueId) -> bool {
         let until = |requested: UnixMillis| self.deletion_deadline(requested);
         self.queues.get(&id).is_some_and(|queue| {
-            queue.consumers.is_empty() && queue.deleting.is_some_and(|requested| now < until(requested))
+            queue.consumers.is_empty()
+                && queue.usage.deleting().is_some_and(|requested| now < until(requested))
         })
     }
 
@@ -317,11 +324,11 @@ impl HostLeader {
 
     /// Makes the queue usable again if its deletion did not happen and was not requested again.
     pub(super) fn clear_stale_deletion(&mut self, now: UnixMillis, id: QueueId) {
-        let requested = self.queues.get(&id).and_then(|queue| queue.deleting);
+        let requested = self.queues.get(&id).and_then(|queue| queue.usage.deleting());
         if requested.is_some_and(|requested| now >= self.deletion_deadline(requested))
             && let Some(queue) = self.queues.get_mut(&id)
         {
-            queue.deleting = None;
+            queue.usage.cancel_deletion();
         }
     }
 

@@ -1,7 +1,8 @@
 //! Serves the queues that an input has touched: expires and drops messages, delivers them, and
 //! reads from the store.
 
-use warren_proto::session::LeaderFrame;
+use warren_proto::session::{LeaderFrame, SubscribeOutcome};
+use warren_proto::shard::SettleReason;
 use warren_types::{QueueId, UnixMillis};
 
 use super::{HostLeader, request};
@@ -12,13 +13,12 @@ use crate::queue::{DeliveryBatch, body_size};
 impl HostLeader {
     pub(super) fn deliver(&mut self, now: UnixMillis, outputs: &mut Vec<Output>) {
         loop {
-            for id in std::mem::take(&mut self.touched) {
+            for id in self.worklist.take_touched() {
                 self.set_window(id);
                 self.serve(now, id, outputs);
                 self.update_in_flight_bytes(id);
             }
-            let before = std::mem::replace(&mut self.last_pressure, self.in_transit.pressure);
-            if !self.resume_throttled_queues(before) {
+            if !self.resume_throttled_queues() {
                 break;
             }
         }
@@ -26,53 +26,77 @@ impl HostLeader {
 
     fn serve(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        queue.touched = false;
-        queue.served_at = now;
-        if !std::mem::replace(&mut queue.is_tracked, true) {
-            self.tracked.insert(id);
-        }
-        if !std::mem::replace(&mut queue.may_be_cached, true) {
-            self.cached.insert(id);
-        }
+        self.worklist.on_served(queue, now);
         let expires = queue.settings.expires_ms.is_some();
-        if queue.stream.is_some() {
+        if queue.schedule.is_stream() {
+            if queue.has_side_lanes() {
+                self.drive_side_lanes(id, outputs);
+            }
             self.load_delayed(now, id, outputs);
             self.serve_stream(now, id, outputs);
             self.schedule_expiry(now, id);
             return;
         }
-        queue.prepare(now, self.configured_at, self.supports_groups);
-        queue.end_retry_delays(now, self.supports_groups);
-        let mut batch =
-            DeliveryBatch { consumers: Vec::new(), gets: Vec::new(), wait_times: &mut self.wait_times };
-        if !queue.gets.is_empty() && queue.groups.is_none() && !queue.consumers.has_capacity() {
+        queue.prepare(now, self.catalogue.configured_at(), self.catalogue.supports_groups());
+        if queue.has_side_lanes() {
+            self.batcher.return_deliveries(id, queue.store_returns(&mut self.cache));
+            self.batcher.settle(id, SettleReason::Dropped, queue.remove_stale(&mut self.cache));
+        }
+        queue.end_retry_delays(now, self.catalogue.supports_groups());
+        let mut batch = DeliveryBatch {
+            consumers: Vec::new(),
+            gets: Vec::new(),
+            wait_times: self.metrics.wait_times_mut(),
+        };
+        if self.phase.is_taking_over() && queue.consumers.has_gets() {
+            // Only consumers may get the expired messages that are kept below.
+            queue.mark_examined();
+        }
+        queue.expire(now, &mut self.cache);
+        // An expired message must not displace a live one. This is checked before deliveries take the loaded messages.
+        let may_drop = queue.has_length_limit() && !queue.has_unread_expiries(now);
+        if may_drop
+            && queue.consumers.has_gets()
+            && !queue.schedule.is_grouped()
+            && !queue.consumers.has_capacity()
+        {
             // Enforce limits first, so that a `basic.get` never returns a message that should be
             // dropped.
-            queue.waits_for_mark = false;
+            queue.lanes.set_waits_for_mark(false);
             queue.enforce_limits(&mut self.cache);
         }
         // Waiting consumers get new messages, even those that a limit or TTL would drop.
-        queue.expire(now, &mut self.cache);
         queue.deliver(now, &mut self.cache, &mut batch);
-        if !queue.waits_for_mark {
+        // A consumer that has not been reported yet, or is blocked until the claims arrive, may be waiting too.
+        let may_have_consumer = self.phase.is_reattaching()
+            && (!queue.consumers.has_capacity() || !queue.inventory.withheld().is_empty())
+            && queue.may_expire();
+        if !queue.lanes.waits_for_mark() && !may_have_consumer {
             queue.mark_examined();
             queue.expire(now, &mut self.cache);
         }
-        if queue.ready() == 0 {
-            // The byte count is an estimate after a failover, so reset it.
-            queue.ready_bytes = 0;
-            queue.unknown_size.clear();
+        queue.inventory.reset_estimate();
+        if !self.phase.is_taking_over()
+            && (may_drop || (queue.has_length_limit() && !queue.has_unread_expiries(now)))
+        {
+            queue.enforce_limits(&mut self.cache);
         }
-        queue.enforce_limits(&mut self.cache);
         queue.meter.sample(now);
         queue.update_capacity(now);
-        if queue.waits_for_mark {
-            self.awaiting_mark.insert(id);
+        if queue.lanes.waits_for_mark() {
+            self.proposals.request_mark(id);
+        }
+        if let Some(key @ (session, subscription)) = queue.consumers.newly_active() {
+            let (order, active_since) = (queue.consumers.order(key), queue.consumers.active_since(key));
+            let outcome = SubscribeOutcome::Subscribed;
+            let frame =
+                LeaderFrame::Subscribed { subscription, outcome, next_offset: None, order, active_since };
+            self.sessions.send(session, frame, outputs);
         }
         for ((session, subscription), is_active) in queue.consumers.take_activity_changes() {
             self.sessions.send(session, LeaderFrame::Activity { subscription, is_active }, outputs);
         }
-        let in_memory = !queue.uses_delivered_marks;
+        let in_memory = !queue.lanes.uses_delivered_marks();
         let (mut messages, mut bytes) = (0, 0);
         let mut consumers = batch.consumers.as_slice();
         while let Some((key, others)) = consumers.split_first() {
@@ -93,7 +117,7 @@ impl HostLeader {
             self.sessions.send(session, LeaderFrame::Drained { subscription, limit }, outputs);
         }
         for (get, delivery, remaining) in batch.gets {
-            if let Some(of) = self.sessions.by_id.get_mut(&get.session) {
+            if let Some(of) = self.sessions.get_mut(&get.session) {
                 of.holds_resources = true;
             }
             self.sessions.send(get.session, request::get_reply(get.request, delivery, remaining), outputs);
@@ -115,6 +139,10 @@ impl HostLeader {
 
     fn load(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
+        // A grouped queue learns the sizes from its index.
+        if queue.settings.max_length_bytes.is_some() && !queue.schedule.is_grouped() {
+            outputs.extend(queue.inventory.start_sizes_read().map(|read| read.into_output(id, 0)));
+        }
         let Some(request) = queue.start_next_load(now, &self.cache) else { return };
         if !self.cache.has_capacity(request.max_bytes) {
             self.unload_idle(id);
@@ -132,20 +160,20 @@ impl HostLeader {
             self.unload_idle(id);
         }
         if let Some(queue) = self.queues.get_mut(&id) {
-            queue.drive_side_lanes(&mut self.cache, &mut self.batcher.side, outputs);
+            queue.drive_side_lanes(&mut self.cache, self.batcher.side_changes(), outputs);
         }
     }
 
     /// Frees cache space for queues that have waiting consumers. `current` is the queue that is being served.
     fn unload_idle(&mut self, current: QueueId) {
-        self.cached.retain(|id| {
+        self.worklist.retain_cached(|id| {
             let Some(queue) = self.queues.get_mut(id) else { return false };
             if !queue.has_demand() {
                 queue.unload(&mut self.cache);
                 // Any other queue is served again when it next caches a message.
-                queue.may_be_cached = *id == current;
+                queue.hosting.set_cached(*id == current);
             }
-            queue.may_be_cached
+            queue.hosting.may_be_cached()
         });
     }
 }

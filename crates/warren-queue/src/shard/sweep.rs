@@ -3,7 +3,7 @@
 
 use warren_types::{QueueId, UnixMillis};
 
-use super::{HostLeader, publish_ids, touch};
+use super::{HostLeader, publish_ids};
 use crate::{Output, QueueDirectory};
 
 /// How long a queue must have been quiet before it leaves the sweep. Its recent rates are 0 by then.
@@ -12,10 +12,7 @@ const QUIET_MS: u64 = 10_000;
 impl HostLeader {
     /// Includes a queue in the next sweep.
     pub(super) fn track(&mut self, id: QueueId) {
-        let queue = self.queues.get_mut(&id);
-        if queue.is_none_or(|queue| !std::mem::replace(&mut queue.is_tracked, true)) {
-            self.tracked.insert(id);
-        }
+        self.worklist.track(id, self.queues.get_mut(&id).map(Box::as_mut));
     }
 
     /// Performs periodic cleanup, and acts on changes that no input reported, such as queues deleted while
@@ -26,13 +23,13 @@ impl HostLeader {
         directory: &dyn QueueDirectory,
         outputs: &mut Vec<Output>,
     ) {
-        self.unannounced.retain(|id| directory.is_on_other_host(*id));
-        let ids: Vec<QueueId> = self.tracked.iter().copied().collect();
+        let Some(ids) = self.worklist.start_sweep(now, self.config.delete_hold_ms) else { return };
+        self.catalogue.remove_announced(directory);
         self.trim_windows(now, &ids);
         for id in ids {
             let is_past = |used: UnixMillis| now.0 >= used.0.saturating_add(self.config.delete_hold_ms);
             let is_misplaced = directory.is_on_other_host(id)
-                && self.queues.get(&id).is_some_and(|queue| is_past(queue.last_used));
+                && self.queues.get(&id).is_some_and(|queue| is_past(queue.usage.last_used()));
             if is_misplaced || self.is_gone(id, directory) {
                 self.on_queue_deleted(id, outputs);
             } else {
@@ -59,10 +56,11 @@ impl HostLeader {
     ) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         queue.decay();
-        if queue.reset_depth() | queue.schedule_age_check() {
-            touch(queue, &mut self.touched);
+        let has_obsolete_state = self.catalogue.supports_groups() && queue.has_obsolete_state();
+        if queue.reset_depth() | queue.schedule_age_check() | has_obsolete_state {
+            self.worklist.touch(queue);
         }
-        if let Some(delayed) = queue.delayed.as_deref_mut() {
+        if let Some(delayed) = queue.inventory.scheduled_mut() {
             delayed
                 .take_expired_buckets(now)
                 .into_iter()
@@ -70,7 +68,7 @@ impl HostLeader {
         }
         // This acts as a timeout, because a queue that dead-letters constantly always has one in flight.
         queue.respond_after_dead_letters(&self.sessions, outputs);
-        if queue.deleting.is_some() {
+        if queue.usage.deleting().is_some() {
             self.auto_delete(now, directory, id, outputs);
             self.clear_stale_deletion(now, id);
         }
@@ -78,17 +76,17 @@ impl HostLeader {
 
     /// Takes a quiet queue out of the sweep, and reduces it to its idle form if possible.
     fn untrack_if_quiet(&mut self, now: UnixMillis, directory: &dyn QueueDirectory, id: QueueId) {
-        let Some(queue) = self.queues.get_mut(&id) else {
-            self.tracked.remove(&id);
-            return;
-        };
-        let is_quiet = now.0.saturating_sub(queue.served_at.0) >= QUIET_MS && queue.refuse_until <= now;
-        if !is_quiet || queue.needs_sweep() || self.unannounced.contains(&id) {
+        let Some(queue) = self.queues.get_mut(&id) else { return self.worklist.remove(id) };
+        let is_quiet = now.0.saturating_sub(queue.hosting.served_at().0) >= QUIET_MS
+            && queue.usage.refuse_until() <= now;
+        // The idle form does not keep the flag that postpones new consumers.
+        let awaits_consumers = queue.usage.is_ranked() && self.phase.is_taking_over();
+        if !is_quiet || awaits_consumers || queue.needs_sweep() || self.catalogue.is_unannounced(id) {
             return;
         }
-        queue.is_tracked = false;
-        self.tracked.remove(&id);
-        let may_auto_delete = queue.used && directory.queue(id).is_none_or(|spec| spec.auto_delete);
+        self.worklist.untrack(queue);
+        let may_auto_delete =
+            queue.usage.had_consumer() && directory.queue(id).is_none_or(|spec| spec.auto_delete);
         if let Some(idle) = queue.to_idle(now).filter(|_| !may_auto_delete) {
             self.idle.insert(id, idle, &queue.meter);
             self.remove_queue(id);

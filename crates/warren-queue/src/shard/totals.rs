@@ -1,9 +1,12 @@
 //! Totals over a host's queues, for metrics.
 
 use warren_proto::session::QueueCounters;
+use warren_types::{QueueSettings, UnixMillis};
 
 use super::HostLeader;
+use super::inherited::InheritedCounters;
 use crate::queue::Queue;
+use crate::{DeathCounts, DeathReason, WaitTimes};
 
 /// Totals over the queues of one type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -14,6 +17,8 @@ pub struct Totals {
     pub unacked: u64,
     /// Messages that are delayed.
     pub delayed: u64,
+    /// The delayed messages that wait for a retry.
+    pub retrying: u64,
     /// Body bytes of the ready messages.
     pub ready_bytes: u64,
     /// Body bytes of the messages delivered and not settled.
@@ -22,6 +27,14 @@ pub struct Totals {
     pub consumers: u64,
     /// Counters since this leader was elected. They include deleted queues, so they never decrease.
     pub counted: QueueCounters,
+    /// The messages that were dead-lettered or dropped since this leader was elected.
+    pub deaths: DeathCounts,
+    /// Ready messages in memory.
+    pub loaded: u64,
+    /// Approximate body bytes of the messages in memory.
+    pub loaded_bytes: u64,
+    /// The sum of the queues' consumer capacities, in thousandths.
+    pub capacity: u64,
 }
 
 impl Totals {
@@ -32,10 +45,15 @@ impl Totals {
             ready: self.ready + other.ready,
             unacked: self.unacked + other.unacked,
             delayed: self.delayed + other.delayed,
+            retrying: self.retrying + other.retrying,
             ready_bytes: self.ready_bytes.saturating_add(other.ready_bytes),
             unacked_bytes: self.unacked_bytes.saturating_add(other.unacked_bytes),
             consumers: self.consumers + other.consumers,
             counted: self.counted.saturating_add(other.counted),
+            deaths: self.deaths.saturating_add(other.deaths),
+            loaded: self.loaded.saturating_add(other.loaded),
+            loaded_bytes: self.loaded_bytes.saturating_add(other.loaded_bytes),
+            capacity: self.capacity.saturating_add(other.capacity),
         }
     }
 }
@@ -68,46 +86,92 @@ impl TotalsByType {
         self.classic.saturating_add(self.quorum).saturating_add(self.stream)
     }
 
+    fn for_settings_mut(&mut self, settings: &QueueSettings) -> &mut Totals {
+        match (&settings.stream, settings.is_quorum) {
+            (Some(_), _) => &mut self.stream,
+            (None, true) => &mut self.quorum,
+            (None, false) => &mut self.classic,
+        }
+    }
+
+    fn for_queue_mut(&mut self, queue: &Queue) -> &mut Totals {
+        if queue.schedule.is_stream() { &mut self.stream } else { self.for_settings_mut(&queue.settings) }
+    }
+}
+
+/// The statistics that do not belong to a queue in use.
+#[derive(Debug, Default)]
+pub(super) struct Metrics {
+    /// Counters of deleted and idle queues.
+    retained: TotalsByType,
+    inherited: InheritedCounters,
+    wait_times: WaitTimes,
+}
+
+impl Metrics {
     /// Adds the counters of a queue whose full state is being dropped.
     pub(super) fn retain_counters(&mut self, queue: &Queue) {
-        let of_type = self.for_queue_mut(queue);
-        of_type.counted = of_type.counted.saturating_add(queue.meter.total);
+        let of_type = self.retained.for_queue_mut(queue);
+        of_type.counted = of_type.counted.saturating_add(queue.meter.total());
     }
 
     /// Subtracts the counters that an idle queue has brought back into use.
     pub(super) fn release_counters(&mut self, queue: &Queue) {
-        let of_type = self.for_queue_mut(queue);
-        of_type.counted = of_type.counted.since(queue.meter.total);
+        let of_type = self.retained.for_queue_mut(queue);
+        of_type.counted = of_type.counted.since(queue.meter.total());
     }
 
-    fn for_queue_mut(&mut self, queue: &Queue) -> &mut Totals {
-        if queue.stream.is_some() {
-            &mut self.stream
-        } else if queue.settings.is_quorum {
-            &mut self.quorum
-        } else {
-            &mut self.classic
-        }
+    /// Counts messages that have left a queue without being consumed.
+    pub(super) fn count_deaths(&mut self, settings: &QueueSettings, reason: DeathReason, messages: u64) {
+        self.retained.for_settings_mut(settings).deaths.count(settings, reason, messages);
+    }
+
+    /// Counts a dead letter that its destination queues have stored.
+    pub(super) fn count_dead_letter_stored(&mut self, settings: &QueueSettings) {
+        self.retained.for_settings_mut(settings).deaths.confirmed += u64::from(settings.keeps_dead_letters);
+    }
+
+    pub(super) fn inherited(&self) -> &InheritedCounters {
+        &self.inherited
+    }
+
+    pub(super) fn inherited_mut(&mut self) -> &mut InheritedCounters {
+        &mut self.inherited
+    }
+
+    pub(super) fn wait_times_mut(&mut self) -> &mut WaitTimes {
+        &mut self.wait_times
     }
 }
 
 impl HostLeader {
+    /// Returns the times that messages have waited for their first delivery under this leader.
+    #[must_use]
+    pub fn wait_times(&self) -> WaitTimes {
+        self.metrics.wait_times
+    }
+
     /// Returns the totals over all queues. The cost is linear in the number of queues that are not idle
     /// and of unacknowledged messages.
     #[must_use]
-    pub fn totals(&self) -> TotalsByType {
-        let mut totals = self.retained;
+    pub fn totals(&self, now: UnixMillis) -> TotalsByType {
+        let mut totals = self.metrics.retained;
         for queue in self.queues.values() {
-            let counts = queue.counts();
+            let counts = queue.counts_at(now);
             let of_type = totals.for_queue_mut(queue);
             *of_type = of_type.saturating_add(Totals {
                 ready: counts.ready,
                 unacked: counts.unacked,
                 delayed: counts.delayed,
+                retrying: counts.detail.retrying,
                 ready_bytes: counts.ready_bytes,
-                unacked_bytes: queue.unacked.values().map(|holder| u64::from(holder.size)).sum(),
+                unacked_bytes: counts.unacked_bytes,
                 consumers: counts.consumers.into(),
                 counted: counts.total,
+                deaths: DeathCounts::default(),
+                loaded: counts.detail.loaded,
+                loaded_bytes: counts.detail.loaded_bytes,
+                capacity: counts.detail.capacity.into(),
             });
         }
         totals

@@ -4,12 +4,13 @@
 
 use warren_types::QueueId;
 
-use super::{HostLeader, touch};
+use super::HostLeader;
+use super::pace::Paces;
 use crate::queue::InFlightLimit;
 
 /// How close the host is to its limit on bytes in flight to consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum DeliveryPressure {
+enum DeliveryPressure {
     #[default]
     Normal,
     Throttled,
@@ -22,16 +23,23 @@ const STOP_LIMIT_FACTOR: u64 = 4;
 const THROTTLED_MESSAGES_DIVISOR: u32 = 16;
 const THROTTLED_BYTES_DIVISOR: u64 = 64;
 
-/// The host's deliveries in flight.
+/// The host's deliveries in flight, and its backpressure on publishers.
 #[derive(Debug, Default)]
-pub(super) struct InFlightDeliveries {
+pub(super) struct FlowControl {
     bytes: u64,
-    pub(super) pressure: DeliveryPressure,
+    pressure: DeliveryPressure,
+    /// The pressure when throttled queues were last served.
+    last_pressure: DeliveryPressure,
+    paces: Paces,
     /// Queues whose consumers may have been limited by a reduced window.
     throttled_queues: std::collections::BTreeSet<QueueId>,
 }
 
-impl InFlightDeliveries {
+impl FlowControl {
+    pub(super) fn paces(&mut self) -> &mut Paces {
+        &mut self.paces
+    }
+
     /// Updates the pressure level. The level drops only below half of its threshold, so that it does not flap
     /// with each message.
     fn update_pressure(&mut self, limit: u64) {
@@ -54,7 +62,7 @@ impl HostLeader {
     fn window(&self) -> InFlightLimit {
         let (messages, bytes) =
             (self.config.consumer_window_messages.max(1), self.config.consumer_window_bytes);
-        match self.in_transit.pressure {
+        match self.flow.pressure {
             DeliveryPressure::Normal => InFlightLimit { messages, bytes },
             DeliveryPressure::Throttled => InFlightLimit {
                 messages: (messages / THROTTLED_MESSAGES_DIVISOR).max(1),
@@ -70,10 +78,10 @@ impl HostLeader {
         let window = self.window();
         let Some(queue) = self.queues.get_mut(&id) else { return };
         queue.consumers.set_in_flight_limit(window);
-        if self.in_transit.pressure > DeliveryPressure::Normal && !queue.consumers.is_empty() {
-            self.in_transit.throttled_queues.insert(id);
+        if self.flow.pressure > DeliveryPressure::Normal && !queue.consumers.is_empty() {
+            self.flow.throttled_queues.insert(id);
         } else {
-            self.in_transit.throttled_queues.remove(&id);
+            self.flow.throttled_queues.remove(&id);
         }
     }
 
@@ -81,28 +89,29 @@ impl HostLeader {
     pub(super) fn update_in_flight_bytes(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let now = queue.consumers.in_transit();
-        let before = std::mem::replace(&mut queue.counted_in_flight_bytes, now);
-        self.in_transit.bytes = self.in_transit.bytes.saturating_sub(before).saturating_add(now);
-        self.in_transit.update_pressure(self.config.host_window_bytes);
+        let before = queue.hosting.count_in_flight_bytes(now);
+        self.flow.bytes = self.flow.bytes.saturating_sub(before).saturating_add(now);
+        self.flow.update_pressure(self.config.host_window_bytes);
     }
 
     /// Stops counting the deliveries of a deleted queue.
     pub(super) fn release_in_flight_bytes(&mut self, id: QueueId, counted: u64) {
-        self.in_transit.throttled_queues.remove(&id);
-        self.in_transit.bytes = self.in_transit.bytes.saturating_sub(counted);
-        self.in_transit.update_pressure(self.config.host_window_bytes);
+        self.flow.throttled_queues.remove(&id);
+        self.flow.bytes = self.flow.bytes.saturating_sub(counted);
+        self.flow.update_pressure(self.config.host_window_bytes);
     }
 
     /// Schedules the throttled queues to be served again if the pressure has dropped. Returns true if any
     /// were scheduled.
-    pub(super) fn resume_throttled_queues(&mut self, before: DeliveryPressure) -> bool {
-        if self.in_transit.pressure >= before {
+    pub(super) fn resume_throttled_queues(&mut self) -> bool {
+        let before = std::mem::replace(&mut self.flow.last_pressure, self.flow.pressure);
+        if self.flow.pressure >= before {
             return false;
         }
-        let throttled_queues = std::mem::take(&mut self.in_transit.throttled_queues);
+        let throttled_queues = std::mem::take(&mut self.flow.throttled_queues);
         for id in &throttled_queues {
             if let Some(queue) = self.queues.get_mut(id) {
-                touch(queue, &mut self.touched);
+                self.worklist.touch(queue);
             }
         }
         !throttled_queues.is_empty()

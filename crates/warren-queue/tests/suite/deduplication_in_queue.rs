@@ -105,7 +105,14 @@ fn a_rejected_message_releases_its_key_before_it_is_dead_lettered() {
     let held = client.get(AckMode::Manual).unwrap();
     client.harness.frame(
         1,
-        HomeFrame::Settle { seq: 1, queue: Q, ranges: vec![held], rejected: true, deferrable: true },
+        HomeFrame::Settle {
+            seq: 1,
+            queue: Q,
+            ranges: vec![held],
+            rejected: true,
+            failed: true,
+            deferrable: true,
+        },
     );
     assert!(client.is_accepted("k"), "a dead letter may be routed back to its queue");
     let position = client.harness.dead_letters.pop_front().unwrap().position;

@@ -167,8 +167,9 @@ fn the_ttl_starts_when_the_message_is_due() {
 fn a_due_message_enters_a_full_queue_that_rejects_publishes() {
     let settings =
         QueueSettings { max_length: Some(1), overflow: Overflow::RejectPublish, ..QueueSettings::default() };
-    let mut harness = harness_with(settings);
+    let mut harness = harness();
     publish(&mut harness, 1, 1, &[("a", 100), ("b", 200)]);
+    harness.configure(settings);
     assert_eq!(harness.nacked, [] as [u64; 0]);
     harness.wait(1000);
     harness.publish_messages_from(1, 3, &["c"]);

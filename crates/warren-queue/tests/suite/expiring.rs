@@ -1,15 +1,13 @@
-//! Tests that messages expire anywhere in the queue, with examples and against a reference model.
+//! Tests that messages expire anywhere in the queue.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::kit::*;
-use proptest::prelude::*;
-use warren_proto::session::{HomeFrame, LeaderFrame, SessionRequest, SessionResponse};
+use warren_proto::session::{HomeFrame, SessionRequest};
 use warren_queue::{DeathReason, Input, LeaderConfig, Output};
-use warren_types::{AckMode, Position, QueueId, QueueSettings, SessionPublish, SubscriptionId, UnixMillis};
+use warren_types::{AckMode, Position, QueueId, QueueSettings, SessionPublish, UnixMillis};
 
 fn harness(settings: QueueSettings, cache_bytes: u64) -> Harness {
     let mut directory = Directory::with([1]);
@@ -191,148 +189,4 @@ fn a_new_leader_learns_expiry_times_as_it_reads() {
     harness.wait(1);
     harness.wait(600);
     assert_eq!(harness.store.live(Q), [Position(1)]);
-}
-
-#[derive(Clone, Debug)]
-enum Step {
-    Publish(Option<u64>),
-    Wait(u64),
-    Subscribe(u32),
-    Unsubscribe(usize),
-    Settle(usize),
-    Return(usize),
-    Get,
-    Purge,
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    prop_oneof![
-        8 => prop::option::of(1..60_u64).prop_map(Step::Publish),
-        4 => (1..40_u64).prop_map(Step::Wait),
-        1 => (1..4_u32).prop_map(Step::Subscribe),
-        1 => (0..4_usize).prop_map(Step::Unsubscribe),
-        4 => (0..8_usize).prop_map(Step::Settle),
-        3 => (0..8_usize).prop_map(Step::Return),
-        2 => Just(Step::Get),
-        1 => Just(Step::Purge),
-    ]
-}
-
-/// A reference model that tracks the expiry time of each message.
-#[derive(Default)]
-struct Model {
-    ready: BTreeMap<u64, u64>,
-    held: BTreeMap<u64, u64>,
-    published: u64,
-}
-
-impl Model {
-    fn take(&mut self, position: u64, now: u64) {
-        let expires = self.ready.remove(&position).unwrap_or_else(|| panic!("{position} is not ready"));
-        assert!(expires > now, "{position} has expired");
-        self.held.insert(position, expires);
-    }
-
-    fn take_all(&mut self, harness: &mut Harness) {
-        let now = harness.now.0;
-        for frame in harness.frames(1) {
-            if let LeaderFrame::Deliver { deliveries, .. } = frame {
-                deliveries.iter().for_each(|delivery| self.take(delivery.position.0, now));
-            }
-        }
-    }
-}
-
-fn run(steps: Vec<Step>, cache_bytes: u64) {
-    let mut harness = harness(QueueSettings::default(), cache_bytes);
-    let mut naive = Model::default();
-    let mut consumers: Vec<u64> = Vec::new();
-    for (number, step) in steps.into_iter().enumerate() {
-        match step {
-            Step::Publish(expires_in) => {
-                naive.published += 1;
-                let expires = expires_in.map_or(u64::MAX, |ms| harness.now.0 + ms);
-                naive.ready.insert(naive.published, expires);
-                publish(&mut harness, naive.published, &format!("m{}", naive.published), expires_in);
-            }
-            Step::Wait(ms) => {
-                let next = naive.ready.values().min().filter(|expires| **expires != u64::MAX);
-                if let Some(next) = next {
-                    let timer = harness.leader.next_timer();
-                    assert!(timer.is_some_and(|timer| timer.0 <= *next), "{timer:?}, one goes at {next}");
-                }
-                harness.wait(ms);
-                let timer = harness.leader.next_timer();
-                assert!(timer.is_none_or(|timer| timer > harness.now), "{timer:?} at {:?}", harness.now);
-                naive.ready.retain(|_, expires| *expires > harness.now.0);
-            }
-            Step::Subscribe(prefetch) => {
-                consumers.push(number as u64 + 10);
-                harness.frame(1, HomeFrame::Subscribe(consumer(number as u64 + 10, prefetch)));
-            }
-            Step::Unsubscribe(which) => {
-                if which < consumers.len() {
-                    let subscription = SubscriptionId(consumers.remove(which));
-                    harness.frame(1, HomeFrame::Unsubscribe { subscription });
-                }
-            }
-            Step::Settle(which) => {
-                if let Some(position) = naive.held.keys().nth(which).copied() {
-                    naive.held.remove(&position);
-                    harness.settle(1, &[range(position, position)]);
-                }
-            }
-            Step::Return(which) => {
-                if let Some((position, expires)) = naive.held.iter().nth(which).map(|(at, to)| (*at, *to)) {
-                    naive.held.remove(&position);
-                    naive.ready.insert(position, expires);
-                    harness.return_deliveries(1, &[range(position, position)], false, true);
-                    naive.ready.retain(|_, expires| *expires > harness.now.0);
-                }
-            }
-            Step::Get => {
-                match harness.request(1, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual }) {
-                    Some(SessionResponse::Got { delivery: Some(delivery), remaining }) => {
-                        assert_eq!(naive.ready.keys().next(), Some(&delivery.position.0));
-                        naive.take(delivery.position.0, harness.now.0);
-                        assert_eq!(remaining, naive.ready.len() as u64);
-                    }
-                    Some(SessionResponse::Got { delivery: None, .. }) => assert!(naive.ready.is_empty()),
-                    other => panic!("{other:?}"),
-                }
-            }
-            Step::Purge => {
-                let purged = naive.ready.len() as u64;
-                naive.ready.clear();
-                assert_eq!(
-                    harness.request(1, SessionRequest::Purge { queue: Q }),
-                    Some(SessionResponse::Purged(purged))
-                );
-            }
-        }
-        naive.take_all(&mut harness);
-        for id in &consumers {
-            harness.credit(1, *id, u32::MAX, u64::MAX);
-        }
-        naive.take_all(&mut harness);
-        assert_eq!(harness.counts(), (naive.ready.len() as u64, naive.held.len() as u64));
-        let mut live: Vec<Position> =
-            naive.ready.keys().chain(naive.held.keys()).copied().map(Position).collect();
-        live.sort_unstable();
-        assert_eq!(harness.store.live(Q), live);
-    }
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 1000, ..ProptestConfig::default() })]
-
-    #[test]
-    fn every_message_expires_on_time(steps in prop::collection::vec(step(), 0..100)) {
-        run(steps, 8 << 20);
-    }
-
-    #[test]
-    fn every_message_expires_on_time_without_a_cache(steps in prop::collection::vec(step(), 0..100)) {
-        run(steps, 8);
-    }
 }

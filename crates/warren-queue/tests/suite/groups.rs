@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
+mod combinations;
 mod random;
 mod steps;
 
@@ -13,11 +14,11 @@ use warren_types::{Message, QueueId, QueueSettings};
 use crate::kit::*;
 
 /// The side lanes of [`Q`] in the store.
-const STATE_LANE: QueueId = QueueId(0x201 << 48 | Q.0);
+pub(crate) const STATE_LANE: QueueId = QueueId(0x201 << 48 | Q.0);
 const INDEX_LANE: QueueId = QueueId(0x203 << 48 | Q.0);
 
 /// Returns a message with string headers.
-fn with_headers(body: &str, headers: &[(&str, &str)]) -> Message {
+pub(crate) fn with_headers(body: &str, headers: &[(&str, &str)]) -> Message {
     let mut table = Vec::new();
     for (name, value) in headers {
         table.push(u8::try_from(name.len()).unwrap());
@@ -29,7 +30,7 @@ fn with_headers(body: &str, headers: &[(&str, &str)]) -> Message {
     Message { properties: [&[0x20, 0][..], &length, &table].concat().into(), ..message(body) }
 }
 
-fn grouping(header: &str, limits: GroupLimits, holds_on_failure: bool) -> Box<Grouping> {
+pub(crate) fn grouping(header: &str, limits: GroupLimits, holds_on_failure: bool) -> Box<Grouping> {
     Box::new(Grouping { by: GroupBy::Header(header.into()), limits, holds_on_failure })
 }
 

@@ -128,7 +128,10 @@ fn ack_wins_over_a_resent_return_from_another_node() {
     harness.attach_with(3, 1, 2, Vec::new(), vec![held(Some(0), &[range(1, 1)])]);
     harness.attach_with(4, 2, 1, Vec::new(), vec![held(None, &[range(1, 1)])]);
     let (seq, queue, ranges) = (1, Q, || vec![range(1, 1)]);
-    harness.frame(4, HomeFrame::Settle { seq, queue, ranges: ranges(), rejected: false, deferrable: false });
+    harness.frame(
+        4,
+        HomeFrame::Settle { seq, queue, ranges: ranges(), rejected: false, failed: false, deferrable: false },
+    );
     harness.frame(3, HomeFrame::Return { seq, queue, ranges: ranges(), failed: false, delivered: true });
     assert_eq!(harness.counts(), (0, 0));
 }

@@ -134,8 +134,14 @@ fn settlements_are_resent_and_claimed_until_recorded() {
     };
     outputs(|out| home.on_frame(deliver, out));
     home.settle(Q, [Position(1), Position(2)], false);
-    let settle =
-        HomeFrame::Settle { seq: 1, queue: Q, ranges: vec![range(1, 2)], rejected: false, deferrable: true };
+    let settle = HomeFrame::Settle {
+        seq: 1,
+        queue: Q,
+        ranges: vec![range(1, 2)],
+        rejected: false,
+        failed: false,
+        deferrable: true,
+    };
     assert_eq!(outputs(|out| home.flush(out)), [HomeOutput::Send(settle.clone())]);
     home.disconnected();
     let out = outputs(|out| home.connected(2, out));
@@ -156,6 +162,7 @@ fn a_waiting_client_expedites_earlier_settlements() {
             queue,
             ranges: ranges.to_vec(),
             rejected: false,
+            failed: false,
             deferrable,
         })
     };
@@ -222,8 +229,14 @@ fn a_resent_return_does_not_requeue_a_redelivery() {
     );
     let return_deliveries =
         HomeFrame::Return { seq: 1, queue: Q, ranges: vec![range(4, 4)], failed: true, delivered: true };
-    let settle =
-        HomeFrame::Settle { seq: 2, queue: Q, ranges: vec![range(2, 2)], rejected: false, deferrable: true };
+    let settle = HomeFrame::Settle {
+        seq: 2,
+        queue: Q,
+        ranges: vec![range(2, 2)],
+        rejected: false,
+        failed: false,
+        deferrable: true,
+    };
     assert_eq!(out[1..], [HomeOutput::Send(return_deliveries), HomeOutput::Send(settle)]);
 }
 
@@ -264,8 +277,14 @@ fn a_get_without_acknowledgement_settles_its_message() {
     outputs(|out| home.send_request(RequestId(1), kind, out));
     let response = SessionResponse::Got { delivery: Some(delivery(1)), remaining: 0 };
     outputs(|out| home.on_frame(LeaderFrame::Reply { request: RequestId(1), response }, out));
-    let settle =
-        HomeFrame::Settle { seq: 1, queue: Q, ranges: vec![range(1, 1)], rejected: false, deferrable: true };
+    let settle = HomeFrame::Settle {
+        seq: 1,
+        queue: Q,
+        ranges: vec![range(1, 1)],
+        rejected: false,
+        failed: false,
+        deferrable: true,
+    };
     assert_eq!(outputs(|out| home.flush(out)), [HomeOutput::Send(settle)]);
     assert_eq!(home.held_count(), 0);
 }
@@ -288,8 +307,13 @@ fn a_request_follows_earlier_publishes_and_is_resent() {
 fn an_established_consumer_refused_by_a_new_leader_is_cancelled() {
     let mut home = attached();
     outputs(|out| home.subscribe(consumer(10, 0), out));
-    let notified =
-        |outcome| LeaderFrame::Subscribed { subscription: SUBSCRIPTION, outcome, next_offset: None };
+    let notified = |outcome| LeaderFrame::Subscribed {
+        subscription: SUBSCRIPTION,
+        outcome,
+        next_offset: None,
+        order: 1,
+        active_since: 0,
+    };
     let first = outputs(|out| home.on_frame(notified(SubscribeOutcome::Subscribed), out));
     assert!(matches!(first[..], [HomeOutput::Subscribed { .. }]));
     assert_eq!(outputs(|out| home.on_frame(notified(SubscribeOutcome::Subscribed), out)), []);

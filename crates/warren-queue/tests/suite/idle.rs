@@ -85,15 +85,15 @@ fn an_idle_queue_keeps_its_positions_and_counters() {
     let mut harness = used_once(1);
     assert_eq!(harness.get(1), Some((Some("a".into()), 0)));
     harness.settle(1, &[range(1, 1)]);
-    let totals = harness.leader.totals();
+    let totals = harness.leader.totals(harness.now);
     harness.wait(10_000);
-    assert_eq!((sizes(&harness), harness.leader.totals()), ((0, 1, 0), totals));
+    assert_eq!((sizes(&harness), harness.leader.totals(harness.now)), ((0, 1, 0), totals));
     assert_eq!(harness.leader.counts(Q).unwrap().total.publish, 1);
 
     harness.publish(1, &["b"]);
     assert_eq!((sizes(&harness), harness.store.live(Q)), ((1, 0, 1), vec![Position(2)]));
     assert_eq!(harness.leader.counts(Q).unwrap().total.publish, 2);
-    assert_eq!(harness.leader.totals().all().counted.publish, 2);
+    assert_eq!(harness.leader.totals(harness.now).all().counted.publish, 2);
     assert_eq!(harness.get(1), Some((Some("b".into()), 0)));
     // The delivered mark covers the new message too.
     harness.fail_over(0, &[]);
@@ -115,7 +115,10 @@ fn a_message_whose_removal_is_uncommitted_does_not_return_to_an_idle_queue() {
 #[test]
 fn a_listing_is_bounded_but_the_totals_count_every_idle_queue() {
     let harness = idle(QUEUES);
-    assert_eq!((harness.leader.list().len(), harness.leader.totals().all().counted.publish), (1024, QUEUES));
+    assert_eq!(
+        (harness.leader.list().len(), harness.leader.totals(harness.now).all().counted.publish),
+        (1024, QUEUES)
+    );
 }
 
 #[test]

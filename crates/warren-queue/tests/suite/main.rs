@@ -27,3 +27,4 @@ mod publishing;
 mod sessions;
 mod single_active;
 mod streams;
+mod takeover;

@@ -74,18 +74,32 @@ fn deliveries_resume_when_a_handover_is_cancelled() {
 fn a_handover_is_refused_if_clients_could_notice_it() {
     let (plain, default) = (|| consumer(7, 2), QueueSettings::default);
     for (settings, subscribe, expected) in [
-        (default(), Subscribe { exclusive: true, ..plain() }, "exclusive"),
-        (default(), Subscribe { priority: 1, ..plain() }, "prioritized"),
-        (QueueSettings { single_active_consumer: true, ..default() }, plain(), "single active"),
         (QueueSettings { max_length: Some(10), ..default() }, plain(), "length"),
         (QueueSettings { message_ttl_ms: Some(100), ..default() }, plain(), "TTL"),
     ] {
         let stage = advance(&mut with_backlog(settings, subscribe));
         assert!(stage.is_err_and(|obstacle| obstacle.contains(expected)), "{expected}: {stage:?}");
     }
-    let mut harness = with_backlog(default(), plain());
-    harness.return_deliveries(1, &[range(1, 1)], true, true);
-    assert_eq!(advance(&mut harness), Err("a queue has requeued messages"));
+}
+
+#[test]
+fn ranked_consumers_and_requeued_messages_prevent_a_handover_only_during_an_upgrade() {
+    let plain = || consumer(7, 2);
+    for subscribe in [
+        Subscribe { exclusive: true, ..plain() },
+        Subscribe { priority: 1, ..plain() },
+        Subscribe { single_active: true, ..plain() },
+        plain(),
+    ] {
+        let mut harness = with_backlog(QueueSettings::default(), subscribe.clone());
+        if subscribe == plain() {
+            harness.return_deliveries(1, &[range(1, 1)], true, true);
+        }
+        assert!(advance(&mut harness).is_ok());
+        harness.directory.has_old_node = true;
+        harness.wait(1);
+        assert!(advance(&mut harness).is_err_and(|obstacle| obstacle.contains("older release")));
+    }
 }
 
 #[test]
@@ -106,7 +120,8 @@ fn a_handover_does_not_wait_for_messages_behind_a_higher_priority() {
     harness.publish_messages(1, vec![Message { properties: vec![1 << 3, 0, 5].into(), ..message("high") }]);
     // Without a flush, draining starts before the new message is reserved.
     let ranges = vec![range(3, 4)];
-    let settle = HomeFrame::Settle { seq: 2, queue: Q, ranges, rejected: false, deferrable: true };
+    let settle =
+        HomeFrame::Settle { seq: 2, queue: Q, ranges, rejected: false, failed: false, deferrable: true };
     let input = Input::Frame(SessionKey(1), settle);
     harness.leader.step(harness.now, &harness.directory, input, &mut Vec::new());
     assert_eq!(advance(&mut harness), Ok(HandoverStage::Draining));
@@ -167,7 +182,7 @@ fn a_queue_keeps_its_counters_and_the_totals_do_not_repeat_them() {
     }
     harness.publish_messages_from(3, 3, &["c"]);
     assert_eq!(reported_publishes(&mut harness, 3), Some((3, vec![3])));
-    assert_eq!(harness.leader.totals().all().counted.publish, 1);
+    assert_eq!(harness.leader.totals(harness.now).all().counted.publish, 1);
     harness.input(Input::QueueDeleted(Q));
     assert_eq!(harness.leader.counters_to_pass_on(), []);
 }

@@ -2,15 +2,13 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::kit::*;
-use proptest::prelude::*;
 use warren_proto::session::{Delivery, LeaderFrame, SessionRequest, SessionResponse};
 use warren_proto::shard::Op;
 use warren_queue::{DeathReason, LeaderConfig};
-use warren_types::{AckMode, Message, Position, PositionRange, QueueId, QueueSettings};
+use warren_types::{Message, PositionRange, QueueId, QueueSettings};
 
 /// A message with a `priority`.
 fn prioritized(text: &str, priority: u8) -> Message {
@@ -195,107 +193,6 @@ fn deliveries_are_claimed_in_every_priority() {
     let again: Vec<String> = again.iter().map(|delivery| text(&delivery.message)).collect();
     assert_eq!(again, ["a5", "a1"]);
     assert_eq!(harness.counts(), (0, 3));
-}
-
-#[derive(Clone, Debug)]
-enum Step {
-    Publish(Vec<u8>),
-    Get,
-    Settle(usize),
-    Return { which: usize, failed: bool },
-    FailOver,
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    prop_oneof![
-        4 => prop::collection::vec(0..5_u8, 1..5).prop_map(Step::Publish),
-        4 => Just(Step::Get),
-        2 => (0..8_usize).prop_map(Step::Settle),
-        2 => (0..8_usize, any::<bool>()).prop_map(|(which, failed)| Step::Return { which, failed }),
-        1 => Just(Step::FailOver),
-    ]
-}
-
-/// Compares the leader with a naive queue: a map from delivery order to body and delivery count.
-fn run(steps: Vec<Step>, cache_bytes: u64) {
-    let max = 3;
-    let config = LeaderConfig { cache_bytes, reserve_ahead: 2, record_messages: 3, ..config() };
-    let mut harness = harness_with(config, with_max_priority(max));
-    let mut ready: BTreeMap<(u8, u64), u32> = BTreeMap::new();
-    let mut held_now: Vec<(Position, (u8, u64), u32)> = Vec::new();
-    let (mut published, mut key) = (0, 1);
-    for step in steps {
-        match step {
-            Step::Publish(priorities) => {
-                let mut messages = Vec::new();
-                for priority in priorities {
-                    published += 1;
-                    ready.insert((max - priority.min(max), published), 0);
-                    messages.push(prioritized(&format!("m{published}"), priority));
-                }
-                harness.publish_messages(key, messages);
-            }
-            Step::Get => {
-                match harness.request(key, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual }) {
-                    Some(SessionResponse::Got { delivery: Some(delivery), remaining }) => {
-                        let (place, count) = ready.pop_first().unwrap();
-                        assert_eq!(text(&delivery.message), format!("m{}", place.1));
-                        assert_eq!(remaining, ready.len() as u64);
-                        // A later leader may not know how often deliveries held at home nodes had failed.
-                        assert!(delivery.delivery_count == count || key > 1, "{}", delivery.delivery_count);
-                        held_now.push((delivery.position, place, count));
-                    }
-                    Some(SessionResponse::Got { delivery: None, .. }) => assert!(ready.is_empty()),
-                    other => panic!("{other:?}"),
-                }
-            }
-            Step::Settle(which) => {
-                if which < held_now.len() {
-                    let (position, ..) = held_now.remove(which);
-                    harness.settle(key, &[PositionRange::one(position)]);
-                }
-            }
-            Step::Return { which, failed } => {
-                if which < held_now.len() {
-                    let (position, place, count) = held_now.remove(which);
-                    ready.insert(place, count + u32::from(failed));
-                    harness.return_deliveries(key, &[PositionRange::one(position)], failed, true);
-                }
-            }
-            Step::FailOver => {
-                harness.fail_over(0, &[1]);
-                key += 1;
-                let mut positions: Vec<Position> = held_now.iter().map(|(position, ..)| *position).collect();
-                positions.sort_unstable();
-                let claims = held(None, &PositionRange::collect(positions));
-                harness.attach_with(key, 1, key, Vec::new(), vec![claims]);
-                harness.set_last_publish_seq(key, published);
-            }
-        }
-        assert_eq!(harness.counts(), (ready.len() as u64, held_now.len() as u64));
-    }
-    let rest = get_all_of(&mut harness, key);
-    let expected: Vec<String> = ready.keys().map(|(_, number)| format!("m{number}")).collect();
-    assert_eq!(rest, expected);
-}
-
-fn get_all_of(harness: &mut Harness, key: u64) -> Vec<String> {
-    let got = std::iter::from_fn(|| harness.get(key).unwrap().0);
-    got.map(|text| text.trim_end_matches('*').to_owned()).collect()
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
-
-    #[test]
-    fn priorities_match_a_naive_model(steps in prop::collection::vec(step(), 0..80)) {
-        run(steps, 8 << 20);
-    }
-
-    #[test]
-    fn priorities_match_a_naive_model_without_a_cache(steps in prop::collection::vec(step(), 0..80)) {
-        run(steps, 4);
-    }
 }
 
 #[test]

@@ -97,6 +97,7 @@ fn awaited_acks_are_recorded_sooner_with_all_earlier_ones() {
         queue: warren_types::QueueId(0),
         ranges: Vec::new(),
         rejected: false,
+        failed: false,
         deferrable: false,
     };
     harness.frame(1, empty);

@@ -129,13 +129,12 @@ fn a_reader_starts_at_the_requested_offset() {
 }
 
 #[test]
-fn every_offset_on_an_empty_stream_waits_for_the_first_message() {
+fn every_kind_of_offset_on_an_empty_stream_waits_for_the_first_message() {
     for offset in [
         StreamOffset::First,
         StreamOffset::Last,
         StreamOffset::Next,
         StreamOffset::Offset(0),
-        StreamOffset::Offset(7),
         StreamOffset::Since(UnixMillis(5)),
     ] {
         let mut harness = harness(stream());
@@ -198,7 +197,7 @@ fn a_reader_ahead_of_the_leader_is_not_moved_back() {
     let mut harness = harness(stream());
     harness.publish(1, &["a", "b"]);
     harness.frames(1);
-    for (offset, next) in [(1, Some(1)), (2, Some(2)), (3, None)] {
+    for (offset, next) in [(1, Some(1)), (2, Some(2)), (3, Some(3))] {
         read(&mut harness, 1, 10 + offset, 3, StreamOffset::Offset(offset));
         let notified = harness.frames(1).into_iter().find_map(|frame| match frame {
             LeaderFrame::Subscribed { next_offset, .. } => Some(next_offset),
@@ -303,7 +302,7 @@ proptest! {
                 }
                 Step::Read { prefetch, offset } => {
                     let subscription = readers.len() as u64 + 1;
-                    readers.insert(subscription, (offset.min(published), prefetch, Vec::new()));
+                    readers.insert(subscription, (offset, prefetch, Vec::new()));
                     read(&mut harness, key, subscription, prefetch, StreamOffset::Offset(offset));
                 }
                 Step::Ack(which) => {
@@ -342,7 +341,7 @@ proptest! {
                     held.push(delivery);
                 }
                 prop_assert!(held.len() <= *prefetch as usize);
-                prop_assert!(held.len() == *prefetch as usize || *next == published, "{} waits", id);
+                prop_assert!(held.len() == *prefetch as usize || *next >= published, "{} waits", id);
             }
             let ids: Vec<u64> = readers.keys().copied().collect();
             for id in ids {

@@ -70,9 +70,8 @@ impl CatalogueMachine {
         Ok(Arc::new(Self { handle, store: store.clone(), inner: Mutex::new(inner) }))
     }
 
-    /// Whether every node supports this log format.
-    pub(crate) fn all_nodes_support(&self, log_format: u32) -> bool {
-        self.handle.read().nodes().all(|node| node.log_format >= log_format)
+    pub(crate) fn can_batch_commands(&self) -> bool {
+        self.handle.read().supports(warren_catalogue::Feature::CommandBatches)
     }
 
     pub(crate) fn started(&self) {

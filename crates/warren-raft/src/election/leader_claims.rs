@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use warren_rpc::PeerStatus;
-use warren_types::{GroupId, NodeId, ShardId, Term};
+use warren_types::{GroupId, NodeId, ShardId, Term, fnv};
 
 use crate::replication::wire::{Malformed, Reader};
 
@@ -18,6 +18,8 @@ pub(crate) const UNSETTLED: u32 = 0;
 /// A sentinel claim announcing that a node is shutting down and should not become a leader. No group has this
 /// id, so an older release stores the claim and never looks it up.
 pub(crate) const STOPPING: Claim = Claim { group: GroupId(u32::MAX), term: Term(0), members: UNSETTLED };
+/// A sentinel claim that accompanies [`STOPPING`] while a node is in maintenance mode.
+pub(crate) const MAINTENANCE: Claim = Claim { group: GroupId(u32::MAX - 1), ..STOPPING };
 
 /// A node's announcement that it is the leader of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,11 +62,7 @@ pub(crate) fn decode(bytes: Bytes) -> Result<Vec<Claim>, Malformed> {
 /// Hashes a set of voters. The result is never [`UNSETTLED`].
 pub(crate) fn digest(members: impl IntoIterator<Item = NodeId>) -> u32 {
     let members: BTreeSet<NodeId> = members.into_iter().collect();
-    let hash = members
-        .iter()
-        .flat_map(|node| node.0.to_le_bytes())
-        .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    hash.max(UNSETTLED + 1)
+    fnv::hash32(members.iter().flat_map(|node| node.0.to_le_bytes())).max(UNSETTLED + 1)
 }
 
 /// The latest claim for each group.
@@ -121,7 +119,12 @@ pub(crate) fn leads_metadata(peer: &PeerStatus) -> bool {
     decode(peer.gossip.clone()).is_ok_and(is_leader)
 }
 
-/// Whether a peer has announced that it is shutting down.
+/// Whether a peer has announced that it is in maintenance mode.
+pub(crate) fn is_in_maintenance(peer: &PeerStatus) -> bool {
+    decode(peer.gossip.clone()).is_ok_and(|claims| claims.contains(&MAINTENANCE))
+}
+
+/// Whether a peer has announced that it is shutting down, or preparing for that in maintenance mode.
 pub(crate) fn is_stopping(peer: &PeerStatus) -> bool {
     decode(peer.gossip.clone()).is_ok_and(|claims| claims.contains(&STOPPING))
 }

@@ -13,7 +13,7 @@ use warren_rpc::PeerTable;
 use warren_types::{GroupId, NodeId, Term};
 
 use crate::context::Shared;
-use crate::election::leader_claims::{Claim, STOPPING, UNSETTLED, decode, digest, encode};
+use crate::election::leader_claims::{Claim, MAINTENANCE, STOPPING, UNSETTLED, decode, digest, encode};
 use crate::group::Group;
 use crate::runtime;
 
@@ -53,7 +53,9 @@ pub(crate) fn publish_now(shared: &Shared) {
     let mut claims: Vec<Claim> =
         shared.groups.all().iter().filter_map(|group| claim(shared, group)).collect();
     shared.leader_claims.take(shared.options.node, &claims);
-    if shared.stopping.load(Ordering::Acquire) {
+    if shared.maintenance.load(Ordering::Acquire) {
+        claims.extend([STOPPING, MAINTENANCE]);
+    } else if shared.stopping.load(Ordering::Acquire) {
         claims.push(STOPPING);
     }
     shared.peers.set_gossip(encode(&claims));

@@ -9,6 +9,7 @@ pub(crate) mod leader_map;
 pub(crate) mod leadership;
 pub(crate) mod leadership_event;
 pub(crate) mod loads;
+pub(crate) mod maintenance;
 pub(crate) mod node_health;
 pub(crate) mod partial_partition;
 pub(crate) mod peer_health;

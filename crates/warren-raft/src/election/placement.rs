@@ -164,6 +164,7 @@ pub(crate) fn is_held(shared: &Shared, record: &ShardRecord) -> bool {
 /// Whether this node would keep a shard that it leads.
 fn may_lead(shared: &Shared) -> bool {
     shared.options.leader_locality
+        && !shared.maintenance.load(Ordering::Acquire)
         && !shared.stopping.load(Ordering::Acquire)
         && has_full_duty(shared, shared.options.node)
         && shared.conditions.borrow().is_healthy()

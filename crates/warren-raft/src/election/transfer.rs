@@ -29,11 +29,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Transfers leadership of every group that this node leads to a live, up-to-date member, if the group has
 /// one.
 pub(crate) async fn transfer_all(shared: &Shared) {
+    transfer_all_to(shared, |_, _| true).await;
+}
+
+/// Like [`transfer_all`], but only to the members that `is_eligible` accepts.
+pub(crate) async fn transfer_all_to(shared: &Shared, is_eligible: fn(&Group, NodeId) -> bool) {
     // Concurrent transfers could produce two competing candidates.
     let _one_at_a_time = shared.transfer_lock.lock().await;
     let led: Vec<Arc<Group>> = shared.groups.all().into_iter().filter(|group| group.is_leader()).collect();
     let transfers = led.iter().map(|group| async move {
-        let successors = successors(shared, group, None);
+        let mut successors = successors(shared, group, None);
+        successors.retain(|node| is_eligible(group, *node));
         transfer_to(shared, group, &successors).await
     });
     let all = futures_util::future::join_all(transfers);

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use warren_proto::catalogue::{Command, NodeUp, ShardRecord};
+use warren_proto::catalogue::{Command, ShardRecord};
 use warren_rpc::{ClusterId, PeerState, PeerStatus};
 use warren_store::StoreError;
 use warren_types::{GroupId, NodeId, QueueHost, QueueId, ShardId};
@@ -24,7 +24,7 @@ use crate::election::transfer;
 use crate::group::Group;
 use crate::membership::bootstrap;
 use crate::membership::change::{self, DesiredMembers, members};
-use crate::membership::rebalance::Rebalancer;
+use crate::membership::rebalance::{Rebalancer, propose};
 use crate::membership::replica_removal;
 use crate::metadata::client;
 use crate::status;
@@ -47,14 +47,12 @@ const CRASH_GRACE: Duration = Duration::from_secs(1);
 /// Time after a node goes silent until its transient queues are moved and its exclusive queues are deleted.
 /// The node may only be stalled, or partitioned together with its clients.
 const SILENCE_GRACE: Duration = Duration::from_secs(10);
-/// How long a starting node waits for its peers, so that it can record them as alive.
-const PEER_WAIT: Duration = Duration::from_secs(2);
 /// Timeout for asking a replica whether it stores a log for a shard.
 const HAS_LOG_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of queues deleted concurrently.
 const DELETIONS_MAX: usize = 256;
 /// Timeout for the controller's commands.
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Updates the peers' addresses from the catalogue and from the metadata group's membership.
 pub(crate) fn sync_peers(shared: &Shared) {
@@ -406,22 +404,8 @@ impl Controller {
             let Some(to) = to else { return };
             delete_auto_delete_queues(&self.shared, *node).await;
             tracing::warn!(from = peer.name, to = %self.shared.peers.name_of(to), "recreating the transient queues of a failed node; their messages are lost");
-            if self.propose(Command::MoveTransient { from: *node, to }).await {
+            if propose(&self.shared, Command::MoveTransient { from: *node, to }).await {
                 self.moved.insert(*node);
-            }
-        }
-    }
-
-    async fn propose(&self, command: Command) -> bool {
-        match client::propose(&self.shared, &command, PROPOSE_TIMEOUT).await {
-            Ok(Ok(_)) => true,
-            Ok(Err(error)) => {
-                tracing::debug!(%error, "the catalogue rejected a command");
-                false
-            }
-            Err(error) => {
-                tracing::debug!(%error, "failed to propose a command");
-                false
             }
         }
     }
@@ -430,7 +414,7 @@ impl Controller {
 /// Deletes the transient auto-delete queues of a failed process. Their consumers were usually on the same
 /// node, so nothing else would delete them. Consumers elsewhere are cancelled, as in RabbitMQ. Returns false
 /// if some queues may remain.
-async fn delete_auto_delete_queues(shared: &Shared, node: NodeId) -> bool {
+pub(super) async fn delete_auto_delete_queues(shared: &Shared, node: NodeId) -> bool {
     let ended: Vec<QueueId> = {
         let catalogue = shared.catalogue.read();
         let hosted = catalogue.queues_of_host(QueueHost::Node(node));
@@ -445,86 +429,4 @@ async fn delete_auto_delete_queues(shared: &Shared, node: NodeId) -> bool {
         }
     }
     true
-}
-
-/// Records in the catalogue that this node has started. Runs once per process.
-pub(crate) async fn announce(shared: Arc<Shared>) {
-    let me = shared.options.node;
-    let mut revisions = shared.catalogue.revision();
-    let known = || shared.catalogue.read().node(me).is_some();
-    while !known() {
-        tokio::select! {
-            _ = revisions.changed() => {}
-            () = shared.stop.cancelled() => return,
-        }
-    }
-    let began = Instant::now();
-    let mut cleaned_up = false;
-    loop {
-        let table = shared.peers.table();
-        let all = table.values().all(|peer| peer.is_connected());
-        if (all || began.elapsed() >= PEER_WAIT) && !shared.stop.is_cancelled() {
-            if cleaned_up {
-                if record_start(&shared, &table).await {
-                    return;
-                }
-            } else if client::linearize(&shared, PROPOSE_TIMEOUT).await.is_ok()
-                && delete_auto_delete_queues(&shared, me).await
-            {
-                // Clients are served only after the start is recorded, so all queues found until then belong
-                // to a previous run.
-                cleaned_up = true;
-                continue;
-            }
-        }
-        tokio::select! {
-            () = tokio::time::sleep(Duration::from_millis(50)) => {}
-            () = shared.stop.cancelled() => return,
-        }
-    }
-}
-
-/// Records in the catalogue that this node has started. Returns `false` if the call must be retried.
-async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> bool {
-    let me = shared.options.node;
-    let moved = shared.options.zone.is_some()
-        && shared.catalogue.read().node(me).is_some_and(|node| node.zone != shared.options.zone);
-    if moved {
-        let recorded =
-            client::propose(shared, &Command::AddNode(bootstrap::own_record(shared)), PROPOSE_TIMEOUT).await;
-        if let Err(error) = recorded {
-            tracing::debug!(%error, "failed to record this node's zone; retrying");
-        }
-    }
-    let alive = table.iter().filter(|(_, peer)| peer.is_connected());
-    let command = Command::NodeUp(NodeUp {
-        node: me,
-        incarnation: shared.options.incarnation,
-        address: shared.options.advertise.clone(),
-        name: shared.options.name.clone(),
-        http_address: shared.options.http_address.clone(),
-        alive: alive.map(|(node, peer)| (*node, peer.incarnation)).collect(),
-        log_format: warren_catalogue::STANDBY_FORMAT,
-    });
-    match client::propose(shared, &command, PROPOSE_TIMEOUT).await {
-        Ok(Ok(_)) => true,
-        Ok(Err(error)) => {
-            let latest = shared.catalogue.read().node(me).map_or(0, |node| node.incarnation);
-            if latest > shared.options.incarnation {
-                // This start can never be recorded, but a later start can be once the clock has advanced.
-                shared.fail(&format!(
-                    "the cluster has recorded a start of this node in the future (Unix time {latest} ms), so its \
-                     clock was ahead then; wait until that time, or write that number to the file last-start \
-                     in its data directory"
-                ));
-            } else {
-                tracing::warn!(%error, "failed to record this node's start");
-            }
-            true
-        }
-        Err(error) => {
-            tracing::debug!(%error, "failed to record this node's start; retrying");
-            false
-        }
-    }
 }

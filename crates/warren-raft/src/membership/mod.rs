@@ -1,5 +1,6 @@
 //! Cluster formation and membership changes: bootstrap, joining, moving replicas and removing nodes.
 
+pub(crate) mod announcement;
 pub(crate) mod bootstrap;
 pub(crate) mod bootstrap_promise;
 pub(crate) mod change;

@@ -348,7 +348,8 @@ fn log_move(view: &View, moved: &ShardRecord) {
     }
 }
 
-async fn propose(shared: &Shared, command: Command) -> bool {
+/// Proposes a command, and returns whether the catalogue has accepted it.
+pub(super) async fn propose(shared: &Shared, command: Command) -> bool {
     match client::propose(shared, &command, PROPOSE_TIMEOUT).await {
         Ok(Ok(_)) => true,
         Ok(Err(error)) => {

@@ -16,9 +16,6 @@ use crate::metadata::attempt::Attempt;
 use crate::metadata::pending_commands::{IN_FLIGHT_MAX, Outcome, encode};
 use crate::types::{ClientWriteError, Data, Response};
 
-/// The log format that this build understands. Version 1 adds entries with several commands.
-pub(crate) const LOG_FORMAT: u32 = 1;
-
 /// Proposes an encoded command to the metadata group, which this node leads. If the future is dropped, a
 /// pending command is discarded, and one in flight still takes effect.
 pub(crate) async fn write(metadata: &Arc<Group>, command: Bytes) -> Outcome {
@@ -44,7 +41,7 @@ pub(crate) async fn write(metadata: &Arc<Group>, command: Bytes) -> Outcome {
 async fn propose_pending(metadata: Arc<Group>) {
     loop {
         let can_batch = match &metadata.machine {
-            Machine::Catalogue(machine) => machine.all_nodes_support(LOG_FORMAT),
+            Machine::Catalogue(machine) => machine.can_batch_commands(),
             Machine::Shard(_) => false,
         };
         let (commands, callers): (Vec<Bytes>, Vec<oneshot::Sender<Outcome>>) =

@@ -149,6 +149,7 @@ mod tests {
             arguments: FieldTable::default(),
             home: NodeId(1),
             avoid: Vec::new(),
+            user: String::new(),
         })
     }
 

@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
-use warren_rpc::{CONNECTIONS_MAX, CallError, Hello, Inbound, MemberService, Peers, Services, serve};
+use warren_rpc::{CallError, Hello, Inbound, MemberService, Peers, Services, serve};
 use warren_store::{Store, StoreOptions};
 use warren_types::{GroupId, LogIndex, NodeId};
 
@@ -165,7 +165,7 @@ impl ScriptedCluster {
             let address = listener.local_addr().expect("it has one").to_string();
             let services = Services { member: Arc::new(follower.clone()), session: None };
             let theirs = Peers::new(hello(node, &address));
-            tokio::spawn(serve(listener, theirs, services, CONNECTIONS_MAX, std::future::pending()));
+            tokio::spawn(serve(listener, theirs, services, 2048, std::future::pending()));
             peers.set(NodeId(node), &address);
             members.insert(node, Member { address });
         }

@@ -183,13 +183,15 @@ fn a_catalogue_in_pieces_survives_a_crash_and_is_joined_at_shutdown() {
     for name in &names {
         world.node(0).propose(vhost(name));
     }
-    // Messages fill the log, so that it must shrink.
-    for first in (1..=191).step_by(10) {
-        world.publish(SHARD, 7, first..=first + 9, 10_000);
-    }
     let first_kept =
         || world.node(0).store.log(GroupId::METADATA).unwrap().first_last().map(|(first, _)| first.0);
-    wait_for("the log is purged", || first_kept().is_none_or(|first| first > 10));
+    // Messages keep filling the log, because nothing more is purged once it is within its limit.
+    let mut last = 0;
+    wait_for("the log is purged", || {
+        world.publish(SHARD, 7, last + 1..=last + 10, 10_000);
+        last += 10;
+        first_kept().is_none_or(|first| first > 10)
+    });
     assert!(world.node(0).store.has_blob_in_pieces());
     let restart = |world: &mut TestCluster| {
         world.start(0);

@@ -18,8 +18,8 @@ use socket2::SockRef;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsConnector};
+use warren_tls::cluster::{ALPN_AUTH_ONLY, Keys};
 
-use super::keys::{ALPN_AUTH_ONLY, Keys};
 use super::{Security, Wire, identity, pinned};
 
 /// Timeout for authentication.

@@ -8,8 +8,8 @@ use rcgen::{
     PKCS_ED25519, SerialNumber,
 };
 use tonic::metadata::{MetadataMap, MetadataValue};
+use warren_tls::cluster::ed25519_key;
 
-use super::secret::ed25519_key;
 use super::stream::PinnedCertificates;
 
 /// The headers that replace the TLS handshake on a simulated network.

@@ -28,7 +28,7 @@ use tonic::{Code, Request};
 use warren_rpc::network::{Network, Wire};
 use warren_rpc::remote::{Identity, Keys, RemoteClient, RemoteError, RemoteService};
 use warren_rpc::tls::{Encryption, Security};
-use warren_rpc::{CONNECTIONS_MAX, CallError, ClusterId, Hello, Peers, Services, serve, serve_incoming};
+use warren_rpc::{CallError, ClusterId, Hello, Peers, Services, serve, serve_incoming};
 use warren_types::{GroupId, NodeId};
 
 use crate::security::{Echo, TestCa, assert_round_trip, connect, wiretap, with_secret};
@@ -117,7 +117,7 @@ async fn node(security: Security, keys: &Keys) -> Node {
     let (listener, address) = listen().await;
     let peers = peers(PRIMARY, security);
     let service = register(&peers, keys);
-    let serving = serve(listener, peers.clone(), services(), CONNECTIONS_MAX, std::future::pending());
+    let serving = serve(listener, peers.clone(), services(), 2048, std::future::pending());
     Node { peers, address, service, server: tokio::spawn(async move { serving.await.unwrap() }) }
 }
 

@@ -278,6 +278,12 @@ impl Connection {
         self.receipts.is_empty()
     }
 
+    /// Whether the client knows which of its publishes are not stored yet, because each awaits a receipt.
+    #[must_use]
+    pub fn tracks_all_publishes(&self) -> bool {
+        self.receipts.cover_all_publishes()
+    }
+
     /// Whether the connection has ended, so that no further frame is processed.
     #[must_use]
     pub fn is_closed(&self) -> bool {
@@ -301,6 +307,12 @@ impl Connection {
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.transactions.bytes() + self.held.as_ref().map_or(0, |frame| frame.body.len())
+    }
+
+    /// The session ID.
+    #[must_use]
+    pub fn session_id(&self) -> &str {
+        &self.session
     }
 
     /// The negotiated version.
@@ -349,7 +361,7 @@ impl Connection {
             Command::Nack => {
                 let requeues = frame.flag("requeue").unwrap_or(self.settings.nack_requeues);
                 let requeue = Settlement::Requeue { failed: false };
-                self.acknowledge(frame, if requeues { requeue } else { Settlement::Reject })?;
+                self.acknowledge(frame, if requeues { requeue } else { Settlement::Discard })?;
             }
             Command::Begin => self.begin(frame)?,
             // The receipt is sent once the queues have stored the messages.

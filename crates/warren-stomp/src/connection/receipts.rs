@@ -42,6 +42,11 @@ impl Receipts {
         self.open == 0
     }
 
+    /// Whether every unconfirmed publish has a receipt of its own.
+    pub(super) fn cover_all_publishes(&self) -> bool {
+        self.sends.len() as u64 == self.open
+    }
+
     /// Registers a publish and returns its number.
     pub(super) fn begin(&mut self, receipt: Option<Bytes>) -> u64 {
         self.last += 1;

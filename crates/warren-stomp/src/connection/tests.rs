@@ -271,7 +271,7 @@ fn the_ack_mode_determines_what_an_ack_covers() {
         [
             "settle Ack [13]",
             "settle Requeue { failed: false } [11, 12, 14]",
-            "settle Reject [16]",
+            "settle Discard [16]",
             "settle Ack [15]"
         ]
     );

@@ -6,6 +6,7 @@ mod encode;
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use warren_types::scalar::parse_boolean;
 
 pub use decode::{Decoder, FrameError};
 pub use encode::FrameWriter;
@@ -100,14 +101,10 @@ impl Frame {
         self.header(key).map(|value| String::from_utf8_lossy(value))
     }
 
-    /// Parses a boolean header. Returns `None` unless the value is `true` or `false`.
+    /// Parses a boolean header. Returns `None` unless the value is `true` or `false`, in any letter case.
     #[must_use]
     pub fn flag(&self, key: &str) -> Option<bool> {
-        match &**self.header(key)? {
-            b"true" => Some(true),
-            b"false" => Some(false),
-            _ => None,
-        }
+        parse_boolean(self.header(key)?)
     }
 
     /// Removes leading spaces from header values, which STOMP 1.0 ignores.

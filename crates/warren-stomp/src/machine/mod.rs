@@ -301,6 +301,10 @@ impl Machine {
             }
             Action::Publish { number, message } => Command::Publish(Publish::independent(number, message)),
             Action::Request(request) => Command::request(0, request),
+            // Consuming may clear an alarm, and the receipts show this client which messages are not stored yet.
+            Action::Settle { outcome, deliveries } if self.connection.tracks_all_publishes() => {
+                Command::SettleDespiteAlarm(outcome, deliveries)
+            }
             Action::Settle { outcome, deliveries } => Command::settle(outcome, deliveries),
             Action::Cancel(subscription) => Command::Unsubscribe(subscription),
             Action::Close(closing) => {
@@ -331,6 +335,8 @@ impl Machine {
                 self.submit(Command::CountChannels(1));
                 self.describe();
             }
+            // Clients give up after an ERROR frame here, but reconnect after a closed socket.
+            Err(error) if error.is_temporary() => self.abort(out),
             // Report a limit error to the client, because a later attempt may succeed.
             Err(error) if error.text.ends_with(") is reached") => self.refuse_login(error.text, out),
             Err(_) => self.refuse_login(format!("Virtual host '{vhost}' access denied"), out),
@@ -354,6 +360,8 @@ impl Machine {
         let prefix = if self.peer.is_websocket { "Web " } else { "" };
         let mut client_properties = FieldTable::default();
         client_properties.insert("product".into(), AMQPValue::LongString("STOMP client".into()));
+        client_properties
+            .insert("session_id".into(), AMQPValue::LongString(self.connection.session_id().into()));
         let heartbeat_s = heart_beat.send_interval_ms.max(heart_beat.receive_interval_ms) / 1000;
         self.submit(Command::SetDetails(Box::new(ConnectionDetails {
             protocol: self.connection.is_open().then(|| (format!("{prefix}STOMP {version}"), metrics_name)),

@@ -256,6 +256,7 @@ impl Queue {
 #[derive(Debug, Default)]
 pub(crate) struct WriteStats {
     pub(crate) batches: AtomicU64,
+    pub(crate) total_us: AtomicU64,
     pub(crate) entries: AtomicU64,
     pub(crate) bytes: AtomicU64,
     /// The moving average of recent write latencies, in microseconds.
@@ -363,7 +364,11 @@ impl Writer {
             .core
             .failure
             .record_result(self.write_progress.track_write(size, || self.core.wal.write(&records)))?;
-        self.written.record_duration(began.elapsed());
+        let took = began.elapsed();
+        self.written.record_duration(took);
+        self.written
+            .total_us
+            .fetch_add(u64::try_from(took.as_micros()).unwrap_or_default(), Ordering::Relaxed);
         self.written.batches.fetch_add(1, Ordering::Relaxed);
         self.written.entries.fetch_add(entries, Ordering::Relaxed);
         self.written.bytes.fetch_add(bytes, Ordering::Relaxed);

@@ -25,12 +25,10 @@ fn imported_functions() -> Vec<String> {
 }
 
 fn bundled_header() -> PathBuf {
-    let host = output(Command::new(env!("CARGO")).arg("-vV")).unwrap();
-    let host = host.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
-    let arguments = ["metadata", "--offline", "--format-version=1", "--filter-platform", host];
-    let metadata = output(Command::new(env!("CARGO")).args(arguments)).unwrap();
-    let is_manifest = |text: &&str| text.contains("/librocksdb-sys-") && text.ends_with("/Cargo.toml");
-    Path::new(metadata.split('"').find(is_manifest).unwrap()).with_file_name("rocksdb/include/rocksdb/c.h")
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../patches/librocksdb-sys/source.sh");
+    let source = Path::new(env!("CARGO_TARGET_TMPDIR")).join("rocksdb-source");
+    assert!(Command::new(script).arg(&source).status().unwrap().success());
+    source.join("rocksdb/include/rocksdb/c.h")
 }
 
 fn system_header() -> PathBuf {

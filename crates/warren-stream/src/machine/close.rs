@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use warren_types::PublishToken;
 use warren_types::connection::{Command, Severity};
 
 use super::{Machine, Pause, Stage};
@@ -93,6 +94,21 @@ impl Machine {
         }
     }
 
+    /// Reports refused chunks. A named producer has usually been fenced, and must be declared again. Closing the
+    /// connection is the only signal after which every client does that.
+    pub(super) fn on_rejected(&mut self, tokens: &[PublishToken], out: &mut BytesMut) {
+        let numbers = tokens.iter().map(|token| token.number);
+        if self.drain.is_none()
+            && let Some(name) = numbers.clone().find_map(|number| self.publishers.producer_of(number))
+        {
+            let text =
+                format!("closing connection: producer {name:?} was replaced, or its stream is unavailable");
+            self.log(Severity::Info, text);
+            self.on_close_request(Some(CLIENT_DRAIN_TIMEOUT));
+        }
+        self.publishers.resolve(numbers, Code::STREAM_NOT_AVAILABLE, out);
+    }
+
     fn start_drain(&mut self, timeout: Duration) -> &mut Drain {
         self.drain.get_or_insert(Drain {
             step: DrainStep::Confirms,
@@ -119,7 +135,7 @@ impl Machine {
                     self.log(Severity::Warning, text.to_owned());
                 }
             }
-            DrainStep::Confirms if !has_unconfirmed && self.request.is_none() => {
+            DrainStep::Confirms if (!has_unconfirmed || self.is_blocked) && self.request.is_none() => {
                 drain.step = DrainStep::Stored;
                 self.submit(Command::AwaitStored);
             }

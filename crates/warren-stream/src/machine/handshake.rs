@@ -3,13 +3,13 @@
 
 use bytes::BytesMut;
 use warren_types::connection::{Command, ConnectionDetails, Credentials, LoginRefusal, Severity};
+use warren_types::sasl::Mechanism;
 use warren_types::stream::StreamRequest;
 use warren_types::{AmqpError, FieldTable};
 
 use super::replies::Pending;
 use super::{Machine, Stage};
 use crate::frame::{Code, Frame, ReplyTo, Request, Writer, key};
-use crate::sasl::Mechanism;
 use crate::settings::Settings;
 
 /// The protocol's name in listings and in metrics.
@@ -148,6 +148,10 @@ impl Machine {
     pub(super) fn on_vhost_opened(&mut self, result: Result<(), AmqpError>, out: &mut BytesMut) {
         let Stage::Handshake(Handshake::Vhost(to)) = self.stage else { return };
         if let Err(error) = result {
+            // Clients give up after any error code here, but reconnect after a closed socket.
+            if error.is_temporary() {
+                return self.abort(&error.text);
+            }
             self.log(Severity::Info, format!("closing connection: {}", error.text));
             return self.refuse_later(to, Code::VHOST_REFUSED);
         }

@@ -320,13 +320,7 @@ impl Machine {
             Event::Confirmed(tokens) => {
                 self.publishers.resolve(tokens.iter().map(|token| token.number), Code::OK, out)
             }
-            Event::Rejected(tokens) => {
-                self.publishers.resolve(
-                    tokens.iter().map(|token| token.number),
-                    Code::STREAM_NOT_AVAILABLE,
-                    out,
-                );
-            }
+            Event::Rejected(tokens) => self.on_rejected(&tokens, out),
             Event::PublishFailed(token, error) => {
                 self.publishers.resolve([token.number], publish_error(&error), out)
             }

@@ -105,6 +105,11 @@ impl Publishers {
         self.by_id.get(&id).is_some_and(|publisher| !publisher.chunks.is_empty())
     }
 
+    /// Returns the name of the producer that awaits a chunk's outcome, if it has one.
+    pub(crate) fn producer_of(&self, number: u64) -> Option<&str> {
+        Some(self.by_id.get(self.owners.get(&number)?)?.reference.as_str()).filter(|name| !name.is_empty())
+    }
+
     /// Returns the next chunk to pass to the broker.
     pub(crate) fn take_chunk(&mut self) -> Option<Publish> {
         self.ready.pop_front()

@@ -16,6 +16,7 @@
 
 mod builder;
 mod entry;
+mod owner;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +25,12 @@ use bytes::{BufMut, Bytes};
 pub use self::builder::{ChunkBuilder, Origin, REFERENCE_MAX_BYTES};
 use self::entry::take;
 pub use self::entry::{Batch, Entry};
+pub use self::owner::OwnerKind;
 use crate::{Message, MessageFormat, ShortStr, UnixMillis};
+
+/// The filter value of a migrated entry whose real value the old broker did not reveal. It matches every filter, like a
+/// false positive of RabbitMQ's Bloom filter. It is not valid UTF-8, so it differs from the values of clients.
+pub const UNKNOWN_FILTER_VALUE: &[u8] = b"\xffunknown";
 
 /// A view of a chunk.
 #[derive(Clone, Copy, Debug)]
@@ -106,7 +112,7 @@ impl<'a> Chunk<'a> {
 
     /// Returns whether any entry has a filter value that `accepts`. An entry without one is passed as `None`.
     pub fn has_filter_value(&self, accepts: impl Fn(Option<&[u8]>) -> bool) -> bool {
-        self.distinct_filter_values().any(|value| accepts(Some(value)))
+        self.distinct_filter_values().any(|value| value == UNKNOWN_FILTER_VALUE || accepts(Some(value)))
             || (accepts(None) && (self.filter_indexes.is_empty() || self.filter_indexes.contains(&[0, 0])))
     }
 
@@ -188,7 +194,7 @@ impl Message {
 }
 
 fn stream_message(stream: ShortStr, body: Bytes, format: MessageFormat) -> Message {
-    let properties = Bytes::from_static(&[0, 0]);
+    let properties = Bytes::from_static(owner::NO_PROPERTIES);
     Message { exchange: ShortStr::default(), routing_key: stream, properties, body, format }
 }
 

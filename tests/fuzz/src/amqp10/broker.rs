@@ -86,7 +86,7 @@ impl Broker {
             _ => return Reply::Done,
         };
         Reply::Link(match request {
-            LinkRequest::CheckTarget { .. } => return Reply::Done,
+            LinkRequest::CheckTarget { .. } | LinkRequest::CheckBrowsable(_) => return Reply::Done,
             LinkRequest::DeclareTemporary(_) => return declared(),
             LinkRequest::ListBindings(_) => LinkReply::Bindings(vec![FieldTable::default()]),
             LinkRequest::DescribeQueue(_) => LinkReply::Queue(Box::new(QueueDetails {

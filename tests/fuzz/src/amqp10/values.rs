@@ -2,8 +2,9 @@
 
 use warren_amqp10::address::Address;
 use warren_amqp10::{Described, Descriptor, Value};
-use warren_message::amqp10::uri::{escape, queue_address, unescape};
+use warren_message::amqp10::uri::{queue_address, unescape};
 use warren_message::amqp10::{DEPTH_MAX, VALUES_MAX, decode};
+use warren_types::uri::escape;
 
 use crate::mutate::Rng;
 

@@ -146,6 +146,7 @@ impl Settings {
         definition.insert("group-by".into(), AMQPValue::LongString(grouping.group_by().into()));
         definition.insert("group-concurrency".into(), AMQPValue::LongLongInt(grouping.concurrency as i64));
         PolicyInfo {
+            has_legacy_reach: false,
             vhost: "/".to_owned(),
             name: format!("{}-{}", self.name(), grouping.header),
             operator: false,

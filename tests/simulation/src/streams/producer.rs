@@ -218,6 +218,10 @@ impl Producer {
     }
 
     fn on_confirm(&mut self, mut frame: Frame) -> io::Result<()> {
+        // A delayed request from one of the producer's earlier connections can start a new epoch.
+        if frame.key == key::PUBLISH_ERROR && self.kind == Kind::Named {
+            return Err(io::Error::other("the producer is fenced"));
+        }
         if frame.key != key::PUBLISH_CONFIRM || frame.number(1)? != u64::from(PUBLISHER_ID) {
             return Err(frame.unexpected());
         }

@@ -25,6 +25,7 @@ pub(super) mod key {
     pub(in crate::streams) const DECLARE_PUBLISHER: u16 = 1;
     pub(in crate::streams) const PUBLISH: u16 = 2;
     pub(in crate::streams) const PUBLISH_CONFIRM: u16 = 3;
+    pub(in crate::streams) const PUBLISH_ERROR: u16 = 4;
     pub(in crate::streams) const QUERY_SEQUENCE: u16 = 5;
     pub(in crate::streams) const SUBSCRIBE: u16 = 7;
     pub(in crate::streams) const DELIVER: u16 = 8;

@@ -29,7 +29,7 @@ impl World {
             NodeChange::Remove | NodeChange::Replace => {
                 self.leaving.insert(host);
             }
-            NodeChange::Drain | NodeChange::Undrain => {}
+            NodeChange::Drain | NodeChange::Maintenance | NodeChange::Undrain => {}
         }
         machine.change_node(host, change);
     }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren_gateway::Protocol;
+use warren_config::Protocol;
 use warren_types::QueueHost;
 
 use super::World;

@@ -1,9 +1,9 @@
 //! The statuses and bodies of management responses.
 
 use warren_message::amqp10::from_table;
-use warren_message::amqp10::uri::escape;
 use warren_types::link::{BindingPath, QueueDetails, QueueType};
-use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode, table};
+use warren_types::uri::escape;
+use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode, fnv, table};
 
 use crate::Value;
 
@@ -100,6 +100,5 @@ pub(super) fn arguments_hash(arguments: &FieldTable) -> String {
     }
     let mut encoded = Vec::new();
     table::encode(arguments, &mut encoded);
-    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    format!("{:016x}", encoded.iter().fold(0xcbf2_9ce4_8422_2325, mix))
+    format!("{:016x}", fnv::hash64(encoded))
 }

@@ -53,8 +53,8 @@ pub(in crate::client) struct Consumers {
     registered: HashMap<SubscriptionId, Consumer>,
     /// Consumer details for listings. Direct reply-to consumers are not included.
     listing_info: HashMap<SubscriptionId, ConsumerInfo>,
-    /// The ack mode of each channel's in-flight `basic.get`.
-    gets: HashMap<ChannelNumber, AckMode>,
+    /// The ack mode and the queue of each channel's in-flight `basic.get`.
+    gets: HashMap<ChannelNumber, (AckMode, Option<QueueId>)>,
 }
 
 impl Client {
@@ -121,8 +121,13 @@ impl Client {
     }
 
     /// Records the acknowledgement mode of a channel's `basic.get`.
-    pub(in crate::client) fn gets(&mut self, channel: ChannelNumber, ack_mode: AckMode) {
-        self.consumers.gets.insert(channel, ack_mode);
+    pub(in crate::client) fn gets(
+        &mut self,
+        channel: ChannelNumber,
+        ack_mode: AckMode,
+        queue: Option<QueueId>,
+    ) {
+        self.consumers.gets.insert(channel, (ack_mode, queue));
     }
 
     /// Applies the result of a request to the connection's state before the response is sent to the client.
@@ -134,7 +139,7 @@ impl Client {
             Effect::Owner => self.owns_queues = true,
             Effect::Consumer { subscription, host, queue, auto_delete, counts, reads, timeout_ms, info } => {
                 if reads {
-                    self.caller.broker.stream_readers().begin(subscription);
+                    self.caller.broker.stream_readers.begin(subscription);
                 }
                 self.timeouts.watch(queue, timeout_ms);
                 let ack_mode = if info.ack_required { AckMode::Manual } else { AckMode::Automatic };
@@ -178,15 +183,17 @@ impl Client {
                 self.remove_consumer(subscription);
             }
         }
-        let asked = self.consumers.gets.remove(&channel);
+        let (asked, polled) = self.consumers.gets.remove(&channel).unzip();
         if let Ok(Reply::Got(None)) = &performed.reply {
-            self.update_channel_counts(channel, |counts| counts.get_empty += 1);
+            self.count_consumed(channel, polled.flatten().unwrap_or_default(), |counts| {
+                counts.get_empty += 1
+            });
         }
         if let Ok(Reply::Got(Some(got))) = &mut performed.reply {
-            warren_message::amqp10::to_amqp_091(&mut got.message);
+            self.inbox.convert(&mut got.message);
             let redelivered = u64::from(got.redelivered);
             let automatic = asked == Some(AckMode::Automatic);
-            self.update_channel_counts(channel, |counts| {
+            self.count_consumed(channel, got.source.queue, |counts| {
                 *(if automatic { &mut counts.get_no_ack } else { &mut counts.get }) += 1;
                 counts.redeliver += redelivered;
             });
@@ -223,7 +230,7 @@ impl Client {
         self.report_consumer_removed(subscription);
         let consumer = self.consumers.registered.remove(&subscription)?;
         if consumer.reads_stream {
-            self.caller.broker.stream_readers().end(subscription);
+            self.caller.broker.stream_readers.end(subscription);
         }
         Some(consumer)
     }
@@ -286,6 +293,12 @@ impl Client {
                 }
                 for (host, queue, positions) in by_queue(deliveries) {
                     self.send(host, SessionInput::Settle { queue, positions, rejected });
+                }
+            }
+            Settlement::Discard => {
+                deliveries.iter().for_each(|delivery| self.barrier.rejected(delivery));
+                for (host, queue, positions) in by_queue(deliveries) {
+                    self.send(host, SessionInput::Discard { queue, positions });
                 }
             }
             Settlement::Requeue { failed } => {

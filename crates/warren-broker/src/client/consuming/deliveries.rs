@@ -1,14 +1,15 @@
 //! Passes deliveries and cancellations from the mailbox to the protocol, in the order that clients expect.
 
 use warren_message::amqp10::to_amqp_091;
+use warren_message::with_header;
 use warren_queue::serving_order;
 use warren_types::connection::{Deliveries, Delivery, DeliveryOrigin, Event};
 use warren_types::link::LinkEvent;
-use warren_types::{MessageFormat, QueueHost, QueueId, SubscriptionId};
+use warren_types::{AMQPValue, AckMode, Message, MessageFormat, QueueHost, QueueId, SubscriptionId};
 
 use crate::audit::Protocol;
-use crate::client::registry::ClientEvent;
 use crate::client::{Client, Mode};
+use crate::connections::registry::ClientEvent;
 use crate::session::handle::SessionInput;
 
 type Batch = (SubscriptionId, QueueHost, QueueId, Vec<Delivery>);
@@ -27,6 +28,22 @@ pub(in crate::client) struct Inbox {
     pub(super) link_events: Vec<LinkEvent>,
     /// Whether the connection has been asked to close. A draining connection receives no more deliveries.
     pub(in crate::client) is_draining: bool,
+    /// The value of the client's [`NATIVE_MARKER_PROPERTY`](warren_types::NATIVE_MARKER_PROPERTY).
+    pub(in crate::client) native_marker: Option<String>,
+}
+
+impl Inbox {
+    /// Prepares a message for a protocol other than AMQP 1.0.
+    pub(super) fn convert(&self, message: &mut Message) {
+        match &self.native_marker {
+            Some(marker) if message.format == MessageFormat::AMQP_10 => {
+                message.properties =
+                    with_header(&message.properties, marker, Some(&AMQPValue::Boolean(true)));
+                message.format = MessageFormat::AMQP_091;
+            }
+            Some(_) | None => to_amqp_091(message),
+        }
+    }
 }
 
 impl Client {
@@ -42,7 +59,13 @@ impl Client {
         };
         let origin = consumer.origin(subscription, queue);
         let redelivered = messages.iter().filter(|delivery| delivery.redelivered).count();
-        self.count_delivered(&consumer, messages.len() as u64, redelivered as u64);
+        self.count_consumed(consumer.channel, queue, |counts| {
+            match consumer.ack_mode {
+                AckMode::Automatic => counts.deliver_no_ack += messages.len() as u64,
+                AckMode::Manual => counts.deliver += messages.len() as u64,
+            }
+            counts.redeliver += redelivered as u64;
+        });
         if self.is_traced() {
             let traced = messages.iter().map(|one| (origin.channel, one.redelivered, one.message.clone()));
             self.trace_delivered(queue, &traced.collect::<Vec<_>>());
@@ -73,7 +96,7 @@ impl Client {
             messages.iter_mut().filter(|one| one.message.format == MessageFormat::AMQP_10)
         {
             let stored_bytes = message.size();
-            to_amqp_091(message);
+            self.inbox.convert(message);
             bytes += stored_bytes.saturating_sub(message.size()) as u64;
         }
         if bytes > 0 {

@@ -4,5 +4,4 @@ pub(super) mod consumer_timeout;
 pub(super) mod consumers;
 mod credit;
 pub(super) mod deliveries;
-pub(crate) mod stream_readers;
 pub(super) mod unacked;

@@ -13,7 +13,6 @@ use super::publisher::{Routing, Verdict, View};
 use super::transactions::COMMIT_FLAG;
 use crate::audit::Protocol;
 use crate::client::Client;
-use crate::session::handle::SessionInput;
 
 /// The result of routing a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,15 +47,26 @@ impl Client {
         outcome: Settlement,
         deliveries: Vec<DeliveryRef>,
     ) {
-        if outcome == Settlement::Ack {
-            self.update_channel_counts(channel, |counts| counts.ack += deliveries.len() as u64);
-        }
+        self.count_settled(channel, outcome, &deliveries);
         let at_once = match &mut self.publisher {
             Some(publisher) => publisher.queue_settlement(channel, outcome, deliveries),
             None => Some(deliveries),
         };
         if let Some(deliveries) = at_once {
-            self.settle(outcome, &deliveries);
+            self.settle_after_publishes(outcome, deliveries);
+        }
+    }
+
+    pub(in crate::client) fn count_settled(
+        &mut self,
+        channel: ChannelNumber,
+        outcome: Settlement,
+        deliveries: &[DeliveryRef],
+    ) {
+        for same in deliveries.chunk_by(|a, b| a.queue == b.queue) {
+            if let (Settlement::Ack, Some(first)) = (outcome, same.first()) {
+                self.count_consumed(channel, first.queue, |counts| counts.ack += same.len() as u64);
+            }
         }
     }
 
@@ -66,7 +76,7 @@ impl Client {
         let Some(publisher) = &mut self.publisher else { return Routed::All };
         if matches!(view, View::MaybeStale)
             && !publisher.is_empty()
-            && self.caller.broker.stall_detector().was_paused()
+            && self.caller.broker.stall_detector.was_paused()
         {
             // The process was stalled, so the catalogue may still list queues that have been deleted.
             return Routed::NeedsRefresh;
@@ -80,16 +90,15 @@ impl Client {
             &mut hosts,
             &mut verdicts,
         );
-        publisher.add_to_totals(self.caller.broker.clients().traffic(), self.protocol_traffic.as_deref());
+        publisher.add_to_totals(self.caller.broker.clients.traffic(), self.protocol_traffic.as_deref());
         self.entry.set_publishing_channels(publisher.publishing(self.user_channels.open_count()));
         let mut pause = None;
-        for (host, batch) in hosts {
+        for (host, batch) in &hosts {
             if let QueueHost::Node(_) = host {
-                pause = pause.max(self.pause_after(&batch));
+                pause = pause.max(self.pause_after(batch));
             }
-            self.record_publishes_to(host, &batch);
-            self.send(host, SessionInput::publish(batch));
         }
+        self.send_publishes(hosts);
         self.trace_published();
         let confirm = verdicts.into_iter().map(|verdict| self.report(verdict, events)).sum();
         self.count_confirms(confirm);
@@ -101,7 +110,7 @@ impl Client {
     }
 
     pub(in crate::client) fn count_confirms(&self, confirm: u64) {
-        let traffic = self.caller.broker.clients().traffic();
+        let traffic = self.caller.broker.clients.traffic();
         for counters in std::iter::once(traffic).chain(&self.protocol_traffic) {
             counters.add(Traffic { confirm, ..Traffic::default() });
         }
@@ -124,7 +133,7 @@ impl Client {
                 events.push(Event::Rejected(vec![PublishToken { connection, channel, opening, number }]));
             }
             Verdict::Unroutable(_) | Verdict::Unknown(_) => {}
-            Verdict::Settled(outcome, deliveries) => self.settle(outcome, &deliveries),
+            Verdict::Settled(outcome, deliveries) => self.settle_after_publishes(outcome, deliveries),
             // Requeue these deliveries along with the closed channel's other deliveries.
             Verdict::Discarded(deliveries) => self.return_deliveries(&deliveries, ReturnReason::Failed),
             Verdict::Refused(token, error) => {
@@ -139,7 +148,7 @@ impl Client {
     /// catch up.
     fn pause_after(&self, batch: &[(PublishToken, SessionPublish)]) -> Option<Duration> {
         let queues = batch.iter().flat_map(|(_, publish)| &publish.queues);
-        self.caller.broker.hosts().paces().pause(queues)
+        self.caller.broker.hosts.paces().pause(queues)
     }
 
     /// Puts publishes whose queue was deleted back into the batch, and returns whether there were any. If so,
@@ -166,6 +175,9 @@ impl Client {
             self.on_confirms(vec![token], Confirmation::Stored, events);
             return;
         }
+        if let Some(publisher) = &mut self.publisher {
+            publisher.channels.resolve(&[token], false);
+        }
         let PublishToken { channel, opening, number, .. } = token;
         self.orphaned.push(Publish { channel, opening, number, mandatory: false, message });
     }
@@ -191,15 +203,14 @@ impl Client {
             }
             verdict == confirms::Verdict::Confirmed
         });
+        if let Some(publisher) = &mut self.publisher {
+            publisher.channels.resolve(&tokens, true);
+            publisher.channels.resolve(&rejected, false);
+        }
         if !tokens.is_empty() {
             // A stream client's token stands for a whole chunk, whose messages the client counts.
             if self.protocol != Protocol::Stream {
                 self.count_confirms(tokens.len() as u64);
-            }
-            for same in tokens.chunk_by(|a, b| a.channel == b.channel) {
-                if let Some(first) = same.first() {
-                    self.update_channel_counts(first.channel, |counts| counts.confirm += same.len() as u64);
-                }
             }
             events.push(Event::Confirmed(tokens));
         }

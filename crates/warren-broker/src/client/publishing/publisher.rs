@@ -20,10 +20,9 @@ use crate::audit::Protocol;
 use crate::client::caller::Caller;
 use crate::client::requests::dead_letter_barrier::DeadLetterBarrier;
 use crate::client::requests::link::check_upgraded;
-use crate::client::stats::channel_counts::ChannelCounters;
-use crate::client::stats::exchange_counts::{ExchangeMeters, LocalCounts};
-use crate::client::stats::sizes::Sizes;
-use crate::client::stats::traffic::Counters;
+use crate::client::stats::channel_counts::{ChannelCounters, Subject};
+use crate::connections::sizes::Sizes;
+use crate::connections::traffic::Counters;
 
 /// Maximum number of publishes that are collected before they are routed.
 const BATCH_MAX: usize = 512;
@@ -110,11 +109,7 @@ pub(crate) struct Publisher {
     pending_traffic: Traffic,
     /// Message size counts that have not been added to the node's counters yet.
     sizes: Sizes,
-    /// The per-exchange counters.
-    exchange_traffic: LocalCounts,
-    meters: Arc<ExchangeMeters>,
-    vhost: Arc<str>,
-    /// The per-channel counters.
+    /// The counters by channel, exchange and queue.
     pub(crate) channels: ChannelCounters,
 }
 
@@ -150,10 +145,7 @@ impl Publisher {
             traced: Vec::new(),
             pending_traffic: Traffic::default(),
             sizes: Sizes::default(),
-            exchange_traffic: LocalCounts::default(),
-            meters: Arc::clone(caller.broker.clients().exchanges()),
-            vhost: Arc::clone(&caller.vhost),
-            channels: ChannelCounters::default(),
+            channels: ChannelCounters::new(caller),
         }
     }
 
@@ -294,19 +286,27 @@ impl Publisher {
         self.sizes.add(&publish.message, publish.number != 0);
         self.pending_traffic.return_unroutable += u64::from(route.unroutable && mandatory);
         self.pending_traffic.drop_unroutable += u64::from(route.targets.is_empty() && !mandatory);
-        self.channels.count(publish.channel, |counts| {
+        let queues = route.targets.iter().map(|(_, queues)| queues.len() as u64).sum::<u64>();
+        self.pending_traffic.routed += queues;
+        self.channels.count(publish.channel, Subject::Exchange(publish.message.exchange.bytes()), |counts| {
             counts.publish += 1;
             counts.return_unroutable += u64::from(route.unroutable && mandatory);
             counts.drop_unroutable += u64::from(route.targets.is_empty() && !mandatory);
+            counts.routed += queues;
         });
-        let queues = route.targets.iter().map(|(_, queues)| queues.len() as u64).sum::<u64>();
-        self.pending_traffic.routed += queues;
-        self.exchange_traffic.count(&self.meters, &self.vhost, &publish.message.exchange, queues);
+    }
+
+    /// Tracks the confirm of the publish that was counted last. An unroutable publish is confirmed at once.
+    pub(crate) fn count_confirm(&mut self, route: &Route, token: PublishToken) {
+        self.channels.await_confirm(&token);
+        if route.targets.is_empty() {
+            self.channels.resolve(&[token], true);
+        }
     }
 
     /// Adds the local counts to the node's counters, and to the per-protocol counters in `own`, if any.
     pub(crate) fn add_to_totals(&mut self, traffic: &Counters, own: Option<&Counters>) {
-        self.exchange_traffic.add_to_totals();
+        self.channels.flush();
         let (sizes, pending_traffic) =
             (std::mem::take(&mut self.sizes), std::mem::take(&mut self.pending_traffic));
         for counters in std::iter::once(traffic).chain(own) {
@@ -397,6 +397,9 @@ impl Publisher {
             if let Ok(route) = &route {
                 self.trace(channel, &publish.message, route);
                 self.count(route, &publish);
+                if number != 0 && !publish.message.format.is_for_streams() {
+                    self.count_confirm(route, token);
+                }
             }
             match route {
                 Ok(route) if route.targets.is_empty() => verdicts.push(Verdict::Unroutable(publish)),

@@ -5,15 +5,17 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_catalogue::routing::{HashedProperty, RouteInput, RouteSet};
+use warren_catalogue::routing::{RouteInput, RouteSet};
 use warren_catalogue::{Access, Catalogue};
 use warren_message::Properties;
 use warren_raft::{CatalogueHandle, RouteDependency, RouteStamp};
+use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_types::{AMQPValue, AmqpError, Message, QueueHost, QueueId, SessionPublish, ShortStr};
 
 use crate::access::{Gate, Principal};
 use crate::client::authorize::{authorize_exchange, authorize_stream, authorize_topic};
-use crate::queues::delay::MessageVariants;
+use crate::publishing::delay::MessageVariants;
+use crate::publishing::routing::hashed_property;
 use crate::queues::internal::is_internal_target;
 use crate::random::random_u64;
 use crate::streams::state::check_upgraded;
@@ -40,7 +42,7 @@ impl Route {
         message: Message,
         has_trusted_id: bool,
     ) -> impl Iterator<Item = (QueueHost, SessionPublish)> {
-        let has_trusted_id = has_trusted_id && !crate::is_bug_injected(crate::InjectedBug::IgnorePublishId);
+        let has_trusted_id = has_trusted_id && !is_bug_injected(InjectedBug::IgnorePublishId);
         self.publishes(message)
             .map(move |(host, publish)| (host, SessionPublish { has_trusted_id, ..publish }))
     }
@@ -310,14 +312,4 @@ impl Router {
 // Copies a cache key, because a slice would keep the whole read buffer alive.
 fn copied(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
-}
-
-/// Returns a message property as the bytes that an `x-consistent-hash` exchange hashes.
-pub(crate) fn hashed_property(message: &Message, property: HashedProperty) -> Option<Vec<u8>> {
-    let properties = Properties::new(&message.properties);
-    match property {
-        HashedProperty::MessageId => properties.message_id().map(|text| text.as_bytes().to_vec()),
-        HashedProperty::CorrelationId => properties.correlation_id().map(|text| text.as_bytes().to_vec()),
-        HashedProperty::Timestamp => properties.timestamp().map(|number| number.to_be_bytes().to_vec()),
-    }
 }

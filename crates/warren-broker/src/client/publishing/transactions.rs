@@ -14,7 +14,6 @@ use crate::client::Client;
 
 use super::publisher::{HostBatch, Publisher, View, is_miss};
 use super::router::Route;
-use crate::session::handle::SessionInput;
 
 /// The bit that is set in the confirm number of a publish that belongs to a commit.
 pub(in crate::client) const COMMIT_FLAG: u64 = 1 << 63;
@@ -223,17 +222,14 @@ impl Client {
         }
         if let Some(publisher) = &mut self.publisher {
             publisher.gate().finish();
-            publisher.add_to_totals(self.caller.broker.clients().traffic(), self.protocol_traffic.as_deref());
+            publisher.add_to_totals(self.caller.broker.clients.traffic(), self.protocol_traffic.as_deref());
         }
         self.trace_published();
         if outstanding == 0 {
-            self.settle_all(&commit.settlements);
+            self.settle_all(channel, &commit.settlements);
             return CommitStatus::Done(Ok(()));
         }
-        for (host, batch) in hosts {
-            self.record_publishes_to(host, &batch);
-            self.send(host, SessionInput::publish(batch));
-        }
+        self.send_publishes(hosts);
         let (done, committed) = oneshot::channel();
         let settlements = commit.settlements;
         let commit = Commit { channel, opening, outstanding, rejected: false, settlements, done };
@@ -300,15 +296,16 @@ impl Client {
         let result = if commit.rejected {
             Err(AmqpError::new(ReplyCode::PreconditionFailed, "partial tx completion"))
         } else {
-            self.settle_all(&commit.settlements);
+            self.settle_all(commit.channel, &commit.settlements);
             Ok(())
         };
         // The receiver has been dropped if the connection is closing.
         let _closing = commit.done.send(result);
     }
 
-    fn settle_all(&mut self, settlements: &[(Settlement, Vec<DeliveryRef>)]) {
+    fn settle_all(&mut self, channel: ChannelNumber, settlements: &[(Settlement, Vec<DeliveryRef>)]) {
         for (outcome, deliveries) in settlements {
+            self.count_settled(channel, *outcome, deliveries);
             self.settle(*outcome, deliveries);
         }
     }

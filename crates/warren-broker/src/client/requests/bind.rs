@@ -3,12 +3,11 @@
 
 use warren_proto::catalogue::{BindingRecord, Command, Destination};
 use warren_types::request::{Binding, ExchangeBinding, Reply};
-use warren_types::{AmqpError, QueueSpec, ReplyCode};
+use warren_types::{AmqpError, ReplyCode};
 
 use super::exchange::check_exists;
+use super::history;
 use crate::client::caller::Caller;
-use crate::context::Broker;
-use crate::queues::history;
 
 /// Whether to add or remove a binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,24 +86,6 @@ pub(in crate::client) async fn exchange(
         arguments: binding.arguments,
     };
     apply(caller, record, change).await
-}
-
-impl Broker {
-    /// Returns a queue's bindings to one exchange or to all, according to this node's catalogue.
-    #[must_use]
-    pub fn queue_bindings(&self, queue: &QueueSpec, exchange: Option<&str>) -> Vec<Binding> {
-        let catalogue = self.catalogue().read();
-        let records = catalogue
-            .bindings_of_queue(queue.id)
-            .filter(|record| exchange.is_none_or(|name| record.source == name));
-        let binding = |BindingRecord { source, routing_key, arguments, .. }| Binding {
-            queue: queue.name.to_string(),
-            exchange: source,
-            routing_key,
-            arguments,
-        };
-        records.map(binding).collect()
-    }
 }
 
 async fn apply(caller: &Caller, record: BindingRecord, change: Change) -> Result<Reply, AmqpError> {

@@ -12,12 +12,12 @@ use warren_types::link::LinkReply;
 use warren_types::request::{Consume, REPLY_QUEUE, Reply};
 use warren_types::{AckMode, AmqpError, QueueSpec, ReplyCode, SubscriptionId};
 
-use super::ask::{LEADER_TIMEOUT, leader_timeout};
 use super::get::is_single_active;
 use super::performed::{Effect, RequestResult};
 use super::{direct_reply, link, stream};
 use crate::client::caller::Caller;
 use crate::client::consuming::consumer_timeout::{consumer_timeout_ms, timeout_argument_ms};
+use crate::session::ask::{LEADER_TIMEOUT, leader_timeout};
 use crate::session::handle::SessionInput;
 
 /// Starts a consumer. `filters` holds the AMQP 1.0 filters of a stream consumer, or is empty.
@@ -39,6 +39,7 @@ pub(in crate::client) async fn consume(
         arguments: consume.arguments.clone(),
         session: caller.broker.session_id().0,
         subscription: subscription.0,
+        timeout_ms: 0,
     });
     let consume_tag = consume.tag.clone();
     match subscribe(caller, consume, filters, subscription).await {
@@ -47,12 +48,12 @@ pub(in crate::client) async fn consume(
                 Reply::Consumed { tag, .. } => tag.clone(),
                 _ => consume_tag,
             };
-            let info = Box::new(ConsumerInfo { tag, ..*info });
             let (queue, auto_delete) = (spec.id, spec.auto_delete);
             let counts = QueueKind::of(&spec.arguments) == QueueKind::Quorum;
             let timeout_ms = timeout_argument_ms(&info.arguments).unwrap_or_else(|| {
                 consumer_timeout_ms(&caller.broker, &caller.broker.catalogue().read(), &spec)
             });
+            let info = Box::new(ConsumerInfo { tag, timeout_ms, ..*info });
             let effect = Effect::Consumer {
                 subscription,
                 host: spec.host,
@@ -128,6 +129,7 @@ async fn subscribe_to(
             ack_mode: consume.ack_mode,
             single_active,
             active: None,
+            order: None,
             offset,
             filter,
             credit: consume.uses_credit.then(ConsumerCredit::default),

@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use warren_catalogue::{
-    Applied, DeclaredQueue, QueueKind, Resource, check_new_queue, check_queue_equivalence, queue_settings,
-    validate_queue_arguments,
+    Applied, DeclaredQueue, QueueKind, Resource, check_new_queue, check_queue_equivalence, parse_max_age_ms,
+    queue_settings, validate_queue_arguments,
 };
-use warren_proto::catalogue::{Command, DeclareQueue, VhostMetadata};
+use warren_proto::catalogue::{Command, DeclareQueue};
 use warren_proto::operate::Traffic;
 use warren_types::request::{QueueDeclare, REPLY_QUEUE, Reply, is_reply_queue};
-use warren_types::{AMQPValue, AmqpError, QueueSpec, ReplyCode};
+use warren_types::{AMQPValue, AmqpError, FieldTable, QueueSpec, ReplyCode};
 
-use super::ask::counts;
 use super::direct_reply;
 use super::performed::{Effect, RequestResult};
 use crate::client::caller::Caller;
 use crate::context::Broker;
+use crate::session::ask::counts;
 
 /// How long a passive declare waits for the leader to report the queue's message count. A new leader may
 /// first have to wait for an unresponsive node to claim its unacknowledged deliveries.
@@ -32,26 +32,6 @@ const DECLARE_TIMEOUT: Duration = Duration::from_millis(1500);
 const ORPHAN_DELETION_TIMEOUT: Duration = Duration::from_secs(12);
 /// How often to check whether a lost node's exclusive queue has been deleted.
 const ORPHAN_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-impl Broker {
-    /// Returns the virtual host's metadata with the node's default queue type filled in. Returns `None` if
-    /// the node has no default or the virtual host already has its own.
-    pub(crate) fn with_default_queue_type(&self, vhost: &str) -> Option<VhostMetadata> {
-        let default = self.config().default_queue_type?;
-        let catalogue = self.catalogue().read();
-        let metadata =
-            catalogue.vhost_metadata(vhost).filter(|stored| stored.default_queue_type.is_empty())?;
-        Some(VhostMetadata { default_queue_type: default.to_owned(), ..metadata.clone() })
-    }
-
-    /// Stores the node's default queue type in a virtual host that has none, as RabbitMQ does. The type must
-    /// be in the catalogue because each replica derives a new queue's type, and the result must not depend on
-    /// any node's configuration.
-    pub(crate) async fn store_default_queue_type(&self, vhost: &str) -> Result<(), AmqpError> {
-        let Some(metadata) = self.with_default_queue_type(vhost) else { return Ok(()) };
-        self.change(Command::SetVhostMetadata { vhost: vhost.to_owned(), metadata }).await.map(drop)
-    }
-}
 
 /// Declares a queue, or finds an equivalent one.
 pub(in crate::client) async fn declare(
@@ -104,6 +84,7 @@ async fn declare_active(
         arguments: declare.arguments,
         home: broker.node(),
         avoid: Vec::new(),
+        user: String::new(),
     };
     broker.store_default_queue_type(vhost).await?;
     broker.catalogue().read().adapt_to_default_type(&mut command);
@@ -125,9 +106,14 @@ async fn declare_active(
         command.name = name;
     }
     let name = command.name.clone();
-    let arguments = stored(&command);
-    broker.clients().traffic().add(Traffic { queue_declared: 1, ..Traffic::default() });
     let mut local = caller.local_queue(&name);
+    if let Some(spec) = &local {
+        adopt_equal_max_age(&spec.arguments, &mut command.arguments);
+    }
+    let arguments = stored(&command);
+    broker.clients.traffic().add(Traffic { queue_declared: 1, ..Traffic::default() });
+    // A new leader may have postponed deleting the queue until it knows its consumers.
+    let timeout = if declare.auto_delete { PASSIVE_DECLARE_TIMEOUT } else { DECLARE_TIMEOUT };
     let known = |applied: &Applied| {
         applied.queue.and_then(|queue| broker.catalogue().read().queue_by_id(queue).cloned())
     };
@@ -135,9 +121,7 @@ async fn declare_active(
         let (durable, auto_delete) = (declare.durable, declare.auto_delete);
         let wanted = DeclaredQueue { durable, exclusive: owner, auto_delete, arguments: &arguments };
         if check_queue_equivalence(spec, &wanted).is_ok() {
-            if let Some(reply) =
-                existing_queue_reply(caller, spec, true, declare.no_wait, DECLARE_TIMEOUT).await?
-            {
+            if let Some(reply) = existing_queue_reply(caller, spec, true, declare.no_wait, timeout).await? {
                 return Ok(reply);
             }
             broker.wait_for_deletion(spec.id).await;
@@ -157,9 +141,7 @@ async fn declare_active(
     }
     let mut applied = change(broker, &command).await?;
     if let (false, Some(spec)) = (applied.created, known(&applied)) {
-        if let Some(reply) =
-            existing_queue_reply(caller, &spec, true, declare.no_wait, DECLARE_TIMEOUT).await?
-        {
+        if let Some(reply) = existing_queue_reply(caller, &spec, true, declare.no_wait, timeout).await? {
             return Ok(reply);
         }
         // The queue is being deleted, because a client on another node has just released it.
@@ -167,14 +149,14 @@ async fn declare_active(
         applied = change(broker, &command).await?;
     }
     let created = Traffic { queue_created: u64::from(applied.created), ..Traffic::default() };
-    broker.clients().traffic().add(created);
+    broker.clients.traffic().add(created);
     if applied.created {
         // The expiry timer must start now, but the leader does not know about the queue until it gets a
         // request for it.
         if let Some(spec) = known(&applied)
             && expires(broker, &spec)
         {
-            let _begins_later = counts(broker, &spec, true, PASSIVE_DECLARE_TIMEOUT).await;
+            let _begins_later = counts(&broker.sessions, &spec, true, PASSIVE_DECLARE_TIMEOUT).await;
         }
     }
     // The queue is new, or it was deleted again immediately.
@@ -234,7 +216,7 @@ async fn existing_queue_reply(
     let (messages, consumers) = if no_wait && !(uses && expires(&caller.broker, spec)) {
         (0, 0)
     } else {
-        match counts(&caller.broker, spec, uses, timeout).await {
+        match counts(&caller.broker.sessions, spec, uses, timeout).await {
             Ok(counts) => counts,
             Err(error) if error.code == ReplyCode::NotFound => return Ok(None),
             Err(error) => return Err(error),
@@ -246,4 +228,21 @@ async fn existing_queue_reply(
         QueueKind::Classic | QueueKind::Quorum => consumers.into(),
     };
     Ok(Some(Reply::QueueDeclared { name: spec.name.to_string(), messages, consumers }))
+}
+
+/// Makes the same `x-max-age` in another unit equivalent. Stream clients send seconds, while operators write `7D`.
+fn adopt_equal_max_age(current: &FieldTable, declared: &mut FieldTable) {
+    const MAX_AGE: &str = "x-max-age";
+    if let Some(age) = current.inner().get(MAX_AGE)
+        && max_age_ms(age).is_some_and(|ms| declared.inner().get(MAX_AGE).and_then(max_age_ms) == Some(ms))
+    {
+        declared.insert(MAX_AGE.into(), age.clone());
+    }
+}
+
+fn max_age_ms(age: &AMQPValue) -> Option<u64> {
+    match age {
+        AMQPValue::LongString(text) => parse_max_age_ms(&text.to_string()),
+        _ => None,
+    }
 }

@@ -9,9 +9,9 @@ use warren_proto::operate::Traffic;
 use warren_proto::session::{DeleteOutcome, SessionRequest, SessionResponse};
 use warren_types::{AmqpError, QueueSpec, ReplyCode};
 
-use super::ask::{ask, unexpected};
 use crate::client::caller::Caller;
 use crate::context::Broker;
+use crate::session::ask::{ask, unexpected};
 
 /// Deletes a queue and returns its number of ready messages, or 0 if the queue does not exist.
 ///
@@ -59,24 +59,29 @@ pub(crate) async fn delete_queue(
     if_unused: bool,
     if_empty: bool,
 ) -> Result<u64, AmqpError> {
-    let messages =
-        match ask(broker, spec, SessionRequest::CheckDelete { queue: spec.id, if_unused, if_empty }).await {
-            Ok(SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages })) => messages,
-            Ok(SessionResponse::CheckDelete(DeleteOutcome::InUse)) => {
-                return Err(precondition_failed(spec, "in use"));
-            }
-            Ok(SessionResponse::CheckDelete(DeleteOutcome::NotEmpty)) => {
-                return Err(precondition_failed(spec, "not empty"));
-            }
-            Ok(other) => return Err(unexpected(&other)),
-            // Another client has deleted the queue in the meantime.
-            Err(error) if error.code == ReplyCode::NotFound => 0,
-            Err(error) => return Err(error),
-        };
+    let messages = match ask(
+        &broker.sessions,
+        spec,
+        SessionRequest::CheckDelete { queue: spec.id, if_unused, if_empty },
+    )
+    .await
+    {
+        Ok(SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages })) => messages,
+        Ok(SessionResponse::CheckDelete(DeleteOutcome::InUse)) => {
+            return Err(precondition_failed(spec, "in use"));
+        }
+        Ok(SessionResponse::CheckDelete(DeleteOutcome::NotEmpty)) => {
+            return Err(precondition_failed(spec, "not empty"));
+        }
+        Ok(other) => return Err(unexpected(&other)),
+        // Another client has deleted the queue in the meantime.
+        Err(error) if error.code == ReplyCode::NotFound => 0,
+        Err(error) => return Err(error),
+    };
     broker.change(Command::DeleteQueue { queue: spec.id }).await?;
     // From now on, other nodes must neither report this queue nor publish to it.
     broker.wait_for_catalogue_sync().await;
-    broker.clients().traffic().add(Traffic { queue_deleted: 1, ..Traffic::default() });
+    broker.clients.traffic().add(Traffic { queue_deleted: 1, ..Traffic::default() });
     Ok(messages)
 }
 

@@ -32,6 +32,7 @@ pub(in crate::client) async fn open(caller: &Caller) -> Result<Arc<QueueSpec>, A
             arguments: FieldTable::default(),
             home: broker.node(),
             avoid: Vec::new(),
+            user: String::new(),
         }))
         .await?;
     let spec = applied.queue.and_then(|queue| broker.catalogue().read().queue_by_id(queue).cloned());

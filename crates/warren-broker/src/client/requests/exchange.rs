@@ -1,7 +1,8 @@
 //! `exchange.declare` and `exchange.delete` (0-9-1 §1.6).
 
 use warren_catalogue::{
-    ExchangeKind, ExchangeRecord, Resource, check_exchange_equivalence, check_exchange_name, no_exchange,
+    ExchangeKind, ExchangeRecord, Hashing, Resource, check_exchange_equivalence, check_exchange_name,
+    no_exchange,
 };
 use warren_proto::catalogue::Command;
 use warren_types::request::{ExchangeDeclare, ExchangeDelete, Reply};
@@ -30,6 +31,7 @@ pub(in crate::client) async fn declare(
         auto_delete: declare.auto_delete,
         internal: declare.internal,
         arguments: declare.arguments,
+        hashing: Hashing::default(),
     };
     // An equivalent declaration of an existing exchange is answered from the local catalogue; everything else
     // is decided by the cluster.
@@ -47,7 +49,7 @@ pub(in crate::client) async fn declare(
             caller.authorize_forwarding(Resource::Exchange(&record.name), &alternate.to_string()).await?;
         }
     }
-    broker.change(Command::DeclareExchange { vhost: vhost.to_string(), exchange: record }).await?;
+    broker.change(broker.exchange_declaration(vhost.to_string(), record, None)).await?;
     Ok(Reply::Done)
 }
 

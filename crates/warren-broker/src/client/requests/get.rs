@@ -5,9 +5,9 @@ use warren_proto::session::{SessionRequest, SessionResponse};
 use warren_types::request::{FetchedMessage, Get, Reply};
 use warren_types::{AMQPValue, AmqpError, DeliveryCounts, DeliveryRef, QueueSpec, ReplyCode};
 
-use super::ask::{request_with_host, unexpected};
 use super::stream;
 use crate::client::caller::Caller;
+use crate::session::ask::{request_with_host, unexpected};
 
 /// Returns whether the queue was declared with `x-single-active-consumer`.
 pub(in crate::client) fn is_single_active(spec: &QueueSpec) -> bool {
@@ -34,7 +34,7 @@ pub(in crate::client) async fn get(caller: &Caller, get: Get) -> Result<Reply, A
         return Err(AmqpError::new(ReplyCode::ResourceLocked, text));
     }
     let request = SessionRequest::Get { queue: spec.id, ack_mode: get.ack_mode };
-    let (response, host) = request_with_host(&caller.broker, &spec, request).await?;
+    let (response, host) = request_with_host(&caller.broker.sessions, &spec, request).await?;
     match response {
         SessionResponse::Got { delivery: None, .. } => Ok(Reply::Got(None)),
         SessionResponse::Got { delivery: Some(delivery), remaining } => {

@@ -3,22 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use warren_catalogue::{AMQP_10_FORMAT, Catalogue, QueueKind, no_queue};
+use warren_catalogue::{Catalogue, Feature, QueueKind, no_queue};
 use warren_types::link::{BindingPath, LinkReply, LinkRequest, QueueDetails, QueueType};
 use warren_types::request::{QueueDeclare, Reply};
 use warren_types::{AMQPValue, AmqpError, FieldTable, QueueHost, QueueSpec, ReplyCode, SubscriptionId};
 
-use super::ask::counts;
 use super::performed::RequestResult;
 use super::{consume, declare, exchange};
 use crate::client::authorize::check_publishable;
 use crate::client::caller::Caller;
-use crate::context::Broker;
+use crate::session::ask::counts;
 
 /// How long a description waits for the queue's leader to report its counts.
 const COUNTS_TIMEOUT: Duration = Duration::from_secs(6);
-/// The maximum length of the label in a temporary queue's name, which may have 255 bytes in all.
-const LABEL_MAX_BYTES: usize = 200;
 
 /// Performs an authorized request. `generated_name` is the name of a temporary queue.
 pub(super) async fn perform(
@@ -33,17 +30,9 @@ pub(super) async fn perform(
             consume::consume(caller, consume, filters, subscription).await
         }
         LinkRequest::DeclareTemporary(_) => declare::declare(caller, temporary_queue(), generated_name).await,
+        LinkRequest::CheckBrowsable(name) => check_browsable(caller, &name).await.into(),
         LinkRequest::DescribeQueue(name) => describe(caller, &name).await.into(),
         LinkRequest::ListBindings(path) => list_bindings(caller, &path).await.into(),
-    }
-}
-
-impl Broker {
-    /// Generates the name of a link's temporary queue.
-    pub(super) fn temporary_queue_name(&self, label: &str) -> String {
-        let mut label = label.replace(char::is_control, "");
-        label.truncate(label.floor_char_boundary(LABEL_MAX_BYTES));
-        format!("amq.dyn-{label}-{}", self.unique_name())
     }
 }
 
@@ -53,13 +42,9 @@ impl Broker {
 /// # Errors
 /// Returns 406 with the name of a node that runs an older release.
 pub(in crate::client) fn check_upgraded(catalogue: &Catalogue) -> Result<(), AmqpError> {
-    // A member that has not started yet has not reported its format.
-    let Some(old) = catalogue.nodes().find(|node| node.incarnation > 0 && node.log_format < AMQP_10_FORMAT)
-    else {
-        return Ok(());
-    };
-    let text = format!("node '{}' must be upgraded before clients can use AMQP 1.0", old.name);
-    Err(AmqpError::new(ReplyCode::PreconditionFailed, text))
+    catalogue.require(Feature::Amqp10).map_err(|awaiting| {
+        AmqpError::new(ReplyCode::PreconditionFailed, awaiting.protocol_refusal("AMQP 1.0"))
+    })
 }
 
 pub(super) fn queue_type(spec: &QueueSpec) -> QueueType {
@@ -78,6 +63,15 @@ async fn check_target(caller: &Caller, exchange: &str, queue: Option<String>) ->
     let catalogue = caller.broker.catalogue().read();
     check_upgraded(&catalogue)?;
     check_publishable(&catalogue, &caller.vhost, exchange).map(|()| Reply::Done)
+}
+
+async fn check_browsable(caller: &Caller, name: &str) -> Result<Reply, AmqpError> {
+    let spec = find_queue(caller, name).await?;
+    if queue_type(&spec) == QueueType::Stream {
+        return Ok(Reply::Done);
+    }
+    let text = format!("queue '{name}' cannot be browsed: only streams support distribution-mode copy");
+    Err(AmqpError::new(ReplyCode::NotImplemented, text))
 }
 
 /// Looks up a queue, which may be exclusive to another connection.
@@ -104,7 +98,7 @@ fn temporary_queue() -> QueueDeclare {
 
 async fn describe(caller: &Caller, name: &str) -> Result<Reply, AmqpError> {
     let (broker, spec) = (&caller.broker, find_queue(caller, name).await?);
-    let (messages, consumers) = counts(broker, &spec, false, COUNTS_TIMEOUT).await?;
+    let (messages, consumers) = counts(&broker.sessions, &spec, false, COUNTS_TIMEOUT).await?;
     let leader = match spec.host {
         QueueHost::Node(node) => Some(node),
         QueueHost::Shard(shard) => broker.leader_of(shard.into()),

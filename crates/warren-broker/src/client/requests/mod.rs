@@ -1,7 +1,6 @@
 //! Executes channel requests, with one file for each kind of request. A request may wait for the catalogue or
 //! for a queue's leader without blocking the connection.
 
-pub(crate) mod ask;
 pub(super) mod bind;
 pub(super) mod consume;
 pub(crate) mod dead_letter_barrier;
@@ -9,13 +8,12 @@ pub(super) mod declare;
 pub(crate) mod delete;
 pub(super) mod direct_reply;
 pub(super) mod exchange;
-pub(super) mod generated_names;
 pub(super) mod get;
+pub(crate) mod history;
 pub(super) mod in_flight;
 pub(super) mod link;
 pub(crate) mod performed;
 pub(super) mod purge;
-pub(super) mod queue_waits;
 pub(crate) mod stream;
 pub(super) mod subscribe;
 
@@ -29,7 +27,7 @@ use crate::client::caller::Caller;
 
 /// Authorizes and performs a request. `subscription` is the ID that a new consumer gets.
 pub(crate) async fn perform(caller: Caller, request: Request, subscription: SubscriptionId) -> RequestResult {
-    caller.broker.stall_detector().caught_up().await;
+    caller.broker.stall_detector.caught_up().await;
     let generated_name = match &request {
         Request::QueueDeclare(declare) if declare.name.is_empty() && !declare.passive => {
             Some(caller.broker.queue_name())
@@ -65,7 +63,8 @@ pub(crate) async fn perform(caller: Caller, request: Request, subscription: Subs
         Request::Get(get) => get::get(&caller, get).await.into(),
         Request::UpdateSecret(update) => {
             let renewed =
-                Box::pin(caller.principal.renew(&caller.broker, &update.secret, &caller.vhost)).await;
+                Box::pin(caller.principal.renew(&caller.broker.authenticator, &update.secret, &caller.vhost))
+                    .await;
             RequestResult::with(renewed.map(|()| Reply::Done), Effect::Rechecked)
         }
         // `in_flight` handles these requests, since they need the connection's own state.

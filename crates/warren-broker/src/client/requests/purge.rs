@@ -4,9 +4,9 @@ use warren_proto::session::{SessionRequest, SessionResponse};
 use warren_types::AmqpError;
 use warren_types::request::Reply;
 
-use super::ask::{ask, unexpected};
 use super::stream;
 use crate::client::caller::Caller;
+use crate::session::ask::{ask, unexpected};
 
 /// Removes all ready messages from a queue.
 ///
@@ -16,7 +16,7 @@ use crate::client::caller::Caller;
 pub(in crate::client) async fn purge(caller: &Caller, name: &str) -> Result<Reply, AmqpError> {
     let spec = caller.queue(name).await?;
     stream::refuse("queue.purge", &spec)?;
-    match ask(&caller.broker, &spec, SessionRequest::Purge { queue: spec.id }).await? {
+    match ask(&caller.broker.sessions, &spec, SessionRequest::Purge { queue: spec.id }).await? {
         SessionResponse::Purged(count) => {
             crate::audit::log_purge(&spec, count);
             Ok(Reply::Purged(count))

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use warren_catalogue::{erlang_term, is_stream, parse_max_age_ms};
 use warren_proto::session::{StreamFilter, StreamOffset};
 use warren_types::request::Consume;
-use warren_types::table::type_name;
-use warren_types::{AMQPValue, AckMode, AmqpError, FieldTable, QueueSpec, ReplyCode, UnixMillis};
+use warren_types::table::{integer, type_name};
+use warren_types::{AMQPValue, AckMode, AmqpError, FieldTable, QueueSpec, ReplyCode, UnixMillis, scalar};
 
 use crate::clock;
 
@@ -71,7 +71,8 @@ pub(in crate::client) fn filter(
         AMQPValue::FieldArray(values) => Some(values.as_slice().iter().filter_map(text).collect()),
         other => Some(vec![text(other)?]),
     });
-    let unfiltered = arguments.inner().get("x-stream-match-unfiltered") == Some(&AMQPValue::Boolean(true));
+    let unfiltered =
+        arguments.inner().get("x-stream-match-unfiltered").and_then(scalar::boolean) == Some(true);
     let has_filter = values.is_some() || !expressions.is_empty();
     Ok(has_filter.then(|| StreamFilter { values: values.unwrap_or_default(), unfiltered, expressions }))
 }
@@ -104,22 +105,7 @@ fn parse(value: &AMQPValue, now: UnixMillis) -> Option<StreamOffset> {
             }
         },
         AMQPValue::Timestamp(seconds) => Some(StreamOffset::Since(UnixMillis(seconds.saturating_mul(1000)))),
-        AMQPValue::ShortShortInt(v) => offset((*v).into()),
-        AMQPValue::ShortShortUInt(v) => offset((*v).into()),
-        AMQPValue::ShortInt(v) => offset((*v).into()),
-        AMQPValue::ShortUInt(v) => offset((*v).into()),
-        AMQPValue::LongInt(v) => offset((*v).into()),
-        AMQPValue::LongUInt(v) => offset((*v).into()),
-        AMQPValue::LongLongInt(v) => offset(*v),
-        AMQPValue::Boolean(_)
-        | AMQPValue::Float(_)
-        | AMQPValue::Double(_)
-        | AMQPValue::DecimalValue(_)
-        | AMQPValue::ShortString(_)
-        | AMQPValue::FieldArray(_)
-        | AMQPValue::FieldTable(_)
-        | AMQPValue::ByteArray(_)
-        | AMQPValue::Void => None,
+        other => offset(integer(other)?),
     }
 }
 

@@ -92,23 +92,26 @@ impl Client {
 
     /// Creates the bindings in `add`, removes those in `remove`, and waits until all connected nodes have
     /// applied the changes. Each binding may have an alias, a second routing key that matches the same topics
-    /// and is covered by the same permission.
+    /// and is covered by the same permission. `permission_key` returns the routing key that topic permissions are checked
+    /// against.
     ///
     /// # Errors
     /// Returns 403 or 405, before making any change, if access to a queue or exchange is refused. Returns 404
     /// if one does not exist or 541 if the cluster does not respond, possibly after making some of the
     /// changes.
-    pub fn rebind(
+    pub fn rebind<K: Fn(&Binding) -> String + Send + 'static>(
         &self,
         add: Vec<(Binding, Option<String>)>,
         remove: Vec<(Binding, Option<String>)>,
-    ) -> impl Future<Output = Result<(), AmqpError>> + Send + use<> {
+        permission_key: K,
+    ) -> impl Future<Output = Result<(), AmqpError>> + Send + use<K> {
         let caller = self.caller.clone();
         self.actor().perform(async move {
             let (mut binds, mut unbinds) = (Vec::new(), Vec::new());
             for (bindings, records) in [(add, &mut binds), (remove, &mut unbinds)] {
                 for (binding, alias) in bindings {
-                    caller.authorize_binding(&binding).await?;
+                    let checked = Binding { routing_key: permission_key(&binding), ..binding.clone() };
+                    caller.authorize_binding(&checked).await?;
                     caller.local_queue(&binding.queue).map_or(Ok(()), |spec| caller.check_owner(&spec))?;
                     let Binding { queue, exchange: source, routing_key, arguments } = binding;
                     let (vhost, destination) = (caller.vhost.to_string(), Destination::Queue(queue));

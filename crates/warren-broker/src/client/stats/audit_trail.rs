@@ -17,7 +17,7 @@ impl Client {
         let is_encrypted = self.entry.info.lock().tls.is_some();
         let error = refusal.map(|error| error as &dyn std::fmt::Display);
         LoginEvent { protocol: self.protocol, connection: &self.name, is_encrypted, mechanism, user, error }
-            .publish(&self.caller.broker);
+            .publish(&self.caller.broker.events);
         if let Some(reason) = refusal {
             let request = format!("login {mechanism}");
             audit.refused(&requester, &request, ReplyCode::AccessRefused.code(), reason);

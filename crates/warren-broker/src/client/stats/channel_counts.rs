@@ -1,123 +1,258 @@
-//! Per-channel counters for listings. Only the connection's task touches them.
+//! A connection's message counters, by channel and by exchange or queue. Only the connection's task touches them.
+//! A message increments one row, and [`ChannelCounters::flush`] updates the sums once per batch.
 
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use warren_proto::operate::ChannelCounts;
-use warren_types::{AckMode, ChannelNumber};
+use warren_proto::operate::{ChannelCounts, ChannelInfo};
+use warren_raft::CatalogueHandle;
+use warren_types::{ChannelNumber, PublishToken, QueueId};
 
-use crate::client::Client;
-use crate::client::consuming::consumers::Consumer;
+use super::unconfirmed::Unconfirmed;
+use crate::client::caller::Caller;
+use crate::clock;
+use crate::connections::exchange_counts::ExchangeCounters;
+use crate::connections::meters::{Meter, Meters};
+use crate::connections::window::Window;
 
-/// The minimum length of the window over which recent counts are measured.
-const RECENT_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum number of rows per connection. Above it, the rows restart from 0; the sums are not affected.
+const ROWS_MAX: usize = 4096;
+/// The number of rows below which those of deleted objects are not searched for.
+const PRUNE_ROWS_MIN: usize = 16;
 
-/// The counters of a connection's channels. A reopened channel inherits the counters of the previous channel
-/// with the same number.
-#[derive(Debug, Default)]
+/// The object that a row counts messages for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Subject<'a> {
+    Exchange(&'a [u8]),
+    Queue(QueueId),
+}
+
+/// The counters of a connection's channels.
 pub(crate) struct ChannelCounters {
-    channels: Vec<Channel>,
-    /// The index of the most recently updated channel, cached because the next update is usually for the same
-    /// channel.
+    /// Sorted by key.
+    #[expect(clippy::vec_box, reason = "an insertion moves only pointers")]
+    rows: Vec<Box<Row>>,
+    /// The index of the row that was updated last, which the next message usually updates too.
     last: usize,
+    /// The indexes of the rows that have pending counts.
+    changed: Vec<usize>,
+    /// The number of rows at which those of deleted objects are dropped.
+    prune_at: usize,
+    channels: BTreeMap<ChannelNumber, Box<Channel>>,
     /// Number of channels that have published.
     published: usize,
-}
-
-#[derive(Debug)]
-struct Channel {
-    number: ChannelNumber,
+    unconfirmed: Unconfirmed,
     total: ChannelCounts,
-    /// Two earlier samples of the counters.
-    samples: [(ChannelCounts, Instant); 2],
+    /// Whether the totals have changed since [`Self::take_totals`].
+    has_news: bool,
+    exchanges: Arc<Meters<ExchangeCounters>>,
+    catalogue: CatalogueHandle,
+    vhost: Arc<str>,
 }
 
-/// The totals, their recent increase, and the interval of that increase in milliseconds.
-pub(crate) type Sample = (ChannelCounts, ChannelCounts, u64);
+struct Row {
+    channel: ChannelNumber,
+    object: Object,
+    total: ChannelCounts,
+    pending: Option<ChannelCounts>,
+}
+
+enum Object {
+    Exchange(Arc<[u8]>, Option<Arc<Meter<ExchangeCounters>>>),
+    Queue(QueueId),
+}
+
+#[derive(Default)]
+struct Channel {
+    total: ChannelCounts,
+    window: Window<ChannelCounts>,
+    active_at: u64,
+}
 
 impl ChannelCounters {
-    /// Updates a channel's counters.
-    pub(crate) fn count(&mut self, number: ChannelNumber, add: impl FnOnce(&mut ChannelCounts)) {
-        if self.channels.get(self.last).is_none_or(|channel| channel.number != number) {
-            let known = self.channels.iter().position(|channel| channel.number == number);
-            self.last = known.unwrap_or(self.channels.len());
-            if known.is_none() {
-                let start = (ChannelCounts::default(), Instant::now());
-                self.channels.push(Channel { number, total: ChannelCounts::default(), samples: [start; 2] });
-            }
-        }
-        if let Some(channel) = self.channels.get_mut(self.last) {
-            let before = channel.total.publish;
-            add(&mut channel.total);
-            self.published += usize::from(before == 0 && channel.total.publish > 0);
+    pub(crate) fn new(caller: &Caller) -> Self {
+        Self {
+            rows: Vec::new(),
+            last: 0,
+            changed: Vec::new(),
+            prune_at: PRUNE_ROWS_MIN,
+            channels: BTreeMap::new(),
+            published: 0,
+            unconfirmed: Unconfirmed::default(),
+            total: ChannelCounts::default(),
+            has_news: false,
+            exchanges: Arc::clone(caller.broker.clients.exchanges()),
+            catalogue: caller.broker.catalogue().clone(),
+            vhost: Arc::clone(&caller.vhost),
         }
     }
 
-    /// Returns the number of channels that have published. Channel closes are not tracked, so the result is
-    /// capped at `open`, the number of open channels.
+    /// Updates the counters of a channel and an object. The caller must not hold the catalogue's lock.
+    pub(crate) fn count(
+        &mut self,
+        channel: ChannelNumber,
+        subject: Subject<'_>,
+        add: impl FnOnce(&mut ChannelCounts),
+    ) {
+        if self.rows.get(self.last).is_none_or(|row| row.key() != (channel, subject)) {
+            let found = self.rows.binary_search_by(|row| row.key().cmp(&(channel, subject)));
+            self.last = found.unwrap_or_else(|_| self.insert(channel, subject));
+        }
+        if let Some(row) = self.rows.get_mut(self.last) {
+            if row.pending.is_none() {
+                self.changed.push(self.last);
+            }
+            add(row.pending.get_or_insert_default());
+        }
+    }
+
+    /// Records that the publish that was counted last awaits a confirm.
+    pub(crate) fn await_confirm(&mut self, token: &PublishToken) {
+        if let Some(Object::Exchange(name, _)) = self.rows.get(self.last).map(|row| &row.object) {
+            self.unconfirmed.insert(token, name);
+        }
+    }
+
+    /// Records the outcome of publishes that awaited a confirm.
+    pub(crate) fn resolve(&mut self, mut tokens: &[PublishToken], is_confirmed: bool) {
+        while let Some((first, rest)) = tokens.split_first() {
+            let Some((exchange, count)) = self.unconfirmed.remove(tokens) else {
+                tokens = rest;
+                continue;
+            };
+            if is_confirmed {
+                self.count(first.channel, Subject::Exchange(&exchange), |counts| {
+                    counts.confirm += count as u64
+                });
+            }
+            self.has_news = true;
+            tokens = tokens.get(count..).unwrap_or_default();
+        }
+    }
+
+    /// Adds the pending counts to the sums of their channels and exchanges.
+    pub(crate) fn flush(&mut self) {
+        if self.changed.is_empty() {
+            return;
+        }
+        self.has_news = true;
+        let now = clock::now().0;
+        for index in self.changed.drain(..) {
+            let Some(row) = self.rows.get_mut(index) else { continue };
+            let pending = row.pending.take().unwrap_or_default();
+            if let Object::Exchange(name, meter) = &mut row.object {
+                if meter.as_ref().is_none_or(|meter| pending.publish > 0 && meter.is_deleted()) {
+                    *meter = self.exchanges.of(&self.catalogue, &self.vhost, &String::from_utf8_lossy(name));
+                    row.total = ChannelCounts::default();
+                }
+                if let Some(meter) = meter {
+                    meter.counters.add(&pending);
+                }
+            }
+            let channel = self.channels.entry(row.channel).or_default();
+            self.published += usize::from(channel.total.publish == 0 && pending.publish > 0);
+            channel.active_at = now;
+            for total in [&mut row.total, &mut channel.total, &mut self.total] {
+                *total = total.saturating_add(pending);
+            }
+        }
+    }
+
+    /// Returns the connection's counters and its number of unconfirmed publishes, if they have changed.
+    pub(crate) fn take_totals(&mut self) -> Option<(ChannelCounts, u64)> {
+        self.flush();
+        std::mem::take(&mut self.has_news).then(|| (self.total, self.unconfirmed.count()))
+    }
+
+    /// Returns the number of channels that have published, capped at the number of open ones.
     pub(crate) fn publishing(&self, open: usize) -> u32 {
         u32::try_from(self.published.min(open)).unwrap_or(u32::MAX)
     }
 
-    fn snapshot(&mut self, number: ChannelNumber) -> Sample {
-        let Some(channel) = self.channels.iter_mut().find(|channel| channel.number == number) else {
-            return Sample::default();
+    /// Drops a channel's counters, so that the next channel with its number starts from 0.
+    pub(crate) fn close_channel(&mut self, number: ChannelNumber) {
+        self.flush();
+        let Some(channel) = self.channels.remove(&number) else { return };
+        self.published -= usize::from(channel.total.publish > 0);
+        self.rows.drain(self.rows_of(number));
+        self.unconfirmed.close_channel(number);
+        self.has_news = true;
+    }
+
+    pub(crate) fn close_all_channels(&mut self) {
+        self.flush();
+        while let Some((&number, _)) = self.channels.last_key_value() {
+            self.close_channel(number);
+        }
+    }
+
+    /// Returns a description that has only the channel's counters.
+    pub(crate) fn describe(&mut self, number: ChannelNumber) -> ChannelInfo {
+        self.flush();
+        let Some(channel) = self.channels.get_mut(&number) else { return ChannelInfo::default() };
+        let (total, active_at) = (channel.total, channel.active_at);
+        let (before, recent_ms) = channel.window.sample(total);
+        let mut info = ChannelInfo {
+            total,
+            recent: total.since(before),
+            recent_ms,
+            active_at,
+            ..ChannelInfo::default()
         };
-        let now = Instant::now();
-        let [_, newer] = channel.samples;
-        if now.saturating_duration_since(newer.1) >= RECENT_INTERVAL {
-            channel.samples = [newer, (channel.total, now)];
+        for row in self.rows.get(self.rows_of(number)).unwrap_or_default() {
+            let list = match row.object {
+                Object::Exchange(..) => &mut info.by_exchange,
+                Object::Queue(_) => &mut info.by_queue,
+            };
+            list.extend(row.object.name(&self.catalogue).map(|name| (name, row.total)));
         }
-        let [(before, since), _] = channel.samples;
-        let passed = now.saturating_duration_since(since).max(RECENT_INTERVAL);
-        let passed = u64::try_from(passed.as_millis()).unwrap_or(u64::MAX);
-        (channel.total, channel.total.since(before), passed)
+        info
+    }
+
+    fn rows_of(&self, channel: ChannelNumber) -> std::ops::Range<usize> {
+        self.rows.partition_point(|row| row.channel < channel)
+            ..self.rows.partition_point(|row| row.channel <= channel)
+    }
+
+    /// Adds a row, and returns its index.
+    fn insert(&mut self, channel: ChannelNumber, subject: Subject<'_>) -> usize {
+        // The indexes in `changed` are about to become invalid.
+        self.flush();
+        if self.rows.len() >= ROWS_MAX {
+            self.rows.clear();
+        } else if self.rows.len() >= self.prune_at {
+            self.rows.retain(|row| row.object.name(&self.catalogue).is_some());
+            self.prune_at = PRUNE_ROWS_MIN.max(2 * self.rows.len());
+        }
+        let object = match subject {
+            Subject::Exchange(name) => Object::Exchange(name.into(), None),
+            Subject::Queue(queue) => Object::Queue(queue),
+        };
+        let index = self.rows.partition_point(|row| row.key() < (channel, subject));
+        self.rows
+            .insert(index, Box::new(Row { channel, object, total: ChannelCounts::default(), pending: None }));
+        index
     }
 }
 
-impl Client {
-    /// The traffic counters of a channel.
-    pub(in crate::client) fn channel_counts(&mut self, channel: ChannelNumber) -> Sample {
-        self.publisher.as_mut().map_or_else(Sample::default, |publisher| publisher.channels.snapshot(channel))
-    }
-
-    /// Counts deliveries to a consumer, and how many of them are redeliveries.
-    pub(in crate::client) fn count_delivered(
-        &mut self,
-        consumer: &Consumer,
-        messages: u64,
-        redelivered: u64,
-    ) {
-        let automatic = consumer.ack_mode == AckMode::Automatic;
-        self.update_channel_counts(consumer.channel, |counts| {
-            *(if automatic { &mut counts.deliver_no_ack } else { &mut counts.deliver }) += messages;
-            counts.redeliver += redelivered;
-        });
-    }
-
-    pub(in crate::client) fn update_channel_counts(
-        &mut self,
-        channel: ChannelNumber,
-        add: impl FnOnce(&mut ChannelCounts),
-    ) {
-        if let Some(publisher) = &mut self.publisher {
-            publisher.channels.count(channel, add);
+impl Row {
+    fn key(&self) -> (ChannelNumber, Subject<'_>) {
+        match &self.object {
+            Object::Exchange(name, _) => (self.channel, Subject::Exchange(name)),
+            Object::Queue(queue) => (self.channel, Subject::Queue(*queue)),
         }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn channels_are_counted_separately() {
-        let mut counted = ChannelCounters::default();
-        for (channel, publish) in [(1, 1), (1, 1), (2, 5), (1, 1), (3, 0)] {
-            counted.count(ChannelNumber(channel), |counts| counts.publish += publish);
+impl Object {
+    /// Returns the name, unless the object has been deleted or is hidden from listings.
+    fn name(&self, catalogue: &CatalogueHandle) -> Option<String> {
+        match self {
+            Self::Exchange(name, meter) => {
+                (!meter.as_ref()?.is_deleted()).then(|| String::from_utf8_lossy(name).into_owned())
+            }
+            Self::Queue(queue) => Some(catalogue.read().queue_by_id(*queue)?.name.to_string())
+                .filter(|name| !warren_catalogue::is_hidden(name)),
         }
-        let (total, recent, ms) = counted.snapshot(ChannelNumber(1));
-        assert_eq!((total.publish, recent.publish, ms), (3, 3, 5_000));
-        assert_eq!(counted.snapshot(ChannelNumber(9)), Sample::default());
-        assert_eq!((counted.publishing(5), counted.publishing(1), counted.publishing(0)), (2, 1, 0));
     }
 }

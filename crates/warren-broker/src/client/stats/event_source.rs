@@ -20,8 +20,8 @@ impl Client {
     /// Publishes `connection.created` if the virtual host is open. Called once the connection's details are set.
     pub fn report_opened(&mut self) {
         let broker = &self.caller.broker;
-        if broker.events().settings().is_some() && self.publisher.is_some() && self.event_source.is_none() {
-            let connection = ConnectionEvents::open(broker, self.entry.connection_info());
+        if broker.events.settings().is_some() && self.publisher.is_some() && self.event_source.is_none() {
+            let connection = ConnectionEvents::open(&broker.events, self.entry.connection_info());
             self.event_source = Some(Box::new(EventSource { consumers: BTreeMap::new(), connection }));
         }
     }

@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use warren_catalogue::Catalogue;
-use warren_catalogue::routing::{RouteInput, RouteSet};
 use warren_message::{Properties, PropertiesBuilder, to_table};
 use warren_types::table::{FieldArray, ShortString};
 use warren_types::{
@@ -12,8 +11,7 @@ use warren_types::{
 };
 
 use crate::client::publishing::publisher::HostBatch;
-use crate::client::publishing::router::hashed_property;
-use crate::random::random_u64;
+use crate::publishing::routing::route_message;
 
 /// The exchange that receives trace messages. It exists in every virtual host, and messages published to it
 /// are not traced.
@@ -110,16 +108,9 @@ fn route_trace_message(
     vhost: &str,
     copy: &Message,
 ) -> Vec<(QueueHost, warren_types::QueueId)> {
-    let mut set = RouteSet::default();
-    let keys = [copy.routing_key.as_str()];
-    let headers = || Properties::new(&copy.properties).headers();
-    let property = |property| hashed_property(copy, property);
-    let input = RouteInput { property: &property, random: &random_u64, ..RouteInput::new(&keys, &headers) };
+    let routed = route_message(catalogue, vhost, EXCHANGE, &[copy.routing_key.as_str()], copy, None);
     // The virtual host may have been deleted.
-    match catalogue.route(vhost, EXCHANGE, input, &mut set) {
-        Ok(()) => set.iter().collect(),
-        Err(_) => Vec::new(),
-    }
+    routed.map(|set| set.iter().collect()).unwrap_or_default()
 }
 
 fn text(value: &str) -> AMQPValue {

@@ -1,16 +1,17 @@
 //! Maintains the details of a connection and its channels that appear in listings.
 
 use tokio::sync::oneshot;
-use warren_proto::operate::{ChannelInfo, ConnectionInfo};
+use warren_proto::operate::{ChannelCounts, ChannelInfo, ConnectionInfo};
 use warren_types::connection::{self, ConnectionDetails, Event, SINGLE_CHANNEL};
-use warren_types::{AMQPValue, ChannelNumber};
+use warren_types::{AMQPValue, ChannelNumber, NATIVE_MARKER_PROPERTY, QueueId};
 
+use super::channel_counts::Subject;
 use crate::client::{Client, Mode};
 
 impl Client {
     /// Sets the protocol's name in listings and its name in metrics. Not called for AMQP 0-9-1.
     pub fn set_protocol(&mut self, listed: String, metrics_name: &'static str) {
-        self.protocol_traffic = Some(self.caller.broker.clients().protocols().of(metrics_name));
+        self.protocol_traffic = Some(self.caller.broker.clients.protocols().of(metrics_name));
         self.entry.set_metrics_protocol(metrics_name);
         self.entry.info.lock().protocol = listed;
     }
@@ -26,7 +27,15 @@ impl Client {
     }
 
     pub(in crate::client) fn set_details(&mut self, details: ConnectionDetails) {
-        let ConnectionDetails { protocol, heartbeat_s, frame_max, channel_max, client_properties } = details;
+        let ConnectionDetails { protocol, heartbeat_s, frame_max, channel_max, mut client_properties } =
+            details;
+        if client_properties.contains_key(NATIVE_MARKER_PROPERTY) {
+            // Listings must not reveal the marker.
+            let mut listed = client_properties.inner().clone();
+            let marker = listed.remove(NATIVE_MARKER_PROPERTY).as_ref().and_then(warren_message::scalar_text);
+            self.inbox.native_marker = marker.filter(|name| name.len() <= usize::from(u8::MAX));
+            client_properties = listed.into();
+        }
         if let Some((listed, metrics_name)) = protocol {
             self.set_protocol(listed, metrics_name);
         }
@@ -40,6 +49,25 @@ impl Client {
         self.report_opened();
     }
 
+    /// Updates the counters of a channel's traffic with a queue.
+    pub(in crate::client) fn count_consumed(
+        &mut self,
+        channel: ChannelNumber,
+        queue: QueueId,
+        add: impl FnOnce(&mut ChannelCounts),
+    ) {
+        if let Some(publisher) = &mut self.publisher {
+            publisher.channels.count(channel, Subject::Queue(queue), add);
+        }
+    }
+
+    /// Makes the connection's message counters visible to the rest of the node.
+    pub(in crate::client) fn share_counts(&mut self) {
+        if let Some(totals) = self.publisher.as_mut().and_then(|publisher| publisher.channels.take_totals()) {
+            *self.entry.messages.lock() = totals;
+        }
+    }
+
     pub(in crate::client) fn on_describe(
         &mut self,
         reply: oneshot::Sender<Vec<ChannelInfo>>,
@@ -49,7 +77,7 @@ impl Client {
         let (number, unacknowledged) = (SINGLE_CHANNEL.0, self.unacked.len());
         match self.mode {
             Mode::Multiplexed => events.push(Event::DescribeChannels),
-            Mode::Sequential if self.user_channels.open_count() == 0 => self.describe(&[]),
+            Mode::Sequential if self.publisher.is_none() => self.describe(&[]),
             Mode::Sequential => {
                 self.describe(&[connection::ChannelInfo { number, unacknowledged, ..Default::default() }])
             }
@@ -60,19 +88,24 @@ impl Client {
     pub(in crate::client) fn describe(&mut self, channels: &[connection::ChannelInfo]) {
         self.report_channels(channels);
         let Some(reply) = self.pending_describes.pop() else { return };
+        let has_channels = self.mode == Mode::Multiplexed || self.user_channels.open_count() > 0;
         let describe = |channel: &connection::ChannelInfo| {
-            let (total, recent, recent_ms) = self.channel_counts(ChannelNumber(channel.number));
+            let counters = self
+                .publisher
+                .as_mut()
+                .map(|publisher| publisher.channels.describe(ChannelNumber(channel.number)));
             ChannelInfo {
-                number: channel.number,
+                number: if has_channels { channel.number } else { 0 },
                 unacknowledged: channel.unacknowledged as u64,
                 unconfirmed: channel.unconfirmed,
                 transactional: channel.transactional,
                 prefetch: channel.prefetch,
                 global_prefetch: channel.channel_prefetch,
                 consumers: self.consumers_of(ChannelNumber(channel.number)),
-                total,
-                recent,
-                recent_ms,
+                uncommitted_publishes: channel.uncommitted_publishes,
+                uncommitted_acks: channel.uncommitted_acks,
+                session: channel.session.clone(),
+                ..counters.unwrap_or_default()
             }
         };
         // The operator's request may have timed out.

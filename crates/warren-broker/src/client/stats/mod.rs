@@ -3,10 +3,7 @@
 pub(super) mod audit_trail;
 pub(super) mod channel_counts;
 pub(super) mod event_source;
-pub(crate) mod exchange_counts;
 pub(crate) mod firehose;
 pub(super) mod listing;
-pub(crate) mod protocol_counts;
-pub(crate) mod sizes;
 pub(super) mod trace;
-pub(crate) mod traffic;
+mod unconfirmed;

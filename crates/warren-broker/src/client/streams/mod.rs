@@ -3,6 +3,7 @@
 
 mod offsets;
 mod outcome;
+mod producers;
 mod requests;
 mod subscriptions;
 mod topology;
@@ -16,15 +17,17 @@ use tracing::info;
 use warren_catalogue::Access;
 use warren_proto::stream::{Owner, Publisher};
 use warren_types::QueueSpec;
-use warren_types::connection::Event;
+use warren_types::connection::{Command, Event};
 use warren_types::stream::{StreamCommand, StreamError, StreamEvent, StreamReply, StreamRequest};
 
 use self::offsets::{HeldOffset, HeldOffsets};
 use self::outcome::{Outcome, Refusal};
+use self::producers::{Producer, Sequence};
 use self::subscriptions::Subscriptions;
 use super::authorize::authorize_stream;
 use super::commands::Task;
 use super::events::await_task;
+use super::links::catalogue_change;
 use super::{Client, ClientEntry, Peer};
 use crate::context::Broker;
 use crate::streams::state::Listing;
@@ -38,10 +41,11 @@ pub struct StreamClient {
     client: Client,
     request: Option<Task<Result<Outcome, Refusal>>>,
     is_sequence_query: bool,
+    /// The sequence that the latest request has read.
+    sequence: Option<Sequence>,
     /// Whether the latest request deletes a stream.
     is_delete: bool,
-    /// Each publisher's stream.
-    publishers: BTreeMap<u8, Arc<QueueSpec>>,
+    publishers: BTreeMap<u8, Producer>,
     subscriptions: Subscriptions,
     listing: Arc<Mutex<Listing>>,
     /// Completes when the connection's streams must be checked again.
@@ -56,12 +60,13 @@ impl StreamClient {
     #[must_use]
     pub fn connect(broker: &Arc<Broker>, peer: Peer) -> Self {
         let (client, listing) = (Client::connect(broker, peer), Arc::<Mutex<Listing>>::default());
-        broker.streams().connections.lock().insert(client.caller.connection, Arc::clone(&listing));
+        broker.streams.connections.lock().insert(client.caller.connection, Arc::clone(&listing));
         Self {
-            subscriptions: Subscriptions::new(Arc::clone(broker), Arc::clone(&listing)),
+            subscriptions: Subscriptions::new(Arc::clone(&broker.streams), Arc::clone(&listing)),
             client,
             request: None,
             is_sequence_query: false,
+            sequence: None,
             is_delete: false,
             publishers: BTreeMap::new(),
             listing,
@@ -79,7 +84,12 @@ impl StreamClient {
     /// Runs a command. Results that are available immediately are pushed to `events`.
     pub fn submit(&mut self, command: StreamCommand, events: &mut Vec<StreamEvent>) {
         match command {
-            StreamCommand::Connection(command) => self.client.submit(command, &mut self.client_events),
+            StreamCommand::Connection(mut command) => {
+                if let Command::Publish(publish) = &mut command {
+                    producers::set_epoch(self.publishers.values_mut(), &mut publish.message);
+                }
+                self.client.submit(command, &mut self.client_events);
+            }
             StreamCommand::Request(request) => self.start_request(*request),
             StreamCommand::StoreOffset { stream, reference, offset } => {
                 self.submit_offset(HeldOffset { stream, reference, offset });
@@ -151,7 +161,7 @@ impl StreamClient {
         self.client.set_buffered_bytes(bytes);
     }
 
-    /// Returns the size of the chunks that have been read for the client, but not delivered yet.
+    /// Returns the size of the chunks that wait for the client to read from its socket.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
         self.subscriptions.queued_bytes()
@@ -174,7 +184,7 @@ impl StreamClient {
         self.client.close().await;
         self.subscriptions.hand_over();
         // The socket may linger, but a client that has seen its close confirmed must no longer be listed.
-        self.client.caller.broker.clients().remove(self.client.caller.connection);
+        self.client.caller.broker.clients.remove(self.client.caller.connection);
     }
 
     fn start_request(&mut self, request: StreamRequest) {
@@ -182,6 +192,13 @@ impl StreamClient {
         self.is_sequence_query = matches!(request, StreamRequest::QueryPublisherSequence { .. });
         self.is_delete =
             matches!(request, StreamRequest::Delete { .. } | StreamRequest::DeleteSuperStream { .. });
+        let producer = match &request {
+            StreamRequest::QueryPublisherSequence { reference, stream } => {
+                self.publishers.values().find(|one| one.is_named(stream, reference.as_bytes())).cloned()
+            }
+            _ => None,
+        };
+        let read = self.sequence.take();
         self.request = Some(match request {
             StreamRequest::UpdateSecret(credentials) => {
                 let attempt = self.client.authenticate(credentials, None);
@@ -191,7 +208,8 @@ impl StreamClient {
                         if !caller.principal.is_same_user(new) {
                             return Err(Refusal::invalid("the new credentials belong to another user"));
                         }
-                        let replaced = caller.principal.replace(&caller.broker, new, &caller.vhost).await;
+                        let replaced =
+                            caller.principal.replace(&caller.broker.authenticator, new, &caller.vhost).await;
                         replaced.map_err(|error| Refusal {
                             code: StreamError::AccessRefused,
                             cause: Some(error),
@@ -200,7 +218,9 @@ impl StreamClient {
                     Ok(Outcome::Login(attempt))
                 })
             }
-            request => Box::pin(self.client.actor().perform(requests::perform(caller, request))),
+            request => {
+                Box::pin(self.client.actor().perform(requests::perform(caller, request, producer, read)))
+            }
         });
     }
 
@@ -232,20 +252,21 @@ impl StreamClient {
         };
         match outcome {
             Outcome::Reply(reply) => return Ok(reply),
+            Outcome::Sequence(read) => return Ok(StreamReply::Number(self.sequence.insert(read).value)),
             Outcome::Login(attempt) => {
                 self.client.audit_login(attempt.mechanism, &attempt.user, attempt.result.as_ref().err());
                 attempt.result.map_err(|_| StreamError::AccessRefused)?;
                 self.client.watch_expiry();
             }
-            Outcome::Publisher { id, reference, spec } => {
+            Outcome::Publisher(id, producer) => {
                 let listed = Publisher {
                     id: id.into(),
-                    stream: spec.name.to_string(),
-                    reference,
+                    stream: producer.spec.name.to_string(),
+                    reference: producer.reference.clone(),
                     ..Publisher::default()
                 };
                 self.listing.lock().publishers.insert(id, listed);
-                self.publishers.insert(id, spec);
+                self.publishers.insert(id, producer);
             }
             Outcome::Subscription(subscription) => {
                 let source = self.client.event_source.as_ref();
@@ -272,7 +293,9 @@ impl StreamClient {
                     authorize_stream(&catalogue, &caller.principal, &caller.vhost, access, &spec.name);
                 !current.is_ok_and(|current| current.id == spec.id)
             };
-            for (id, spec) in self.publishers.iter().filter(|(_, spec)| is_lost(spec, Access::Write)) {
+            for (id, Producer { spec, .. }) in
+                self.publishers.iter().filter(|(_, one)| is_lost(&one.spec, Access::Write))
+            {
                 ended.entry(spec.name.to_string()).or_default().0.push(*id);
             }
             for (id, spec) in self.subscriptions.streams().filter(|(_, spec)| is_lost(spec, Access::Read)) {
@@ -286,12 +309,13 @@ impl StreamClient {
             events.push(StreamEvent::Unavailable { stream, publishers, subscriptions });
         }
         let has_streams = !self.publishers.is_empty() || self.subscriptions.streams().next().is_some();
-        self.next_check = has_streams.then(|| caller.broker.catalogue_change(revision, CHECK_INTERVAL));
+        self.next_check =
+            has_streams.then(|| catalogue_change(&caller.broker.cluster, revision, CHECK_INTERVAL));
     }
 }
 
 impl Drop for StreamClient {
     fn drop(&mut self) {
-        self.client.caller.broker.streams().connections.lock().remove(&self.client.caller.connection);
+        self.client.caller.broker.streams.connections.lock().remove(&self.client.caller.connection);
     }
 }

@@ -7,6 +7,7 @@ use warren_types::stream::{StreamError, StreamReply, Subscription};
 use warren_types::table::{AMQPValue, FieldTable, ShortString};
 use warren_types::{AmqpError, QueueSpec, ReplyCode};
 
+use super::producers::{Producer, Sequence};
 use crate::client::login::LoginAttempt;
 use crate::streams::member::Member;
 
@@ -14,7 +15,8 @@ use crate::streams::member::Member;
 pub(super) enum Outcome {
     Reply(StreamReply),
     Login(LoginAttempt),
-    Publisher { id: u8, reference: String, spec: Arc<QueueSpec> },
+    Publisher(u8, Producer),
+    Sequence(Sequence),
     Subscription(Box<NewSubscription>),
 }
 
@@ -46,6 +48,7 @@ impl NewSubscription {
             arguments,
             session: 0,
             subscription: 0,
+            timeout_ms: 0,
         }
     }
 }

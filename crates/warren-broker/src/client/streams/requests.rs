@@ -9,6 +9,7 @@ use warren_types::stream::{StreamError, StreamReply, StreamRequest, StreamStats,
 use warren_types::{AmqpError, QueueSpec};
 
 use super::outcome::{NewSubscription, Outcome, Refusal};
+use super::producers::{self, Producer, Sequence};
 use super::topology;
 use crate::client::authorize::find_stream;
 use crate::client::caller::Caller;
@@ -16,36 +17,44 @@ use crate::streams::member::Member;
 use crate::streams::state::check_upgraded;
 use crate::streams::status::{resolve, status};
 
-pub(super) async fn perform(caller: Caller, request: StreamRequest) -> Result<Outcome, Refusal> {
+/// `producer` is the connection's publisher whose sequence the request reads, if any. `read` is the sequence that
+/// the previous request has read.
+pub(super) async fn perform(
+    caller: Caller,
+    request: StreamRequest,
+    producer: Option<Producer>,
+    read: Option<Sequence>,
+) -> Result<Outcome, Refusal> {
     let (caller, broker) = (&caller, &caller.broker);
-    broker.stall_detector().caught_up().await;
+    broker.stall_detector.caught_up().await;
     let reply = match request {
         StreamRequest::DeclarePublisher { id, reference, stream } => {
             let spec = find(caller, Access::Write, &stream).await?;
             check_upgraded(&broker.catalogue().read())?;
-            return Ok(Outcome::Publisher { id, reference, spec });
+            let producer = Producer::declare(&broker.streams, spec, reference, read).await?;
+            return Ok(Outcome::Publisher(id, producer));
         }
         StreamRequest::Subscribe(parameters) => return subscribe(caller, parameters).await,
         StreamRequest::QueryPublisherSequence { reference, stream } => {
             let spec = find(caller, Access::Read, &stream).await?;
-            let status = status(broker, &spec, Some(Extra::Producer(reference.into()))).await?;
-            StreamReply::Number(status.found.unwrap_or(0))
+            producers::before_query(&broker.streams, &spec, &reference, producer).await?;
+            return Ok(Outcome::Sequence(Sequence::read(&broker.streams, &spec, &reference).await?));
         }
         StreamRequest::QueryOffset { reference, stream } => {
             let spec = find(caller, Access::Read, &stream).await?;
-            let status = status(broker, &spec, Some(Extra::StoredOffset(reference.into()))).await?;
+            let status = status(&broker.streams, &spec, Some(Extra::StoredOffset(reference.into()))).await?;
             StreamReply::Number(status.found.ok_or(StreamError::NoOffset)?)
         }
         StreamRequest::Stats { stream } => {
             let spec = find(caller, Access::Read, &stream).await?;
-            let status = status(broker, &spec, None).await?;
+            let status = status(&broker.streams, &spec, None).await?;
             let stats =
                 || StreamStats { first: status.first, last_chunk: status.last_chunk, last: status.next - 1 };
             StreamReply::Stats((status.first < status.next).then(stats))
         }
         StreamRequest::ResolveOffset { stream, offset } => {
             let spec = find(caller, Access::Read, &stream).await?;
-            StreamReply::Number(resolve(broker, &spec, offset).await?)
+            StreamReply::Number(resolve(&broker.streams, &spec, offset).await?)
         }
         StreamRequest::Metadata { streams } => metadata(caller, streams).await,
         StreamRequest::Create { stream, arguments } => topology::create(caller, stream, arguments).await?,
@@ -106,15 +115,20 @@ async fn metadata(caller: &Caller, mut streams: Vec<String>) -> StreamReply {
 
 async fn subscribe(caller: &Caller, parameters: Subscription) -> Result<Outcome, Refusal> {
     let spec = find(caller, Access::Read, &parameters.stream).await?;
-    let offset = resolve(&caller.broker, &spec, parameters.offset).await?;
+    let offset = resolve(&caller.broker.streams, &spec, parameters.offset).await?;
     let mut member = None;
     if let Some(group) = &parameters.group {
         let partition = match &group.super_stream {
             Some(super_stream) => topology::partition_index(caller, super_stream, &spec.name).await?,
             None => None,
         };
-        let joined =
-            Member::join(Arc::clone(&caller.broker), Arc::clone(&spec), group.name.clone(), partition);
+        let joined = Member::join(
+            Arc::clone(&caller.broker.streams),
+            Arc::clone(&spec),
+            group.name.clone(),
+            partition,
+            caller.broker.next_number(),
+        );
         member = Some((joined.await?, partition));
     }
     Ok(Outcome::Subscription(Box::new(NewSubscription { parameters, spec, offset, member })))

@@ -16,17 +16,17 @@ use warren_types::QueueSpec;
 use warren_types::stream::{ChunkFilter, DeliveredChunk, Payload, StreamEvent, StreamOffset};
 
 use super::outcome::NewSubscription;
-use crate::context::Broker;
 use crate::events::connection::ConsumerEvents;
 use crate::streams::chunks::{Read, ReadOptions};
+use crate::streams::group_position::GroupPosition;
 use crate::streams::reader::Reader;
-use crate::streams::state::{ListedConsumer, Listing};
+use crate::streams::state::{ListedConsumer, Listing, Streams};
 use crate::streams::status::resolve;
 
 /// The size of the chunks that are passed to the connection at a time.
 const DELIVERY_BYTES: usize = 1 << 20;
-/// How long undelivered chunks may keep their file open, which retention then cannot free. They are read again into memory.
-const FILE_HOLD_MAX: Duration = Duration::from_secs(5);
+/// How long chunks may wait for credit, or keep open a file that retention then cannot free. They are read again later.
+const HOLD_MAX: Duration = Duration::from_secs(5);
 /// The capacity of the channel from the subscriptions' tasks.
 const UPDATES_MAX: usize = 32;
 /// The delay before an activated consumer's offset is looked up again.
@@ -59,7 +59,7 @@ impl TaskSender {
 enum Change {
     Read(Read),
     Active(bool),
-    /// The chunks of the last read, which are in a file, have not been delivered for a while.
+    /// The chunks of the last read have not been delivered for a while.
     Stalled,
 }
 
@@ -77,7 +77,9 @@ struct Subscription {
 
 struct Reading {
     task: u64,
-    _handle: AbortOnDropHandle<()>,
+    /// `None` while reading is suspended because the client withholds credit.
+    handle: Option<AbortOnDropHandle<()>>,
+    position: Option<Arc<GroupPosition>>,
     /// Lets the task read the next batch.
     resume: Arc<Notify>,
     chunks: VecDeque<DeliveredChunk>,
@@ -88,6 +90,7 @@ struct Reading {
 
 struct Membership {
     task: u64,
+    position: Arc<GroupPosition>,
     /// Tells the task that the client has stopped. Dropping it leaves the group.
     stopped: mpsc::Sender<()>,
     /// Whether the group wants the consumer to be active.
@@ -97,7 +100,7 @@ struct Membership {
 }
 
 pub(super) struct Subscriptions {
-    broker: Arc<Broker>,
+    streams: Arc<Streams>,
     listing: Arc<Mutex<Listing>>,
     by_id: BTreeMap<u8, Subscription>,
     updates: (mpsc::Sender<Update>, mpsc::Receiver<Update>),
@@ -111,10 +114,10 @@ pub(super) struct Subscriptions {
 }
 
 impl Subscriptions {
-    pub(super) fn new(broker: Arc<Broker>, listing: Arc<Mutex<Listing>>) -> Self {
+    pub(super) fn new(streams: Arc<Streams>, listing: Arc<Mutex<Listing>>) -> Self {
         let (by_id, updates, handovers) = (BTreeMap::new(), mpsc::channel(UPDATES_MAX), Vec::new());
         Self {
-            broker,
+            streams,
             listing,
             by_id,
             updates,
@@ -131,7 +134,7 @@ impl Subscriptions {
     }
 
     pub(super) fn queued_bytes(&self) -> usize {
-        self.queued_bytes
+        if self.has_deliverable() { self.queued_bytes } else { 0 }
     }
 
     pub(super) fn add(&mut self, subscription: NewSubscription, events: Option<ConsumerEvents>) {
@@ -156,11 +159,11 @@ impl Subscriptions {
             .insert(id, ListedConsumer { consumer, stream: Arc::clone(&spec), next: offset });
         let group = member.map(|(member, _)| {
             let (sender, (stopped, receiver)) = (self.new_task(id), mpsc::channel(1));
-            let task = sender.task;
+            let (task, position) = (sender.task, Arc::clone(&member.position));
             member
                 .serving_period()
                 .spawn(member.run(move |is_active| sender.send(Change::Active(is_active)), receiver));
-            Membership { task, stopped, is_chosen: false, unanswered: None }
+            Membership { task, position, stopped, is_chosen: false, unanswered: None }
         });
         let starts = group.is_none();
         let filter = parameters.filter;
@@ -209,6 +212,9 @@ impl Subscriptions {
         if let Some(listed) = self.listing.lock().consumers.get_mut(&id) {
             listed.consumer.credit = subscription.credit;
         }
+        if subscription.reading.as_ref().is_some_and(|reading| reading.handle.is_none()) {
+            self.start_reading(id, None);
+        }
     }
 
     /// Handles the client's response to its activation or deactivation.
@@ -246,9 +252,19 @@ impl Subscriptions {
                 reading.advance(&self.listing, id, |_| {});
             }
             Change::Stalled => {
-                let reading = subscription.reading.as_ref().filter(|reading| reading.task == task);
-                if let Some(chunk) = reading.and_then(|reading| reading.chunks.front()) {
-                    subscription.first_offset = chunk.offset;
+                let Some(reading) = subscription.reading.as_mut().filter(|reading| reading.task == task)
+                else {
+                    return;
+                };
+                let Some(chunk) = reading.chunks.front() else { return };
+                subscription.first_offset = chunk.offset;
+                if subscription.credit == 0 {
+                    reading.handle = None;
+                    self.queued_bytes -= std::mem::take(&mut reading.chunks)
+                        .iter()
+                        .map(|chunk| chunk.data.size())
+                        .sum::<usize>();
+                } else if matches!(chunk.data, Payload::File(_)) {
                     self.stop_reading(id);
                     self.start_reading(id, None);
                 }
@@ -298,46 +314,56 @@ impl Subscriptions {
                     (listed.credit, listed.consumed, listed.offset) =
                         (*credit, listed.consumed + consumed, last);
                 });
-                self.broker.streams().delivered.fetch_add(consumed, Ordering::Relaxed);
+                self.streams.delivered.fetch_add(consumed, Ordering::Relaxed);
                 self.next_served = id.wrapping_add(1);
             }
         }
     }
 
-    /// Starts reading at `offset`, or else at the subscription's `first_offset`.
+    /// Starts reading at the `offset` of a consumer that has just been activated, or else at the subscription's `first_offset`.
     fn start_reading(&mut self, id: u8, offset: Option<StreamOffset>) {
         let (sender, resume) = (self.new_task(id), Arc::new(Notify::new()));
         let task = sender.task;
         let Some(subscription) = self.by_id.get_mut(&id) else { return };
-        let (broker, spec, resumed) =
-            (Arc::clone(&self.broker), Arc::clone(&subscription.spec), Arc::clone(&resume));
+        let (streams, spec, resumed) =
+            (Arc::clone(&self.streams), Arc::clone(&subscription.spec), Arc::clone(&resume));
         let options = ReadOptions { filter: subscription.filter.clone(), accepts_files: self.accepts_files };
         let mut first = subscription.first_offset;
+        let position = subscription.group.as_ref().map(|group| Arc::clone(&group.position));
+        let activation = offset.zip(position.clone());
         let handle = AbortOnDropHandle::new(tokio::spawn(async move {
-            while let Some(offset) = offset {
-                if let Ok(resolved) = Box::pin(resolve(&broker, &spec, offset)).await {
+            while let Some((offset, position)) = &activation {
+                let resolved = match position.take_over().await {
+                    Ok(_) if *offset != StreamOffset::Next => {
+                        Box::pin(resolve(&streams, &spec, *offset)).await
+                    }
+                    next => next,
+                };
+                if let Ok(resolved) = resolved {
                     first = resolved;
                     break;
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            let mut reader = Reader::new(broker, spec, first, options);
+            let mut reader = Reader::new(streams, spec, first, options);
             let mut read = Read { next: first, ..Read::default() };
             loop {
-                let has_files =
-                    read.chunks.first().is_some_and(|chunk| matches!(chunk.data, Payload::File(_)));
                 sender.send(Change::Read(read)).await;
-                if !has_files {
-                    resumed.notified().await;
-                } else if tokio::time::timeout(FILE_HOLD_MAX, resumed.notified()).await.is_err() {
+                while tokio::time::timeout(HOLD_MAX, resumed.notified()).await.is_err() {
                     sender.send(Change::Stalled).await;
-                    resumed.notified().await;
                 }
                 read = reader.next().await;
             }
         }));
-        subscription.reading =
-            Some(Reading { task, _handle: handle, resume, chunks: VecDeque::new(), next: 0, last_chunk: 0 });
+        subscription.reading = Some(Reading {
+            task,
+            handle: Some(handle),
+            position,
+            resume,
+            chunks: VecDeque::new(),
+            next: 0,
+            last_chunk: 0,
+        });
         self.list_as_active(id, true);
     }
 
@@ -367,6 +393,7 @@ impl Reading {
             listed.next = self.chunks.front().map_or(self.next, |chunk| chunk.offset);
             listed.consumer.lag = self.next.max(self.last_chunk).saturating_sub(listed.next);
             update(&mut listed.consumer);
+            self.position.iter().for_each(|position| position.advance(listed.next));
         }
         if self.chunks.is_empty() {
             self.chunks = VecDeque::new();

@@ -6,17 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use warren_catalogue::routing::{RouteInput, RouteSet};
-use warren_catalogue::{Access, Destination, Resource, is_stream, no_exchange, parse_max_age_ms};
+use warren_catalogue::{Access, Destination, Resource, is_stream, no_exchange};
 use warren_types::request::{Binding, ExchangeDeclare, ExchangeDelete, QueueDeclare, Request};
+use warren_types::scalar::integer;
 use warren_types::stream::{StreamError, StreamReply};
-use warren_types::table::integer;
 use warren_types::{AMQPValue, AmqpError, FieldTable, QueueSpec, ReplyCode, SubscriptionId};
 
 use super::outcome::Refusal;
 use crate::client::caller::Caller;
 use crate::client::requests::{self, delete::delete_queue};
 
-const MAX_AGE: &str = "x-max-age";
 const PARTITION_ORDER: &str = "x-stream-partition-order";
 /// The maximum length of a name or a binding key, as in AMQP.
 const NAME_MAX_BYTES: usize = 255;
@@ -26,19 +25,13 @@ const CREATION_STEP_MAX: Duration = Duration::from_millis(750);
 pub(super) async fn create(
     caller: &Caller,
     name: String,
-    mut arguments: FieldTable,
+    arguments: FieldTable,
 ) -> Result<StreamReply, Refusal> {
     check_name(&name)?;
     caller.require(Access::Configure, Resource::Queue(&name)).await?;
     // This node may not know yet that another one has just created or deleted the stream.
     caller.broker.linearize().await?;
     let existing = caller.local_queue(&name);
-    // Clients send seconds, while operators write `7D`.
-    if let Some(age) = existing.as_ref().and_then(|spec| spec.arguments.inner().get(MAX_AGE))
-        && max_age_ms(age).is_some_and(|ms| arguments.inner().get(MAX_AGE).and_then(max_age_ms) == Some(ms))
-    {
-        arguments.insert(MAX_AGE.into(), age.clone());
-    }
     declare_stream(caller, name, arguments).await?;
     if existing.is_some() { Err(StreamError::AlreadyExists.into()) } else { Ok(StreamReply::Done) }
 }
@@ -145,10 +138,7 @@ async fn partitions(caller: &Caller, name: &str) -> Result<Vec<String>, AmqpErro
         if let Destination::Queue(queue) = binding.destination
             && catalogue.queue(&caller.vhost, &queue).is_some_and(|spec| is_stream(&spec.arguments))
         {
-            let order = binding.arguments.inner().get(PARTITION_ORDER).and_then(|order| match order {
-                AMQPValue::LongString(text) => text.to_string().parse().ok(),
-                number => integer(number),
-            });
+            let order = binding.arguments.inner().get(PARTITION_ORDER).and_then(integer);
             found.push((order.is_none(), order, queue));
         }
     }
@@ -168,13 +158,6 @@ async fn await_creation(caller: &Caller, name: &str, streams: &[String]) {
             return;
         }
         tokio::time::sleep(CREATION_STEP_MAX).await;
-    }
-}
-
-fn max_age_ms(age: &AMQPValue) -> Option<u64> {
-    match age {
-        AMQPValue::LongString(text) => parse_max_age_ms(&text.to_string()),
-        _ => None,
     }
 }
 

@@ -39,6 +39,8 @@ pub trait CatalogueReader: Send + Sync {
     fn spec_by_id(&self, queue: QueueId) -> Option<Arc<QueueSpec>>;
     /// Describes a queue's placement and policies, together with `counts`.
     fn queue_info(&self, spec: Arc<QueueSpec>, counts: Option<Counts>) -> QueueInfo;
+    /// Whether `user` declared the queue.
+    fn is_declared_by(&self, vhost: &str, queue: QueueId, user: &str) -> bool;
     /// Whether the queue has a dead-letter exchange, from its arguments or a policy.
     fn has_dead_letter_exchange(&self, queue: QueueId) -> bool;
     /// Lists the queue definitions of one virtual host, or of all. Sorted by virtual host and name.

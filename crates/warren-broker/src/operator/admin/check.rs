@@ -1,7 +1,7 @@
 //! Validates individual definitions without declaring them.
 
 use warren_catalogue::{adapt_to_default_type, check_exchange_name, check_new_queue, check_queue_name};
-use warren_proto::catalogue::{ApplyTo, DeclareQueue, ExchangeKind, PolicyRecord};
+use warren_proto::catalogue::{ApplyTo, DeclareQueue, ExchangeKind, PolicyReach, PolicyRecord};
 use warren_types::{AMQPValue, AmqpError, FieldTable, NodeId};
 
 use super::{ExchangeInfo, PolicyInfo};
@@ -37,6 +37,7 @@ pub fn check_queue(
         arguments: arguments.clone(),
         home: NodeId(0),
         avoid: Vec::new(),
+        user: String::new(),
     };
     adapt_to_default_type(default_type, &mut declare);
     let mut stored = declare.arguments.clone();
@@ -52,8 +53,34 @@ pub fn check_queue(
 /// # Errors
 /// Returns the error that setting the policy would produce.
 pub fn check_policy(policy: &PolicyInfo) -> Result<(), AmqpError> {
-    let PolicyInfo { vhost, name, operator, pattern, apply_to, priority, definition } = policy.clone();
-    let apply_to = ApplyTo::parse(&apply_to)?;
-    let record = PolicyRecord { vhost, name, operator, pattern, apply_to, priority, definition };
-    warren_catalogue::check_policy(record)
+    warren_catalogue::check_policy(policy.clone().into_record()?)
+}
+
+impl PolicyInfo {
+    /// Whether the legacy reach could make the policy match other queues than in RabbitMQ.
+    #[must_use]
+    pub fn depends_on_reach(&self) -> bool {
+        let legacy = Self { has_legacy_reach: true, ..self.clone() }.into_record();
+        legacy.is_ok_and(|record| warren_catalogue::has_legacy_reach(&record))
+    }
+
+    /// Converts the policy to the record that sets it in this catalogue.
+    pub(crate) fn into_record_for(
+        self,
+        catalogue: &warren_catalogue::Catalogue,
+    ) -> Result<PolicyRecord, AmqpError> {
+        let keeps_reach = self.has_legacy_reach;
+        let mut record = self.into_record()?;
+        if !keeps_reach {
+            record.reach = catalogue.reach_for(&record);
+        }
+        Ok(record)
+    }
+
+    pub(crate) fn into_record(self) -> Result<PolicyRecord, AmqpError> {
+        let Self { vhost, name, operator, pattern, apply_to, priority, definition, has_legacy_reach } = self;
+        let apply_to = ApplyTo::parse(&apply_to)?;
+        let reach = if has_legacy_reach { PolicyReach::Legacy } else { PolicyReach::RabbitMq };
+        Ok(PolicyRecord { vhost, name, operator, pattern, apply_to, priority, definition, reach })
+    }
 }

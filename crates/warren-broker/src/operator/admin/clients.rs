@@ -61,6 +61,8 @@ pub trait Clients: Send + Sync {
     /// Lists the connections of all nodes that respond, grouped by node and ordered by connection ID. If
     /// `detailed` is true, their channels and consumers are included.
     async fn all_connections(&self, detailed: bool) -> Vec<ConnectionInfo>;
+    /// Lists this node's connections like [`Self::all_connections`].
+    async fn local_connections(&self, detailed: bool) -> Vec<ConnectionInfo>;
     /// The traffic counters of this node's clients.
     fn local_traffic(&self) -> Flow;
     /// Returns the client traffic counters, summed over all nodes that respond.

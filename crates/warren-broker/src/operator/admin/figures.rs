@@ -3,11 +3,12 @@
 use async_trait::async_trait;
 use warren_types::{QueueHost, ShardId};
 
-pub use crate::client::stats::protocol_counts::ProtocolMetrics;
-pub use crate::client::stats::sizes::{SIZE_BOUNDS, Sizes};
+pub use crate::connections::protocol_counts::ProtocolMetrics;
+pub use crate::connections::sizes::{SIZE_BOUNDS, Sizes};
+pub use crate::connections::vhost_counts::Usage;
 pub use crate::queues::commits::{COMMIT_BOUNDS_US, CommitLatencies};
-pub use warren_proto::operate::{ChannelCounts, ExchangeFlow};
-pub use warren_queue::{Totals, TotalsByType, WaitTimes};
+pub use warren_proto::operate::{ChannelCounts, ExchangeFlow, VhostFlow};
+pub use warren_queue::{DeathsByReason, Totals, TotalsByType, WaitTimes};
 pub use warren_store::StoreMetrics;
 
 /// Totals for the queues and clients that this node serves. Counters are 0 when the node starts and never
@@ -36,6 +37,10 @@ pub struct NodeMetrics {
     pub log: StoreMetrics,
     /// The number of shards whose leadership this node has moved away, by reason.
     pub leader_moves: Vec<(&'static str, u64)>,
+    /// The traffic of this node's connections, including closed ones.
+    pub usage: Usage,
+    /// The part of `totals` that belongs to transient queues.
+    pub transient: Totals,
 }
 
 /// The operator interface for metrics.
@@ -46,6 +51,8 @@ pub trait Metrics: Send + Sync {
     /// The publish counts of each exchange across all nodes that respond, sorted by virtual host and name. Exchanges
     /// without publishes are omitted.
     async fn exchange_flows(&self) -> Vec<ExchangeFlow>;
+    /// The traffic of each virtual host that has had clients, with one item for each node that responds.
+    async fn vhost_flows(&self) -> Vec<VhostFlow>;
     /// The publish counts of each exchange on this node.
     fn local_exchange_traffic(&self) -> Vec<ExchangeFlow>;
 }

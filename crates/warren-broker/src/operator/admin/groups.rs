@@ -27,6 +27,8 @@ pub trait Groups: Send + Sync {
         key: Bytes,
         purged: &mut u64,
     ) -> Result<(), AdminError>;
+    /// Removes a queue's scheduled messages, and returns their number.
+    async fn purge_scheduled(&self, vhost: &str, queue: &str) -> Result<u64, AdminError>;
     /// Deletes a delayed message or makes it ready. Fails with [`AdminError::NotFound`] if the message is no
     /// longer delayed.
     async fn act_on_scheduled(

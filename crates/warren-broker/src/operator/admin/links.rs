@@ -2,11 +2,23 @@
 
 use async_trait::async_trait;
 use tokio::sync::watch;
-use warren_types::NodeId;
+pub use warren_catalogue::settings_under_policy;
+use warren_config::LinkLimits;
+use warren_types::{FieldTable, NodeId, QueueSettings};
 
-use super::AdminError;
-use crate::LinkLimits;
+use super::{AdminError, PolicyInfo};
 pub use crate::link_reports::LinkReporter;
+
+/// A queue that a migration would import.
+#[derive(Clone, Debug)]
+pub struct PlannedQueue {
+    /// The virtual host, which need not exist yet.
+    pub vhost: String,
+    /// The queue's name.
+    pub name: String,
+    /// The queue's arguments, including its type.
+    pub arguments: FieldTable,
+}
 
 /// The operator interface for links to other brokers.
 #[async_trait]
@@ -20,6 +32,15 @@ pub trait Links: Send + Sync {
     fn cluster_identity(&self) -> String;
     /// The hosts and files that links may use on this node.
     fn link_limits(&self) -> LinkLimits;
+    /// Returns the settings that each queue would have if the policies and the queues were imported. Changes nothing.
+    ///
+    /// # Errors
+    /// Returns the error that importing a policy would produce.
+    fn preview_settings(
+        &self,
+        policies: Vec<PolicyInfo>,
+        queues: &[PlannedQueue],
+    ) -> Result<Vec<QueueSettings>, AdminError>;
     /// Registers the callback that produces this node's link status reports.
     fn report_links(&self, reporter: LinkReporter);
     /// Returns the status reports of this node's links.

@@ -4,10 +4,8 @@ use async_trait::async_trait;
 use warren_auth::{Chain, Check, Login, SingleSignOn};
 
 use super::AdminError;
+pub use crate::access::AUTH_CACHE_PARAMETER;
 use crate::access::{Explanation, LoginError, Principal};
-
-/// The global parameter that gets a new value whenever an operator clears the authentication cache.
-pub const AUTH_CACHE_PARAMETER: &str = "internal_auth_cache_generation";
 
 /// The operator interface for logins.
 #[async_trait]

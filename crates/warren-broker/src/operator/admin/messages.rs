@@ -20,6 +20,8 @@ pub struct MoveRequest {
     pub search: String,
     /// Whether to copy the messages instead of moving them.
     pub copy: bool,
+    /// Whether to include the messages that are scheduled or wait for a retry.
+    pub include_delayed: bool,
     /// The destination.
     pub to: MoveTo,
 }

@@ -1,11 +1,21 @@
 //! Settings that only operators manage: virtual host metadata, limits, topic permissions and parameters.
 
 use async_trait::async_trait;
+pub use warren_catalogue::{LOG_FORMAT, UPGRADE_HOLD};
 pub use warren_proto::catalogue::{
     ParameterRecord, TopicPermissionRecord, UserLimits, VhostLimits, VhostMetadata,
 };
 
 use super::AdminError;
+
+/// The log formats of a cluster.
+#[derive(Debug, Default)]
+pub struct LogFormats {
+    /// The newest format that the cluster may write.
+    pub enabled: u32,
+    /// Each member's name, and the format that it has announced.
+    pub announced: Vec<(String, u32)>,
+}
 
 /// The operator interface for settings.
 #[async_trait]
@@ -22,6 +32,8 @@ pub trait Settings: Send + Sync {
     fn parameters(&self) -> Vec<ParameterRecord>;
     /// The value of one global parameter, in JSON.
     fn global_parameter(&self, name: &str) -> Option<String>;
+    /// The log formats of the cluster and its members.
+    fn log_formats(&self) -> LogFormats;
     /// Hashes a password with a new salt. Returns `None` if the random number generator fails.
     fn hash_password(&self, password: &str) -> Option<String>;
     /// Sets a vhost's metadata.

@@ -4,15 +4,7 @@ use async_trait::async_trait;
 pub use warren_proto::operate::UnshippedMessage;
 
 use super::AdminError;
-
-/// One page of unshipped messages.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct UnshippedPage {
-    /// A few MiB of messages. A page can be empty even if more pages follow.
-    pub messages: Vec<UnshippedMessage>,
-    /// The cursor of the next page, or `None` after the last one. It is opaque, and needs no escaping in a URL.
-    pub next: Option<String>,
-}
+pub use crate::standby::unshipped::UnshippedPage;
 
 /// Reads the unshipped messages of a fenced cluster. Any node accepts the call. The caller must have checked that the
 /// user is an administrator.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use warren_catalogue::{Catalogue, STREAMS_FORMAT, is_hidden, is_internal, is_stream};
+use warren_catalogue::{Catalogue, Feature, is_hidden, is_internal, is_stream};
 use warren_queue::QueueDirectory;
 use warren_types::{QueueHost, QueueId, QueueSettings, QueueSpec};
 
@@ -35,15 +35,26 @@ impl QueueDirectory for Directory<'_> {
 
     fn allows_segments(&self, id: QueueId) -> bool {
         self.0.queue_by_id(id).is_some_and(|spec| is_stream(&spec.arguments) && !is_internal(&spec.name))
-            && self.0.nodes().all(|node| node.log_format >= STREAMS_FORMAT)
+            && self.0.supports(Feature::StreamSegments)
+    }
+
+    /// All consumers of an MQTT session's queue are exclusive.
+    fn may_share(&self, id: QueueId) -> bool {
+        self.0
+            .queue_by_id(id)
+            .is_none_or(|spec| spec.exclusive.is_none() && !spec.name.starts_with("mqtt-subscription-"))
+    }
+
+    fn supports_takeover(&self) -> bool {
+        self.0.supports(Feature::Takeover)
     }
 
     fn supports_groups(&self) -> bool {
-        self.0.supports_groups()
+        self.0.supports(Feature::Groups)
     }
 
     fn allows_scheduling(&self, id: QueueId) -> bool {
-        self.0.supports_groups()
+        self.0.supports(Feature::Groups)
             && self.0.queue_by_id(id).is_some_and(|spec| !is_internal(&spec.name) && !is_hidden(&spec.name))
     }
 

@@ -13,8 +13,8 @@ impl HostTask {
     pub(super) fn inspect(&mut self, inspection: Inspection) {
         match inspection {
             Inspection::Parts { queue, answer } => {
-                let ready = self.machine.counts(queue).map_or(0, |counts| counts.ready);
-                let _gone = answer.send((self.machine.parts(queue), ready));
+                let counts = self.machine.counts(queue).unwrap_or_default();
+                let _gone = answer.send((self.machine.parts(queue), counts));
             }
             Inspection::Read { part, after, max_messages, max_bytes, answer } => {
                 self.read(part, after, (max_messages, max_bytes), answer);
@@ -22,8 +22,12 @@ impl HostTask {
             Inspection::Statuses { queue, positions, answer } => {
                 let _gone = answer.send(self.machine.statuses(queue, &positions));
             }
-            Inspection::Withdraw { queue, messages, answer } => {
-                let withdrawn = self.machine.withdraw(clock::now(), queue, messages);
+            Inspection::Withdraw { queue, include_delayed, messages, answer } => {
+                let withdrawn = if include_delayed {
+                    self.machine.withdraw_delayed(clock::now(), queue, messages)
+                } else {
+                    self.machine.withdraw(clock::now(), queue, messages)
+                };
                 if let Err(unwanted) = answer.send(withdrawn) {
                     self.machine.restore(queue, &unwanted);
                 }
@@ -36,6 +40,17 @@ impl HostTask {
             Inspection::Release { queue, snapshot, answer } => {
                 let state = self.machine.release_held(clock::now(), queue, snapshot);
                 let _gone = answer.send(state.unwrap_or_default());
+            }
+            Inspection::Tally { queue, migration, taken, answer } => {
+                let (ticket, committed) = self.commit_ticket();
+                let catalogue = self.catalogue.read();
+                let result =
+                    self.machine.tally(clock::now(), &Directory(&catalogue, self.host), queue, migration);
+                match result.and(taken) {
+                    Some(taken) => self.machine.record_taken(queue, migration, taken, ticket),
+                    None => self.removals.done(ticket),
+                }
+                let _gone = answer.send(Uncommitted { result, committed });
             }
             Inspection::Control { queue, control, answer } => {
                 let (ticket, committed) = self.commit_ticket();
@@ -70,7 +85,7 @@ impl HostTask {
 
     pub(super) fn totals(&self) -> HostTotals {
         HostTotals {
-            queues: self.machine.totals(),
+            queues: self.machine.totals(clock::now()),
             commits: self.watch.commits,
             waits: self.machine.wait_times(),
         }

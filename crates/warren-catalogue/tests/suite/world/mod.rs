@@ -92,6 +92,7 @@ pub(crate) fn queue(name: &str) -> DeclareQueue {
         arguments: none(),
         home: NodeId(1),
         avoid: Vec::new(),
+        user: String::new(),
     }
 }
 
@@ -106,6 +107,7 @@ pub(crate) fn exclusive(name: &str, owner: ExclusiveOwner) -> DeclareQueue {
 /// A durable exchange declaration. Override fields with `..`.
 pub(crate) fn exchange(name: &str, kind: ExchangeKind) -> ExchangeRecord {
     ExchangeRecord {
+        hashing: warren_catalogue::Hashing::default(),
         name: name.to_owned(),
         kind,
         durable: true,

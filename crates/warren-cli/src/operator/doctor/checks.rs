@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use warren_api::{
-    Binding, Connection, ExpiringCertificate, HealthIssue, Node, Overview, Queue, Rate, Shard, StandbyStatus,
+    Binding, Connection, ExpiringCertificate, HealthIssue, Node, Overview, Policy, Queue, Rate, Shard,
+    StandbyStatus,
 };
 use warren_config::reload::LISTENERS_SUSPENDED;
 
@@ -43,6 +44,8 @@ pub(super) struct Snapshot {
     pub(super) queues: Vec<Queue>,
     pub(super) connections: Vec<Connection>,
     pub(super) bindings: Vec<Binding>,
+    pub(super) policies: Vec<Policy>,
+    pub(super) operator_policies: Vec<Policy>,
     /// The reason why the queried node is not ready, if it is not.
     pub(super) not_ready: Option<String>,
     pub(super) expiring: Vec<ExpiringCertificate>,
@@ -70,7 +73,9 @@ pub(super) fn run_all(snapshot: &Snapshot) -> Vec<Problem> {
         low_disk_space,
         replication_lag,
         paused_queues,
+        held_groups,
         policy_conflicts,
+        legacy_policies,
         unread_dead_letters,
         growing_queues,
         unroutable_messages,
@@ -214,6 +219,16 @@ fn paused_queues(snapshot: &Snapshot) -> Option<Problem> {
     ))
 }
 
+fn held_groups(snapshot: &Snapshot) -> Option<Problem> {
+    let queues =
+        join(snapshot.queues.iter().filter(|queue| queue.groups_held > Some(0)).map(qualified_name))?;
+    Some(Problem::new(
+        format!("Message groups are held after a failure: {queues}."),
+        "List them with `warren groups list QUEUE --state held`. Return their dead letters with `warren move`, and \
+         then run `warren groups resume QUEUE KEY`",
+    ))
+}
+
 fn policy_conflicts(snapshot: &Snapshot) -> Option<Problem> {
     let queues = join(snapshot.queues.iter().filter_map(|queue| {
         let reason = queue.policy_conflict.as_deref()?.trim_end_matches('.');
@@ -222,6 +237,19 @@ fn policy_conflicts(snapshot: &Snapshot) -> Option<Problem> {
     Some(Problem::new(
         format!("Queues have a policy conflict: {queues}."),
         "Change the policy's definition, or narrow its pattern so that it does not match these queues",
+    ))
+}
+
+fn legacy_policies(snapshot: &Snapshot) -> Option<Problem> {
+    let lists = [("policy", &snapshot.policies), ("operator policy", &snapshot.operator_policies)];
+    let policies = join(lists.into_iter().flat_map(|(kind, policies)| {
+        let legacy = policies.iter().filter(|policy| policy.legacy_reach);
+        legacy.map(move |policy| format!("{kind} '{}' in vhost '{}'", policy.name, policy.vhost))
+    }))?;
+    Some(Problem::new(
+        format!("Policies keep their legacy reach, and may match other queues than in RabbitMQ: {policies}."),
+        "Once the upgrade is complete, set each again with `warren policies set`. First check which limits would then \
+         apply, because they can delete messages; see \"Legacy reach\" in docs/queues.md",
     ))
 }
 

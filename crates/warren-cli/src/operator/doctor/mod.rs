@@ -105,6 +105,8 @@ fn collect(api: &Api, arguments: &DoctorArguments) -> Result<Snapshot, Failure> 
         queues,
         connections: api.get_as("/api/connections")?,
         bindings,
+        policies: api.get_as("/api/policies")?,
+        operator_policies: api.get_as("/api/operator-policies")?,
         not_ready,
         expiring,
         clocks,

@@ -100,6 +100,7 @@ const FAULTS: &[(Fault, &str)] = &[
     (|cluster| cluster.nodes[0].disk_free = 1500, "close to the alarm threshold: a."),
     (|cluster| cluster.shards[0].lag = parsed!({ "b": 50_000 }), "b by 50000 entries"),
     (|cluster| cluster.queues[0].state = "paused".to_owned(), "Queues are paused: work."),
+    (|cluster| cluster.queues[0].groups_held = Some(1), "Message groups are held after a failure: work."),
     (
         |cluster| {
             cluster.queues.push(parsed!({ "vhost": "v", "name": "jobs", "policy_conflict": "a cause." }))

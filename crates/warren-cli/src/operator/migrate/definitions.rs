@@ -1,9 +1,10 @@
 //! Selects the old broker's definitions that this cluster imports, and adapts them. This module does no I/O.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use serde_json::{Map, Value};
-use warren_links::migration::fingerprint;
+use warren_api::migrate::fingerprint;
 
 use super::queue::{QueueName, Role, is_federation_object};
 use super::text::{flag, items, push_finding, text};
@@ -22,6 +23,8 @@ const DEFINITION_KINDS: [&str; 9] = [
 ];
 /// The exchanges in which RabbitMQ reports on itself. Their bindings are not migrated.
 pub(super) const EVENT_EXCHANGES: [&str; 2] = ["amq.rabbitmq.event", "amq.rabbitmq.log"];
+/// The fingerprint that distinguishes a migration from one that version 0.2.0 has started.
+pub(super) const KEEPS_MIRRORING_KEYS: &str = "0000000000000001";
 
 /// One object to import.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,11 +32,38 @@ pub(super) struct Definition {
     /// The name of the list that contains the object, such as `queues`.
     pub(super) kind: &'static str,
     pub(super) object: Value,
+    /// The fields of a Warren broker's export that determine how its objects are read. Empty for RabbitMQ.
+    origin: Rc<Map<String, Value>>,
 }
 
 impl Definition {
+    /// Whether a Warren release exported the object without the state that its hash exchanges route by.
+    pub(super) fn lacks_hash_state(&self) -> bool {
+        self.is_from_warren() && !self.origin.contains_key("rabbitmq_definition_format")
+    }
+
+    pub(super) fn is_from_warren(&self) -> bool {
+        !self.origin.is_empty()
+    }
+
     pub(super) fn fingerprint(&self) -> String {
         fingerprint(self.kind, &self.object)
+    }
+
+    /// Whether a migration that has recorded these fingerprints has already handled the object.
+    pub(super) fn is_in(&self, imported: &BTreeSet<String>) -> bool {
+        if imported.contains(&self.fingerprint()) {
+            return true;
+        }
+        // Version 0.2.0 removed mirroring keys, skipped the policies that had no others, and added no queue type.
+        let mut earlier = self.object.clone();
+        remove_policy_keys(&mut earlier, "ha-");
+        if let Some(arguments) = earlier.get_mut("arguments").and_then(Value::as_object_mut) {
+            arguments.remove("x-queue-type");
+        }
+        let was_skipped = earlier.get("definition").and_then(Value::as_object).is_some_and(Map::is_empty);
+        !imported.contains(KEEPS_MIRRORING_KEYS)
+            && (was_skipped || imported.contains(&fingerprint(self.kind, &earlier)))
     }
 
     /// Returns the queue that this definition declares, if any.
@@ -70,6 +100,9 @@ pub(super) struct Selection {
 pub(super) fn select(document: &Value, only_vhost: Option<&str>) -> Selection {
     let mut selection = Selection::default();
     let is_rabbitmq = text(document, "product_name") != "Warren";
+    let fields = ["product_name", "rabbitmq_definition_format"].into_iter().filter(|_| !is_rabbitmq);
+    let origin: Rc<Map<_, _>> =
+        Rc::new(fields.filter_map(|key| Some((key.to_owned(), document.get(key)?.clone()))).collect());
     let (mut links, mut mirrored, mut federated) = (Vec::new(), Vec::new(), Vec::new());
     // A binding with a missing source or destination would make the import fail.
     let (mut queues, mut skipped_exchanges) = (BTreeSet::new(), BTreeSet::new());
@@ -79,7 +112,7 @@ pub(super) fn select(document: &Value, only_vhost: Option<&str>) -> Selection {
             if kind != "users" && only_vhost.is_some_and(|only_vhost| only_vhost != vhost) {
                 continue;
             }
-            let mut definition = Definition { kind, object: object.clone() };
+            let mut definition = Definition { kind, object: object.clone(), origin: Rc::clone(&origin) };
             let name = QueueName::of(object, "name");
             let is_kept = match kind {
                 "exchanges" if is_federation_object(object) => {
@@ -91,10 +124,10 @@ pub(super) fn select(document: &Value, only_vhost: Option<&str>) -> Selection {
                     false
                 }
                 "policies" => {
-                    for (prefix, affected) in [("ha-", &mut mirrored), ("federation-", &mut federated)] {
-                        if remove_policy_keys(&mut definition.object, prefix) {
-                            affected.push(name.clone());
-                        }
+                    // Mirroring keys stay, because they restrict a policy to classic queues.
+                    mirrored.extend(object.pointer("/definition/ha-mode").map(|_| name.clone()));
+                    if remove_policy_keys(&mut definition.object, "federation-") {
+                        federated.push(name);
                     }
                     definition
                         .object
@@ -105,6 +138,7 @@ pub(super) fn select(document: &Value, only_vhost: Option<&str>) -> Selection {
                 "queues" if matches!(Role::of(object), Role::Linked | Role::Stream) => {
                     if is_rabbitmq {
                         keep_deduplication_scope(&mut definition.object);
+                        keep_queue_type(&mut definition.object);
                     }
                     queues.insert(name);
                     true
@@ -149,7 +183,7 @@ pub(super) fn select(document: &Value, only_vhost: Option<&str>) -> Selection {
     );
     push_finding(
         lines,
-        "Mirroring keys are removed from these policies",
+        "Mirroring keys have no effect in these policies",
         &mirrored,
         "Every durable queue is replicated here.",
     );
@@ -187,9 +221,19 @@ fn keep_deduplication_scope(queue: &mut Value) {
     }
 }
 
+/// Adds the queue's type to its arguments. The import would otherwise give it the virtual host's default type.
+fn keep_queue_type(queue: &mut Value) {
+    let kind = text(queue, "type").to_owned();
+    if matches!(kind.as_str(), "classic" | "quorum" | "stream")
+        && let Some(arguments) = queue.get_mut("arguments").and_then(Value::as_object_mut)
+    {
+        arguments.entry("x-queue-type").or_insert_with(|| kind.into());
+    }
+}
+
 /// Builds the request body for `POST /api/definitions`.
 pub(super) fn document(definitions: &[Definition]) -> Value {
-    let mut document = Map::new();
+    let mut document = definitions.first().map(|first| (*first.origin).clone()).unwrap_or_default();
     for same_kind in definitions.chunk_by(|a, b| a.kind == b.kind) {
         let Some(first) = same_kind.first() else { continue };
         document.insert(first.kind.to_owned(), same_kind.iter().map(|one| one.object.clone()).collect());
@@ -225,7 +269,7 @@ mod tests {
             ],
         });
         let expected = json!({
-            "policies": [{ "vhost": "/", "name": "both", "definition": { "max-length": 5 } }],
+            "policies": exported["policies"],
             "queues": [{ "vhost": "/", "name": "q" }],
             "bindings": [binding("amq.topic", "q")],
         });

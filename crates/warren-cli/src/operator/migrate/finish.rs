@@ -3,13 +3,16 @@
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use warren_links::migration::Mode;
+use warren_api::migrate::Mode;
 
+use super::accounts::Accounts;
 use super::old_broker::connected_clients;
+use super::options::Options;
 use super::progress::Progress;
+use super::retained::{RetainedArguments, Topics};
 use super::state::{MIGRATION_PATH, State, no_migration, set_mode};
-use super::streams::{self, StreamArguments};
-use super::sync::import_changes;
+use super::streams;
+use super::sync::{ensure_no_drops, import_changes};
 use super::text::{bullet_list, join_names, push_finding};
 use crate::operator::api::{Api, Failure, WriteMethod};
 use crate::operator::print_stdout;
@@ -39,16 +42,15 @@ pub(super) fn run(api: &Api) -> Result<(), Failure> {
         (progress, "All messages are back on the old broker")
     } else {
         ensure_no_clients(&state)?;
+        ensure_no_drops(api, &state, &Options::default())?;
         set_mode(api, Mode::Drain)?;
-        let mut progress = wait_until_complete(api, Mode::Drain).inspect_err(|_| {
+        let progress = drain(api).inspect_err(|_| {
             // Consumers may return to the old broker, and they need its messages. If this fails, `status` shows
             // the mode.
             if State::read(api).is_ok_and(|state| state.mode == Mode::Drain) {
                 let _failed = set_mode(api, Mode::Follow);
             }
         })?;
-        progress.left_behind.extend(streams::current_limitations(&State::read(api)?)?);
-        progress.left_behind.append(&mut progress.differences);
         (progress, "All messages have moved")
     };
     api.change(WriteMethod::Delete, MIGRATION_PATH, &Value::Null)?;
@@ -71,6 +73,25 @@ pub(super) fn force(api: &Api) -> Result<(), Failure> {
         "The migration has ended without checks. Messages that had not moved stay where they are.\n",
     );
     Ok(())
+}
+
+/// Waits until all messages have moved here, and accounts for them.
+fn drain(api: &Api) -> Result<Progress, Failure> {
+    let mut progress = wait_until_complete(api, Mode::Drain)?;
+    let state = State::read(api)?;
+    let retained = Topics::find(&state.old, &RetainedArguments::default(), &state.retained)?.copy(api)?;
+    let Accounts { table, unbalanced, exceptions } = Accounts::of(&state.links);
+    print_stdout(&table.to_string());
+    if !unbalanced.is_empty() {
+        let reason = format!(
+            "more messages left the old broker than arrived or were dropped: {}",
+            join_names(&unbalanced)
+        );
+        return Err(finish_error(&progress, &reason));
+    }
+    progress.left_behind.extend([exceptions, retained, streams::current_limitations(&state)?].concat());
+    progress.left_behind.append(&mut progress.differences);
+    Ok(progress)
 }
 
 fn ensure_no_clients(state: &State) -> Result<(), Failure> {
@@ -115,7 +136,7 @@ fn wait_until_complete(api: &Api, mode: Mode) -> Result<Progress, Failure> {
             || !progress.unlinked.is_empty()
             || !progress.deleted.is_empty();
         let has_synced =
-            is_forward && needs_sync && import_changes(api, &state, &progress, &StreamArguments::default())?;
+            is_forward && needs_sync && import_changes(api, &state, &progress, &Options::default())?;
         if has_synced {
             complete_since = None;
         } else if is_settled {

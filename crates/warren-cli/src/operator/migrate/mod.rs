@@ -3,12 +3,18 @@
 //! The cluster transfers the messages itself, over one link per queue. These commands copy the definitions,
 //! and use the HTTP APIs of both brokers to decide when the migration is complete.
 
+mod accounts;
+mod conversion;
 mod definitions;
 mod finish;
+mod hash_rings;
 mod old_broker;
+mod options;
 mod plan;
 mod progress;
 mod queue;
+mod retained;
+mod settings;
 mod state;
 mod status;
 mod streams;
@@ -17,10 +23,10 @@ mod text;
 
 use clap::{Args, Subcommand};
 use warren_api::UpdateMigrationRequest;
-use warren_links::migration::Mode;
+use warren_api::migrate::Mode;
 
-use self::state::{set_mode, update};
-use self::streams::StreamArguments;
+use self::options::Options;
+use self::state::{no_migration, update};
 use super::api::Failure;
 use super::{Connection, print_stdout};
 
@@ -37,10 +43,10 @@ pub(crate) enum Migrate {
     /// Import the definitions and link the queues that were added since the migration started, and copy the
     /// offsets that stream consumers have stored.
     Sync(SyncArguments),
-    /// Move all remaining messages and end the migration. Fails while clients use the old broker.
+    /// Move all remaining messages, account for them, and end the migration. Fails while clients use the old broker.
     Finish(Finish),
     /// Send all messages back to the old broker. Run `finish` afterwards.
-    Back(CurrentMigration),
+    Back(Back),
     /// Deliver the messages published to a queue here without waiting for older ones on the old broker.
     Release(Release),
 }
@@ -54,7 +60,7 @@ pub(crate) struct Source {
     #[arg(long, value_name = "URL")]
     http: Option<String>,
     #[command(flatten)]
-    streams: StreamArguments,
+    options: Options,
     #[command(flatten)]
     connection: Connection,
 }
@@ -70,7 +76,7 @@ pub(crate) struct CurrentMigration {
 #[derive(Debug, Args)]
 pub(crate) struct SyncArguments {
     #[command(flatten)]
-    streams: StreamArguments,
+    options: Options,
     #[command(flatten)]
     connection: Connection,
 }
@@ -81,6 +87,16 @@ pub(crate) struct Finish {
     /// End the migration immediately, without any checks. Messages that have not moved stay where they are.
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// Arguments of `back`.
+#[derive(Debug, Args)]
+pub(crate) struct Back {
+    /// Convert AMQP 1.0 messages to AMQP 0-9-1, for an old broker that cannot receive them unchanged.
+    #[arg(long)]
+    accept_conversion: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -103,18 +119,24 @@ pub(crate) struct Release {
 /// Returns [`Failure::Failed`] if the step is blocked, or another [`Failure`] if a request to a broker fails.
 pub(crate) fn migrate(command: &Migrate) -> Result<(), Failure> {
     match command {
-        Migrate::Plan(Source { uri, http, streams, connection }) => {
-            plan::show(connection, uri, http.as_deref(), streams)
+        Migrate::Plan(Source { uri, http, options, connection }) => {
+            plan::show(connection, uri, http.as_deref(), options)
         }
-        Migrate::Start(Source { uri, http, streams, connection }) => {
-            sync::start(&connection.api()?, uri, http.as_deref(), streams)
+        Migrate::Start(Source { uri, http, options, connection }) => {
+            sync::start(&connection.api()?, uri, http.as_deref(), options)
         }
         Migrate::Status(CurrentMigration { connection }) => status::show(connection),
-        Migrate::Sync(SyncArguments { streams, connection }) => sync::run(&connection.api()?, streams),
+        Migrate::Sync(SyncArguments { options, connection }) => sync::run(&connection.api()?, options),
         Migrate::Finish(Finish { force: false, connection }) => finish::run(&connection.api()?),
         Migrate::Finish(Finish { force: true, connection }) => finish::force(&connection.api()?),
-        Migrate::Back(CurrentMigration { connection }) => {
-            set_mode(&connection.api()?, Mode::Return)?;
+        Migrate::Back(Back { accept_conversion, connection }) => {
+            let (mode, accept_conversion) =
+                (Some(Mode::Return.name().to_owned()), accept_conversion.then_some(true));
+            update(
+                &connection.api()?,
+                &UpdateMigrationRequest { mode, accept_conversion, ..Default::default() },
+            )
+            .map_err(no_migration)?;
             print_stdout(
                 "Messages now move back to the old broker. Move the clients back, then run `warren migrate finish`.\n",
             );

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
-use warren_links::uri::{AmqpUri, Endpoint};
+use warren_api::migrate::RETAINED_IMPORT_CLIENT;
+use warren_config::uri::{AmqpUri, Endpoint};
 
 use super::queue::{self, Queue};
 use super::text::{number, text};
@@ -20,6 +21,8 @@ const LINK_NAME_PREFIX: &str = "Migration of ";
 /// The broker that is being replaced.
 pub(super) struct OldBroker {
     api: Api,
+    /// The AMQP URI, with credentials.
+    pub(super) uri: String,
     /// The URI's host. An IPv6 address has brackets.
     pub(super) host: String,
     pub(super) uses_tls: bool,
@@ -66,8 +69,8 @@ impl OldBroker {
     ///
     /// # Errors
     /// Returns [`Failure::Usage`] if either address is malformed.
-    pub(super) fn new(uri: &str, http: Option<&str>) -> Result<Self, Failure> {
-        let uri = warren_links::migration::parse_uri(uri).map_err(Failure::Usage)?;
+    pub(super) fn new(given: &str, http: Option<&str>) -> Result<Self, Failure> {
+        let uri = warren_config::uri::parse_migration_source(given).map_err(Failure::Usage)?;
         let (host, uses_tls) = endpoint(&uri);
         let (base, login) = match http.filter(|http| !http.is_empty()) {
             Some(http) => split_login(http),
@@ -83,7 +86,7 @@ impl OldBroker {
         {
             api = Api::new(&base, &login, TIMEOUT_S, Some(ca))?;
         }
-        Ok(Self { api, host, uses_tls, user, vhost: uri.vhost })
+        Ok(Self { api, uri: given.to_owned(), host, uses_tls, user, vhost: uri.vhost })
     }
 
     /// Fetches the JSON document at `path`.
@@ -165,7 +168,11 @@ fn clients(connections: &[Value], channels: &[Value], consumers: &[Value]) -> Ve
         let given_name = nested(connection, "client_properties", "connection_name");
         // Warren also lists connections that have not logged in, such as a link that is just reconnecting.
         let is_logging_in = connection.get("user").and_then(Value::as_str) == Some("");
-        if given_name.starts_with(LINK_NAME_PREFIX) || is_logging_in {
+        let is_link = [given_name.as_str(), text(connection, "container_id")]
+            .iter()
+            .any(|name| name.starts_with(LINK_NAME_PREFIX))
+            || nested(connection, "client_properties", "client_id") == RETAINED_IMPORT_CLIENT;
+        if is_link || is_logging_in {
             continue;
         }
         let port = number(connection, "peer_port").unwrap_or_default();

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use warren_api::MigrationLink;
-use warren_links::migration::{Mode, REPLY_QUEUE_PREFIX};
+use warren_api::migrate::{Mode, REPLY_QUEUE_PREFIX};
 
 use super::queue::{self, Queue, QueueName, Role};
 use super::state::{State, format_stalled_link, is_running, stall_reason};
@@ -41,7 +41,16 @@ impl Progress {
         if state.mode == Mode::Return {
             return Ok(Self::rollback(&state.links, &local, &state.imported));
         }
-        let mut progress = Self::forward(&state.links, &local, &state.old.queues()?);
+        let mut old = state.old.queues()?;
+        for queue in old.iter_mut().filter(|queue| queue.has_messages()) {
+            let copy = state.links.get(&queue.name).and_then(|link| link.stream.as_ref());
+            if copy.is_some_and(|copy| copy.is_empty)
+                && streams::may_count_stored_offsets(&state.old, &queue.name)?
+            {
+                queue.messages = Some(0);
+            }
+        }
+        let mut progress = Self::forward(&state.links, &local, &old);
         progress.delayed += state.old.delayed()?;
         Ok(progress)
     }
@@ -147,9 +156,6 @@ impl Progress {
             &sessions,
             "Their messages stay on the old broker.",
         );
-        if old.iter().any(|queue| queue.name.is_mqtt_retained()) {
-            progress.left_behind.push("Retained MQTT messages stay on the old broker.".to_owned());
-        }
         progress
     }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use serde_json::{Value, json};
-use warren_links::migration::{REPLY_QUEUE_PREFIX, fingerprint};
+use warren_api::migrate::{REPLY_QUEUE_PREFIX, RETAINED_IMPORT_CLIENT, fingerprint};
 
 use super::text::{flag, number, text};
 use crate::operator::api::{Api, Failure, encode};
@@ -82,7 +82,11 @@ impl Role {
         let name = text(queue, "name");
         let arguments = queue.get("arguments").unwrap_or(&Value::Null);
         let is_qos2_state = name.starts_with(MQTT_SESSION_PREFIX) && name.ends_with("qos2");
-        if is_qos2_state || INTERNAL.iter().any(|prefix| name.starts_with(prefix)) {
+        let is_import = name
+            .strip_prefix(MQTT_SESSION_PREFIX)
+            .and_then(|rest| rest.rsplit_once("qos"))
+            .is_some_and(|(client, _)| client == RETAINED_IMPORT_CLIENT);
+        if is_qos2_state || is_import || INTERNAL.iter().any(|prefix| name.starts_with(prefix)) {
             Self::Internal
         } else if flag(queue, "exclusive") || name.starts_with("amq.") || is_federation_object(queue) {
             Self::Private

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
-use warren_api::{Migration, MigrationLink, MigrationStreamOptions, UpdateMigrationRequest};
-use warren_links::migration::Mode;
+use warren_api::migrate::Mode;
+use warren_api::{Migration, MigrationLink, MigrationStreamOptions, RetainedCopy, UpdateMigrationRequest};
 
+use super::definitions::Definition;
 use super::old_broker::OldBroker;
 use super::queue::QueueName;
 use crate::operator::api::{Api, Failure, WriteMethod};
@@ -19,14 +20,20 @@ pub(super) struct State {
     pub(super) stream_options: MigrationStreamOptions,
     /// The status of each link, by queue or stream.
     pub(super) links: BTreeMap<QueueName, MigrationLink>,
+    pub(super) retained: Vec<RetainedCopy>,
     /// Fingerprints of the imported definitions, and of the queues that existed on this cluster before the
     /// migration. Empty if the migration was started by an earlier release or through the HTTP API.
     pub(super) imported: BTreeSet<String>,
 }
 
 impl State {
+    /// Whether a definition is known to have appeared on the old broker since the last import.
+    pub(super) fn is_new(&self, definition: &Definition) -> bool {
+        !self.imported.is_empty() && !definition.is_in(&self.imported)
+    }
+
     pub(super) fn read(api: &Api) -> Result<Self, Failure> {
-        let Migration { uri, http, mode, stream_options, links, imported, .. } =
+        let Migration { uri, http, mode, stream_options, links, retained, imported, .. } =
             api.get_as(&format!("{MIGRATION_PATH}?credentials=true&imported=true")).map_err(no_migration)?;
         let name = |link: &MigrationLink| QueueName { vhost: link.vhost.clone(), name: link.queue.clone() };
         Ok(Self {
@@ -34,6 +41,7 @@ impl State {
                 .ok_or_else(|| Failure::InvalidResponse(format!("unknown mode '{mode}'")))?,
             old: OldBroker::new(&uri, Some(&http))?,
             stream_options,
+            retained,
             links: links.into_iter().map(|link| (name(&link), link)).collect(),
             imported: imported.into_iter().collect(),
         })

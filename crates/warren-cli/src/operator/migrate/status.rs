@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use warren_links::migration::Mode;
+use warren_api::migrate::Mode;
 
 use super::old_broker::{Client, connected_clients};
 use super::progress::Progress;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use serde_json::Value;
+use warren_api::migrate::{COPY_REFERENCE, NO_STREAM_ADDRESS, References, Tracking};
 use warren_api::{
     MigratingStream, MigrationLink, MigrationStreamOptions, StreamCopy, UpdateMigrationRequest,
 };
-use warren_links::migration::{COPY_REFERENCE, NO_STREAM_ADDRESS, References, StreamOptions, Tracking};
 
 use super::old_broker::OldBroker;
 use super::queue::QueueName;
@@ -29,7 +29,7 @@ pub(crate) struct StreamArguments {
 }
 
 fn parse_address(address: &str) -> Result<String, String> {
-    let options = StreamOptions { address: address.to_owned(), ..StreamOptions::default() };
+    let options = MigrationStreamOptions { address: address.to_owned(), ..MigrationStreamOptions::default() };
     options.listener()?;
     Ok(options.address)
 }
@@ -43,7 +43,7 @@ impl StreamArguments {
     ) -> Result<MigrationStreamOptions, Failure> {
         let mut address = self.stream_address.as_ref().unwrap_or(&current.address).clone();
         if address.is_empty() {
-            let port = listener_port(&old.get("/api/overview")?, old.uses_tls);
+            let port = listener_port(&old.get("/api/overview")?, "stream", old.uses_tls);
             address =
                 port.map_or_else(|| NO_STREAM_ADDRESS.to_owned(), |port| format!("{}:{port}", old.host));
         }
@@ -53,10 +53,10 @@ impl StreamArguments {
     }
 }
 
-/// Returns the port of a stream protocol listener, preferably on the node that responded. With `amqps`, a listener
+/// Returns the port of a protocol's listener, preferably on the node that responded. With `amqps`, a listener
 /// without TLS is never chosen, because it would expose the password.
-fn listener_port(overview: &Value, uses_tls: bool) -> Option<u64> {
-    let protocol = if uses_tls { "stream/ssl" } else { "stream" };
+pub(super) fn listener_port(overview: &Value, protocol: &str, uses_tls: bool) -> Option<u64> {
+    let protocol = if uses_tls { format!("{protocol}/ssl") } else { protocol.to_owned() };
     let listeners = items(overview, "listeners").iter().filter(|one| text(one, "protocol") == protocol);
     number(listeners.min_by_key(|one| text(one, "node") != text(overview, "node"))?, "port")
 }
@@ -81,6 +81,12 @@ fn tracking(old: &OldBroker, stream: &QueueName) -> Result<Option<Tracking>, Fai
         of_clients.filter_map(|(name, value)| Some((name.clone(), value.as_u64()?))).collect()
     };
     Ok(Some(Tracking { offsets: read("offsets"), sequences: read("writers") }))
+}
+
+/// Whether the old broker's message count for a stream may consist of stored offsets, which RabbitMQ counts too.
+pub(super) fn may_count_stored_offsets(old: &OldBroker, stream: &QueueName) -> Result<bool, Failure> {
+    let is_rabbitmq = text(&old.get("/api/overview")?, "product_name") != "Warren";
+    Ok(is_rabbitmq && tracking(old, stream)?.is_none_or(|tracking| tracking != Tracking::default()))
 }
 
 /// Links the streams that have no link, and updates the stored offsets and sequences of the others. Returns whether anything changed.
@@ -158,7 +164,7 @@ pub(super) fn differences(links: &BTreeMap<QueueName, MigrationLink>) -> Vec<Str
         &mut lines,
         "Streams whose filter values could not be copied",
         &affected(|copy| copy.unfiltered_from),
-        "Consumers with a filter skip those messages unless they set match-unfiltered. See `--stream-filter-property`.",
+        "RabbitMQ does not store them. Those messages match every filter, so no consumer misses one. See `--stream-filter-property`.",
     );
     lines
 }
@@ -174,7 +180,13 @@ mod tests {
         let listener = |node, protocol, port| json!({ "node": node, "protocol": protocol, "port": port });
         let listeners = [listener("a", "stream", 1), listener("b", "amqp", 2), listener("b", "stream", 3)];
         let overview = json!({ "node": "b", "listeners": listeners });
-        assert_eq!([listener_port(&overview, false), listener_port(&overview, true)], [Some(3), None]);
-        assert_eq!(listener_port(&json!({ "listeners": [listener("a", "stream/ssl", 4)] }), true), Some(4));
+        assert_eq!(
+            [listener_port(&overview, "stream", false), listener_port(&overview, "stream", true)],
+            [Some(3), None]
+        );
+        assert_eq!(
+            listener_port(&json!({ "listeners": [listener("a", "stream/ssl", 4)] }), "stream", true),
+            Some(4)
+        );
     }
 }

@@ -4,17 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use warren_api::migrate::Mode;
 use warren_api::{StartMigrationRequest, UpdateMigrationRequest};
-use warren_links::migration::Mode;
 
-use super::definitions::{Definition, document, select};
+use super::conversion::Conversion;
+use super::definitions::{Definition, KEEPS_MIRRORING_KEYS, document, select};
+use super::hash_rings::HashRings;
 use super::old_broker::OldBroker;
+use super::options::Options;
 use super::plan::Plan;
 use super::progress::Progress;
 use super::queue::{self, QueueName};
+use super::retained::Topics;
+use super::settings::{Checks, DROPS_REMEDY};
 use super::state::{MIGRATION_PATH, State, format_stalled_link, is_running, no_migration, update};
-use super::streams::{self, StreamArguments};
-use super::text::{join_names, text};
+use super::streams;
+use super::text::{bullet_list, join_names, text};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, WriteMethod};
 use crate::operator::print_stdout;
@@ -26,26 +31,25 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs `warren migrate start`.
-pub(super) fn start(
-    api: &Api,
-    uri: &str,
-    http: Option<&str>,
-    arguments: &StreamArguments,
-) -> Result<(), Failure> {
+pub(super) fn start(api: &Api, uri: &str, http: Option<&str>, options: &Options) -> Result<(), Failure> {
     let old = OldBroker::new(uri, http)?;
-    let plan = Plan::read(api, &old, arguments)?;
+    let plan = Plan::read(api, &old, options)?;
     if !plan.blockers.is_empty() {
         print_stdout(&plan.describe());
         return Err(Failure::Failed("the migration cannot start".to_owned()));
     }
+    print_warnings(&plan.warnings);
     let preexisting = queue::list(api, old.vhost.as_deref())?;
     let (topology, others) = split(plan.definitions);
     import(api, &others)?;
     let http = Some(http.unwrap_or_default().to_owned());
     api.put(MIGRATION_PATH, &StartMigrationRequest { uri: uri.to_owned(), http, queues: Vec::new() })?;
-    let marks = preexisting.iter().map(|queue| queue.name.preexisting_fingerprint());
+    let marks = preexisting
+        .iter()
+        .map(|queue| queue.name.preexisting_fingerprint())
+        .chain([KEEPS_MIRRORING_KEYS.to_owned()]);
     let linking = || {
-        record(api, others.iter().map(Definition::fingerprint).chain(marks).collect())?;
+        record(api, others.iter().map(Definition::fingerprint).chain(marks).chain(plan.accepted).collect())?;
         if plan.uses_deduplication_plugin {
             select_plugin_scope(api)?;
         }
@@ -58,6 +62,7 @@ pub(super) fn start(
     linking().inspect_err(|_| {
         print_stdout("The migration started, but the import is incomplete. Run `warren migrate sync` to complete it.\n");
     })?;
+    print_warnings(&plan.retained.copy(api)?);
     wait_for_links(api)
 }
 
@@ -101,12 +106,51 @@ fn wait_for_links(api: &Api) -> Result<(), Failure> {
 }
 
 /// Runs `warren migrate sync`.
-pub(super) fn run(api: &Api, arguments: &StreamArguments) -> Result<(), Failure> {
+pub(super) fn run(api: &Api, options: &Options) -> Result<(), Failure> {
     let state = State::read(api)?;
-    if !import_changes(api, &state, &Progress::read(api, &state)?, arguments)? {
+    if state.mode != Mode::Return {
+        ensure_no_drops(api, &state, options)?;
+    }
+    if !import_changes(api, &state, &Progress::read(api, &state)?, options)? {
         print_stdout("There are no new definitions.\n");
     }
+    if state.mode != Mode::Return {
+        print_warnings(&Topics::find(&state.old, &options.retained, &state.retained)?.copy(api)?);
+    }
     Ok(())
+}
+
+/// Fails if the queues, with the old broker's new policies, would drop or convert messages without the operator's consent.
+pub(super) fn ensure_no_drops(api: &Api, state: &State, options: &Options) -> Result<(), Failure> {
+    let all = select(&state.old.get("/api/definitions")?, state.old.vhost.as_deref()).definitions;
+    let (new, known): (Vec<_>, Vec<_>) = all.into_iter().partition(|definition| state.is_new(definition));
+    let address = options.streams.resolve(&state.old, &state.stream_options)?.address;
+    let checks = Checks::read(api, &state.old, &new, &address, &state.links)?;
+    let (losses, mut fingerprints) = checks.losses(&state.imported);
+    print_warnings(&losses);
+    if !losses.is_empty() && !options.accept_drops {
+        return Err(Failure::Failed(format!("messages would be dropped. {DROPS_REMEDY}")));
+    }
+    let (queues, accepted) = checks.converting(&state.imported);
+    if options.accept_conversion {
+        fingerprints.extend(accepted);
+    } else if let Some(Conversion { finding, is_likely: true }) = Conversion::find(&state.old, &queues, true)?
+    {
+        print_warnings(&[finding]);
+        return Err(Failure::Failed("messages would be converted".to_owned()));
+    }
+    if state.imported.is_empty() && !fingerprints.is_empty() {
+        // A first record would otherwise make the existing definitions look new.
+        let existing = known.iter().filter(|one| !matches!(one.kind, "vhosts" | "exchanges"));
+        fingerprints.extend(existing.map(Definition::fingerprint));
+    }
+    record(api, fingerprints)
+}
+
+fn print_warnings(lines: &[String]) {
+    if !lines.is_empty() {
+        print_stdout(&format!("Warning:\n{}", bullet_list(lines)));
+    }
 }
 
 /// Imports new definitions from the old broker and links the new queues and streams. During a rollback, links the queues
@@ -115,17 +159,24 @@ pub(super) fn import_changes(
     api: &Api,
     state: &State,
     progress: &Progress,
-    arguments: &StreamArguments,
+    options: &Options,
 ) -> Result<bool, Failure> {
     if state.mode == Mode::Return {
         link(api, &progress.unlinked)?;
         print_queue_list("Linked new queues", &progress.unlinked);
         return Ok(!progress.unlinked.is_empty());
     }
-    let all = select(&state.old.get("/api/definitions")?, state.old.vhost.as_deref()).definitions;
-    let options = arguments.resolve(&state.old, &state.stream_options)?;
-    if options != state.stream_options {
-        streams::set_options(api, options)?;
+    let mut all = select(&state.old.get("/api/definitions")?, state.old.vhost.as_deref()).definitions;
+    let moves = HashRings::read(options.hash_rings.as_deref())?.order(&mut all, |one| state.is_new(one))?;
+    print_warnings(&moves);
+    if !moves.is_empty() && !options.accept_key_moves {
+        return Err(Failure::Failed(
+            "keys may move to other queues; run `warren migrate sync` with one of these options".to_owned(),
+        ));
+    }
+    let stream_options = options.streams.resolve(&state.old, &state.stream_options)?;
+    if stream_options != state.stream_options {
+        streams::set_options(api, stream_options)?;
     }
     let streams: BTreeSet<QueueName> = all.iter().filter_map(Definition::stream).collect();
     let has_imported = import_definitions(api, state, progress, all, &streams)?;
@@ -204,7 +255,7 @@ fn definitions_to_import(
             // Without a record, only the objects that the unlinked queues may need are imported.
             matches!(definition.kind, "vhosts" | "exchanges") && has_unlinked_queues
         } else {
-            !imported.contains(&definition.fingerprint())
+            !definition.is_in(imported)
         };
         is_new
             || (has_unlinked_queues && !local_vhosts.contains(vhost))

@@ -1,10 +1,18 @@
 //! Reads fields of JSON responses, and formats lists for operators.
 
 use std::fmt::Display;
+use std::path::Path;
 
 use serde_json::Value;
 
 use crate::escape::escaped;
+use crate::operator::api::Failure;
+
+/// Reads a file that an option names.
+pub(super) fn read_file(path: &Path) -> Result<String, Failure> {
+    std::fs::read_to_string(path)
+        .map_err(|error| Failure::Usage(format!("failed to read {}: {error}", path.display())))
+}
 
 /// Returns a string field, or an empty string if it is absent.
 pub(super) fn text<'a>(value: &'a Value, key: &str) -> &'a str {

@@ -20,166 +20,94 @@ use crate::rabbit::output::{Output, Rows};
 const CONNECT_TIMEOUT_S: u64 = 30;
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "alarms",
-        tools: DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Asking node {node} to report any known resource alarms ...",
-        about: "Lists the alarms of all nodes",
-        action: Action::OnNode(|_, node| {
+    Command::new("alarms", DIAGNOSTICS)
+        .about("Lists the alarms of all nodes")
+        .banner("Asking node {node} to report any known resource alarms ...")
+        .action(Action::OnNode(|_, node| {
             let nodes = nodes(node)?;
             let lines = alarm_lines(&nodes);
             let none = format!("Node {} reported no alarms, local or clusterwide", node.name);
             let json = json!({ "result": "ok", "node": node.name, "alarms": alarms_json(&nodes) });
             Ok(Output::Structured { text: if lines.is_empty() { none } else { lines.join("\n") }, json })
-        }),
-    },
-    Command {
-        name: "check_alarms",
-        tools: DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Asking node {node} to report any local resource alarms ...",
-        about: "Health check that fails if any node has an alarm",
-        action: Action::OnNode(|line, node| alarms(line, node, "alarms", "no alarms, local or clusterwide")),
-    },
-    Command {
-        name: "check_local_alarms",
-        tools: DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Asking node {node} to report any local resource alarms ...",
-        about: "Health check that fails if this node has an alarm",
-        action: Action::OnNode(|line, node| alarms(line, node, "local-alarms", "no local alarms")),
-    },
-    Command {
-        name: "check_virtual_hosts",
-        tools: DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Checking if all vhosts are running on node {node} ...",
-        about: "Health check that fails if a virtual host is not running",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("check_alarms", DIAGNOSTICS)
+        .about("Health check that fails if any node has an alarm")
+        .banner("Asking node {node} to report any local resource alarms ...")
+        .action(Action::OnNode(|line, node| alarms(line, node, "alarms", "no alarms, local or clusterwide"))),
+    Command::new("check_local_alarms", DIAGNOSTICS)
+        .about("Health check that fails if this node has an alarm")
+        .banner("Asking node {node} to report any local resource alarms ...")
+        .action(Action::OnNode(|line, node| alarms(line, node, "local-alarms", "no local alarms"))),
+    Command::new("check_virtual_hosts", DIAGNOSTICS)
+        .about("Health check that fails if a virtual host is not running")
+        .banner("Checking if all vhosts are running on node {node} ...")
+        .action(Action::OnNode(|line, node| {
             run_check(line, node, "virtual-hosts", "reported all vhosts as running")
-        }),
-    },
-    Command {
-        name: "check_port_connectivity",
-        tools: DIAGNOSTICS,
-        usage: "[--address <target address>]",
-        arity: (0, 0),
-        flags: &[short('a', "address", Kind::Text)],
-        banner: "Testing TCP connections to all active listeners on node {node} ...",
-        about: "Health check that connects to each of the node's listeners",
-        action: Action::OnNode(connect),
-    },
-    Command {
-        name: "check_port_listener",
-        tools: DIAGNOSTICS,
-        usage: "<port>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Asking node {node} if there's an active listener on port {0} ...",
-        about: "Health check that fails unless the node listens on the given port",
-        action: Action::OnNode(port),
-    },
-    Command {
-        name: "check_protocol_listener",
-        tools: DIAGNOSTICS,
-        usage: "<protocol>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Asking node {node} if there's an active listener for protocol {0} ...",
-        about: "Health check that fails unless the node has a listener for the given protocol",
-        action: Action::OnNode(protocol),
-    },
-    Command {
-        name: "listeners",
-        tools: DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Asking node {node} to report its protocol listeners ...",
-        about: "Lists the node's listeners",
-        action: Action::OnNode(|_, node| {
+        })),
+    Command::new("check_port_connectivity", DIAGNOSTICS)
+        .about("Health check that connects to each of the node's listeners")
+        .usage("[--address <target address>]")
+        .flags(&[short('a', "address", Kind::Text)])
+        .banner("Testing TCP connections to all active listeners on node {node} ...")
+        .action(Action::OnNode(connect)),
+    Command::new("check_port_listener", DIAGNOSTICS)
+        .about("Health check that fails unless the node listens on the given port")
+        .usage("<port>")
+        .arity(1, 1)
+        .banner("Asking node {node} if there's an active listener on port {0} ...")
+        .action(Action::OnNode(port)),
+    Command::new("check_protocol_listener", DIAGNOSTICS)
+        .about("Health check that fails unless the node has a listener for the given protocol")
+        .usage("<protocol>")
+        .arity(1, 1)
+        .banner("Asking node {node} if there's an active listener for protocol {0} ...")
+        .action(Action::OnNode(protocol)),
+    Command::new("listeners", DIAGNOSTICS)
+        .about("Lists the node's listeners")
+        .banner("Asking node {node} to report its protocol listeners ...")
+        .action(Action::OnNode(|_, node| {
             let json = json!({ "result": "ok", "node": node.name, "listeners": listeners_json(node) });
             Ok(Output::Structured { text: listener_lines(node, "Interface").join("\n"), json })
-        }),
-    },
-    Command {
-        name: "check_certificate_expiration",
-        tools: DIAGNOSTICS,
-        usage: "[--within <period>] [--unit <unit>]",
-        arity: (0, 0),
-        flags: &[flag("within", Kind::Integer), flag("unit", Kind::Text)],
-        banner: "Checking certificate expiration for all certificates on node {node} ...",
-        about: "Health check that fails if a certificate expires within the given period",
-        action: Action::OnNode(check_certificates),
-    },
-    Command {
-        name: "check_for_quorum_queues_without_an_elected_leader",
-        tools: DIAGNOSTICS,
-        usage: "[--vhost <vhost>] [--across-all-vhosts] <pattern>",
-        arity: (1, 1),
-        flags: &[flag("across-all-vhosts", Kind::Switch)],
-        banner: "Checking leader replicas of quorum queues ...",
-        about: "Health check that fails if any shard has no leader",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("check_certificate_expiration", DIAGNOSTICS)
+        .about("Health check that fails if a certificate expires within the given period")
+        .usage("[--within <period>] [--unit <unit>]")
+        .flags(&[flag("within", Kind::Integer), flag("unit", Kind::Text)])
+        .banner("Checking certificate expiration for all certificates on node {node} ...")
+        .action(Action::OnNode(check_certificates)),
+    Command::new("check_for_quorum_queues_without_an_elected_leader", DIAGNOSTICS)
+        .about("Health check that fails if any shard has no leader")
+        .usage("[--vhost <vhost>] [--across-all-vhosts] <pattern>")
+        .arity(1, 1)
+        .flags(&[flag("across-all-vhosts", Kind::Switch)])
+        .banner("Checking leader replicas of quorum queues ...")
+        .action(Action::OnNode(|line, node| {
             let success = "reported all quorum queue as having responsive leader replicas";
             run_check(line, node, "quorum-queues-without-elected-leaders/all-vhosts", success)
-        }),
-    },
-    Command {
-        name: "check_if_metadata_store_is_initialized",
-        tools: DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Checking if metadata store on node {node} has finished initializing ...",
-        about: "Health check that fails until the node has loaded the cluster's metadata",
-        action: Action::OnNode(metadata),
-    },
-    Command {
-        name: "check_if_metadata_store_is_initialized_with_data",
-        tools: DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Checking if metadata store on node {node} has finished initializing ...",
-        about: "Same as check_if_metadata_store_is_initialized",
-        action: Action::OnNode(metadata),
-    },
-    Command {
-        name: "check_if_any_deprecated_features_are_used",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Checking if any deprecated features are used ...",
-        about: "Health check that fails if a deprecated feature is in use",
-        action: Action::OnNode(|_, node| {
+        })),
+    Command::new("check_if_metadata_store_is_initialized", DIAGNOSTICS)
+        .about("Health check that fails until the node has loaded the cluster's metadata")
+        .banner("Checking if metadata store on node {node} has finished initializing ...")
+        .action(Action::OnNode(metadata)),
+    Command::new("check_if_metadata_store_is_initialized_with_data", DIAGNOSTICS)
+        .about("Same as check_if_metadata_store_is_initialized")
+        .banner("Checking if metadata store on node {node} has finished initializing ...")
+        .action(Action::OnNode(metadata)),
+    Command::new("check_if_any_deprecated_features_are_used", CTL_AND_DIAGNOSTICS)
+        .about("Health check that fails if a deprecated feature is in use")
+        .banner("Checking if any deprecated features are used ...")
+        .action(Action::OnNode(|_, node| {
             let used: Vec<DeprecatedFeature> = node.api.get_as("/api/deprecated-features/used")?;
             let names: Vec<String> = used.into_iter().map(|feature| feature.name).collect();
             match names.as_slice() {
                 [] => Ok(Output::Text("Cluster reported no deprecated features in use".to_owned())),
                 [_, ..] => Err(CommandError::plain(names.join("\n"))),
             }
-        }),
-    },
-    Command {
-        name: "check_if_cluster_has_classic_queue_mirroring_policy",
-        tools: &[Tool::Diagnostics, Tool::Queues],
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Checking if cluster has any classic queue mirroring policy ...",
-        about: "Health check that fails if a policy enables classic queue mirroring",
-        action: Action::OnNode(|_, node| {
+        })),
+    Command::new("check_if_cluster_has_classic_queue_mirroring_policy", &[Tool::Diagnostics, Tool::Queues])
+        .about("Health check that fails if a policy enables classic queue mirroring")
+        .banner("Checking if cluster has any classic queue mirroring policy ...")
+        .action(Action::OnNode(|_, node| {
             let policies: Vec<Policy> = node.api.get_as("/api/policies")?;
             let found: Vec<String> = policies
                 .iter()
@@ -192,28 +120,22 @@ pub(crate) const COMMANDS: &[Command] = &[
                 )),
                 [_, ..] => Err(CommandError::plain(found.join("\n"))),
             }
-        }),
-    },
-    Command {
-        name: "list_node_auth_attempt_stats",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--by-source]",
-        arity: (0, 0),
-        flags: &[flag("by-source", Kind::Switch)],
-        banner: "Listing authentication attempts for node \"{node}\" ...",
-        about: "Lists the node's authentication attempts",
-        action: Action::OnNode(auth_attempts),
-    },
-    Command {
-        name: "server_version",
-        tools: DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Asking node {node} for its RabbitMQ version...",
-        about: "Shows the RabbitMQ version that the node is compatible with",
-        action: Action::OnNode(|_, node| Ok(Output::Text(node.api.get_as("/api/version")?))),
-    },
+        })),
+    Command::new("list_node_auth_attempt_stats", CTL_AND_DIAGNOSTICS)
+        .about("Lists the node's authentication attempts")
+        .usage("[--by-source]")
+        .flags(&[flag("by-source", Kind::Switch)])
+        .banner("Listing authentication attempts for node \"{node}\" ...")
+        .action(Action::OnNode(auth_attempts)),
+    Command::new("server_version", DIAGNOSTICS)
+        .about("Shows the RabbitMQ version that the node is compatible with")
+        .banner("Asking node {node} for its RabbitMQ version...")
+        .action(Action::OnNode(|_, node| {
+            let text: String = node.api.get_as("/api/version")?;
+            // Scripts for earlier releases of Warren read `message`.
+            let json = serde_json::json!({ "result": "ok", "value": text, "message": text });
+            Ok(Output::Structured { text, json })
+        })),
 ];
 
 /// Runs one of the node's health checks.

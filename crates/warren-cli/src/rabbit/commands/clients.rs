@@ -13,75 +13,59 @@ use crate::rabbit::node::Target;
 use crate::rabbit::output::Output;
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "close_connection",
-        tools: CTL,
-        usage: "<connection pid> <explanation>",
-        arity: (2, 2),
-        flags: &[],
-        banner: "Closing connection {0}, reason: {1}...",
-        about: "Closes a connection, given its pid or name from list_connections",
-        action: Action::OnNode(close),
-    },
-    Command {
-        name: "close_all_connections",
-        tools: CTL,
-        usage: "[--vhost <vhost> --limit <limit>] [-n <node> --global] [--per-connection-delay <delay>] \
-                <explanation>",
-        arity: (1, 1),
-        flags: &[
+    Command::new("close_connection", CTL)
+        .about("Closes a connection, given its pid or name from list_connections")
+        .usage("<connection pid> <explanation>")
+        .arity(2, 2)
+        .banner("Closing connection {0}, reason: {1}...")
+        .action(Action::OnNode(close)),
+    Command::new("close_all_connections", CTL)
+        .about("Closes all connections to a virtual host, or to this node")
+        .usage(
+            "[--vhost <vhost> --limit <limit>] [-n <node> --global] [--per-connection-delay <delay>] \
+             <explanation>",
+        )
+        .arity(1, 1)
+        .flags(&[
             flag("global", Kind::Switch),
             flag("per-connection-delay", Kind::Integer),
             flag("limit", Kind::Integer),
-        ],
-        banner: "Closing connections, reason: {0}...",
-        about: "Closes all connections to a virtual host, or to this node",
-        action: Action::OnNode(close_all),
-    },
-    Command {
-        name: "close_all_user_connections",
-        tools: CTL,
-        usage: "<username> <explanation>",
-        arity: (2, 2),
-        flags: &[],
-        banner: "Closing connections of user {0}, reason: {1}...",
-        about: "Closes all connections of a user",
-        action: Action::OnNode(|line, node| {
+        ])
+        .banner("Closing connections, reason: {0}...")
+        .action(Action::OnNode(close_all)),
+    Command::new("close_all_user_connections", CTL)
+        .about("Closes all connections of a user")
+        .usage("<username> <explanation>")
+        .arity(2, 2)
+        .banner("Closing connections of user {0}, reason: {1}...")
+        .action(Action::OnNode(|line, node| {
             node.api.close(
                 &format!("/api/connections/username/{}", encode(line.argument(0))),
                 line.argument(1),
             )?;
             Ok(Output::Done)
-        }),
-    },
-    Command {
-        name: "purge_queue",
-        tools: CTL,
-        usage: "[--vhost <vhost>] <queue>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Purging queue '{0}' in vhost '{vhost}' ...",
-        about: "Deletes all ready messages from a queue",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("purge_queue", CTL)
+        .about("Deletes all ready messages from a queue")
+        .usage("[--vhost <vhost>] <queue>")
+        .arity(1, 1)
+        .banner("Purging queue '{0}' in vhost '{vhost}' ...")
+        .action(Action::OnNode(|line, node| {
             let path = format!("{}/contents", queue(line));
             node.api.delete(&path)?;
             Ok(Output::Done)
-        }),
-    },
-    Command {
-        name: "delete_queue",
-        tools: CTL,
-        usage: "[--vhost <vhost>] <queue_name> [--if-empty|-e] [--if-unused|-u] [--force]",
-        arity: (1, 1),
-        flags: &[
+        })),
+    Command::new("delete_queue", CTL)
+        .about("Deletes a queue with its messages")
+        .usage("[--vhost <vhost>] <queue_name> [--if-empty|-e] [--if-unused|-u] [--force]")
+        .arity(1, 1)
+        .flags(&[
             short('e', "if-empty", Kind::Switch),
             short('u', "if-unused", Kind::Switch),
             flag("force", Kind::Switch),
-        ],
-        banner: "Deleting queue '{0}' on vhost '{vhost}' ...",
-        about: "Deletes a queue with its messages",
-        action: Action::OnNode(delete),
-    },
+        ])
+        .banner("Deleting queue '{0}' on vhost '{vhost}' ...")
+        .action(Action::OnNode(delete)),
 ];
 
 fn queue(line: &CommandLine) -> String {

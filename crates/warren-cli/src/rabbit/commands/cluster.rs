@@ -26,134 +26,83 @@ const DEPRECATED_FEATURE_COLUMNS: &[&str] =
     &["name", "deprecation_phase", "state", "provided_by", "desc", "doc_url"];
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "cluster_status",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Cluster status of node {node} ...",
-        about: "Shows the nodes, their versions, alarms and listeners",
-        action: Action::OnNode(status),
-    },
-    Command {
-        name: "await_online_nodes",
-        tools: CTL,
-        usage: "<count> [--timeout <timeout>]",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Will wait for at least {0} nodes to join the cluster of {node}.",
-        about: "Waits until the given number of nodes is running",
-        action: Action::OnNode(await_nodes),
-    },
-    Command {
-        name: "join_cluster",
-        tools: CTL,
-        usage: "[--disc] <existing_cluster_member>",
-        arity: (1, 1),
-        flags: &[flag("disc", Kind::Switch), flag("ram", Kind::Switch)],
-        banner: "Clustering node {node} with {0}",
-        about: "Checks that the node is in the given cluster; nodes join through their seeds at startup",
-        action: Action::OnNode(join),
-    },
-    Command {
-        name: "forget_cluster_node",
-        tools: CTL,
-        usage: "[--offline] <existing_cluster_member>",
-        arity: (1, 1),
-        flags: &[flag("offline", Kind::Switch)],
-        banner: "Removing node {0} from the cluster",
-        about: "Permanently removes a node from the cluster, after moving its replicas",
-        action: Action::OnNode(forget),
-    },
-    Command {
-        name: "reset",
-        tools: CTL,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Resetting node {node} ...",
-        about: "Succeeds on an empty node or before join_cluster; never erases data",
-        action: Action::OnNode(reset),
-    },
-    Command {
-        name: "force_reset",
-        tools: CTL,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Forcefully resetting node {node} ...",
-        about: "Same as reset",
-        action: Action::OnNode(reset),
-    },
-    Command {
-        name: "stop",
-        tools: CTL,
-        usage: "[--idempotent] [<pidfile>]",
-        arity: (0, 1),
-        flags: &[flag("idempotent", Kind::Switch)],
-        banner: "Stopping and halting node {node} ...",
-        about: "Stops a local node gracefully, and waits for it to exit",
-        action: Action::OnNode(stop),
-    },
-    Command {
-        name: "shutdown",
-        tools: CTL,
-        usage: "[--wait]",
-        arity: (0, 0),
-        flags: &[flag("wait", Kind::Switch)],
-        banner: "",
-        about: "Same as stop",
-        action: Action::OnNode(stop),
-    },
-    Command {
-        name: "list_feature_flags",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[<column> ...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[],
-        banner: "Listing feature flags ...",
-        about: "Lists RabbitMQ's feature flags, all of which are enabled",
-        action: Action::OnNode(|line, node| {
+    Command::new("cluster_status", CTL_AND_DIAGNOSTICS)
+        .about("Shows the nodes, their versions, alarms and listeners")
+        .banner("Cluster status of node {node} ...")
+        .action(Action::OnNode(status)),
+    Command::new("await_online_nodes", CTL)
+        .about("Waits until the given number of nodes is running")
+        .usage("<count> [--timeout <timeout>]")
+        .arity(1, 1)
+        .banner("Will wait for at least {0} nodes to join the cluster of {node}.")
+        .action(Action::OnNode(await_nodes)),
+    Command::new("join_cluster", CTL)
+        .about("Checks that the node is in the given cluster; nodes join through their seeds at startup")
+        .usage("[--disc] <existing_cluster_member>")
+        .arity(1, 1)
+        .flags(&[flag("disc", Kind::Switch), flag("ram", Kind::Switch)])
+        .banner("Clustering node {node} with {0}")
+        .action(Action::OnNode(join)),
+    Command::new("forget_cluster_node", CTL)
+        .about("Permanently removes a node from the cluster, after moving its replicas")
+        .usage("[--offline] <existing_cluster_member>")
+        .arity(1, 1)
+        .flags(&[flag("offline", Kind::Switch)])
+        .banner("Removing node {0} from the cluster")
+        .action(Action::OnNode(forget)),
+    Command::new("reset", CTL)
+        .about("Succeeds on an empty node or before join_cluster; never erases data")
+        .banner("Resetting node {node} ...")
+        .action(Action::OnNode(reset)),
+    Command::new("force_reset", CTL)
+        .about("Same as reset")
+        .banner("Forcefully resetting node {node} ...")
+        .action(Action::OnNode(reset)),
+    Command::new("stop", CTL)
+        .about("Stops a local node gracefully, and waits for it to exit")
+        .usage("[--idempotent] [<pidfile>]")
+        .arity(0, 1)
+        .flags(&[flag("idempotent", Kind::Switch)])
+        .banner("Stopping and halting node {node} ...")
+        .action(Action::OnNode(stop)),
+    Command::new("shutdown", CTL)
+        .about("Same as stop")
+        .usage("[--wait]")
+        .flags(&[flag("wait", Kind::Switch)])
+        .action(Action::OnNode(stop)),
+    Command::new("list_feature_flags", CTL_AND_DIAGNOSTICS)
+        .about("Lists RabbitMQ's feature flags, all of which are enabled")
+        .usage("[<column> ...]")
+        .arity(0, UNLIMITED_ARITY)
+        .banner("Listing feature flags ...")
+        .action(Action::OnNode(|line, node| {
             features(line, node, "/api/feature-flags", FEATURE_FLAG_COLUMNS, &["name", "state"])
-        }),
-    },
-    Command {
-        name: "enable_feature_flag",
-        tools: CTL,
-        usage: "[--opt-in] <all | feature_flag>",
-        arity: (1, 1),
-        flags: &[flag("opt-in", Kind::Switch), flag("experimental", Kind::Switch)],
-        banner: "Enabling feature flag \"{0}\" ...",
-        about: "Checks that a feature flag exists; all flags are always enabled",
-        action: Action::OnNode(enable),
-    },
-    Command {
-        name: "list_deprecated_features",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--used] [<column> ...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[flag("used", Kind::Switch)],
-        banner: "Listing deprecated features ...",
-        about: "Lists features that RabbitMQ has deprecated",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("enable_feature_flag", CTL)
+        .about("Checks that a feature flag exists; all flags are always enabled")
+        .usage("[--opt-in] <all | feature_flag>")
+        .arity(1, 1)
+        .flags(&[flag("opt-in", Kind::Switch), flag("experimental", Kind::Switch)])
+        .banner("Enabling feature flag \"{0}\" ...")
+        .action(Action::OnNode(enable)),
+    Command::new("list_deprecated_features", CTL_AND_DIAGNOSTICS)
+        .about("Lists features that RabbitMQ has deprecated")
+        .usage("[--used] [<column> ...]")
+        .arity(0, UNLIMITED_ARITY)
+        .flags(&[flag("used", Kind::Switch)])
+        .banner("Listing deprecated features ...")
+        .action(Action::OnNode(|line, node| {
             let path = if line.is_set("used") {
                 "/api/deprecated-features/used"
             } else {
                 "/api/deprecated-features"
             };
             features(line, node, path, DEPRECATED_FEATURE_COLUMNS, &["name", "deprecation_phase", "state"])
-        }),
-    },
-    Command {
-        name: "has_reached_target_cluster_size",
-        tools: &[Tool::Ctl, Tool::Diagnostics, Tool::Upgrade],
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Checking if target cluster size has been reached on node {node} ...",
-        about: "Health check that fails unless all cluster members are running",
-        action: Action::OnNode(|_, node| {
+        })),
+    Command::new("has_reached_target_cluster_size", &[Tool::Ctl, Tool::Diagnostics, Tool::Upgrade])
+        .about("Health check that fails until the expected number of nodes have joined")
+        .banner("Checking if target cluster size has been reached on node {node} ...")
+        .action(Action::OnNode(|_, node| {
             let result = node.api.health("/api/health/checks/reached-target-cluster-size")?;
             let (name, online, target) =
                 (&node.name, result.online.unwrap_or_default(), result.target.unwrap_or_default());
@@ -163,8 +112,7 @@ pub(crate) const COMMANDS: &[Command] = &[
                     "Target cluster size on node {name} has not been reached: {online} of {target} nodes are online"
                 ))),
             }
-        }),
-    },
+        })),
 ];
 
 /// Returns the members of the cluster.

@@ -15,26 +15,19 @@ use crate::rabbit::output::Output;
 const JSON_ONLY: &str = "Warren supports definitions only in JSON format";
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "export_definitions",
-        tools: CTL,
-        usage: "<file_path | \"-\"> [--format <json>]",
-        arity: (1, 1),
-        flags: &[flag("format", Kind::Text)],
-        banner: "",
-        about: "Exports definitions to a file, or to stdout for \"-\"",
-        action: Action::OnNode(export),
-    },
-    Command {
-        name: "import_definitions",
-        tools: CTL,
-        usage: "[<file_path>] [--format <json>] [--skip-if-unchanged] [--timeout <timeout>]",
-        arity: (0, 1),
-        flags: &[flag("format", Kind::Text), flag("skip-if-unchanged", Kind::Switch)],
-        banner: "Importing definitions in JSON ...",
-        about: "Imports definitions from a file or from stdin",
-        action: Action::OnNode(import),
-    },
+    Command::new("export_definitions", CTL)
+        .about("Exports definitions to a file, or to stdout for \"-\"")
+        .usage("<file_path | \"-\"> [--format <json>]")
+        .arity(1, 1)
+        .flags(&[flag("format", Kind::Text)])
+        .action(Action::OnNode(export)),
+    Command::new("import_definitions", CTL)
+        .about("Imports definitions from a file or from stdin")
+        .usage("[<file_path>] [--format <json>] [--skip-if-unchanged] [--timeout <timeout>]")
+        .arity(0, 1)
+        .flags(&[flag("format", Kind::Text), flag("skip-if-unchanged", Kind::Switch)])
+        .banner("Importing definitions in JSON ...")
+        .action(Action::OnNode(import)),
 ];
 
 fn check_format(line: &CommandLine) -> Result<(), CommandError> {

@@ -4,73 +4,52 @@ use serde_json::Value;
 use warren_api::FederationLink;
 
 use crate::operator::api::{Failure, encode};
-use crate::rabbit::command::{Action, CTL, Command};
+use crate::rabbit::command::{Action, CTL, CTL_AND_DIAGNOSTICS, Command};
 use crate::rabbit::command_line::{CommandLine, Kind, flag};
 use crate::rabbit::error::CommandError;
 use crate::rabbit::node::Target;
 use crate::rabbit::output::{Cell, Output, Rows};
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "shovel_status",
-        tools: CTL,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Shovel status on node {node}",
-        about: "Lists shovels and their state",
-        action: Action::OnNode(|_, node| rows(node, "/api/shovels", SHOVEL_COLUMNS)),
-    },
-    Command {
-        name: "restart_shovel",
-        tools: CTL,
-        usage: "[--vhost <vhost>] <name>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Restarting dynamic Shovel {0} in virtual host {vhost} on node {node}",
-        about: "Restarts a shovel, on whichever node runs it",
-        action: Action::OnNode(restart_shovel),
-    },
-    Command {
-        name: "delete_shovel",
-        tools: CTL,
-        usage: "[--vhost <vhost>] <name>",
-        arity: (1, 1),
-        flags: &[flag("force", Kind::Switch)],
-        banner: "Deleting shovel {0} in vhost {vhost}",
-        about: "Deletes a shovel",
-        action: Action::OnNode(|line, node| {
+    Command::new("shovel_status", CTL_AND_DIAGNOSTICS)
+        .about("Lists shovels and their state")
+        .banner("Shovel status on node {node}")
+        .action(Action::OnNode(|_, node| rows(node, "/api/shovels", SHOVEL_COLUMNS))),
+    Command::new("restart_shovel", CTL)
+        .about("Restarts a shovel, on whichever node runs it")
+        .usage("[--vhost <vhost>] <name>")
+        .arity(1, 1)
+        .banner("Restarting dynamic Shovel {0} in virtual host {vhost} on node {node}")
+        .action(Action::OnNode(restart_shovel)),
+    Command::new("delete_shovel", CTL)
+        .about("Deletes a shovel")
+        .usage("[--vhost <vhost>] <name>")
+        .arity(1, 1)
+        .flags(&[flag("force", Kind::Switch)])
+        .banner("Deleting shovel {0} in vhost {vhost}")
+        .action(Action::OnNode(|line, node| {
             let path =
                 format!("/api/parameters/shovel/{}/{}", encode(line.vhost()), encode(line.argument(0)));
             match node.api.delete(&path) {
                 Err(Failure::NotFound { .. }) => Err(shovel_not_found(line)),
                 deleted => Ok(deleted.map(|_| Output::Done)?),
             }
-        }),
-    },
-    Command {
-        name: "federation_status",
-        tools: CTL,
-        usage: "[--only-down]",
-        arity: (0, 0),
-        flags: &[flag("only-down", Kind::Switch)],
-        banner: "Listing federation links on node {node}...",
-        about: "Lists the links of federated exchanges and queues",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("federation_status", CTL_AND_DIAGNOSTICS)
+        .about("Lists the links of federated exchanges and queues")
+        .usage("[--only-down]")
+        .flags(&[flag("only-down", Kind::Switch)])
+        .banner("Listing federation links on node {node}...")
+        .action(Action::OnNode(|line, node| {
             let only = if line.is_set("only-down") { "/state/down" } else { "" };
             rows(node, &format!("/api/federation-links{only}"), FEDERATION_COLUMNS)
-        }),
-    },
-    Command {
-        name: "restart_federation_link",
-        tools: CTL,
-        usage: "<link_id>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Restarting federation link {0} on node {node}",
-        about: "Restarts a federation link, given its ID from federation_status",
-        action: Action::OnNode(restart_link),
-    },
+        })),
+    Command::new("restart_federation_link", CTL)
+        .about("Restarts a federation link, given its ID from federation_status")
+        .usage("<link_id>")
+        .arity(1, 1)
+        .banner("Restarting federation link {0} on node {node}")
+        .action(Action::OnNode(restart_link)),
 ];
 
 /// Column names, each with the API fields to try in order.

@@ -10,101 +10,81 @@ use crate::rabbit::node::Target;
 use crate::rabbit::output::{Cell, Output, Rows};
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "list_queues",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--vhost <vhost>] [--online] [--offline] [--local] [--no-table-headers] [<column>, ...] \
-                [--timeout <timeout>]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[flag("online", Kind::Switch), flag("offline", Kind::Switch), flag("local", Kind::Switch)],
-        banner: "Timeout: {timeout}.0 seconds ...\nListing queues for vhost {vhost} ...",
-        about: "Lists the queues of a virtual host",
-        action: Action::OnNode(queues),
-    },
-    Command {
-        name: "list_unresponsive_queues",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--local] [--queue-timeout <seconds>] [<column> ...] [--no-table-headers]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[flag("local", Kind::Switch), flag("queue-timeout", Kind::Integer)],
-        banner: "Listing unresponsive queues for vhost {vhost} ...",
-        about: "Lists queues that have no leader, or whose leader does not respond",
-        action: Action::OnNode(|line, node| {
+    Command::new("list_queues", CTL_AND_DIAGNOSTICS)
+        .about("Lists the queues of a virtual host")
+        .usage(
+            "[--vhost <vhost>] [--online] [--offline] [--local] [--no-table-headers] [<column>, ...] \
+             [--timeout <timeout>]",
+        )
+        .arity(0, UNLIMITED_ARITY)
+        .flags(&[flag("online", Kind::Switch), flag("offline", Kind::Switch), flag("local", Kind::Switch)])
+        .banner("Timeout: {timeout}.0 seconds ...\nListing queues for vhost {vhost} ...")
+        .action(Action::OnNode(queues)),
+    Command::new("list_unresponsive_queues", CTL_AND_DIAGNOSTICS)
+        .about("Lists queues that have no leader, or whose leader does not respond")
+        .usage("[--local] [--queue-timeout <seconds>] [<column> ...] [--no-table-headers]")
+        .arity(0, UNLIMITED_ARITY)
+        .flags(&[flag("local", Kind::Switch), flag("queue-timeout", Kind::Integer)])
+        .banner("Listing unresponsive queues for vhost {vhost} ...")
+        .action(Action::OnNode(|line, node| {
             let columns = select_columns(line, QUEUE_COLUMNS, &["name"])?;
             let queues = list_in_vhost(line, node, "queues")?;
             let queues = queues.iter().filter(|queue| queue.get("messages").is_none());
             Ok(table(columns, queues, queue_cell))
-        }),
-    },
-    Command {
-        name: "list_exchanges",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--vhost <vhost>] [--no-table-headers] [<column> ...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[],
-        banner: "Listing exchanges for vhost {vhost} ...",
-        about: "Lists the exchanges of a virtual host",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("list_exchanges", CTL_AND_DIAGNOSTICS)
+        .about("Lists the exchanges of a virtual host")
+        .usage("[--vhost <vhost>] [--no-table-headers] [<column> ...]")
+        .arity(0, UNLIMITED_ARITY)
+        .banner("Listing exchanges for vhost {vhost} ...")
+        .action(Action::OnNode(|line, node| {
             let columns = select_columns(line, EXCHANGE_COLUMNS, &["name", "type"])?;
             Ok(table(columns, list_in_vhost(line, node, "exchanges")?.iter(), default_cell))
-        }),
-    },
-    Command {
-        name: "list_bindings",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--vhost <vhost>] [--no-table-headers] [<column> ...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[],
-        banner: "Listing bindings for vhost {vhost}...",
-        about: "Lists the bindings of a virtual host",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("list_bindings", CTL_AND_DIAGNOSTICS)
+        .about("Lists the bindings of a virtual host")
+        .usage("[--vhost <vhost>] [--no-table-headers] [<column> ...]")
+        .arity(0, UNLIMITED_ARITY)
+        .banner("Listing bindings for vhost {vhost}...")
+        .action(Action::OnNode(|line, node| {
             let columns = select_columns(line, BINDING_COLUMNS, BINDING_COLUMNS)?;
             Ok(table(columns, list_in_vhost(line, node, "bindings")?.iter(), binding_cell))
-        }),
-    },
-    Command {
-        name: "list_connections",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--no-table-headers] [<column> ...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[],
-        banner: "Listing connections ...",
-        about: "Lists client connections on all nodes",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("list_connections", CTL_AND_DIAGNOSTICS)
+        .about("Lists AMQP connections on all nodes")
+        .usage("[--no-table-headers] [<column> ...]")
+        .arity(0, UNLIMITED_ARITY)
+        .banner("Listing connections ...")
+        .action(Action::OnNode(|line, node| {
             let columns =
                 select_columns(line, CONNECTION_COLUMNS, &["user", "peer_host", "peer_port", "state"])?;
-            Ok(table(columns, node.api.get_as::<Vec<Value>>("/api/connections")?.iter(), connection_cell))
-        }),
-    },
-    Command {
-        name: "list_channels",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--no-table-headers] [<column> ...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[],
-        banner: "Listing channels ...",
-        about: "Lists channels on all nodes",
-        action: Action::OnNode(|line, node| {
+            let connections: Vec<Value> = node.api.get_as("/api/connections")?;
+            // Other protocols have their own commands, and links have no socket.
+            let is_amqp =
+                |one: &&Value| text(one, "/protocol").contains("AMQP") && text(one, "/type") == "network";
+            Ok(table(columns, connections.iter().filter(is_amqp), connection_cell))
+        })),
+    Command::new("list_channels", CTL_AND_DIAGNOSTICS)
+        .about("Lists channels on all nodes")
+        .usage("[--no-table-headers] [<column> ...]")
+        .arity(0, UNLIMITED_ARITY)
+        .banner("Listing channels ...")
+        .action(Action::OnNode(|line, node| {
             let default = &["pid", "user", "consumer_count", "messages_unacknowledged"];
             let columns = select_columns(line, CHANNEL_COLUMNS, default)?;
             Ok(table(columns, node.api.get_as::<Vec<Value>>("/api/channels")?.iter(), channel_cell))
-        }),
-    },
-    Command {
-        name: "list_consumers",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--vhost <vhost>] [--no-table-headers] [<column> ...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[],
-        banner: "Listing consumers in vhost {vhost} ...",
-        about: "Lists the consumers of a virtual host",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("list_consumers", CTL_AND_DIAGNOSTICS)
+        .about("Lists the consumers of a virtual host")
+        .usage("[--vhost <vhost>] [--no-table-headers] [<column> ...]")
+        .arity(0, UNLIMITED_ARITY)
+        .banner("Listing consumers in vhost {vhost} ...")
+        .action(Action::OnNode(|line, node| {
             let default: Vec<&str> =
                 CONSUMER_COLUMNS.iter().copied().filter(|column| *column != "activity_status").collect();
             let columns = select_columns(line, CONSUMER_COLUMNS, &default)?;
             Ok(table(columns, list_in_vhost(line, node, "consumers")?.iter(), consumer_cell))
-        }),
-    },
+        })),
 ];
 
 pub(crate) const QUEUE_COLUMNS: &[&str] = &[
@@ -250,7 +230,7 @@ pub(crate) fn list_in_vhost(
     }
 }
 
-fn table<'a>(
+pub(super) fn table<'a>(
     columns: Vec<&'static str>,
     objects: impl Iterator<Item = &'a Value>,
     cell: fn(&Value, &str) -> Cell,
@@ -263,7 +243,10 @@ fn table<'a>(
 pub(super) fn default_cell(object: &Value, column: &str) -> Cell {
     let value = object.get(column).cloned().unwrap_or_default();
     match column {
-        "arguments" | "client_properties" | "effective_policy_definition" => Cell::Typed(value),
+        "arguments" | "client_properties" => Cell::Typed(value),
+        "effective_policy_definition" => Cell::Definition(value),
+        // RabbitMQ's tools show an absent value as an empty string, in JSON too.
+        _ if value.is_null() => Cell::text(""),
         _ => Cell::Plain(value),
     }
 }
@@ -320,6 +303,7 @@ fn connection_cell(connection: &Value, column: &str) -> Cell {
         "pid" => pid_of(connection, "/name"),
         "protocol" => Cell::Plain(match connection.get("protocol").and_then(Value::as_str) {
             Some("AMQP 0-9-1") => "{0,9,1}".into(),
+            Some("AMQP 1-0") => "{1,0}".into(),
             other => json!(other),
         }),
         _ => default_cell(connection, column),

@@ -11,89 +11,59 @@ use crate::rabbit::node::Target;
 use crate::rabbit::output::{Cell, Output, Rows};
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "set_parameter",
-        tools: CTL,
-        usage: "[--vhost <vhost>] <component_name> <name> <value>",
-        arity: (3, 3),
-        flags: &[],
-        banner: "Setting runtime parameter \"{1}\" for component \"{0}\" to \"{2}\" in vhost \"{vhost}\" ...",
-        about: "Sets a component's runtime parameter to a JSON value",
-        action: Action::OnNode(|line, node| {
+    Command::new("set_parameter", CTL)
+        .about("Sets a component's runtime parameter to a JSON value")
+        .usage("[--vhost <vhost>] <component_name> <name> <value>")
+        .arity(3, 3)
+        .banner("Setting runtime parameter \"{1}\" for component \"{0}\" to \"{2}\" in vhost \"{vhost}\" ...")
+        .action(Action::OnNode(|line, node| {
             put(node, &component_path(line, line.argument(0), line.argument(1)), line.argument(2))
-        }),
-    },
-    Command {
-        name: "clear_parameter",
-        tools: CTL,
-        usage: "[--vhost <vhost>] <component_name> <name>",
-        arity: (2, 2),
-        flags: &[],
-        banner: "Clearing runtime parameter \"{1}\" for component \"{0}\" on vhost \"{vhost}\" ...",
-        about: "Deletes a runtime parameter",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("clear_parameter", CTL)
+        .about("Deletes a runtime parameter")
+        .usage("[--vhost <vhost>] <component_name> <name>")
+        .arity(2, 2)
+        .banner("Clearing runtime parameter \"{1}\" for component \"{0}\" on vhost \"{vhost}\" ...")
+        .action(Action::OnNode(|line, node| {
             delete_parameter(node, &component_path(line, line.argument(0), line.argument(1)))
-        }),
-    },
-    Command {
-        name: "list_parameters",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--vhost <vhost>] [--no-table-headers]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Listing runtime parameters for vhost \"{vhost}\" ...",
-        about: "Lists the parameters in a virtual host",
-        action: Action::OnNode(list),
-    },
-    Command {
-        name: "set_global_parameter",
-        tools: CTL,
-        usage: "<name> <value>",
-        arity: (2, 2),
-        flags: &[],
-        banner: "Setting global runtime parameter \"{0}\" to \"{1}\" ...",
-        about: "Sets a global parameter to a JSON value",
-        action: Action::OnNode(|line, node| put(node, &global_path(line.argument(0)), line.argument(1))),
-    },
-    Command {
-        name: "clear_global_parameter",
-        tools: CTL,
-        usage: "<name>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Clearing global runtime parameter \"{0}\" ...",
-        about: "Deletes a global parameter",
-        action: Action::OnNode(|line, node| delete_parameter(node, &global_path(line.argument(0)))),
-    },
-    Command {
-        name: "list_global_parameters",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--no-table-headers]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Listing global runtime parameters ...",
-        about: "Lists the global parameters",
-        action: Action::OnNode(|_, node| {
+        })),
+    Command::new("list_parameters", CTL_AND_DIAGNOSTICS)
+        .about("Lists the parameters in a virtual host")
+        .usage("[--vhost <vhost>] [--no-table-headers]")
+        .banner("Listing runtime parameters for vhost \"{vhost}\" ...")
+        .action(Action::OnNode(list)),
+    Command::new("set_global_parameter", CTL)
+        .about("Sets a global parameter to a JSON value")
+        .usage("<name> <value>")
+        .arity(2, 2)
+        .banner("Setting global runtime parameter \"{0}\" to \"{1}\" ...")
+        .action(Action::OnNode(|line, node| put(node, &global_path(line.argument(0)), line.argument(1)))),
+    Command::new("clear_global_parameter", CTL)
+        .about("Deletes a global parameter")
+        .usage("<name>")
+        .arity(1, 1)
+        .banner("Clearing global runtime parameter \"{0}\" ...")
+        .action(Action::OnNode(|line, node| delete_parameter(node, &global_path(line.argument(0))))),
+    Command::new("list_global_parameters", CTL_AND_DIAGNOSTICS)
+        .about("Lists the global parameters")
+        .usage("[--no-table-headers]")
+        .banner("Listing global runtime parameters ...")
+        .action(Action::OnNode(|_, node| {
             Ok(table_with_json_column(
                 &node.api.get_as::<Vec<Value>>("/api/global-parameters")?,
                 &["name", "value"],
                 "value",
             ))
-        }),
-    },
-    Command {
-        name: "set_cluster_name",
-        tools: CTL,
-        usage: "<name>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Setting cluster name to {0} ...",
-        about: "Sets the cluster's name",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("set_cluster_name", CTL)
+        .about("Sets the cluster's name")
+        .usage("<name>")
+        .arity(1, 1)
+        .banner("Setting cluster name to {0} ...")
+        .action(Action::OnNode(|line, node| {
             node.api.put("/api/cluster-name", &ClusterName { name: line.argument(0).to_owned() })?;
             Ok(Output::Done)
-        }),
-    },
+        })),
 ];
 
 /// Parses a JSON argument.

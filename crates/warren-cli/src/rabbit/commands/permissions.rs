@@ -12,104 +12,66 @@ use crate::rabbit::node::Target;
 use crate::rabbit::output::{Output, Rows};
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "set_permissions",
-        tools: CTL,
-        usage: "[--vhost <vhost>] <username> <conf> <write> <read>",
-        arity: (4, 4),
-        flags: &[],
-        banner: "Setting permissions for user \"{0}\" in vhost \"{vhost}\" ...",
-        about: "Sets a user's configure, write and read permissions in a virtual host",
-        action: Action::OnNode(|line, node| set(line, node, line.vhost())),
-    },
-    Command {
-        name: "set_permissions_globally",
-        tools: CTL,
-        usage: "<username> <conf> <write> <read>",
-        arity: (4, 4),
-        flags: &[],
-        banner: "Setting permissions for user \"{0}\" in all virtual hosts ...",
-        about: "Sets a user's permissions in all existing virtual hosts",
-        action: Action::OnNode(set_globally),
-    },
-    Command {
-        name: "clear_permissions",
-        tools: CTL,
-        usage: "[--vhost <vhost>] <username>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Clearing permissions for user \"{0}\" in vhost \"{vhost}\" ...",
-        about: "Revokes a user's permissions in a virtual host",
-        action: Action::OnNode(clear),
-    },
-    Command {
-        name: "list_permissions",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--vhost <vhost>] [--no-table-headers]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Listing permissions for vhost \"{vhost}\" ...",
-        about: "Lists the permissions in a virtual host",
-        action: Action::OnNode(|line, node| {
+    Command::new("set_permissions", CTL)
+        .about("Sets a user's configure, write and read permissions in a virtual host")
+        .usage("[--vhost <vhost>] <username> <conf> <write> <read>")
+        .arity(4, 4)
+        .banner("Setting permissions for user \"{0}\" in vhost \"{vhost}\" ...")
+        .action(Action::OnNode(|line, node| set(line, node, line.vhost()))),
+    Command::new("set_permissions_globally", CTL)
+        .about("Sets a user's permissions in all existing virtual hosts")
+        .usage("<username> <conf> <write> <read>")
+        .arity(4, 4)
+        .banner("Setting permissions for user \"{0}\" in all virtual hosts ...")
+        .action(Action::OnNode(set_globally)),
+    Command::new("clear_permissions", CTL)
+        .about("Revokes a user's permissions in a virtual host")
+        .usage("[--vhost <vhost>] <username>")
+        .arity(1, 1)
+        .banner("Clearing permissions for user \"{0}\" in vhost \"{vhost}\" ...")
+        .action(Action::OnNode(clear)),
+    Command::new("list_permissions", CTL_AND_DIAGNOSTICS)
+        .about("Lists the permissions in a virtual host")
+        .usage("[--vhost <vhost>] [--no-table-headers]")
+        .banner("Listing permissions for vhost \"{vhost}\" ...")
+        .action(Action::OnNode(|line, node| {
             list_for_vhost(line, node, "permissions", &["user", "configure", "write", "read"])
-        }),
-    },
-    Command {
-        name: "list_user_permissions",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--no-table-headers] <username>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Listing permissions for user \"{0}\" ...",
-        about: "Lists a user's permissions in all virtual hosts",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("list_user_permissions", CTL_AND_DIAGNOSTICS)
+        .about("Lists a user's permissions in all virtual hosts")
+        .usage("[--no-table-headers] <username>")
+        .arity(1, 1)
+        .banner("Listing permissions for user \"{0}\" ...")
+        .action(Action::OnNode(|line, node| {
             list_for_user(line, node, "permissions", &["vhost", "configure", "write", "read"])
-        }),
-    },
-    Command {
-        name: "set_topic_permissions",
-        tools: CTL,
-        usage: "[--vhost <vhost>] <username> <exchange> <write> <read>",
-        arity: (4, 4),
-        flags: &[],
-        banner: "Setting topic permissions on \"{1}\" for user \"{0}\" in vhost \"{vhost}\" ...",
-        about: "Restricts the routing keys that a user may use with a topic exchange",
-        action: Action::OnNode(set_topics),
-    },
-    Command {
-        name: "clear_topic_permissions",
-        tools: CTL,
-        usage: "[--vhost <vhost>] <username> [<exchange>]",
-        arity: (1, 2),
-        flags: &[],
-        banner: "Clearing topic permissions for user \"{0}\" in vhost \"{vhost}\" ...",
-        about: "Removes a user's topic permissions",
-        action: Action::OnNode(clear_topics),
-    },
-    Command {
-        name: "list_topic_permissions",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--vhost <vhost>] [--no-table-headers]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Listing topic permissions for vhost \"{vhost}\" ...",
-        about: "Lists the topic permissions in a virtual host",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("set_topic_permissions", CTL)
+        .about("Restricts the routing keys that a user may use with a topic exchange")
+        .usage("[--vhost <vhost>] <username> <exchange> <write> <read>")
+        .arity(4, 4)
+        .banner("Setting topic permissions on \"{1}\" for user \"{0}\" in vhost \"{vhost}\" ...")
+        .action(Action::OnNode(set_topics)),
+    Command::new("clear_topic_permissions", CTL)
+        .about("Removes a user's topic permissions")
+        .usage("[--vhost <vhost>] <username> [<exchange>]")
+        .arity(1, 2)
+        .banner("Clearing topic permissions for user \"{0}\" in vhost \"{vhost}\" ...")
+        .action(Action::OnNode(clear_topics)),
+    Command::new("list_topic_permissions", CTL_AND_DIAGNOSTICS)
+        .about("Lists the topic permissions in a virtual host")
+        .usage("[--vhost <vhost>] [--no-table-headers]")
+        .banner("Listing topic permissions for vhost \"{vhost}\" ...")
+        .action(Action::OnNode(|line, node| {
             list_for_vhost(line, node, "topic-permissions", &["user", "exchange", "write", "read"])
-        }),
-    },
-    Command {
-        name: "list_user_topic_permissions",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--no-table-headers] <username>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Listing topic permissions for user \"{0}\" ...",
-        about: "Lists a user's topic permissions",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("list_user_topic_permissions", CTL_AND_DIAGNOSTICS)
+        .about("Lists a user's topic permissions")
+        .usage("[--no-table-headers] <username>")
+        .arity(1, 1)
+        .banner("Listing topic permissions for user \"{0}\" ...")
+        .action(Action::OnNode(|line, node| {
             list_for_user(line, node, "topic-permissions", &["vhost", "exchange", "write", "read"])
-        }),
-    },
+        })),
 ];
 
 /// Finds out whether the user or the virtual host is missing, since the node's error does not say which.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use warren_config::syntax::erlang::{self, Term, Value};
@@ -9,20 +10,46 @@ use warren_types::text;
 
 use crate::rabbit::command_line::CommandLine;
 use crate::rabbit::error::{CommandError, EX_DATAERR};
+use crate::rabbit::node::Target;
 
 /// Names of plugins.
 pub(crate) type Plugins = BTreeSet<String>;
 
+const STANDARD_FILE: &str = "/etc/rabbitmq/enabled_plugins";
+
 /// The plugins that are enabled if there is no `enabled_plugins` file.
 const DEFAULT_PLUGINS: [&str; 2] = ["rabbitmq_management", "rabbitmq_prometheus"];
 
-/// Returns the path of the `enabled_plugins` file that a node would read in the current environment, if any.
-pub(crate) fn path(line: &CommandLine) -> Result<Option<PathBuf>, CommandError> {
-    match line.option("enabled-plugins-file") {
-        Some(named) => Ok(Some(PathBuf::from(named))),
-        None => warren_config::enabled_plugins_file(&warren_config::variables())
-            .map_err(|error| CommandError::failed(error.to_string())),
+/// Returns the path of the `enabled_plugins` file that a node would read in the current environment, or else the one
+/// that `node` reads.
+pub(crate) fn path(line: &CommandLine, node: Option<&Target>) -> Result<Option<PathBuf>, CommandError> {
+    if let Some(named) = line.option("enabled-plugins-file") {
+        return Ok(Some(PathBuf::from(named)));
     }
+    let find = |variables: &_| {
+        warren_config::enabled_plugins_file(variables)
+            .map_err(|error| CommandError::failed(error.to_string()))
+    };
+    match find(&warren_config::variables())? {
+        None if node.and_then(reads_standard_file) == Some(true) => Ok(Some(PathBuf::from(STANDARD_FILE))),
+        found => Ok(found),
+    }
+}
+
+/// Whether a local node reads [`STANDARD_FILE`]. Puppet and Ansible run commands without the variables of the node's
+/// systemd unit. No other path is taken from the node, because its user must not choose the file that root writes.
+fn reads_standard_file(node: &Target) -> Option<bool> {
+    let process = PathBuf::from(format!("/proc/{}", node.api.socket()?.process().ok()?.as_raw_nonzero()));
+    // A node in a container has a different directory at the same path.
+    let identity =
+        |root: &Path| root.join("etc/rabbitmq").metadata().ok().map(|found| (found.dev(), found.ino()));
+    let environment = std::fs::read_to_string(process.join("environ")).ok()?;
+    let variables = environment.split('\0').filter_map(|pair| pair.split_once('='));
+    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    Some(
+        identity(&process.join("root"))? == identity(Path::new("/"))?
+            && warren_config::enabled_plugins_file(&variables).ok()?? == Path::new(STANDARD_FILE),
+    )
 }
 
 /// Reads the explicitly enabled plugins.

@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
-use warren_broker::RABBITMQ_VERSION;
-use warren_broker::admin::Pattern;
+use warren_catalogue::Pattern;
 use warren_config::plugins::with_dependencies;
 use warren_config::plugins::{BUILT_IN_PLUGINS, is_built_in};
+use warren_types::RABBITMQ_VERSION;
 
 use super::plugin_file::{self, Plugins};
 use super::plugin_listeners::{self, has_listeners, is_listening};
@@ -37,79 +37,65 @@ const STARTUP_ONLY_PLUGINS: &[&str] = &[
 const EVENT_EXCHANGE_PLUGIN: &str = "rabbitmq_event_exchange";
 
 /// RabbitMQ plugins that Warren does not support.
-const UNSUPPORTED_PLUGINS: &[&str] = &["rabbitmq_top", "rabbitmq_tracing", "rabbitmq_trust_store"];
+const UNSUPPORTED_PLUGINS: &[&str] = &[
+    "rabbitmq_jms_topic_exchange",
+    "rabbitmq_peer_discovery_aws",
+    "rabbitmq_peer_discovery_consul",
+    "rabbitmq_peer_discovery_etcd",
+    "rabbitmq_sharding",
+    "rabbitmq_top",
+    "rabbitmq_tracing",
+    "rabbitmq_trust_store",
+];
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "list",
-        tools: PLUGINS,
-        usage: "[pattern] [--verbose] [--minimal] [--enabled] [--implicitly-enabled]",
-        arity: (0, 1),
-        flags: &[
+    Command::new("list", PLUGINS)
+        .about("Lists plugins and their state")
+        .usage("[pattern] [--verbose] [--minimal] [--enabled] [--implicitly-enabled]")
+        .arity(0, 1)
+        .flags(&[
             short('v', "verbose", Kind::Switch),
             short('m', "minimal", Kind::Switch),
             short('E', "enabled", Kind::Switch),
             short('e', "implicitly-enabled", Kind::Switch),
-        ],
-        banner: "",
-        about: "Lists plugins and their state",
-        action: Action::Local(list),
-    },
-    Command {
-        name: "enable",
-        tools: PLUGINS,
-        usage: "<plugin1> [ <plugin2>] | --all [--offline] [--online]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: MODE_FLAGS,
-        banner: "",
-        about: "Enables plugins and opens their listeners",
-        action: Action::Local(enable),
-    },
-    Command {
-        name: "set",
-        tools: PLUGINS,
-        usage: "<plugin1> [ <plugin2>] [--offline] [--online]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: MODE_FLAGS,
-        banner: "",
-        about: "Enables these plugins and disables all others",
-        action: Action::Local(set),
-    },
-    Command {
-        name: "disable",
-        tools: PLUGINS,
-        usage: "<plugin1> [ <plugin2>] | --all [--offline] [--online]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: MODE_FLAGS,
-        banner: "",
-        about: "Disables plugins and closes their listeners",
-        action: Action::Local(disable),
-    },
-    Command {
-        name: "is_enabled",
-        tools: PLUGINS,
-        usage: "<plugin1> [ <plugin2>] [--offline] [--online]",
-        arity: (1, UNLIMITED_ARITY),
-        flags: MODE_FLAGS,
-        banner: "",
-        about: "Health check that fails unless the given plugins are enabled",
-        action: Action::Local(is_enabled),
-    },
-    Command {
-        name: "directories",
-        tools: PLUGINS,
-        usage: "[--offline] [--online]",
-        arity: (0, 0),
-        flags: MODE_FLAGS,
-        banner: "",
-        about: "Shows the path of the enabled_plugins file",
-        action: Action::Local(directories),
-    },
+        ])
+        .action(Action::Local(list)),
+    Command::new("enable", PLUGINS)
+        .about("Enables plugins and opens their listeners")
+        .usage("<plugin1> [ <plugin2>] | --all [--offline] [--online]")
+        .arity(0, UNLIMITED_ARITY)
+        .flags(MODE_FLAGS)
+        .action(Action::Local(enable)),
+    Command::new("set", PLUGINS)
+        .about("Enables these plugins and disables all others")
+        .usage("<plugin1> [ <plugin2>] [--offline] [--online]")
+        .arity(0, UNLIMITED_ARITY)
+        .flags(MODE_FLAGS)
+        .action(Action::Local(set)),
+    Command::new("disable", PLUGINS)
+        .about("Disables plugins and closes their listeners")
+        .usage("<plugin1> [ <plugin2>] | --all [--offline] [--online]")
+        .arity(0, UNLIMITED_ARITY)
+        .flags(MODE_FLAGS)
+        .action(Action::Local(disable)),
+    Command::new("is_enabled", PLUGINS)
+        .about("Health check that fails unless the given plugins are enabled")
+        .usage("<plugin1> [ <plugin2>] [--offline] [--online]")
+        .arity(1, UNLIMITED_ARITY)
+        .flags(MODE_FLAGS)
+        .action(Action::Local(is_enabled)),
+    Command::new("directories", PLUGINS)
+        .about("Shows the path of the enabled_plugins file")
+        .usage("[--offline] [--online]")
+        .flags(MODE_FLAGS)
+        .action(Action::Local(directories)),
 ];
 
 /// The enabled plugins, and the node that runs them.
 struct State {
     file: Option<PathBuf>,
+    /// Whether the node has a list of plugins. Without one, it uses every configured authentication backend.
+    has_list: bool,
     explicit: Plugins,
     /// The explicitly enabled plugins and their dependencies.
     enabled: Plugins,
@@ -133,7 +119,7 @@ impl State {
                 Err(_) => None,
             },
         };
-        let file = plugin_file::path(line)?;
+        let file = plugin_file::path(line, node.as_ref())?;
         let (explicit, enabled) = if let Some(file) = &file {
             let explicit = plugin_file::read(file)?;
             (explicit.clone(), with_dependencies(&explicit))
@@ -150,13 +136,31 @@ impl State {
             explicit.remove("rabbitmq_prometheus");
             (explicit, enabled)
         };
-        Ok(Self { file, explicit, enabled, node })
+        Ok(Self { has_list: file.as_ref().is_some_and(|file| file.exists()), file, explicit, enabled, node })
     }
 
-    /// Whether the plugin's features are available. Built-in plugins without a listener are always available.
+    /// Like [`Self::read`], but `RABBITMQ_ENABLED_PLUGINS` replaces the file, as it does for the node.
+    fn effective(line: &CommandLine) -> Result<Self, CommandError> {
+        let state = Self::read(line)?;
+        Ok(match warren_config::enabled_plugins_variable(&warren_config::variables()) {
+            Some(explicit) => {
+                Self { enabled: with_dependencies(&explicit), explicit, has_list: true, ..state }
+            }
+            None => state,
+        })
+    }
+
+    /// Whether `list` shows the plugin as enabled. Puppet and Ansible change only the plugins that differ from it.
+    fn is_listed(&self, name: &str) -> bool {
+        let can_record = self.file.is_some() || self.has_list;
+        self.enabled.contains(name) || (self.is_active(name) && (has_listeners(name) || !can_record))
+    }
+
+    /// Whether the plugin's features are available. Most built-in plugins without a listener always are.
     fn is_active(&self, name: &str) -> bool {
         match &self.node {
             _ if name == EVENT_EXCHANGE_PLUGIN => self.enabled.contains(name),
+            _ if self.has_list && STARTUP_ONLY_PLUGINS.contains(&name) => self.enabled.contains(name),
             _ if !has_listeners(name) => is_built_in(name),
             Some(node) if suspension::current(node).is_none() => is_listening(node, name),
             Some(_) | None => self.enabled.contains(name),
@@ -167,14 +171,14 @@ impl State {
 fn list(line: &CommandLine) -> Result<Output, CommandError> {
     let pattern = Pattern::compile(line.arguments.first().map_or(".*", String::as_str))
         .map_err(|error| CommandError::bad_argument(&format!("invalid pattern: {error}")))?;
-    let state = State::read(line)?;
+    let state = State::effective(line)?;
     let status = |name: &str| match name {
         _ if !is_built_in(name) => (' ', "not_enabled"),
         _ if state.explicit.contains(name) => ('E', "enabled"),
-        _ if state.enabled.contains(name) || state.is_active(name) => ('e', "implicit"),
+        _ if state.is_listed(name) => ('e', "implicit"),
         _ => (' ', "not_enabled"),
     };
-    let is_running = |name: &str| state.node.is_some() && state.is_active(name);
+    let is_running = |name: &str| state.node.is_some() && state.is_listed(name) && state.is_active(name);
     let mut names: Vec<&str> = BUILT_IN_PLUGINS.iter().chain(UNSUPPORTED_PLUGINS).copied().collect();
     names.sort_unstable();
     names.dedup();
@@ -203,9 +207,9 @@ fn list(line: &CommandLine) -> Result<Output, CommandError> {
         )
     };
     let rows = names.iter().map(row).collect::<Vec<_>>().join("\n");
-    let text = format!(
-        " Configured: E = explicitly enabled; e = implicitly enabled\n | Status: {node}\n |/\n{rows}"
-    );
+    let legend =
+        format!(" Configured: E = explicitly enabled; e = implicitly enabled\n | Status: {node}\n |/\n");
+    let text = if line.is_set("silent") { rows } else { legend + &rows };
     let plugin = |name: &&str| {
         json!({
             "name": name,
@@ -327,15 +331,10 @@ fn apply(state: &State, explicit: Plugins, requested_plugins: &Plugins) -> Resul
         if requested_plugins.contains(EVENT_EXCHANGE_PLUGIN) || stopped.contains(EVENT_EXCHANGE_PLUGIN) {
             suspension::reload(node)?;
         }
-        let mut changed = requested_plugins.iter().chain(&stopped);
-        if let Some(plugin) = changed.find(|name| STARTUP_ONLY_PLUGINS.contains(&name.as_str()))
-            && suspension::reload(node)?
-        {
-            return Err(CommandError::failed(format!(
-                "enabled_plugins was updated, but {plugin} takes effect only at startup. Restart {} to apply it.",
-                node.name
-            )));
-        }
+        report_restart(node, &(requested_plugins | &stopped))?;
+    }
+    if warren_config::enabled_plugins_variable(&warren_config::variables()).is_some() {
+        eprintln!("warning: the node ignores enabled_plugins while RABBITMQ_ENABLED_PLUGINS is set");
     }
     let section = |title: &str, names: &Plugins| {
         let list: String = names.iter().map(|name| format!("  {name}\n")).collect();
@@ -355,8 +354,24 @@ fn apply(state: &State, explicit: Plugins, requested_plugins: &Plugins) -> Resul
     Ok(Output::Structured { text: text + &outcome, json })
 }
 
+/// Fails if a change takes effect only at startup. Until then, the node may accept logins or messages that it is meant
+/// to refuse. That includes enabling a backend, which may restrict the users of another one.
+fn report_restart(node: &Target, changed: &Plugins) -> Result<(), CommandError> {
+    let pending: Vec<&str> =
+        STARTUP_ONLY_PLUGINS.iter().copied().filter(|name| changed.contains(*name)).collect();
+    if pending.is_empty() || !suspension::reload(node)? {
+        return Ok(());
+    }
+    let text = format!(
+        "enabled_plugins was updated, but {} takes effect only at startup. Restart {} to apply it.",
+        pending.join(", "),
+        node.name
+    );
+    Err(CommandError::failed(text))
+}
+
 fn is_enabled(line: &CommandLine) -> Result<Output, CommandError> {
-    let (names, state) = (requested_plugins(line)?, State::read(line)?);
+    let (names, state) = (requested_plugins(line)?, State::effective(line)?);
     let subject = |names: Vec<&str>| match names.as_slice() {
         [name] => format!("Plugin {name} is"),
         names => format!("Plugins {} are", names.join(", ")),
@@ -377,7 +392,7 @@ fn is_enabled(line: &CommandLine) -> Result<Output, CommandError> {
 /// Reports the path of `enabled_plugins`, which scripts look up with this command. Warren has no plugin
 /// directories.
 fn directories(line: &CommandLine) -> Result<Output, CommandError> {
-    let file = plugin_file::path(line)?.map(|file| file.display().to_string());
+    let file = plugin_file::path(line, find(line).ok().as_ref())?.map(|file| file.display().to_string());
     let text = format!(
         "Plugin archives directory: (none)\nPlugin expansion directory: (none)\nEnabled plugins file: {}",
         file.as_deref().unwrap_or("(none)")

@@ -5,7 +5,7 @@ use warren_api::{Policy, PolicyRequest};
 
 use super::parameters::{delete_parameter, parse, table_with_json_column};
 use crate::operator::api::{Failure, encode};
-use crate::rabbit::command::{Action, CTL, CTL_AND_DIAGNOSTICS, Command};
+use crate::rabbit::command::{Action, CTL, CTL_AND_DIAGNOSTICS, Command, Tool};
 use crate::rabbit::command_line::{CommandLine, Flag, Kind, flag};
 use crate::rabbit::error::CommandError;
 use crate::rabbit::node::Target;
@@ -16,79 +16,65 @@ const POLICIES: &str = "policies";
 const OPERATOR_POLICIES: &str = "operator-policies";
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "remove_classic_queue_mirroring_from_policies",
-        tools: CTL,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Removing classic queue mirroring keys from all policies ...",
-        about: "Removes the ha-* keys from all policies and operator policies",
-        action: Action::OnNode(remove_mirroring),
-    },
-    Command {
-        name: "set_policy",
-        tools: CTL,
-        usage: "[--vhost <vhost>] [--priority <priority>] [--apply-to <apply-to>] <name> <pattern> <definition>",
-        arity: (3, 3),
-        flags: SET_FLAGS,
-        banner: "Setting policy \"{0}\" for pattern \"{1}\" to \"{2}\" with priority \"{priority}\" for vhost \
-                 \"{vhost}\" ...",
-        about: "Creates or updates a policy",
-        action: Action::OnNode(|line, node| set(line, node, POLICIES)),
-    },
-    Command {
-        name: "clear_policy",
-        tools: CTL,
-        usage: "[--vhost <vhost>] <name>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Clearing policy \"{0}\" on vhost \"{vhost}\" ...",
-        about: "Deletes a policy",
-        action: Action::OnNode(|line, node| delete_parameter(node, &path(line, POLICIES))),
-    },
-    Command {
-        name: "list_policies",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--vhost <vhost>] [--no-table-headers]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Listing policies for vhost \"{vhost}\" ...",
-        about: "Lists the policies of a virtual host",
-        action: Action::OnNode(|line, node| list(line, node, POLICIES)),
-    },
-    Command {
-        name: "set_operator_policy",
-        tools: CTL,
-        usage: "[--vhost <vhost>] [--priority <priority>] [--apply-to <apply-to>] <name> <pattern> <definition>",
-        arity: (3, 3),
-        flags: SET_FLAGS,
-        banner: "Setting operator policy override \"{0}\" for pattern \"{1}\" to \"{2}\" with priority \
-                 \"{priority}\" for vhost \"{vhost}\" ...",
-        about: "Creates or updates an operator policy",
-        action: Action::OnNode(|line, node| set(line, node, OPERATOR_POLICIES)),
-    },
-    Command {
-        name: "clear_operator_policy",
-        tools: CTL,
-        usage: "[--vhost <vhost>] <name>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Clearing operator policy \"{0}\" on vhost \"{vhost}\" ...",
-        about: "Deletes an operator policy",
-        action: Action::OnNode(|line, node| delete_parameter(node, &path(line, OPERATOR_POLICIES))),
-    },
-    Command {
-        name: "list_operator_policies",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--vhost <vhost>] [--no-table-headers]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Listing operator policy overrides for vhost \"{vhost}\" ...",
-        about: "Lists the operator policies of a virtual host",
-        action: Action::OnNode(|line, node| list(line, node, OPERATOR_POLICIES)),
-    },
+    Command::new("remove_classic_queue_mirroring_from_policies", CTL)
+        .about("Removes the ha-* keys from all policies and operator policies")
+        .banner("Removing classic queue mirroring keys from all policies ...")
+        .action(Action::OnNode(remove_mirroring)),
+    Command::new("set_policy", CTL)
+        .about("Creates or updates a policy")
+        .usage(
+            "[--vhost <vhost>] [--priority <priority>] [--apply-to <apply-to>] <name> <pattern> <definition>",
+        )
+        .arity(3, 3)
+        .flags(SET_FLAGS)
+        .banner(
+            "Setting policy \"{0}\" for pattern \"{1}\" to \"{2}\" with priority \"{priority}\" for vhost \
+             \"{vhost}\" ...",
+        )
+        .action(Action::OnNode(|line, node| set(line, node, POLICIES))),
+    Command::new("clear_policy", CTL)
+        .about("Deletes a policy")
+        .usage("[--vhost <vhost>] <name>")
+        .arity(1, 1)
+        .banner("Clearing policy \"{0}\" on vhost \"{vhost}\" ...")
+        .action(Action::OnNode(|line, node| delete_parameter(node, &path(line, POLICIES)))),
+    Command::new("list_policies", CTL_AND_DIAGNOSTICS)
+        .about("Lists the policies of a virtual host")
+        .usage("[--vhost <vhost>] [--no-table-headers]")
+        .banner("Listing policies for vhost \"{vhost}\" ...")
+        .action(Action::OnNode(|line, node| list(line, node, POLICIES))),
+    Command::new("set_operator_policy", CTL)
+        .about("Creates or updates an operator policy")
+        .usage(
+            "[--vhost <vhost>] [--priority <priority>] [--apply-to <apply-to>] <name> <pattern> <definition>",
+        )
+        .arity(3, 3)
+        .flags(SET_FLAGS)
+        .banner(
+            "Setting operator policy override \"{0}\" for pattern \"{1}\" to \"{2}\" with priority \
+             \"{priority}\" for vhost \"{vhost}\" ...",
+        )
+        .action(Action::OnNode(|line, node| set(line, node, OPERATOR_POLICIES))),
+    Command::new("clear_operator_policy", CTL)
+        .about("Deletes an operator policy")
+        .usage("[--vhost <vhost>] <name>")
+        .arity(1, 1)
+        .banner("Clearing operator policy \"{0}\" on vhost \"{vhost}\" ...")
+        .action(Action::OnNode(|line, node| delete_parameter(node, &path(line, OPERATOR_POLICIES)))),
+    Command::new("list_operator_policies", CTL_AND_DIAGNOSTICS)
+        .about("Lists the operator policies of a virtual host")
+        .usage("[--vhost <vhost>] [--no-table-headers]")
+        .banner("Listing operator policy overrides for vhost \"{vhost}\" ...")
+        .action(Action::OnNode(|line, node| list(line, node, OPERATOR_POLICIES))),
+    Command::new("list_policies_with_classic_queue_mirroring", &[Tool::Diagnostics, Tool::Queues])
+        .about("Lists the policies that enable classic queue mirroring")
+        .action(Action::OnNode(|_, node| list_mirroring(node, POLICIES))),
+    Command::new("list_operator_policies_with_classic_queue_mirroring", &[Tool::Diagnostics, Tool::Queues])
+        .about("Lists the operator policies that enable classic queue mirroring")
+        .action(Action::OnNode(|_, node| list_mirroring(node, OPERATOR_POLICIES))),
 ];
+
+const COLUMNS: &[&str] = &["vhost", "name", "pattern", "apply-to", "definition", "priority"];
 
 fn path(line: &CommandLine, kind: &str) -> String {
     format!("/api/{kind}/{}/{}", encode(line.vhost()), encode(line.argument(0)))
@@ -119,12 +105,14 @@ fn set(line: &CommandLine, node: &Target, kind: &str) -> Result<Output, CommandE
 fn list(line: &CommandLine, node: &Target, kind: &str) -> Result<Output, CommandError> {
     match node.api.get_as::<Vec<Value>>(&format!("/api/{kind}/{}", encode(line.vhost()))) {
         Err(Failure::NotFound { .. }) => Err(CommandError::vhost_not_found(line.vhost())),
-        found => Ok(table_with_json_column(
-            &found?,
-            &["vhost", "name", "pattern", "apply-to", "definition", "priority"],
-            "definition",
-        )),
+        found => Ok(table_with_json_column(&found?, COLUMNS, "definition")),
     }
+}
+
+fn list_mirroring(node: &Target, kind: &str) -> Result<Output, CommandError> {
+    let mut policies: Vec<Value> = node.api.get_as(&format!("/api/{kind}"))?;
+    policies.retain(|policy| policy.pointer("/definition/ha-mode").is_some());
+    Ok(table_with_json_column(&policies, COLUMNS, "definition"))
 }
 
 /// Removes the `ha-*` keys, and deletes policies that have no other keys.

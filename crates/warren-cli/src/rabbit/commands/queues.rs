@@ -52,117 +52,83 @@ const RESTART_FLAGS: &[Flag] = &[
 /// Defines a command that is a no-op on Warren.
 const fn no_op(name: &'static str, tools: &'static [Tool], usage: &'static str, arity: usize) -> Command {
     let about = "Does nothing: Warren compacts its Raft logs automatically";
-    Command {
-        name,
-        tools,
-        usage,
-        arity: (arity, arity),
-        flags: PLACEMENT_FLAGS,
-        banner: "",
-        about,
-        action: Action::NoOp(NOTHING_TO_DO),
-    }
+    Command::new(name, tools)
+        .about(about)
+        .usage(usage)
+        .arity(arity, arity)
+        .flags(PLACEMENT_FLAGS)
+        .action(Action::NoOp(NOTHING_TO_DO))
 }
 
 /// Defines a command that Warren does not support because it would place the replicas of a single queue.
 const fn unsupported(name: &'static str, tools: &'static [Tool], usage: &'static str) -> Command {
     let about = "Not supported: Warren places replicas automatically";
-    Command {
-        name,
-        tools,
-        usage,
-        arity: (2, 2),
-        flags: PLACEMENT_FLAGS,
-        banner: "",
-        about,
-        action: Action::Unsupported(NO_MANUAL_PLACEMENT),
-    }
+    Command::new(name, tools)
+        .about(about)
+        .usage(usage)
+        .arity(2, 2)
+        .flags(PLACEMENT_FLAGS)
+        .action(Action::Unsupported(NO_MANUAL_PLACEMENT))
 }
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "quorum_status",
-        tools: &[Tool::Queues, Tool::Diagnostics],
-        usage: "[--vhost <vhost>] <queue>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Status of queue {0} on node {node} ...",
-        about: "Shows the replicas of a queue",
-        action: Action::OnNode(status),
-    },
-    Command {
-        name: "rebalance",
-        tools: QUEUES,
-        usage: "< all | quorum | stream > [--vhost-pattern <pattern>] [--queue-pattern <pattern>]",
-        arity: (1, 1),
-        flags: &[flag("vhost-pattern", Kind::Text), flag("queue-pattern", Kind::Text)],
-        banner: "Re-balancing leaders of {0} queues...",
-        about: "Shows how many queues each node leads; Warren rebalances leaders automatically",
-        action: Action::OnNode(|line, node| match line.argument(0) {
+    Command::new("quorum_status", &[Tool::Queues, Tool::Diagnostics])
+        .about("Shows the replicas of a queue")
+        .usage("[--vhost <vhost>] <queue>")
+        .arity(1, 1)
+        .banner("Status of queue {0} on node {node} ...")
+        .action(Action::OnNode(status)),
+    Command::new("rebalance", QUEUES)
+        .about("Shows how many queues each node leads; Warren rebalances leaders automatically")
+        .usage("< all | quorum | stream > [--vhost-pattern <pattern>] [--queue-pattern <pattern>]")
+        .arity(1, 1)
+        .flags(&[flag("vhost-pattern", Kind::Text), flag("queue-pattern", Kind::Text)])
+        .banner("Re-balancing leaders of {0} queues...")
+        .action(Action::OnNode(|line, node| match line.argument(0) {
             "all" | "quorum" | "stream" | "classic" => leaders(node),
             other => Err(CommandError::failed(format!(
                 "type {other} is not supported. Try one of all, quorum, stream."
             ))),
-        }),
-    },
-    Command {
-        name: "check_if_node_is_quorum_critical",
-        tools: &[Tool::Queues, Tool::Diagnostics],
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Checking if node {node} is critical for quorum of any queues/streams ...",
-        about: "Health check that fails if stopping this node would make queues unavailable",
-        action: Action::OnNode(check_quorum_critical),
-    },
-    Command {
-        name: "check_if_node_is_mirror_sync_critical",
-        tools: &[Tool::Queues, Tool::Diagnostics],
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "This command is DEPRECATED and is a no-op. It will be removed in a future version.",
-        about: "Does nothing: Warren has no mirrored queues",
-        action: Action::OnNode(|_, _| Ok(Output::Text("ok".to_owned()))),
-    },
-    Command {
-        name: "check_if_new_quorum_queue_replicas_have_finished_initial_sync",
-        tools: QUEUES,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Checking if node {node} runs promotable replicas of any queues ...",
-        about: "Health check that fails while any of the node's replicas are moving",
-        action: Action::OnNode(|line, node| {
-            let nodes = super::cluster::nodes(node)?;
-            match nodes.iter().find(|member| member.name == node.name).map_or(0, |member| member.moving) {
-                0 => {
-                    let text = format!("Node {} reported no queues with promotable replicas", node.name);
-                    Ok(success_output(line, text))
-                }
-                moving => Err(CommandError::plain(format!(
-                    "Node {} has {moving} replicas that are still moving",
-                    node.name
-                ))),
+        })),
+    Command::new("check_if_node_is_quorum_critical", &[Tool::Queues, Tool::Diagnostics])
+        .about("Health check that fails if stopping this node would make queues unavailable")
+        .banner("Checking if node {node} is critical for quorum of any queues/streams ...")
+        .action(Action::OnNode(check_quorum_critical)),
+    Command::new("check_if_node_is_mirror_sync_critical", &[Tool::Queues, Tool::Diagnostics])
+        .about("Does nothing: Warren has no mirrored queues")
+        .banner("This command is DEPRECATED and is a no-op. It will be removed in a future version.")
+        .action(Action::OnNode(|_, _| Ok(Output::Text("ok".to_owned())))),
+    Command::new(
+        "check_if_new_quorum_queue_replicas_have_finished_initial_sync",
+        &[Tool::Queues, Tool::Diagnostics],
+    )
+    .about("Health check that fails while any of the node's replicas are moving")
+    .banner("Checking if node {node} runs promotable replicas of any queues ...")
+    .action(Action::OnNode(|line, node| {
+        let nodes = super::cluster::nodes(node)?;
+        match nodes.iter().find(|member| member.name == node.name).map_or(0, |member| member.moving) {
+            0 => {
+                let text = format!("Node {} reported no queues with promotable replicas", node.name);
+                Ok(success_output(line, text))
             }
-        }),
-    },
-    Command {
-        name: "peek",
-        tools: QUEUES,
-        usage: "[--vhost <vhost>] <queue> <position>",
-        arity: (2, 2),
-        flags: &[],
-        banner: "Peeking at quorum queue {0} at position {1} on node {node} ...",
-        about: "Shows the message at a position, starting at 1, without consuming it",
-        action: Action::OnNode(peek),
-    },
+            moving => Err(CommandError::plain(format!(
+                "Node {} has {moving} replicas that are still moving",
+                node.name
+            ))),
+        }
+    })),
+    Command::new("peek", QUEUES)
+        .about("Shows the message at a position, starting at 1, without consuming it")
+        .usage("[--vhost <vhost>] <queue> <position>")
+        .arity(2, 2)
+        .banner("Peeking at quorum queue {0} at position {1} on node {node} ...")
+        .action(Action::OnNode(peek)),
     Command {
         about: "Lets a node host replicas again after shrink",
         action: Action::OnNode(replicas::grow),
         ..no_op(
             "grow",
-            QUEUES,
+            QUEUES_AND_STREAMS,
             "<node> <all | even> [--vhost-pattern <pattern>] [--queue-pattern <pattern>]",
             2,
         )
@@ -180,9 +146,9 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command {
         about: "Moves all replicas away from a node",
         action: Action::OnNode(replicas::shrink),
-        ..no_op("shrink", QUEUES, "<node> [--errors-only]", 1)
+        ..no_op("shrink", QUEUES_AND_STREAMS, "<node> [--errors-only]", 1)
     },
-    no_op("reclaim_quorum_memory", QUEUES, "<queue>", 1),
+    no_op("reclaim_quorum_memory", &[Tool::Queues, Tool::Diagnostics], "<queue>", 1),
     no_op("force_checkpoint", QUEUES, "[--vhost-pattern <pattern>] [--queue-pattern <pattern>]", 0),
     Command {
         about: "Not supported",

@@ -31,70 +31,53 @@ pub(crate) const COMMANDS: &[Command] = &[
         // Finding the node has already proved that it responds.
         action: Action::OnNode(|_, _| Ok(Output::Text("Ping succeeded".to_owned()))),
     },
-    Command {
-        name: "await_startup",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--timeout <timeout>]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "",
-        about: "Waits until the node is ready",
-        action: Action::WhenReady(|_, _| Ok(Output::Done)),
-    },
-    Command {
-        name: "wait",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[<pidfile>] [--pid|-P <pid>]",
-        arity: (0, 1),
-        flags: &[short('P', "pid", Kind::Integer)],
-        banner: "",
-        about: "Waits until the node is ready; the PID file is not needed",
-        action: Action::WhenReady(|_, node| Ok(Output::Text(format!("Node '{}' is running", node.name)))),
-    },
-    Command {
-        name: "check_running",
-        tools: DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Checking if RabbitMQ is running on node {node} ...",
-        about: "Health check that fails unless the node is fully booted and running",
-        action: Action::OnNode(check_running),
-    },
-    Command {
-        name: "is_running",
-        tools: DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Asking node {node} for its status ...",
-        about: "Reports whether the node is fully booted and running",
-        action: Action::OnNode(is_running),
-    },
-    Command {
-        name: "is_booting",
-        tools: DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Asking node {node} for its boot status ...",
-        about: "Reports whether the node is still booting",
-        action: Action::OnNode(is_booting),
-    },
-    Command {
-        name: "version",
-        tools: &[Tool::Ctl, Tool::Diagnostics, Tool::Plugins, Tool::Queues, Tool::Streams, Tool::Upgrade],
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "",
-        about: "Shows the RabbitMQ version that these tools are compatible with",
-        action: Action::Local(|_| {
-            let version = warren_broker::RABBITMQ_VERSION;
-            Ok(Output::Structured { text: version.to_owned(), json: json!({ "version": version }) })
-        }),
-    },
+    Command::new("await_startup", CTL_AND_DIAGNOSTICS)
+        .about("Waits until the node is ready")
+        .usage("[--timeout <timeout>]")
+        .action(Action::WhenReady(|_, _| Ok(Output::Done))),
+    Command::new("wait", CTL_AND_DIAGNOSTICS)
+        .about("Waits until the node is ready; the PID file is not needed")
+        .usage("[<pidfile>] [--pid|-P <pid>]")
+        .arity(0, 1)
+        .flags(&[short('P', "pid", Kind::Integer)])
+        .action(Action::Local(wait_for_start)),
+    Command::new("check_running", DIAGNOSTICS)
+        .about("Health check that fails unless the node is fully booted and running")
+        .banner("Checking if RabbitMQ is running on node {node} ...")
+        .action(Action::OnNode(check_running)),
+    Command::new("is_running", DIAGNOSTICS)
+        .about("Reports whether the node is fully booted and running")
+        .banner("Asking node {node} for its status ...")
+        .action(Action::OnNode(is_running)),
+    Command::new("is_booting", DIAGNOSTICS)
+        .about("Reports whether the node is still booting")
+        .banner("Asking node {node} for its boot status ...")
+        .action(Action::OnNode(is_booting)),
+    Command::new(
+        "version",
+        &[Tool::Ctl, Tool::Diagnostics, Tool::Plugins, Tool::Queues, Tool::Streams, Tool::Upgrade],
+    )
+    .about("Shows the RabbitMQ version that these tools are compatible with")
+    .action(Action::Local(|_| {
+        let version = warren_types::RABBITMQ_VERSION;
+        Ok(Output::Structured { text: version.to_owned(), json: json!({ "version": version }) })
+    })),
 ];
+
+/// Runs `wait`. kolla-ansible starts the next node of a new cluster only after this has succeeded, so in its containers
+/// a timeout is no failure while the node waits for those nodes. Other scripts use the node next, and need it to be ready.
+fn wait_for_start(line: &CommandLine) -> Result<Output, CommandError> {
+    let is_kolla = std::env::var_os("KOLLA_CONFIG_STRATEGY").is_some();
+    let is_new =
+        |node: Target| matches!(is_ready(&node), Ok(Err(reason)) if reason == warren_api::CLUSTER_NOT_FORMED);
+    match wait(line) {
+        Ok(node) => Ok(Output::Text(format!("Node '{}' is running", node.name))),
+        Err(CommandError::Failed { code: EX_TEMPFAIL, .. }) if is_kolla && find(line).is_ok_and(is_new) => Ok(Output::Notice(
+            "warning: the node has started, but serves no clients until the other nodes of its new cluster start".to_owned(),
+        )),
+        Err(error) => Err(error),
+    }
+}
 
 /// Waits until the node is ready.
 pub(crate) fn wait(line: &CommandLine) -> Result<Target, CommandError> {

@@ -8,6 +8,7 @@ use warren_config::{self as config, DEFAULT_FILE, Environment, Flags};
 
 use super::cluster::nodes;
 use super::lists::{self, QUEUE_COLUMNS};
+use crate::operator::api::encode;
 use crate::rabbit::command::{Action, CTL_AND_DIAGNOSTICS, Command, DIAGNOSTICS};
 use crate::rabbit::command_line::{CommandLine, Kind, flag};
 use crate::rabbit::error::{CommandError, EX_USAGE};
@@ -15,52 +16,38 @@ use crate::rabbit::node::Target;
 use crate::rabbit::output::Output;
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "status",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--unit <unit>] [--timeout <timeout>]",
-        arity: (0, 0),
-        flags: &[flag("unit", Kind::Text)],
-        banner: "Status of node {node} ...",
-        about: "Shows a node's process, memory, disk, alarms and listeners",
-        action: Action::OnNode(status),
-    },
-    Command {
-        name: "memory_breakdown",
-        tools: DIAGNOSTICS,
-        usage: "[--unit <unit>]",
-        arity: (0, 0),
-        flags: &[flag("unit", Kind::Text)],
-        banner: "Reporting memory breakdown on node {node}...",
-        about: "Shows the node's total memory usage",
-        action: Action::OnNode(|line, node| {
+    Command::new("status", CTL_AND_DIAGNOSTICS)
+        .about("Shows a node's process, memory, disk, alarms and listeners")
+        .usage("[--unit <unit>] [--timeout <timeout>]")
+        .flags(&[flag("unit", Kind::Text)])
+        .banner("Status of node {node} ...")
+        .action(Action::OnNode(status)),
+    Command::new("memory_breakdown", DIAGNOSTICS)
+        .about("Shows the node's total memory usage")
+        .usage("[--unit <unit>]")
+        .flags(&[flag("unit", Kind::Text)])
+        .banner("Reporting memory breakdown on node {node}...")
+        .action(Action::OnNode(|line, node| {
             let unit = Unit::of(line)?;
             let used = own(node, &nodes(node)?)?.mem_used;
             let json =
                 json!({ "total": { "rss": used, "allocated": used, "erlang": used }, "strategy": "rss" });
             Ok(Output::Structured { text: format!("total: {} (100.0%)", unit.format(used)), json })
-        }),
-    },
-    Command {
-        name: "environment",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "",
-        about: "Shows the settings from this host's configuration files and environment",
-        action: Action::Local(environment),
-    },
-    Command {
-        name: "report",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Reporting server status of node {node} ...",
-        about: "Combines the status and list commands into one report",
-        action: Action::OnNode(report),
-    },
+        })),
+    Command::new("environment", CTL_AND_DIAGNOSTICS)
+        .about("Shows the settings from this host's configuration files and environment")
+        .action(Action::Local(environment)),
+    Command::new("reset_node_auth_attempt_metrics", DIAGNOSTICS)
+        .about("Resets the node's counters of login attempts")
+        .banner("Reset failed authentication attempts on node {node} ...")
+        .action(Action::OnNode(|_, node| {
+            node.api.delete(&format!("/api/auth/attempts/{}", encode(&node.name)))?;
+            Ok(Output::Done)
+        })),
+    Command::new("report", CTL_AND_DIAGNOSTICS)
+        .about("Combines the status and list commands into one report")
+        .banner("Reporting server status of node {node} ...")
+        .action(Action::OnNode(report)),
 ];
 
 /// A unit of memory.

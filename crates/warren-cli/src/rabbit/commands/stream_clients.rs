@@ -16,56 +16,41 @@ const TOOLS: &[Tool] = &[Tool::Streams, Tool::Ctl, Tool::Diagnostics];
 const VERBOSE: Flag = short('V', "verbose", Kind::Switch);
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "list_stream_connections",
-        tools: TOOLS,
-        usage: "[--verbose] [<column> ...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[VERBOSE],
-        banner: "Listing stream connections ...",
-        about: "Lists stream protocol connections on all nodes",
-        action: Action::OnNode(connections),
-    },
-    Command {
-        name: "list_stream_consumers",
-        tools: TOOLS,
-        usage: "[--vhost <vhost>] [--verbose] [<column> ...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[VERBOSE],
-        banner: "Listing stream consumers ...",
-        about: "Lists the stream protocol consumers of a virtual host",
-        action: Action::OnNode(|line, node| clients(line, node, "stream/consumers", CONSUMER_COLUMNS)),
-    },
-    Command {
-        name: "list_stream_publishers",
-        tools: TOOLS,
-        usage: "[--vhost <vhost>] [--verbose] [<column> ...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[VERBOSE],
-        banner: "Listing stream publishers ...",
-        about: "Lists the stream protocol publishers of a virtual host",
-        action: Action::OnNode(|line, node| clients(line, node, "stream/publishers", PUBLISHER_COLUMNS)),
-    },
-    Command {
-        name: "list_stream_consumer_groups",
-        tools: TOOLS,
-        usage: "[--vhost <vhost>] [<column> ...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[VERBOSE],
-        banner: "Listing stream consumer groups ...",
-        about: "Lists the single active consumer groups of a virtual host",
-        action: Action::OnNode(groups),
-    },
-    Command {
-        name: "list_stream_group_consumers",
-        tools: TOOLS,
-        usage: "--stream <stream> --reference <reference> [--vhost <vhost>] [<column> ...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[VERBOSE, flag("stream", Kind::Text), flag("reference", Kind::Text)],
-        banner: "Listing group consumers ...",
-        about: "Lists the members of a single active consumer group",
-        action: Action::OnNode(group_members),
-    },
+    Command::new("list_stream_connections", TOOLS)
+        .about("Lists stream protocol connections on all nodes")
+        .usage("[--verbose] [<column> ...]")
+        .arity(0, UNLIMITED_ARITY)
+        .flags(&[VERBOSE])
+        .banner("Listing stream connections ...")
+        .action(Action::OnNode(connections)),
+    Command::new("list_stream_consumers", TOOLS)
+        .about("Lists the stream protocol consumers of a virtual host")
+        .usage("[--vhost <vhost>] [--verbose] [<column> ...]")
+        .arity(0, UNLIMITED_ARITY)
+        .flags(&[VERBOSE])
+        .banner("Listing stream consumers ...")
+        .action(Action::OnNode(|line, node| clients(line, node, "stream/consumers", CONSUMER_COLUMNS))),
+    Command::new("list_stream_publishers", TOOLS)
+        .about("Lists the stream protocol publishers of a virtual host")
+        .usage("[--vhost <vhost>] [--verbose] [<column> ...]")
+        .arity(0, UNLIMITED_ARITY)
+        .flags(&[VERBOSE])
+        .banner("Listing stream publishers ...")
+        .action(Action::OnNode(|line, node| clients(line, node, "stream/publishers", PUBLISHER_COLUMNS))),
+    Command::new("list_stream_consumer_groups", TOOLS)
+        .about("Lists the single active consumer groups of a virtual host")
+        .usage("[--vhost <vhost>] [<column> ...]")
+        .arity(0, UNLIMITED_ARITY)
+        .flags(&[VERBOSE])
+        .banner("Listing stream consumer groups ...")
+        .action(Action::OnNode(groups)),
+    Command::new("list_stream_group_consumers", TOOLS)
+        .about("Lists the members of a single active consumer group")
+        .usage("--stream <stream> --reference <reference> [--vhost <vhost>] [<column> ...]")
+        .arity(0, UNLIMITED_ARITY)
+        .flags(&[VERBOSE, flag("stream", Kind::Text), flag("reference", Kind::Text)])
+        .banner("Listing group consumers ...")
+        .action(Action::OnNode(group_members)),
 ];
 
 const CONNECTION_COLUMNS: &[&str] = &[

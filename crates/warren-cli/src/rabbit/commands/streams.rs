@@ -12,26 +12,20 @@ use crate::rabbit::node::Target;
 use crate::rabbit::output::{Cell, Output, Rows};
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "stream_status",
-        tools: &[Tool::Streams, Tool::Queues, Tool::Diagnostics],
-        usage: "[--vhost <vhost>] [--tracking] <stream>",
-        arity: (1, 1),
-        flags: &[flag("tracking", Kind::Switch)],
-        banner: "Status of stream {0} on node {node} ...",
-        about: "Shows the replicas and offsets of a stream",
-        action: Action::OnNode(status),
-    },
-    Command {
-        name: "list_stream_tracking",
-        tools: STREAMS,
-        usage: "<stream> [--all | --offset | --writer] [--vhost <vhost>]",
-        arity: (1, 1),
-        flags: &[flag("all", Kind::Switch), flag("offset", Kind::Switch), flag("writer", Kind::Switch)],
-        banner: "Listing tracking information for stream {0} ...",
-        about: "Lists the stored offsets and producer sequence numbers of a stream",
-        action: Action::OnNode(list_tracking),
-    },
+    Command::new("stream_status", &[Tool::Streams, Tool::Queues, Tool::Diagnostics])
+        .about("Shows the replicas and offsets of a stream")
+        .usage("[--vhost <vhost>] [--tracking] <stream>")
+        .arity(1, 1)
+        .flags(&[flag("tracking", Kind::Switch)])
+        .banner("Status of stream {0} on node {node} ...")
+        .action(Action::OnNode(status)),
+    Command::new("list_stream_tracking", STREAMS)
+        .about("Lists the stored offsets and producer sequence numbers of a stream")
+        .usage("<stream> [--all | --offset | --writer] [--vhost <vhost>]")
+        .arity(1, 1)
+        .flags(&[flag("all", Kind::Switch), flag("offset", Kind::Switch), flag("writer", Kind::Switch)])
+        .banner("Listing tracking information for stream {0} ...")
+        .action(Action::OnNode(list_tracking)),
 ];
 
 /// RabbitMQ's columns. They follow those of `quorum_status`, which scripts written for earlier releases read by name

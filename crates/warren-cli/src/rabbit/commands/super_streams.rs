@@ -19,13 +19,14 @@ const DEFAULT_PARTITIONS: u64 = 3;
 const DAY_S: u64 = 86_400;
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "add_super_stream",
-        tools: STREAMS,
-        usage: "<name> [--vhost <vhost>] [--partitions <partitions> | --binding-keys <key,...>] \
-                [--max-length-bytes <size>] [--max-age <ISO 8601 duration>]",
-        arity: (1, 1),
-        flags: &[
+    Command::new("add_super_stream", STREAMS)
+        .about("Creates a super stream and its partitions")
+        .usage(
+            "<name> [--vhost <vhost>] [--partitions <partitions> | --binding-keys <key,...>] \
+             [--max-length-bytes <size>] [--max-age <ISO 8601 duration>]",
+        )
+        .arity(1, 1)
+        .flags(&[
             flag("partitions", Kind::Integer),
             flag("binding-keys", Kind::Text),
             flag("routing-keys", Kind::Text),
@@ -34,21 +35,15 @@ pub(crate) const COMMANDS: &[Command] = &[
             flag("stream-max-segment-size-bytes", Kind::Text),
             flag("leader-locator", Kind::Text),
             flag("initial-cluster-size", Kind::Integer),
-        ],
-        banner: "Adding a super stream...",
-        about: "Creates a super stream and its partitions",
-        action: Action::OnNode(add),
-    },
-    Command {
-        name: "delete_super_stream",
-        tools: STREAMS,
-        usage: "<name> [--vhost <vhost>]",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Deleting a super stream...",
-        about: "Deletes a super stream and its partitions",
-        action: Action::OnNode(delete),
-    },
+        ])
+        .banner("Adding a super stream...")
+        .action(Action::OnNode(add)),
+    Command::new("delete_super_stream", STREAMS)
+        .about("Deletes a super stream and its partitions")
+        .usage("<name> [--vhost <vhost>]")
+        .arity(1, 1)
+        .banner("Deleting a super stream...")
+        .action(Action::OnNode(delete)),
 ];
 
 fn add(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {

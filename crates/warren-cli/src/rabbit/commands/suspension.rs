@@ -26,46 +26,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) const COMMANDS: &[Command] = &[
     // Scripts often run these two right after `rabbitmq-server -detached`, so they wait for the node.
-    Command {
-        name: "stop_app",
-        tools: CTL,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Stopping rabbit application on node {node} ...",
-        about: "Disconnects all clients and stops accepting new ones",
-        action: Action::WhenStarted(|_, node| suspend(node, Suspension::AppStopped).map(|()| Output::Done)),
-    },
-    Command {
-        name: "start_app",
-        tools: CTL,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Starting node {node} ...",
-        about: "Accepts clients again after stop_app",
-        action: Action::WhenStarted(start_app),
-    },
-    Command {
-        name: "suspend_listeners",
-        tools: CTL,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Suspending the client listeners of node {node} ...",
-        about: "Stops accepting client connections; existing ones stay open",
-        action: Action::OnNode(|_, node| suspend(node, Suspension::Listeners).map(|()| Output::Done)),
-    },
-    Command {
-        name: "resume_listeners",
-        tools: CTL,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Resuming the client listeners of node {node} ...",
-        about: "Accepts client connections again",
-        action: Action::OnNode(|_, node| resume_listeners(node)),
-    },
+    Command::new("stop_app", CTL)
+        .about("Disconnects all clients and stops accepting new ones")
+        .banner("Stopping rabbit application on node {node} ...")
+        .action(Action::WhenStarted(|_, node| suspend(node, Suspension::AppStopped).map(|()| Output::Done))),
+    Command::new("start_app", CTL)
+        .about("Accepts clients again after stop_app")
+        .banner("Starting node {node} ...")
+        .action(Action::WhenStarted(start_app)),
+    Command::new("suspend_listeners", CTL)
+        .about("Stops accepting client connections; existing ones stay open")
+        .banner("Suspending the client listeners of node {node} ...")
+        .action(Action::OnNode(|_, node| suspend(node, Suspension::Listeners).map(|()| Output::Done))),
+    Command::new("resume_listeners", CTL)
+        .about("Accepts client connections again")
+        .banner("Resuming the client listeners of node {node} ...")
+        .action(Action::OnNode(|_, node| resume_listeners(node))),
 ];
 
 /// The reason why a node is not accepting clients. Each variant includes the effects of the preceding ones.

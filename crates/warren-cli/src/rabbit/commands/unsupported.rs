@@ -13,19 +13,12 @@ const RESTART_REQUIRED: &str = "Warren reads this setting only at startup. Chang
                        `warren server --help` lists all settings.";
 const NO_ENCRYPTION: &str = "Warren does not support encrypted configuration values. Put the secret in a file instead, \
                              for example WARREN_DEFAULT_PASSWORD_FILE=/run/secrets/password.";
+const NO_INTERCEPTORS: &str = "Warren has no channel interceptors.";
+const SOURCES_ARE_LOGGED: &str = "The audit log always has the address of every refused login.";
 const GROUP_FLAGS: &[Flag] = &[flag("stream", Kind::Text), flag("reference", Kind::Text)];
 
 const fn hidden_command(name: &'static str, tools: &'static [Tool], action: Action) -> Command {
-    Command {
-        name,
-        tools,
-        usage: "[...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[],
-        banner: "",
-        about: "",
-        action,
-    }
+    Command::new(name, tools).usage("[...]").arity(0, UNLIMITED_ARITY).action(action)
 }
 
 const fn unsupported(name: &'static str, tools: &'static [Tool], remedy: &'static str) -> Command {
@@ -50,11 +43,6 @@ pub(crate) const COMMANDS: &[Command] = &[
         "This command is DEPRECATED and is a no-op: use check_running.",
     ),
     no_op("update_cluster_nodes", CTL, "Warren nodes discover each other's addresses automatically."),
-    unsupported(
-        "eval",
-        CTL,
-        "Warren cannot evaluate Erlang expressions. Use the other commands or the HTTP API.",
-    ),
     unsupported("eval_file", CTL, NO_ERLANG),
     unsupported("exec", CTL, NO_ERLANG),
     unsupported(
@@ -75,14 +63,14 @@ pub(crate) const COMMANDS: &[Command] = &[
     unsupported("set_log_level", CTL, RESTART_REQUIRED),
     unsupported("set_vm_memory_high_watermark", CTL, RESTART_REQUIRED),
     unsupported("set_disk_free_limit", CTL, RESTART_REQUIRED),
-    unsupported("activate_free_disk_space_monitoring", CTL, RESTART_REQUIRED),
-    unsupported("deactivate_free_disk_space_monitoring", CTL, RESTART_REQUIRED),
+    unsupported("activate_free_disk_space_monitoring", CTL_AND_DIAGNOSTICS, RESTART_REQUIRED),
+    unsupported("deactivate_free_disk_space_monitoring", CTL_AND_DIAGNOSTICS, RESTART_REQUIRED),
     unsupported("encode", CTL, NO_ENCRYPTION),
     unsupported("decode", CTL, NO_ENCRYPTION),
     unsupported("encrypt_conf_value", CTL, NO_ENCRYPTION),
     unsupported("decrypt_conf_value", CTL, NO_ENCRYPTION),
-    unsupported("list_ciphers", CTL, NO_ENCRYPTION),
-    unsupported("list_hashes", CTL, NO_ENCRYPTION),
+    unsupported("list_ciphers", CTL_AND_DIAGNOSTICS, NO_ENCRYPTION),
+    unsupported("list_hashes", CTL_AND_DIAGNOSTICS, NO_ENCRYPTION),
     unsupported("erlang_version", DIAGNOSTICS, NO_ERLANG),
     unsupported("erlang_cookie_hash", DIAGNOSTICS, NO_ERLANG),
     unsupported("erlang_cookie_sources", DIAGNOSTICS, NO_ERLANG),
@@ -98,7 +86,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     unsupported(
         "consume_event_stream",
         DIAGNOSTICS,
-        "Warren has no event stream. Use the node's log instead.",
+        "Enable rabbitmq_event_exchange, and bind a queue to amq.rabbitmq.event instead.",
     ),
     unsupported(
         "set_stream_retention_policy",
@@ -126,6 +114,22 @@ pub(crate) const COMMANDS: &[Command] = &[
             "Store the new offset with a stream protocol client instead.",
         )
     },
+    Command {
+        flags: &[flag("all", Kind::Switch)],
+        ..no_op("reset_stats_db", CTL, "Warren has no statistics database.")
+    },
+    unsupported("list_channel_interceptors", CTL_AND_DIAGNOSTICS, NO_INTERCEPTORS),
+    unsupported("set_channel_interceptor_priorities", CTL, NO_INTERCEPTORS),
+    unsupported("enable_auth_attempt_source_tracking", DIAGNOSTICS, SOURCES_ARE_LOGGED),
+    unsupported("disable_auth_attempt_source_tracking", DIAGNOSTICS, SOURCES_ARE_LOGGED),
+    unsupported(
+        "discover_peers",
+        DIAGNOSTICS,
+        "Use `warren nodes` for the members, and `warren server --check-config` for the seeds.",
+    ),
+    unsupported("message_size_stats", DIAGNOSTICS, "Use the metric rabbitmq_message_size_bytes instead."),
+    unsupported("list_network_interfaces", DIAGNOSTICS, "Use `ip address` on the node's host instead."),
+    unsupported("resolver_info", DIAGNOSTICS, "Warren uses the system's resolver. See /etc/resolv.conf."),
     unsupported("os_env", DIAGNOSTICS, "Read /proc/PID/environ of the node's process instead."),
     unsupported(
         "command_line_arguments",

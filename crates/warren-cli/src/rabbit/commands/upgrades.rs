@@ -2,12 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use serde_json::json;
 use warren_api::Shard;
 
 use super::cluster::nodes;
 use super::queues::leaders;
 use super::suspension::{self, Suspension};
-use crate::operator::NodeOperation;
+use crate::operator::api::{WriteMethod, encode};
+use crate::operator::{Failure, NodeOperation, pluralize};
 use crate::rabbit::command::{Action, Command, Tool};
 use crate::rabbit::command_line::CommandLine;
 use crate::rabbit::error::CommandError;
@@ -19,73 +21,88 @@ const UPGRADE: &[Tool] = &[Tool::Upgrade];
 const DRAIN_TIMEOUT_S: u64 = 600;
 /// The default timeout for waiting for replicas, in seconds.
 const DEFAULT_TIMEOUT_S: u64 = 120;
+/// Maximum wait for leaders to move, in seconds. The cluster operator passes a timeout of a week, and a follower
+/// that cannot catch up must not delay the restart for that long.
+const TRANSFER_TIMEOUT_S: u64 = 60;
+/// Minimum duration of a drain in a pod. When a cluster is scaled to zero, every pod's `preStop` hook must pass its
+/// quorum check before the first pod stops. Otherwise it waits for its whole grace period.
+const POD_DRAIN_MIN: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "drain",
-        tools: UPGRADE,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Will put node {node} into maintenance mode.",
-        about: "Moves leaders and replicas off the node; a single node disconnects its clients instead",
-        action: Action::OnNode(drain),
-    },
-    Command {
-        name: "revive",
-        tools: UPGRADE,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Will put node {node} back into regular operating mode. The node will again serve client traffic and \
-                 host primary queue replicas.",
-        about: "Returns a drained node to service",
-        action: Action::OnNode(revive),
-    },
-    Command {
-        name: "await_online_quorum_plus_one",
-        tools: UPGRADE,
-        usage: "[--timeout <timeout>]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Will wait for a quorum + 1 of nodes to be online for all quorum queues and streams ...",
-        about: "Waits until every shard can tolerate the loss of one node",
-        action: Action::OnNode(await_replicas),
-    },
-    Command {
-        name: "await_online_synchronized_mirror",
-        tools: UPGRADE,
-        usage: "[--timeout <timeout>]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "",
-        about: "Does nothing: Warren has no mirrored queues",
-        action: Action::NoOp("There is nothing to wait for: Warren has no mirrored queues."),
-    },
-    Command {
-        name: "post_upgrade",
-        tools: UPGRADE,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Executing post upgrade tasks...\nRebalancing queue masters...",
-        about: "Shows how many queues each node leads; Warren rebalances leaders automatically",
-        action: Action::OnNode(|_, node| leaders(node)),
-    },
+    Command::new("drain", UPGRADE)
+        .about("Moves leaders off the node until it restarts; a single node disconnects its clients instead")
+        .banner("Will put node {node} into maintenance mode.")
+        .action(Action::OnNode(drain)),
+    Command::new("revive", UPGRADE)
+        .about("Returns a drained node to service")
+        .banner(
+            "Will put node {node} back into regular operating mode. The node will again serve client \
+             traffic and host primary queue replicas.",
+        )
+        .action(Action::OnNode(revive)),
+    Command::new("await_online_quorum_plus_one", UPGRADE)
+        .about("Waits until every shard can tolerate the loss of one node")
+        .usage("[--timeout <timeout>]")
+        .banner("Will wait for a quorum + 1 of nodes to be online for all quorum queues and streams ...")
+        .action(Action::OnNode(await_replicas)),
+    Command::new("await_online_synchronized_mirror", UPGRADE)
+        .about("Does nothing: Warren has no mirrored queues")
+        .usage("[--timeout <timeout>]")
+        .action(Action::NoOp("There is nothing to wait for: Warren has no mirrored queues.")),
+    Command::new("post_upgrade", UPGRADE)
+        .about("Shows how many queues each node leads; Warren rebalances leaders automatically")
+        .banner("Executing post upgrade tasks...\nRebalancing queue masters...")
+        .action(Action::OnNode(|_, node| leaders(node))),
 ];
 
 fn drain(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     line.print_banner();
     if nodes(node)?.len() > 1 {
-        NodeOperation::Drain.run(&node.api, &node.name, line.timeout_s().unwrap_or(DRAIN_TIMEOUT_S))?;
-        return Ok(Output::Notice(
-            "The node leads no queues. Its clients stay connected until it stops.".to_owned(),
-        ));
+        return drain_member(node, line.timeout_s().unwrap_or(DRAIN_TIMEOUT_S));
     }
     // No other node can take over, so the only way to quiesce the queues is to disconnect the clients.
     suspension::suspend(node, Suspension::Maintenance)?;
     Ok(Output::Notice("The node has closed its client connections, and accepts no new ones.".to_owned()))
+}
+
+fn drain_member(node: &Target, timeout_s: u64) -> Result<Output, CommandError> {
+    let path = format!("/api/warren/nodes/{}/maintenance", encode(&node.name));
+    match node.api.change(WriteMethod::Post, &path, &json!({})) {
+        Ok(()) => {}
+        // After a package upgrade, the node runs the previous release until it restarts. A persistent drain
+        // would outlast that restart.
+        Err(Failure::NotFound { .. }) => {
+            let text =
+                "The node runs a release without maintenance mode. It transfers leadership when it stops.";
+            return Ok(Output::Notice(text.to_owned()));
+        }
+        Err(failure) => return Err(failure.into()),
+    }
+    let deadline = Instant::now() + Duration::from_secs(timeout_s.min(TRANSFER_TIMEOUT_S));
+    if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
+        std::thread::sleep(POD_DRAIN_MIN.min(Duration::from_secs(timeout_s)));
+    }
+    loop {
+        let nodes = nodes(node)?;
+        let can_lead = |name: &String| {
+            nodes.iter().any(|other| other.name == *name && other.running && !other.being_drained)
+        };
+        let mut led: Vec<Shard> = node.api.get_as("/api/warren/shards")?;
+        led.retain(|group| group.leader.as_ref() == Some(&node.name));
+        if Instant::now() >= deadline || !led.iter().any(|group| group.members.iter().any(can_lead)) {
+            let rest = match led.len() {
+                0 => "no queues".to_owned(),
+                count => {
+                    format!("{} that no other node has taken over", pluralize(count as u64, "Raft group"))
+                }
+            };
+            return Ok(Output::Notice(format!(
+                "The node leads {rest}. Its clients stay connected until it stops."
+            )));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
 }
 
 fn revive(_line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
@@ -93,13 +110,18 @@ fn revive(_line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     suspension::resume_listeners(node)
 }
 
-/// Whether a Raft group has stopped replicas, and would lose its majority if one more stopped.
+/// Whether one of the node's Raft groups has stopped replicas, and would lose its majority if one more stopped.
 fn is_any_group_at_risk(node: &Target) -> Result<bool, CommandError> {
     let nodes = nodes(node)?;
-    let is_running = |name: &&String| nodes.iter().any(|member| member.running && member.name == **name);
+    // A node that has lost its data shares its name with its former self until it has received the replicas.
+    let is_running = |name: &&String| {
+        let mut named = nodes.iter().filter(|member| member.name == **name).peekable();
+        named.peek().is_some() && named.all(|member| member.running)
+    };
     let groups: Vec<Shard> = node.api.get_as("/api/warren/shards")?;
     Ok(groups.iter().any(|Shard { members, .. }| {
-        members.iter().filter(is_running).count() < (members.len() / 2 + 2).min(members.len())
+        members.contains(&node.name)
+            && members.iter().filter(is_running).count() < (members.len() / 2 + 2).min(members.len())
     }))
 }
 

@@ -20,126 +20,75 @@ const USER_ADDED: &str = "Done. Don't forget to grant the user permissions to so
                     set_permissions' to learn more.";
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "add_user",
-        tools: CTL,
-        usage: "<username> [<password>] [<password_hash> --pre-hashed-password]",
-        arity: (1, 2),
-        flags: &[flag("pre-hashed-password", Kind::Switch)],
-        banner: "Adding user \"{0}\" ...",
-        about: "Creates a user without permissions; reads the password from stdin if it is omitted",
-        action: Action::OnNode(add),
-    },
-    Command {
-        name: "delete_user",
-        tools: CTL,
-        usage: "<username>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Deleting user \"{0}\" ...",
-        about: "Deletes a user",
-        action: Action::OnNode(delete),
-    },
-    Command {
-        name: "change_password",
-        tools: CTL,
-        usage: "<username> [<password>]",
-        arity: (1, 2),
-        flags: &[],
-        banner: "Changing password for user \"{0}\" ...",
-        about: "Changes a user's password",
-        action: Action::OnNode(change_password),
-    },
-    Command {
-        name: "clear_password",
-        tools: CTL,
-        usage: "<username>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Clearing password for user \"{0}\" ...",
-        about: "Removes a user's password, which disables password logins",
-        action: Action::OnNode(clear_password),
-    },
-    Command {
-        name: "set_user_tags",
-        tools: CTL,
-        usage: "<username> <tag> [...]",
-        arity: (1, UNLIMITED_ARITY),
-        flags: &[],
-        banner: "Setting tags for user \"{0}\" to [{rest}] ...",
-        about: "Sets a user's tags: administrator, monitoring, policymaker, management",
-        action: Action::OnNode(set_tags),
-    },
-    Command {
-        name: "authenticate_user",
-        tools: CTL,
-        usage: "<username> [<password>]",
-        arity: (1, 2),
-        flags: &[],
-        banner: "Authenticating user \"{0}\" ...",
-        about: "Checks a user's password",
-        action: Action::OnNode(authenticate),
-    },
-    Command {
-        name: "clear_auth_backend_cache",
-        tools: CTL,
-        usage: "",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Clearing the authentication cache on all nodes ...",
-        about: "Clears the cache of the authentication backends on all nodes",
-        action: Action::OnNode(clear_auth_cache),
-    },
-    Command {
-        name: "list_users",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--no-table-headers]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Listing users ...",
-        about: "Lists users and their tags",
-        action: Action::OnNode(list),
-    },
-    Command {
-        name: "hash_password",
-        tools: CTL,
-        usage: "[<password>]",
-        arity: (0, 1),
-        flags: &[],
-        banner: "",
-        about: "Hashes a password, for definitions and add_user --pre-hashed-password",
-        action: Action::OnNode(hash),
-    },
-    Command {
-        name: "set_user_limits",
-        tools: CTL,
-        usage: "<username> <definition>",
-        arity: (2, 2),
-        flags: &[],
-        banner: "Setting user limits to \"{1}\" for user \"{0}\" ...",
-        about: "Limits a user's connections and channels, for example: '{\"max-connections\": 10}'",
-        action: Action::OnNode(set_limits),
-    },
-    Command {
-        name: "clear_user_limits",
-        tools: CTL,
-        usage: "<username> <limit_type> | all",
-        arity: (2, 2),
-        flags: &[],
-        banner: "Clearing \"{1}\" limits for user \"{0}\" ...",
-        about: "Removes a user's limits",
-        action: Action::OnNode(clear_limits),
-    },
-    Command {
-        name: "list_user_limits",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--user <username>] [--global]",
-        arity: (0, 0),
-        flags: &[flag("user", Kind::Text), flag("global", Kind::Switch)],
-        banner: "Listing limits of users ...",
-        about: "Lists the limits of one or all users",
-        action: Action::OnNode(list_limits),
-    },
+    Command::new("add_user", CTL)
+        .about("Creates a user without permissions; reads the password from stdin if it is omitted")
+        .usage("<username> [<password>] [<password_hash> --pre-hashed-password]")
+        .arity(1, 2)
+        .flags(&[flag("pre-hashed-password", Kind::Switch)])
+        .banner("Adding user \"{0}\" ...")
+        .action(Action::OnNode(add)),
+    Command::new("delete_user", CTL)
+        .about("Deletes a user")
+        .usage("<username>")
+        .arity(1, 1)
+        .banner("Deleting user \"{0}\" ...")
+        .action(Action::OnNode(delete)),
+    Command::new("change_password", CTL)
+        .about("Changes a user's password")
+        .usage("<username> [<password>]")
+        .arity(1, 2)
+        .banner("Changing password for user \"{0}\" ...")
+        .action(Action::OnNode(change_password)),
+    Command::new("clear_password", CTL)
+        .about("Removes a user's password, which disables password logins")
+        .usage("<username>")
+        .arity(1, 1)
+        .banner("Clearing password for user \"{0}\" ...")
+        .action(Action::OnNode(clear_password)),
+    Command::new("set_user_tags", CTL)
+        .about("Sets a user's tags: administrator, monitoring, policymaker, management")
+        .usage("<username> <tag> [...]")
+        .arity(1, UNLIMITED_ARITY)
+        .banner("Setting tags for user \"{0}\" to [{rest}] ...")
+        .action(Action::OnNode(set_tags)),
+    Command::new("authenticate_user", CTL)
+        .about("Checks a user's password")
+        .usage("<username> [<password>]")
+        .arity(1, 2)
+        .banner("Authenticating user \"{0}\" ...")
+        .action(Action::OnNode(authenticate)),
+    Command::new("clear_auth_backend_cache", CTL)
+        .about("Clears the cache of the authentication backends on all nodes")
+        .banner("Clearing the authentication cache on all nodes ...")
+        .action(Action::OnNode(clear_auth_cache)),
+    Command::new("list_users", CTL_AND_DIAGNOSTICS)
+        .about("Lists users and their tags")
+        .usage("[--no-table-headers]")
+        .banner("Listing users ...")
+        .action(Action::OnNode(list)),
+    Command::new("hash_password", CTL)
+        .about("Hashes a password, for definitions and add_user --pre-hashed-password")
+        .usage("[<password>]")
+        .arity(0, 1)
+        .action(Action::OnNode(hash)),
+    Command::new("set_user_limits", CTL)
+        .about("Limits a user's connections and channels, for example: '{\"max-connections\": 10}'")
+        .usage("<username> <definition>")
+        .arity(2, 2)
+        .banner("Setting user limits to \"{1}\" for user \"{0}\" ...")
+        .action(Action::OnNode(set_limits)),
+    Command::new("clear_user_limits", CTL)
+        .about("Removes a user's limits")
+        .usage("<username> <limit_type> | all")
+        .arity(2, 2)
+        .banner("Clearing \"{1}\" limits for user \"{0}\" ...")
+        .action(Action::OnNode(clear_limits)),
+    Command::new("list_user_limits", CTL_AND_DIAGNOSTICS)
+        .about("Lists the limits of one or all users")
+        .usage("[--user <username>] [--global]")
+        .flags(&[flag("user", Kind::Text), flag("global", Kind::Switch)])
+        .banner("Listing limits of users ...")
+        .action(Action::OnNode(list_limits)),
 ];
 
 /// Returns the API path of a user.
@@ -241,15 +190,13 @@ fn set_tags(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     update(node, line.argument(0), |user| user.tags = line.arguments.get(1..).unwrap_or_default().to_vec())
 }
 
-fn authenticate(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
-    let user = line.argument(0);
-    let password = password(line)?;
+pub(super) fn accepts_password(node: &Target, user: &str, password: &str) -> Result<bool, CommandError> {
     let request = ExplainAccessRequest {
         user: user.to_owned(),
-        password: Some(password.clone()),
+        password: Some(password.to_owned()),
         ..Default::default()
     };
-    let is_accepted = match node.api.post::<AccessExplanation>(explain_access::PATH, &request) {
+    Ok(match node.api.post::<AccessExplanation>(explain_access::PATH, &request) {
         Ok(explanation) => explanation.allowed,
         // Older nodes lack the route, and it is only for administrators. In basic authentication, the user name
         // ends at the first colon.
@@ -257,8 +204,12 @@ fn authenticate(line: &CommandLine, node: &Target) -> Result<Output, CommandErro
             !user.contains(':') && node.api.authenticates(&format!("{user}:{password}"))?
         }
         Err(failure) => return Err(failure.into()),
-    };
-    if is_accepted {
+    })
+}
+
+fn authenticate(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
+    let user = line.argument(0);
+    if accepts_password(node, user, &password(line)?)? {
         return Ok(Output::Text("Success".to_owned()));
     }
     let text = format!("Error: failed to authenticate user \"{user}\"\nuser '{user}' - invalid credentials");

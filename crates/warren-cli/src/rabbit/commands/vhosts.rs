@@ -33,64 +33,51 @@ const COLUMNS: &[&str] = &[
 ];
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command {
-        name: "add_vhost",
-        tools: CTL,
-        usage: "<vhost> [--description <description> --tags \"<tag1>,<tag2>,<...>\" --default-queue-type \
-                <quorum|classic|stream>]",
-        arity: (1, 1),
-        flags: METADATA_FLAGS,
-        banner: "Adding vhost \"{0}\" ...",
-        about: "Creates a virtual host",
-        action: Action::OnNode(|line, node| put(node, line.argument(0), &metadata(line)?)),
-    },
-    Command {
-        name: "delete_vhost",
-        tools: CTL,
-        usage: "<vhost>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Deleting vhost \"{0}\" ...",
-        about: "Deletes a virtual host with all its queues, exchanges and messages",
-        action: Action::OnNode(delete),
-    },
-    Command {
-        name: "list_vhosts",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--no-table-headers] [<column> ...]",
-        arity: (0, UNLIMITED_ARITY),
-        flags: &[],
-        banner: "Listing vhosts ...",
-        about: "Lists the virtual hosts",
-        action: Action::OnNode(list),
-    },
-    Command {
-        name: "set_vhost_tags",
-        tools: CTL,
-        usage: "<vhost> <tag> [...]",
-        arity: (1, UNLIMITED_ARITY),
-        flags: &[],
-        banner: "Setting tags for virtual host \"{0}\" to [{rest}] ...",
-        about: "Sets the tags of a virtual host",
-        action: Action::OnNode(|line, node| {
+    Command::new("add_vhost", CTL)
+        .about("Creates a virtual host")
+        .usage(
+            "<vhost> [--description <description> --tags \"<tag1>,<tag2>,<...>\" --default-queue-type \
+             <quorum|classic|stream>]",
+        )
+        .arity(1, 1)
+        .flags(METADATA_FLAGS)
+        .banner("Adding vhost \"{0}\" ...")
+        .action(Action::OnNode(|line, node| put(node, line.argument(0), &metadata(line)?))),
+    Command::new("delete_vhost", CTL)
+        .about("Deletes a virtual host with all its queues, exchanges and messages")
+        .usage("<vhost>")
+        .arity(1, 1)
+        .banner("Deleting vhost \"{0}\" ...")
+        .action(Action::OnNode(delete)),
+    Command::new("list_vhosts", CTL_AND_DIAGNOSTICS)
+        .about("Lists the virtual hosts")
+        .usage("[--no-table-headers] [<column> ...]")
+        .arity(0, UNLIMITED_ARITY)
+        .banner("Listing vhosts ...")
+        .action(Action::OnNode(list)),
+    Command::new("set_vhost_tags", CTL)
+        .about("Sets the tags of a virtual host")
+        .usage("<vhost> <tag> [...]")
+        .arity(1, UNLIMITED_ARITY)
+        .banner("Setting tags for virtual host \"{0}\" to [{rest}] ...")
+        .action(Action::OnNode(|line, node| {
             let tags = line.arguments.get(1..).unwrap_or_default();
             update(
                 node,
                 line.argument(0),
                 &VhostRequest { tags: Some(tags.to_vec()), ..VhostRequest::default() },
             )
-        }),
-    },
-    Command {
-        name: "update_vhost_metadata",
-        tools: CTL,
-        usage: "<vhost> [--description=<description>] [--tags=\"<tag1>,<tag2>,<...>\"] \
-                [--default-queue-type=<quorum|classic|stream>] [--protected-from-deletion=<true|false>]",
-        arity: (1, 1),
-        flags: METADATA_FLAGS,
-        banner: "Updating metadata of vhost \"{0}\" ...",
-        about: "Updates the description, tags or default queue type of a virtual host",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("update_vhost_metadata", CTL)
+        .about("Updates the description, tags or default queue type of a virtual host")
+        .usage(
+            "<vhost> [--description=<description>] [--tags=\"<tag1>,<tag2>,<...>\"] \
+             [--default-queue-type=<quorum|classic|stream>] [--protected-from-deletion=<true|false>]",
+        )
+        .arity(1, 1)
+        .flags(METADATA_FLAGS)
+        .banner("Updating metadata of vhost \"{0}\" ...")
+        .action(Action::OnNode(|line, node| {
             if METADATA_FLAGS.iter().all(|flag| line.option(flag.name).is_none()) {
                 return Err(CommandError::Argument {
                     code: EX_USAGE,
@@ -98,95 +85,58 @@ pub(crate) const COMMANDS: &[Command] = &[
                 });
             }
             update(node, line.argument(0), &metadata(line)?)
-        }),
-    },
-    Command {
-        name: "enable_vhost_deletion_protection",
-        tools: CTL,
-        usage: "<vhost>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Protecting virtual host \"{0}\" from removal by updating its metadata...",
-        about: "Protects a virtual host from deletion",
-        action: Action::OnNode(|line, node| protect(line, node, true)),
-    },
-    Command {
-        name: "disable_vhost_deletion_protection",
-        tools: CTL,
-        usage: "<vhost>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Removing deletion protection from virtual host \"{0}\" by updating its metadata...",
-        about: "Removes the deletion protection of a virtual host",
-        action: Action::OnNode(|line, node| protect(line, node, false)),
-    },
-    Command {
-        name: "trace_on",
-        tools: CTL,
-        usage: "[--vhost <vhost>]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Starting tracing for vhost \"{vhost}\" ...",
-        about: "Copies the messages of a virtual host to the exchange amq.rabbitmq.trace",
-        action: Action::OnNode(|line, node| trace(line, node, true)),
-    },
-    Command {
-        name: "trace_off",
-        tools: CTL,
-        usage: "[--vhost <vhost>]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Stopping tracing for vhost \"{vhost}\" ...",
-        about: "Stops tracing a virtual host",
-        action: Action::OnNode(|line, node| trace(line, node, false)),
-    },
-    Command {
-        name: "restart_vhost",
-        tools: CTL,
-        usage: "[--vhost <vhost>]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Trying to restart vhost '{vhost}' on node '{node}' ...",
-        about: "Checks that a virtual host exists; virtual hosts never need a restart",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("enable_vhost_deletion_protection", CTL)
+        .about("Protects a virtual host from deletion")
+        .usage("<vhost>")
+        .arity(1, 1)
+        .banner("Protecting virtual host \"{0}\" from removal by updating its metadata...")
+        .action(Action::OnNode(|line, node| protect(line, node, true))),
+    Command::new("disable_vhost_deletion_protection", CTL)
+        .about("Removes the deletion protection of a virtual host")
+        .usage("<vhost>")
+        .arity(1, 1)
+        .banner("Removing deletion protection from virtual host \"{0}\" by updating its metadata...")
+        .action(Action::OnNode(|line, node| protect(line, node, false))),
+    Command::new("trace_on", CTL)
+        .about("Copies the messages of a virtual host to the exchange amq.rabbitmq.trace")
+        .usage("[--vhost <vhost>]")
+        .banner("Starting tracing for vhost \"{vhost}\" ...")
+        .action(Action::OnNode(|line, node| trace(line, node, true))),
+    Command::new("trace_off", CTL)
+        .about("Stops tracing a virtual host")
+        .usage("[--vhost <vhost>]")
+        .banner("Stopping tracing for vhost \"{vhost}\" ...")
+        .action(Action::OnNode(|line, node| trace(line, node, false))),
+    Command::new("restart_vhost", CTL)
+        .about("Checks that a virtual host exists; virtual hosts never need a restart")
+        .usage("[--vhost <vhost>]")
+        .banner("Trying to restart vhost '{vhost}' on node '{node}' ...")
+        .action(Action::OnNode(|line, node| {
             require(node, line.vhost())?;
             let (vhost, node) = (line.vhost(), &node.name);
             Ok(Output::Text(format!("Vhost '{vhost}' is already running on node '{node}'")))
-        }),
-    },
-    Command {
-        name: "set_vhost_limits",
-        tools: CTL,
-        usage: "[--vhost <vhost>] <definition>",
-        arity: (1, 1),
-        flags: &[],
-        banner: "Setting vhost limits to \"{0}\" for vhost \"{vhost}\" ...",
-        about: "Limits connections and queues, for example: '{\"max-queues\": 100}'",
-        action: Action::OnNode(set_limits),
-    },
-    Command {
-        name: "clear_vhost_limits",
-        tools: CTL,
-        usage: "[--vhost <vhost>]",
-        arity: (0, 0),
-        flags: &[],
-        banner: "Clearing vhost \"{vhost}\" limits ...",
-        about: "Removes all limits of a virtual host",
-        action: Action::OnNode(|line, node| {
+        })),
+    Command::new("set_vhost_limits", CTL)
+        .about("Limits connections and queues, for example: '{\"max-queues\": 100}'")
+        .usage("[--vhost <vhost>] <definition>")
+        .arity(1, 1)
+        .banner("Setting vhost limits to \"{0}\" for vhost \"{vhost}\" ...")
+        .action(Action::OnNode(set_limits)),
+    Command::new("clear_vhost_limits", CTL)
+        .about("Removes all limits of a virtual host")
+        .usage("[--vhost <vhost>]")
+        .banner("Clearing vhost \"{vhost}\" limits ...")
+        .action(Action::OnNode(|line, node| {
             clear_limits(node, line.vhost())?;
             Ok(Output::Done)
-        }),
-    },
-    Command {
-        name: "list_vhost_limits",
-        tools: CTL_AND_DIAGNOSTICS,
-        usage: "[--vhost <vhost>] [--global] [--no-table-headers]",
-        arity: (0, 0),
-        flags: &[flag("global", Kind::Switch)],
-        banner: "Listing limits for vhost \"{vhost}\" ...",
-        about: "Lists the limits of one or all virtual hosts",
-        action: Action::OnNode(list_limits),
-    },
+        })),
+    Command::new("list_vhost_limits", CTL_AND_DIAGNOSTICS)
+        .about("Lists the limits of one or all virtual hosts")
+        .usage("[--vhost <vhost>] [--global] [--no-table-headers]")
+        .flags(&[flag("global", Kind::Switch)])
+        .banner("Listing limits for vhost \"{vhost}\" ...")
+        .action(Action::OnNode(list_limits)),
 ];
 
 fn path(vhost: &str) -> String {

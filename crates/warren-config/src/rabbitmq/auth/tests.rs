@@ -65,7 +65,7 @@ fn ldap_terms_become_keys_and_queries_keep_their_syntax() {
             "auth_ldap.other_bind.password = p:w",
             "auth_ldap.other_bind.user_dn = cn=a",
             "auth_ldap.queries.tags = []",
-            r#"auth_ldap.queries.vhost_access = {or, [{for, [{vhost, <<"/">>, {in_group, "cn=a\\,\"b\""}}]}]}"#,
+            r#"auth_ldap.queries.vhost_access = {'or', [{for, [{vhost, <<"/">>, {in_group, "cn=a\\,\"b\""}}]}]}"#,
             "auth_ldap.servers.1 = a",
             "auth_ldap.servers.2 = b",
             "auth_ldap.ssl_options.hostname_verification = wildcard",

@@ -54,6 +54,9 @@ struct LoggedIn {
     change: Option<ChangeGuard>,
     /// The subscription changes of other clients that this client's publishes wait for.
     awaited_changes: Vec<u64>,
+    /// The writes to the retained store and the session log that wait for an alarm to clear, at most one of each.
+    /// `None` once the connection is closing.
+    blocked_actions: Option<Vec<Action>>,
 }
 
 impl MqttSession {
@@ -107,6 +110,9 @@ impl Session<Connection> for MqttSession {
             () = channel.wait(channel_events, accepts_deliveries) => {}
         }
         channel_events.drain(..).for_each(|event| translate(event, &self.broker, events));
+        for action in client.blocked_actions.as_mut().map(std::mem::take).into_iter().flatten() {
+            client.submit(action, &self.settings, events);
+        }
     }
 
     fn has_capacity(&self) -> bool {
@@ -152,6 +158,20 @@ impl LoggedIn {
     }
 
     fn submit(&mut self, action: Action, settings: &Settings, events: &mut Vec<Event>) {
+        if matches!(action, Action::Publish(..) | Action::Authorize(_) | Action::Retain(_))
+            && self.channel.blocks_publish(&mut Vec::new())
+        {
+            events.push(Event::Blocked(true));
+            match (&action, &mut self.blocked_actions) {
+                (Action::Authorize(_) | Action::Retain(_), Some(blocked)) => return blocked.push(action),
+                // The next connection would get a PUBREC for a QoS 2 message that is in the session log.
+                (Action::Authorize(_), None) => {
+                    let failure = Failure::new(Reason::ServerUnavailable, "publishers are blocked");
+                    return events.push(Event::Authorized(Err(failure)));
+                }
+                _ => {}
+            }
+        }
         match action {
             Action::Publish(number @ 1.., message) if is_bug_injected(InjectedBug::PubackEarly) => {
                 self.command(Command::Publish(Publish::independent(0, message)));
@@ -174,6 +194,11 @@ impl LoggedIn {
                 self.change = Some(self.store.changes.begin(number, filters));
                 // A retried publish must not wait for its own client's change.
                 self.awaited_changes = vec![number];
+            }
+            Action::StopWaiting => {
+                for action in self.blocked_actions.take().into_iter().flatten() {
+                    self.submit(action, settings, events);
+                }
             }
             Action::EndChange => self.change = None,
             Action::Settle(outcome, delivery) => self.command(Command::settle(outcome, vec![delivery])),

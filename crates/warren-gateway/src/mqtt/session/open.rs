@@ -48,6 +48,7 @@ pub(super) async fn log_in(
         tasks,
         channel_events: Vec::new(),
         change: None,
+        blocked_actions: Some(Vec::new()),
         awaited_changes: Vec::new(),
     }))
 }

@@ -7,6 +7,7 @@ use tracing::info;
 use warren_broker::access::is_backend_fault;
 use warren_broker::{InjectedBug, Journals, is_bug_injected};
 use warren_mqtt::Reason;
+use warren_mqtt::binding_to_authorize;
 use warren_mqtt::connection::{Event, Failure, LogWrite, Request, Response, StoredQueue, StoredSession};
 use warren_mqtt::stored::names;
 use warren_mqtt::stored::will::StoredWill;
@@ -90,7 +91,11 @@ impl LoggedIn {
                 Ok(Response::Log(read_log(&store.journals, &id).await?.unwrap_or_default()))
             }),
             Request::Rebind(add, remove) => {
-                let rebound = self.channel.rebind(add, remove);
+                // A persistent session records a shared subscription as a binding whose key starts with `$share`.
+                let sparkplug = settings.machine.sparkplug;
+                let rebound = self.channel.rebind(add, remove, move |binding| {
+                    binding_to_authorize(binding, sparkplug).as_ref().unwrap_or(binding).routing_key.clone()
+                });
                 self.finish(tag, rebound);
             }
             Request::DeleteLog => self.finish(tag, async move {

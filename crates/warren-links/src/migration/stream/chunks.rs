@@ -3,11 +3,13 @@
 //! The publishing id of an entry is the old offset of its last record. The local stream therefore drops anything that
 //! is copied twice, and the producer's sequence tells a restarted link where to resume.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use warren_message::amqp10::{Sections, Value, decode};
 use warren_message::chunk::FILTER_VALUE_HEADER;
 use warren_message::{amqp10, scalar_text};
-use warren_types::chunk::{ChunkBuilder, Entry, Origin};
+use warren_types::chunk::{ChunkBuilder, Entry, Origin, UNKNOWN_FILTER_VALUE};
 
 use super::COPY_REFERENCE;
 use crate::stream_client::Chunk;
@@ -27,6 +29,10 @@ pub(super) struct Window {
     pub(super) bytes: usize,
     /// The offset of the first chunk whose filter values could not be recovered.
     pub(super) lacks_filter_values: Option<u64>,
+    /// Filter values for the next chunk that were read separately, by offset.
+    pub(super) filter_values: BTreeMap<u64, Vec<u8>>,
+    /// The offsets of the records, as ranges.
+    offsets: Vec<std::ops::Range<u64>>,
     finished: Vec<Bytes>,
     /// The chunk that is being built, and its origin.
     open: Option<(ChunkBuilder, Origin)>,
@@ -47,13 +53,22 @@ impl Window {
         if chunk.time.0 != 0 {
             self.finish_chunk();
         }
-        let (mut rest, mut end, mut has_filter_value) = (&chunk.data[..], chunk.offset, false);
+        let (mut rest, mut end) = (&chunk.data[..], chunk.offset);
         while let Some(entry) = Entry::take(&mut rest) {
-            let (offset, filter_value) = (end, filter_value(entry, filter_property));
-            has_filter_value |= filter_value.is_some();
+            let offset = end;
             end = end.saturating_add(entry.records().into());
             if end <= self.next || end == offset {
                 continue;
+            }
+            let mut filter_value =
+                self.filter_values.remove(&offset).or_else(|| filter_value(entry, filter_property));
+            if chunk.has_filter && filter_value.is_none() && may_have_hidden_filter_value(entry) {
+                self.lacks_filter_values.get_or_insert(offset);
+                filter_value = Some(UNKNOWN_FILTER_VALUE.to_vec());
+            }
+            match self.offsets.last_mut() {
+                Some(last) if last.end == offset => last.end = end,
+                Some(_) | None => self.offsets.push(offset..end),
             }
             let (Entry::Single(data) | Entry::Batch(warren_types::chunk::Batch { data, .. })) = entry;
             let fits = |(builder, _): &(ChunkBuilder, _)| {
@@ -73,10 +88,12 @@ impl Window {
         if !rest.is_empty() || end - chunk.offset != u64::from(chunk.records) {
             return Err(format!("the entries of the chunk at offset {} are malformed", chunk.offset));
         }
-        if chunk.has_filter && !has_filter_value {
-            self.lacks_filter_values.get_or_insert(chunk.offset);
-        }
         Ok(())
+    }
+
+    /// Returns the number of records from `offset` on.
+    pub(super) fn records_from(&self, offset: u64) -> u64 {
+        self.offsets.iter().map(|range| range.end.saturating_sub(range.start.max(offset))).sum()
     }
 
     /// Removes and returns the bodies of the chunks.
@@ -91,6 +108,14 @@ impl Window {
             self.finished.extend(builder.finish());
         }
     }
+}
+
+/// Whether a stream client may have published the entry. RabbitMQ annotates other messages with their exchange.
+fn may_have_hidden_filter_value(entry: Entry<'_>) -> bool {
+    let Entry::Single(message) = entry else { return false };
+    let annotations =
+        Sections::parse(message).ok().and_then(|sections| decode(&mut sections.annotations?).ok());
+    annotations.is_none_or(|annotations| annotations.get("x-exchange").is_none())
 }
 
 /// Returns the filter value of a message, if the message contains it: in the annotation that AMQP publishers set, or in
@@ -177,7 +202,10 @@ mod tests {
                 .push(&Chunk { has_filter: true, ..old(3, 1, &[Entry::Single(message)]) }, property)
                 .unwrap();
             let body = window.take_chunks().remove(0);
-            assert_eq!(chunk::Chunk::parse(&body).unwrap().entry_filter_values().next(), Some(expected));
+            assert_eq!(
+                chunk::Chunk::parse(&body).unwrap().entry_filter_values().next(),
+                Some(expected.or(Some(UNKNOWN_FILTER_VALUE)))
+            );
             assert_eq!(window.lacks_filter_values, expected.is_none().then_some(3));
         }
     }

@@ -11,14 +11,15 @@ use serde_json::{Map, Value, json};
 use tokio::time::{Instant, timeout_at};
 use warren_broker::BacklogQueue;
 
-use super::chunks::Window;
-
 use super::StreamLink;
+use super::chunks::Window;
+use super::filter_values::FilterValues;
 use super::source::{Item, Reference, Source};
 use super::target::{Target, TargetState};
 use super::tracking::Mirror;
 use crate::client::ClientError;
 use crate::cluster::{Cluster, Identity};
+use crate::migration::counter::Counter;
 use crate::migration::{RECONNECT_DELAY, wait_for_local_queue};
 use crate::pump::{LinkContext, Side};
 use crate::reconnect::{Reconnect, wait_to_reconnect};
@@ -62,26 +63,35 @@ impl StreamLink {
         status: &Status,
         context: &LinkContext,
     ) -> Result<(), String> {
+        let limits = cluster.admin.link_limits();
         let opening = async {
-            let local = BacklogQueue::new(cluster.local.broker(), &self.vhost, &self.stream);
+            let local = BacklogQueue::new(cluster.local.broker(), &self.vhost, &self.stream, self.migration);
             let queue = wait_for_local_queue(&local, status).await;
             if queue.settings.stream.is_none() {
-                return Err(local_error("a queue of another type has the stream's name".to_owned()));
+                return Err(local_error("a queue of another type has the stream's name"));
             }
             status.set_starting();
             let mut target = Target::open(self, queue.spec, cluster, status).await.map_err(local_error)?;
             let state = target.state().await.map_err(local_error)?;
             // Reading the last copied message again shows that the old broker's stream still reaches that far.
-            let source = Source::open(self, cluster, state.copied.saturating_sub(1));
+            let source = Source::open(self.location(), &limits, state.copied.saturating_sub(1));
             let source = status.track_request(Side::Source, source).await.map_err(source_error)?;
-            Ok((source, target, state))
+            let mut filter_values = None;
+            if source.sends_chunks() {
+                filter_values =
+                    FilterValues::open(self.location(), &limits, state.copied).await.map_err(source_error)?;
+            }
+            Ok((source, filter_values, local, target, state))
         };
         let Some(opened) = context.stop.run_until_cancelled(Box::pin(opening)).await else { return Ok(()) };
-        let (source, target, state) = opened?;
+        let (source, filter_values, local, target, state) = opened?;
         let mut copier = Copier {
             link: self,
             status,
             source,
+            filter_values,
+            local,
+            counter: Counter::default(),
             target,
             mirror: Mirror::new(self.tracking.clone()),
             tracking_fingerprint: self.tracking.fingerprint(),
@@ -94,6 +104,9 @@ impl StreamLink {
         };
         let result = context.stop.run_until_cancelled(Box::pin(copier.run())).await;
         tokio::join!(copier.source.close(), copier.target.close());
+        if let Some(filter_values) = copier.filter_values {
+            filter_values.close().await;
+        }
         result.unwrap_or(Ok(()))
     }
 }
@@ -102,6 +115,9 @@ struct Copier<'a> {
     link: &'a StreamLink,
     status: &'a Status,
     source: Source,
+    filter_values: Option<FilterValues>,
+    local: BacklogQueue,
+    counter: Counter,
     target: Target<'a>,
     state: TargetState,
     mirror: Mirror,
@@ -141,6 +157,10 @@ impl Copier<'_> {
             self.next_probe = Instant::now() + IDLE_PROBE_INTERVAL;
             self.source.probe().await.map_err(source_error)?;
         }
+        if let Some(filter_values) = &mut self.filter_values {
+            filter_values.keep_alive().await.map_err(source_error)?;
+        }
+        self.status.set_tally(self.local.release(0).await.map_err(local_error)?.tally);
         self.source.query(&self.link.tracking);
         let exact_until = self.marker(SHARED_FROM).unwrap_or(self.state.copied);
         let is_complete = self.left() == Some(0) && exact_until == self.state.copied;
@@ -168,6 +188,9 @@ impl Copier<'_> {
                     let end = chunk.offset.saturating_add(chunk.records.into());
                     if !std::mem::replace(&mut self.is_reading, true) && end < window.next {
                         return Err(format!("source: the stream is shorter than its copy; {COPY_AGAIN}"));
+                    }
+                    if let Some(filter_values) = &mut self.filter_values {
+                        window.filter_values = filter_values.read(&chunk).await.map_err(source_error)?;
                     }
                     window
                         .push(&chunk, &self.link.options.filter_property)
@@ -197,6 +220,10 @@ impl Copier<'_> {
         if let Some(offset) = window.lacks_filter_values.filter(|_| self.marker(UNFILTERED_FROM).is_none()) {
             self.set_marker(UNFILTERED_FROM, offset).await?;
         }
+        // Counting first is safe, because a restarted link reads the same offsets again and does not count them twice.
+        let counted = self.counter.open(&self.local).await.map_err(local_error)?;
+        self.counter.add(window.records_from(counted.next_offset), window.next);
+        self.counter.commit(&self.local).await.map_err(local_error)?;
         let confirmed = self.target.publish(&chunks).await.map_err(local_error)?;
         if let Some(rejected) = confirmed.iter().position(|is_confirmed| !is_confirmed) {
             // The stream would now drop the rejected chunk as a duplicate.
@@ -245,7 +272,13 @@ impl Copier<'_> {
     fn left(&self) -> Option<u64> {
         match (self.end, self.state.copied) {
             (Some(end), copied) if self.is_reading || copied == 0 => Some(end.saturating_sub(copied)),
-            (None, 0) if !self.is_reading && self.started.elapsed() >= START_TIMEOUT => Some(0),
+            (None, 0)
+                if !self.is_reading
+                    && self.source.has_responded
+                    && self.started.elapsed() >= START_TIMEOUT =>
+            {
+                Some(0)
+            }
             _ => None,
         }
     }
@@ -277,6 +310,6 @@ fn source_error(error: ClientError) -> String {
     format!("{}: {error}", Side::Source.name())
 }
 
-fn local_error(reason: String) -> String {
+fn local_error(reason: impl std::fmt::Display) -> String {
     format!("{}: {reason}", Side::Destination.name())
 }

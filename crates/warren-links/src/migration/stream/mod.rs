@@ -4,26 +4,26 @@
 //! - This module defines the links, each by global parameters that `warren migrate` sets.
 //! - `source` reads the old broker, `chunks` converts what it reads, and `target` writes the local stream.
 //! - `copy` connects them, and `tracking` decides which stored offsets and sequences to copy.
+//! - `filter_values` reads what the stream protocol omits, and `survey` checks retention before a copy starts.
 
 mod chunks;
 mod copy;
+mod filter_values;
 mod source;
+mod survey;
 mod target;
 mod tracking;
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
+use warren_api::migrate::{COPY_REFERENCE, References, Tracking};
 use warren_broker::admin::{Admin, AdminError, ParameterRecord};
 
-pub use self::tracking::{References, Tracking};
-use super::{Migration, Mode, fingerprint, set_all};
+pub(crate) use self::source::StreamLocation;
+pub(crate) use self::survey::stream_losses;
+use super::{Migration, Mode, StreamOptions, fingerprint, set_all};
 use crate::uri::without_credentials;
-
-/// The name of the producer that copies a stream, and the prefix of the offsets that it stores for itself.
-pub const COPY_REFERENCE: &str = "warren-migration";
-/// The value of [`StreamOptions::address`] that selects AMQP 0-9-1.
-pub const NO_STREAM_ADDRESS: &str = "none";
 
 /// The name prefix of the global parameters that define the links.
 const PREFIX: &str = "internal_migration_stream_";
@@ -31,38 +31,11 @@ const PREFIX: &str = "internal_migration_stream_";
 /// JSON, and a parameter's limit is 256 KiB.
 const NAMES_PER_RECORD: usize = 250;
 
-/// How a migration reads streams.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct StreamOptions {
-    /// The old broker's stream protocol listener, as `HOST:PORT`. If it is empty or [`NO_STREAM_ADDRESS`], streams are
-    /// read with AMQP 0-9-1.
-    pub address: String,
-    /// The application property that holds a message's filter value, or empty for none.
-    pub filter_property: String,
-}
-
-impl StreamOptions {
-    /// Returns the host and the port of the stream protocol listener, or `None` for AMQP 0-9-1.
-    ///
-    /// # Errors
-    /// Returns an error message if the address is invalid.
-    pub fn listener(&self) -> Result<Option<(&str, u16)>, String> {
-        if self.address.is_empty() || self.address == NO_STREAM_ADDRESS {
-            return Ok(None);
-        }
-        let parsed = self.address.rsplit_once(':').and_then(|(host, port)| {
-            Some((Some(host.trim_matches(['[', ']'])).filter(|host| !host.is_empty())?, port.parse().ok()?))
-        });
-        let invalid = || format!("invalid stream address '{}': expected HOST:PORT or none", self.address);
-        parsed.map(Some).ok_or_else(invalid)
-    }
-}
-
 /// Changes how the migration reads streams. Running copies reconnect and resume.
 ///
 /// # Errors
 /// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if the write fails.
-pub async fn set_stream_options(admin: &dyn Admin, streams: StreamOptions) -> Result<(), AdminError> {
+pub(crate) async fn set_stream_options(admin: &dyn Admin, streams: StreamOptions) -> Result<(), AdminError> {
     let migration = Migration::current(&admin.parameters()).ok_or(AdminError::NotFound)?;
     admin.set_parameter(Migration { streams, ..migration }.record()).await.map(drop)
 }
@@ -71,7 +44,7 @@ pub async fn set_stream_options(admin: &dyn Admin, streams: StreamOptions) -> Re
 ///
 /// # Errors
 /// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write fails.
-pub async fn link_stream(
+pub(crate) async fn link_stream(
     admin: &dyn Admin,
     vhost: &str,
     stream: &str,
@@ -125,6 +98,7 @@ fn records(vhost: &str, stream: &str, tracking: &Tracking) -> Vec<ParameterRecor
 pub(crate) struct StreamLink {
     pub(crate) vhost: String,
     pub(crate) stream: String,
+    migration: u64,
     uri: String,
     options: StreamOptions,
     tracking: Tracking,
@@ -133,7 +107,7 @@ pub(crate) struct StreamLink {
 /// Returns the stream links of the migration in progress. There are none during a rollback.
 pub(crate) fn stream_links(parameters: &[ParameterRecord]) -> Vec<StreamLink> {
     let migration = Migration::current(parameters).filter(|migration| migration.mode != Mode::Return);
-    let Some(Migration { uri, streams: options, .. }) = migration else { return Vec::new() };
+    let Some(Migration { id, uri, streams: options, .. }) = migration else { return Vec::new() };
     let mut streams = BTreeMap::<_, Tracking>::new();
     for record in parameters.iter().filter(|one| is_record(one)) {
         let value: Value = serde_json::from_str(&record.value).unwrap_or_default();
@@ -148,6 +122,7 @@ pub(crate) fn stream_links(parameters: &[ParameterRecord]) -> Vec<StreamLink> {
     let link = |((vhost, stream), tracking)| StreamLink {
         vhost,
         stream,
+        migration: id,
         uri: uri.clone(),
         options: options.clone(),
         tracking,
@@ -168,6 +143,15 @@ impl StreamLink {
         fields.into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect()
     }
 
+    fn location(&self) -> StreamLocation<'_> {
+        StreamLocation {
+            uri: &self.uri,
+            address: &self.options.address,
+            vhost: &self.vhost,
+            stream: &self.stream,
+        }
+    }
+
     /// The connection name. `warren migrate` distinguishes links from clients by its prefix.
     fn name(&self) -> String {
         format!("Migration of {}", self.stream)
@@ -185,7 +169,7 @@ mod tests {
         let mut parameters = [records("v", "a", &tracking), records("v", "b", &Tracking::default())].concat();
         assert!(parameters.iter().all(|one| one.value.len() < 256 * 1024));
         let (uri, http, streams) = Default::default();
-        let migration = Migration { uri, http, mode: Mode::Drain, streams };
+        let migration = Migration { converts: false, id: 0, uri, http, mode: Mode::Drain, streams };
         parameters.push(migration.record());
         let found: Vec<_> =
             stream_links(&parameters).into_iter().map(|link| (link.stream, link.tracking)).collect();

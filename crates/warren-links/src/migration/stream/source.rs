@@ -6,23 +6,46 @@
 use std::collections::BTreeMap;
 
 use bytes::Buf as _;
+use warren_broker::LinkLimits;
 use warren_message::chunk::encode_entry;
 use warren_message::{Properties, with_header};
 use warren_types::chunk::Entry;
 use warren_types::{AMQPValue, FieldTable, Message};
 
-use super::{StreamLink, Tracking};
-use crate::client::{self, ClientError, Consume, Login, dial};
-use crate::cluster::Cluster;
+use super::{StreamOptions, Tracking};
+use crate::client::{self, ClientError, Consume, Login};
+use crate::migration::dial_listener;
 use crate::stream_client::{self, Chunk, NOT_AVAILABLE, OK, check};
-use crate::uri::{AmqpUri, Endpoint};
+use crate::uri::AmqpUri;
 
 /// The subscription ids of the stream protocol.
 const COPY: u8 = 0;
 const PROBE: u8 = 1;
 /// The maximum number of chunks or messages in flight. The socket's buffers limit their size.
-const CREDIT: u16 = 256;
+pub(super) const CREDIT: u16 = 256;
 const OFFSET_HEADER: &str = "x-stream-offset";
+
+/// A stream on the old broker.
+#[derive(Clone, Copy)]
+pub(crate) struct StreamLocation<'a> {
+    /// The old broker's URI.
+    pub(crate) uri: &'a str,
+    /// Its stream protocol listener, as in [`StreamOptions::address`].
+    pub(crate) address: &'a str,
+    /// The virtual host.
+    pub(crate) vhost: &'a str,
+    /// The stream's name.
+    pub(crate) stream: &'a str,
+}
+
+impl StreamLocation<'_> {
+    pub(super) fn login(self) -> Result<(AmqpUri, Login), ClientError> {
+        let mut uri = crate::migration::parse_migration_source(self.uri).map_err(ClientError::Protocol)?;
+        uri.vhost = Some(self.vhost.to_owned());
+        let login = Login::from_uri(&uri, self.vhost, &format!("Migration of {}", self.stream));
+        Ok((uri, login))
+    }
+}
 
 /// Something that was read from the old broker.
 pub(super) enum Item {
@@ -45,8 +68,12 @@ pub(super) struct Source {
     reader: Reader,
     /// Whether a probe is waiting for its chunk. The probe of an empty stream waits until there is one.
     is_probing: bool,
+    /// Whether the broker has responded to a probe. RabbitMQ does that only after it has sent the first chunks, so a slow
+    /// transfer is not mistaken for an empty stream.
+    pub(super) has_responded: bool,
 }
 
+#[expect(clippy::large_enum_variant, reason = "there is one for each link")]
 enum Reader {
     Stream {
         connection: stream_client::Connection,
@@ -63,19 +90,17 @@ enum Reader {
 
 impl Source {
     /// Subscribes at `offset`. With the stream protocol, the first chunk may start before it.
-    pub(super) async fn open(link: &StreamLink, cluster: &Cluster, offset: u64) -> Result<Self, ClientError> {
-        let mut uri = AmqpUri::parse(&link.uri).map_err(|error| ClientError::Protocol(error.to_string()))?;
-        uri.vhost = Some(link.vhost.clone());
-        let (login, stream) = (Login::from_uri(&uri, &link.vhost, &link.name()), link.stream.clone());
-        let reader = match link.options.listener().map_err(ClientError::Protocol)? {
+    pub(super) async fn open(
+        location: StreamLocation<'_>,
+        limits: &LinkLimits,
+        offset: u64,
+    ) -> Result<Self, ClientError> {
+        let ((uri, login), stream) = (location.login()?, location.stream.to_owned());
+        let options = StreamOptions { address: location.address.to_owned(), ..StreamOptions::default() };
+        let reader = match options.listener().map_err(ClientError::Protocol)? {
             Some((host, port)) => {
                 let connect = async |host: &str, port| {
-                    let tls = match &uri.endpoint {
-                        Endpoint::Remote { tls, .. } => tls.as_ref(),
-                        Endpoint::Local => None,
-                    };
-                    let transport =
-                        dial(host, port, tls, login.timeout, &cluster.admin.link_limits()).await?;
+                    let transport = dial_listener(&uri, (host, port), limits).await?;
                     let mut connection = stream_client::Connection::open(transport, &login).await?;
                     let id = connection.subscribe(COPY, &stream, Some(offset), CREDIT);
                     let code = connection.response(id).await?.try_get_u16()?;
@@ -95,13 +120,14 @@ impl Source {
                 Reader::Stream { connection, queries: BTreeMap::new() }
             }
             None => {
-                let mut connection = cluster.dial(&uri, &login).await?;
+                let login = Login { keeps_amqp10: true, ..login };
+                let mut connection = client::Connection::connect_as(&uri, &login, limits).await?;
                 let offset = AMQPValue::LongLongInt(offset.try_into().unwrap_or(i64::MAX));
                 let copy_channel = consume(&mut connection, &stream, offset, CREDIT).await?;
                 Reader::Amqp { connection, copy_channel, finished_probe: None }
             }
         };
-        Ok(Self { stream, reader, is_probing: false })
+        Ok(Self { stream, reader, is_probing: false, has_responded: false })
     }
 
     /// The name of the protocol, for the link's report.
@@ -110,6 +136,11 @@ impl Source {
             Reader::Stream { .. } => "stream",
             Reader::Amqp { .. } => "amqp091",
         }
+    }
+
+    /// Whether the broker is read with the stream protocol.
+    pub(super) fn sends_chunks(&self) -> bool {
+        matches!(self.reader, Reader::Stream { .. })
     }
 
     /// Starts a probe, unless one is in flight.
@@ -124,6 +155,7 @@ impl Source {
                     connection.close_channel(channel).await?;
                 }
                 consume(connection, &self.stream, AMQPValue::LongString("last".into()), 1).await?;
+                self.has_responded = true;
             }
         }
         Ok(())
@@ -163,6 +195,7 @@ impl Source {
                             (Some(_), _) => continue,
                             (None, code) => {
                                 check(code)?;
+                                self.has_responded = true;
                                 continue;
                             }
                         }
@@ -201,7 +234,7 @@ impl Source {
 }
 
 /// Starts a consumer on a new channel, and returns the channel.
-async fn consume(
+pub(super) async fn consume(
     connection: &mut client::Connection,
     stream: &str,
     offset: AMQPValue,
@@ -215,7 +248,7 @@ async fn consume(
     Ok(channel)
 }
 
-fn offset_of(message: &Message) -> Result<u64, ClientError> {
+pub(super) fn offset_of(message: &Message) -> Result<u64, ClientError> {
     let offset = Properties::new(&message.properties).integer_header(OFFSET_HEADER);
     let missing = || ClientError::Protocol(format!("a message has no {OFFSET_HEADER} header"));
     offset.and_then(|offset| offset.try_into().ok()).ok_or_else(missing)

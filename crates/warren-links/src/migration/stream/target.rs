@@ -86,7 +86,8 @@ impl<'a> Target<'a> {
 
     pub(super) async fn state(&mut self) -> Result<TargetState, String> {
         self.flush().await?;
-        let status = self.broker.stream_status(&self.spec).await.map_err(|error| error.text.to_string())?;
+        let status =
+            self.broker.streams().stream_status(&self.spec).await.map_err(|error| error.text.to_string())?;
         let [stored_offsets, sequences] = [status.stored_offsets, status.producers].map(|all| {
             all.iter()
                 .map(|one| (String::from_utf8_lossy(&one.name).into_owned(), one.value))
@@ -156,7 +157,7 @@ impl<'a> Target<'a> {
         if sequences.is_empty() {
             return Ok(());
         }
-        for publisher in self.broker.stream_activity().await.publishers {
+        for publisher in self.broker.streams().stream_activity().await.publishers {
             if *publisher.stream == *self.spec.name
                 && publisher.owner.is_some_and(|owner| *owner.vhost == *self.spec.vhost)
             {

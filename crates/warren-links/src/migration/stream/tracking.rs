@@ -3,31 +3,7 @@
 //! A value that is too low causes duplicates. One that is too high makes a consumer skip messages, or makes the stream
 //! drop a producer's new messages, so the lower value is chosen when in doubt.
 
-use std::collections::BTreeMap;
-
-use serde_json::json;
-
-use crate::migration::fingerprint;
-
-/// Offsets or publishing ids, by the name of a consumer or a producer.
-pub type References = BTreeMap<String, u64>;
-
-/// The state that a stream keeps for its clients.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Tracking {
-    /// The offsets that consumers have stored.
-    pub offsets: References,
-    /// The last publishing id of each named producer.
-    pub sequences: References,
-}
-
-impl Tracking {
-    /// Returns the fingerprint with which a link reports the values that it was given.
-    #[must_use]
-    pub fn fingerprint(&self) -> String {
-        fingerprint("tracking", &json!([self.offsets, self.sequences]))
-    }
-}
+use super::{References, Tracking};
 
 /// Mirrors one stream's [`Tracking`].
 pub(super) struct Mirror {

@@ -59,8 +59,8 @@ impl ApiRequest<'_> {
         user: &str,
         exchange: Option<&str>,
     ) -> Result<Reply, ApiError> {
-        // Returns 404 if the user has no such topic permissions.
-        self.topic_permission(vhost, user, exchange)?;
+        // Returns 404 if the user has no topic permissions in the vhost.
+        self.topic_permission(vhost, user, None)?;
         self.admin.clear_topic_permissions(user, vhost, exchange).await?;
         Ok(Reply::NoContent)
     }

@@ -44,11 +44,11 @@ impl ApiRequest<'_> {
         let names: Vec<&str> =
             names.iter().map(|name| name.as_str().ok_or_else(bad)).collect::<Result<_, _>>()?;
         let known: Vec<String> = self.admin.users().into_iter().map(|user| user.name).collect();
-        if let Some(unknown) = names.iter().find(|name| !known.iter().any(|known| known == *name)) {
-            return Err(ApiError::term("no_such_user", unknown));
-        }
-        // Protected users are skipped, as in RabbitMQ.
-        for name in names.into_iter().filter(|name| !self.is_protected(name)) {
+        // Unknown and protected users are skipped, as in RabbitMQ.
+        for name in names
+            .into_iter()
+            .filter(|name| known.iter().any(|known| known == name) && !self.is_protected(name))
+        {
             self.admin.delete_user(name).await?;
             self.details.add(format!("user '{name}' deleted"));
         }

@@ -8,6 +8,7 @@ use warren_broker::admin::{ChannelInfo, ConnectionInfo, ConsumerInfo, CountsTime
 use warren_types::{AMQPValue, QueueHost, QueueId, QueueSpec};
 
 use super::connections::peer_address;
+use crate::api::queues::details::idle_since;
 use crate::api::{ApiRequest, NodeNames, message_stats};
 use crate::error::ApiError;
 use crate::field_table;
@@ -27,15 +28,16 @@ impl ApiRequest<'_> {
         let selected = connections.iter().filter(|known| {
             vhost.is_none_or(|vhost| known.vhost == vhost) && connection.is_none_or(|name| known.name == name)
         });
-        let channels = selected
-            .flat_map(|known| known.open.iter().map(|channel| describe_channel(known, channel, &names)));
+        let channels = selected.flat_map(|known| {
+            known.opened_channels().map(|channel| describe_channel(known, channel, &names))
+        });
         Ok(Reply::list(channels))
     }
 
     pub(crate) async fn channel(&self, name: &str) -> Result<Reply, ApiError> {
         let names = self.node_names();
         for connection in self.visible_connections(true).await {
-            for channel in &connection.open {
+            for channel in connection.opened_channels() {
                 if channel_name(&connection, channel) == name {
                     let consumed = channel.consumers.iter().map(|one| (&*connection.vhost, &*one.queue));
                     let single = self.find_single_active(consumed.collect()).await;
@@ -145,6 +147,9 @@ fn describe_channel(connection: &ConnectionInfo, channel: &ChannelInfo, names: &
         messages_unacknowledged: channel.unacknowledged,
         messages_unconfirmed: channel.unconfirmed.unwrap_or_default(),
         message_stats: message_stats::for_channels(std::slice::from_ref(channel)),
+        messages_uncommitted: channel.uncommitted_publishes,
+        acks_uncommitted: channel.uncommitted_acks,
+        idle_since: idle_since(channel.active_at),
         ..Channel::default()
     }
 }
@@ -166,10 +171,10 @@ fn describe_consumer(
         exclusive: consumer.exclusive,
         prefetch_count: consumer.prefetch.into(),
         arguments: field_table::to_map(&consumer.arguments),
-        consumer_timeout: 0,
+        consumer_timeout: consumer.timeout_ms,
         queue: QueueName { name: consumer.queue.clone(), vhost: connection.vhost.clone() },
         channel_details: ChannelDetails {
-            name: channel_name(connection, channel),
+            name: if channel.number == 0 { String::new() } else { channel_name(connection, channel) },
             number: channel.number,
             node: names.get(connection.node),
             user: connection.user.clone(),

@@ -1,13 +1,15 @@
 //! Client connections of every node.
 
 use axum::http::HeaderMap;
-use warren_api::{Connection, UserConnection};
+use warren_api::{Connection, ConnectionDetails, Rate, UserConnection};
 use warren_broker::admin::ConnectionInfo;
+use warren_types::QueueSpec;
 
 use crate::api::{ApiRequest, NodeNames, message_stats};
 use crate::error::ApiError;
 use crate::field_table;
 use crate::response::reply::Reply;
+use crate::stats::per_second;
 
 const DEFAULT_CLOSE_REASON: &str = "Closed via management plugin";
 /// Maximum length of a close reason, chosen so that it fits into an AMQP reply text after the reply code.
@@ -30,6 +32,27 @@ impl ApiRequest<'_> {
             message_stats,
             ..describe_connection(connection, &self.node_names())
         }))
+    }
+
+    pub(crate) async fn sessions(&self, name: &str) -> Result<Reply, ApiError> {
+        let connections = self.visible_connections(true).await;
+        let connection = connections.iter().find(|connection| connection.name == name);
+        let connection = connection.ok_or(ApiError::ObjectNotFound)?;
+        if !connection.protocol.ends_with("AMQP 1-0") {
+            return Err(ApiError::BadRequest("connection does not use AMQP 1.0".to_owned()));
+        }
+        Ok(Reply::list(
+            connection.open.iter().filter_map(|channel| channel.session.as_ref()).map(field_table::to_map),
+        ))
+    }
+
+    /// Returns the connection that owns an exclusive queue, if the caller can see it.
+    pub(crate) async fn owner_of(&self, queue: &QueueSpec) -> Option<ConnectionDetails> {
+        let owner = queue.exclusive?;
+        let mut connections = self.visible_connections(false).await.into_iter();
+        let connection = connections.find(|one| (one.node, one.id) == (owner.node, owner.connection))?;
+        let (peer_host, peer_port) = peer_address(&connection);
+        Some(ConnectionDetails { name: connection.name, peer_host, peer_port })
     }
 
     pub(crate) async fn close_connection(&self, name: &str, headers: &HeaderMap) -> Result<Reply, ApiError> {
@@ -103,13 +126,14 @@ pub(crate) fn peer_address_in(name: &str) -> (String, u16) {
 pub(crate) fn describe_connection(connection: &ConnectionInfo, names: &NodeNames) -> Connection {
     let (peer_host, peer_port) = peer_address(connection);
     let (host, port) = address(connection.name.split_once(" -> ").map_or("", |(_, own)| own));
+    let rate = |bytes| Rate::new(per_second(bytes, connection.socket_stats.recent_ms));
     let tls = connection.tls.as_ref();
     let certificate = tls.and_then(|tls| tls.peer.as_ref());
     Connection {
         name: connection.name.clone(),
         node: names.get(connection.node),
         state: if connection.blocked { "blocked" } else { "running" }.into(),
-        kind: "network".into(),
+        kind: if connection.is_direct { "direct" } else { "network" }.into(),
         protocol: if connection.protocol.is_empty() { "AMQP 0-9-1" } else { &connection.protocol }.into(),
         user: connection.user.clone(),
         user_who_performed_action: connection.user.clone(),
@@ -134,11 +158,14 @@ pub(crate) fn describe_connection(connection: &ConnectionInfo, names: &NodeNames
         peer_cert_subject: certificate.map(|peer| peer.subject.clone()),
         peer_cert_issuer: certificate.map(|peer| peer.issuer.clone()),
         peer_cert_validity: certificate.map(|peer| peer.validity.clone()),
+        peer_cert_serial_number: certificate.map(|peer| peer.serial_number.clone()),
         frame_max: connection.frame_max.into(),
         timeout: connection.heartbeat_s.into(),
         channel_max: connection.channel_max.into(),
         auth_mechanism: connection.mechanism.clone(),
         recv_oct: connection.socket_stats.received,
+        recv_oct_details: rate(connection.socket_stats.recent_received),
+        send_oct_details: rate(connection.socket_stats.recent_sent),
         recv_cnt: connection.socket_stats.reads,
         send_oct: connection.socket_stats.sent,
         send_cnt: connection.socket_stats.writes,

@@ -93,7 +93,7 @@ impl ApiRequest<'_> {
             cluster: self.admin.cluster_name(),
             role,
             // Streams retain consumed messages, so they are not part of the backlog.
-            messages: totals.ready.saturating_add(totals.unacked).saturating_sub(totals.in_streams),
+            messages: totals.messages().saturating_sub(totals.in_streams),
             messages_details: Rate::new(totals.growth),
         }))
     }

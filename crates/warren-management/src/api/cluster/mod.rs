@@ -7,3 +7,4 @@ pub(crate) mod node_names;
 mod nodes;
 mod overview;
 mod shards;
+mod upgrade;

@@ -2,15 +2,17 @@
 
 use std::collections::HashMap;
 
-use warren_api::{Application, Capability, HealthIssue, Node};
+use warren_api::{Application, Capability, HealthIssue, Node, Rate};
 use warren_broker::RABBITMQ_VERSION;
-use warren_broker::admin::{HealthReport, Mechanisms, NodeChange, NodeInfo, NodeStatus, ProcessStats};
+use warren_broker::admin::{Flow, HealthReport, Mechanisms, NodeChange, NodeInfo, NodeStatus, ProcessStats};
 use warren_types::NodeId;
 
 use super::overview::exchange_types;
+use crate::api::rates::churn;
 use crate::api::{ApiRequest, find_node};
 use crate::error::ApiError;
 use crate::response::reply::Reply;
+use crate::stats::per_second;
 
 /// The plugins that are reported as enabled only while the node listens for one of their protocols.
 const LISTENER_PLUGINS: [(&str, [&str; 2]); 8] = [
@@ -134,7 +136,7 @@ impl ApiRequest<'_> {
             erlang_full_version: "none".into(),
             rates_mode: "basic".into(),
             proc_total: 1_048_576,
-            ..Node::default()
+            ..activity(&process_stats, &self.stats.history.earlier_process_stats(&node.name, process_stats))
         }
     }
 
@@ -145,6 +147,34 @@ impl ApiRequest<'_> {
             LISTENER_PLUGINS.iter().all(|(name, protocols)| name != plugin || protocols.iter().any(is_open))
         };
         self.plugins.iter().copied().filter(is_enabled).map(str::to_owned).collect()
+    }
+}
+
+/// Returns a node that has only counters and rates.
+fn activity(now: &ProcessStats, earlier: &ProcessStats) -> Node {
+    let recent_ms = now.uptime_ms.saturating_sub(earlier.uptime_ms);
+    let rate = |of: fn(&ProcessStats) -> u64| {
+        Rate::new(per_second(of(now), recent_ms) - per_second(of(earlier), recent_ms))
+    };
+    let recent = now.disk.since(earlier.disk);
+    Node {
+        mem_used_details: Some(rate(|stats| stats.resident_bytes)),
+        fd_used_details: Some(rate(|stats| stats.open_files)),
+        sockets_used_details: Some(rate(|stats| stats.connections)),
+        disk_free_details: Some(rate(|stats| stats.disk_free)),
+        io_read_count: now.disk.reads,
+        io_read_count_details: rate(|stats| stats.disk.reads),
+        io_read_bytes: now.disk.read_bytes,
+        io_read_bytes_details: rate(|stats| stats.disk.read_bytes),
+        io_write_count: now.disk.syncs,
+        io_write_count_details: rate(|stats| stats.disk.syncs),
+        io_write_bytes: now.disk.written_bytes,
+        io_write_bytes_details: rate(|stats| stats.disk.written_bytes),
+        io_sync_count: now.disk.syncs,
+        io_sync_count_details: rate(|stats| stats.disk.syncs),
+        io_sync_avg_time: recent.sync_us.checked_div(recent.syncs).unwrap_or_default() as f64 / 1000.0,
+        churn: churn(&Flow { total: now.traffic, recent: now.traffic.since(earlier.traffic), recent_ms }),
+        ..Node::default()
     }
 }
 

@@ -4,9 +4,10 @@ use warren_api::{
     Capability, ClusterName, CurrentUser, Listener, ObjectTotals, Overview, QueueTotals, Rate, WebContext,
 };
 use warren_broker::RABBITMQ_VERSION;
+use warren_broker::admin::VhostFlow;
 
-use crate::api::ApiRequest;
 use crate::api::rates::{MessageCounters, add_publisher_counters, churn};
+use crate::api::{ApiRequest, message_stats};
 use crate::error::ApiError;
 use crate::response::reply::Reply;
 use crate::stats::Totals;
@@ -27,15 +28,12 @@ const EXCHANGE_TYPES: &[&str] = &[
 impl ApiRequest<'_> {
     pub(crate) async fn overview(&self) -> Result<Reply, ApiError> {
         let snapshot = self.snapshot().await?;
-        let visible = snapshot.totals.iter().filter(|(vhost, _)| self.caller.can_see(vhost));
+        let can_see = |vhost: &str| self.caller.is_monitor() || self.caller.can_see(vhost);
+        let visible = snapshot.totals.iter().filter(|(vhost, _)| can_see(vhost));
         let totals = visible.fold(Totals::default(), |sum, (_, one)| sum.saturating_add(one));
         let Totals { queues, consumers, ready, unacked, .. } = totals;
-        let exchanges = self
-            .admin
-            .exchanges(None)
-            .into_iter()
-            .filter(|exchange| self.caller.can_see(&exchange.vhost))
-            .count();
+        let exchanges =
+            self.admin.exchanges(None).into_iter().filter(|exchange| can_see(&exchange.vhost)).count();
         let connections = self.visible_connections(false).await;
         let channels: u64 = connections.iter().map(|connection| u64::from(connection.channels)).sum();
         let counters = MessageCounters::from_totals(&totals);
@@ -44,6 +42,12 @@ impl ApiRequest<'_> {
         let flow = self.admin.flow().await;
         if self.caller.is_monitor() {
             add_publisher_counters(&mut stats, &flow);
+        } else {
+            let mut own = VhostFlow::default();
+            for flow in self.admin.vhost_flows().await.iter().filter(|flow| can_see(&flow.vhost)) {
+                message_stats::add_flow(&mut own, flow);
+            }
+            stats = message_stats::for_vhost(&own).unwrap_or(stats);
         }
         let retention =
             [("global", &[600, 3600, 86400][..]), ("basic", &[600, 3600]), ("detailed", &[600, 3600])];
@@ -63,10 +67,11 @@ impl ApiRequest<'_> {
                 .into(),
             exchange_types: exchange_types(),
             default_queue_type: "classic".into(),
+            is_op_policy_updating_enabled: true,
             message_stats: stats,
             churn_rates: churn(&flow),
             queue_totals: QueueTotals {
-                messages: ready + unacked,
+                messages: totals.messages(),
                 messages_details: Rate::new(ready_rate + unacked_rate),
                 messages_ready: ready,
                 messages_ready_details: Rate::new(ready_rate),

@@ -114,7 +114,7 @@ impl Step {
             Self::Policy(policy) if policy.operator => "parameters",
             Self::Policy(_) => "policies",
             Self::Queue { .. } => "queues",
-            Self::Binding(_) => "bindings",
+            Self::Binding(_) | Self::LeaveRing(_) => "bindings",
         }
     }
 
@@ -138,7 +138,7 @@ impl Step {
             Self::Parameter(parameter) => parameter.vhost.as_deref(),
             Self::VhostLimits { vhost, .. } | Self::Queue { vhost, .. } => Some(vhost),
             Self::Policy(policy) => Some(&policy.vhost),
-            Self::Binding(binding) => Some(&binding.vhost),
+            Self::Binding(binding) | Self::LeaveRing(binding) => Some(&binding.vhost),
         }
     }
 
@@ -162,14 +162,15 @@ impl Step {
             Self::TopicPermission(one) => patterns(&[&one.write, &one.read]),
             Self::Exchange(exchange) => admin::check_exchange(exchange),
             Self::Policy(policy) => admin::check_policy(policy),
-            Self::Queue { vhost, name, durable, auto_delete, arguments } => {
+            Self::Queue { vhost, name, durable, auto_delete, arguments, .. } => {
                 admin::check_queue(&default_type(vhost), vhost, name, *durable, *auto_delete, arguments)
             }
             Self::User { .. }
             | Self::Vhost { .. }
             | Self::Parameter(_)
             | Self::VhostLimits { .. }
-            | Self::Binding(_) => Ok(()),
+            | Self::Binding(_)
+            | Self::LeaveRing(_) => Ok(()),
         }
     }
 }

@@ -43,7 +43,7 @@ impl ApiRequest<'_> {
         }
         let mut errors = Vec::new();
         steps.retain(|step| {
-            let Step::Binding(binding) = step else { return true };
+            let (Step::Binding(binding) | Step::LeaveRing(binding)) = step else { return true };
             let destination = (if binding.to_queue { "queue" } else { "exchange" }, &binding.destination);
             let is_missing = |(kind, name): &(&str, &String)| {
                 let is_existing_queue = *kind == "queue" && self.admin.spec(&binding.vhost, name).is_some();

@@ -1,6 +1,7 @@
 //! Reports all errors in a document instead of only the first, so that an operator can fix them in one pass.
 
 use serde_json::{Map, Value};
+use warren_broker::interfaces::links::LinkAdmin;
 
 use super::read;
 use crate::error::ApiError;
@@ -33,7 +34,12 @@ pub(super) fn combine(mut errors: Vec<String>) -> ApiError {
 }
 
 /// Collects all errors of a document whose parsing failed with `first`.
-pub(super) fn all(document: &Object, vhost: Option<&str>, first: ApiError) -> ApiError {
+pub(super) fn all(
+    links: &dyn LinkAdmin,
+    document: &Object,
+    vhost: Option<&str>,
+    first: ApiError,
+) -> ApiError {
     if !matches!(first, ApiError::BadRequest(_)) {
         return first;
     }
@@ -42,7 +48,7 @@ pub(super) fn all(document: &Object, vhost: Option<&str>, first: ApiError) -> Ap
         let Some(items) = document.get(list).and_then(Value::as_array) else { continue };
         for item in items {
             let single = Map::from_iter([((*list).to_owned(), Value::Array(vec![item.clone()]))]);
-            if let Err(ApiError::BadRequest(reason)) = read(&Object::new(single), vhost) {
+            if let Err(ApiError::BadRequest(reason)) = read(links, &Object::new(single), vhost) {
                 let name = item.get("name").and_then(Value::as_str);
                 errors.push((*list, name.map(str::to_owned), reason));
             }

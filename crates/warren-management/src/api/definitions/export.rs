@@ -1,18 +1,21 @@
 //! Exports definitions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use warren_api::{
     Binding, Definitions, ExchangeDefinition, Parameter, Policy, QueueDefinition, VhostDefinition,
 };
 use warren_broker::RABBITMQ_VERSION;
-use warren_broker::admin::{BindingInfo, is_internal_queue};
+use warren_broker::admin::{BindingInfo, Hashing, is_internal_queue};
 
+use super::hashing::order_by_ring;
 use super::is_system_exchange;
+use super::round_trip::{encode_if_lossy, keep_classic};
 use crate::api::ApiRequest;
 use crate::api::access::permissions::describe_permission;
 use crate::api::access::topic_permissions::describe_topic_permission;
 use crate::api::bindings::describe_route;
+use crate::api::limits::describe_vhost_limits;
 use crate::api::policies::describe_policy;
 use crate::api::vhosts::describe_metadata;
 use crate::error::ApiError;
@@ -25,7 +28,9 @@ impl ApiRequest<'_> {
     pub(crate) fn definitions(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
         self.caller.require_administrator()?;
         let mut definitions = match vhost {
-            Some(vhost) => self.caller.require_vhost(self.admin, vhost).map(|()| Definitions::default())?,
+            Some(vhost) => {
+                self.caller.require_vhost(self.admin, vhost).map(|()| self.single_vhost_definitions(vhost))?
+            }
             None => self.cluster_definitions(),
         };
         definitions.rabbit_version = RABBITMQ_VERSION.into();
@@ -49,6 +54,13 @@ impl ApiRequest<'_> {
 
         let (reader, exchanges) = (self.admin.reader(), self.admin.exchanges(vhost));
         let vhost = vhost.map(str::to_owned);
+        let vhosts = vhost.clone().map_or_else(|| self.admin.vhosts(), |vhost| vec![vhost]);
+        let default_types: BTreeMap<String, String> = vhosts
+            .into_iter()
+            .filter_map(|name| {
+                self.admin.vhost_metadata(&name).map(|metadata| (name, metadata.default_queue_type))
+            })
+            .collect();
         // Defer building these lists, because they can be very long.
         let build = move || {
             let bindings = reader.bindings(vhost.as_deref());
@@ -64,7 +76,12 @@ impl ApiRequest<'_> {
                 kind: queue_type(spec),
                 durable: spec.durable,
                 auto_delete: spec.auto_delete,
-                arguments: field_table::to_map(&spec.arguments),
+                arguments: {
+                    // RabbitMQ and earlier releases ignore `type` in an import.
+                    let mut arguments = (*spec.arguments).clone();
+                    keep_classic(default_types.get(&*spec.vhost).map_or("", String::as_str), &mut arguments);
+                    field_table::to_map(&arguments)
+                },
             }));
             let declared = exchanges.iter().filter(|exchange| !is_system_exchange(&exchange.name));
             definitions.exchanges.extend(declared.map(|exchange| ExchangeDefinition {
@@ -75,10 +92,16 @@ impl ApiRequest<'_> {
                 auto_delete: exchange.auto_delete,
                 internal: exchange.internal,
                 arguments: field_table::to_map(&exchange.arguments),
+                legacy_queue_ids: match &exchange.hashing {
+                    Some(Hashing::Legacy { queue_ids }) => Some(queue_ids.clone()),
+                    Some(Hashing::RabbitMq { .. }) | None => None,
+                },
             }));
             // The lists are not read atomically, and a binding without both of its ends could not be imported.
             let queues: BTreeSet<_> = shared.iter().map(|spec| (&*spec.vhost, &*spec.name)).collect();
-            let exchanges: BTreeSet<_> = exchanges.iter().map(|one| (&*one.vhost, &*one.name)).collect();
+            let sources: BTreeMap<_, _> =
+                exchanges.iter().map(|one| ((&*one.vhost, &*one.name), one)).collect();
+            let exchanges: BTreeSet<_> = sources.keys().copied().collect();
             let is_exported = |binding: &&BindingInfo| {
                 let destinations = if binding.to_queue { &queues } else { &exchanges };
                 !binding.source.is_empty()
@@ -87,9 +110,20 @@ impl ApiRequest<'_> {
             };
             let describe = |binding: &BindingInfo| Binding {
                 vhost: exported(&binding.vhost),
+                encoded_arguments: encode_if_lossy(&binding.arguments),
                 ..describe_route(binding)
             };
-            definitions.bindings.extend(bindings.iter().filter(is_exported).map(describe));
+            for group in
+                bindings.chunk_by(|one, next| (&one.vhost, &one.source) == (&next.vhost, &next.source))
+            {
+                let mut described: Vec<Binding> = group.iter().filter(is_exported).map(describe).collect();
+                if let Some(source) =
+                    group.first().and_then(|first| sources.get(&(&*first.vhost, &*first.source)))
+                {
+                    order_by_ring(source, &mut described);
+                }
+                definitions.bindings.append(&mut described);
+            }
             to_value(&definitions)
         };
         Ok(Reply::DeferredDocument(Deferred::new(build)))
@@ -97,7 +131,11 @@ impl ApiRequest<'_> {
 
     /// Returns the definitions that appear only in a cluster-wide export.
     fn cluster_definitions(&self) -> Definitions {
+        let name = self.admin.cluster_name();
         Definitions {
+            rabbitmq_definition_format: "cluster".into(),
+            explanation: format!("Definitions of cluster '{name}'"),
+            original_cluster_name: Some(name),
             users: Some(self.admin.users().iter().map(|user| self.describe_user(user)).collect()),
             vhosts: Some(self.admin.vhosts().into_iter().map(|name| self.vhost_definition(name)).collect()),
             permissions: Some(self.admin.permissions().iter().map(describe_permission).collect()),
@@ -109,9 +147,28 @@ impl ApiRequest<'_> {
         }
     }
 
+    fn single_vhost_definitions(&self, name: &str) -> Definitions {
+        let vhost = self.vhost_definition(name.to_owned());
+        Definitions {
+            rabbitmq_definition_format: "single_virtual_host".into(),
+            explanation: format!("Definitions of virtual host '{name}'"),
+            original_vhost_name: Some(vhost.name),
+            description: Some(vhost.description),
+            metadata: Some(vhost.metadata),
+            limits: Some(vhost.limits),
+            ..Definitions::default()
+        }
+    }
+
     fn vhost_definition(&self, name: String) -> VhostDefinition {
-        let metadata = self.admin.vhost_metadata(&name).unwrap_or_default();
+        let mut metadata = self.admin.vhost_metadata(&name).unwrap_or_default();
+        let has_no_type = metadata.default_queue_type.is_empty();
+        if has_no_type {
+            metadata.default_queue_type = "classic".into();
+        }
         VhostDefinition {
+            inherits_queue_type: has_no_type,
+            limits: describe_vhost_limits(self.admin.vhost_limits(&name)),
             name,
             metadata: describe_metadata(&metadata),
             description: metadata.description,

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use warren_broker::admin::Admin;
+use warren_broker::interfaces::links::LinkAdmin;
+use warren_types::fnv;
 
-use super::{SKIP_DANGLING, validate};
-use crate::api::{ApiRequest, bindings, parameters};
+use super::{Occasion, SKIP_DANGLING, validate};
+use crate::api::{ApiRequest, parameters};
 use crate::audit::{self, Details};
 use crate::auth::Caller;
 use crate::error::{ApiError, ImportError};
@@ -22,8 +24,8 @@ const LOAD_DEFINITIONS_HASH: &str = "internal_load_definitions_hash";
 ///
 /// # Errors
 /// Returns [`ImportError::Refused`] with all errors in the document.
-pub fn validate_definitions(document: &[u8]) -> Result<(), ImportError> {
-    Ok(validate(&body::parse(document)?)?)
+pub fn validate_definitions(links: &dyn LinkAdmin, document: &[u8]) -> Result<(), ImportError> {
+    Ok(validate(links, &body::parse(document)?)?)
 }
 
 /// Imports documents in order, as RabbitMQ's `load_definitions` does. Returns false if `skip_if_unchanged` is
@@ -34,6 +36,7 @@ pub fn validate_definitions(document: &[u8]) -> Result<(), ImportError> {
 /// Returns the index of the document that failed, and the reason. Earlier documents stay imported.
 pub fn load_definitions<'a>(
     admin: &'a dyn Admin,
+    links: &'a dyn LinkAdmin,
     documents: &'a [&'a [u8]],
     skip_if_unchanged: bool,
 ) -> BoxFuture<'a, Result<bool, (usize, ImportError)>> {
@@ -43,7 +46,7 @@ pub fn load_definitions<'a>(
             return Ok(false);
         }
         for (index, document) in documents.iter().enumerate() {
-            import(admin, document, &[]).await.map_err(|error| (index, error.into()))?;
+            import(admin, links, document, &[]).await.map_err(|error| (index, error.into()))?;
         }
         record_import(admin, LOAD_DEFINITIONS_HASH, &content).await.map_err(|error| (0, error.into()))?;
         Ok(true)
@@ -55,19 +58,29 @@ pub fn load_definitions<'a>(
 ///
 /// # Errors
 /// Returns the same errors as a POST to `/api/definitions`.
-pub(crate) async fn import_if_changed(admin: &dyn Admin, document: &[u8]) -> Result<bool, ApiError> {
+pub(crate) async fn import_if_changed(
+    admin: &dyn Admin,
+    links: &dyn LinkAdmin,
+    document: &[u8],
+) -> Result<bool, ApiError> {
     if was_imported(admin, DEFINITIONS_HASH, document) {
         return Ok(false);
     }
-    import(admin, document, &[(SKIP_DANGLING.to_owned(), "true".to_owned())]).await?;
+    import(admin, links, document, &[(SKIP_DANGLING.to_owned(), "true".to_owned())]).await?;
     record_import(admin, DEFINITIONS_HASH, document).await?;
     Ok(true)
 }
 
-async fn import(admin: &dyn Admin, document: &[u8], query: &[(String, String)]) -> Result<(), ApiError> {
+async fn import(
+    admin: &dyn Admin,
+    links: &dyn LinkAdmin,
+    document: &[u8],
+    query: &[(String, String)],
+) -> Result<(), ApiError> {
     let (caller, object) = (Caller::operator(), body::parse(document)?);
     let request = ApiRequest {
         admin,
+        links,
         caller: &caller,
         query,
         body: &object,
@@ -79,13 +92,13 @@ async fn import(admin: &dyn Admin, document: &[u8], query: &[(String, String)]) 
         age: Duration::ZERO,
         details: Details::default(),
     };
-    let imported = request.import(None).await;
+    let imported = request.import_on(Occasion::Startup, None).await;
     request.details.write(admin, &audit::requester("", None), "definitions at the start", imported.is_ok());
     imported.map(drop)
 }
 
 fn hash_record(name: &str, content: &[u8]) -> warren_broker::admin::ParameterRecord {
-    parameters::record(None, "", name, &format!("{:016x}", bindings::fnv1a(content)).into())
+    parameters::record(None, "", name, &format!("{:016x}", fnv::hash64(content.iter().copied())).into())
 }
 
 fn was_imported(admin: &dyn Admin, name: &str, content: &[u8]) -> bool {

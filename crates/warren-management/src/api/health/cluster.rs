@@ -1,23 +1,30 @@
 //! Health checks of the cluster's membership and Raft groups.
 
 use warren_api::{AffectedGroup, HealthCheck};
-use warren_broker::admin::{Admin, ShardInfo};
+use warren_broker::admin::ShardInfo;
 
-use super::{failed, passed};
+use super::{failed, passed, probe};
+use crate::Management;
 use crate::api::ApiRequest;
 use crate::response::reply::Reply;
 
-/// Passes if every member of the cluster is running.
-pub(crate) fn cluster_size(admin: &dyn Admin) -> Reply {
-    let nodes = admin.nodes();
-    let online = nodes.iter().filter(|node| node.running).count();
-    if online == nodes.len() {
-        return passed();
-    }
-    Reply::check(&HealthCheck {
-        online: Some(online as u64),
-        target: Some(nodes.len() as u64),
-        ..HealthCheck::failed("not all nodes of the cluster are running")
+/// Passes if the cluster has its target number of members. Members that are down count too: this is the startup
+/// probe of RabbitMQ's cluster operator, and a pod must be able to restart while another is down.
+pub(crate) fn cluster_size(management: &Management) -> Reply {
+    let target = management.target_cluster_size.max(1);
+    probe(management, |admin| {
+        let nodes = admin.nodes();
+        if nodes.len() >= target {
+            return passed();
+        }
+        let online = nodes.iter().filter(|node| node.running).count();
+        Reply::check(&HealthCheck {
+            online: Some(online as u64),
+            target: Some(target as u64),
+            ..HealthCheck::failed(&format!(
+                "target cluster size not reached: {online} of {target} nodes are online"
+            ))
+        })
     })
 }
 

@@ -2,9 +2,11 @@
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use warren_api::{MigratingQueue, MigratingStream, MigrationStreamOptions};
-use warren_links::migration::{self, Migration, Mode, StreamOptions, Tracking};
-use warren_links::parameters;
+use warren_api::migrate::{Mode, parse_address};
+use warren_api::{MigratingStream, MigrationStreamOptions, RetainedTopics};
+use warren_broker::interfaces::links::MigrationChange;
+use warren_config::uri::{parse_migration_source, without_credentials};
+use warren_types::MIGRATION_PARAMETER;
 
 use crate::api::ApiRequest;
 use crate::error::ApiError;
@@ -14,26 +16,17 @@ impl ApiRequest<'_> {
     /// Returns the migration in progress, including the status of each queue's link.
     pub(crate) async fn migration(&self) -> Result<Reply, ApiError> {
         self.caller.require_administrator()?;
-        let records = self.admin.parameters();
-        let Some(current) = Migration::current(&records) else { return Err(ApiError::ObjectNotFound) };
-        let mut links = parameters::reports(self.admin).await;
+        // Collecting the reports takes a request to every node.
+        self.admin.global_parameter(MIGRATION_PARAMETER).ok_or(ApiError::ObjectNotFound)?;
+        let mut links = self.links.reports(self.admin).await;
+        let current = self.links.migration(self.admin, &links, self.flag("imported"));
+        let mut current = current.ok_or(ApiError::ObjectNotFound)?;
         links.retain(|link| link.get("component").and_then(Value::as_str) == Some("migration"));
-        let queues = migration::queues(&records).into_iter();
         // `warren migrate` requests the credentials in order to list the old broker's clients.
-        let uri = if self.flag("credentials") { current.uri.clone() } else { current.redacted_uri() };
-        let imported = if self.flag("imported") { migration::imported(&records) } else { Vec::new() };
-        let mut document = to_value(&warren_api::Migration {
-            uri,
-            http: if self.flag("credentials") { current.http.clone() } else { String::new() },
-            mode: current.mode.name().into(),
-            queues: queues.map(|(vhost, name, waits)| MigratingQueue { vhost, name, waits }).collect(),
-            stream_options: MigrationStreamOptions {
-                address: current.streams.address,
-                filter_property: current.streams.filter_property,
-            },
-            links: Vec::new(),
-            imported,
-        });
+        if !self.flag("credentials") {
+            (current.uri, current.http) = (without_credentials(&current.uri), String::new());
+        }
+        let mut document = to_value(&current);
         // As for shovels, the status reports are passed on unchanged.
         if let Some(field) = document.get_mut("links") {
             *field = links.into_iter().map(Value::Object).collect();
@@ -45,11 +38,11 @@ impl ApiRequest<'_> {
     pub(crate) async fn begin_migration(&self) -> Result<Reply, ApiError> {
         self.caller.require_administrator()?;
         self.body.require_keys(&["uri", "queues"])?;
-        if Migration::current(&self.admin.parameters()).is_some() {
+        if self.admin.global_parameter(MIGRATION_PARAMETER).is_some() {
             return Err(ApiError::BadRequest("a migration is already in progress".to_owned()));
         }
         let uri = self.body.text("uri")?.unwrap_or_default();
-        migration::parse_uri(uri).map_err(ApiError::BadRequest)?;
+        parse_migration_source(uri).map_err(ApiError::BadRequest)?;
         let queues = queue_names("queues", self.body.get("queues").unwrap_or(&Value::Null))?;
         if let Some((vhost, name)) =
             queues.iter().find(|(vhost, name)| self.admin.spec(vhost, name).is_none())
@@ -59,36 +52,42 @@ impl ApiRequest<'_> {
             )));
         }
         let http = self.body.text("http")?.unwrap_or_default();
-        migration::begin(self.admin, uri, http, &queues).await?;
+        self.links.migrate(self.admin, MigrationChange::Begin(uri, http, queues)).await?;
         Ok(Reply::Created)
     }
 
     /// Changes the mode, links more queues or a stream, sets the stream options, records imported definitions, or releases one queue.
     pub(crate) async fn update_migration(&self) -> Result<Reply, ApiError> {
         self.caller.require_administrator()?;
+        self.links.migrate(self.admin, self.migration_change()?).await?;
+        Ok(Reply::NoContent)
+    }
+
+    fn migration_change(&self) -> Result<MigrationChange<'_>, ApiError> {
         if let Some(queue) = self.body.get("release") {
             let text = |key: &str| queue.get(key).and_then(Value::as_str).unwrap_or_default();
-            migration::release(self.admin, text("vhost"), text("name")).await?;
-            return Ok(Reply::NoContent);
+            return Ok(MigrationChange::Release(text("vhost"), text("name")));
         }
         if let Some(queues) = self.body.get("link") {
-            migration::link(self.admin, &queue_names("link", queues)?).await?;
-            return Ok(Reply::NoContent);
+            return Ok(MigrationChange::Link(queue_names("link", queues)?));
         }
         if let Some(stream) = self.body.get("stream") {
-            let MigratingStream { vhost, name, offsets, sequences } = parse("stream", stream)?;
-            if vhost.is_empty() || name.is_empty() {
+            let stream: MigratingStream = parse("stream", stream)?;
+            if stream.vhost.is_empty() || stream.name.is_empty() {
                 return Err(ApiError::BadRequest("stream must have a vhost and a name".to_owned()));
             }
-            migration::link_stream(self.admin, &vhost, &name, &Tracking { offsets, sequences }).await?;
-            return Ok(Reply::NoContent);
+            return Ok(MigrationChange::Stream(stream));
         }
         if let Some(options) = self.body.get("stream_options") {
-            let MigrationStreamOptions { address, filter_property } = parse("stream_options", options)?;
-            let options = StreamOptions { address, filter_property };
+            let options: MigrationStreamOptions = parse("stream_options", options)?;
             options.listener().map_err(ApiError::BadRequest)?;
-            migration::set_stream_options(self.admin, options).await?;
-            return Ok(Reply::NoContent);
+            return Ok(MigrationChange::StreamOptions(options));
+        }
+        if let Some(retained) = self.body.get("retained") {
+            let retained: RetainedTopics = parse("retained", retained)?;
+            parse_address(&retained.address).map_err(ApiError::BadRequest)?;
+            self.require_parent_vhost(&retained.vhost)?;
+            return Ok(MigrationChange::Retained(retained));
         }
         if let Some(imported) = self.body.get("imported") {
             let is_fingerprint =
@@ -98,24 +97,22 @@ impl ApiRequest<'_> {
                 imported.as_array().and_then(|all| all.iter().map(read).collect());
             let bad =
                 || ApiError::BadRequest("imported must be a list of strings of 16 hex digits".to_owned());
-            migration::record_imported(self.admin, &fingerprints.ok_or_else(bad)?).await?;
-            return Ok(Reply::NoContent);
+            return Ok(MigrationChange::Imported(fingerprints.ok_or_else(bad)?));
         }
         let mode = self.body.text("mode")?.and_then(Mode::named);
         let unknown = || ApiError::BadRequest("mode must be following, finishing or returning".to_owned());
-        migration::set_mode(self.admin, mode.ok_or_else(unknown)?).await?;
-        Ok(Reply::NoContent)
+        Ok(MigrationChange::Mode(mode.ok_or_else(unknown)?, self.body.boolean("accept_conversion", false)?))
     }
 
     /// Ends the migration.
     pub(crate) async fn end_migration(&self) -> Result<Reply, ApiError> {
         self.caller.require_administrator()?;
-        migration::end(self.admin).await?;
+        self.links.migrate(self.admin, MigrationChange::End).await?;
         Ok(Reply::NoContent)
     }
 }
 
-fn parse<T: DeserializeOwned>(field: &str, value: &Value) -> Result<T, ApiError> {
+pub(super) fn parse<T: DeserializeOwned>(field: &str, value: &Value) -> Result<T, ApiError> {
     T::deserialize(value).map_err(|error| ApiError::BadRequest(format!("invalid {field}: {error}")))
 }
 

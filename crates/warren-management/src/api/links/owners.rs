@@ -4,7 +4,6 @@
 use serde_json::Value;
 use warren_api::Parameter;
 use warren_broker::admin::{AdminError, ParameterRecord};
-use warren_links::parameters::{self as links, Owners};
 
 use crate::api::ApiRequest;
 
@@ -27,17 +26,16 @@ impl ApiRequest<'_> {
         let ParameterRecord { vhost: Some(vhost), component, name, .. } = record.clone() else {
             return self.admin.set_parameter(record).await;
         };
-        let set_owner = |owner| links::set_owner(self.admin, owner, &component, &vhost, &name);
-        let owners = Owners::read(self.admin);
-        let Some(previous) = owners.get(&component, &vhost, &name).filter(|previous| *previous != owner)
-        else {
+        let previous = self.links.owners(self.admin)(&component, &vhost, &name);
+        let set_owner = |owner| self.links.set_owner(self.admin, owner, &component, &vhost, &name);
+        let Some(previous) = previous.as_deref().filter(|previous| *previous != owner) else {
             set_owner(owner).await?;
             return self.admin.set_parameter(record).await;
         };
         // The owner and the definition are separate writes. Clear the owner first, because a link without an
         // owner does not run. That way neither definition can run with the other user's permissions between
         // the writes or after a failure.
-        links::clear_owner(self.admin, &component, &vhost, &name).await?;
+        self.links.clear_owner(self.admin, &component, &vhost, &name).await?;
         let result = self.admin.set_parameter(record).await;
         match &result {
             Ok(_) => set_owner(owner).await?,
@@ -51,14 +49,13 @@ impl ApiRequest<'_> {
     /// Adds the owner to exported link parameters. The owner is omitted for administrators' links, so that
     /// they also run on a cluster that has different administrators.
     pub(crate) fn export_link_owners(&self, parameters: &mut [Parameter]) {
-        let (owners, users) = (Owners::read(self.admin), self.admin.users());
+        let (owners, users) = (self.links.owners(self.admin), self.admin.users());
         let is_administrator = |name: &str| {
             users.iter().any(|user| user.name == name && user.tags.iter().any(|tag| tag == "administrator"))
         };
         for parameter in parameters {
-            let owner = owners.get(&parameter.component, &parameter.vhost, &parameter.name);
-            parameter.owner =
-                owner.filter(|owner| !owner.is_empty() && !is_administrator(owner)).map(str::to_owned);
+            let owner = owners(&parameter.component, &parameter.vhost, &parameter.name);
+            parameter.owner = owner.filter(|owner| !owner.is_empty() && !is_administrator(owner));
         }
     }
 
@@ -80,12 +77,12 @@ impl ApiRequest<'_> {
             .filter(|item| text(item, "name") == Some(name) && text(item, "component") == Some(component))
             .filter(|item| scope.or(text(item, "vhost")) == Some(vhost))
             .find_map(|item| text(item, OWNER).filter(|owner| !owner.is_empty()));
-        let owners = Owners::read(self.admin);
+        let stored = self.links.owners(self.admin)(component, vhost, name);
         let is_unchanged = self.stored_parameter(component, vhost, name).as_ref() == Some(&record);
-        let current = owners.get(component, vhost, name).filter(|_| is_unchanged);
+        let current = stored.as_deref().filter(|_| is_unchanged);
         let own = self.new_link_owner();
         let owner = named.or(current).unwrap_or(&own);
-        if named.or(current).is_none() && links::has_local_end(&record.value) {
+        if named.or(current).is_none() && self.links.has_local_end(&record.value) {
             tracing::warn!(
                 %vhost, %component, %name,
                 "imported link has no owner; it runs with the permissions of the importing administrator"

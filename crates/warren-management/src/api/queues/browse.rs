@@ -135,13 +135,14 @@ impl ApiRequest<'_> {
             until: optional("until")?.map(UnixMillis),
             search: self.body.text("search")?.unwrap_or_default().to_owned(),
             copy: self.body.boolean("copy", false)?,
+            include_delayed: self.body.boolean("include_delayed", false)?,
             to,
         };
         let user = (!self.caller.is_operator).then(|| self.caller.principal());
         let moved = self.admin.move_messages(user.as_ref(), vhost, queue, request).await;
         let moved = moved.map_err(|error| ApiError::from_put_error(error, "queue_not_found"))?;
-        let Moved { moved, held, refused, left, next, until } = moved;
-        Ok(Reply::document(&MoveResult { moved, held, refused, left, next, until: until.0 }))
+        let Moved { moved, held, refused, left, delayed_left, next, until } = moved;
+        Ok(Reply::document(&MoveResult { moved, held, refused, left, delayed_left, next, until: until.0 }))
     }
 
     pub(crate) fn route(&self) -> Result<Reply, ApiError> {

@@ -1,7 +1,9 @@
 //! Describes a queue in RabbitMQ's format.
 
+use serde_json::Value;
 use warren_api::{Queue, Rate};
-use warren_broker::admin::QueueInfo;
+use warren_broker::admin::{QueueInfo, is_internal_queue};
+use warren_types::{DelayedRetry, RetryScope};
 
 use super::details;
 use crate::api::NodeNames;
@@ -14,7 +16,7 @@ pub(super) fn describe_queue(queue: &QueueInfo, names: &NodeNames) -> Queue {
     let leader = queue.leader.map(|node| names.get(node));
     let counters = MessageCounters::of(queue);
     let (ready_rate, unacked_rate) = counters.growth();
-    let messages = queue.ready.zip(queue.unacked).map(|(ready, unacked)| ready + unacked);
+    let messages = queue.messages();
     // Omit unknown counts rather than report a misleading 0, as RabbitMQ does for a queue that is down.
     let mut described = Queue {
         name: spec.name.to_string(),
@@ -46,10 +48,25 @@ pub(super) fn describe_queue(queue: &QueueInfo, names: &NodeNames) -> Queue {
         message_bytes_ready: queue.ready_bytes,
         message_bytes_unacknowledged: queue.unacked_bytes,
         message_stats: (!counters.is_zero()).then(|| counters.message_stats()),
+        internal: is_internal_queue(&spec.name),
         ..Queue::default()
     };
+    // Clients such as NServiceBus assume that a quorum queue without this field has no limit.
+    let quorum_default = |text: &str| (described.kind == "quorum").then(|| text.to_owned());
+    described.delivery_limit =
+        queue.delivery_limit.map(Value::from).or_else(|| quorum_default("unlimited").map(Value::from));
+    described.delayed_retry = queue.delayed_retry.map(describe_retry).or_else(|| quorum_default("disabled"));
     details::add(&mut described, queue);
     described
+}
+
+fn describe_retry(DelayedRetry { scope, min_ms, max_ms, .. }: DelayedRetry) -> String {
+    let scope = match scope {
+        RetryScope::All => "all",
+        RetryScope::Failed => "failed",
+        RetryScope::Returned => "returned",
+    };
+    format!("{scope} (min: {min_ms}ms, max: {max_ms}ms)")
 }
 
 pub(super) fn state(queue: &QueueInfo) -> &'static str {

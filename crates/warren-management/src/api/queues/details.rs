@@ -6,12 +6,12 @@ use warren_broker::admin::{Detail, QueueInfo};
 
 use crate::stats::age_ms;
 
-/// The time without traffic after which a queue is reported as idle.
-const IDLE_AFTER: Duration = Duration::minutes(1);
+/// The time without traffic after which a queue or a channel is reported as idle.
+const IDLE_AFTER: Duration = Duration::seconds(5);
 
 /// Fills in the statistics, unless the queue's leader did not respond.
 pub(crate) fn add(described: &mut Queue, queue: &QueueInfo) {
-    let (Some(detail), Some(ready), Some(unacked)) = (queue.detail, queue.ready, queue.unacked) else {
+    let (Some(detail), Some(ready), Some(messages)) = (queue.detail, queue.ready, queue.messages()) else {
         return;
     };
     let Detail {
@@ -24,11 +24,15 @@ pub(crate) fn add(described: &mut Queue, queue: &QueueInfo) {
         groups,
         ungrouped,
         is_paused: _,
+        dead_letters,
+        retrying,
+        held_groups,
+        held,
     } = detail;
     let ready_bytes = queue.ready_bytes.unwrap_or_default();
     let bytes = ready_bytes.saturating_add(queue.unacked_bytes.unwrap_or_default());
     // Every message of a durable queue is stored, whatever its delivery mode.
-    let (persistent, persistent_bytes) = if queue.spec.durable { (ready + unacked, bytes) } else { (0, 0) };
+    let (persistent, persistent_bytes) = if queue.spec.durable { (messages, bytes) } else { (0, 0) };
     described.memory = Some(loaded_bytes);
     described.messages_ram = Some(loaded);
     described.messages_ready_ram = Some(loaded);
@@ -42,13 +46,23 @@ pub(crate) fn add(described: &mut Queue, queue: &QueueInfo) {
     described.consumer_utilisation = described.consumer_capacity;
     described.head_message_timestamp = Some(head_timestamp);
     described.oldest_message_age_ms = age_ms(oldest_ready_at);
-    described.groups = queue.group_by.as_ref().map(|_| groups);
-    described.messages_ungrouped = queue.group_by.as_ref().map(|_| ungrouped);
+    let is_grouped = queue.group_by.is_some() || held_groups > 0;
+    described.groups = is_grouped.then_some(groups);
+    described.groups_held = is_grouped.then_some(held_groups);
+    described.messages_held = is_grouped.then_some(held);
+    described.messages_ungrouped = is_grouped.then_some(ungrouped);
+    described.messages_scheduled = queue.delayed.map(|delayed| delayed.saturating_sub(retrying));
     described.reductions = Some(0);
     described.reductions_details = Some(Rate::default());
     described.garbage_collection = Some(GarbageCollection::default());
+    described.idle_since = idle_since(active_at);
+    described.messages_dlx = (described.kind == "quorum").then_some(dead_letters);
+}
+
+/// Formats the time of the last activity, unless it is recent or 0.
+pub(crate) fn idle_since(active_at: u64) -> Option<String> {
     let is_idle = |since: &OffsetDateTime| active_at > 0 && OffsetDateTime::now_utc() - *since > IDLE_AFTER;
-    described.idle_since = from_unix_ms(active_at).filter(is_idle).map(format_time);
+    from_unix_ms(active_at).filter(is_idle).map(format_time)
 }
 
 fn from_unix_ms(ms: u64) -> Option<OffsetDateTime> {

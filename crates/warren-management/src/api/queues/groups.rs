@@ -4,7 +4,7 @@ use axum::body::Bytes;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use warren_api::{Group, GroupList, GroupPurgeResult};
+use warren_api::{Group, GroupList, GroupPurgeResult, PurgeResult};
 use warren_broker::admin::AdminError;
 use warren_types::groups::{
     GROUP_KEY_MAX_BYTES, GroupInfo, GroupOrder, GroupOverrides, GroupQuery, GroupState, QueueControl, Rate,
@@ -70,6 +70,19 @@ impl ApiRequest<'_> {
         }
         result.map_err(command_error)?;
         Ok(Reply::document(&GroupPurgeResult { purged }))
+    }
+
+    pub(crate) async fn purge_messages(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
+        self.body.deny_unknown_keys(&["include_delayed"])?;
+        let mut purged = 0;
+        // Scheduled messages go first, so that none escapes by becoming due in between.
+        if self.body.boolean("include_delayed", false)? {
+            purged = self.admin.purge_scheduled(vhost, queue).await.map_err(command_error)?;
+            self.details.add(format!("{purged} scheduled messages purged"));
+        }
+        purged += self.admin.purge_queue(vhost, queue).await.map_err(command_error)?;
+        let delayed_left = self.admin.queue(vhost, queue).await.and_then(|queue| queue.delayed);
+        Ok(Reply::document(&PurgeResult { purged, delayed_left }))
     }
 
     pub(crate) async fn limit_group(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {

@@ -18,6 +18,14 @@ use crate::stats::{Directory, Entry, Position, QueueResponses, QueueTable, per_s
 
 impl ApiRequest<'_> {
     pub(crate) async fn queues(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
+        self.list_queues(vhost, None).await
+    }
+
+    pub(crate) async fn queues_of_user(&self, user: &str) -> Result<Reply, ApiError> {
+        self.list_queues(None, Some(user.to_owned())).await
+    }
+
+    async fn list_queues(&self, vhost: Option<&str>, user: Option<String>) -> Result<Reply, ApiError> {
         let only = self.query.iter().filter(|(key, value)| key == "only" && !value.is_empty());
         let filters: Vec<Filter> = only.map(|(_, value)| filter(value)).collect::<Result<_, _>>()?;
         let names = self.node_names();
@@ -27,6 +35,7 @@ impl ApiRequest<'_> {
         let vhosts: Vec<Arc<str>> =
             directory.vhosts().map(|(name, _)| name).filter(is_listed).cloned().collect();
         let responses = QueueResponses::request(self.admin, &directory, &directory.hosts(vhost), vhost).await;
+        let reader = self.admin.reader();
         let listing = offload(move || {
             let table = responses.into_table();
             let passes = |entry: &Entry<'_>| {
@@ -34,6 +43,9 @@ impl ApiRequest<'_> {
                     || table.info(entry).is_some_and(|info| filters.iter().all(|passes| passes(&info)))
             };
             let entries = vhosts.iter().flat_map(|vhost| directory.queues(vhost));
+            let entries = entries.filter(|entry| {
+                user.as_ref().is_none_or(|user| reader.is_declared_by(entry.vhost, entry.id, user))
+            });
             let positions = entries.filter(passes).map(|entry| entry.position).collect();
             Queues { directory, positions, table, names }
         });
@@ -48,7 +60,8 @@ fn filter(name: &str) -> Result<Filter, ApiError> {
     Ok(match name {
         "needs_attention" => |queue| {
             let is_unconsumed = queue.consumers == Some(0) && queue.ready > Some(0);
-            is_unconsumed || queue.policy_conflict.is_some() || state(queue) != "running"
+            let is_held = queue.detail.is_some_and(|detail| detail.held_groups > 0);
+            is_unconsumed || is_held || queue.policy_conflict.is_some() || state(queue) != "running"
         },
         "dead_letters" => |queue| {
             queue.spec.arguments.contains_key("x-dead-letter-exchange")
@@ -109,7 +122,7 @@ fn numeric_field(field: &str) -> Option<fn(&Counts) -> Option<f64>> {
         (counts.total != QueueCounters::default()).then(|| per_second(recent, counts.recent_ms))
     }
     Some(match field {
-        "messages" => |counts| Some((counts.ready + counts.unacked) as f64),
+        "messages" => |counts| Some((counts.ready + counts.unacked + counts.detail.retrying) as f64),
         "messages_ready" => |counts| Some(counts.ready as f64),
         "messages_unacknowledged" => |counts| Some(counts.unacked as f64),
         "messages_delayed" => |counts| Some(counts.delayed as f64),

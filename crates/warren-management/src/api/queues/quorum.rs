@@ -41,7 +41,7 @@ impl ApiRequest<'_> {
                 last_written: number(last),
                 last_applied: number(applied),
                 commit_index: number(applied),
-                snapshot_index: Value::Null,
+                snapshot_index: number((this == Some(*member)).then(|| group.purged.unwrap_or_default())),
                 term: group.term,
                 machine_version: 0,
             }

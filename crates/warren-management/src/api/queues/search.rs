@@ -206,6 +206,8 @@ impl Search {
             messages: Some(stats.messages()),
             messages_details: rate(stats.growth()),
             messages_ready: Some(stats.ready),
+            messages_scheduled: Some(stats.scheduled).filter(|count| *count > 0),
+            messages_held: stats.has_held_groups.then_some(stats.held),
             messages_unacknowledged: Some(stats.unacked),
             message_bytes: Some(stats.bytes),
             consumers: Some(stats.consumers.into()),

@@ -109,6 +109,7 @@ impl ApiRequest<'_> {
             internal: false,
             arguments: table("x-super-stream", AMQPValue::Boolean(true)),
             policy: None,
+            hashing: None,
         };
         self.admin.declare_exchange(exchange).await?;
         for (order, Partition { stream, binding_key }) in (0..).zip(partitions) {

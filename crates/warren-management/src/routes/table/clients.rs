@@ -34,6 +34,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// List a connection's channels
     GET "/api/connections/{name}/channels" [Management] Ignored Read -> List(Channel)
         => call!(|api, name| api.channels(None, Some(name)).await);
+    /// List the sessions and links of an AMQP 1.0 connection
+    GET "/api/connections/{name}/sessions" [Management] Ignored Read -> List(AmqpSession)
+        => call!(|api, name| api.sessions(name).await);
     /// Get a channel
     GET "/api/channels/{name}" [Management] Ignored Read -> Object(Channel)
         => call!(|api, name| api.channel(name).await);
@@ -41,7 +44,7 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/consumers" [Management] Ignored Read -> List(Consumer)
         => call!(|api| api.consumers(None).await);
     /// List the consumers in a vhost
-    GET "/api/consumers/{vhost}" [Management, Vhost] Ignored Read -> List(Consumer)
+    GET "/api/consumers/{vhost}" [Management, VhostOrMonitoring] Ignored Read -> List(Consumer)
         => call!(|api, vhost| api.consumers(Some(vhost)).await);
 
     // Streams. Users see and close the same stream connections as other connections.

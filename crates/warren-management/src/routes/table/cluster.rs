@@ -26,9 +26,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Check that the node serves clients and is below its connection limit
     GET "/api/health/checks/ready-to-serve-clients" [Public] Ignored Read -> Check
         => Handler::Probe(health::accepts_clients);
-    /// Check that all nodes are running
+    /// Check that the expected number of nodes have joined
     GET "/api/health/checks/reached-target-cluster-size" [Public] Ignored Read -> Check
-        => Handler::Probe(|node| health::probe(node, health::cluster::cluster_size));
+        => Handler::Probe(health::cluster::cluster_size);
     /// Check that no node has a resource alarm
     GET "/api/health/checks/alarms" [Management] Ignored Read -> Check => call!(|api| Ok(api.alarms(false)));
     /// Check that this node has no resource alarm
@@ -125,7 +125,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/overview" [Management] Ignored Read ?MESSAGE_HISTORY -> Object(Overview)
         => call!(|api| api.overview_with_history().await);
     /// Get the compatible RabbitMQ version
-    GET "/api/version" [Management] Ignored Read -> Object(String) => call!(|_| Ok(tools::version()));
+    GET "/api/version" [Public] Ignored Read -> Object(String) => Handler::Probe(|_| tools::version());
+    /// Get the node's effective configuration as TOML, with secrets masked
+    GET "/api/config/effective" [Administrator] Ignored Read -> Text => Handler::Configuration;
     /// Get a summary of the cluster's health
     GET "/api/warren/verdict" [Management] Ignored Read -> Object(ClusterHealth)
         => call!(|api| api.health_summary().await);
@@ -149,6 +151,15 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Get a node's memory usage in percent
     GET "/api/nodes/{node}/memory/relative" [Monitoring] Ignored Read -> Object(NodeMemory)
         => call!(|api, node| api.memory(node, true).await);
+    /// Get the enabled log format, and whether a downgrade is possible
+    GET "/api/warren/upgrade" [Monitoring] Ignored Read -> Object(UpgradeStatus)
+        => call!(|api| api.upgrade_status().await);
+    /// Keep the cluster on its enabled log format
+    PUT "/api/warren/upgrade/hold" [Administrator] Ignored Audited -> NoContent
+        => call!(|api| api.hold_upgrade().await);
+    /// Release the upgrade hold
+    DELETE "/api/warren/upgrade/hold" [Administrator] Ignored Audited -> NoContent
+        => call!(|api| api.finalize_upgrade().await);
     /// List the Raft groups and their replication lag
     GET "/api/warren/shards" [Monitoring] Ignored Read -> List(Shard) => call!(|api| api.shards().await);
     /// Add shards until the cluster has the given number
@@ -157,6 +168,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Drain a node
     POST "/api/warren/nodes/{node}/drain" [Administrator] Json Operational -> NoContent
         => call!(|api, node| api.change_node(node, NodeChange::Drain).await);
+    /// Move leaders off a node until it restarts
+    POST "/api/warren/nodes/{node}/maintenance" [Administrator] Json Operational -> NoContent
+        => call!(|api, node| api.change_node(node, NodeChange::Maintenance).await);
     /// Return a drained node to service
     POST "/api/warren/nodes/{node}/undrain" [Administrator] Json Operational -> NoContent
         => call!(|api, node| api.change_node(node, NodeChange::Undrain).await);

@@ -11,7 +11,7 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// List the status of shovels
     GET "/api/shovels" [Monitoring] Ignored Read -> List(Shovel) => call!(|api| api.shovels(None).await);
     /// List the status of the shovels in a vhost
-    GET "/api/shovels/{vhost}" [Monitoring, Vhost] Ignored Read -> List(Shovel)
+    GET "/api/shovels/{vhost}" [Monitoring, VhostOrMonitoring] Ignored Read -> List(Shovel)
         => call!(|api, vhost| api.shovels(Some(vhost)).await);
     /// Get a shovel's definition
     GET "/api/shovels/vhost/{vhost}/{name}" [Monitoring, Vhost] Ignored Read -> Object(Parameter)
@@ -29,10 +29,10 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/federation-links/state/down" [Monitoring] Ignored Read -> List(FederationLink)
         => call!(|api| api.federation_links_down(None).await);
     /// List the federation links in a vhost
-    GET "/api/federation-links/{vhost}" [Monitoring, Vhost] Ignored Read -> List(FederationLink)
+    GET "/api/federation-links/{vhost}" [Monitoring, VhostOrMonitoring] Ignored Read -> List(FederationLink)
         => call!(|api, vhost| api.federation_links(Some(vhost)).await);
     /// List a vhost's federation links that are not running
-    GET "/api/federation-links/{vhost}/state/down" [Monitoring, Vhost] Ignored Read -> List(FederationLink)
+    GET "/api/federation-links/{vhost}/state/down" [Monitoring, VhostOrMonitoring] Ignored Read -> List(FederationLink)
         => call!(|api, vhost| api.federation_links_down(Some(vhost)).await);
     // The node is ignored, because the link may have moved since it was listed.
     /// Restart a federation link
@@ -75,6 +75,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Update the migration
     POST "/api/warren/migration" [Administrator] Json(UpdateMigrationRequest) Audited -> NoContent
         => call!(|api| api.update_migration().await);
+    /// Compare queues' settings with those on the old broker
+    POST "/api/warren/migration/check" [Administrator] Definitions(MigrationCheckRequest) Read -> Object(MigrationCheck)
+        => call!(|api| api.check_migration().await);
     /// End the migration
     DELETE "/api/warren/migration" [Administrator] Ignored Audited -> NoContent
         => call!(|api| api.end_migration().await);

@@ -119,8 +119,8 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// List policies
     GET "/api/policies" [Management] Ignored Read -> List(Policy) => call!(|api| api.policies(None, false));
     /// List the policies in a vhost
-    GET "/api/policies/{vhost}" [Management, Vhost] Ignored Read -> List(Policy)
-        => call!(|api, vhost| api.policies(Some(vhost), false));
+    GET "/api/policies/{vhost}" [Management, Vhost] Ignored Read ?MATCHING -> List(Policy)
+        => call!(|api, vhost| api.vhost_policies(vhost));
     /// Get a policy
     GET "/api/policies/{vhost}/{name}" [Policymaker, Vhost] Ignored Read -> Object(Policy)
         => call!(|api, vhost, name| api.policy(vhost, name, false));

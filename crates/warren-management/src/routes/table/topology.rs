@@ -17,6 +17,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// List the queues in a vhost
     GET "/api/queues/{vhost}" [Management, Vhost] Ignored Read ?LIST_QUEUES -> List(Queue)
         => call!(|api, vhost| api.queues(Some(vhost)).await);
+    /// List the queues that a user has declared
+    GET "/api/users/{user}/queues" [Management] Ignored Read ?LIST_QUEUES -> List(Queue)
+        => call!(|api, user| api.queues_of_user(user).await);
     /// Get a queue
     GET "/api/queues/{vhost}/{queue}" [Management, Vhost] Ignored Read ?MESSAGE_HISTORY -> Object(Queue)
         => call!(|api, vhost, queue| api.queue_with_history(vhost, queue).await);
@@ -53,6 +56,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Move or copy messages; requires write permission on the target
     POST "/api/warren/queues/{vhost}/{queue}/move" [Management, Vhost, Messages] Json(MoveRequest) Data
         -> Object(MoveResult) => call!(|api, vhost, queue| api.move_messages(vhost, queue).await);
+    /// Purge a queue, optionally with its scheduled messages
+    POST "/api/warren/queues/{vhost}/{queue}/purge" [Management, Vhost, Purge] Json(PurgeRequest) Audited
+        -> Object(PurgeResult) => call!(|api, vhost, queue| api.purge_messages(vhost, queue).await);
     // The vhost is in the body, so the handler checks it.
     /// Show how a message would be routed; requires access to the vhost
     POST "/api/warren/route" [Management] Json(RouteRequest) Read -> Object(RouteResult)
@@ -122,7 +128,7 @@ pub(super) static ROUTES: &[Route] = routes! {
         => call!(|api, vhost| api.bindings(Some(vhost)).await);
     /// List a queue's bindings
     GET "/api/queues/{vhost}/{queue}/bindings" [Management, Vhost] Ignored Read -> List(Binding)
-        => call!(|api, vhost, queue| api.bindings_of_queue(vhost, queue).await);
+        => call!(|api, vhost, queue| api.bindings_of_queue(vhost, queue));
     /// List the bindings from an exchange
     GET "/api/exchanges/{vhost}/{exchange}/bindings/source" [Management, Vhost] Ignored Read -> List(Binding)
         => call!(|api, vhost, exchange| api.bindings_of_exchange(vhost, exchange, End::Source).await);

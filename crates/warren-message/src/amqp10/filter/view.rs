@@ -10,7 +10,6 @@ use super::scalar::Scalar;
 use crate::Properties;
 use crate::amqp10::decode::{raw_bytes, raw_entries};
 use crate::amqp10::deliver::convert_properties;
-use crate::amqp10::uri::escape;
 use crate::amqp10::{MessageProperties, Sections, Value, decode, from_field};
 
 /// The priority of a message that has none (§3.2.1).
@@ -93,23 +92,7 @@ impl<'a> View<'a> {
         if let Some(sections) = self.sections() {
             return sections.decode_properties().unwrap_or_default();
         }
-        let mut section = convert_properties(&self.stored());
-        for (id, key) in
-            [(&mut section.message_id, "x-message-id"), (&mut section.correlation_id, "x-correlation-id")]
-        {
-            if *id == Value::Null
-                && let Some(value @ (Value::String(_) | Value::Binary(_))) = self.header(key)
-            {
-                *id = value;
-            }
-        }
-        if section.reply_to == Value::Null
-            && let Some(Value::String(key)) = self.header("x-reply-to-topic")
-        {
-            let exchange = escape(&self.message.exchange.to_string_lossy());
-            section.reply_to = Value::String(format!("/exchanges/{exchange}/{}", escape(&key)));
-        }
-        section
+        convert_properties(self.message)
     }
 
     fn application(&self) -> BTreeMap<&'a str, Value> {

@@ -136,7 +136,8 @@ fn the_header_and_annotations_report_the_history() {
     assert_eq!(decode_all(&delivery(&message, history))[0], header(Value::UInt(500), false, 2));
 
     let dead = rejected(&message);
-    assert_eq!(deliver(&dead)[0], header(Value::Null, false, 1));
+    assert_eq!(deliver(&dead)[0], header(Value::Null, false, 0));
+    assert_eq!(History::in_stream(&dead).failures, 1);
     let death = symbol_map(&[
         ("queue", Value::string("q")),
         ("reason", Value::symbol("rejected")),
@@ -213,7 +214,7 @@ fn identifiers_that_do_not_fit_a_property_become_headers() {
         (Value::ULong(u64::MAX), Some("18446744073709551615"), None),
         (Value::string(&long[1..]), Some(&long[1..]), None),
         (Value::string(&long), None, Some(text(&long))),
-        (Value::Binary(vec![0, 1]), None, Some(text("\0\x01"))),
+        (Value::Binary(vec![0, 1]), None, Some(AMQPValue::ByteArray(vec![0, 1].into()))),
     ] {
         let ids = MessageProperties { message_id: id.clone(), correlation_id: id, ..Default::default() };
         let sections = [ids.into_section(), data(b"")];

@@ -57,16 +57,20 @@ impl Queue {
         if self.consumers.draining.is_empty() {
             return Vec::new();
         }
-        if let Some(stream) = self.stream.as_deref() {
-            let tail = self.default_lane.tail();
+        if let Some(stream) = self.schedule.stream() {
+            let tail = self.lanes.default_lane().tail();
             return self.consumers.finish_drains(|key| stream.has_unread(key, tail));
         }
         // Messages that an earlier leader may have delivered become ready unless a home node claims them.
-        let is_empty = self.withheld.is_empty()
+        let is_empty = self.inventory.withheld().is_empty()
             && !self.awaits_stored_state()
-            && match &self.groups {
+            && match self.schedule.groups() {
                 Some(groups) => groups.is_exhausted(),
-                None => matches!(self.head().1, Head::Empty) || self.is_held_back() || self.is_throttled(now),
+                None => {
+                    matches!(self.lanes.head().1, Head::Empty)
+                        || self.is_held_back()
+                        || self.is_throttled(now)
+                }
             };
         self.consumers.finish_drains(|_| !is_empty)
     }

@@ -1,7 +1,7 @@
 //! Chooses the single active consumer (`x-single-active-consumer`).
 //!
-//! The first consumer is active until it leaves, and the longest-waiting one takes over. In a
-//! quorum queue (RabbitMQ 4.0), higher priorities come first. If a waiting consumer has a higher
+//! The first consumer is active until it leaves, and the longest-waiting one of the highest
+//! priority takes over. A quorum queue also preempts: if a waiting consumer has a higher
 //! priority than the active one, the active one gets no new messages, and is replaced once it has
 //! no unacknowledged deliveries.
 //!
@@ -78,6 +78,12 @@ impl Consumers {
             .map_or(0, |single| single.activation_seq)
     }
 
+    /// Returns the active consumer, if it has become active or reattached since [`Self::take_activity_changes`].
+    pub(crate) fn newly_active(&self) -> Option<ConsumerKey> {
+        let single = self.single.as_ref()?;
+        single.active.filter(|key| single.reported != single.active || single.joined.contains(key))
+    }
+
     /// Returns the consumers that use credit and have joined, become active or been replaced since the last call,
     /// each with whether it is active. Nothing is reported while a new leader has not chosen a consumer yet.
     pub(crate) fn take_activity_changes(&mut self) -> Vec<(ConsumerKey, bool)> {
@@ -104,7 +110,8 @@ impl Consumers {
     ) {
         let single = self.single.get_or_insert_default();
         if !single.order.contains(&key) {
-            single.order.push_back(key);
+            let order = |key| self.all.get(&key).map(|consumer| consumer.order);
+            single.order.insert(single.order.partition_point(|other| order(*other) <= order(key)), key);
         }
         single.joined.push(key);
         single.by_priority = arrival.by_priority;
@@ -148,8 +155,7 @@ impl Consumers {
         let next = match single.claim.take() {
             Some((_, key)) => Some(key),
             // `min_by_key` picks the first among equals.
-            None if single.by_priority => waiting.min_by_key(|key| Reverse(priority(key))).copied(),
-            None => waiting.take(1).next().copied(),
+            None => waiting.min_by_key(|key| Reverse(priority(key))).copied(),
         };
         single.active = next;
         single.quiescing = false;

@@ -9,11 +9,13 @@ use crate::scheduler::Status;
 
 /// The maximum number of messages that are dropped or purged in one step, which bounds its time and its record.
 const REMOVALS_MAX: usize = 16_384;
+/// The maximum number of reads for which a drop waits. Consumers of a long backlog may always be waiting for one.
+const AWAITED_FETCHES_MAX: u8 = 16;
 
 impl Queue {
     /// Whether the message's group is full.
     pub(crate) fn group_refuses(&self, message: &Message) -> bool {
-        let Some(groups) = &self.groups else { return false };
+        let Some(groups) = self.schedule.groups() else { return false };
         let key = group_key(message, &groups.grouping.by);
         let admitted = groups.admitted.get(&key).copied().unwrap_or_default();
         let is_served = !self.is_paused() && self.settings.delivery_rate.is_none();
@@ -23,7 +25,7 @@ impl Queue {
 
     /// Whether the message at `position` is known to be in another group than `message`.
     pub(crate) fn is_in_other_group(&self, position: Position, message: &Message) -> bool {
-        self.groups.as_ref().is_some_and(|groups| {
+        self.schedule.groups().is_some_and(|groups| {
             let entry = groups.scheduler.entry(position);
             entry.is_some_and(|entry| entry.key != group_key(message, &groups.grouping.by))
         })
@@ -32,7 +34,7 @@ impl Queue {
     /// Counts an accepted message towards its group's length until it is applied.
     pub(in crate::queue) fn group_admitted(&mut self, message: &Message) {
         if let Some(groups) =
-            self.groups.as_deref_mut().filter(|_| self.settings.overflow != Overflow::DropHead)
+            self.schedule.groups_mut().filter(|_| self.settings.overflow != Overflow::DropHead)
         {
             let key = bytes::Bytes::copy_from_slice(&group_key(message, &groups.grouping.by));
             *groups.admitted.entry(key).or_default() += 1;
@@ -41,7 +43,7 @@ impl Queue {
 
     /// Undoes [`Self::group_admitted`].
     pub(in crate::queue) fn finish_group_admission(&mut self, message: &Message) {
-        let Some(groups) = self.groups.as_deref_mut().filter(|groups| !groups.admitted.is_empty()) else {
+        let Some(groups) = self.schedule.groups_mut().filter(|groups| !groups.admitted.is_empty()) else {
             return;
         };
         let key = group_key(message, &groups.grouping.by);
@@ -56,26 +58,33 @@ impl Queue {
     /// A group waits until a drop is committed. Under a flood it would wait forever, so while consumers are waiting,
     /// messages are dropped in waves with a delivery in between.
     pub(in crate::queue) fn enforce_group_limits(&mut self, cache: &mut Cache) {
-        let Some(groups) = self.groups.as_deref() else { return };
-        if self.settings.overflow != Overflow::DropHead
-            || !(groups.scheduler.has_excess() || self.exceeds_limit())
-        {
+        let exceeds_limit = self.exceeds_limit();
+        let Some(groups) = self.schedule.groups_mut() else { return };
+        if self.settings.overflow != Overflow::DropHead || !(groups.scheduler.has_excess() || exceeds_limit) {
+            groups.serving.fetches = 0;
             return;
         }
-        let is_waiting =
-            groups.scheduler.is_dropping() || (groups.serving.needs_fetch && !groups.serving.has_fetched);
-        if is_waiting && (!self.gets.is_empty() || self.consumers.has_capacity()) {
+        let is_waiting = groups.scheduler.is_dropping()
+            || groups.is_loading()
+            || (groups.serving.needs_fetch && groups.serving.fetches < AWAITED_FETCHES_MAX);
+        if is_waiting && self.consumers.has_demand() {
             return;
         }
+        groups.serving.fetches = 0;
+        // The groups that are still being loaded may drop enough messages.
+        let awaits_groups = groups.is_loading() && groups.grouping.limits.max_length.is_some();
         for (position, size) in groups.scheduler.excess().take(REMOVALS_MAX).collect::<Vec<_>>() {
             if !self.may_remove() {
                 return;
             }
             self.discard_at(position, size, DeathReason::MaxLength, cache);
         }
+        if awaits_groups {
+            return;
+        }
         for _ in 0..REMOVALS_MAX {
-            let first = self.head_lane().first_ready();
-            let entry = self.groups.as_ref().and_then(|groups| groups.scheduler.entry(first));
+            let first = self.lanes.head_lane().first_ready();
+            let entry = self.schedule.groups().and_then(|groups| groups.scheduler.entry(first));
             let size = entry.filter(|entry| entry.status == Status::Ready).map(|entry| entry.size);
             let Some(size) = size.filter(|_| self.exceeds_limit() && self.may_remove()) else { return };
             self.discard_at(first, size, DeathReason::MaxLength, cache);
@@ -85,11 +94,11 @@ impl Queue {
     /// Removes the first messages of a group that are ready or wait for a retry. Returns their positions, and whether
     /// the group has more.
     pub(crate) fn purge_group(&mut self, key: &[u8], cache: &mut Cache) -> (Vec<Position>, bool) {
-        let Some(scheduler) = self.groups.as_ref().map(|groups| &groups.scheduler) else {
+        let Some(scheduler) = self.schedule.groups().map(|groups| &groups.scheduler) else {
             return (Vec::new(), false);
         };
         // A group without order does not keep its delayed messages in its line.
-        let delayed = self.retries.positions().filter_map(|position| scheduler.entry(position));
+        let delayed = self.inventory.retries().positions().filter_map(|position| scheduler.entry(position));
         let waiting = scheduler.waiting(key).chain(delayed.filter(|entry| entry.key == key));
         let found: Vec<_> = waiting.map(|entry| (entry.position, entry.size)).take(REMOVALS_MAX).collect();
         let has_more = found.len() == REMOVALS_MAX;

@@ -54,6 +54,8 @@ pub(super) struct Loading {
     /// The messages whose settlement is committed. The index, or a read in flight, may still have them.
     gone: PositionSet,
     is_reading: bool,
+    /// Whether a message in `arrived` belongs at the front of its group.
+    has_redrive: bool,
 }
 
 impl Loading {
@@ -87,7 +89,10 @@ impl Groups {
     /// Whether deliveries can be chosen. They pause while a backlog is regrouped, so that no group gets a head start.
     pub(super) fn may_deliver(&self) -> bool {
         self.loading.as_ref().is_none_or(|loading| {
-            loading.stage == Stage::Reading && loading.resumed.is_some() && loading.unplaced.is_empty()
+            loading.stage == Stage::Reading
+                && loading.resumed.is_some()
+                && !loading.has_redrive
+                && loading.unplaced.is_empty()
         })
     }
 }
@@ -98,45 +103,49 @@ impl Queue {
         if self.update_catalogue_wait(now, revision) {
             return;
         }
-        let Some(stored) = self.stored.as_deref_mut().filter(|stored| !stored.lane.is_loading()) else {
+        let Some(stored) = self.stored.as_deref_mut().filter(|stored| !stored.is_loading()) else {
             return;
         };
-        let Some(groups) = self.groups.as_deref_mut() else {
+        let Some(groups) = self.schedule.groups_mut() else {
             // The settings have no groups while an older node is a member. The groups' state must outlast that.
-            if self.known && may_store && !stored.queue().group_by.is_empty() {
+            if self.settings.is_known() && may_store && !stored.queue().group_by.is_empty() {
                 stored.commit_queue(|queue| (queue.group_by, queue.revision) = (Bytes::new(), revision));
                 stored.clear_groups();
-                stored.index.clear();
+                stored.index_mut().clear();
+                stored.clear_group_clocks();
+                stored.stop_reserving();
             }
             return;
         };
         groups.scheduler.advance(now);
+        groups.scheduler.take_expired_clocks().iter().for_each(|key| stored.remove_group_clock(key));
         match groups.loading.as_ref().map(|loading| loading.stage) {
             Some(Stage::Starting) => self.start_loading(now, revision),
             Some(Stage::Committing) if !stored.blocks_deliveries() => self.start_reading(),
-            Some(Stage::Committing | Stage::Reading) | None => {}
+            Some(Stage::Committing | Stage::Reading) => {}
+            None => self.update_reserving(),
         }
     }
 
     /// Whether a backlog is being grouped that takes only one read. Its length limits apply once that is done.
     pub(crate) fn is_briefly_loading(&self) -> bool {
-        (1..=u64::from(SCAN_MESSAGES)).contains(&self.live)
-            && self.groups.as_ref().is_some_and(|groups| groups.is_loading())
+        (1..=u64::from(SCAN_MESSAGES)).contains(&self.inventory.live())
+            && self.schedule.groups().is_some_and(|groups| groups.is_loading())
     }
 
     fn start_loading(&mut self, now: UnixMillis, revision: u64) {
-        let (Some(groups), Some(stored)) = (self.groups.as_deref_mut(), self.stored.as_deref_mut()) else {
+        let (Some(groups), Some(stored)) = (self.schedule.groups_mut(), self.stored.as_deref_mut()) else {
             return;
         };
         let Some(loading) = groups.loading.as_deref_mut() else { return };
         loading.stage = Stage::Committing;
         let (group_by, before) = (Bytes::from(groups.grouping.by.to_string()), stored.queue().clone());
         let is_same = before.group_by == group_by;
-        let is_empty = self.live == 0 && loading.unplaced.is_empty();
-        if is_same && stored.generation == 1 && !is_empty {
+        let is_empty = self.inventory.live() == 0 && loading.unplaced.is_empty();
+        if is_same && stored.generation() == 1 && !is_empty {
             loading.resumed = Some((before.floor, before.depth));
         } else {
-            stored.index.clear();
+            stored.index_mut().clear();
         }
         if !is_same {
             stored.clear_groups();
@@ -145,8 +154,15 @@ impl Queue {
         if groups.grouping.limits.rate.is_none() {
             groups.scheduler.forget_earlier_deliveries();
         }
+        if !is_same {
+            stored.clear_group_clocks();
+        }
+        stored.group_clocks().for_each(|(key, time)| groups.scheduler.restore_clock(key, time));
+        if loading.resumed.is_none() || !before.has_reservations {
+            stored.stop_reserving();
+        }
         let sequence_limit = groups.serving.start_sequence(before.sequence_limit, now);
-        let (floor, depth) = (self.default_lane.mark_proposed, groups.initial_depth());
+        let (floor, depth) = (self.lanes.default_lane().mark_proposed, groups.initial_depth());
         stored.commit_queue(|queue| {
             queue.sequence_limit = sequence_limit;
             if !is_same {
@@ -162,7 +178,7 @@ impl Queue {
 
     fn start_reading(&mut self) {
         let lanes =
-            self.lanes().map(|lane| PositionRange { first: lane.id.start().next(), last: lane.tail() });
+            self.lanes.iter().map(|lane| PositionRange { first: lane.id.start().next(), last: lane.tail() });
         let mut remaining: Vec<PositionRange> = lanes.filter(|range| range.count() > 0).collect();
         remaining.sort_unstable_by_key(|range| group_order(range.first));
         if let Some(loading) = self.loading_mut() {
@@ -174,7 +190,7 @@ impl Queue {
 
     /// Starts the next read for loading, if one is needed and none is in flight.
     pub(in crate::queue) fn start_loading_read(&mut self) -> Option<Read> {
-        let loading = self.groups.as_deref_mut()?.loading.as_deref_mut()?;
+        let loading = self.schedule.groups_mut()?.loading.as_deref_mut()?;
         if loading.stage != Stage::Reading || loading.is_reading {
             return None;
         }
@@ -182,9 +198,9 @@ impl Queue {
             let ranges =
                 loading.unplaced.ranges().take_while(|range| LaneId::at(range.first) == LaneId::at(first));
             Read::new(Purpose::Unplaced, ranges.take(SCAN_MESSAGES as usize).collect(), SCAN_MESSAGES)
-        } else if self.withheld.is_empty() {
+        } else if self.inventory.withheld().is_empty() {
             let range = *loading.remaining.front()?;
-            let index = &mut self.stored.as_deref_mut()?.index;
+            let index = self.stored.as_deref_mut()?.index_mut();
             if LaneId::at(range.first) == LaneId::DEFAULT && index.is_loading() {
                 Read::new(Purpose::Index, vec![LaneId::GROUP_INDEX.range(index.start_read()?)], INDEX_BLOCKS)
             } else {
@@ -206,7 +222,7 @@ impl Queue {
     ) {
         for stored in messages {
             let status = self.group_status(stored.position).unwrap_or(Status::Settling);
-            let Some(groups) = self.groups.as_deref_mut() else { return };
+            let Some(groups) = self.schedule.groups_mut() else { return };
             let Some(loading) = groups.loading.as_deref_mut() else { return };
             if loading.unplaced.contains(stored.position) {
                 loading.early.insert(stored.position);
@@ -227,7 +243,7 @@ impl Queue {
     /// Adds the messages in blocks of the group index.
     pub(in crate::queue) fn on_index_read(&mut self, blocks: &[StoredMessage], end: bool) {
         if let Some(stored) = &mut self.stored {
-            stored.index.finish_read(blocks, end);
+            stored.index_mut().finish_read(blocks, end);
         }
         for block in blocks {
             let Some(messages) = decode_index(&block.message.body) else {
@@ -237,8 +253,8 @@ impl Queue {
             let live =
                 messages.iter().filter(|(position, size, key)| self.place(*position, key, *size)).count();
             let last = messages.last().map_or(Position(0), |(position, _, _)| *position);
-            if let (Some(groups), Some(stored)) = (self.groups.as_deref_mut(), self.stored.as_deref_mut()) {
-                groups.index.loaded(block.position, last, live, &mut stored.index);
+            if let (Some(groups), Some(stored)) = (self.schedule.groups_mut(), self.stored.as_deref_mut()) {
+                groups.index.loaded(block.position, last, live, stored.index_mut());
             }
             if let Some(range) = self.loading_mut().and_then(|loading| loading.remaining.front_mut()) {
                 range.first = range.first.max(last.next());
@@ -250,7 +266,7 @@ impl Queue {
     /// Adds the next messages of a lane.
     pub(in crate::queue) fn on_scan_read(&mut self, messages: &[StoredMessage], end: bool) {
         for stored in messages {
-            let Some(groups) = self.groups.as_deref_mut() else { return };
+            let Some(groups) = self.schedule.groups_mut() else { return };
             let (key, size) = (group_key(&stored.message, &groups.grouping.by), stored_size(&stored.message));
             groups.index.added(size);
             self.place(stored.position, &key, size);
@@ -267,49 +283,53 @@ impl Queue {
 
     /// Adds a message that was just committed.
     pub(in crate::queue) fn group_committed(&mut self, position: Position, key: &[u8], size: u32) {
-        let Some(groups) = self.groups.as_deref_mut() else { return };
+        let Some(groups) = self.schedule.groups_mut() else { return };
         match groups.loading.as_deref_mut() {
             Some(loading) if loading.stage == Stage::Reading => {
-                loading.arrived.push((position, key.into(), size))
+                loading.has_redrive |= LaneId::at(position).redrive_level().is_some();
+                loading.arrived.push((position, key.into(), size));
             }
             // The message is read with the rest of the backlog.
             Some(_) => {}
             None => {
                 groups.index.added(size);
                 groups.scheduler.add(position, key, size, Status::Ready);
-                self.lane_at(position).open_up_to(position, true);
+                self.lanes.at(position).open_up_to(position, true);
             }
         }
     }
 
     /// Extends the group index if it lags too far behind.
     pub(in crate::queue) fn write_group_index(&mut self) {
-        let (Some(groups), Some(stored)) = (self.groups.as_deref_mut(), self.stored.as_deref_mut()) else {
+        let (Some(groups), Some(stored)) = (self.schedule.groups_mut(), self.stored.as_deref_mut()) else {
             return;
         };
         let grouped_to = match groups.loading.as_deref().map(|loading| loading.remaining.front()) {
-            None => self.default_lane.tail(),
+            None => self.lanes.default_lane().tail(),
             Some(Some(next)) if LaneId::at(next.first) == LaneId::DEFAULT => crate::queue::before(next.first),
             Some(_) => return,
         };
-        if self.uses_delivered_marks && !stored.index.is_loading() {
-            groups.index.write(&groups.scheduler, grouped_to, &mut stored.index);
+        if self.lanes.uses_delivered_marks() && !stored.index_mut().is_loading() {
+            groups.index.write(&groups.scheduler, grouped_to, stored.index_mut());
         }
     }
 
     fn finish_loading(&mut self) {
         let Some(loading) = self.loading_mut().filter(|loading| loading.remaining.is_empty()) else { return };
         for (position, key, size) in std::mem::take(&mut loading.arrived) {
-            self.groups.iter_mut().for_each(|groups| groups.index.added(size));
+            self.schedule.groups_mut().into_iter().for_each(|groups| groups.index.added(size));
             self.place(position, &key, size);
         }
-        self.lanes_mut().for_each(|lane| lane.open_up_to(lane.tail(), false));
-        self.groups.iter_mut().for_each(|groups| groups.loading = None);
+        self.lanes.iter_mut().for_each(|lane| lane.open_up_to(lane.tail(), false));
+        if let (Some(groups), Some(stored)) = (self.schedule.groups_mut(), &mut self.stored) {
+            groups.loading = None;
+            stored.prune_reservations(&groups.scheduler);
+        }
     }
 
     /// Adds the next message in order. Returns false if it is no longer in the queue.
     fn place(&mut self, position: Position, key: &[u8], size: u32) -> bool {
-        let is_returned = self.lane_at(position).returned.contains(position);
+        let is_returned = self.lanes.at(position).returned.contains(position);
         let status = if is_returned { Some(Status::Ready) } else { self.group_status(position) };
         let Some(loading) = self.loading_mut().filter(|loading| !loading.gone.contains(position)) else {
             return false;
@@ -317,31 +337,31 @@ impl Queue {
         let (is_early, resumed) = (loading.early.remove(position), loading.resumed);
         let is_leaving = is_early || loading.unplaced.contains(position);
         let Some(status) = status.or(is_leaving.then_some(Status::Settling)) else { return false };
-        self.lane_at(position).open_up_to(position, status == Status::Ready);
-        if status == Status::Ready && self.unknown_size.remove(position) {
-            self.ready_bytes = self.ready_bytes.saturating_add(size.into());
+        self.lanes.at(position).open_up_to(position, status == Status::Ready);
+        if status == Status::Ready {
+            self.inventory.learn_size(position, size.into());
         }
         if is_early {
             return self
-                .groups
-                .as_deref_mut()
+                .schedule
+                .groups_mut()
                 .is_some_and(|groups| groups.scheduler.set_status(position, status));
         }
         let ahead = self.add_to_group(position, key, size, status);
         // The delivered mark of a grouped queue is at its tail, so the lane takes the whole backlog for redelivered.
         if let Some((floor, depth)) = resumed
             && status == Status::Ready
-            && ahead >= depth as usize
-            && position > floor
+            && ((ahead >= depth as usize && position > floor)
+                || self.stored.as_ref().is_some_and(|stored| stored.is_unreserved(position)))
             && LaneId::at(position) == LaneId::DEFAULT
         {
-            self.default_lane.mark_undelivered(position);
+            self.lanes.at(position).mark_undelivered(position);
         }
         true
     }
 
     fn add_to_group(&mut self, position: Position, key: &[u8], size: u32, status: Status) -> usize {
-        let (Some(groups), Some(stored)) = (self.groups.as_deref_mut(), self.stored.as_deref_mut()) else {
+        let (Some(groups), Some(stored)) = (self.schedule.groups_mut(), self.stored.as_deref_mut()) else {
             return 0;
         };
         let ahead = groups.scheduler.add(position, key, size, status);
@@ -355,6 +375,6 @@ impl Queue {
     }
 
     fn loading_mut(&mut self) -> Option<&mut Loading> {
-        self.groups.as_deref_mut()?.loading.as_deref_mut()
+        self.schedule.groups_mut()?.loading.as_deref_mut()
     }
 }

@@ -4,17 +4,25 @@
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
+use warren_proto::operate::Taken;
 use warren_types::groups::{GroupOverrides, GroupState, Rate};
-use warren_types::{Position, PositionRange, UnixMillis};
+use warren_types::{Position, PositionRange, SessionId, UnixMillis};
 
 use crate::scheduler::GroupControl;
 
 const QUEUE_TAG: u8 = b'q';
 const GROUP_TAG: u8 = b'g';
 const RETRY_TAG: u8 = b'r';
+const MIGRATION_TAG: u8 = b'm';
+const TTL_TAG: u8 = b'l';
+const REPLACED_TAG: u8 = b'x';
 const KEY_TAG: u8 = b'k';
 const TOMBSTONE_TAG: u8 = b't';
 const INDEX_TAG: u8 = b'i';
+const CLOCK_TAG: u8 = b'c';
+const RETURN_TAG: u8 = b'n';
+const RESERVED_TAG: u8 = b'v';
+const EXPIRIES_TAG: u8 = b'e';
 
 /// The state of the queue as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,6 +38,9 @@ pub(crate) struct QueueEntry {
     pub(crate) sequence_limit: u64,
     /// A revision of the catalogue in which the queue had this `group_by`; 0 if it is unknown.
     pub(crate) revision: u64,
+    /// Whether only reserved messages may have been delivered. Release 0.2.0 makes no reservations, and clears this flag
+    /// by rewriting the entry before its first delivery.
+    pub(crate) has_reservations: bool,
 }
 
 /// The retries of one message.
@@ -41,12 +52,53 @@ pub(crate) struct RetryEntry {
     pub(crate) attempts: u32,
 }
 
+/// The counts of the latest migration that has moved messages into the queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MigrationEntry {
+    pub(crate) migration: u64,
+    /// The number of positions that the queue had assigned before the migration's first message.
+    pub(crate) baseline: u64,
+    pub(crate) dropped: u64,
+    pub(crate) taken: Taken,
+}
+
+/// The returns of one message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ReturnEntry {
+    /// The session and sequence number of the last return.
+    pub(crate) frame: (SessionId, u64),
+    pub(crate) failures: u32,
+    pub(crate) returns: u32,
+    /// Whether the message was rejected, and waits to be dead-lettered.
+    pub(crate) is_rejected: bool,
+    pub(crate) annotations: Bytes,
+}
+
+/// The part of a queue in which messages expire out of order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ExpiriesEntry {
+    pub(crate) range: PositionRange,
+    /// The latest expiry time of the messages ahead of the range.
+    pub(crate) latest: UnixMillis,
+}
+
 /// An entry in the state lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StateEntry {
     Queue(QueueEntry),
     Group(Bytes, GroupControl),
     Retry(Position, RetryEntry),
+    Migration(MigrationEntry),
+    /// The last delivery of a group, or of the queue.
+    Clock(Option<Bytes>, UnixMillis),
+    Return(Position, ReturnEntry),
+    /// Messages that may have been delivered, in ascending order.
+    Reserved(Vec<Position>),
+    Expiries(ExpiriesEntry),
+    /// The queue's TTL for the messages of a lane up to this position, and above the previous such entry.
+    Ttl(Position, Option<u64>),
+    /// A publisher replaced this message while it could not be removed.
+    Replaced(Position),
 }
 
 /// The `x-message-key` of one message, with what is needed to remove that message without reading it.
@@ -67,12 +119,13 @@ impl StateEntry {
                     [queue.is_paused.into(), queue.floor.0, queue.depth.into(), queue.sequence_limit];
                 let mut out = vec![QUEUE_TAG];
                 put_fields(&mut out, &numbers, &queue.group_by);
-                if queue.revision > 0 {
+                if queue.revision > 0 || queue.has_reservations {
                     put_number(&mut out, queue.revision);
                 }
+                out.extend(queue.has_reservations.then_some(1));
                 out.into()
             }
-            Self::Group(key, GroupControl { state, overrides }) => {
+            Self::Group(key, GroupControl { state, overrides, redrive_level }) => {
                 let state = match state {
                     GroupState::Running => 0,
                     GroupState::Paused => 1,
@@ -84,7 +137,48 @@ impl StateEntry {
                     overrides.rate.map_or(0, |rate| rate.0.get()),
                     overrides.max_length.map_or(0, |limit| limit.saturating_add(1)),
                 ];
-                encode(GROUP_TAG, &numbers, key)
+                let mut out = vec![GROUP_TAG];
+                put_fields(&mut out, &numbers, key);
+                if *redrive_level > 0 {
+                    put_number(&mut out, (*redrive_level).into());
+                }
+                out.into()
+            }
+            Self::Ttl(last, ttl_ms) => {
+                encode(TTL_TAG, &[last.0, ttl_ms.map_or(0, |ms| ms.saturating_add(1))], &[])
+            }
+            Self::Replaced(position) => encode(REPLACED_TAG, &[position.0], &[]),
+            Self::Migration(MigrationEntry { migration, baseline, dropped, taken }) => encode(
+                MIGRATION_TAG,
+                &[*migration, *baseline, *dropped, taken.messages, taken.next_offset],
+                &[],
+            ),
+            Self::Clock(key, time) => {
+                encode(CLOCK_TAG, &[time.0, key.is_some().into()], key.as_deref().unwrap_or_default())
+            }
+            Self::Return(
+                position,
+                ReturnEntry { frame: (session, seq), failures, returns, is_rejected, annotations },
+            ) => {
+                let numbers = [
+                    position.0,
+                    session.0,
+                    *seq,
+                    (*failures).into(),
+                    (*returns).into(),
+                    (*is_rejected).into(),
+                ];
+                encode(RETURN_TAG, &numbers, annotations)
+            }
+            Self::Reserved(messages) => {
+                let (mut out, mut last) = (vec![RESERVED_TAG], 0);
+                for message in messages {
+                    put_number(&mut out, message.0 - std::mem::replace(&mut last, message.0));
+                }
+                out.into()
+            }
+            Self::Expiries(ExpiriesEntry { range, latest }) => {
+                encode(EXPIRIES_TAG, &[range.first.0, range.last.0, latest.0], &[])
             }
             Self::Retry(position, retry) => {
                 encode(RETRY_TAG, &[position.0, retry.until.0, retry.attempts.into()], &[])
@@ -103,6 +197,7 @@ impl StateEntry {
                 sequence_limit: fields.number()?,
                 group_by: Bytes::copy_from_slice(fields.bytes()?),
                 revision: fields.number().unwrap_or_default(),
+                has_reservations: fields.number() == Some(1),
             }),
             GROUP_TAG => {
                 let state = match fields.number()? {
@@ -115,12 +210,48 @@ impl StateEntry {
                     rate: NonZeroU64::new(fields.number()?).map(Rate),
                     max_length: fields.number()?.checked_sub(1),
                 };
-                Self::Group(Bytes::copy_from_slice(fields.bytes()?), GroupControl { state, overrides })
+                let key = Bytes::copy_from_slice(fields.bytes()?);
+                let redrive_level = fields.number().unwrap_or_default().try_into().ok()?;
+                Self::Group(key, GroupControl { state, overrides, redrive_level })
             }
+            CLOCK_TAG => {
+                let (time, is_group, key) = (fields.number()?, fields.number()? != 0, fields.bytes()?);
+                Self::Clock(is_group.then(|| Bytes::copy_from_slice(key)), UnixMillis(time))
+            }
+            RETURN_TAG => Self::Return(
+                Position(fields.number()?),
+                ReturnEntry {
+                    frame: (SessionId(fields.number()?), fields.number()?),
+                    failures: fields.small_number()?,
+                    returns: fields.small_number()?,
+                    is_rejected: fields.number()? != 0,
+                    annotations: Bytes::copy_from_slice(fields.bytes()?),
+                },
+            ),
+            RESERVED_TAG => {
+                let (mut messages, mut last) = (Vec::new(), 0_u64);
+                while !fields.0.is_empty() {
+                    last = last.checked_add(fields.number()?)?;
+                    messages.push(Position(last));
+                }
+                Self::Reserved(messages)
+            }
+            EXPIRIES_TAG => Self::Expiries(ExpiriesEntry {
+                range: PositionRange { first: Position(fields.number()?), last: Position(fields.number()?) },
+                latest: UnixMillis(fields.number()?),
+            }),
+            TTL_TAG => Self::Ttl(Position(fields.number()?), fields.number()?.checked_sub(1)),
+            REPLACED_TAG => Self::Replaced(Position(fields.number()?)),
             RETRY_TAG => Self::Retry(
                 Position(fields.number()?),
                 RetryEntry { until: UnixMillis(fields.number()?), attempts: fields.small_number()? },
             ),
+            MIGRATION_TAG => Self::Migration(MigrationEntry {
+                migration: fields.number()?,
+                baseline: fields.number()?,
+                dropped: fields.number()?,
+                taken: Taken { messages: fields.number()?, next_offset: fields.number()? },
+            }),
             _ => return None,
         })
     }
@@ -245,16 +376,38 @@ mod tests {
             depth: 1,
             sequence_limit: 5,
             revision: 0,
+            has_reservations: false,
         };
         let overrides = GroupOverrides { concurrency: Some(0), rate: None, max_length: Some(9) };
+        let returned = ReturnEntry {
+            frame: (SessionId(2), 3),
+            failures: 4,
+            returns: 5,
+            is_rejected: false,
+            annotations: "a".into(),
+        };
+        let expiries = ExpiriesEntry { range: PositionRange::one(Position(1)), latest: UnixMillis(2) };
         for (entry, encoded) in [
             (
                 StateEntry::Queue(QueueEntry { revision: 9, ..queue.clone() }),
                 &b"q\x01\xac\x02\x01\x05\x0brouting-key\x09"[..],
             ),
+            (
+                StateEntry::Queue(QueueEntry { has_reservations: true, ..queue.clone() }),
+                b"q\x01\xac\x02\x01\x05\x0brouting-key\x00\x01",
+            ),
+            (StateEntry::Clock(Some("a".into()), UnixMillis(8)), b"c\x08\x01\x01a"),
+            (StateEntry::Reserved(vec![Position(5), Position(7)]), b"v\x05\x02"),
+            (StateEntry::Return(Position(1), returned), b"n\x01\x02\x03\x04\x05\x00\x01a"),
+            (StateEntry::Expiries(expiries), b"e\x01\x01\x02\x00"),
+            (StateEntry::Ttl(Position(7), Some(0)), b"l\x07\x01\x00"),
+            (StateEntry::Replaced(Position(7)), b"x\x07\x00"),
             (StateEntry::Queue(queue), &b"q\x01\xac\x02\x01\x05\x0brouting-key"[..]),
             (
-                StateEntry::Group("a".into(), GroupControl { state: GroupState::Held, overrides }),
+                StateEntry::Group(
+                    "a".into(),
+                    GroupControl { state: GroupState::Held, overrides, redrive_level: 0 },
+                ),
                 b"g\x02\x01\x00\x0a\x01a",
             ),
             (

@@ -21,6 +21,8 @@ pub(crate) struct SideChanges {
 #[derive(Debug, Default)]
 pub(crate) struct SideLane {
     last: Position,
+    /// The number of entries that have not been removed.
+    live: u64,
     /// The entries of earlier leaders that have not been read yet.
     unread: Option<PositionRange>,
     is_reading: bool,
@@ -33,12 +35,23 @@ impl SideLane {
     /// Loads the lane's state from the replica.
     pub(crate) fn open(&mut self, state: &QueueState) {
         self.last = Position(state.next_position.0.saturating_sub(1));
+        self.live = state.live;
         self.unread = (state.live > 0).then_some(PositionRange { first: Position(1), last: self.last });
     }
 
     /// Whether entries of earlier leaders have yet to be read.
     pub(crate) fn is_loading(&self) -> bool {
         self.unread.is_some()
+    }
+
+    /// Returns the next position, if the lane has no entries and no unrecorded changes.
+    pub(super) fn next_if_empty(&self) -> Option<Position> {
+        (self.live == 0 && self.obsolete.is_empty() && self.cleared_to.is_none()).then(|| self.last.next())
+    }
+
+    /// Continues a lane that has no entries.
+    pub(crate) fn resume(&mut self, next: Position) {
+        self.last = Position(next.0.saturating_sub(1));
     }
 
     /// Whether the lane exists in the log, or is about to.
@@ -63,18 +76,21 @@ impl SideLane {
     /// Adds an entry, and returns its position.
     pub(crate) fn write(&mut self, entry: Bytes) -> Position {
         self.written.push(entry);
+        self.live += 1;
         self.last = self.last.next();
         self.last
     }
 
     pub(crate) fn remove(&mut self, entry: Position) {
         self.obsolete.push(entry);
+        self.live = self.live.saturating_sub(1);
     }
 
     /// Removes all entries.
     pub(crate) fn clear(&mut self) {
         self.cleared_to = self.is_used().then_some(self.last);
         self.unread = None;
+        self.live = 0;
     }
 
     /// Moves the unrecorded changes to `changes`.

@@ -6,7 +6,7 @@ use warren_proto::session::{
 use warren_types::request::ReturnReason;
 use warren_types::{AckMode, PositionRange, QueueId, RequestId, SubscriptionId};
 
-use super::{HomeOutput, HomeSession, Link, PendingRequest, memory_size};
+use super::{Consumer, HomeOutput, HomeSession, Link, PendingRequest, memory_size};
 use crate::lane::stored;
 
 impl HomeSession {
@@ -35,7 +35,11 @@ impl HomeSession {
             LeaderFrame::Deliver { subscription, queue, deliveries, active_since, more: _ } => {
                 self.on_deliver(subscription, queue, deliveries, active_since, outputs);
             }
-            LeaderFrame::Subscribed { subscription, outcome, next_offset } => {
+            LeaderFrame::Subscribed { subscription, outcome, next_offset, order, active_since } => {
+                if let Some(Consumer { subscribe, .. }) = self.consumers.get_mut(&subscription) {
+                    subscribe.order = Some(order);
+                    subscribe.active = subscribe.active.max((active_since > 0).then_some(active_since));
+                }
                 if let (Some(consumer), Some(offset)) = (self.consumers.get_mut(&subscription), next_offset)
                     && consumer.subscribe.offset.is_some()
                 {

@@ -2,14 +2,13 @@
 //! checked against the store, which is all that the next leader would know.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use warren_message::scheduling::{DELIVERY_TIME, GROUP_SEQUENCE, MESSAGE_KEY, ON_DUPLICATE, group_key};
 use warren_proto::session::{Delivery, HomeFrame, LeaderFrame, SessionRequest, SessionResponse};
 use warren_queue::{ControlError, Input, LeaderConfig};
-use warren_types::groups::{GroupLimits, GroupOverrides, GroupQuery, QueueControl};
+use warren_types::groups::{GroupLimits, GroupOverrides, GroupQuery, GroupState, QueueControl};
 use warren_types::{AckMode, Message, Overflow, Position, PositionRange, QueueSettings, SessionId};
 
 use super::steps::{Setup, Step, setup, step};
@@ -82,11 +81,7 @@ impl World {
 
     fn configure(&mut self) {
         let grouping = self.by.map(|by| grouping(by, self.setup.limits, self.setup.holds_on_failure));
-        let directory = &mut self.harness.directory;
-        directory.settings.insert(Q, Arc::new(QueueSettings { grouping, ..self.setup.settings.clone() }));
-        directory.revision += 1;
-        directory.settings_revision += 1;
-        self.harness.input(Input::Tick);
+        self.harness.configure(QueueSettings { grouping, ..self.setup.settings.clone() });
     }
 
     fn publisher_session(&self) -> u64 {
@@ -115,7 +110,7 @@ impl World {
                     HomeFrame::Return { seq, queue: Q, ranges, failed: true, delivered: true }
                 } else {
                     let rejected = matches!(step, Step::Reject(_));
-                    HomeFrame::Settle { seq, queue: Q, ranges, rejected, deferrable: true }
+                    HomeFrame::Settle { seq, queue: Q, ranges, rejected, failed: rejected, deferrable: true }
                 };
                 self.harness.frame(CONSUMER, frame);
             }
@@ -196,6 +191,11 @@ impl World {
     }
 
     fn regroup(&mut self, by: Option<&'static str>, concurrency: u32) {
+        // A held group would keep the old keys in effect.
+        let may_be_held = by != self.by && self.setup.holds_on_failure;
+        while may_be_held && let Some(key) = self.held_group() {
+            self.control(QueueControl::ResumeGroup(key));
+        }
         let discards_controls =
             by != self.by && !(self.overrides.is_empty() && self.paused_groups.is_empty());
         (self.by, self.setup.limits.concurrency) = (by, concurrency);
@@ -207,6 +207,12 @@ impl World {
         if discards_controls {
             self.sync();
         }
+    }
+
+    fn held_group(&mut self) -> Option<bytes::Bytes> {
+        self.sync();
+        let query = GroupQuery { count: 1, state: Some(GroupState::Held), ..GroupQuery::default() };
+        Some(self.harness.leader.groups(Q, &query).ok()?.0.groups.pop()?.key)
     }
 
     /// Executes a command and commits it, so that its effect is certain after a failover.
@@ -221,6 +227,7 @@ impl World {
         match control {
             QueueControl::Pause => self.is_paused = true,
             QueueControl::Resume => self.is_paused = false,
+            QueueControl::PurgeScheduled => unreachable!("no step purges scheduled messages"),
             QueueControl::PauseGroup(key) => drop(self.paused_groups.insert(key)),
             QueueControl::ResumeGroup(key) => drop(self.paused_groups.remove(&key)),
             QueueControl::LimitGroup(key, overrides) => {

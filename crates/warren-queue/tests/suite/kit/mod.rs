@@ -31,6 +31,8 @@ pub struct Directory {
     pub settings_revision: u64,
     /// The number of times that the leader has looked a queue up.
     pub lookups: Cell<usize>,
+    /// Whether a node runs release 0.2.0.
+    pub has_old_node: bool,
 }
 
 impl Directory {
@@ -71,6 +73,10 @@ impl QueueDirectory for Directory {
     fn settings(&self, id: QueueId) -> Option<Arc<QueueSettings>> {
         self.queue(id)?;
         Some(self.settings.get(&id).cloned().unwrap_or_default())
+    }
+
+    fn supports_takeover(&self) -> bool {
+        !self.has_old_node
     }
 
     fn revision(&self) -> u64 {
@@ -231,6 +237,14 @@ impl Harness {
             self.apply(record);
             self.flush();
         }
+    }
+
+    /// Changes the settings of [`Q`], as a policy does.
+    pub fn configure(&mut self, settings: QueueSettings) {
+        self.directory.settings.insert(Q, Arc::new(settings));
+        self.directory.revision += 1;
+        self.directory.settings_revision += 1;
+        self.input(Input::Tick);
     }
 
     pub fn wait(&mut self, ms: u64) {
@@ -421,7 +435,14 @@ impl Harness {
         let seq = self.next_settle_seq(key);
         self.frame(
             key,
-            HomeFrame::Settle { seq, queue: Q, ranges: ranges.to_vec(), rejected: false, deferrable: true },
+            HomeFrame::Settle {
+                seq,
+                queue: Q,
+                ranges: ranges.to_vec(),
+                rejected: false,
+                failed: false,
+                deferrable: true,
+            },
         );
     }
 
@@ -516,6 +537,7 @@ pub fn consumer(subscription: u64, prefetch: u32) -> Subscribe {
         ack_mode: AckMode::Manual,
         single_active: false,
         active: None,
+        order: None,
         offset: None,
         filter: None,
         credit: None,

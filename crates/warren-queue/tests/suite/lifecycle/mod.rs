@@ -54,7 +54,14 @@ fn reject(harness: &mut Harness, seq: u64, positions: warren_types::PositionRang
     let ranges = vec![positions];
     harness.frame(
         1,
-        warren_proto::session::HomeFrame::Settle { seq, queue: Q, ranges, rejected: true, deferrable: true },
+        warren_proto::session::HomeFrame::Settle {
+            seq,
+            queue: Q,
+            ranges,
+            rejected: true,
+            failed: true,
+            deferrable: true,
+        },
     );
 }
 

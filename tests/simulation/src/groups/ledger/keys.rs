@@ -56,10 +56,14 @@ impl Ledger {
         !message.deliveries.is_empty() || (is_enqueued && message.confirmed_ms != NEVER)
     }
 
-    /// Returns the earliest time at which the message may have left its queue. A replace or cancel does not count if
+    /// Returns the earliest time at which the message may have left its queue. A cancel does not count if
     /// a consumer held the message, so the checks for lost and skipped messages notice if it was removed anyway.
+    /// A message that was replaced meanwhile may be removed when it returns.
     pub(super) fn gone_from_ms(&self, message: &Message) -> u64 {
-        let removers = self.removers(message).filter(|remover| !self.is_held_during(message, remover));
+        let removers = self.removers(message).filter(|remover| {
+            remover.published.on_duplicate == Some(OnDuplicate::Replace)
+                || !self.is_held_during(message, remover)
+        });
         removers.map(|remover| remover.sent_ms).fold(message.settled_ms, u64::min)
     }
 

@@ -1,0 +1,243 @@
+//! This node's place in its cluster: its identity and settings, the catalogue, the peers, and whether it serves
+//! clients. This module knows nothing about connections or the contents of queues.
+
+pub(crate) mod abandoned;
+mod client_gate;
+pub(crate) mod pairing;
+pub(crate) mod requests;
+pub(crate) mod serving_period;
+pub(crate) mod stall_detector;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use tokio::sync::watch;
+use warren_config::{BrokerConfig, DEFAULT_CLUSTER_NAME};
+use warren_proto::catalogue::{Applied, BindingRecord, Command};
+use warren_raft::{CatalogueHandle, LeaderMap, ProposeError, RaftNode};
+use warren_rpc::Peers;
+use warren_types::request::Binding;
+use warren_types::{AmqpError, GroupId, NodeId, QueueHost, QueueSpec, ReplyCode, SessionId};
+
+use self::client_gate::ClientGate;
+use self::serving_period::ServingPeriod;
+
+/// How long a change of the catalogue may take before the client gets an error.
+const CATALOGUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a linearizable read may take before a miss is answered from this node's catalogue.
+const LINEARIZE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// This node's view of its cluster.
+pub struct Cluster {
+    config: BrokerConfig,
+    node: NodeId,
+    incarnation: u64,
+    raft: Arc<RaftNode>,
+    catalogue: CatalogueHandle,
+    peers: Peers,
+    gate: ClientGate,
+    period: RwLock<Arc<ServingPeriod>>,
+    read_coalescer: ReadCoalescer,
+}
+
+/// Coalesces the linearizable reads of publishes that find no queue.
+#[derive(Default)]
+struct ReadCoalescer {
+    reads_started: AtomicU64,
+    /// The sequence number and result of the last read. `reads_started` allocates the sequence numbers.
+    last: tokio::sync::Mutex<Option<(u64, Result<(), AmqpError>)>>,
+}
+
+/// Returns the 541 error for a catalogue change that timed out.
+fn catalogue_failed(error: &ProposeError) -> AmqpError {
+    AmqpError::new(ReplyCode::InternalError, format!("failed to update the cluster's metadata: {error}"))
+}
+
+impl Cluster {
+    pub(crate) fn new(
+        config: BrokerConfig,
+        node: NodeId,
+        incarnation: u64,
+        session: SessionId,
+        raft: Arc<RaftNode>,
+        peers: Peers,
+    ) -> Self {
+        let (catalogue, period) = (raft.catalogue().clone(), RwLock::new(ServingPeriod::first(session)));
+        let (gate, read_coalescer) = Default::default();
+        Self { config, node, incarnation, raft, catalogue, peers, gate, period, read_coalescer }
+    }
+
+    pub(crate) fn catalogue(&self) -> &CatalogueHandle {
+        &self.catalogue
+    }
+
+    /// Proposes a command that all nodes support, and waits until this node has applied it.
+    pub(crate) async fn propose(&self, command: Command) -> Result<Applied, AmqpError> {
+        self.raft.propose(command, CATALOGUE_TIMEOUT).await.map_err(|error| catalogue_failed(&error))?
+    }
+
+    /// The node's settings.
+    #[must_use]
+    pub fn config(&self) -> &BrokerConfig {
+        &self.config
+    }
+
+    pub(crate) fn node(&self) -> NodeId {
+        self.node
+    }
+
+    pub(crate) fn incarnation(&self) -> u64 {
+        self.incarnation
+    }
+
+    pub(crate) fn raft(&self) -> &Arc<RaftNode> {
+        &self.raft
+    }
+
+    pub(crate) fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        self.raft.leader_of(group)
+    }
+
+    pub(crate) fn leaders(&self) -> watch::Receiver<Arc<LeaderMap>> {
+        self.raft.leaders()
+    }
+
+    /// Returns the name that identifies this cluster to other brokers. This is the configured name if there
+    /// is one, and a generated unique name otherwise.
+    #[must_use]
+    pub fn cluster_identity(&self) -> String {
+        let catalogue = self.catalogue().read();
+        let given = catalogue.global_parameter("cluster_name").map(|json| json.trim_matches('"').to_owned());
+        // Federation names its upstream queues after the identity, so a name that was configured only after the
+        // cluster formed must not change it.
+        let own = || {
+            catalogue.cluster().map(|cluster| match cluster.name.as_str() {
+                DEFAULT_CLUSTER_NAME => format!("{}-{:016x}", cluster.name, cluster.id),
+                configured => configured.to_owned(),
+            })
+        };
+        given.or_else(own).unwrap_or_else(|| self.config.node_name.clone())
+    }
+
+    /// Returns whether `node` is this node or a connected peer.
+    pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
+        node == self.node || self.peers.table().get(&node).is_some_and(|peer| peer.is_connected())
+    }
+
+    /// Returns whether the given incarnation of `node` is this process or a connected peer.
+    pub(crate) fn is_incarnation_running(&self, node: NodeId, incarnation: u64) -> bool {
+        if node == self.node {
+            return incarnation == self.incarnation();
+        }
+        let table = self.peers.table();
+        table.get(&node).is_some_and(|peer| peer.is_connected() && peer.incarnation == incarnation)
+    }
+
+    /// Waits until the local catalogue contains every change that the cluster had committed at the time of
+    /// the call.
+    ///
+    /// # Errors
+    /// Returns 541 if the metadata group has no leader for too long.
+    pub(crate) async fn linearize(&self) -> Result<(), AmqpError> {
+        self.raft.linearize(LINEARIZE_TIMEOUT).await.map_err(|error| catalogue_failed(&error))
+    }
+
+    /// Performs a linearizable read for a publish that found no destination in this node's catalogue. Only
+    /// one read runs at a time, and its result is shared by all callers that arrived before it started. A
+    /// read that started before the call cannot be reused, since the exchange or queue may have been declared
+    /// in between.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Self::linearize`].
+    pub(crate) async fn linearize_miss(&self) -> Result<(), AmqpError> {
+        let before = self.read_coalescer.reads_started.load(Ordering::Acquire);
+        let mut last = self.read_coalescer.last.lock().await;
+        if let Some((read, result)) = &*last
+            && *read > before
+        {
+            return result.clone();
+        }
+        let read = self.read_coalescer.reads_started.fetch_add(1, Ordering::AcqRel) + 1;
+        let result = self.linearize().await;
+        // Failures are shared too. Without a leader, each caller would otherwise wait for its own timeout.
+        *last = Some((read, result.clone()));
+        result
+    }
+
+    /// Returns the node ID and incarnation, which together identify this run of the node across the cluster.
+    #[must_use]
+    pub fn start(&self) -> (u64, u64) {
+        (self.node.0, self.incarnation)
+    }
+
+    /// Returns whether the given incarnation of `node` is this process or a connected peer. See
+    /// [`Self::start`].
+    #[must_use]
+    pub fn runs(&self, node: u64, incarnation: u64) -> bool {
+        self.is_incarnation_running(NodeId(node), incarnation)
+    }
+
+    /// Returns the names of the virtual hosts in this node's catalogue.
+    #[must_use]
+    pub fn vhosts(&self) -> Vec<String> {
+        self.catalogue().read().vhosts().map(str::to_owned).collect()
+    }
+
+    /// Returns whether the virtual host exists in this node's catalogue.
+    #[must_use]
+    pub fn has_vhost(&self, vhost: &str) -> bool {
+        self.catalogue().read().has_vhost(vhost)
+    }
+
+    /// Returns the value of a global parameter, as JSON.
+    #[must_use]
+    pub fn global_parameter(&self, name: &str) -> Option<String> {
+        self.catalogue().read().global_parameter(name).map(str::to_owned)
+    }
+
+    /// Returns whether the catalogue has recorded this node's current incarnation.
+    pub(crate) fn is_start_recorded(&self, catalogue: &warren_catalogue::Catalogue) -> bool {
+        catalogue.node(self.node).is_some_and(|node| node.incarnation == self.incarnation)
+    }
+
+    /// Returns the node that currently leads `host`, if known.
+    pub(crate) fn queue_leader(&self, host: QueueHost) -> Option<NodeId> {
+        match host {
+            QueueHost::Shard(shard) => self.leader_of(GroupId::from(shard)),
+            QueueHost::Node(node) => Some(node),
+        }
+    }
+
+    /// Returns whether this node runs the host's queues.
+    pub(crate) fn serves(&self, host: QueueHost) -> bool {
+        self.queue_leader(host) == Some(self.node)
+    }
+
+    /// Returns the number of replicas that a shard has besides its leader.
+    #[must_use]
+    pub fn followers_per_shard(&self) -> usize {
+        self.catalogue().read().shards().next().map_or(0, |shard| shard.replicas.len().saturating_sub(1))
+    }
+
+    /// Returns a queue's bindings to one exchange or to all, according to this node's catalogue.
+    #[must_use]
+    pub fn queue_bindings(&self, queue: &QueueSpec, exchange: Option<&str>) -> Vec<Binding> {
+        let catalogue = self.catalogue().read();
+        let records = catalogue
+            .bindings_of_queue(queue.id)
+            .filter(|record| exchange.is_none_or(|name| record.source == name));
+        let binding = |BindingRecord { source, routing_key, arguments, .. }| Binding {
+            queue: queue.name.to_string(),
+            exchange: source,
+            routing_key,
+            arguments,
+        };
+        records.map(binding).collect()
+    }
+}

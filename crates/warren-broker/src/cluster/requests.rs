@@ -1,0 +1,144 @@
+//! Sends requests to one node, to all nodes, or to the node that serves a host's queues.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use warren_proto::operate::{OperatorRequest, Reply};
+use warren_rpc::{CallError, RpcError};
+use warren_types::{AmqpError, NodeId, QueueHost};
+
+use super::Cluster;
+
+/// Timeout for the node's response. It is longer than the time limit for one request to search or move
+/// messages.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay between retries while a queue has no leader, and the maximum number of attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+const ATTEMPTS_MAX: u32 = 20;
+
+/// Timeout for another node's response. A node that times out is omitted from the result.
+pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long to wait for connected nodes to apply a catalogue change. A slower node applies the change later.
+pub(crate) const CATALOGUE_SYNC_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Why an operator's request failed.
+#[derive(Debug, thiserror::Error)]
+pub enum AdminError {
+    /// The broker refused the change, with the same error that a client would get.
+    #[error("{0}")]
+    Refused(#[from] AmqpError),
+    /// The object does not exist.
+    #[error("not found")]
+    NotFound,
+    /// The cluster did not carry out the change in time.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl Cluster {
+    /// Sends a request to the node that serves a host's queues, or calls `local` if that is this node. A request that
+    /// may have been carried out is not retried.
+    pub(crate) async fn ask_host<F: Future<Output = Reply>>(
+        &self,
+        host: QueueHost,
+        question: &OperatorRequest,
+        local: impl Fn() -> F,
+    ) -> Result<Reply, AdminError> {
+        let (payload, period) = (question.encode(), self.serving_period());
+        for _ in 0..ATTEMPTS_MAX {
+            // In the next period, the queue's id may belong to another queue. Unshipped messages are read while
+            // the cluster does not serve.
+            if period.has_ended() && !matches!(question, OperatorRequest::Unshipped(_)) {
+                self.check_admitting()?;
+                break;
+            }
+            if let Some(node) = self.queue_leader(host) {
+                let reply = if node == self.node() {
+                    Ok(Some(local().await))
+                } else {
+                    self.call_remote(node, payload.clone()).await
+                };
+                match reply? {
+                    Some(Reply::NotServed) | None => {}
+                    Some(reply) => return Ok(reply),
+                }
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        Err(AdminError::Unavailable("the queue currently has no leader".to_owned()))
+    }
+
+    /// Sends a request to another node and decodes the response. Returns `None` if the request was not sent.
+    async fn call_remote(&self, node: NodeId, question: Bytes) -> Result<Option<Reply>, AdminError> {
+        let name = || {
+            let catalogue = self.catalogue().read();
+            catalogue.node(node).map_or_else(|| node.to_string(), |node| node.name.clone())
+        };
+        let unavailable = |text: String| Err(AdminError::Unavailable(text));
+        match self.peers().call(node, warren_rpc::BROKER, 0, question, RESPONSE_TIMEOUT).await {
+            Ok(bytes) => match Reply::decode(&bytes) {
+                Ok(reply) => Ok(Some(reply)),
+                Err(error) => unavailable(format!("invalid response from node '{}': {error}", name())),
+            },
+            Err(RpcError::NotConnected(_)) => Ok(None),
+            Err(RpcError::Remote { error: CallError::NotUnderstood(_), .. }) => unavailable(format!(
+                "node '{0}', which serves the queue, runs an older release that does not support this; \
+                 upgrade node '{0}'",
+                name()
+            )),
+            Err(error) => unavailable(format!("request to the queue's node '{}' failed: {error}", name())),
+        }
+    }
+
+    /// Waits until all connected nodes have caught up with this node's catalogue revision. This ensures that
+    /// a binding applies to publishes on all of those nodes by the time the client gets its response.
+    pub(crate) fn wait_for_catalogue_sync(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let revision = self.catalogue().current_revision();
+            self.broadcast_request(&OperatorRequest::Revision(revision), CATALOGUE_SYNC_TIMEOUT).await;
+        })
+    }
+
+    /// Sends a request to every other node. Nodes that do not respond in time are omitted.
+    pub(crate) async fn broadcast_request(
+        &self,
+        question: &OperatorRequest,
+        deadline: Duration,
+    ) -> Vec<(NodeId, Reply)> {
+        let nodes: Vec<NodeId> = self
+            .peers()
+            .table()
+            .iter()
+            .filter(|(_, peer)| peer.is_connected())
+            .map(|(node, _)| *node)
+            .collect();
+        let payload = question.encode();
+        let asked = nodes.into_iter().map(|node| {
+            let asking = self.request_node(node, payload.clone(), deadline);
+            async move { asking.await.map(|reply| (node, reply)) }
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Sends an encoded request to one other node.
+    pub(crate) async fn request_node(
+        &self,
+        node: NodeId,
+        question: Bytes,
+        deadline: Duration,
+    ) -> Option<Reply> {
+        let reply = self.peers().call(node, warren_rpc::BROKER, 0, question, deadline).await;
+        match reply.map(|bytes| Reply::decode(&bytes)) {
+            Ok(Ok(reply)) => Some(reply),
+            Ok(Err(error)) => {
+                tracing::debug!(node = %self.peers().name_of(node), %error, "failed to decode a response");
+                None
+            }
+            Err(error) => {
+                tracing::debug!(%error, "request to another node failed");
+                None
+            }
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! What the rest of a node knows about its connections: their mailboxes, claimed names and counters.
+
+pub(crate) mod claims;
+pub(crate) mod exchange_counts;
+pub(crate) mod meters;
+pub(crate) mod protocol_counts;
+pub(crate) mod registry;
+pub(crate) mod sizes;
+pub(crate) mod socket_counts;
+pub(crate) mod stream_readers;
+pub(crate) mod traffic;
+pub(crate) mod vhost_counts;
+pub(crate) mod window;

@@ -1,0 +1,422 @@
+//! The registry of this node's connections. It holds each connection's mailbox for confirms and deliveries,
+//! and the details shown in listings.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use warren_proto::operate::{ChannelCounts, ChannelInfo, ClientCounts, ConnectionInfo, Traffic, VhostFlow};
+use warren_types::connection::{Delivery, UNWRITTEN_MAX_BYTES};
+use warren_types::{AmqpError, ConnectionId, Message, PublishToken, QueueHost, QueueId, SubscriptionId};
+
+use super::exchange_counts::ExchangeCounters;
+use super::meters::Meters;
+use super::protocol_counts::{ProtocolCounters, ProtocolMetrics};
+use super::socket_counts::SocketCounters;
+use super::traffic::Counters;
+use super::vhost_counts::{ClosedUsage, Usage, VhostMeter, vhost_flows};
+use crate::mailbox::Mailbox;
+
+/// An event for a connection from the rest of the node.
+#[derive(Debug)]
+pub(crate) enum ClientEvent {
+    /// Publishes that one host has stored.
+    Confirmed(Vec<PublishToken>),
+    /// Publishes that one host has rejected.
+    Rejected(Vec<PublishToken>),
+    /// A publish whose queue was deleted before it arrived.
+    QueueGone(PublishToken, Message),
+    /// Messages for a consumer.
+    Deliver {
+        /// The consumer's subscription ID.
+        subscription: SubscriptionId,
+        /// The host of the consumer's queue.
+        host: QueueHost,
+        /// The queue.
+        queue: QueueId,
+        /// The deliveries, in the order in which the queue serves them.
+        deliveries: Vec<Delivery>,
+    },
+    /// The consumer's request to drain its credit has completed.
+    CreditDrained {
+        /// The consumer.
+        subscription: SubscriptionId,
+        /// The limit of the grant that was drained.
+        limit: u64,
+    },
+    /// The consumer was cancelled because its queue was deleted.
+    Cancelled(SubscriptionId),
+    /// An event for a protocol with links.
+    Link(warren_types::link::LinkEvent),
+    /// The consumer's transient queue has moved to another node, and the consumer has followed it.
+    Moved(SubscriptionId),
+    /// An alarm now blocks all publishers. Only protocols with links are told before they publish.
+    AlarmRaised,
+    /// An operator's request for the connection's channels and consumers.
+    Describe(oneshot::Sender<Vec<ChannelInfo>>),
+    /// An alarm has cleared, so a blocked connection may be able to continue.
+    AlarmsCleared,
+    /// Asks the connection to check whether it is making progress with the memory it holds. See
+    /// [`crate::client::Client::is_stalled_holding_memory`].
+    CheckMemoryPermit,
+    /// Asks the connection to close. The close is graceful if the connection's entry has a drain deadline,
+    /// and immediate otherwise.
+    Close(AmqpError),
+    /// Ends a graceful close without waiting for the client's acks or its response. Outstanding confirms are still
+    /// sent. The event is repeated until the connection has closed.
+    GraceExpired(AmqpError),
+    /// The client has stopped reading, and is disconnected without a reply.
+    Disconnect,
+    /// A newer connection has claimed this connection's name. See [`crate::client::Client::claim`].
+    Replaced {
+        /// Whether the newer connection resumes the session.
+        continues: bool,
+    },
+}
+
+/// A connection's entry in the registry, shared between its task and the rest of the node.
+#[derive(Debug)]
+pub struct ClientEntry {
+    pub(crate) mailbox: Arc<Mailbox<ClientEvent>>,
+    pub(crate) info: Mutex<ConnectionInfo>,
+    pub(crate) flow: SocketCounters,
+    /// The message counters, and the number of unconfirmed publishes.
+    pub(crate) messages: Mutex<(ChannelCounts, u64)>,
+    pub(crate) vhost: OnceLock<VhostMeter>,
+    /// The number of channels that have published.
+    publishing: AtomicU32,
+    /// The protocol's name in metrics. Unset for AMQP 0-9-1.
+    protocol: OnceLock<&'static str>,
+    /// The deadline for a graceful close. Unset until one is requested.
+    pub(crate) drain_deadline: OnceLock<Instant>,
+}
+
+impl ClientEntry {
+    /// Whether the connection's protocol has links.
+    pub(crate) fn uses_links(&self) -> bool {
+        self.protocol.get() == Some(&crate::audit::Protocol::Amqp10.as_str())
+    }
+
+    pub(crate) fn new(mailbox: Arc<Mailbox<ClientEvent>>, info: ConnectionInfo) -> Self {
+        Self {
+            mailbox,
+            info: Mutex::new(info),
+            flow: SocketCounters::default(),
+            messages: Mutex::default(),
+            vhost: OnceLock::new(),
+            publishing: AtomicU32::new(0),
+            protocol: OnceLock::new(),
+
+            drain_deadline: OnceLock::new(),
+        }
+    }
+
+    /// Asks the connection to send its outstanding confirms and then to close, by `deadline` at the latest.
+    /// Returns false if the connection has ended.
+    pub(crate) fn close_gracefully(&self, error: AmqpError, deadline: Instant) -> bool {
+        self.drain_deadline.get_or_init(|| deadline);
+        self.mailbox.push_urgent(ClientEvent::Close(error))
+    }
+
+    /// Returns the authenticated user's name, or an empty string before login.
+    #[must_use]
+    pub fn user(&self) -> String {
+        self.info.lock().user.clone()
+    }
+
+    /// Counts bytes that were read from the socket.
+    pub fn record_read(&self, octets: usize) {
+        self.flow.record_read(octets);
+    }
+
+    /// Records the number of channels that have published.
+    pub(crate) fn set_publishing_channels(&self, channels: u32) {
+        self.publishing.store(channels, Ordering::Relaxed);
+    }
+
+    /// Sets the protocol's name in metrics. Only the first call has an effect.
+    pub(crate) fn set_metrics_protocol(&self, protocol: &'static str) {
+        self.protocol.get_or_init(|| protocol);
+    }
+
+    /// Counts bytes that were written to the socket.
+    pub fn record_written(&self, octets: usize) {
+        self.flow.record_written(octets);
+    }
+
+    /// Records the number of bytes waiting to be written to the client.
+    pub fn set_unwritten_bytes(&self, octets: usize) {
+        self.flow.set_unwritten_bytes(octets);
+    }
+
+    /// Returns the connection's details for listings, without its channels.
+    pub(crate) fn connection_info(&self) -> ConnectionInfo {
+        ConnectionInfo { socket_stats: self.flow.sample(), ..self.info.lock().clone() }
+    }
+
+    fn usage(&self) -> Usage {
+        let (messages, unconfirmed) = *self.messages.lock();
+        Usage { messages, sockets: self.flow.totals(), unconfirmed }
+    }
+
+    /// Returns the number of bytes waiting for the client, in the write buffer and in queued deliveries.
+    pub(crate) fn waiting_bytes(&self) -> u64 {
+        let deliveries = self.mailbox.sum(|event| match event {
+            ClientEvent::Deliver { deliveries, .. } => {
+                deliveries.iter().map(|delivery| delivery.message.size() as u64).sum()
+            }
+            ClientEvent::Confirmed(_)
+            | ClientEvent::Rejected(_)
+            | ClientEvent::QueueGone(..)
+            | ClientEvent::CreditDrained { .. }
+            | ClientEvent::Link(_)
+            | ClientEvent::Moved(_)
+            | ClientEvent::AlarmRaised
+            | ClientEvent::Cancelled(_)
+            | ClientEvent::Describe(_)
+            | ClientEvent::AlarmsCleared
+            | ClientEvent::CheckMemoryPermit
+            | ClientEvent::Replaced { .. }
+            | ClientEvent::GraceExpired(_)
+            | ClientEvent::Disconnect
+            | ClientEvent::Close(_) => 0,
+        });
+        self.flow.unwritten.load(Ordering::Relaxed) + deliveries
+    }
+}
+
+/// Returns a test entry for a connection that has no task.
+#[cfg(test)]
+pub(crate) fn test_entry() -> ClientEntry {
+    let info = ConnectionInfo {
+        id: ConnectionId(1),
+        name: String::new(),
+        protocol: String::new(),
+        user_provided_name: None,
+        user: String::new(),
+        vhost: String::new(),
+        channels: 0,
+        connected_at: 0,
+        heartbeat_s: 0,
+        frame_max: 0,
+        channel_max: 0,
+        mechanism: String::new(),
+        socket_stats: warren_proto::operate::SocketStats::default(),
+        client_properties: warren_types::FieldTable::default(),
+        node: warren_types::NodeId(1),
+        open: Vec::new(),
+        blocked: false,
+        is_direct: false,
+        tls: None,
+    };
+    let mailbox = Arc::new(Mailbox::new());
+    ClientEntry::new(mailbox, info)
+}
+
+/// A host's response to one of the node's own publishes, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Outcome {
+    Stored,
+    Refused,
+    /// The queues were deleted before the publish arrived.
+    QueueGone,
+}
+
+pub(crate) type OutcomeMailbox = Mailbox<(PublishToken, Outcome)>;
+
+/// All connections of this node.
+#[derive(Debug, Default)]
+pub(crate) struct Clients {
+    next: AtomicU64,
+    open: RwLock<HashMap<ConnectionId, Arc<ClientEntry>>>,
+    /// The mailboxes that receive confirms for the node's own publishes.
+    internal_publishers: RwLock<HashMap<ConnectionId, Arc<OutcomeMailbox>>>,
+    /// Open channels by user.
+    channels: Mutex<HashMap<Arc<str>, u64>>,
+    traffic: Arc<Counters>,
+    protocols: ProtocolCounters,
+    exchanges: Arc<Meters<ExchangeCounters>>,
+    pub(crate) closed: ClosedUsage,
+    /// Whether the node is stopping. If so, new connections are closed immediately.
+    is_stopping: AtomicBool,
+}
+
+impl Clients {
+    pub(crate) fn next_id(&self) -> ConnectionId {
+        ConnectionId(self.next.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
+    pub(crate) fn insert(&self, id: ConnectionId, registered: Arc<ClientEntry>) {
+        self.open.write().insert(id, registered);
+        self.traffic.add(Traffic { connection_created: 1, ..Traffic::default() });
+    }
+
+    /// Marks the node as stopping, so that it serves no more connections.
+    pub(crate) fn end(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::SeqCst)
+    }
+
+    /// Allocates an internal publisher's ID, and the mailbox for its confirms.
+    pub(crate) fn register_internal_publisher(&self) -> (ConnectionId, Arc<OutcomeMailbox>) {
+        let (id, mailbox) = (self.next_id(), Arc::new(Mailbox::new()));
+        self.internal_publishers.write().insert(id, Arc::clone(&mailbox));
+        (id, mailbox)
+    }
+
+    pub(crate) fn unregister_internal_publisher(&self, id: ConnectionId) {
+        self.internal_publishers.write().remove(&id);
+    }
+
+    /// Ends the internal publishers' waits for their confirms.
+    pub(crate) fn discard_internal_publishes(&self) {
+        self.internal_publishers.write().drain().for_each(|(_, mailbox)| mailbox.close());
+    }
+
+    /// Counts this node's connections to `vhost`, and the connections and channels that `user` has on this
+    /// node.
+    pub(crate) fn count(&self, vhost: &str, user: &str) -> ClientCounts {
+        let mut counts = ClientCounts { user_channels: self.channels_of(user), ..ClientCounts::default() };
+        for connection in self.open.read().values() {
+            let info = connection.info.lock();
+            // A connection counts as open only once it has a virtual host.
+            if !info.vhost.is_empty() {
+                counts.vhost_connections += u64::from(info.vhost == vhost);
+                counts.user_connections += u64::from(info.user == user);
+            }
+        }
+        counts
+    }
+
+    pub(crate) fn channels_of(&self, user: &str) -> u64 {
+        self.channels.lock().get(user).copied().unwrap_or_default()
+    }
+
+    /// The per-exchange counters.
+    pub(crate) fn exchanges(&self) -> &Arc<Meters<ExchangeCounters>> {
+        &self.exchanges
+    }
+
+    /// The traffic counters of all clients.
+    pub(crate) fn traffic(&self) -> &Arc<Counters> {
+        &self.traffic
+    }
+
+    /// Returns the traffic counters for protocols other than AMQP 0-9-1.
+    pub(crate) fn protocols(&self) -> &ProtocolCounters {
+        &self.protocols
+    }
+
+    /// The traffic of each protocol other than AMQP 0-9-1.
+    pub(crate) fn by_protocol(&self) -> Vec<ProtocolMetrics> {
+        let open = self.open.read();
+        self.protocols.snapshot(|protocol| {
+            let speakers = open.values().filter(|client| client.protocol.get() == Some(&protocol));
+            speakers.map(|client| u64::from(client.publishing.load(Ordering::Relaxed))).sum()
+        })
+    }
+
+    /// Records that one of the user's connections went from `before` to `now` channels.
+    pub(crate) fn count_channels(&self, user: &Arc<str>, before: usize, now: usize) {
+        self.traffic.add(Traffic {
+            channel_created: now.saturating_sub(before) as u64,
+            channel_closed: before.saturating_sub(now) as u64,
+            ..Traffic::default()
+        });
+        let mut channels = self.channels.lock();
+        let count = channels.entry(Arc::clone(user)).or_default();
+        *count = count.saturating_add(now as u64).saturating_sub(before as u64);
+        if *count == 0 {
+            channels.remove(user);
+        }
+    }
+
+    pub(crate) fn remove(&self, id: ConnectionId) {
+        // The lock keeps the connection from being counted twice or not at all.
+        let mut open = self.open.write();
+        if let Some(entry) = open.remove(&id) {
+            self.closed.add(entry.vhost.get(), entry.usage());
+            self.traffic.add(Traffic { connection_closed: 1, ..Traffic::default() });
+        }
+    }
+
+    /// Returns the traffic of all connections since the node started.
+    pub(crate) fn usage(&self) -> Usage {
+        self.closed.total(self.open.read().values().map(|entry| entry.usage()))
+    }
+
+    pub(crate) fn vhost_flows(&self, vhosts: &[VhostMeter]) -> Vec<VhostFlow> {
+        vhost_flows(
+            vhosts,
+            self.open.read().values().filter_map(|entry| Some((entry.vhost.get()?, entry.usage()))),
+        )
+    }
+
+    /// Returns the number of channels that have published.
+    pub(crate) fn publishers(&self) -> u64 {
+        let open = self.open.read();
+        open.values().map(|client| u64::from(client.publishing.load(Ordering::Relaxed))).sum()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.open.read().len()
+    }
+
+    /// Returns the connections whose write buffer is full because the client is not reading.
+    pub(crate) fn slow_clients(&self) -> Vec<(ConnectionId, Arc<ClientEntry>)> {
+        let open = self.open.read();
+        let slow_clients = |registered: &&Arc<ClientEntry>| {
+            registered.flow.unwritten.load(Ordering::Relaxed) >= UNWRITTEN_MAX_BYTES as u64
+        };
+        let slow_clients = open.iter().filter(|(_, registered)| slow_clients(registered));
+        slow_clients.map(|(id, registered)| (*id, Arc::clone(registered))).collect()
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<ClientEntry>> {
+        self.open.read().values().cloned().collect()
+    }
+
+    /// Returns publishes whose queues were deleted to their publishers. A publish without confirms is dropped.
+    pub(crate) fn return_orphaned_publishes(&self, publishes: Vec<(PublishToken, Message)>) {
+        for (token, message) in publishes.into_iter().filter(|(token, _)| token.number != 0) {
+            if let Some(client) = self.get(token.connection) {
+                let _gone = client.mailbox.push(ClientEvent::QueueGone(token, message));
+            } else if let Some(mailbox) = self.internal_publishers.read().get(&token.connection) {
+                let _gone = mailbox.push((token, Outcome::QueueGone));
+            }
+        }
+    }
+
+    pub(crate) fn get(&self, connection: ConnectionId) -> Option<Arc<ClientEntry>> {
+        self.open.read().get(&connection).cloned()
+    }
+
+    /// Reports confirms or rejections to the connections that made these publishes.
+    pub(crate) fn settle_publishes(&self, tokens: &[PublishToken], rejected: bool) {
+        let open = self.open.read();
+        for tokens in tokens.chunk_by(|a, b| a.connection == b.connection) {
+            let Some(first) = tokens.first() else { continue };
+            // Publishes without confirms need no response.
+            let waited: Vec<PublishToken> =
+                tokens.iter().filter(|token| token.number != 0).copied().collect();
+            if waited.is_empty() {
+                continue;
+            }
+            if let Some(client) = open.get(&first.connection) {
+                let event =
+                    if rejected { ClientEvent::Rejected(waited) } else { ClientEvent::Confirmed(waited) };
+                // The connection may have closed.
+                let _gone = client.mailbox.push(event);
+            } else if let Some(mailbox) = self.internal_publishers.read().get(&first.connection) {
+                let outcome = if rejected { Outcome::Refused } else { Outcome::Stored };
+                let _gone = mailbox.push_all(&mut waited.into_iter().map(|token| (token, outcome)).collect());
+            }
+        }
+    }
+}

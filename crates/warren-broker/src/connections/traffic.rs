@@ -1,0 +1,117 @@
+//! Traffic counters of this node's clients, as RabbitMQ counts them. They only increase; rates are computed
+//! from two samples.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use warren_proto::operate::{Flow, Traffic};
+
+use super::sizes::SizeCounters;
+use super::window::Window;
+
+/// Cumulative traffic counters for a node or for one protocol.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
+    published: SizeCounters,
+    confirm: AtomicU64,
+    return_unroutable: AtomicU64,
+    drop_unroutable: AtomicU64,
+    routed: AtomicU64,
+    connection_created: AtomicU64,
+    connection_closed: AtomicU64,
+    channel_created: AtomicU64,
+    channel_closed: AtomicU64,
+    queue_declared: AtomicU64,
+    queue_created: AtomicU64,
+    queue_deleted: AtomicU64,
+    drop_cycle: AtomicU64,
+    drop_dead_unroutable: AtomicU64,
+    drop_dead_refused: AtomicU64,
+    drop_undeliverable: AtomicU64,
+    window: Mutex<Window<Traffic>>,
+}
+
+impl Counters {
+    /// Returns the histogram of published message sizes.
+    pub(crate) fn published(&self) -> &SizeCounters {
+        &self.published
+    }
+
+    /// Adds every nonzero count in `done` except the publish count.
+    pub(crate) fn add(&self, done: Traffic) {
+        for (counter, count) in [
+            (&self.confirm, done.confirm),
+            (&self.return_unroutable, done.return_unroutable),
+            (&self.drop_unroutable, done.drop_unroutable),
+            (&self.routed, done.routed),
+            (&self.connection_created, done.connection_created),
+            (&self.connection_closed, done.connection_closed),
+            (&self.channel_created, done.channel_created),
+            (&self.channel_closed, done.channel_closed),
+            (&self.queue_declared, done.queue_declared),
+            (&self.queue_created, done.queue_created),
+            (&self.queue_deleted, done.queue_deleted),
+            (&self.drop_cycle, done.drop_cycle),
+            (&self.drop_dead_unroutable, done.drop_dead_unroutable),
+            (&self.drop_dead_refused, done.drop_dead_refused),
+            (&self.drop_undeliverable, done.drop_undeliverable),
+        ] {
+            if count > 0 {
+                counter.fetch_add(count, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Returns the current values of all counters.
+    pub(crate) fn total(&self) -> Traffic {
+        let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        Traffic {
+            publish: self.published.snapshot().all(),
+            confirm: count(&self.confirm),
+            return_unroutable: count(&self.return_unroutable),
+            drop_unroutable: count(&self.drop_unroutable),
+            routed: count(&self.routed),
+            connection_created: count(&self.connection_created),
+            connection_closed: count(&self.connection_closed),
+            channel_created: count(&self.channel_created),
+            channel_closed: count(&self.channel_closed),
+            queue_declared: count(&self.queue_declared),
+            queue_created: count(&self.queue_created),
+            queue_deleted: count(&self.queue_deleted),
+            drop_cycle: count(&self.drop_cycle),
+            drop_dead_unroutable: count(&self.drop_dead_unroutable),
+            drop_dead_refused: count(&self.drop_dead_refused),
+            drop_undeliverable: count(&self.drop_undeliverable),
+        }
+    }
+
+    /// Returns the current values of all counters, and their increase since an earlier sample.
+    pub(crate) fn snapshot(&self) -> Flow {
+        let total = self.total();
+        let (before, recent_ms) = self.window.lock().sample(total);
+        Flow { total, recent: total.since(before), recent_ms }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_types::Message;
+
+    use super::super::sizes::Sizes;
+    use super::*;
+
+    #[test]
+    fn counters_accumulate() {
+        let counters = Counters::default();
+        let mut sizes = Sizes::default();
+        for awaits_confirm in [false, true] {
+            sizes.add(&Message::default(), awaits_confirm);
+        }
+        counters.published().add(&sizes);
+        counters.add(Traffic { confirm: 2, ..Traffic::default() });
+        counters.add(Traffic { channel_closed: 1, ..Traffic::default() });
+        let flow = counters.snapshot();
+        let total = Traffic { publish: 2, confirm: 2, channel_closed: 1, ..Traffic::default() };
+        assert_eq!((flow.total, flow.recent, flow.recent_ms), (total, total, 5_000));
+    }
+}

@@ -1,0 +1,149 @@
+//! The node's long-running background tasks. They start hosts for the shards that this node leads, delete
+//! queues, notify hosts of lost nodes, and keep a session open with every shard.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc::error::TrySendError;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+use warren_proto::catalogue::Command;
+use warren_raft::ShardLeadership;
+use warren_rpc::{PeerState, PeerTable};
+use warren_types::{NodeId, QueueHost, QueueId};
+
+use super::Broker;
+use crate::queues::host;
+use crate::queues::hosts::HostInput;
+
+/// Maximum number of queues deleted at a time. Their records share one disk sync.
+const DELETION_BATCH: usize = 64;
+/// Debounce interval for catalogue changes before checking for new shards.
+const ATTACH_DEBOUNCE: Duration = Duration::from_millis(20);
+/// How long the counters of a deleted exchange may stay in memory.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
+
+impl Broker {
+    /// Starts hosting the queues of a shard that this node has been elected to lead.
+    pub(crate) fn host_shard(&self, leadership: ShardLeadership) {
+        let nodes: Vec<NodeId> = self.catalogue().read().nodes().map(|node| node.id).collect();
+        let placement = self.raft().placement(leadership.shard);
+        host::lead_shard(&self.host_context, leadership, placement, &nodes);
+        // The new host must not wait for crashed nodes to claim their unacknowledged deliveries.
+        for node in dead(&self.peers().table()) {
+            notify_node_dead(self, node);
+        }
+    }
+}
+
+/// Deletes unused auto-delete queues and expired queues when their leaders request it. Deletions are batched, because a
+/// client that loses a connection with hundreds of such queues soon reconnects and declares them again.
+pub(super) async fn delete_queues(broker: Arc<Broker>, running: CancellationToken) {
+    let mut queues = broker.pending_deletions.lock().await;
+    let mut batch = Vec::with_capacity(DELETION_BATCH);
+    loop {
+        let taken = tokio::select! {
+            () = running.cancelled() => break,
+            taken = queues.recv_many(&mut batch, DELETION_BATCH) => taken,
+        };
+        if taken == 0 {
+            break;
+        }
+        let deletions = batch.drain(..).map(|queue| {
+            let broker = Arc::clone(&broker);
+            async move {
+                if let Err(error) = broker.change(Command::DeleteQueue { queue }).await {
+                    debug!(%queue, %error, "failed to delete an unused queue; its leader will retry");
+                }
+            }
+        });
+        futures_util::future::join_all(deletions).await;
+    }
+}
+
+/// Notifies the local hosts of queues that were deleted from the catalogue.
+pub(crate) async fn forward_deletions(broker: Arc<Broker>, running: CancellationToken) {
+    let mut revisions = broker.catalogue().revision();
+    loop {
+        tokio::select! {
+            () = running.cancelled() => break,
+            changed = revisions.changed() => if changed.is_err() { break },
+        }
+        let mut deleted = broker.catalogue().take_deleted();
+        // If the catalogue was replaced since the deletion, the id may belong to another queue.
+        deleted.retain(|queue| broker.catalogue().read().queue_by_id(*queue).is_none());
+        let deleted: Arc<[QueueId]> = Arc::from(deleted);
+        if deleted.is_empty() {
+            continue;
+        }
+        for handle in broker.hosts.all() {
+            let _stopped = handle.inputs().send(HostInput::QueuesDeleted(Arc::clone(&deleted))).await;
+        }
+    }
+}
+
+/// Frees the counters of deleted exchanges and virtual hosts.
+pub(crate) async fn prune_meters(broker: Arc<Broker>, running: CancellationToken) {
+    while running.run_until_cancelled(tokio::time::sleep(PRUNE_INTERVAL)).await.is_some() {
+        broker.clients.exchanges().prune();
+        broker.clients.closed.vhosts.prune();
+    }
+}
+
+/// Keeps a session open with every shard, even an unused one, so that a new leader does not wait long for
+/// this node to claim its unacknowledged deliveries.
+pub(super) async fn attach_to_all_shards(broker: Arc<Broker>, running: CancellationToken) {
+    let mut revisions = broker.catalogue().revision();
+    loop {
+        let shards: Vec<QueueHost> =
+            broker.catalogue().read().shards().map(|shard| QueueHost::Shard(shard.shard)).collect();
+        for host in shards {
+            broker.session(host);
+        }
+        tokio::select! {
+            () = running.cancelled() => break,
+            changed = revisions.changed() => if changed.is_err() { break },
+        }
+        // Most changes of the catalogue are declarations of queues, which need no new session.
+        tokio::time::sleep(ATTACH_DEBOUNCE).await;
+        revisions.mark_unchanged();
+    }
+}
+
+/// Notifies this node's hosts when another node's process has exited, so that they do not wait for that node
+/// to claim its unacknowledged deliveries.
+pub(crate) async fn watch_peers(broker: Arc<Broker>, running: CancellationToken) {
+    let mut changes = broker.peers().liveness();
+    let mut known: Vec<NodeId> = Vec::new();
+    loop {
+        tokio::select! {
+            () = running.cancelled() => break,
+            changed = changes.changed() => if changed.is_err() { break },
+        }
+        let now: Vec<NodeId> = dead(&changes.borrow_and_update()).collect();
+        for node in now.iter().filter(|node| !known.contains(node)) {
+            notify_node_dead(&broker, *node);
+        }
+        known = now;
+    }
+}
+
+fn dead(table: &PeerTable) -> impl Iterator<Item = NodeId> {
+    let dead: Vec<NodeId> =
+        table.iter().filter(|(_, peer)| peer.state == PeerState::Dead).map(|(node, _)| *node).collect();
+    dead.into_iter()
+}
+
+/// Notifies all local hosts that `node` is dead. Never waits for a host, so that a busy host cannot delay
+/// other hosts or leadership events.
+fn notify_node_dead(broker: &Broker, node: NodeId) {
+    for handle in broker.hosts.all() {
+        // A host that has stopped needs no notification.
+        if let Err(TrySendError::Full(dead)) = handle.inputs().try_send(HostInput::NodeDead(node)) {
+            let inputs = handle.inputs().clone();
+            tokio::spawn(async move {
+                let _stopped = inputs.send(dead).await;
+            });
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Closes all client connections of a node that keeps running.
+//!
+//! Clients cannot reconnect anywhere until a promotion has finished, so a drain waits for slow clients much less than
+//! a shutdown does.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout_at};
+use tracing::{info, warn};
+use warren_types::{AmqpError, ReplyCode};
+
+use super::Broker;
+use crate::connections::registry::{ClientEntry, ClientEvent};
+
+/// How long links may take to settle their messages in flight. Other clients are still served in the meantime.
+const LINKS_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a client may take to acknowledge its deliveries and to respond to the close.
+const CLIENT_GRACE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+impl Broker {
+    /// Closes the gate, stops the links, and closes all connections with 320. Returns when their publishes are stored
+    /// and their acks are committed, or after `timeout`. The hosts must still be running.
+    pub async fn drain_clients(&self, reason: &str, timeout: Duration) {
+        let started = Instant::now();
+        self.refuse_clients(reason);
+        if timeout.is_zero() {
+            return self.close_clients_now();
+        }
+        let links = self.links_stopped();
+        // A link whose connections are closed redelivers its messages in flight, as after a crash.
+        let _slow = timeout_at(started + LINKS_TIMEOUT.min(timeout / 4), links).await;
+        let connections = self.clients.len();
+        let drain = async {
+            let error = AmqpError::new(ReplyCode::ConnectionForced, reason);
+            // The rest of the time is needed to close the connections whose confirms have timed out.
+            self.close_clients(&error, started + timeout / 4 * 3).await;
+            self.events.flush_events().await;
+            self.sessions.publishes_confirmed().await;
+            self.sessions.settlements_committed().await;
+        };
+        if timeout_at(started + timeout, drain).await.is_ok() {
+            info!(connections, elapsed_ms = started.elapsed().as_millis(), "drained clients");
+        } else {
+            let connections = self.open_clients().count();
+            warn!(connections, "timed out draining clients; some messages may be redelivered or republished");
+        }
+    }
+
+    /// Closes the remaining connections without waiting for their confirms, and gives them a moment to send the reason.
+    pub(super) async fn force_close_clients(&self) {
+        self.close_clients_now();
+        let deadline = Instant::now() + CLIENT_GRACE;
+        while self.open_clients().next().is_some() && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn close_clients_now(&self) {
+        let error =
+            AmqpError::new(ReplyCode::ConnectionForced, self.client_refusal().as_deref().unwrap_or_default());
+        for client in self.open_clients() {
+            let _gone = client.mailbox.push_urgent(ClientEvent::Close(error.clone()));
+        }
+    }
+
+    /// Returns the connections that may still pass publishes or acks to the sessions.
+    fn open_clients(&self) -> impl Iterator<Item = Arc<ClientEntry>> {
+        self.clients.all().into_iter().filter(|client| !client.mailbox.is_closed())
+    }
+
+    /// Closes every connection, and waits until it has passed its last publishes and acks to the sessions. Its socket
+    /// may stay open for longer.
+    async fn close_clients(&self, error: &AmqpError, confirms_deadline: Instant) {
+        let grace_end = Instant::now() + CLIENT_GRACE;
+        let mut open = self.clients.all();
+        for client in &open {
+            let _gone = client.close_gracefully(error.clone(), confirms_deadline);
+        }
+        loop {
+            open.retain(|client| !client.mailbox.is_closed());
+            if open.is_empty() {
+                // A connection that was still in its handshake closes itself when it registers.
+                open.extend(self.open_clients());
+            }
+            if open.is_empty() {
+                return;
+            }
+            if Instant::now() >= grace_end {
+                for client in &open {
+                    let _gone = client.mailbox.push_urgent(ClientEvent::GraceExpired(error.clone()));
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,348 @@
+//! [`Broker`], which assembles the components of a node, and the operations that need several of them.
+
+pub(crate) mod background;
+mod drain;
+mod generated_names;
+mod queue_waits;
+mod serving;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use warren_auth::Login;
+use warren_catalogue::{Applied, ExchangeRecord, Hashing};
+use warren_proto::catalogue::{Command, VhostMetadata};
+use warren_proto::operate::{OperatorRequest, ProcessStats, Reply};
+use warren_store::simulation::{self, InjectedBug};
+use warren_types::{AmqpError, GroupId, QueueHost, QueueId, QueueSpec, ReplyCode, ShardId, SubscriptionId};
+
+use crate::access::{Authenticator, LoginError, Principal};
+use crate::audit::Audit;
+use crate::cluster::Cluster;
+use crate::cluster::requests::AdminError;
+use crate::cluster::stall_detector::StallDetector;
+use crate::connections::claims::Claims;
+use crate::connections::registry::{ClientEvent, Clients};
+use crate::connections::stream_readers::StreamReaders;
+use crate::events::state::Events;
+use crate::limits::alarms::Alarms;
+use crate::limits::blocking;
+use crate::limits::publish_memory::PublishMemory;
+use crate::link_reports::LinkReports;
+use crate::mailbox::Mailbox;
+use crate::messages::browse;
+use crate::process;
+use crate::queues::host::HostContext;
+use crate::queues::hosts::Hosts;
+use crate::queues::internal::InternalQueues;
+use crate::queues::losses::DropReporter;
+use crate::session::Sessions;
+use crate::session::handle::SessionHandle;
+use crate::streams::state::Streams;
+
+/// How long a login waits for the node to finish starting. This is shorter than the handshake timeout.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(8);
+/// The maximum number of pending queue deletions.
+const DELETIONS_MAX: usize = 4096;
+
+/// The error text sent to clients when the node is partitioned.
+pub(crate) const PARTITIONED_REASON: &str =
+    "this node is partitioned from its cluster; connect to another node";
+
+/// The components of a running node. It dereferences to the node's [`Cluster`].
+pub struct Broker {
+    pub(crate) cluster: Arc<Cluster>,
+    /// Cancelled when the node has stopped.
+    pub(crate) running: CancellationToken,
+    pub(crate) hosts: Arc<Hosts>,
+    /// The resources that a host needs. They stay valid across periods of service.
+    host_context: HostContext,
+    /// The queues whose deletion this node's hosts have requested.
+    pending_deletions: tokio::sync::Mutex<mpsc::Receiver<QueueId>>,
+    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) clients: Arc<Clients>,
+    pub(crate) claims: Claims,
+    pub(crate) authenticator: Authenticator,
+    pub(crate) internal_queues: InternalQueues,
+    pub(crate) alarms: Arc<Alarms>,
+    pub(crate) publish_memory: PublishMemory,
+    next_subscription: AtomicU64,
+    pub(crate) stream_readers: StreamReaders,
+    pub(crate) streams: Arc<Streams>,
+    started: Instant,
+    pub(crate) stall_detector: StallDetector,
+    audit: Audit,
+    pub(crate) events: Arc<Events>,
+    pub(crate) links: LinkReports,
+    /// The protocols of this node's open listeners, which it reports to other nodes.
+    pub(crate) listener_protocols: parking_lot::Mutex<Vec<String>>,
+}
+
+impl std::ops::Deref for Broker {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster
+    }
+}
+
+impl Broker {
+    pub(crate) fn new(cluster: Cluster, running: CancellationToken) -> Arc<Self> {
+        let cluster = Arc::new(cluster);
+        let alarms = Arc::new(Alarms::new(cluster.config()));
+        let (clients, hosts) = (Arc::<Clients>::default(), Arc::default());
+        let sessions = Sessions::new(Arc::clone(&cluster), Arc::clone(&hosts), Arc::clone(&clients));
+        let (deletions, pending_deletions) = mpsc::channel(DELETIONS_MAX);
+        Arc::new(Self {
+            host_context: HostContext {
+                hosts: Arc::clone(&hosts),
+                peers: cluster.peers().clone(),
+                catalogue: cluster.catalogue().clone(),
+                cache_bytes: cluster.config().cache_bytes,
+                commit_delay_ms: cluster.config().commit_delay_ms,
+                deletions,
+                dead_letters: Arc::new(Mailbox::new()),
+                losses: Arc::new(DropReporter::new(Arc::clone(clients.traffic()))),
+            },
+            pending_deletions: tokio::sync::Mutex::new(pending_deletions),
+            claims: Claims::default(),
+            authenticator: Authenticator::new(Arc::clone(&cluster)),
+            internal_queues: InternalQueues::default(),
+            publish_memory: PublishMemory::new(alarms.resources().memory_limit),
+            next_subscription: AtomicU64::new(0),
+            stream_readers: StreamReaders::default(),
+            streams: Streams::new(Arc::clone(&cluster), Arc::clone(&sessions)),
+            started: Instant::now(),
+            stall_detector: StallDetector::default(),
+            audit: Audit::default(),
+            events: Arc::new(Events::new(Arc::clone(&cluster), Arc::clone(&sessions), Arc::clone(&alarms))),
+            links: LinkReports::default(),
+            listener_protocols: parking_lot::Mutex::default(),
+            cluster,
+            running,
+            hosts,
+            sessions,
+            clients,
+            alarms,
+        })
+    }
+
+    /// Returns the session with `host`, starting it on first use.
+    pub(crate) fn session(&self, host: QueueHost) -> SessionHandle {
+        self.sessions.get(host)
+    }
+
+    /// Sends a request about a queue's messages to the node that serves the queue.
+    pub(crate) fn ask_server<'a>(
+        &'a self,
+        spec: &'a QueueSpec,
+        request: OperatorRequest,
+    ) -> BoxFuture<'a, Result<Reply, AdminError>> {
+        Box::pin(async move {
+            let local = || browse::handle_request(&self.sessions, request.clone());
+            self.ask_host(spec.host, &request, local).await
+        })
+    }
+
+    /// Authenticates a user with the internal database, whatever the configured backends are.
+    ///
+    /// # Errors
+    /// Returns [`LoginError`] if the credentials are invalid or the user may not connect from this address.
+    pub fn log_in_internally(&self, login: Login<'_>) -> Result<Principal, LoginError> {
+        self.authenticator.log_in_internally(login)
+    }
+
+    /// The node's event exchange.
+    #[must_use]
+    pub fn events(&self) -> &Arc<Events> {
+        &self.events
+    }
+
+    /// The node's service for stream protocol clients.
+    #[must_use]
+    pub fn streams(&self) -> &Arc<Streams> {
+        &self.streams
+    }
+
+    /// Returns statistics about this node's process and machine.
+    pub(crate) fn process_stats(&self) -> ProcessStats {
+        ProcessStats {
+            disk: process::disk_counts(&self.raft().store_metrics()),
+            traffic: self.clients.traffic().total(),
+            ..process::process_stats(self.started, self.alarms.resources(), self.clients.len())
+        }
+    }
+
+    /// The node's audit log.
+    #[must_use]
+    pub fn audit(&self) -> &Audit {
+        &self.audit
+    }
+
+    /// Allocates a subscription ID that is unique since the node started. Its low bits differ from those of
+    /// every stream consumer on this node.
+    pub(crate) fn next_subscription(&self) -> SubscriptionId {
+        let mut next = || SubscriptionId(self.next_subscription.fetch_add(1, Ordering::Relaxed) + 1);
+        self.stream_readers.choose(&mut next)
+    }
+
+    /// Proposes a change to the catalogue, and waits until this node has applied it.
+    ///
+    /// # Errors
+    /// Returns the error for the client if the catalogue rejects the change, or 541 if the metadata group
+    /// does not respond in time.
+    pub(crate) async fn change(&self, mut command: Command) -> Result<Applied, AmqpError> {
+        if let Some(outcome) = self.events.redeclare_event_exchange(&command) {
+            return outcome;
+        }
+        self.catalogue().read().check_nodes_support(&command)?;
+        if let Command::DeclareQueue(declare) = &mut command {
+            let scope = self.catalogue().read().default_deduplication_scope();
+            let scope = scope.unwrap_or(self.config().deduplication_scope);
+            warren_catalogue::store_default_scope(scope, &mut declare.arguments);
+            if let Some(actor) = crate::audit::Actor::current()
+                && self.catalogue().read().supports(warren_catalogue::Feature::QueueDeclarers)
+            {
+                declare.user.clone_from(&actor.user);
+            }
+            if declare.durable {
+                declare.avoid = self.shards_to_avoid();
+            }
+        }
+        self.propose(command).await
+    }
+
+    /// Builds the command that declares an exchange, and chooses its hashing if it has no `imported` one.
+    pub(crate) fn exchange_declaration(
+        &self,
+        vhost: String,
+        mut exchange: ExchangeRecord,
+        imported: Option<Hashing>,
+    ) -> Command {
+        let catalogue = self.catalogue().read();
+        // A redeclaration changes nothing, so it must not write the new format.
+        if catalogue.exchange(&vhost, &exchange.name).is_none()
+            && let Some(hashing) = catalogue.hashing_for(&exchange, imported)
+        {
+            if !hashing.is_new_format() {
+                tracing::warn!(
+                    vhost,
+                    exchange = exchange.name,
+                    "the exchange uses legacy hashing with this cluster's queue IDs; its keys may map to other queues than on another broker"
+                );
+            }
+            exchange.hashing = hashing;
+        }
+        Command::DeclareExchange { vhost, exchange }
+    }
+
+    /// Returns the shards that a new queue should avoid because they have no leader or are blocked by an
+    /// alarm. Returns no shards while any node runs an older release, because that node would place the queue
+    /// differently.
+    fn shards_to_avoid(&self) -> Vec<ShardId> {
+        let catalogue = self.catalogue().read();
+        if !catalogue.supports(warren_catalogue::Feature::ShardAvoidance) {
+            return Vec::new();
+        }
+        let leads = |node| self.is_reachable(node);
+        let shards = catalogue.shards().map(|shard| shard.shard);
+        let serves = |shard: &ShardId| {
+            self.leader_of(GroupId::from(*shard)).is_some_and(leads)
+                && !self.alarms.blocks(QueueHost::Shard(*shard))
+        };
+        shards.filter(|shard| !serves(shard)).collect()
+    }
+
+    /// Returns whether the node is shutting down and closing its client connections.
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
+        self.clients.is_stopping()
+    }
+
+    /// Allocates a number that is unique on this node.
+    #[must_use]
+    pub fn next_number(&self) -> u64 {
+        self.next_subscription().0
+    }
+
+    /// Returns whether the catalogue has everything that this node records when it starts.
+    pub(crate) fn is_announced(&self) -> bool {
+        let catalogue = self.catalogue().read();
+        self.is_start_recorded(&catalogue) && !self.events.awaits_event_exchange(&catalogue)
+    }
+
+    /// Waits until the cluster has recorded this node's start. Until then its catalogue may be stale or
+    /// empty, and the exclusive queues of its previous run may still exist. Returns false on a timeout.
+    pub async fn wait_until_announced(&self) -> bool {
+        let mut revisions = self.catalogue().revision();
+        let wait_until_announced = async {
+            while !self.is_announced() {
+                if revisions.changed().await.is_err() {
+                    break;
+                }
+            }
+        };
+        tokio::time::timeout(ANNOUNCE_TIMEOUT, wait_until_announced).await.is_ok()
+    }
+
+    /// Returns the virtual host's metadata with the node's default queue type filled in. Returns `None` if
+    /// the node has no default or the virtual host already has its own.
+    pub(crate) fn with_default_queue_type(&self, vhost: &str) -> Option<VhostMetadata> {
+        let default = self.config().default_queue_type?;
+        let catalogue = self.catalogue().read();
+        let metadata =
+            catalogue.vhost_metadata(vhost).filter(|stored| stored.default_queue_type.is_empty())?;
+        Some(VhostMetadata { default_queue_type: default.to_owned(), ..metadata.clone() })
+    }
+
+    /// Stores the node's default queue type in a virtual host that has none, as RabbitMQ does. The type must
+    /// be in the catalogue because each replica derives a new queue's type, and the result must not depend on
+    /// any node's configuration.
+    pub(crate) async fn store_default_queue_type(&self, vhost: &str) -> Result<(), AmqpError> {
+        let Some(metadata) = self.with_default_queue_type(vhost) else { return Ok(()) };
+        self.change(Command::SetVhostMetadata { vhost: vhost.to_owned(), metadata }).await.map(drop)
+    }
+
+    /// Blocks or unblocks this node's publishers because of the standby's lag. The node's health is not affected.
+    pub fn set_standby_lag_exceeded(&self, is_exceeded: bool) {
+        let before = std::mem::replace(&mut *self.alarms.is_standby_lagging.lock(), is_exceeded);
+        if before != is_exceeded {
+            blocking::refresh(self, &self.alarms, &self.clients);
+        }
+    }
+
+    /// Closes every connection gracefully with 320, and refuses connections that are still being opened.
+    /// Returns the deadline for outstanding confirms. The deadline is half the shutdown timeout from now,
+    /// which leaves time to close the connections.
+    pub(crate) fn close_connections(&self, reason: &str) -> tokio::time::Instant {
+        self.clients.end();
+        let mut deadline = tokio::time::Instant::now();
+        if !simulation::is_bug_injected(InjectedBug::CloseEarly) {
+            deadline += Duration::from_millis(self.config().shutdown_timeout_ms / 2);
+        }
+        for client in self.clients.all() {
+            let _gone =
+                client.close_gracefully(AmqpError::new(ReplyCode::ConnectionForced, reason), deadline);
+        }
+        deadline
+    }
+
+    /// Closes every connection immediately. Called when the node is partitioned from its cluster and cannot
+    /// confirm publishes.
+    pub(crate) fn disconnect_all_clients(&self) {
+        for client in self.clients.all() {
+            let error = AmqpError::new(ReplyCode::ConnectionForced, PARTITIONED_REASON);
+            let _gone = client.mailbox.push_urgent(ClientEvent::Close(error));
+        }
+    }
+}
+
+impl std::fmt::Debug for Broker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Broker").field("node", &self.node()).finish_non_exhaustive()
+    }
+}

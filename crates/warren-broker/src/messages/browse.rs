@@ -1,0 +1,167 @@
+//! Answers operators' requests to browse, delete and move the messages in this node's queues.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use warren_proto::operate::{
+    Browse, Browsed, BrowsedMessage, MessageState, OperatorRequest, Released, Removal, Reply, Taken,
+};
+use warren_proto::shard::StoredMessage;
+use warren_queue::{BacklogState, MessageStatus};
+use warren_types::{QueueId, UnixMillis};
+
+use super::scan::{CHUNK_MESSAGES, Inspector, Scan, ScannedMessage, WorkLimit, search};
+use super::{control, transfer};
+use crate::queues::inspection::{Inspection, Uncommitted};
+use crate::session::Sessions;
+
+/// The maximum amount of work for one request. Searching a long queue therefore takes many requests.
+pub(super) const WORK_LIMIT: WorkLimit =
+    WorkLimit { messages: 100_000, bytes: 128 << 20, time: Duration::from_secs(2) };
+/// Maximum total body size of a response.
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+
+/// Handles a request about a queue's messages.
+pub(crate) async fn handle_request(sessions: &Arc<Sessions>, question: OperatorRequest) -> Reply {
+    let handle_request = match question {
+        OperatorRequest::Browse(question) => browse(sessions, question).await.map(Reply::Browsed),
+        OperatorRequest::Remove { queue, number } => {
+            remove(sessions, queue, number).await.map(Reply::Removed)
+        }
+        OperatorRequest::Release { queue, snapshot, migration, taken } => {
+            release(sessions, queue, snapshot, migration, taken).await.map(Reply::Released)
+        }
+        OperatorRequest::Move(moving) => {
+            // The operation completes even if the caller stops waiting.
+            match sessions.cluster.spawn_serving(transfer::run(Arc::clone(sessions), moving)) {
+                Some(task) => task.await.ok().flatten().map(Reply::Moved),
+                None => None,
+            }
+        }
+        OperatorRequest::Control { queue, control } => control::execute(sessions, queue, control).await,
+        OperatorRequest::Groups { queue, query } => control::list_groups(sessions, queue, query).await,
+        OperatorRequest::ActOnScheduled { queue, number, action } => {
+            control::act_on_scheduled(sessions, queue, number, action).await.map(Reply::Removed)
+        }
+        OperatorRequest::List { .. }
+        | OperatorRequest::Count { .. }
+        | OperatorRequest::Close { .. }
+        | OperatorRequest::CloseAll { .. }
+        | OperatorRequest::Revision(_)
+        | OperatorRequest::Flow
+        | OperatorRequest::ProcessStats
+        | OperatorRequest::Vhosts
+        | OperatorRequest::Exchanges
+        | OperatorRequest::Claims(_)
+        | OperatorRequest::Links
+        | OperatorRequest::NodeStatus
+        | OperatorRequest::Unshipped(_)
+        | OperatorRequest::Attempts { .. } => None,
+    };
+    handle_request.unwrap_or(Reply::NotServed)
+}
+
+async fn release(
+    sessions: &Arc<Sessions>,
+    queue: QueueId,
+    snapshot: u64,
+    migration: u64,
+    taken: Option<Taken>,
+) -> Option<Released> {
+    let inspector = Inspector::new(sessions, queue)?;
+    let state = inspector.release(snapshot).await?;
+    let Uncommitted { result: tally, committed } =
+        inspector.request(|answer| Inspection::Tally { queue, migration, taken, answer }).await?;
+    committed.await.ok()?;
+    if taken.is_some() && tally.is_none() {
+        return None;
+    }
+    let BacklogState { snapshot, holds, waiting, is_used, ready, unacked } = state;
+    Some(Released { snapshot, holds, waiting, is_used, ready, unacked, tally })
+}
+
+async fn browse(sessions: &Arc<Sessions>, browse: Browse) -> Option<Browsed> {
+    let Browse { queue, from, from_time, count, search: wanted, body_max, scheduled_only } = browse;
+    let mut scan = Scan::begin(Inspector::new(sessions, queue)?, from, WORK_LIMIT).await?;
+    if scheduled_only {
+        scan.skip_unscheduled();
+    }
+    if let Some(since) = from_time {
+        scan.seek(since).await?;
+    }
+    let mut looked = Browsed { next: scan.next(), ..Browsed::default() };
+    let (count, mut bytes) = (count as usize, 0);
+    while looked.messages.len() < count && bytes < RESPONSE_BYTES_MAX && !scan.is_exhausted() {
+        let missing = u32::try_from(count - looked.messages.len()).unwrap_or(u32::MAX);
+        let read = scan.read(if wanted.is_empty() { missing } else { CHUNK_MESSAGES }).await?;
+        let numbers: Vec<u64> = read.iter().map(|found| found.number).collect();
+        let found = search(read, wanted.clone()).await;
+        let positions = found.iter().map(|found| found.stored.position).collect();
+        let statuses = scan.inspector.statuses(positions).await?;
+        let due_times = due_times(&scan.inspector, &found, &statuses).await?;
+        (looked.next, looked.searched) = (scan.next(), scan.searched());
+        for (found, place) in found.into_iter().zip(statuses) {
+            let is_wanted =
+                |place: &MessageStatus| !scheduled_only || matches!(place, MessageStatus::Delayed);
+            let Some(place) = place.filter(is_wanted) else { continue };
+            if looked.messages.len() == count || bytes >= RESPONSE_BYTES_MAX {
+                // The next request starts at this message.
+                let rest = numbers.iter().filter(|number| **number >= found.number).count();
+                looked.searched = looked.searched.saturating_sub(rest as u64);
+                looked.next = Some(found.number);
+                break;
+            }
+            let due_at = due_times.get(&found.number).copied();
+            let to_browsed = BrowsedMessage { due_at, ..to_browsed(found, place, body_max) };
+            bytes += to_browsed.message.body.len();
+            looked.messages.push(to_browsed);
+        }
+        if numbers.is_empty() {
+            break;
+        }
+    }
+    Some(looked)
+}
+
+/// Returns the due times of the delayed messages among `found`, by message number.
+async fn due_times(
+    inspector: &Inspector,
+    found: &[ScannedMessage],
+    statuses: &[Option<MessageStatus>],
+) -> Option<HashMap<u64, UnixMillis>> {
+    let delayed =
+        found.iter().zip(statuses).filter(|(_, status)| matches!(status, Some(MessageStatus::Delayed)));
+    let (numbers, messages): (Vec<u64>, Vec<StoredMessage>) =
+        delayed.map(|(found, _)| (found.number, found.stored.clone())).unzip();
+    let times = inspector.due_times(messages).await?;
+    Some(numbers.into_iter().zip(times).filter_map(|(number, time)| Some((number, time?))).collect())
+}
+
+fn to_browsed(found: ScannedMessage, place: MessageStatus, body_max: u64) -> BrowsedMessage {
+    let (state, redelivered) = match place {
+        MessageStatus::Ready { redelivered } => (MessageState::Ready, redelivered),
+        MessageStatus::Unacked { redelivered } => (MessageState::Unacked, redelivered),
+        MessageStatus::Delayed => (MessageState::Delayed, false),
+    };
+    let mut message = found.stored.message;
+    warren_message::take_earlier_failures(&mut message.properties);
+    warren_message::amqp10::to_amqp_091(&mut message);
+    let body_bytes = message.body.len() as u64;
+    message.body.truncate(usize::try_from(body_max).unwrap_or(usize::MAX));
+    BrowsedMessage { number: found.number, state, redelivered, message, body_bytes, due_at: None }
+}
+
+async fn remove(sessions: &Arc<Sessions>, queue: QueueId, number: u64) -> Option<Removal> {
+    let mut scan = Scan::begin(Inspector::new(sessions, queue)?, number, WORK_LIMIT).await?;
+    let found = scan.read(1).await?.into_iter().find(|found| found.number == number);
+    let Some(ScannedMessage { stored, .. }) = found else { return Some(Removal::Gone) };
+    let position = stored.position;
+    if scan.inspector.withdraw(vec![stored], false).await?.is_empty() {
+        let statuses = scan.inspector.statuses(vec![position]).await?;
+        let is_there = statuses.into_iter().any(|place| place.is_some());
+        return Some(if is_there { Removal::Held } else { Removal::Gone });
+    }
+    scan.inspector.remove(vec![position]).await?;
+    Some(Removal::Done)
+}

@@ -1,0 +1,6 @@
+//! Operations on the messages of a queue that this node leads: browse, search, delete and move.
+
+pub(crate) mod browse;
+mod control;
+mod scan;
+mod transfer;

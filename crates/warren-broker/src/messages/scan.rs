@@ -1,0 +1,220 @@
+//! Scans a queue's messages in order, in chunks, on the node that serves the queue. Consumers are not affected.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use warren_message::contains_text;
+use warren_proto::session::Counts;
+use warren_proto::shard::StoredMessage;
+use warren_queue::{BacklogState, MessageStatus, QueueLane};
+use warren_raft::blocking;
+use warren_types::{Position, QueueId, UnixMillis};
+
+use crate::queues::hosts::HostInput;
+use crate::queues::inspection::{Chunk, Inspection};
+use crate::session::Sessions;
+
+/// The maximum number of messages per read, and the approximate maximum size of a read.
+pub(super) const CHUNK_MESSAGES: u32 = 512;
+const CHUNK_BYTES: u64 = 4 << 20;
+
+/// A handle to a queue that this node serves.
+#[derive(Clone)]
+pub(super) struct Inspector {
+    queue: QueueId,
+    inputs: mpsc::Sender<HostInput>,
+}
+
+/// Every method returns `None` when this node no longer serves the queue, or cannot read the message.
+impl Inspector {
+    pub(super) fn new(sessions: &Sessions, queue: QueueId) -> Option<Self> {
+        let host = sessions.cluster.catalogue().read().queue_by_id(queue)?.host;
+        let inputs = sessions.hosts.get(host)?.inputs().clone();
+        Some(Self { queue, inputs })
+    }
+
+    pub(super) async fn request<T>(
+        &self,
+        question: impl FnOnce(oneshot::Sender<T>) -> Inspection,
+    ) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        self.inputs.send(HostInput::Inspect(question(answer))).await.ok()?;
+        answered.await.ok()
+    }
+
+    /// Returns the queue's counts and its parts, the separately stored sequences that hold
+    /// its messages.
+    pub(super) async fn parts(&self) -> Option<(Vec<QueueLane>, Counts)> {
+        self.request(|answer| Inspection::Parts { queue: self.queue, answer }).await
+    }
+
+    /// Releases the messages in `snapshot` that the queue held back, and takes the next snapshot.
+    pub(super) async fn release(&self, snapshot: u64) -> Option<BacklogState> {
+        self.request(|answer| Inspection::Release { queue: self.queue, snapshot, answer }).await
+    }
+
+    pub(super) async fn read(&self, part: QueueId, from: Position, limits: (u32, u64)) -> Option<Chunk> {
+        let after = Position(from.0.saturating_sub(1));
+        let (max_messages, max_bytes) = limits;
+        self.request(|answer| Inspection::Read { part, after, max_messages, max_bytes, answer }).await
+    }
+
+    pub(super) async fn statuses(&self, positions: Vec<Position>) -> Option<Vec<Option<MessageStatus>>> {
+        self.request(|answer| Inspection::Statuses { queue: self.queue, positions, answer }).await
+    }
+
+    /// Returns when each of the messages becomes ready, or `None` for those that are not delayed.
+    pub(super) async fn due_times(&self, messages: Vec<StoredMessage>) -> Option<Vec<Option<UnixMillis>>> {
+        if messages.is_empty() {
+            return Some(Vec::new());
+        }
+        self.request(|answer| Inspection::DueTimes { queue: self.queue, messages, answer }).await
+    }
+
+    /// Withholds messages from consumers, skipping any that are not ready. Returns the positions of the
+    /// withheld messages.
+    pub(super) async fn withdraw(
+        &self,
+        messages: Vec<StoredMessage>,
+        include_delayed: bool,
+    ) -> Option<Vec<Position>> {
+        self.request(|answer| Inspection::Withdraw { queue: self.queue, include_delayed, messages, answer })
+            .await
+    }
+
+    pub(super) async fn restore(&self, positions: Vec<Position>) -> Option<()> {
+        if positions.is_empty() {
+            return Some(());
+        }
+        let restore = Inspection::Restore { queue: self.queue, positions };
+        self.inputs.send(HostInput::Inspect(restore)).await.ok()
+    }
+
+    /// Removes messages withheld by [`Self::withdraw`], and waits until the removal is committed.
+    pub(super) async fn remove(&self, positions: Vec<Position>) -> Option<()> {
+        if positions.is_empty() {
+            return Some(());
+        }
+        self.request(|answer| Inspection::Remove { queue: self.queue, positions, answer }).await
+    }
+}
+
+/// A message found by a scan.
+pub(super) struct ScannedMessage {
+    pub(super) number: u64,
+    /// When the message is due, if it is scheduled.
+    pub(super) due_at: Option<UnixMillis>,
+    /// The message, with its position in the queue.
+    pub(super) stored: StoredMessage,
+}
+
+/// The maximum work that one request may do.
+#[derive(Clone, Copy)]
+pub(super) struct WorkLimit {
+    pub(super) messages: u64,
+    pub(super) bytes: u64,
+    pub(super) time: Duration,
+}
+
+/// The state of a queue scan within one request.
+pub(super) struct Scan {
+    pub(super) inspector: Inspector,
+    parts: VecDeque<QueueLane>,
+    from: u64,
+    limit: WorkLimit,
+    searched: u64,
+    bytes: u64,
+    until: Instant,
+}
+
+impl Scan {
+    /// Starts a scan at the first message whose number is at least `from`.
+    pub(super) async fn begin(inspector: Inspector, from: u64, limit: WorkLimit) -> Option<Self> {
+        let (mut parts, _) = inspector.parts().await?;
+        // A stream's scheduled messages have no offset yet, so they are numbered like those of a queue.
+        parts.iter_mut().for_each(|part| part.is_stream &= !part.is_scheduled());
+        parts.sort_by_key(QueueLane::start);
+        let until = Instant::now() + limit.time;
+        Some(Self { inspector, parts: parts.into(), from, limit, searched: 0, bytes: 0, until })
+    }
+
+    /// In a stream, seeks to the first message that is not older than `since`.
+    pub(super) async fn seek(&mut self, since: UnixMillis) -> Option<()> {
+        let Some(part) = self.parts.front().copied().filter(|part| part.is_stream) else { return Some(()) };
+        let (mut low, mut high) = (1, part.last.0.saturating_add(1));
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let (found, _) = self.inspector.read(part.stored, Position(middle), (1, 1)).await?;
+            match found.first() {
+                Some(found) if found.time < since => low = found.position.0.saturating_add(1),
+                Some(_) | None => high = middle,
+            }
+        }
+        self.from = part.number(Position(low));
+        Some(())
+    }
+
+    /// Skips all messages that are not scheduled.
+    pub(super) fn skip_unscheduled(&mut self) {
+        self.parts.retain(|part| part.is_scheduled());
+    }
+
+    /// Skips all messages before `number`.
+    pub(super) fn skip_to(&mut self, number: u64) {
+        self.from = self.from.max(number);
+    }
+
+    /// Reads up to `max_messages` more messages. Returns an empty list at the end of the queue.
+    pub(super) async fn read(&mut self, max_messages: u32) -> Option<Vec<ScannedMessage>> {
+        while let Some(part) = self.parts.front().copied() {
+            let Some(place) = part.first_position_from(self.from) else {
+                self.parts.pop_front();
+                continue;
+            };
+            let limits = (max_messages.clamp(1, CHUNK_MESSAGES), CHUNK_BYTES);
+            let (read, is_last) = self.inspector.read(part.stored, place, limits).await?;
+            if is_last {
+                self.parts.pop_front();
+            }
+            let Some(last) = read.last() else { continue };
+            self.from = part.number(last.position).saturating_add(1);
+            self.searched += read.len() as u64;
+            self.bytes += read.iter().map(|stored| stored.message.size() as u64).sum::<u64>();
+            let found = |stored: StoredMessage| ScannedMessage {
+                number: part.number(stored.position),
+                due_at: part.due_time(&stored),
+                stored: StoredMessage { position: part.position(stored.position), ..stored },
+            };
+            return Some(read.into_iter().map(found).collect());
+        }
+        Some(Vec::new())
+    }
+
+    /// Returns the message number at which the next read starts, or `None` at the end of the queue.
+    pub(super) fn next(&self) -> Option<u64> {
+        (!self.parts.is_empty()).then_some(self.from)
+    }
+
+    /// Number of messages read so far.
+    pub(super) fn searched(&self) -> u64 {
+        self.searched
+    }
+
+    /// Whether the request has reached its work limit.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.searched >= self.limit.messages || self.bytes >= self.limit.bytes || Instant::now() >= self.until
+    }
+}
+
+/// Returns the messages in `found` that contain the text `wanted`.
+pub(super) async fn search(found: Vec<ScannedMessage>, wanted: bytes::Bytes) -> Vec<ScannedMessage> {
+    if wanted.is_empty() {
+        return found;
+    }
+    let chosen =
+        move || found.into_iter().filter(|one| contains_text(&one.stored.message, &wanted)).collect();
+    // The blocking task fails only if the runtime is shutting down.
+    blocking(chosen).await.unwrap_or_default()
+}

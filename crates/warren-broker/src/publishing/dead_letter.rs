@@ -1,0 +1,310 @@
+//! The node's dead-letter publisher, which sends dead-lettered messages to the queues bound to their source
+//! queue's dead-letter exchange. The host's task submits the messages, and is notified once every destination
+//! has confirmed. Only then is a message removed from the source queue's store.
+//!
+//! Dead letters are published through `session`, like any other message. Memory is bounded by the number of
+//! dead letters that each queue may have in flight.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+use warren_catalogue::{Catalogue, Feature, QueueKind, queue_settings};
+use warren_message::{Death, dead_letter, put_earlier_failures, take_earlier_failures};
+use warren_types::{QueueHost, QueueId, SessionPublish, ShortStr};
+
+use super::delay::MessageVariants;
+use super::publisher::InternalPublisher;
+use super::routing::route_message;
+use crate::clock;
+use crate::connections::registry::Outcome;
+use crate::mailbox::Mailbox;
+use crate::queues::dead_letter_job::DeadLetterJob;
+use crate::queues::losses::{DropReason, DropReporter};
+use crate::session::Sessions;
+
+/// Maximum number of jobs per iteration.
+const BATCH_MAX: usize = 128;
+
+/// Delay between attempts to refresh the catalogue.
+const REFRESH_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// Initial retry backoff for a dead letter that no destination accepted and that its queue retains. The
+/// backoff doubles with each retry.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(15);
+
+struct Outstanding {
+    /// The host and queues of each publish.
+    sent: Vec<(QueueHost, Vec<QueueId>)>,
+    job: DeadLetterJob,
+}
+
+/// The destinations of a dead letter.
+#[derive(Default)]
+struct Destinations {
+    /// The rewritten message for each host with a destination. With at-least-once dead-lettering there is one per
+    /// queue, because a host's rejection does not name the queue.
+    targets: Vec<(QueueHost, SessionPublish)>,
+    /// Number of destinations that were skipped to avoid a cycle.
+    cycles: u64,
+}
+
+/// Runs the dead-letter publisher until the node stops.
+pub(crate) async fn run(
+    sessions: Arc<Sessions>,
+    losses: Arc<DropReporter>,
+    jobs: Arc<Mailbox<DeadLetterJob>>,
+    running: CancellationToken,
+) {
+    let mut task = DeadLetterPublisher {
+        publisher: InternalPublisher::new(&sessions),
+        sessions,
+        outstanding: HashMap::new(),
+        retained: Vec::new(),
+        unknown: Vec::new(),
+        losses,
+    };
+    let mut taken = Vec::new();
+    loop {
+        tokio::select! {
+            () = running.cancelled() => break,
+            Some(completed) = task.publisher.completed() => {
+                completed.into_iter().for_each(|(number, outcomes)| task.on_completed(number, outcomes));
+            }
+            _ = jobs.recv_many(&mut taken, BATCH_MAX) => task.publish(&mut taken),
+        }
+        let unknown = std::mem::take(&mut task.unknown);
+        if !unknown.is_empty() {
+            let (sessions, jobs) = (Arc::clone(&task.sessions), Arc::clone(&jobs));
+            task.sessions.cluster.spawn_serving(
+                running.clone().run_until_cancelled_owned(refresh_and_resubmit(sessions, unknown, jobs)),
+            );
+        }
+        task.schedule_retries(&jobs, &running);
+    }
+}
+
+/// Refreshes the catalogue, retrying until it succeeds, and then resubmits the dead letters. Their source
+/// queues keep the messages in the meantime.
+async fn refresh_and_resubmit(
+    sessions: Arc<Sessions>,
+    unknown: Vec<DeadLetterJob>,
+    jobs: Arc<Mailbox<DeadLetterJob>>,
+) {
+    while let Err(error) = sessions.cluster.linearize_miss().await {
+        debug!(%error, "failed to refresh the catalogue for dead letters; retrying");
+        tokio::time::sleep(REFRESH_RETRY_DELAY).await;
+    }
+    for job in unknown {
+        let _stopping = jobs.push(DeadLetterJob { is_catalogue_fresh: true, ..job });
+    }
+}
+
+fn resubmit(sessions: &Arc<Sessions>, job: DeadLetterJob, jobs: &Mailbox<DeadLetterJob>) {
+    // Skip the retry if the message was purged, or if the queue has a new leader, which publishes the message
+    // itself.
+    let is_purged =
+        job.retention_token.as_ref().is_some_and(|retention_token| retention_token.strong_count() == 0);
+    if job.done.is_closed() || is_purged {
+        return;
+    }
+    let catalogue = sessions.cluster.catalogue().read();
+    // The queue was deleted with its messages.
+    let Some(spec) = catalogue.queue_by_id(job.letter.queue).cloned() else { return job.end() };
+    let settings = queue_settings(&catalogue.effective_arguments(&spec));
+    let DeadLetterJob { mut letter, done, retention_token, attempts, mut stored_in, .. } = job;
+    letter.settings = Arc::new(settings);
+    // Drop deleted queues from the set, since queue IDs are never reused.
+    stored_in.retain(|queue| catalogue.queue_by_id(*queue).is_some());
+    let attempts = attempts.saturating_add(1);
+    let _stopping = jobs.push(DeadLetterJob {
+        spec,
+        letter,
+        done,
+        retention_token,
+        is_catalogue_fresh: false,
+        attempts,
+        stored_in,
+    });
+}
+
+struct DeadLetterPublisher {
+    sessions: Arc<Sessions>,
+    publisher: InternalPublisher,
+    outstanding: HashMap<u64, Outstanding>,
+    /// Dead letters that are waiting to be retried.
+    retained: Vec<DeadLetterJob>,
+    /// Dead letters that have no destination in this node's catalogue, which may be stale.
+    unknown: Vec<DeadLetterJob>,
+    losses: Arc<DropReporter>,
+}
+
+impl DeadLetterPublisher {
+    /// Retries failed dead letters after a backoff. Each retry uses the source queue's current settings.
+    fn schedule_retries(&mut self, jobs: &Arc<Mailbox<DeadLetterJob>>, running: &CancellationToken) {
+        let mut waits: BTreeMap<Duration, Vec<DeadLetterJob>> = BTreeMap::new();
+        for job in std::mem::take(&mut self.retained) {
+            let wait = BACKOFF_MIN.saturating_mul(1 << job.attempts.min(10)).min(BACKOFF_MAX);
+            waits.entry(wait).or_default().push(job);
+        }
+        for (wait, retained) in waits {
+            let (sessions, jobs) = (Arc::clone(&self.sessions), Arc::clone(jobs));
+            let again = async move {
+                tokio::time::sleep(wait).await;
+                retained.into_iter().for_each(|job| resubmit(&sessions, job, &jobs));
+            };
+            self.sessions.cluster.spawn_serving(running.clone().run_until_cancelled_owned(again));
+        }
+    }
+
+    /// Drops a dead letter that cannot reach a destination, unless its queue retains it.
+    fn give_up(&mut self, job: DeadLetterJob, loss: DropReason) {
+        if job.letter.settings.keeps_dead_letters {
+            let exchange = job.letter.settings.dead_letter_exchange.as_deref();
+            self.losses.retained(loss, &job.spec, exchange);
+            self.retained.push(job);
+        } else {
+            self.record_drop(&job, loss, 1);
+            job.end();
+        }
+    }
+
+    fn record_drop(&self, job: &DeadLetterJob, loss: DropReason, messages: u64) {
+        let exchange = job.letter.settings.dead_letter_exchange.as_deref();
+        self.losses.dropped(loss, &job.spec, exchange, messages);
+    }
+
+    /// Routes and sends dead letters.
+    fn publish(&mut self, jobs: &mut Vec<DeadLetterJob>) {
+        let mut undeliverable = Vec::new();
+        {
+            let sessions = Arc::clone(&self.sessions);
+            let catalogue = sessions.cluster.catalogue().read();
+            let time = clock::now().0 / 1000;
+            for job in jobs.drain(..) {
+                let targets = match route(&catalogue, &job, time) {
+                    Some(Destinations { targets, cycles }) if !targets.is_empty() => {
+                        // Count the loss only on the first attempt.
+                        if cycles > 0 && job.attempts == 0 {
+                            self.record_drop(&job, DropReason::Cycle, cycles);
+                        }
+                        targets
+                    }
+                    None if !job.is_catalogue_fresh => {
+                        self.unknown.push(job);
+                        continue;
+                    }
+                    None if job.stored_in.is_empty() => {
+                        undeliverable.push((job, DropReason::Unroutable));
+                        continue;
+                    }
+                    Some(Destinations { cycles: 1.., .. }) if job.stored_in.is_empty() => {
+                        undeliverable.push((job, DropReason::Cycle));
+                        continue;
+                    }
+                    // Either all destinations have the message, or none are left and some queues got it
+                    // earlier. RabbitMQ also treats the latter as success.
+                    Some(_) | None => {
+                        job.end();
+                        continue;
+                    }
+                };
+                let sent = targets.iter().map(|(host, publish)| (*host, publish.queues.clone())).collect();
+                self.outstanding.insert(self.publisher.next_number(), Outstanding { sent, job });
+                self.publisher.add(targets);
+            }
+        }
+        undeliverable.into_iter().for_each(|(job, loss)| self.give_up(job, loss));
+        self.publisher.send_in_background();
+    }
+
+    fn on_completed(&mut self, number: u64, mut outcomes: Vec<Outcome>) {
+        let Some(Outstanding { sent, mut job }) = self.outstanding.remove(&number) else { return };
+        for ((host, queues), outcome) in sent.iter().zip(&mut outcomes) {
+            match outcome {
+                Outcome::Stored => job.stored_in.extend(queues),
+                // A node that has left the cluster rejects everything, but the queue may have moved to another node.
+                Outcome::Refused if has_moved(&self.sessions, *host, queues) => *outcome = Outcome::QueueGone,
+                Outcome::Refused | Outcome::QueueGone => {}
+            }
+        }
+        match outcomes.into_iter().max() {
+            // Another queue may now have the same name, so route again after refreshing the catalogue.
+            Some(Outcome::QueueGone) => self.unknown.push(job),
+            Some(Outcome::Refused) | None => self.give_up(job, DropReason::Refused),
+            Some(Outcome::Stored) => job.end(),
+        }
+    }
+}
+
+/// Returns whether any of the queues is no longer on `host`.
+fn has_moved(sessions: &Arc<Sessions>, host: QueueHost, queues: &[QueueId]) -> bool {
+    let catalogue = sessions.cluster.catalogue().read();
+    queues.iter().any(|queue| catalogue.queue_by_id(*queue).is_none_or(|spec| spec.host != host))
+}
+
+/// Returns the destinations of a dead letter, or `None` if the exchange does not exist or no queue is bound.
+/// The target list is empty if every destination already has the message or would create a dead-letter cycle.
+fn route(catalogue: &Catalogue, job: &DeadLetterJob, time: u64) -> Option<Destinations> {
+    let DeadLetterJob { spec, letter, .. } = job;
+    let settings = &letter.settings;
+    let name = settings.dead_letter_exchange.as_deref()?;
+    // An overlong name cannot match any exchange.
+    let exchange = ShortStr::try_from(name).ok()?;
+    let key = settings.dead_letter_routing_key.as_deref().and_then(|key| ShortStr::try_from(key).ok());
+    let death = Death {
+        queue: &spec.name,
+        reason: letter.reason.as_str(),
+        time,
+        exchange: &exchange,
+        routing_key: key.as_ref(),
+    };
+    let mut message = letter.message.clone();
+    let failures = take_earlier_failures(&mut message.properties).saturating_add(letter.failures);
+    let dead = dead_letter(&message, &death);
+    let key = dead.message.routing_key.to_string_lossy();
+    let mut keys: Vec<&str> = vec![&*key];
+    keys.extend(dead.extra_keys.iter().map(String::as_str));
+    let set = route_message(catalogue, &spec.vhost, name, &keys, &dead.message, None)
+        .inspect_err(|missing| debug!(queue = %spec.name, %missing, "dead-letter exchange not found"))
+        .ok()?;
+    let is_public =
+        |(_, queue): &(_, QueueId)| !crate::queues::internal::is_internal_target(catalogue, &keys, *queue);
+    let mut targeted = set.iter().filter(is_public).chain(set.histories()).peekable();
+    targeted.peek()?;
+    let mut counted = dead.message.clone();
+    let failures = if failures > 0 && catalogue.supports(Feature::DeadLetterFailures) { failures } else { 0 };
+    put_earlier_failures(&mut counted.properties, failures);
+    let for_queues = MessageVariants::new(counted, set.delays());
+    // A stream delivers its messages as they are stored, so it would not remove the count.
+    let for_streams = MessageVariants::new(dead.message.clone(), set.delays());
+    let Destinations { mut targets, mut cycles } = Destinations::default();
+    for (host, queue) in targeted.filter(|(_, queue)| !job.stored_in.contains(queue)) {
+        let target = catalogue.queue_by_id(queue);
+        if target.is_some_and(|target| dead.would_cycle(&target.name)) {
+            cycles += 1;
+            continue;
+        }
+        let round = target.map_or(0, |target| dead.death_count(&target.name));
+        let is_stream = target.is_none_or(|target| QueueKind::of(&target.arguments) == QueueKind::Stream);
+        let copies = if is_stream { &for_streams } else { &for_queues };
+        let publish = SessionPublish { round, ..copies.publish(vec![queue], set.is_delayed(queue)) };
+        let alike = |known: QueueHost, other: &SessionPublish| {
+            known == host
+                && (other.delay_ms, other.round) == (publish.delay_ms, publish.round)
+                && other.message.properties == publish.message.properties
+        };
+        let together = match settings.keeps_dead_letters {
+            true => None,
+            false => targets.iter_mut().find(|(known, other)| alike(*known, other)),
+        };
+        match together {
+            Some((_, other)) => other.queues.push(queue),
+            None => targets.push((host, publish)),
+        }
+    }
+    Some(Destinations { targets, cycles })
+}

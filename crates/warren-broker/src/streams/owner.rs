@@ -1,0 +1,103 @@
+//! Reads and writes the epoch and the position that a stream records for a producer, a consumer group or a shovel.
+//! The caller authorizes access to the stream.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures_util::future::BoxFuture;
+use warren_catalogue::{Feature, is_stream};
+use warren_proto::stream::status_request::Extra;
+use warren_types::chunk::{OwnerKind, StoredOffset};
+use warren_types::connection::SINGLE_CHANNEL;
+use warren_types::{AmqpError, ConnectionId, PublishToken, QueueSpec, SessionPublish, ShortStr};
+
+use super::state::Streams;
+use super::status::{await_writes, status};
+use crate::session::handle::SessionInput;
+
+/// One instance of a stream's owner. Its writes are refused once another instance has claimed a later epoch.
+///
+/// Nothing is recorded until every node supports owners. Methods fail with 404 if the stream has been deleted, and
+/// with 541 if its leader does not respond.
+pub struct StreamOwner {
+    streams: Arc<Streams>,
+    spec: Arc<QueueSpec>,
+    reference: Vec<u8>,
+    epoch: AtomicU64,
+}
+
+impl StreamOwner {
+    pub(crate) fn new(streams: &Arc<Streams>, spec: &Arc<QueueSpec>, kind: OwnerKind, name: &str) -> Self {
+        let (streams, spec) = (Arc::clone(streams), Arc::clone(spec));
+        Self { streams, spec, reference: kind.reference(name.as_bytes()), epoch: AtomicU64::new(0) }
+    }
+
+    /// Returns a shovel's handle, or `None` if the queue is not a stream.
+    #[must_use]
+    pub fn shovel(streams: &Arc<Streams>, vhost: &str, queue: &str, name: &str) -> Option<Self> {
+        let spec = Arc::clone(streams.cluster.catalogue().read().queue(vhost, queue)?);
+        is_stream(&spec.arguments).then(|| Self::new(streams, &spec, OwnerKind::Shovel, name))
+    }
+
+    /// Whether every node supports owners.
+    #[must_use]
+    pub fn is_supported(&self) -> bool {
+        self.streams.cluster.catalogue().read().supports(Feature::StreamOwners)
+    }
+
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Relaxed)
+    }
+
+    /// Joins the current epoch, and returns it.
+    pub(crate) async fn join(&self) -> Result<u64, AmqpError> {
+        let extra = Extra::Producer(self.reference.clone().into());
+        let epoch = status(&self.streams, &self.spec, Some(extra)).await?.found.unwrap_or(0);
+        self.epoch.store(epoch, Ordering::Relaxed);
+        Ok(epoch)
+    }
+
+    /// Starts a new epoch. A claim that reaches the leader after a later one has no effect.
+    pub fn claim(&self) -> BoxFuture<'_, Result<(), AmqpError>> {
+        Box::pin(async {
+            let epoch = self.join().await?.saturating_add(1);
+            if self.send(StoredOffset { reference: &self.reference, offset: epoch, is_producer: true }).await
+            {
+                self.epoch.store(epoch, Ordering::Relaxed);
+            }
+            await_writes(&self.streams, &self.spec).await
+        })
+    }
+
+    /// Returns the recorded position, and the offset that the stream's next message will get.
+    pub fn position(&self) -> BoxFuture<'_, Result<(Option<u64>, u64), AmqpError>> {
+        Box::pin(async {
+            let extra = Extra::StoredOffset(self.reference.clone().into());
+            status(&self.streams, &self.spec, Some(extra)).await.map(|status| (status.found, status.next))
+        })
+    }
+
+    /// Records a position, and waits until the leader has committed or refused it.
+    pub fn commit_position(&self, offset: u64) -> BoxFuture<'_, Result<(), AmqpError>> {
+        Box::pin(async move {
+            self.send_position(offset).await;
+            await_writes(&self.streams, &self.spec).await
+        })
+    }
+
+    /// Sends a position to the leader, and returns whether it was sent. Cancel safe.
+    pub(crate) async fn send_position(&self, offset: u64) -> bool {
+        self.send(StoredOffset { reference: &self.reference, offset, is_producer: false }).await
+    }
+
+    async fn send(&self, stored: StoredOffset<'_>) -> bool {
+        let mut message = stored.into_message(ShortStr::default());
+        message.set_epoch(self.epoch());
+        // A publish without a number gets no confirm, so it needs no connection.
+        let token =
+            PublishToken { connection: ConnectionId(0), channel: SINGLE_CHANNEL, opening: 0, number: 0 };
+        let publish = SessionPublish { queues: vec![self.spec.id], message, ..SessionPublish::default() };
+        let input = SessionInput::publish(vec![(token, publish)]);
+        self.is_supported() && self.streams.sessions.get(self.spec.host).inputs().send(input).await.is_ok()
+    }
+}

@@ -1,0 +1,149 @@
+//! The feature gate: decides which features a cluster of mixed releases may use.
+//!
+//! Every node announces a log format, and a feature is enabled once all members have announced the format that
+//! introduced it. An upgrade hold lowers what the nodes announce, so it also binds releases that do not know of holds.
+
+use std::fmt;
+
+use warren_proto::catalogue::NodeState;
+use warren_proto::standby::Role;
+pub use warren_types::Feature;
+
+use crate::state::Catalogue;
+
+/// The newest log format that this build supports.
+pub const LOG_FORMAT: u32 = 10;
+
+/// The global parameter that holds an upgrade. Its value is the log format to keep. Any other value stands for the
+/// format that is enabled, because older releases do not report theirs.
+pub const UPGRADE_HOLD: &str = "warren_upgrade_hold";
+
+/// What a feature is waiting for. Its text completes a sentence that ends with "until".
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaiting<'a> {
+    /// No member has announced its format.
+    ClusterStart,
+    /// The named member has not announced its format.
+    NodeStart(&'a str),
+    /// The named member runs an older release.
+    NodeUpgrade(&'a str),
+    /// A node of the paired cluster runs an older release.
+    PeerUpgrade,
+    /// An operator holds the upgrade.
+    Finalization,
+}
+
+impl Awaiting<'_> {
+    /// Returns the error text for a client of a protocol that is not enabled yet.
+    #[must_use]
+    pub fn protocol_refusal(self, protocol: &str) -> String {
+        if let Self::NodeUpgrade(node) = self {
+            return format!("node '{node}' must be upgraded before clients can use {protocol}");
+        }
+        format!("clients cannot use {protocol} until {self}")
+    }
+}
+
+impl fmt::Display for Awaiting<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ClusterStart => f.write_str("the cluster has started"),
+            Self::NodeStart(node) => write!(f, "node {node} has started"),
+            Self::NodeUpgrade(node) => write!(f, "node {node} is upgraded"),
+            Self::PeerUpgrade => f.write_str("the paired cluster is upgraded"),
+            Self::Finalization => f.write_str("`warren upgrade finalize` has released the hold"),
+        }
+    }
+}
+
+impl Catalogue {
+    /// Returns whether the feature may be used.
+    #[must_use]
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.awaiting(feature).is_none()
+    }
+
+    /// Checks that the feature may be used.
+    ///
+    /// # Errors
+    /// Returns what must happen first.
+    pub fn require(&self, feature: Feature) -> Result<(), Awaiting<'_>> {
+        match self.awaiting(feature) {
+            None => Ok(()),
+            Some(Awaiting::NodeUpgrade(_)) if self.log_format_to_announce() < feature.log_format() => {
+                Err(Awaiting::Finalization)
+            }
+            Some(awaiting) => Err(awaiting),
+        }
+    }
+
+    fn awaiting(&self, feature: Feature) -> Option<Awaiting<'_>> {
+        let format = feature.log_format();
+        let mut members =
+            self.nodes().filter(|node| feature.awaits_unannounced() || has_announced(node)).peekable();
+        if members.peek().is_none() {
+            return Some(Awaiting::ClusterStart);
+        }
+        match members.find(|node| node.log_format < format) {
+            Some(node) if node.incarnation == 0 => Some(Awaiting::NodeStart(&node.name)),
+            Some(node) => Some(Awaiting::NodeUpgrade(&node.name)),
+            None => (self.peer_log_format() < format).then_some(Awaiting::PeerUpgrade),
+        }
+    }
+
+    /// Returns the newest log format that every node of this cluster and of the paired cluster has announced.
+    #[must_use]
+    pub fn usable_log_format(&self) -> u32 {
+        self.common_log_format().min(self.peer_log_format())
+    }
+
+    /// Returns the log format that a release must support to run this cluster. An older standby lowers the usable
+    /// format, but does not undo what is already stored.
+    #[must_use]
+    pub fn enabled_log_format(&self) -> u32 {
+        let usable = self.usable_log_format();
+        self.stored_format_above(usable).unwrap_or(usable)
+    }
+
+    /// Returns the newest log format that every node of this cluster has announced.
+    #[must_use]
+    pub fn common_log_format(&self) -> u32 {
+        lowest_format(self.nodes()).unwrap_or(0)
+    }
+
+    /// Returns the log format that a node of this build must announce.
+    #[must_use]
+    pub fn log_format_to_announce(&self) -> u32 {
+        let hold = self.global_parameter(UPGRADE_HOLD).filter(|_| !self.has_obsolete_definitions());
+        let current = || lowest_format(self.nodes()).map(|own| own.min(self.peer_log_format()));
+        let held = hold.and_then(|format| format.parse().ok().or_else(current));
+        // A hold never disables a format, whatever an operator has written to the parameter.
+        held.map_or(LOG_FORMAT, |held| held.max(self.enabled_log_format()).min(LOG_FORMAT))
+    }
+
+    /// A standby that starts or rejoins has its former definitions until it copies the primary's. A hold among them
+    /// cannot be released, and would make a finalized primary refuse the copy. After a planned swap, they are current.
+    fn has_obsolete_definitions(&self) -> bool {
+        let is_swapped = self.pairing.as_ref().is_some_and(|pairing| pairing.succession.is_some());
+        self.role() == Role::Standby && self.source.is_none() && !is_swapped
+    }
+
+    /// A primary learns its standby's format from its requests, and a standby has a copy of the primary's members.
+    pub(crate) fn peer_log_format(&self) -> u32 {
+        let Some(pairing) = self.pairing.as_ref().filter(|pairing| pairing.peer.is_some()) else {
+            return u32::MAX;
+        };
+        let primary = self.source.as_ref().filter(|_| pairing.role() == Role::Standby);
+        let copied = primary.and_then(|primary| lowest_format(primary.nodes.values()));
+        copied.unwrap_or(pairing.peer_log_format).max(Feature::Standby.log_format())
+    }
+}
+
+/// A member announces its format when it starts. The node of a restored backup inherits it.
+fn has_announced(node: &NodeState) -> bool {
+    node.incarnation > 0 || node.log_format > 0
+}
+
+fn lowest_format<'a>(nodes: impl Iterator<Item = &'a NodeState>) -> Option<u32> {
+    nodes.filter(|node| has_announced(node)).map(|node| node.log_format).min()
+}

@@ -1,0 +1,98 @@
+//! Tests of the findings that need no broker.
+
+use super::*;
+
+#[test]
+fn a_plan_lists_all_differences_and_blockers() {
+    let queues = json!([
+        { "vhost": "/", "name": "q", "messages": 7, "arguments": { "x-message-ttl": 5 } },
+        { "vhost": "/", "name": "d", "state": "down" },
+        { "vhost": "/", "name": "log", "type": "stream" },
+        { "vhost": "/", "name": "short", "auto_delete": true },
+        { "vhost": "/", "name": "amq.gen-1", "messages": 0 },
+        { "vhost": "closed", "name": "c" },
+    ]);
+    let binding = |source: &str, queue: &str| json!({ "vhost": "/", "source": source, "destination": queue });
+    let client = |protocol: &str| Client { protocol: protocol.to_owned(), ..Client::default() };
+    let inventory = Inventory {
+        definitions: json!({
+            "users": [{ "name": "u" }], "permissions": [{ "user": "u", "vhost": "/" }], "queues": queues,
+        }),
+        nodes: vec![
+            json!({ "enabled_plugins": ["rabbitmq_shovel", "rabbitmq_sharding", "rabbitmq_mqtt"] }),
+            json!({ "enabled_plugins": ["rabbitmq_auth_backend_cache", "rabbitmq_auth_backend_ldap"] }),
+        ],
+        queues: queues.as_array().unwrap().iter().map(Queue::read).collect(),
+        bindings: vec![
+            binding("", "amq.gen-1"),
+            binding("prices", "amq.gen-1"),
+            binding("amq.rabbitmq.event", "q"),
+        ],
+        clients: vec![client("AMQP 0-9-1"), client("AMQP 1-0"), client("stream"), client("XMPP")],
+        ..Inventory::default()
+    };
+    let plan = Plan::of(&inventory, None, "u");
+    assert_eq!((plan.queues.len(), plan.messages, plan.nodes), (4, 7, 2));
+    let differences = plan.differences.join("\n");
+    for wanted in [
+        "copy is complete: log.",
+        "to move: q.",
+        "disconnects: short.",
+        "connected to: amq.gen-1 on prices.",
+        "q on amq.rabbitmq.event",
+        "Retained MQTT messages",
+        "backends does not move: ldap.",
+        "does not support: rabbitmq_sharding.",
+    ] {
+        assert!(differences.contains(wanted), "{wanted}: {differences}");
+    }
+    assert_eq!(plan.blockers.len(), 3, "{:?}", plan.blockers);
+    for (line, wanted) in plan.blockers.iter().zip(["d (down)", "old broker: closed.", "use XMPP"]) {
+        assert!(line.contains(wanted), "{wanted}: {line}");
+    }
+}
+
+#[test]
+fn amqp10_clients_are_warned_about_addresses_unless_the_old_broker_denies_version_1() {
+    for (protocol, state, expected) in [
+        ("AMQP 1-0", "permitted", true),
+        ("AMQP 1.0", "", true),
+        ("Web AMQP 1-0", "denied", false),
+        ("AMQP 0-9-1", "permitted", false),
+        ("STOMP 1.0", "permitted", false),
+    ] {
+        let inventory = Inventory {
+            clients: vec![Client { protocol: protocol.to_owned(), ..Client::default() }],
+            deprecated_features: vec![json!({ "name": "amqp_address_v1", "state": state })],
+            ..Inventory::default()
+        };
+        let plan = Plan::of(&inventory, None, "u");
+        let mentions = |text| plan.describe().contains(text);
+        assert_eq!(mentions("amqp10_address_v1"), expected, "{protocol}");
+        assert!(plan.blockers.is_empty(), "{protocol}");
+    }
+}
+
+#[test]
+fn the_deduplication_plugin_and_overwritten_users_are_detected() {
+    let inventory = Inventory {
+        definitions: json!({ "users": [{ "name": "admin" }, { "name": "app" }, { "name": "guest" }] }),
+        nodes: vec![json!({ "enabled_plugins": ["rabbitmq_message_deduplication"] })],
+        ..Inventory::default()
+    };
+    let mut plan = Plan::of(&inventory, None, "u");
+    plan.check_users(&json!([{ "name": "admin" }, { "name": "guest" }]));
+    assert!(plan.uses_deduplication_plugin && plan.describe().contains("password and tags: admin."));
+    assert!(!Plan::of(&Inventory::default(), None, "u").uses_deduplication_plugin);
+}
+
+#[test]
+fn a_plain_broker_has_no_differences_and_a_misspelt_vhost_blocks_the_migration() {
+    let definitions = json!({ "vhosts": [{ "name": "/" }], "queues": [{ "vhost": "/", "name": "q" }] });
+    let inventory = Inventory { definitions, ..Inventory::default() };
+    assert!(Plan::of(&inventory, None, "u").describe().contains("Differs: nothing"));
+    assert_eq!(
+        Plan::of(&inventory, Some("shpo"), "u").blockers,
+        ["The old broker has no virtual host 'shpo'."]
+    );
+}

@@ -1,0 +1,244 @@
+//! Stores a shovel's position in a stream, because an ack does not remove a stream's message.
+//!
+//! A stream of this cluster records the position in its own log. For any other stream, it is in the shovel's record in
+//! the catalogue, which is written less often.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::watch;
+use warren_amqp10::address::Address;
+use warren_broker::StreamOwner;
+use warren_types::{AMQPValue, FieldTable};
+
+use super::cursor::{Cursor, Progress, Resume, STREAM_OFFSET};
+use super::definition::{Definition, DeleteAfter, Source};
+use crate::client::ClientError;
+use crate::cluster::Cluster;
+use crate::pump::AckMode;
+use crate::records::{self, Id};
+use crate::uri::Endpoint;
+
+/// The minimum interval between writes to the catalogue, and the delay after a failed write.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A shovel's record in the catalogue.
+#[derive(Clone, Serialize, Deserialize)]
+struct Record {
+    /// A hash of the stream's name and the configured start. The position is void after either has changed.
+    source: String,
+    /// The source's brokers and virtual hosts. The position is valid while one of them remains.
+    places: BTreeSet<String>,
+    /// The shovel's name in a local stream. A shovel that is deleted and created again gets another one.
+    owner: String,
+    /// The id of the local stream that the position refers to.
+    stream: Option<u64>,
+    resume: Option<Resume>,
+}
+
+/// The position of a running shovel. It survives reconnects.
+pub(super) struct Position<'a> {
+    cluster: &'a Cluster,
+    definition: &'a Definition,
+    link: Id,
+    /// The source's virtual host, if it is in this cluster.
+    local_vhost: Option<&'a str>,
+    record: Record,
+    /// Set if the stream records the position.
+    owner: Option<StreamOwner>,
+    may_be_stream: bool,
+    progress: watch::Sender<Progress>,
+    committed: watch::Sender<u64>,
+}
+
+impl<'a> Position<'a> {
+    pub(super) fn load(
+        cluster: &'a Cluster,
+        definition: &'a Definition,
+        link: Id,
+        default_vhost: &'a str,
+    ) -> Self {
+        let uris = &definition.source_uris;
+        let (Source::Queue(name) | Source::Address(name) | Source::Exchange(name, _)) = &definition.source;
+        let places: BTreeSet<String> = uris
+            .iter()
+            .map(|uri| {
+                let vhost = uri.vhost.as_deref().unwrap_or(default_vhost);
+                match &uri.endpoint {
+                    Endpoint::Local => json!([vhost]).to_string(),
+                    Endpoint::Remote { host, port, .. } => {
+                        json!([vhost, host, port, uri.amqp10.hostname]).to_string()
+                    }
+                }
+            })
+            .collect();
+        let local = uris.first().filter(|uri| uri.endpoint == Endpoint::Local && places.len() == 1);
+        let source = Id::of(&[name, &definition.stream_offset]).to_string();
+        // A `queue-length` shovel counts the whole stream again when it starts.
+        let is_valid = |record: &Record| {
+            record.source == source
+                && !record.places.is_disjoint(&places)
+                && definition.delete_after != DeleteAfter::QueueLength
+        };
+        let stored = cluster.admin.global_parameter(&records::position(&link, &json!(null)).name);
+        let record = match stored.and_then(|text| serde_json::from_str(&text).ok()).filter(is_valid) {
+            Some(record) => Record { places, ..record },
+            None => Record {
+                source,
+                places,
+                owner: format!("{link} {}", now().as_nanos()),
+                stream: None,
+                resume: None,
+            },
+        };
+        Self {
+            cluster,
+            definition,
+            link,
+            local_vhost: local.map(|uri| uri.vhost.as_deref().unwrap_or(default_vhost)),
+            progress: watch::Sender::new(Progress { resume: record.resume, tag: None }),
+            record,
+            owner: None,
+            may_be_stream: true,
+            committed: watch::Sender::default(),
+        }
+    }
+
+    /// Returns the arguments with which a new connection must consume.
+    pub(super) async fn consumer_arguments(&mut self) -> Result<FieldTable, ClientError> {
+        let mut resume = self.progress.borrow().resume;
+        let queue = match &self.definition.source {
+            Source::Queue(queue) => Some(queue.clone()),
+            Source::Address(address) => match Address::parse(address) {
+                Some(Address::Queue(queue) | Address::DeclaredQueue(queue)) => Some(queue),
+                _ => None,
+            },
+            Source::Exchange(..) => None,
+        };
+        self.may_be_stream &= queue.is_some();
+        if let Some((vhost, queue)) = self.local_vhost.zip(queue) {
+            let owner =
+                StreamOwner::shovel(self.cluster.local.broker().streams(), vhost, &queue, &self.record.owner);
+            if let Some(owner) = &owner {
+                // If the stream was deleted and declared again, all of its messages are new to the shovel.
+                if let Some(spec) = self.cluster.admin.spec(vhost, &queue)
+                    && self.record.stream.replace(spec.id.0).is_some_and(|known| known != spec.id.0)
+                {
+                    self.record.resume = Some(Resume::At(0));
+                }
+                let (recorded, end) = owner.position().await.map_err(failed)?;
+                let start = self.starts_at_end().then_some(Resume::At(end));
+                resume = recorded
+                    .or(next_offset(self.record.resume).filter(|next| *next <= end))
+                    .map(Resume::At)
+                    .or(start);
+            }
+            (self.may_be_stream, self.owner) = (owner.is_some(), owner.filter(StreamOwner::is_supported));
+        }
+        let resume = resume.filter(|_| self.may_be_stream);
+        self.progress.send_replace(Progress { resume, tag: None });
+        let mut arguments = self.definition.consumer_arguments.clone();
+        let start = match resume {
+            Some(Resume::Since(seconds)) => AMQPValue::Timestamp(seconds),
+            Some(Resume::At(offset) | Resume::After(offset)) => AMQPValue::LongLongInt(offset.cast_signed()),
+            None => return Ok(arguments),
+        };
+        arguments.insert(STREAM_OFFSET.into(), start);
+        Ok(arguments)
+    }
+
+    /// Drops the position if the source has refused it, and returns whether it did. A queue's messages have offsets too
+    /// if they were once in a stream.
+    pub(super) fn forget_if_refused(&mut self, error: &ClientError) -> bool {
+        let is_refused = matches!(error, ClientError::Channel { code: 406, .. } | ClientError::Protocol(_))
+            && error.to_string().contains("stream-offset")
+            && self.progress.borrow().resume.is_some();
+        self.may_be_stream &= !is_refused;
+        is_refused
+    }
+
+    /// Stores the start of a connection. The source must have accepted the consumer, which authorizes the shovel.
+    pub(super) async fn start(&mut self, connected_at: Duration) -> Result<Option<Cursor>, ClientError> {
+        let Definition { source, ack_mode, consumer_arguments, .. } = self.definition;
+        let is_stream = consumer_arguments.contains_key(STREAM_OFFSET);
+        let mut cursor = Cursor::default();
+        cursor.progress = self.progress.clone();
+        cursor.start = self.starts_at_end().then_some(Resume::Since(connected_at.as_secs()));
+        cursor.is_settled = *ack_mode == AckMode::NoAck;
+        cursor.trusts_offsets = is_stream || matches!(source, Source::Queue(_));
+        self.progress
+            .send_modify(|progress| progress.resume = progress.resume.or(cursor.start.filter(|_| is_stream)));
+        if let Some(owner) = &self.owner {
+            owner.claim().await.map_err(failed)?;
+            cursor.committed = (*ack_mode == AckMode::OnConfirm).then(|| self.committed.subscribe());
+        }
+        self.save().await?;
+        if self.owner.is_some() {
+            self.write_record(None).await?;
+        }
+        Ok(self.may_be_stream.then_some(cursor))
+    }
+
+    /// Stores the position whenever it changes.
+    pub(super) async fn save_continuously(&mut self) -> Infallible {
+        let mut changes = self.progress.subscribe();
+        loop {
+            let saved = self.save().await;
+            if saved.is_err() || self.owner.is_none() {
+                tokio::time::sleep(SAVE_INTERVAL).await;
+            }
+            match saved {
+                Ok(()) => drop(changes.changed().await),
+                Err(error) => tracing::debug!(%error, "failed to store a position; retrying"),
+            }
+        }
+    }
+
+    pub(super) async fn save(&mut self) -> Result<(), ClientError> {
+        let Progress { resume, tag } = *self.progress.borrow();
+        match (&self.owner, next_offset(resume)) {
+            (Some(owner), Some(next)) => owner.commit_position(next).await.map_err(failed)?,
+            (None, _) if resume != self.record.resume => self.write_record(resume).await?,
+            _ => {}
+        }
+        if let Some(tag) = tag {
+            self.committed.send_replace(tag);
+        }
+        Ok(())
+    }
+
+    async fn write_record(&mut self, resume: Option<Resume>) -> Result<(), ClientError> {
+        let record = Record { resume, ..self.record.clone() };
+        self.cluster
+            .admin
+            .set_parameter(records::position(&self.link, &json!(record)))
+            .await
+            .map_err(failed)?;
+        self.record = record;
+        Ok(())
+    }
+
+    fn starts_at_end(&self) -> bool {
+        let start = self.definition.consumer_arguments.inner().get(STREAM_OFFSET);
+        start.is_none_or(|start| *start == AMQPValue::LongString("next".into()))
+    }
+}
+
+pub(super) fn now() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+fn next_offset(resume: Option<Resume>) -> Option<u64> {
+    match resume? {
+        Resume::At(offset) => Some(offset),
+        Resume::After(offset) => offset.checked_add(1),
+        Resume::Since(_) => None,
+    }
+}
+
+fn failed(error: impl std::fmt::Display) -> ClientError {
+    ClientError::Protocol(format!("failed to access the shovel's position in its stream: {error}"))
+}

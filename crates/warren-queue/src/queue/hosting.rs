@@ -1,0 +1,86 @@
+//! The host's bookkeeping for one queue. It is stored with the queue, so that the host need not search its own sets.
+
+use warren_types::{RequestId, SessionId, UnixMillis};
+
+#[derive(Debug, Default)]
+pub(crate) struct Hosting {
+    is_touched: bool,
+    is_tracked: bool,
+    may_be_cached: bool,
+    served_at: UnixMillis,
+    timer: Option<UnixMillis>,
+    counted_in_flight_bytes: u64,
+    deferred: Vec<(SessionId, RequestId)>,
+}
+
+impl Hosting {
+    pub(super) fn new(now: UnixMillis) -> Self {
+        Self { served_at: now, ..Self::default() }
+    }
+
+    /// Marks the queue to be served in this flush. Returns false if it was marked already.
+    pub(crate) fn touch(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_touched, true)
+    }
+
+    pub(crate) fn is_touched(&self) -> bool {
+        self.is_touched
+    }
+
+    pub(crate) fn serve(&mut self, now: UnixMillis) {
+        (self.is_touched, self.served_at) = (false, now);
+    }
+
+    pub(crate) fn served_at(&self) -> UnixMillis {
+        self.served_at
+    }
+
+    /// Marks the queue to be swept. Returns false if it was marked already.
+    pub(crate) fn track(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_tracked, true)
+    }
+
+    pub(crate) fn untrack(&mut self) {
+        self.is_tracked = false;
+    }
+
+    /// Sets whether the queue may have messages in the cache, and returns the previous value.
+    pub(crate) fn set_cached(&mut self, may_be_cached: bool) -> bool {
+        std::mem::replace(&mut self.may_be_cached, may_be_cached)
+    }
+
+    pub(crate) fn may_be_cached(&self) -> bool {
+        self.may_be_cached
+    }
+
+    /// When the host next serves the queue even without new input.
+    pub(crate) fn timer(&self) -> Option<UnixMillis> {
+        self.timer
+    }
+
+    pub(crate) fn set_timer(&mut self, timer: Option<UnixMillis>) {
+        self.timer = timer;
+    }
+
+    /// Sets the bytes in flight to the queue's consumers that the host has counted, and returns the previous value.
+    pub(crate) fn count_in_flight_bytes(&mut self, bytes: u64) -> u64 {
+        std::mem::replace(&mut self.counted_in_flight_bytes, bytes)
+    }
+
+    pub(crate) fn counted_in_flight_bytes(&self) -> u64 {
+        self.counted_in_flight_bytes
+    }
+
+    /// Defers a response until no dead letter is in flight. There is at most one per client connection.
+    pub(crate) fn defer(&mut self, session: SessionId, request: RequestId) {
+        self.deferred.push((session, request));
+    }
+
+    pub(crate) fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
+    }
+
+    pub(crate) fn take_deferred(&mut self) -> Vec<(SessionId, RequestId)> {
+        std::mem::take(&mut self.deferred)
+    }
+}

@@ -1,0 +1,81 @@
+//! What earlier deliveries of a message contribute to its next one: counts, annotations and the `redelivered` flag.
+
+use std::collections::BTreeMap;
+
+use warren_types::Position;
+
+use super::EVERYTHING;
+use super::annotations::Annotations;
+use crate::PositionSet;
+
+#[derive(Debug, Default)]
+pub(crate) struct Redeliveries {
+    /// The delivery counts of delivered and returned messages.
+    failures: BTreeMap<Position, u32>,
+    /// How many times each message was returned, whether or not the delivery failed. Tracked
+    /// only if deliveries carry `x-acquired-count`.
+    returns: BTreeMap<Position, u32>,
+    annotations: Annotations,
+    seen_to: Position,
+}
+
+impl Redeliveries {
+    pub(super) fn is_empty(&self) -> bool {
+        self.failures.is_empty() && self.returns.is_empty() && self.annotations.is_empty()
+    }
+
+    pub(super) fn failures(&self, position: Position) -> u32 {
+        self.failures.get(&position).copied().unwrap_or_default()
+    }
+
+    pub(super) fn set_failures(&mut self, position: Position, failures: u32) {
+        self.failures.insert(position, failures);
+    }
+
+    pub(super) fn returns(&self, position: Position) -> u32 {
+        self.returns.get(&position).copied().unwrap_or_default()
+    }
+
+    pub(super) fn set_counts(&mut self, position: Position, failures: u32, returns: u32) {
+        self.failures.insert(position, failures);
+        self.returns.insert(position, returns);
+    }
+
+    pub(super) fn count_return(&mut self, position: Position) {
+        self.returns.insert(position, self.returns(position).saturating_add(1));
+    }
+
+    /// Drops the counts of a message that has left the queue, and returns its number of failed deliveries.
+    #[inline]
+    pub(super) fn forget(&mut self, position: Position) -> u32 {
+        if self.failures.is_empty() && self.returns.is_empty() {
+            return 0;
+        }
+        self.returns.remove(&position);
+        self.failures.remove(&position).unwrap_or_default()
+    }
+
+    /// Drops the state of all messages except those in `kept`.
+    pub(super) fn retain(&mut self, kept: &PositionSet) {
+        self.failures.retain(|position, _| kept.contains(*position));
+        self.returns.retain(|position, _| kept.contains(*position));
+        self.annotations.remove(EVERYTHING, |position| !kept.contains(position));
+    }
+
+    pub(crate) fn annotations(&self) -> &Annotations {
+        &self.annotations
+    }
+
+    pub(crate) fn annotations_mut(&mut self) -> &mut Annotations {
+        &mut self.annotations
+    }
+
+    /// The highest position that a client is known to have received from this leader.
+    pub(super) fn seen_to(&self) -> Position {
+        self.seen_to
+    }
+
+    pub(super) fn record_seen(&mut self, position: Position) {
+        self.seen_to = self.seen_to.max(position);
+    }
+}

@@ -1,0 +1,88 @@
+//! When a queue was last used, and whether it is being deleted. Auto-delete, `x-expires` and `if_unused` depend on it.
+
+use warren_types::UnixMillis;
+
+#[derive(Debug, Default)]
+pub(crate) struct Usage {
+    had_consumer: bool,
+    is_ranked: bool,
+    deleting: Option<UnixMillis>,
+    refuse_until: UnixMillis,
+    last_used: UnixMillis,
+    last_polled: UnixMillis,
+    last_fetched: UnixMillis,
+}
+
+impl Usage {
+    pub(super) fn new(had_consumer: bool, last_used: UnixMillis) -> Self {
+        Self { had_consumer, last_used, ..Self::default() }
+    }
+
+    /// Whether the queue has ever had a consumer. The flag may not be recorded in the log yet.
+    pub(crate) fn had_consumer(&self) -> bool {
+        self.had_consumer
+    }
+
+    pub(crate) fn record_consumer(&mut self, had_consumer: bool) {
+        self.had_consumer |= had_consumer;
+    }
+
+    /// Whether the queue has ever had an exclusive or prioritized consumer. The state lane's `used` flag stores this, so
+    /// a new leader knows it without a read.
+    pub(crate) fn is_ranked(&self) -> bool {
+        self.is_ranked
+    }
+
+    pub(super) fn set_ranked(&mut self, is_ranked: bool) {
+        self.is_ranked = is_ranked;
+    }
+
+    /// When the queue's deletion was requested. It accepts no consumers in the meantime.
+    pub(crate) fn deleting(&self) -> Option<UnixMillis> {
+        self.deleting
+    }
+
+    pub(crate) fn start_deletion(&mut self, now: UnixMillis) {
+        self.deleting = Some(now);
+    }
+
+    pub(crate) fn cancel_deletion(&mut self) {
+        self.deleting = None;
+    }
+
+    /// The time until which the queue refuses new consumers.
+    pub(crate) fn refuse_until(&self) -> UnixMillis {
+        self.refuse_until
+    }
+
+    pub(crate) fn refuse_consumers(&mut self, until: UnixMillis) {
+        self.refuse_until = until;
+    }
+
+    /// When the queue last had a consumer or a `basic.get`.
+    pub(crate) fn last_used(&self) -> UnixMillis {
+        self.last_used
+    }
+
+    pub(crate) fn record_use(&mut self, now: UnixMillis) {
+        self.last_used = now;
+    }
+
+    /// When the queue last had a `basic.get`; 0 if never.
+    pub(super) fn last_polled(&self) -> UnixMillis {
+        self.last_polled
+    }
+
+    pub(crate) fn record_poll(&mut self, now: UnixMillis) {
+        self.last_polled = now;
+    }
+
+    /// When a `basic.get` last received a message.
+    pub(super) fn last_fetched(&self) -> UnixMillis {
+        self.last_fetched
+    }
+
+    pub(super) fn record_fetch(&mut self, now: UnixMillis) {
+        self.last_fetched = now;
+    }
+}

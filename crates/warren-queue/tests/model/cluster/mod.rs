@@ -1,0 +1,298 @@
+//! The real leader with two real home sessions, a store and a virtual clock.
+//!
+//! This module replaces the broker: it passes frames, commits records and serves reads until nothing is in flight.
+
+mod clients;
+mod observe;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use warren_proto::shard::Record;
+use warren_queue::{
+    DeadLetter, HandoverStage, HomeConfig, HomeOutput, HomeSession, HostLeader, Input, LeaderConfig,
+    MemoryStore, Output, SessionKey, read_ranges,
+};
+use warren_types::{NodeId, Position, QueueHost, SessionId, UnixMillis};
+
+use crate::case::{Case, Fault, LeaderChange, Observation, Op, START_MS, Settings, Setup};
+use crate::kit::{self, Directory, Q};
+use crate::settings::effective;
+
+pub const NEVER_IDLE: &str = "the leader never becomes idle";
+const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
+
+pub struct Cluster<'a> {
+    case: &'a Case,
+    config: LeaderConfig,
+    leader: HostLeader,
+    store: MemoryStore,
+    directory: Directory,
+    homes: [Home; 2],
+    now: UnixMillis,
+    /// The source of session keys, epochs and request ids.
+    serial: u64,
+    records: VecDeque<Record>,
+    reads: VecDeque<Input>,
+    dead_letters: VecDeque<DeadLetter>,
+    has_outage: bool,
+    fault: Option<Fault>,
+    /// The leader change during the current operation.
+    pub change: Option<LeaderChange>,
+    published: usize,
+    /// The home node of each consumer.
+    consumers: Vec<u8>,
+    /// The home node and position of each message's last delivery.
+    held: BTreeMap<usize, (u8, Position)>,
+    /// The leader's death counters after the previous operation.
+    deaths: [u64; 4],
+    actual: Observation,
+}
+
+struct Home {
+    session: HomeSession,
+    key: Option<SessionKey>,
+    outputs: Vec<HomeOutput>,
+}
+
+impl Home {
+    fn start(node: u8, incarnation: u64) -> Self {
+        let node = NODES[usize::from(node)];
+        let config = HomeConfig::new(SessionId(100 * incarnation + node.0), node, incarnation);
+        Self { session: HomeSession::new(config), key: None, outputs: Vec::new() }
+    }
+
+    fn disconnect(&mut self) -> Option<SessionKey> {
+        self.session.disconnected();
+        self.outputs.retain(|output| !matches!(output, HomeOutput::Send(_)));
+        self.key.take()
+    }
+}
+
+impl<'a> Cluster<'a> {
+    pub fn new(case: &'a Case) -> Self {
+        let mut config = LeaderConfig { reserve_ahead: 2, ..kit::config() };
+        if case.setup.contains(&Setup::TinyCache) {
+            config.cache_bytes = 8;
+        }
+        if case.setup.contains(&Setup::Transient) {
+            config.host = QueueHost::Node(NodeId(3));
+        }
+        let (store, now) = (MemoryStore::new(), UnixMillis(START_MS));
+        let mut cluster = Self {
+            leader: HostLeader::open(config.clone(), store.opening_state(), &NODES, now),
+            case,
+            config,
+            store,
+            directory: Directory::default(),
+            homes: [Home::start(0, 0), Home::start(1, 0)],
+            now,
+            serial: 0,
+            records: VecDeque::new(),
+            reads: VecDeque::new(),
+            dead_letters: VecDeque::new(),
+            has_outage: false,
+            fault: None,
+            change: None,
+            published: 0,
+            consumers: Vec::new(),
+            held: BTreeMap::new(),
+            deaths: [0; 4],
+            actual: Observation::default(),
+        };
+        cluster.directory.declare(Q, case.setup.contains(&Setup::AutoDelete));
+        cluster.set_policy(&Vec::new());
+        cluster.apply(&Op::Declare, None);
+        cluster
+    }
+
+    /// Executes a resolved operation completely.
+    pub fn apply(&mut self, op: &Op, fault: Option<Fault>) -> Observation {
+        self.change = None;
+        match (self.node_of(op), fault) {
+            (Some(node), Some(Fault::Takeover)) => {
+                self.crash(0);
+                self.attach(node);
+            }
+            (Some(_), _) => self.fault = fault,
+            (None, _) => {}
+        }
+        match *op {
+            Op::Policy(ref policy) => self.set_policy(policy),
+            Op::Wait(ms) => {
+                self.now.0 += ms;
+                self.step(Input::Tick);
+            }
+            Op::DeadLetterOutage(has_outage) => self.has_outage = has_outage,
+            Op::Reconnect(node) => {
+                let key = self.homes[usize::from(node)].disconnect().unwrap();
+                self.step(Input::SessionLost(key));
+            }
+            Op::KillNode(node) => {
+                self.homes[usize::from(node)] = Home::start(node, self.next_serial());
+                self.step(Input::NodeDead(NODES[usize::from(node)]));
+            }
+            Op::Handover(node) => {
+                self.hand_over();
+                self.attach(node);
+            }
+            Op::Crash(node, downtime_ms) => {
+                self.crash(downtime_ms);
+                self.attach(node);
+            }
+            Op::Restart(downtime_ms) => {
+                self.crash(downtime_ms);
+                self.homes = [0, 1].map(|node| Home::start(node, self.next_serial()));
+            }
+            _ => match self.node_of(op) {
+                Some(node) => self.send(node, op),
+                None => self.operate(op),
+            },
+        }
+        self.run();
+        self.fault = None;
+        self.attach(0);
+        self.attach(1);
+        if self.change.is_some() {
+            self.step(Input::Tick);
+            self.run();
+        }
+        self.observe(op)
+    }
+
+    fn next_serial(&mut self) -> u64 {
+        self.serial += 1;
+        self.serial
+    }
+
+    fn set_policy(&mut self, policy: &Settings) {
+        self.directory.settings.insert(Q, Arc::new(effective(&self.case.arguments, policy)));
+        self.directory.revision += 1;
+        self.directory.settings_revision += 1;
+        self.step(Input::Tick);
+    }
+
+    fn attach(&mut self, node: u8) {
+        let serial = self.next_serial();
+        let home = &mut self.homes[usize::from(node)];
+        if home.key.is_none() {
+            home.key = Some(SessionKey(serial));
+            home.session.connected(serial, &mut home.outputs);
+            self.run();
+        }
+    }
+
+    fn hand_over(&mut self) {
+        for _ in 0..4 {
+            match self.leader.advance_handover(self.now) {
+                Ok(HandoverStage::Ready) => return self.replace_leader(LeaderChange::Handover),
+                Ok(_) => self.run(),
+                Err(_) => return,
+            }
+        }
+        self.leader.cancel_handover();
+    }
+
+    fn crash(&mut self, downtime_ms: u64) {
+        self.now.0 += downtime_ms;
+        self.replace_leader(LeaderChange::Crash);
+    }
+
+    fn replace_leader(&mut self, change: LeaderChange) {
+        self.change = Some(change);
+        (self.records, self.reads, self.dead_letters, self.deaths) = Default::default();
+        for home in &mut self.homes {
+            home.disconnect();
+        }
+        self.config.term.0 += 1;
+        self.leader = HostLeader::open(self.config.clone(), self.store.opening_state(), &NODES, self.now);
+        self.step(Input::Tick);
+    }
+
+    /// Runs until nothing is in flight.
+    fn run(&mut self) {
+        for _ in 0..1000 {
+            let mut outputs = Vec::new();
+            self.leader.flush(self.now, &mut outputs);
+            let has_outputs = !outputs.is_empty();
+            self.handle(outputs);
+            if !(self.pass_frames(0) || self.pass_frames(1) || self.complete_io() || has_outputs) {
+                return;
+            }
+        }
+        panic!("{NEVER_IDLE}");
+    }
+
+    fn pass_frames(&mut self, node: u8) -> bool {
+        let home = &mut self.homes[usize::from(node)];
+        home.session.flush(&mut home.outputs);
+        home.session.send_credit(&mut home.outputs);
+        let (key, outputs) = (home.key, std::mem::take(&mut home.outputs));
+        let has_outputs = !outputs.is_empty();
+        for output in outputs {
+            match output {
+                HomeOutput::Send(frame) => self.step(Input::Frame(key.unwrap(), frame)),
+                output => self.receive(node, output),
+            }
+        }
+        has_outputs
+    }
+
+    /// Completes one read, record or dead letter.
+    fn complete_io(&mut self) -> bool {
+        let may_read = self.records.is_empty() || !self.case.setup.contains(&Setup::SlowReads);
+        let may_dead_letter = !(self.has_outage && self.directory.settings[&Q].keeps_dead_letters);
+        if let Some(read) = self.reads.pop_front_if(|_| may_read) {
+            self.step(read);
+        } else if let Some(record) = self.records.pop_front() {
+            let fault = self.fault.take();
+            let applied = (fault != Some(Fault::RecordLost)).then(|| self.store.apply(record));
+            match applied.filter(|_| fault.is_none()) {
+                Some(applied) => self.step(Input::Applied(vec![applied])),
+                None => self.replace_leader(LeaderChange::CrashWithRecordInFlight),
+            }
+        } else if let Some(letter) = self.dead_letters.pop_front_if(|_| may_dead_letter) {
+            self.receive_dead_letter(&letter);
+            self.step(Input::DeadLettered { queue: Q, position: letter.position });
+        } else {
+            return false;
+        }
+        true
+    }
+
+    fn step(&mut self, input: Input) {
+        let mut outputs = Vec::new();
+        self.leader.step(self.now, &self.directory, input, &mut outputs);
+        self.handle(outputs);
+    }
+
+    fn handle(&mut self, outputs: Vec<Output>) {
+        let read_limit = if self.case.setup.contains(&Setup::ShortReads) { 1 } else { u64::MAX };
+        for output in outputs {
+            match output {
+                Output::Record(record) => self.records.push_back(record),
+                Output::Send(key, frame) => {
+                    if let Some(home) = self.homes.iter_mut().find(|home| home.key == Some(key)) {
+                        home.session.on_frame(frame, &mut home.outputs);
+                    }
+                }
+                Output::Load { queue, after, max_messages, max_bytes } => {
+                    let (messages, end) =
+                        self.store.load(queue, after, max_messages, max_bytes.min(read_limit));
+                    self.reads.push_back(Input::Loaded { queue, messages, end });
+                }
+                Output::Read { lane, ticket, ranges, max_messages, max_bytes } => {
+                    let load =
+                        |after, messages, bytes| Ok::<_, ()>(self.store.load(lane, after, messages, bytes));
+                    let (messages, end) =
+                        read_ranges(&ranges, (max_messages, max_bytes.min(read_limit)), load).unwrap();
+                    self.reads.push_back(Input::Read { lane, ticket, messages, end });
+                }
+                Output::DeadLetter(letter) => self.dead_letters.push_back(*letter),
+                Output::Purged { .. } => self.dead_letters.clear(),
+                Output::DeleteQueue { .. } => self.actual.is_deleted = true,
+                _ => {}
+            }
+        }
+    }
+}

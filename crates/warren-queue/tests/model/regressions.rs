@@ -1,0 +1,231 @@
+//! Shrunk cases of defects that are fixed.
+
+use crate::case::{Case, Fault::*, Op::*, Outcome::*, Property::*, Setup::*, case};
+use crate::compare::compare;
+
+const GROUPS: (&str, &str) = ("x-group-by", "header:tenant");
+const KEYS: (&str, &str) = ("x-message-keys", "true");
+const QUORUM: (&str, &str) = ("x-queue-type", "quorum");
+
+fn check(case: Case) {
+    if let Err(difference) = compare(&case, false) {
+        panic!("operation {}:\n{}", difference.at, difference.details);
+    }
+}
+
+#[test]
+fn overdue_messages_enter_the_queue_in_the_order_of_their_due_times() {
+    let ops =
+        [Publish(1, vec![DeliverIn(4000)]), Publish(1, vec![Delay(1000)]), Wait(5000), Consume(1, vec![])];
+    check(case([ShortReads], [], ops));
+}
+
+#[test]
+fn a_waiting_consumer_gets_a_message_with_a_ttl_of_0_when_the_cache_is_full() {
+    check(case([TinyCache], [GROUPS], [Consume(1, vec![]), Publish(1, vec![Expiration(0)])]));
+}
+
+#[test]
+fn a_purge_does_not_reset_the_rate_of_a_group() {
+    let publish = || Publish(0, vec![Tenant("a")]);
+    check(case(
+        [],
+        [GROUPS, ("x-group-rate", "2")],
+        [publish(), Consume(0, vec![]), Settle(0, Fail), Purge, publish()],
+    ));
+}
+
+#[test]
+fn a_message_expires_on_time_after_a_retry_delay() {
+    check(case(
+        [],
+        [],
+        [
+            Consume(0, vec![]),
+            Publish(1, vec![]),
+            Publish(0, vec![Expiration(2500)]),
+            Wait(500),
+            Settle(1, Modify(1500)),
+            KillNode(0),
+            Wait(2000),
+        ],
+    ));
+}
+
+#[test]
+fn a_message_expires_on_time_after_a_failed_move() {
+    let ops =
+        [Publish(0, vec![]), Publish(1, vec![Expiration(1000)]), StartMove(1), Wait(1000), AbortMove(0)];
+    check(case([TinyCache, ShortReads], [], ops));
+}
+
+#[test]
+fn a_regrouped_queue_drops_no_more_messages_than_its_limits_require() {
+    let policy = Policy(vec![("x-max-length-bytes", "25"), GROUPS, ("x-group-max-length", "1")]);
+    let ops = [Publish(0, vec![]), Publish(1, vec![Tenant("b")]), Publish(0, vec![Tenant("b")]), policy];
+    check(case([ShortReads], [], ops));
+}
+
+#[test]
+fn a_message_that_arrives_during_a_failed_move_expires_on_time() {
+    check(case(
+        [],
+        [],
+        [Publish(0, vec![]), StartMove(0), Publish(0, vec![Expiration(2500)]), AbortMove(0), Wait(5000)],
+    ));
+}
+
+#[test]
+fn a_grouped_queue_makes_progress_when_a_read_ends_before_the_next_message() {
+    check(case(
+        [TinyCache, ShortReads],
+        [("x-group-by", "routing-key")],
+        [Publish(1, vec![]), Publish(0, vec![]), Publish(1, vec![RoutingKey("a")]), Consume(0, vec![])],
+    ));
+}
+
+#[test]
+fn a_new_leader_keeps_a_replaced_message_that_precedes_the_newest_value_in_its_group() {
+    check(case(
+        [],
+        [("x-message-keys", "true")],
+        [
+            Consume(0, vec![]),
+            Publish(1, vec![Key("l", "drop")]),
+            Publish(1, vec![Key("l", "replace")]),
+            Policy(vec![("x-group-by", "routing-key")]),
+            Restart(700_000),
+        ],
+    ));
+}
+
+#[test]
+fn two_priorities_do_not_evict_each_other_during_a_takeover() {
+    check(case(
+        [TinyCache],
+        [QUORUM],
+        [
+            Publish(1, vec![]),
+            Publish(0, vec![Priority(1)]),
+            Policy(vec![("x-max-length", "5")]),
+            Publish(1, vec![]),
+            Publish(0, vec![]),
+            Publish(1, vec![]),
+            Interrupt(RecordLost),
+            Publish(0, vec![Priority(0), Expiration(0)]),
+        ],
+    ));
+}
+
+#[test]
+fn a_group_drops_no_message_that_is_being_read_for_a_consumer() {
+    check(case(
+        [ShortReads],
+        [
+            ("x-group-by", "header:tenant"),
+            ("x-group-max-length", "2"),
+            ("x-delayed-retry-type", "returned"),
+            ("x-delayed-retry-min", "2000"),
+        ],
+        [
+            Publish(1, vec![]),
+            Publish(1, vec![Tenant("a")]),
+            Publish(0, vec![Tenant("a")]),
+            Consume(1, vec![]),
+            Publish(0, vec![Tenant("a")]),
+            Settle(0, Requeue),
+            Settle(0, Requeue),
+            Wait(2000),
+        ],
+    ));
+}
+
+#[test]
+fn an_expired_message_in_the_store_does_not_displace_a_live_one() {
+    check(case(
+        [],
+        [("x-max-length", "1"), ("x-group-by", "routing-key")],
+        [Publish(0, vec![]), Get(0), Publish(1, vec![Expiration(15000)]), Restart(700_000)],
+    ));
+}
+
+#[test]
+fn a_lowered_delivery_limit_applies_at_the_next_failure() {
+    check(case(
+        [],
+        [QUORUM],
+        [Publish(0, vec![]), Get(0), Settle(0, Fail), Policy(vec![("x-delivery-limit", "0")]), Get(0)],
+    ));
+}
+
+#[test]
+fn a_scheduled_message_gains_no_key_when_it_is_due() {
+    check(case(
+        [],
+        [],
+        [
+            Publish(0, vec![Delay(1000), Key("k", "")]),
+            Policy(vec![("x-message-keys", "true")]),
+            Publish(0, vec![]),
+            Wait(1000),
+            Publish(0, vec![Key("k", "replace")]),
+        ],
+    ));
+}
+
+#[test]
+fn a_scheduled_message_keeps_its_key_when_it_is_due() {
+    check(case(
+        [],
+        [],
+        [
+            Policy(vec![KEYS]),
+            Publish(0, vec![Delay(1000), Key("k", "")]),
+            Policy(vec![]),
+            Crash(0, 1000),
+            Policy(vec![KEYS]),
+            Publish(0, vec![Key("k", "replace")]),
+        ],
+    ));
+}
+
+#[test]
+fn scheduled_messages_do_not_displace_a_due_one() {
+    check(case(
+        [],
+        [("x-overflow", "reject-publish-dlx"), ("x-dead-letter-exchange", "failed")],
+        [
+            Publish(0, vec![Delay(1000)]),
+            Publish(0, vec![DeliverIn(4000)]),
+            Policy(vec![("x-max-length", "1")]),
+            Wait(1000),
+        ],
+    ));
+}
+
+#[test]
+fn a_message_that_an_earlier_leader_delivered_expires_when_it_is_requeued() {
+    check(case(
+        [ShortReads],
+        [],
+        [
+            Publish(0, vec![]),
+            Publish(0, vec![Expiration(1000)]),
+            Get(0),
+            Get(0),
+            Crash(0, 0),
+            Settle(0, Requeue),
+            Wait(1000),
+            Settle(0, Requeue),
+        ],
+    ));
+}
+
+#[test]
+fn a_single_active_consumer_gets_a_message_with_a_ttl_of_0_during_a_takeover() {
+    check(case(
+        [],
+        [("x-single-active-consumer", "true")],
+        [Consume(0, vec![]), Interrupt(Takeover), Publish(0, vec![Expiration(0)])],
+    ));
+}

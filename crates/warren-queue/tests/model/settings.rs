@@ -1,0 +1,127 @@
+//! Draws arguments and policies from the table of arguments.
+
+use std::collections::BTreeSet;
+
+use warren_types::queue_arguments::{ARGUMENTS, Argument, Origin, QueueKind, Value};
+use warren_types::{AMQPValue, FieldTable, QueueSettings};
+
+use crate::case::Settings;
+use crate::generate::{Random, generate};
+
+/// Returns the values to try for a row. They are small, so that a short case reaches every limit.
+fn values(row: &Argument) -> &'static [&'static str] {
+    match (row.name, row.value) {
+        ("x-expires", _) => &["8000", "30000"],
+        ("x-message-ttl", _) => &["0", "1000", "3000", "12000"],
+        ("x-dead-letter-exchange" | "x-dead-letter-routing-key", _) => &["failed"],
+        ("x-max-length", _) => &["0", "1", "3", "5"],
+        ("x-max-length-bytes", _) => &["25", "60"],
+        ("x-max-priority", _) => &["1", "5"],
+        ("x-delivery-limit", _) => &["-1", "0", "1", "2"],
+        ("x-single-active-consumer" | "x-message-deduplication" | "x-message-keys", _) => &["true"],
+        ("x-deduplication-header", _) => &["id"],
+        ("x-cache-size" | "x-group-max-length", _) => &["1", "2"],
+        ("x-cache-ttl" | "x-delayed-retry-max", _) => &["2000", "5000"],
+        ("x-group-by", _) => &["routing-key", "header:tenant"],
+        ("x-group-concurrency", _) => &["0", "1", "2"],
+        ("x-group-rate" | "x-delivery-rate", _) => &["2", "0.5", "0.05"],
+        ("x-delayed-retry-min", _) => &["1000", "2000"],
+        ("x-delayed-retry-multiplier", _) => &["2"],
+        ("x-delayed-retry-jitter", _) => &["0.5"],
+        (
+            "x-overflow"
+            | "x-dead-letter-strategy"
+            | "x-deduplication-scope"
+            | "x-default-deduplication-scope"
+            | "x-group-on-failure"
+            | "x-delayed-retry-type",
+            Value::OneOf(values, _),
+        ) => values,
+        // `arguments` chooses the type first, because it determines the other rows.
+        ("x-queue-type", _) => &[],
+        // Home nodes enforce the timeout, and the leader sees a requeue.
+        ("x-consumer-timeout", _) => &[],
+        // These apply to streams and exchanges.
+        ("x-max-age" | "alternate-exchange", _) => &[],
+        _ if row.is_ignored() || (row.origin == Origin::PolicyOnly && row.effect.is_empty()) => &[],
+        (name, _) => {
+            panic!("the model does not know {name}: add its rule to reference/, and its values here")
+        }
+    }
+}
+
+fn rows(kind: QueueKind) -> impl Iterator<Item = &'static Argument> + Clone {
+    ARGUMENTS.iter().filter(move |row| !values(row).is_empty() && row.kinds.contains(&kind))
+}
+
+fn has(settings: &Settings, name: &str) -> bool {
+    settings.iter().any(|(other, _)| *other == name)
+}
+
+fn conflict(a: &Argument, b: &Argument) -> bool {
+    a.conflicts_with == Some(b.name) || b.conflicts_with == Some(a.name)
+}
+
+/// Draws rows that are allowed together, and with the queue's `arguments` if this is a policy.
+fn draw(random: &mut Random, kind: QueueKind, arguments: Option<&Settings>) -> Settings {
+    let mut drawn = Settings::new();
+    let percent = random.pick(&[8, 20, 45]);
+    for row in rows(kind).filter(|row| arguments.is_none() || row.policy.is_some()) {
+        let is_set = |name| has(&drawn, name) || arguments.is_some_and(|arguments| has(arguments, name));
+        let is_option = row.requires.is_some() || row.name.starts_with("x-delayed-retry");
+        if random.chance(if is_option { 45 } else { percent })
+            && !ARGUMENTS.iter().any(|other| conflict(row, other) && is_set(other.name))
+        {
+            drawn.push((row.name, random.pick(values(row))));
+        }
+    }
+    let all = drawn.clone();
+    drawn.retain(|(name, _)| Argument::named(name).unwrap().requires.is_none_or(|other| has(&all, other)));
+    drawn
+}
+
+pub fn arguments(random: &mut Random, kind: QueueKind) -> Settings {
+    [vec![("x-queue-type", kind.as_str())], draw(random, kind, None)].concat()
+}
+
+pub fn policy(random: &mut Random, kind: QueueKind, arguments: &Settings) -> Settings {
+    draw(random, kind, Some(arguments))
+}
+
+/// Returns the settings that the catalogue derives.
+pub fn effective(arguments: &Settings, policy: &Settings) -> QueueSettings {
+    let policy = table(policy, |row| row.policy.as_ref().unwrap().name);
+    warren_catalogue::settings_under_policy(&table(arguments, |row| row.name), &policy)
+}
+
+fn table(settings: &Settings, key: fn(&Argument) -> &'static str) -> FieldTable {
+    let mut table = FieldTable::default();
+    for (name, text) in settings {
+        let value = (text.parse().map(AMQPValue::LongLongInt).ok())
+            .or_else(|| text.parse().map(AMQPValue::Double).ok())
+            .or_else(|| text.parse().map(AMQPValue::Boolean).ok())
+            .unwrap_or_else(|| AMQPValue::LongString((*text).into()));
+        table.insert(key(Argument::named(name).unwrap()).into(), value);
+    }
+    table
+}
+
+#[test]
+fn every_allowed_pair_of_settings_occurs_in_the_default_seeds() {
+    let mut seen = BTreeSet::new();
+    for arguments in crate::DEFAULT_SEEDS.map(|seed| generate(seed).arguments) {
+        warren_catalogue::validate_queue_arguments("/", "q", &table(&arguments, |row| row.name)).unwrap();
+        for a in &arguments {
+            seen.extend(arguments.iter().map(|b| (arguments[0].1, *a, b.0)));
+        }
+    }
+    let required = |row: &'static Argument| row.requires.and_then(Argument::named).unwrap_or(row);
+    for kind in [QueueKind::Classic, QueueKind::Quorum] {
+        for (a, b) in rows(kind).flat_map(|a| rows(kind).map(move |b| (a, b))) {
+            for value in values(a) {
+                let pair = (kind.as_str(), (a.name, *value), b.name);
+                assert_eq!(seen.contains(&pair), !conflict(required(a), required(b)), "{pair:?}");
+            }
+        }
+    }
+}

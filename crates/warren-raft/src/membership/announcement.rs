@@ -1,0 +1,119 @@
+//! Records in the catalogue that this node has started, and which log format it may use.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use warren_proto::catalogue::{Command, NodeUp};
+use warren_rpc::PeerStatus;
+use warren_types::NodeId;
+
+use crate::context::Shared;
+use crate::membership::bootstrap;
+use crate::membership::controller::{PROPOSE_TIMEOUT, delete_auto_delete_queues};
+use crate::metadata::client;
+
+/// How long a starting node waits for its peers, so that it can record them as alive.
+const PEER_WAIT: Duration = Duration::from_secs(2);
+/// Interval between checks for an upgrade hold that was set or released.
+const HOLD_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Announces this node's start, and then every change of its log format, until the node stops.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    announce_start(&shared).await;
+    while shared.stop.run_until_cancelled(tokio::time::sleep(HOLD_INTERVAL)).await.is_some() {
+        if is_format_outdated(&shared) {
+            // The incarnation is the same, so the catalogue does not treat this as a restart.
+            shared.stop.run_until_cancelled(record_start(&shared, &BTreeMap::new())).await;
+        }
+    }
+}
+
+fn is_format_outdated(shared: &Shared) -> bool {
+    let catalogue = shared.catalogue.read();
+    catalogue.node(shared.options.node).is_some_and(|node| {
+        node.incarnation == shared.options.incarnation
+            && node.log_format != catalogue.log_format_to_announce()
+    })
+}
+
+async fn announce_start(shared: &Shared) {
+    let me = shared.options.node;
+    let mut revisions = shared.catalogue.revision();
+    let known = || shared.catalogue.read().node(me).is_some();
+    while !known() {
+        tokio::select! {
+            _ = revisions.changed() => {}
+            () = shared.stop.cancelled() => return,
+        }
+    }
+    let began = Instant::now();
+    let mut cleaned_up = false;
+    loop {
+        let table = shared.peers.table();
+        let all = table.values().all(|peer| peer.is_connected());
+        if (all || began.elapsed() >= PEER_WAIT) && !shared.stop.is_cancelled() {
+            if cleaned_up {
+                if record_start(shared, &table).await {
+                    return;
+                }
+            } else if client::linearize(shared, PROPOSE_TIMEOUT).await.is_ok()
+                && delete_auto_delete_queues(shared, me).await
+            {
+                // Clients are served only after the start is recorded, so all queues found until then belong
+                // to a previous run.
+                cleaned_up = true;
+                continue;
+            }
+        }
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_millis(50)) => {}
+            () = shared.stop.cancelled() => return,
+        }
+    }
+}
+
+/// Records in the catalogue that this node has started. Returns `false` if the call must be retried.
+async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> bool {
+    let me = shared.options.node;
+    let moved = shared.options.zone.is_some()
+        && shared.catalogue.read().node(me).is_some_and(|node| node.zone != shared.options.zone);
+    if moved {
+        let recorded =
+            client::propose(shared, &Command::AddNode(bootstrap::own_record(shared)), PROPOSE_TIMEOUT).await;
+        if let Err(error) = recorded {
+            tracing::debug!(%error, "failed to record this node's zone; retrying");
+        }
+    }
+    let alive = table.iter().filter(|(_, peer)| peer.is_connected());
+    let command = Command::NodeUp(NodeUp {
+        node: me,
+        incarnation: shared.options.incarnation,
+        address: shared.options.advertise.clone(),
+        name: shared.options.name.clone(),
+        http_address: shared.options.http_address.clone(),
+        alive: alive.map(|(node, peer)| (*node, peer.incarnation)).collect(),
+        log_format: shared.catalogue.read().log_format_to_announce(),
+    });
+    match client::propose(shared, &command, PROPOSE_TIMEOUT).await {
+        Ok(Ok(_)) => true,
+        Ok(Err(error)) => {
+            let latest = shared.catalogue.read().node(me).map_or(0, |node| node.incarnation);
+            if latest > shared.options.incarnation {
+                // This start can never be recorded, but a later start can be once the clock has advanced.
+                shared.fail(&format!(
+                    "the cluster has recorded a start of this node in the future (Unix time {latest} ms), so its \
+                     clock was ahead then; wait until that time, or write that number to the file last-start \
+                     in its data directory"
+                ));
+            } else {
+                tracing::warn!(%error, "failed to record this node's start");
+            }
+            true
+        }
+        Err(error) => {
+            tracing::debug!(%error, "failed to record this node's start; retrying");
+            false
+        }
+    }
+}

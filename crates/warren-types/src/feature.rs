@@ -1,0 +1,83 @@
+//! The features that need a log format. The catalogue decides which of them a cluster may use.
+
+/// A feature that older releases would misread or apply differently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// Several commands in one entry of the metadata log.
+    CommandBatches,
+    /// Declarations that name shards to avoid.
+    ShardAvoidance,
+    /// The policy keys for deduplication.
+    DeduplicationPolicies,
+    /// AMQP 1.0 messages, credit and filters.
+    Amqp10,
+    /// Chunks, producer sequences and stored offsets.
+    StreamProtocol,
+    /// Converting streams to segment files.
+    StreamSegments,
+    /// The epochs and positions of a stream's producers, consumer groups and shovels.
+    StreamOwners,
+    /// Declaring the event exchange.
+    EventExchange,
+    /// Message groups, delivery rates, message keys, scheduled messages, pausing and durable retry delays.
+    Groups,
+    /// Adding shards to a running cluster.
+    AddShards,
+    /// Purging the scheduled messages of a queue.
+    ScheduledPurge,
+    /// Replication to or from another cluster.
+    Standby,
+    /// Recording which user declared a queue.
+    QueueDeclarers,
+    /// Storing a dead letter's failed deliveries in a header, which older releases would pass to consumers.
+    DeadLetterFailures,
+    /// Policies and hash exchanges that select the same queues as RabbitMQ's.
+    RabbitMqRouting,
+    /// Moving a leader whose queues have ranked consumers, requeued messages or out-of-order expiries.
+    Takeover,
+    /// Setting several policies atomically.
+    PolicySets,
+}
+
+/// How a feature treats a member that has not announced its format yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unannounced {
+    /// Clients depend on the feature, so adding a node must not interrupt it.
+    Ignore,
+    /// The feature can wait until the member has started.
+    Await,
+}
+
+impl Feature {
+    /// Returns the log format that introduced the feature.
+    #[must_use]
+    pub const fn log_format(self) -> u32 {
+        self.row().0
+    }
+
+    /// Returns whether the feature waits for members that have not announced their format yet.
+    #[must_use]
+    pub fn awaits_unannounced(self) -> bool {
+        self.row().1 == Unannounced::Await
+    }
+
+    /// Replicas consult some rows when they apply a command, so a released row must never change.
+    const fn row(self) -> (u32, Unannounced) {
+        match self {
+            Self::CommandBatches | Self::ShardAvoidance => (1, Unannounced::Await),
+            Self::DeduplicationPolicies => (2, Unannounced::Ignore),
+            Self::Amqp10 => (4, Unannounced::Ignore),
+            Self::StreamProtocol => (5, Unannounced::Ignore),
+            Self::StreamSegments => (5, Unannounced::Await),
+            Self::StreamOwners => (10, Unannounced::Ignore),
+            Self::EventExchange => (6, Unannounced::Ignore),
+            Self::Groups => (7, Unannounced::Ignore),
+            Self::ScheduledPurge | Self::PolicySets => (10, Unannounced::Ignore),
+            Self::AddShards => (8, Unannounced::Await),
+            Self::Standby => (9, Unannounced::Await),
+            Self::QueueDeclarers | Self::DeadLetterFailures | Self::RabbitMqRouting | Self::Takeover => {
+                (10, Unannounced::Ignore)
+            }
+        }
+    }
+}
