@@ -225,7 +225,7 @@ check_package() {
     within apt-get -qq remove -y warren >"$scratch/said" 2>&1 || bad "$suite: remove: $(tail -n 3 "$scratch/said")"
     [[ ! -e $root/usr/bin/warren && -e $root/etc/warren/warren.toml ]] || bad "$suite: remove takes the settings or leaves the program"
     within apt-get -qq purge -y warren >"$scratch/said" 2>&1 || bad "$suite: purge: $(tail -n 3 "$scratch/said")"
-    if [[ ! -e $root/etc/warren && -d $root/var/lib/warren/store ]] && grep -q 'messages are left' "$scratch/said"; then
+    if [[ ! -e $root/etc/warren && -d $root/var/lib/warren/store ]] && grep -q 'kept the data' "$scratch/said"; then
         ok "$suite: purge takes everything but the messages, and says so"
     else
         bad "$suite: purge: $(cat "$scratch/said")"

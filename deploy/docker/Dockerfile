@@ -17,7 +17,7 @@ COPY --from=files /root-of-image /
 # Makes Warren read /etc/rabbitmq, so that Compose files for RabbitMQ work unchanged. Do not set RABBITMQ_CONFIG_FILE or
 # similar variables here: they would override rabbitmq-env.conf.
 ENV RABBITMQ_CONF_ENV_FILE=/etc/rabbitmq/rabbitmq-env.conf
-# If a volume is mounted at /var/lib/rabbitmq, the data goes there instead.
+# If a volume is mounted where RabbitMQ stores its data, the data goes there instead.
 VOLUME /var/lib/warren
 # Numeric, for Kubernetes' runAsNonRoot. Any other uid works as well.
 USER 999:999

@@ -66,6 +66,9 @@ done
 mkdir -p "$root/usr/local/bin" "$root/opt/rabbitmq"
 cp "$here/docker-entrypoint.sh" "$root/usr/local/bin/"
 chmod 0755 "$root/usr/local/bin/docker-entrypoint.sh"
+# Not a link, so that a download or a mount at this path cannot replace the program.
+printf '#!/bin/sh\nexec /usr/bin/warren rabbitmqadmin "$@"\n' >"$root/usr/local/bin/rabbitmqadmin"
+chmod 0755 "$root/usr/local/bin/rabbitmqadmin"
 # Scripts call RabbitMQ's tools by these paths too.
 ln -s bin "$root/usr/sbin"
 ln -s usr/bin "$root/sbin"
@@ -77,7 +80,7 @@ echo 'rabbitmq:x:999:999:RabbitMQ:/var/lib/rabbitmq:/bin/sh' >>"$root/etc/passwd
 printf 'root:x:0:\nwarren:x:999:\nrabbitmq:x:999:\n' >"$root/etc/group"
 echo 'hosts: files dns' >"$root/etc/nsswitch.conf"
 # For any user, whom the container's owner may choose; a volume takes these modes over.
-mkdir "$root/var/lib/warren" "$root/var/lib/rabbitmq"
-chmod 1777 "$root/tmp" "$root/var/lib/warren" "$root/var/lib/rabbitmq"
+mkdir -p "$root/var/lib/warren" "$root/var/lib/rabbitmq/mnesia"
+chmod 1777 "$root/tmp" "$root/var/lib/warren" "$root/var/lib/rabbitmq" "$root/var/lib/rabbitmq/mnesia"
 # As in RabbitMQ's image, so that `rabbitmq-plugins enable` and entrypoint scripts can write there as any user.
 chmod 1777 "$root/etc/rabbitmq" "$root/etc/rabbitmq/conf.d"

@@ -19,7 +19,8 @@ say() { printf '%s\n' "$*"; }
 version=$(awk -F'"' '/^version/ { print $2; exit }' Cargo.toml)
 native=$(native_architecture)
 # The names under which the program does what RabbitMQ's tools do.
-commands=(rabbitmqctl rabbitmq-diagnostics rabbitmq-plugins rabbitmq-queues rabbitmq-server rabbitmq-streams rabbitmq-upgrade)
+commands=(rabbitmqctl rabbitmq-diagnostics rabbitmq-plugins rabbitmq-queues rabbitmq-server rabbitmq-streams rabbitmq-upgrade
+    rabbitmqadmin)
 # Makes the archives reproducible.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || date +%s)
 export SOURCE_DATE_EPOCH
@@ -51,7 +52,7 @@ compile() {
         # Build scripts find the cross compiler by its name, unless these variables name the native one.
         environment=(-u CC -u CXX -u AR "$linker=$triplet-gcc")
     fi
-    rocksdb=${!prebuilt:-$(deploy/package/rocksdb.sh "$triplet")}
+    rocksdb=${!prebuilt:-$(patches/librocksdb-sys/compile.sh "$triplet")}
     # The linker takes the first libstdc++ that it finds, so a static one goes first in its search path.
     cp "$("$compiler" -print-file-name=libstdc++.a)" "$rocksdb/"
     say "building warren $version for $architecture"
