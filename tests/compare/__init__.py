@@ -1,0 +1,1 @@
+"""Differential tests against RabbitMQ 4.3; see README.md."""

@@ -1,0 +1,54 @@
+"""The list of accepted differences from RabbitMQ, which generates docs/compatibility.md.
+
+Each file defines `ACCEPTED`. A file that is named after a part applies to that part's differences only.
+"""
+
+import importlib
+import pkgutil
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from ..difference import Difference, as_text
+
+
+@dataclass(frozen=True)
+class Match:
+    """Regular expressions that must each match in full. A value that is not a string is matched as JSON."""
+
+    where: str
+    rabbitmq: str = ".*"
+    warren: str = ".*"
+    case: str = ".*"
+    when: Callable[[Difference], bool] | None = None
+
+    def accepts(self, found: Difference) -> bool:
+        pairs = zip(
+            (self.where, self.case, self.rabbitmq, self.warren),
+            (found.where, found.case, found.rabbitmq, found.warren),
+            strict=True,
+        )
+        matches = all(re.fullmatch(pattern, as_text(value), re.DOTALL) for pattern, value in pairs)
+        return matches and (self.when is None or self.when(found))
+
+
+class Accepted:
+    """One row of the page. Without a `Match`, it documents a difference that no case observes."""
+
+    def __init__(self, section: str, text: str, reason: str, *matches: Match) -> None:
+        self.section, self.text, self.reason, self.matches = section, text, reason, matches
+
+    def accepts(self, found: Difference) -> bool:
+        return any(match.accepts(found) for match in self.matches)
+
+
+def files() -> list[str]:
+    return sorted(module.name for module in pkgutil.iter_modules(__path__))
+
+
+def of_part(name: str) -> list[Accepted]:
+    return list(importlib.import_module(f"{__name__}.{name}").ACCEPTED) if name in files() else []
+
+
+def everything() -> list[Accepted]:
+    return [entry for name in sorted(files(), key=lambda name: name != "general") for entry in of_part(name)]

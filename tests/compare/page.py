@@ -1,0 +1,29 @@
+"""Generates docs/compatibility.md from the list of accepted differences."""
+
+from pathlib import Path
+
+from . import accepted
+
+PATH = Path(__file__).resolve().parents[2] / "docs/compatibility.md"
+TEMPLATE = Path(__file__).with_name("compatibility.md.in")
+SECTIONS = (
+    "Not supported", "Queues", "Policies", "Exchanges", "Publishing", "Delivery", "Dead letters", "Streams",
+    "Reported version", "AMQP 0-9-1 errors", "AMQP 1.0", "MQTT", "STOMP", "Protocol conversions", "HTTP API",
+    "Commands", "Metrics", "Deployment",
+)  # fmt: skip
+
+
+def render() -> str:
+    rows: dict[str, list[str]] = {section: [] for section in SECTIONS}
+    for entry in accepted.everything():
+        rows[entry.section].append(f"| {cell(entry.text)} | {cell(entry.reason)} |")
+    tables = (
+        "\n".join([f"### {section}", "", "| Difference | Reason |", "| --- | --- |", *lines])
+        for section, lines in rows.items()
+        if lines
+    )
+    return TEMPLATE.read_text().replace("{differences}", "\n\n".join(tables))
+
+
+def cell(text: str) -> str:
+    return " ".join(text.split()).replace("|", r"\|")
