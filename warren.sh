@@ -7,6 +7,8 @@ CACHE=${WARREN_CACHE:-$HOME/.cache/warren}
 export WARREN_CACHE=$CACHE
 # Outside the clone, so that a fresh clone does not build every dependency again.
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$CACHE/target}
+PREVIOUS_RELEASE=b1f76911
+export WARREN_PREVIOUS_BIN=$CACHE/releases/$PREVIOUS_RELEASE/warren
 RUN=$ROOT/.warren
 NODES=3
 SEEDS=127.0.0.1:25672,127.0.0.1:25673,127.0.0.1:25674
@@ -86,13 +88,13 @@ need_cargo() {
     own_builds "$CARGO_TARGET_DIR"
 }
 
-# The system's RocksDB where that fits, which patches/bindgen finds by itself; else one that is built once.
+# The system's RocksDB where that fits, which patches/librocksdb-sys finds by itself; else one that is built once.
 need_rocksdb() {
     [ -z "${ROCKSDB_LIB_DIR:-}" ] || return 0
     pkg-config --exists rocksdb || install_packages "$1" 2>/dev/null || say "this system has no package $1"
     pkg-config --atleast-version=7.8 rocksdb && return 0
     local folder
-    folder=$("$ROOT/deploy/package/rocksdb.sh")
+    folder=$("$ROOT/patches/librocksdb-sys/compile.sh")
     export ROCKSDB_LIB_DIR=$folder ROCKSDB_STATIC=1
 }
 
@@ -100,7 +102,7 @@ need_rocksdb() {
 # crates apart only by the age of their files, and an older clone would get what a newer one has made.
 own_builds() {
     [ "$(cat "$1/built-from" 2>/dev/null)" != "$ROOT" ] || return 0
-    rm -rf "$1"/{*,*-linux-gnu/*}/.fingerprint/{warren,bindgen,base2histogram}-*
+    rm -rf "$1"/{*,*-linux-gnu/*}/.fingerprint/{warren,librocksdb-sys,base2histogram}-*
     mkdir -p "$1"
     printf '%s\n' "$ROOT" >"$1/built-from"
 }
@@ -163,7 +165,7 @@ start_node() {
     mkdir -p "$RUN/$node"
     # What the nodes know each other by.
     [ -s "$RUN/cluster.secret" ] || (umask 077 && head -c 32 /dev/urandom | base64 >"$RUN/cluster.secret")
-    nohup "$CARGO_TARGET_DIR/release/warren" server --data-dir "$RUN/$node" --node-name "warren-$node" \
+    nohup "$CARGO_TARGET_DIR/quick/warren" server --data-dir "$RUN/$node" --node-name "warren-$node" \
         --amqp-listen "127.0.0.1:$((5672 + offset))" \
         --cluster-listen "127.0.0.1:$((25672 + offset))" --cluster-advertise "127.0.0.1:$((25672 + offset))" \
         --cluster-secret-file "$RUN/cluster.secret" \
@@ -173,12 +175,21 @@ start_node() {
     echo $! >"$RUN/$node.pid"
 }
 
+# first_message FROM TO: sends a message through a durable queue, from one port to another.
+first_message() {
+    local report
+    report=$("$CARGO_TARGET_DIR/quick/warren" bench run --quiet --messages 1 --durable --persistent --queue-prefix warren.first \
+        --uris "amqp://guest:guest@127.0.0.1:$1" --consumer-uris "amqp://guest:guest@127.0.0.1:$2" 2>&1) ||
+        die "failed to send a message from port $1 to port $2: $report"
+    say "sent to port $1, received from port $2"
+}
+
 up() {
     need_cargo
     need_programs curl:curl
-    need_venv venv requirements.txt
-    say "building (the first build takes several minutes)"
-    cargo build --release --locked -p warren
+    say "building with the quick profile (the first build takes several minutes)"
+    say "for benchmarks and production, use the faster binary of ./warren.sh package or cargo build --release"
+    cargo build --profile quick --locked -p warren
     local node waited
     for node in $(seq "$NODES"); do start_node "$node"; done
     for node in $(seq "$NODES"); do
@@ -194,8 +205,7 @@ up() {
             sleep 0.2
         done
     done
-    "$CACHE/venv/bin/python" "$ROOT/tests/first_messages.py" \
-        "$(amqp_port 1)" "$(amqp_port 2)" "$(amqp_port 3)"
+    for node in $(seq "$NODES"); do first_message "$(amqp_port "$node")" "$(amqp_port $((node % NODES + 1)))"; done
     say "Three nodes are running. Connect with amqp://guest:guest@127.0.0.1:PORT,"
     say "any of the ports 5672, 5673, 5674. MQTT: 1883, 1884, 1885. STOMP: 61613, 61614, 61615."
     say "Stream protocol: 5552, 5553, 5554."
@@ -230,7 +240,7 @@ status() {
     say "$up of $NODES nodes are running"
     for node in $(seq "$NODES"); do
         if pid_of "$node" >/dev/null && ready "$node"; then
-            exec "$CARGO_TARGET_DIR/release/warren" status --node "http://127.0.0.1:$(http_port "$node")"
+            exec "$CARGO_TARGET_DIR/quick/warren" status --node "http://127.0.0.1:$(http_port "$node")"
         fi
     done
     [ "$up" = "$NODES" ]
@@ -380,11 +390,13 @@ lint() {
     step "formatting of Python" "$CACHE/lint/bin/ruff" format --check --quiet
     step "ruff" "$CACHE/lint/bin/ruff" check --quiet
     step "mypy" "$CACHE/lint/bin/mypy" --cache-dir "$CACHE/mypy"
+    step "mypy of tests/compare" "$CACHE/lint/bin/mypy" --cache-dir "$CACHE/mypy-compare" --config-file tests/compare/mypy.ini
     need_web_tools
     step "web_lint" web_lint
     step "shellcheck" shellcheck --external-sources --shell=bash \
         warren.sh .ci/run benches/*.sh patches/*/*.sh deploy/*.sh deploy/*/*.sh tests/*/*.sh
     step "shellcheck of the package" shellcheck deploy/package/{preinst,postinst,prerm,postrm}
+    step "cargo-deny" tests/dependencies/check.sh
     step "clippy" nice cargo clippy --locked --workspace --all-targets -- -D warnings
 }
 
@@ -413,8 +425,8 @@ run_tests() {
     need_cargo
     unset WARREN_BIN # what is built here is tested
     # What a next build could reuse costs time to write: worth it only where somebody builds again and again.
-    [ -d "$CARGO_TARGET_DIR/debug" ] || export CARGO_INCREMENTAL=0
-    need_packages curl amqp-tools mosquitto-clients openssl
+    [[ -d $CARGO_TARGET_DIR/debug && ${CI:-} != true ]] || export CARGO_INCREMENTAL=0
+    need_packages curl amqp-tools mosquitto-clients openssl strace iproute2 procps
     # What Helm is made of, to render the chart.
     need_packages golang-go golang-github-masterminds-sprig-dev golang-k8s-sigs-yaml-dev
     need_venv venv requirements.txt
@@ -429,6 +441,8 @@ run_tests() {
     need_web_tools
     need_rabbitmq
     need_slapd
+    tests/upgrade/release.sh "$PREVIOUS_RELEASE" || say "failed to build the previous release"
+    tests/upgrade/release.sh 9bc9bb5 || say "failed to build 0.1.0"
     step "the binary" build
     # These suites mostly wait and tolerate a busy machine, so they run while the compiler uses the idle CPU time.
     local directory background suite
@@ -442,11 +456,18 @@ run_tests() {
     step "the simulator's seeds" nice cargo test --locked -p warren-simulation -p warren-features
     wait "$background" || true
     collect_suites "$directory"
-    rm -rf "$directory"
     step "the crates' tests" cargo test --locked --workspace --exclude warren-simulation --no-fail-fast
-    for suite in tests/{conformance,auth,amqp10,streams,mqtt,stomp,groups,standby,commands,tutorials,interop,links,web}; do
-        step "$suite" suites "$suite"
+    # One suite leaves a core idle, so two run at a time, each on its own ports. The browser needs both cores.
+    rm -f "$directory/summary"
+    WARREN_TEST_PORTS=26001-32000 background_suites "$directory" tests/{links,compare,interop,tutorials} &
+    background=$!
+    for suite in tests/{conformance,auth,amqp10,streams,mqtt,stomp,groups,standby,commands}; do
+        WARREN_TEST_PORTS=20000-26000 step "$suite" suites "$suite"
     done
+    wait "$background" || true
+    collect_suites "$directory"
+    rm -rf "$directory"
+    step tests/web suites tests/web
     printf '\n== summary\n'
     printf '%s\n' "${SUMMARY[@]}"
     printf '%s passed, %s failed\n' "$((${#SUMMARY[@]} - ${#FAILED[@]}))" "${#FAILED[@]}"
@@ -495,6 +516,22 @@ overload() {
     [ -n "${WARREN_BIN:-}" ] || build
     ulimit -n "$(ulimit -Hn)" 2>/dev/null || true
     suites tests/overload "$@"
+}
+
+# compare [PART...] [--seeds FIRST:END] [--record]: the differential tests, against a live RabbitMQ 4.3.
+# compare migration [PYTEST-ARGUMENT...]: migrations from it. Without arguments, both run.
+compare() {
+    need_venv venv requirements.txt
+    if [[ " $* " != *" --docs "* && " $* " != *" --help "* ]]; then
+        [[ -n ${!RABBITMQ43_*} || " $* " == *" --replay "* ]] || need_packages mmdebstrap debian-archive-keyring
+        [ -n "${WARREN_BIN:-}" ] || { need_cargo; build; }
+    fi
+    if [ "${1:-}" != migration ]; then
+        PYTHONPATH=$ROOT/tests "$CACHE/venv/bin/python" -m compare "$@"
+        [ $# -eq 0 ] || return 0
+    fi
+    MIGRATION_LIVE=1 exec "$CACHE/venv/bin/python" -m pytest -c "$ROOT/tests/pytest.ini" "$ROOT/tests/links" \
+        -k "rabbit43 or migration_seeds" "${@:2}"
 }
 
 # The package warren-features keeps a partial build from compiling dependencies again with other features.
@@ -561,7 +598,10 @@ package() {
     need_cargo
     if [[ $(native_architecture) != arm64 && ($# = 0 || " $* " == *" arm64 "*) ]]; then need_arm64_toolchain; fi
     own_builds "$CACHE/package"
-    exec "$ROOT/deploy/package/build.sh" "$@"
+    "$ROOT/deploy/package/build.sh" "$@"
+    if [[ $# = 0 || " $* " == *" $(native_architecture) "* ]]; then
+        "$ROOT/tests/package/run.sh" "$CACHE/package/stage/$(native_architecture)/warren"
+    fi
 }
 
 # arm64 [PYTEST_OPTION...]: runs the tutorials and the stored-data check against the arm64 release under qemu-user.
@@ -602,7 +642,7 @@ usage() {
 ./warren.sh unit        run the Rust tests of one crate: ./warren.sh unit warren-queue --lib
 ./warren.sh suite       run Python tests against the debug binary: ./warren.sh suite tests/mqtt -k will
 ./warren.sh schema      regenerate the files that are derived from the settings
-./warren.sh package     build archives, Debian packages and images in dist/: ./warren.sh package [amd64] [arm64]
+./warren.sh package     build and test archives, Debian packages and images: ./warren.sh package [amd64] [arm64]
 ./warren.sh bench       run the load generator: ./warren.sh bench run --help
 
 These longer suites are not part of `test`:
@@ -610,6 +650,7 @@ These longer suites are not part of `test`:
 ./warren.sh fuzz        fuzz all decoders: ./warren.sh fuzz --seconds 60
 ./warren.sh chaos       inject faults into real clusters, as root: ./warren.sh chaos --list
 ./warren.sh overload    flood clusters with abusive clients: ./warren.sh overload --full -k NAME
+./warren.sh compare     compare Warren with a live RabbitMQ 4.3: ./warren.sh compare amqp --seeds 0:100
 ./warren.sh kubernetes  test the Helm chart and the Kustomize base on a real Kubernetes, as root
 ./warren.sh arm64       test the arm64 release in dist/ under qemu-user
 TEXT
@@ -631,6 +672,7 @@ case ${1:-help} in
     chaos) shift; chaos "$@" ;;
     overload) shift; overload "$@" ;;
     kubernetes) shift; kubernetes "$@" ;;
+    compare) shift; compare "$@" ;;
     schema) schema ;;
     fuzz) shift; fuzz "$@" ;;
     simulate) shift; simulate "$@" ;;

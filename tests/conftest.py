@@ -1,6 +1,7 @@
 """Options and fixtures of all suites: which broker is tested, and clients that are cleaned up after."""
 
 import itertools
+import os
 import signal
 import sys
 import uuid
@@ -10,7 +11,7 @@ import pytest
 
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 
-from kit import amqp
+from kit import amqp, skips
 from kit import cluster as clusters
 
 
@@ -44,6 +45,15 @@ def binary():
     found = clusters.find_binary()
     if found is None:
         pytest.skip("no warren binary: run `cargo build` or set WARREN_BIN")
+    return found
+
+
+@pytest.fixture(scope="session")
+def previous_release():
+    """The binary of the previous release, which `./warren.sh test` builds from git history."""
+    found = Path(os.environ.get("WARREN_PREVIOUS_BIN", ""))
+    if not found.is_file():
+        pytest.skip("the previous release is missing: ./warren.sh test builds it")
     return found
 
 
@@ -146,5 +156,12 @@ def pytest_runtest_protocol(item):
 def pytest_runtest_makereport(item, call):
     outcome = yield
     report = outcome.get_result()
+    skips.fail_if_unlisted(report)
     if report.failed:
         report.sections.extend(clusters.failure_report())
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_make_collect_report():
+    outcome = yield
+    skips.fail_if_unlisted(outcome.get_result())

@@ -288,3 +288,19 @@ def test_a_waiting_single_active_consumer_can_drain(declare, other, kind):
     sent = queue.fill(2)
     assert queue.receiver(1).take(1) == sent[:1]
     assert other.receiver(queue.address).drain(5) == []
+
+
+@pytest.mark.warren_only("RabbitMQ removes the messages")
+@pytest.mark.parametrize("mode", [SETTLED, UNSETTLED])
+def test_a_browser_is_refused_and_leaves_the_messages(declare, kind, mode):
+    queue = declare(kind)
+    sent = queue.fill(3)
+    with fails("detach", "not-implemented", "cannot be browsed"):
+        queue.receiver(10, terminus={"distribution_mode": "copy"}, snd_settle_mode=mode)
+    assert queue.receiver(10).take(3) == sent
+
+
+def test_a_stream_can_be_browsed(declare):
+    stream = declare("stream")
+    browser = stream.receiver(10, terminus={"distribution_mode": "copy"})
+    assert stream.fill(2) == browser.take(2)

@@ -184,7 +184,7 @@ class TestUnconvertibleValues:
         headers = properties["headers"]
         assert (body, headers["ok"], headers["char"]) == (b"m", "kept", "é")
         assert str(ID) in headers["uuid"] and "decimal" not in headers
-        assert int(headers.get("big", 0)) >= 0
+        assert headers["big"] == str(2**64 - 1)
 
     def test_from_091(self, from_091):
         headers = {"D": amqp.Typed(b"D", (2, 150)), "x-d": [amqp.Typed(b"D", (0, 1))], "ok": "kept"}
@@ -233,6 +233,13 @@ def test_messages_convert_to_mqtt(session, mqtt_client):
     got = mqtt_client.message()
     assert (got.qos, got.payload) == (0, message(value="text"))
     assert got.properties["content_type"] == "message/vnd.rabbitmq.amqp"
+
+
+@pytest.mark.parametrize("data", [b"text", b"long" * 100], ids=["short", "long"])
+def test_mqtt_correlation_data_is_binary_even_if_it_is_valid_text(queue, mqtt_client, data):
+    queue.bind("amq.topic", queue.name)
+    mqtt_client.store(queue.name, correlation_data=data)
+    assert queue.get().properties.correlation_id == data
 
 
 def test_messages_convert_from_mqtt(queue, mqtt_client):

@@ -11,8 +11,8 @@ from kit.wait import eventually
 
 from . import damage, degraded, region_loss, sick, workload_amqp10
 from .history import make_body
-from .lab import Lab
-from .regions import Regions
+from .lab import Lab, run
+from .regions import Regions, url
 from .run import declare
 from .workload import Consumer, Publisher
 
@@ -138,6 +138,7 @@ def upgrade(world):
 def upgrade_and_back(world):
     """Node by node from an older build to this one, and back to the older."""
     older = world.lab.binary
+    run(world.lab.new_binary, "upgrade", "hold", "--node", url(world.lab))
     _exchange(world, world.lab.new_binary, "upgrade")
     _exchange(world, older, "way back")
 

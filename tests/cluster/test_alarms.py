@@ -65,13 +65,8 @@ def test_an_alarm_of_one_node_stops_publishers_of_all_until_it_is_over(
     flag = {"disk": "disk_free_alarm", "memory": "mem_alarm"}[resource]
     assert [name for name, node in shown.items() if node[flag]] == [short.name]
 
-    # Who publishes is stopped and told; what it was about to publish counts.
-    publisher.publish(1, "", QUEUE, b"at hand")
-    got = [publisher.recv(), publisher.recv()]
-    assert {g.name for g in got} == {"connection.blocked", "basic.ack"}
-    assert next(g for g in got if g.name == "connection.blocked").reason == reason
-    assert consumer.expect("basic.deliver", 1).body == b"at hand"
     publisher.publish(1, "", QUEUE, b"waits")
+    publisher.expect("connection.blocked", 0, reason=reason)
     publisher.expect_silence(1.0)
     message = {"routing_key": QUEUE, "properties": {}, "payload": "x", "payload_encoding": "string"}
     status, error = http(other, "POST", "/exchanges/%2F/amq.default/publish", message)
@@ -82,11 +77,8 @@ def test_an_alarm_of_one_node_stops_publishers_of_all_until_it_is_over(
     # Who cannot understand that is stopped without a word.
     simple = connect(other, capabilities={})
     simple.call(1, "confirm.select")
-    simple.publish(1, "", QUEUE, b"simple")
-    simple.expect("basic.ack", 1)
     simple.publish(1, "", QUEUE, b"simple waits")
     simple.expect_silence(1.0)
-    assert consumer.expect("basic.deliver", 1).body == b"simple"
 
     # Who does not publish does not notice, and goes on declaring, acknowledging and asking.
     consumer.send(1, "basic.ack", delivery_tag=0, multiple=True)
@@ -120,3 +112,24 @@ def test_a_blocked_client_that_goes_is_noticed_and_a_waiting_one_keeps_its_heart
     assert client.heartbeats_seen > before
     client.abort()
     eventually(lambda: node.http("/api/connections") == [], "the connection is gone", timeout_s=60)
+
+
+def test_a_blocked_worker_without_heartbeats_releases_its_deliveries_when_it_disconnects(single):
+    (node,) = single.nodes
+    client = connect(node)
+    client.declare(1, QUEUE, durable=True)
+    client.confirm_channel(2)
+    client.publish_confirmed(2, "", QUEUE, b"job")
+    client.close()
+    node.restart("--disk-free-limit", UNREACHABLE)
+    eventually(lambda: alarms(node) != [], "the alarm is on")
+    worker, other = connect(node, heartbeat=0), connect(node)
+    job = worker.get(1, QUEUE)
+    worker.confirm_channel(2)
+    worker.publish(2, "", QUEUE, b"result")
+    worker.expect("connection.blocked", 0)
+    worker.send(1, "basic.ack", delivery_tag=job.delivery_tag)
+    assert other.ready(1, QUEUE) == 0
+    worker.abort()
+    eventually(lambda: other.ready(1, QUEUE) == 1, "the job is requeued", timeout_s=20)
+    assert other.get_all(1, QUEUE) == [b"job"]

@@ -7,6 +7,7 @@ import pytest
 from kit import amqp
 from kit.cluster import Cluster
 from kit.events import Subscriber
+from kit.http import http
 from kit.wait import eventually
 
 WORKERS = 4
@@ -96,3 +97,26 @@ def test_a_node_reports_its_own_alarm(binary, tmp_path, monkeypatch):
         event = eventually(lambda: client.get(1, "alarms", no_ack=True), "the event")
         headers = event.content.properties["headers"]
         assert (event.routing_key, headers["source"], headers["node"]) == ("alarm.set", "memory", node.name)
+
+
+def test_an_import_takes_a_queue_directly_to_its_new_policy(binary, tmp_path, monkeypatch):
+    def load(first, second):
+        policies = [
+            {"name": name, "pattern": pattern, "priority": limit, "definition": {"max-length": limit}}
+            for name, pattern, limit in (("a", first, 100), ("b", second, 200), ("rest", "left|right", 1))
+        ]
+        assert http(node, "POST", "/definitions/%2F", {"policies": policies})[0] == 204
+
+    monkeypatch.setenv("WARREN_EVENT_EXCHANGE", "true")
+    with Cluster(binary, tmp_path, size=1) as cluster:
+        node = cluster.nodes[0]
+        eventually(lambda: node.http("/api/warren/upgrade")["enabled_format"], "the format is announced")
+        load("left", "right")
+        for queue in ("left", "right"):
+            connect(node).declare(1, queue, durable=True)
+        events = Subscriber(node.address)
+        # In either order, setting these one by one would let the third policy trim a queue.
+        load("right", "left")
+        events.sync(node.address)
+        updates = [(one["name"], one["priority"]) for one in events.find("queue.policy.updated")]
+        assert sorted(updates) == [("left", 200), ("right", 100)]

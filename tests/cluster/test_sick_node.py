@@ -40,11 +40,7 @@ def backs_off(node, asked, kind):
 def is_blocked(client, queue):
     """Publishes a message, which the broker answers by blocking the connection; returns its reason."""
     client.publish(1, "", queue, b"waits", delivery_mode=2)
-    # Which may count nevertheless.
-    while (got := client.recv()).name == "basic.ack":
-        pass
-    assert got.name == "connection.blocked", got
-    return got.reason
+    return client.expect("connection.blocked", 0).reason
 
 
 @pytest.mark.limit(240)
@@ -105,10 +101,7 @@ def test_without_a_majority_that_has_room_publishers_wait_and_consumers_go_on(cl
     eventually(lambda: cluster.queue(QUEUE)["messages"] == 0, "the queue is empty")
 
     short[0].restart()
-    # What was at hand when it was blocked may have been confirmed before.
-    while (got := publisher.recv()).name == "basic.ack":
-        assert got.delivery_tag == 101
-    assert got.name == "connection.unblocked"
+    publisher.expect("connection.unblocked", 0)
     while publisher.expect("basic.ack", 1).delivery_tag < 102:
         pass
     assert [consumer.expect("basic.deliver", 1).body for _ in range(2)] == [b"waits", b"waits longer"]

@@ -96,6 +96,20 @@ def test_scheduled_messages_are_listed_deleted_and_delivered(run, client):
     assert again.status == 4 and f"scheduled message {first} of queue 'tasks'" in again.err
 
 
+def test_a_purge_reports_or_includes_scheduled_messages(run, client):
+    client.publish_confirmed(1, "", "tasks", b"later", headers={"x-opt-delivery-time": DUE_MS})
+
+    def is_listed():
+        listed = run("warren queues")
+        return "retrying" in listed.out and ("tasks", "0", "1") in rows(
+            listed, "name", "retrying", "scheduled"
+        )
+
+    eventually(is_listed, "the scheduled message is listed")
+    assert run("warren queues purge tasks").out.startswith("0 purged; 1 delayed still in the queue")
+    assert run("warren queues purge tasks --include-delayed").out == "1 purged\n"
+
+
 def test_errors_name_their_cause(run, client):
     client.call(1, "queue.declare", queue="plain", durable=True)
     for line, status, cause in [

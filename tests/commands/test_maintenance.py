@@ -6,6 +6,7 @@ import socket
 import pytest
 from kit import amqp
 from kit import cluster as clusters
+from kit.http import http
 from kit.wait import eventually
 
 
@@ -71,3 +72,41 @@ def test_reset_in_a_cluster_succeeds_only_in_a_join_script(shell, binary, tmp_pa
         node.start()
         assert script("await_startup", "start_app") == [0, 0]
         assert is_listening(node) and not (node.data_path / "suspended").exists()
+
+
+def test_rabbitmqs_drain_ends_at_a_restart_and_warrens_drain_does_not(shell, binary, tmp_path):
+    with clusters.Cluster(binary, tmp_path) as cluster:
+        observer, node = cluster.nodes[:2]
+
+        def succeed(command, where=node):
+            done = shell(command, where)
+            assert done.status == 0, done
+
+        def expect(is_drained):
+            def state():
+                seen = http(observer, "GET", "/nodes/n2")[1]
+                return seen["running"], seen["being_drained"], seen["shards_led"] == 0
+
+            eventually(lambda: state() == (True, is_drained, is_drained), f"drained: {is_drained}", 60)
+
+        def restart():
+            succeed("rabbitmqctl stop")
+            assert node.process.wait(timeout=60) == 0
+            node.start()
+            succeed("rabbitmqctl await_startup")
+
+        expect(False)
+        for end in (
+            restart,
+            lambda: succeed("rabbitmq-upgrade revive"),
+            lambda: succeed("warren nodes undrain n2", observer),
+        ):
+            succeed("rabbitmq-upgrade drain")
+            expect(True)
+            end()
+            expect(False)
+
+        succeed("warren nodes drain n2")
+        succeed("rabbitmq-upgrade drain")
+        restart()
+        expect(True)

@@ -94,10 +94,12 @@ def test_a_conflicting_declare_names_the_argument(client, name):
         client.channel(1)
 
 
-def test_unknown_arguments_are_kept_and_not_compared(client, name):
-    queue = name()
-    client.declare(1, queue, arguments={"x-unknown": "a", "other": [1, {"deep": True}]})
+def test_unknown_arguments_are_kept_and_not_compared(own_broker, client, name):
+    queue, arguments = name(), {"x-unknown": "a", "other": [1, {"deep": True}]}
+    client.declare(1, queue, arguments=arguments)
     client.declare(1, queue)
+    stored = own_broker.cluster.queue(queue)["arguments"]
+    assert {key: stored[key] for key in arguments} == arguments
 
 
 def test_a_reserved_name_is_refused(client):

@@ -77,6 +77,15 @@ def higher(connect, queue, priority=10):
     return consumer(connect, queue, arguments={"x-priority": Typed(b"I", priority)})
 
 
+def test_in_a_classic_queue_the_highest_priority_is_the_successor(client, connect, queue):
+    first = consumer(connect, queue)
+    higher(connect, queue, 1)
+    highest = higher(connect, queue, 10)
+    first.close()
+    client.publish(1, "", queue, b"next")
+    assert highest.expect("basic.deliver").body == b"next"
+
+
 def test_in_a_quorum_queue_a_higher_priority_takes_over_when_the_active_one_holds_nothing(
     client, connect, quorum
 ):

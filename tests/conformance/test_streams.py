@@ -66,7 +66,7 @@ def test_each_reader_gets_everything_with_its_offset(client, connect, stream):
         ("next", ["new"]),
         (None, ["new"]),
         (Typed(b"l", 1), ["b", "c", "new"]),
-        (Typed(b"l", 1000), ["new"]),
+        (Typed(b"l", 3), ["new"]),
         ("1h", ["a", "b", "c", "new"]),
     ],
     ids=str,
@@ -77,6 +77,14 @@ def test_a_reader_begins_where_it_says(client, connect, stream, offset, wanted):
     one = reader(connect, queue, offset)
     publish(client, queue, "new")
     assert [body for body, _ in read(one, len(wanted))] == wanted
+
+
+def test_a_reader_beyond_the_end_waits_for_its_offset(client, connect, stream):
+    queue = stream()
+    publish(client, queue, "a")
+    one = reader(connect, queue, 3)
+    publish(client, queue, "b", "c", "d", "e")
+    assert read(one, 2) == [("d", 3), ("e", 4)]
 
 
 def test_a_reader_may_begin_at_a_time(client, connect, stream):

@@ -178,6 +178,25 @@ def test_the_api_answers_over_https_and_the_commands_use_it(secured):
     assert untrusted.returncode == 7 and "certificate" in untrusted.stderr.lower(), untrusted.stderr
 
 
+def test_the_https_port_serves_websocket_clients(secured):
+    plain = socket.create_connection(("127.0.0.1", secured.https_port), timeout=30)
+    with (
+        secured.context().wrap_socket(plain, server_hostname="localhost") as client,
+        client.makefile("rb") as reader,
+    ):
+        client.sendall(
+            b"GET /ws HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
+            b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n"
+            b"Sec-WebSocket-Protocol: v12.stomp\r\n\r\n"
+        )
+        assert b" 101 " in reader.readline()
+        while reader.readline().strip():
+            pass
+        frame = b"CONNECT\naccept-version:1.2\nlogin:guest\npasscode:guest\n\n\0"
+        client.sendall(bytes([0x81, 0x80 | len(frame), 0, 0, 0, 0]) + frame)
+        assert b"CONNECTED" in reader.read(16)
+
+
 def test_new_certificates_are_used_without_a_restart(secured):
     def serial():
         pem = ssl.get_server_certificate(("127.0.0.1", secured.port))
@@ -227,3 +246,17 @@ def test_behind_a_load_balancer_the_client_is_whom_the_balancer_names(binary, tm
         bare.send_bytes(amqp.PROTOCOL_HEADER + bytes(8))
         assert bare.read_to_eof() == b""
         client.close()
+
+
+def test_the_diagnostics_show_the_certificate_and_cipher_that_a_client_gets(secured):
+    def diagnose(name):
+        command = [secured.cluster.binary, "rabbitmq-diagnostics", name, "--data-dir", secured.node.data_path]
+        return subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout
+
+    context = ssl.create_default_context(cafile=secured.ca.path)
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    plain = socket.create_connection(("127.0.0.1", secured.https_port))
+    with context.wrap_socket(plain, server_hostname="localhost") as client:
+        assert ssl.DER_cert_to_PEM_cert(client.getpeercert(binary_form=True)) in diagnose("certificates")
+        assert client.cipher()[0] in diagnose("cipher_suites").splitlines()
+        assert client.version().lower() in diagnose("tls_versions").splitlines()

@@ -1,4 +1,4 @@
-"""The Helm chart and the Kustomize base on a real Kubernetes: `./warren.sh kubernetes`.
+"""The chart, the Kustomize base and the cluster operator's pod on Kubernetes: `./warren.sh kubernetes`.
 
 Each test chains several scenarios, because starting pods takes most of the time."""
 
@@ -11,7 +11,7 @@ import socket
 import pytest
 import yaml
 from kit import kubernetes
-from kit.kubernetes import DEPLOY
+from kit.kubernetes import DEPLOY, cluster_operator
 from kit.kubernetes.release import CHART, Release
 from kit.load import Consumer, Publisher, check_books
 
@@ -263,3 +263,40 @@ def test_nothing_is_lost_while_pods_are_killed_replaced_and_scaled(cluster, rele
     consumer.join(60)
     assert not publisher.errors + consumer.errors
     check_books([publisher], [consumer])
+
+
+def test_the_statefulset_of_rabbitmqs_cluster_operator(release):
+    def apply(replicas):
+        objects = cluster_operator.objects("docker.io/library/warren:current", release.namespace, replicas)
+        release.kubectl("apply", "--filename", "-", given=yaml.safe_dump_all(objects))
+        release.wait_settled(replicas)
+
+    apply(3)
+    release.publish(QUEUES)
+    members = {node["node_id"] for node in release.nodes()}
+    for command in cluster_operator.COMMANDS:
+        release.kubectl("exec", "warren-0", "--", *command)
+
+    before = release.pod_ids()
+    release.kubectl("rollout", "restart", "statefulset/warren")
+    release.wait_settled(3)
+    assert not set(before.values()) & set(release.pod_ids().values())
+    assert {node["node_id"] for node in release.nodes() if not node["being_drained"]} == members
+
+    # While the third member is down, preStop keeps the second one running.
+    release.scale(2)
+    release.wait_ready(2)
+    held = release.pod_ids()["warren-1"]
+    release.kubectl("delete", "pod", "warren-1", "--wait=false")
+    release.wait(lambda: "quorum_plus_one" in release.kubectl("exec", "warren-1", "--", "ps"), "preStop runs")
+    assert release.backlog(QUEUES, "warren-1") == ALL_THERE and release.pod_ids()["warren-1"] == held
+    release.scale(3)
+    release.wait(lambda: release.pod_ids().get("warren-1", held) != held, "the pod is replaced")
+
+    apply(4)
+    assert release.backlog(QUEUES, "warren-3") == ALL_THERE
+    release.scale(0)
+    release.wait_ready(0)
+    apply(4)
+    assert release.backlog(QUEUES) == ALL_THERE
+    assert "FailedPreStopHook" not in release.kubectl("events")

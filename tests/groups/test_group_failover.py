@@ -3,7 +3,7 @@
 import time
 
 import pytest
-from job_queue import HOUR_MS, now_ms, sequence
+from job_queue import HOUR_MS, headers, now_ms, sequence
 
 
 @pytest.fixture
@@ -113,3 +113,32 @@ def test_a_new_leader_does_not_make_up_for_lost_time(cluster, declare):
     start = time.monotonic()
     queue.consumer(queue.node).take(8)
     assert time.monotonic() - start >= 6 / 10
+
+
+def test_a_slow_group_rate_delays_only_the_groups_that_were_served(cluster, grouped):
+    queue = grouped(group_rate="0.0002")
+    kill_leader = use_follower(cluster, queue)
+    consumer = queue.consumer(queue.node)
+    queue.publish("a1")
+    a1 = consumer.expect("a1")
+    kill_leader()
+    consumer.ack(a1)
+    queue.publish("a2", "b1")
+    consumer.expect_only("b1")
+
+
+def test_a_new_leader_continues_the_acquired_count(cluster, declare):
+    queue = declare()
+    kill_leader = use_follower(cluster, queue)
+    consumer = queue.consumer(queue.node, prefetch=1)
+    queue.publish("a1")
+
+    def requeue(delivery):
+        consumer.client.send(1, "basic.nack", delivery_tag=delivery.delivery_tag, requeue=True)
+        return consumer.expect("a1")
+
+    third = requeue(requeue(consumer.expect("a1")))
+    # The confirm shows that both returns are committed.
+    queue.publish("a2")
+    kill_leader()
+    assert headers(requeue(third))["x-acquired-count"] == 3

@@ -40,7 +40,7 @@ def test_a_delivery_time_can_be_an_integer_a_string_or_a_timestamp(declare):
     assert [message["due_at"] for message in queue.wait_for_delayed(3)] == [due_s * 1000] * 3
 
 
-def test_scheduled_messages_are_exempt_from_length_limits_and_purges(declare):
+def test_scheduled_messages_are_exempt_from_drop_head_and_purges(declare):
     queue = declare(max_length=1)
     queue.publish("a1", "a2", opt_delivery_time=now_ms() + HOUR_MS)
     queue.publish("a3")

@@ -1,28 +1,40 @@
-"""RabbitMQ's own command line over HTTP, as its users type it:
-each command at the next node of the cluster."""
+"""Version 1 of `rabbitmqadmin`, both RabbitMQ's and Warren's. Each command goes to the next node."""
 
 import itertools
 import json
-import shutil
+import os
 import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 from kit.wait import eventually
 
+ORIGINAL = (
+    Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren")) / "rabbitmq/usr/bin/rabbitmqadmin"
+)
+MISSING = "RabbitMQ's rabbitmqadmin is missing: ./warren.sh test unpacks it from Debian's package"
+
 
 @pytest.fixture
-def admin(own_broker):
+def programs(binary):
+    original = {"rabbitmq": [sys.executable, ORIGINAL]} if ORIGINAL.exists() else {}
+    return {"warren": [binary, "rabbitmqadmin"], **original}
+
+
+@pytest.fixture(params=["warren", "rabbitmq"])
+def admin(request, programs, own_broker):
     """Runs rabbitmqadmin; what it printed, or the JSON of a listing."""
-    program = shutil.which("rabbitmqadmin")
+    program = programs.get(request.param)
     if program is None:
-        pytest.skip("rabbitmqadmin is missing: it comes with the package rabbitmq-server")
+        pytest.skip(MISSING)
     nodes = itertools.cycle(own_broker.cluster.nodes)
 
     def run(*arguments, status=0):
         node = next(nodes)
         listing = ["-f", "raw_json"] if arguments[0] in ("list", "show", "get") else []
         done = subprocess.run(
-            [program, "-P", str(node.http_port), *listing, *arguments],
+            [*program, "-P", str(node.http_port), *listing, *arguments],
             capture_output=True,
             text=True,
             timeout=60,
@@ -108,3 +120,28 @@ def test_definitions_go_out_and_come_back(admin, name, tmp_path):
     knows(admin, "queues", name=queue, arguments={"x-max-length": 3})
     assert admin("show", "overview")[0]["product_name"] == "Warren"
     assert len(admin("list", "nodes")) == 3
+
+
+@pytest.mark.parametrize("style", ["table", "tsv", "long", "kvp", "bash", "pretty_json"])
+def test_both_programs_print_the_same(programs, own_broker, name, style):
+    if "rabbitmq" not in programs:
+        pytest.skip(MISSING)
+    vhost = name("v")
+
+    def run(program, line):
+        options = ["-P", str(own_broker.cluster.nodes[0].http_port), "-V", vhost, "-f", style]
+        return subprocess.check_output([*programs[program], *options, *line.split()], text=True, timeout=60)
+
+    run("warren", f"declare vhost name={vhost}")
+    for line in (
+        "list queues",
+        "declare queue name=zoë queue_type=quorum",
+        'declare policy name=p pattern=none definition={"max-length":5,"overflow":"drop-head"}',
+        "list exchanges",
+        "-q -S name -R list exchanges name durable",
+        "list queues name arguments.x-queue-type",
+        "list policies",
+        "-d 2 list users",
+    ):
+        assert run("warren", line) == run("rabbitmq", line), line
+    run("warren", f"delete vhost name={vhost}")

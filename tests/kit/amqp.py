@@ -236,7 +236,7 @@ class _Reader:
         return self.take(self.unpack(">I"))
 
     def table(self):
-        inner, result = _Reader(self.longstr()), {}
+        inner, result = type(self)(self.longstr()), {}
         while inner.at < len(inner.data):
             key = inner.shortstr()
             result[key] = inner.value()
@@ -259,13 +259,18 @@ class _Reader:
         if tag == b"F":
             return self.table()
         if tag == b"A":
-            inner, items = _Reader(self.longstr()), []
+            inner, items = type(self)(self.longstr()), []
             while inner.at < len(inner.data):
                 items.append(inner.value())
             return items
         if tag == b"V":
             return None
         raise Unexpected(f"unknown field table tag {tag!r}")
+
+
+class _TypedReader(_Reader):
+    def value(self):
+        return Typed(self.data[self.at : self.at + 1], super().value())
 
 
 def encode_method(name, **given):
@@ -339,9 +344,9 @@ def encode_properties(**properties):
     return struct.pack(">H", flags) + out
 
 
-def decode_properties(raw):
-    """The properties in a content header after the body size."""
-    reader, result = _Reader(raw), {}
+def decode_properties(raw, typed=False):
+    """The properties in a content header after the body size. `typed` keeps the tags of header values."""
+    reader, result = (_TypedReader if typed else _Reader)(raw), {}
     flags = reader.unpack(">H")
     for i, (name, kind) in enumerate(_PROPERTIES):
         if flags & (1 << (15 - i)):

@@ -86,7 +86,7 @@ class Client:
         head, blank, rest = self.input.partition(b"\n\n")
         if not blank:
             return None
-        command, *lines = head.decode().split("\n")
+        command, *lines = head.decode(errors="backslashreplace").split("\n")
         headers = {}
         for line in lines:
             key, _, value = line.partition(":")

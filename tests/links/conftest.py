@@ -1,13 +1,21 @@
 """Two brokers and the links between them. `here` has three nodes and runs the links, `there` has one; both
 last for the whole suite. A test that hurts a node asks for a cluster of its own."""
 
+import os
 import uuid
 
+import places
 import pytest
 import rabbitmq
 from kit import cluster as clusters
+from kit import rabbitmq as rabbitmq43
 from kit.certificates import Authority
+from migration_brokers import Migration, as_side, warren
 from sides import Side
+
+# `./warren.sh compare migration` sets this, and runs the tests that need RabbitMQ 4.3.
+IS_LIVE = bool(os.environ.get("MIGRATION_LIVE"))
+collect_ignore = [] if IS_LIVE else ["test_migration_seeds.py"]
 
 
 @pytest.fixture(scope="session")
@@ -56,6 +64,33 @@ def new(request, binary, tmp_path):
     """The cluster that a migration moves to. It has one node unless the test asks for more."""
     with clusters.Cluster(binary, tmp_path, size=getattr(request, "param", 1)) as made:
         yield Side(made)
+
+
+@pytest.fixture(scope="session")
+def rabbit43(tmp_path_factory):
+    """RabbitMQ 4.3, which only the live comparison uses."""
+    with rabbitmq43.running(tmp_path_factory.mktemp("rabbitmq43")) as node:
+        yield as_side(node)
+
+
+@pytest.fixture(scope="module")
+def warren_pair(binary, tmp_path_factory):
+    with (
+        warren(binary, tmp_path_factory.mktemp("old")) as old,
+        warren(binary, tmp_path_factory.mktemp("new")) as new,
+    ):
+        yield Side(old), Side(new)
+
+
+@pytest.fixture(params=["warren", "rabbit43"] if IS_LIVE else ["warren"])
+def migration(request, binary, warren_pair, name):
+    """The migration of a new virtual host, between brokers that speak every protocol."""
+    source, target = warren_pair
+    with places.vhost(
+        source if request.param == "warren" else request.getfixturevalue("rabbit43"), name
+    ) as place:
+        yield Migration(binary, place, target)
+        target.http("DELETE", "/warren/migration")
 
 
 @pytest.fixture

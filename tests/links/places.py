@@ -28,7 +28,9 @@ class Place:
             connection.close()
 
     def put(self, kind: str, name: str, body: dict[str, Any]) -> None:
-        status, response = self.side.http("PUT", f"/{kind}/{self.vhost}/{name}", body)
+        status, response = self.side.http(
+            "PUT", f"/{kind}/{self.vhost}/{name}", body, headers={"Content-Type": "application/json"}
+        )
         assert status in (201, 204), response
 
     def delete(self, kind: str, name: str) -> None:

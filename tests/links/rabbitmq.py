@@ -21,7 +21,7 @@ from kit.wait import eventually
 from sides import Side
 
 ROOT = Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren")) / "rabbitmq"
-PLUGINS = "[rabbitmq_shovel_management, rabbitmq_federation_management]."
+PLUGINS = "[rabbitmq_shovel_management, rabbitmq_federation_management, rabbitmq_consistent_hash_exchange]."
 PR_SET_PDEATHSIG = 1
 
 

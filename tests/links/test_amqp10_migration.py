@@ -1,79 +1,211 @@
-"""`warren migrate` with AMQP 1.0 clients and their messages. The assertions match docs/migrating.md."""
+"""`warren migrate` moves AMQP 1.0 and AMQP 0-9-1 messages unchanged, also from one queue."""
 
-import os
+import contextlib
+import decimal
 import uuid
 
+import pika
 import places
 import pytest
 from kit.amqp10_codec import Decimal, Message, Symbol, Timestamp, ULong, message
-from kit.cluster import Cluster
 from kit.wait import eventually
-from places import Place, end
+from migration_brokers import Migration, amqp_client, node_of, warren
+from relay import Relay
 from sides import Side
-from test_migration import migrate
+
+BASIC_CANCEL = bytes([0, 60, 0, 30])
+TYPED = {"s": Symbol("s"), "u": ULong(1), "t": Timestamp(5999), "b": b"text", "l": "l" * 4097}
+NATIVE = [
+    message(b"m", subject="s", reply_to="/queues/nowhere", group_sequence=4, annotations={"x-note": "n"}),
+    message(b"m", application={"id": uuid.UUID(int=1), "d": Decimal(bytes(4))}),
+    message([b"a", b"b"], durable=True, message_id=uuid.UUID(int=7), correlation_id=b"\xff"),
+    message(b"m", footer={"x-signature": b"1"}),
+    message(value={"k": [ULong(1), Symbol("s")]}, message_id=ULong(9)),
+    message(sequence=[1, "a"], creation_time=Timestamp(5999), application=TYPED, ttl=600_000),
+    message(b"m", application={"b": b"text"}),
+]
+# AMQP 1.0 has no application properties of these types.
+NESTED = {"delivery_mode": 2, "type": "t", "headers": {"limits": [1, None], "stamps": {"a": "b"}}}
 
 
-@pytest.fixture(params=["warren", *(["rabbitmq"] if os.environ.get("RABBITMQ") else [])])
-def source(request, binary, tmp_path_factory, name):
-    """A virtual host on the old broker. Only this virtual host is migrated."""
-    if request.param == "rabbitmq":
-        with places.vhost(request.getfixturevalue("rabbit"), name) as place:
-            yield place
-        return
-    with (
-        Cluster(binary, tmp_path_factory.mktemp("old"), size=1) as old,
-        places.vhost(Side(old), name) as place,
-    ):
-        yield place
-
-
-def test_amqp10_clients_and_messages_are_migrated(binary, source, new, name):
-    kept = {
-        "message_id": uuid.UUID(int=7), "correlation_id": b"\xff", "user_id": b"guest", "group_id": "g",
-        "content_type": Symbol("a/b"), "content_encoding": Symbol("c"), "creation_time": Timestamp(5000),
-    }  # fmt: skip
-    application, annotations = {"text": "t", "number": 1, "flag": True}, {"x-note": "n"}
-    exact = message(b"m", subject="s", application={"id": uuid.UUID(int=1)})
-    typed = {"s": Symbol("s"), "u": ULong(1), "t": Timestamp(5999), "b": b"text", "l": "l" * 4097}
-    typed["d"] = Decimal(bytes(4))
-    source.declare("converted")
-    source.fill(
-        "converted",
-        message(
-            [b"a", b"b"], durable=True, priority=3, application=application, annotations=annotations, **kept
-        ),
-        message(value={"k": [ULong(1), Symbol("s")]}, message_id=ULong(9), subject="s", reply_to="/queues/r"),
-        message(
-            sequence=[1, "a"], creation_time=Timestamp(5999), application=typed, message_id=b"id", ttl=600_000
-        ),
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_a_queue_with_messages_of_both_protocols_moves_unchanged_and_in_order(migration, kind):
+    migration.old.declare("q", {"x-queue-type": kind})
+    publisher, pairs = (
+        amqp_client(migration.old),
+        list(zip(NATIVE * 2, [NESTED, {"delivery_mode": 2}] * 7, strict=True)),
     )
-    source.declare("exact")
-    source.fill("exact", exact)
-    old = [source.uri, "--http", f"http://127.0.0.1:{source.side.cluster.nodes[0].http_port}"]
-    with source.session():
-        eventually(lambda: "AMQP 1.0 clients" in migrate(new, binary, "plan", *old), "the client is listed")
-        assert "2 queues are linked" in migrate(new, binary, "start", *old)
-    target = Place(new, name)
+    for payload, properties in pairs:
+        migration.old.fill("q", payload)
+        publisher.publish_confirmed(1, "", "q", b"m", **properties)
+    publisher.close()
+    migration.run("start")
+    consumer = amqp_client(migration.new)
+    for payload, properties in pairs:
+        sent, (got,) = Message.decode(payload), migration.new.take("q", 1)
+        assert (got.bare, got.header.ttl, got.header.first_acquirer) == (sent.bare, sent.header.ttl, True)
+        assert got.annotations == sent.annotations | {"x-exchange": "", "x-routing-key": "q"}
+        got = eventually(lambda: consumer.get(1, "q", no_ack=True), "the next message arrives")
+        assert (got.body, got.content.properties, got.redelivered) == (b"m", properties, False)
 
-    data, value, sequence = target.take("converted", 3)
-    assert {key: getattr(data.properties, key) for key in kept} == kept
-    assert (data.data, data.application, data.annotations["x-note"]) == ([b"ab"], application, "n")
-    assert (data.header.durable, data.header.priority) == (True, 3)
-    assert value.value == {"k": [1, "s"]} and [type(item) for item in value.value["k"]] == [ULong, Symbol]
-    assert (value.properties.message_id, value.properties.subject) == ("9", None)
-    assert value.properties.reply_to.startswith("/queues/")
-    assert (sequence.sequence, sequence.properties.creation_time) == ([[1, "a"]], 5000)
-    assert sequence.properties.message_id in ("id", b"id") and sequence.header.ttl == 600_000
-    assert sequence.application == {"s": "s", "u": 1, "t": 5000, "b": "text", "l": b"l" * 4097}
-    assert [type(sequence.application[key]) for key in "sut"] == [str, int, Timestamp]
 
-    # The queue's link takes nothing while the queue has no consumer here.
-    target.shovel(name, end(source.uri, "exact"), end(f"amqp:///{name}", "exact"), src_delete_after=1)
-    eventually(lambda: name not in new.states(), "the shovel has finished")
-    assert target.take("exact", 1)[0].bare == Message.decode(exact).bare
+def test_requeued_messages_keep_their_order_and_their_flag(migration):
+    migration.old.declare("q", {"x-queue-type": "quorum"})
+    client, bodies = amqp_client(migration.old), [b"%d" % number for number in range(600)]
+    client.publish_confirmed(1, "", "q", *bodies)
+    client.call(1, "basic.qos", prefetch_count=300)
+    client.consume(1, "q")
+    client.deliveries(300, 1)
+    client.close()
+    migration.old.wait_ready("q", 600)
+    migration.run("start")
+    got = [(one.body, one.header.first_acquirer) for one in migration.new.take("q", 600)]
+    assert got == [(body, number >= 300) for number, body in enumerate(bodies)]
 
-    def protocols():
-        return [one.get("protocol") for one in source.side.http("GET", f"/vhosts/{name}/connections")[1]]
 
-    eventually(lambda: "AMQP 1-0" not in protocols(), "the old broker lists no AMQP 1.0 client")
-    migrate(new, binary, "finish")
+def test_a_mixed_queue_keeps_its_order_when_its_link_breaks(migration):
+    old, bodies = migration.old, [b"%d" % number for number in range(40)]
+    old.declare("q", {"x-queue-type": "quorum"})
+    # Only the messages with a subject stay on the link's AMQP 1.0 connection.
+    old.fill("q", *[message(body, subject="s" if int(body) % 4 > 1 else None) for body in bodies])
+    with contextlib.closing(Relay(node_of(old).address)) as relay:
+        migration.uri = f"amqp://guest:guest@127.0.0.1:{relay.port}/{old.vhost}"
+        migration.run("start")
+        relay.stall_at, consumer = BASIC_CANCEL, amqp_client(migration.new)
+        consumer.consume(1, "q", no_ack=True)
+        eventually(lambda: relay.stalled, "the link has messages on both connections")
+        # The newer messages return to the queue first.
+        assert relay.cut(spare=relay.stalled) > 0
+        assert relay.cut() > 0
+        received = {}
+        while len(received) < len(bodies):
+            received.setdefault(consumer.expect("basic.deliver", 1).body)
+    assert list(received) == bodies
+
+
+def test_a_message_that_the_old_broker_cannot_convert_blocks_nothing(migration):
+    def connect(place):
+        return pika.BlockingConnection(pika.ConnectionParameters(*node_of(place).address, place.vhost))
+
+    migration.old.declare("q")
+    sent = [{"n": 0}, {"n": 1}, {"price": decimal.Decimal("1.5")}, {"n": 3}]
+    with connect(migration.old) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for headers in sent:
+            channel.basic_publish("", "q", b"m", pika.BasicProperties(headers=headers))
+    migration.run("start")
+    with connect(migration.new) as connection:
+        deliveries = connection.channel().consume("q", auto_ack=True, inactivity_timeout=30)
+        for headers in sent:
+            assert headers.items() <= next(deliveries)[1].headers.items()
+
+
+def test_the_reply_to_an_amqp10_request_reaches_the_old_broker(migration):
+    migration.old.declare("q")
+    requester = amqp_client(migration.old)
+    requester.declare(1, "replies", exclusive=True)
+    migration.old.fill("q", message(b"?", subject="s", reply_to="/queues/replies", application={"a": 1}))
+    migration.run("start")
+    (request,) = migration.new.take("q", 1)
+    assert (request.body, request.properties.subject, request.application) == (b"?", "s", {"a": 1})
+    migration.new.fill(request.properties.reply_to.removeprefix("/queues/"), message(b"!"))
+    assert eventually(lambda: requester.get(1, "replies"), "the reply arrives").body == b"!"
+
+
+def test_a_link_leaves_messages_that_it_could_confuse_to_the_old_consumers(migration):
+    # AMQP 0-9-1 rounds these times to the same second.
+    old, sent = migration.old, [message(b"m", creation_time=Timestamp(ms)) for ms in range(5001, 5005)]
+    old.declare("q")
+    old.fill("q", *sent)
+    rival = amqp_client(old)
+    rival.call(1, "basic.qos", prefetch_count=1)
+    rival.consume(1, "q")
+    rival.deliveries(1, 1)
+    migration.run("start")
+    with migration.new.session() as session:
+        receiver = session.receiver("/queues/q", credit=4)
+        eventually(lambda: "only to its own consumers" in migration.run("status"), "the link yields")
+        old.wait_ready("q", 3)
+        rival.close()
+        got = [receiver.receive().settle().message.bare for _ in sent]
+    assert sorted(got) == [Message.decode(one).bare for one in sent]
+
+
+def test_a_rollback_returns_messages_of_both_protocols_unchanged(migration):
+    migration.old.declare("q")
+    migration.run("start")
+    publisher = amqp_client(migration.new)
+    for payload in NATIVE:
+        migration.new.fill("q", payload, payload)
+        publisher.publish_confirmed(1, "", "q", b"m", **NESTED)
+    request = message(b"?", subject="s", user_id=b"guest", reply_to="/queues/migration.reply.r")
+    migration.new.fill("q", request)
+    migration.run("back")
+    migration.run("finish")
+    consumer = amqp_client(migration.old)
+    for payload in NATIVE:
+        assert [one.bare for one in migration.old.take("q", 2)] == [Message.decode(payload).bare] * 2
+        assert consumer.get(1, "q", no_ack=True).content.properties == NESTED
+    got = migration.old.take("q", 1)[0].properties
+    assert (got.subject, got.user_id, got.reply_to) == ("s", None, "/queues/r")
+
+
+def test_a_rollback_to_rabbitmq_3_converts_messages_only_with_consent(binary, rabbit, new, name):
+    with places.vhost(rabbit, name) as old:
+        migration = Migration(binary, old, new)
+        old.put("queues", "q", {"durable": True})
+        migration.run("start")
+        migration.new.fill("q", message(b"m", subject="s"))
+        migration.run("back")
+        eventually(lambda: "--accept-conversion" in migration.run("status"), "the link refuses")
+        client = amqp_client(old)
+        assert client.ready(1, "q") == 0
+        migration.run("back", "--accept-conversion")
+        assert eventually(lambda: client.get(1, "q"), "the message returns").body == b"m"
+        client.close()
+
+
+def test_queues_that_are_read_once_move_unchanged_or_block_the_plan(migration):
+    queues = {"single": {"arguments": {"x-single-active-consumer": True}}, "brief": {"auto_delete": True}}
+    for queue, fields in queues.items():
+        migration.old.put("queues", queue, {"durable": True, **fields})
+        migration.old.fill(queue, *NATIVE)
+    if migration.is_from_rabbitmq:
+        assert "`subject`: brief" in migration.run("plan", ok=False)
+        return
+    migration.run("start")
+    for queue in queues:
+        got = migration.new.take(queue, len(NATIVE))
+        assert [one.bare for one in got] == [Message.decode(one).bare for one in NATIVE]
+
+
+def test_a_publisher_that_has_disconnected_blocks_a_conversion(
+    binary, previous_release, new, tmp_path_factory, name
+):
+    with (
+        warren(previous_release, tmp_path_factory.mktemp("old")) as cluster,
+        places.vhost(Side(cluster), name) as old,
+    ):
+        migration = Migration(binary, old, new)
+
+        def wait_for_disconnects():
+            eventually(
+                lambda: "AMQP 1" not in str([one["protocol"] for one in connections()]), "the client has gone"
+            )
+
+        def connections():
+            return old.side.http("GET", "/connections")[1]
+
+        # This is a login without a publish, like those of an earlier migration's links.
+        old.declare("single", {"x-single-active-consumer": True})
+        wait_for_disconnects()
+        migration.run("start")
+        old.fill("single", *NATIVE)
+        wait_for_disconnects()
+        assert "would be converted" in migration.finish(ok=False)
+        migration.run("sync", "--accept-conversion")
+        migration.run("sync")
+        migration.run("finish", "--force")
+        assert f"`subject`: single (vhost {name})." in migration.run("plan", ok=False)
+        migration.run("plan", "--accept-conversion")

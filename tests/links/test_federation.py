@@ -4,6 +4,7 @@ import time
 import uuid
 
 import pytest
+from kit.http import http
 from kit.wait import eventually
 
 
@@ -224,3 +225,23 @@ def test_an_exchange_link_keeps_its_queue_when_the_upstream_is_edited_and_the_cl
     federate(new, name, there.uri, "exchanges", message_ttl=3_600_000)
     assert [one.body for one in eventually(lambda: new.take(name), "the message arrives")] == [b"buffered"]
     delete(new, name)
+
+
+@pytest.mark.parametrize("pattern", ["", r"^\Qa.b\E$"])
+def test_a_queue_is_federated_whenever_its_policy_matches(here, name, pattern):
+    old, new = f"{name}-old", f"{name}-new"
+
+    def put(path, body=None):
+        """Uses one node, because each request depends on the previous one."""
+        return http(here.cluster.nodes[0], "PUT", path, body)[0]
+
+    for vhost in old, new:
+        put(f"/vhosts/{vhost}")
+        put(f"/permissions/{vhost}/guest", {"configure": ".*", "write": ".*", "read": ".*"})
+        assert put(f"/queues/{vhost}/a.b", {"durable": True}) == 201
+    put(f"/parameters/federation-upstream/{new}/{name}", {"value": {"uri": f"amqp:///{old}"}})
+    policy = {"pattern": pattern, "definition": {"federation-upstream": name}, "apply-to": "queues"}
+    assert put(f"/policies/{new}/p", policy) == 201
+    assert runs(here, name)["queue"] == "a.b"
+    for vhost in new, old:
+        here.http("DELETE", f"/vhosts/{vhost}")

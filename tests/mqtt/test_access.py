@@ -32,6 +32,22 @@ def test_the_smallest_useful_grant_is_enough(connect, name, user):
     client.messages(2)
 
 
+def test_topic_permissions_apply_to_the_filter_of_a_persistent_shared_subscription(
+    connect, nodes, name, user
+):
+    login, shared = user(), f"$share/g/{name}/+"
+    limits = {"exchange": "amq.topic", "write": "^$", "read": f"^{name}\\."}
+    assert http(nodes[0], "PUT", f"/topic-permissions/%2F/{login['user']}", limits)[0] == 201
+    client = connect(name, node=0, clean=False, session_expiry=60, **login)
+    assert client.subscribe(shared, qos=1) == [1]
+    client.disconnect()
+    assert connect().store(f"{name}/a", b"kept") == 0
+    client = connect(name, node=0, clean=False, session_expiry=60, **login)
+    assert client.message().payload == b"kept"
+    assert client.unsubscribe(shared) == [0]
+    assert client.subscribe(f"$share/{name}/other", qos=1) == [0x87]
+
+
 def test_a_forbidden_publish_ends_the_connection(connect, name, user):
     client = connect(**user(write="^$"))
     client.publish(name, b"x", qos=1)

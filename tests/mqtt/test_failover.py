@@ -61,7 +61,7 @@ def test_an_alarm_stops_publishers_only_and_a_node_that_stops_says_so(binary, tm
             publisher.publish("a", b"x", qos=1)
         publisher.ping()
         subscriber.ping()
-        assert len(subscriber.held) <= 1, "at most the publish that met the alarm passes"
+        assert not subscriber.held
         late.open()
         node.process.terminate()
         assert late.gone() == 0x8B

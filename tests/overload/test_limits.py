@@ -80,10 +80,8 @@ def test_memory_above_its_watermark_and_below_again(own_lab):
             with closing([login(node) for _ in range(4)]) as hoarders:
                 together(*[lambda c=c: hold(c, 150) for c in hoarders])
                 eventually(lambda: node.http("/api/nodes")[0]["mem_alarm"], "the alarm is on", timeout_s=20)
-                publisher.publish(1, "", "stopped", b"at hand")
-                assert {publisher.recv().name, publisher.recv().name} == {"connection.blocked", "basic.ack"}
                 publisher.publish(1, "", "stopped", b"waits")
-                assert consumer.expect("basic.deliver", 1).body == b"at hand"
+                publisher.expect("connection.blocked", 0)
                 consumer.expect_silence(1.0)
                 assert consumer.declare(1, "stopped", passive=True).message_count == 0
                 # A part of a message is a publish too.
@@ -182,13 +180,12 @@ def test_disk_below_its_limit_and_above_again(own_lab, small_disk, tmp_path):
             assert stopped and node.running
             free = os.statvfs(small_disk)
             assert free.f_bavail * free.f_frsize > 10 * MIB, "it stopped with the disk full"
-            publisher.publish(1, "", "disk", b"at hand")
-            assert "connection.blocked" in {publisher.recv().name, publisher.recv().name}
+            publisher.publish(1, "", "disk", b"waits")
+            publisher.expect("connection.blocked", 0)
             assert consumer.get(1, "disk", no_ack=True).body == b"before"
             consumer.call(1, "queue.purge", queue="full")
             flooder.abort()
             publisher.expect("connection.unblocked", 0)
-            publisher.publish(1, "", "disk", b"after")
             publisher.expect("basic.ack", 1)
         delete(node, "disk", "full")
 

@@ -275,11 +275,8 @@ def test_the_maximum_lag_blocks_only_publishers_and_a_standby_skips_its_definiti
             return status == 503 and "lag" in error["reason"]
 
         eventually(is_blocked, "publishers are blocked")
-        # As during a resource alarm, the node accepts the publish that makes it block the connection.
-        publisher.publish(1, "", "probe", b"")
-        responses = {method.name: method for method in (publisher.recv(), publisher.recv())}
-        assert "standby cluster's lag" in responses["connection.blocked"].reason
         publisher.publish(1, "", "jobs", b"blocked")
+        assert "standby cluster's lag" in publisher.expect("connection.blocked", 0).reason
         assert bodies_of(east, "jobs") == [b"before"]
         assert east.nodes[0].is_ready() and http(east.nodes[0], "GET", "/health/checks/alarms")[0] == 200
 
@@ -292,4 +289,4 @@ def test_the_maximum_lag_blocks_only_publishers_and_a_standby_skips_its_definiti
         eventually(lambda: node.log_path.read_text().count("Server startup complete") == 2, "it has started")
         assert [vhost["name"] for vhost in node.http("/api/vhosts")] == ["/"]
         publisher.expect("connection.unblocked", 0)
-        publisher.expect("basic.ack", 1, delivery_tag=2)
+        publisher.expect("basic.ack", 1, delivery_tag=1)

@@ -215,11 +215,8 @@ def test_the_maximum_lag_blocks_publishers_until_the_standby_returns_or_is_remov
             with connected(east, capabilities={"connection.blocked": True}) as client:
                 both.partition()
                 eventually(lambda: publish()[0] == 503, "publishers are blocked")
-                # As with a resource alarm, a connection is blocked after its first publish.
-                client.publish(1, "", "orders", b"first", delivery_mode=2)
-                got = {method.name: method for method in (client.recv(), client.recv())}
-                assert ("standby" in got["connection.blocked"].reason, "basic.ack" in got) == (True, True)
                 client.publish(1, "", "orders", b"held", delivery_mode=2)
+                assert "standby" in client.expect("connection.blocked", 0).reason
                 client.expect_silence(0.3)
                 release()
                 assert {client.recv().name, client.recv().name} == {"connection.unblocked", "basic.ack"}

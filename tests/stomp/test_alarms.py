@@ -36,10 +36,9 @@ def test_an_alarm_holds_back_what_is_published_and_nothing_else(nodes, monkeypat
     client, queue = stomp.Client.tcp(served.stomp_port).login(), "/queue/alarms"
     client.subscribe("1", queue, ack="client", prefetch_count=1)
     client.publish(queue, b"0")
+    client.publish(queue, b"1")
     restart(short, monkeypatch, "1000000GB")
     eventually(lambda: alarms(served) == [short.name], "the alarm is known")
-    # The first publish under the alarm still passes.
-    client.publish(queue, b"1")
     client.send("SEND", b"2", destination=queue, receipt="second")
     for body in b"0", b"1":
         message = client.expect("MESSAGE")

@@ -35,18 +35,18 @@ def set_alarm(request, nodes):
 def test_an_alarm_blocks_publishers_until_it_is_cleared(connect, nodes, stream, set_alarm):
     publisher = connect(nodes[0]).publisher(stream)
     sent = publisher.store(b"before")
+
+    def count_blocks():
+        return nodes[0].log_path.read_text().count("all publishers are blocked")
+
+    # A node reports a peer's alarm just before it acts on it.
+    before = count_blocks()
     set_alarm(True)
-
-    def is_blocked():
-        """The frame that arrives first during the alarm may still be stored."""
-        sent.append(b"%d" % len(sent))
-        publisher.send(sent[-1])
-        try:
-            assert publisher.outcomes(1, timeout_s=1) == [(len(sent), Code.OK)]
-        except TimeoutError:
-            return True
-
-    eventually(is_blocked, "the publisher is blocked")
+    eventually(lambda: count_blocks() > before, "the node blocks its publishers")
+    sent.append(b"waits")
+    publisher.send(sent[-1])
+    with pytest.raises(TimeoutError):
+        publisher.outcomes(1, timeout_s=1)
     consuming = connect(nodes[0])
     subscription = consuming.subscribe(stream)
     assert subscription.take(len(sent) - 1) == sent[:-1]
@@ -70,7 +70,7 @@ def test_a_blocked_connection_can_store_and_query_offsets(own_cluster, connect):
     eventually(lambda: http(node, "GET", "/health/checks/alarms")[0] == 503, "the alarm is raised")
     client = connect(node)
     publisher = client.publisher(client.create("s"))
-    publisher.store(b"blocks the connection")
+    publisher.send(b"blocks the connection")
     client.store_offset("c", "s", 7)
     assert client.query_offset("c", "s") == 7
     publisher.send(b"waits")

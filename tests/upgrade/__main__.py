@@ -27,6 +27,7 @@ from . import (
     stored_groups,
     stored_links,
     stored_protocols,
+    stored_routing,
     stored_shards,
     stored_standby,
     stored_startup,
@@ -46,6 +47,7 @@ PARTS = (
     stored_events,
     stored_groups,
     stored_shards,
+    stored_routing,
     stored_timers,
     stored_protocols,
 )

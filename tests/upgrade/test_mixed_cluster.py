@@ -1,31 +1,27 @@
-"""New protocols during a rolling upgrade. Each test needs a `WARREN_OLD_BIN` that lacks its protocol."""
+"""New protocols during a rolling upgrade from 0.1.0."""
 
-import os
 from pathlib import Path
 
 import pytest
 from kit import amqp10, stream
 from kit.amqp10_codec import message
-from kit.cluster import Cluster, free_port
+from kit.cluster import free_port
 from kit.events import EXCHANGE
 from kit.http import http
+from kit.releases import SHARDS, release_binary, small_cluster
 from kit.stream_codec import Code
 from kit.wait import eventually
 
-from . import stored_events, surface
+from . import stored_events
 from .stored import connect
 from .stored_streams import client_of, publish_over_amqp, publisher_of, read, read_over_amqp
 
-OLD_BINARY = os.environ.get("WARREN_OLD_BIN")
+OLD_BINARY = release_binary("9bc9bb5")
 ADDRESS = amqp10.queue_address("orders")
 EVENT_EXCHANGE = {"type": "topic", "durable": True, "internal": True}
 
-pytestmark = pytest.mark.skipif(not OLD_BINARY, reason="set WARREN_OLD_BIN to the binary of an older release")
-
-
-def skip_if_old_release_has(setting, protocol):
-    if setting in surface.settings(OLD_BINARY):
-        pytest.skip(f"WARREN_OLD_BIN already has {protocol}")
+needs_old_release = pytest.mark.skipif(not OLD_BINARY.is_file(), reason="./warren.sh test builds 0.1.0")
+pytestmark = needs_old_release
 
 
 def upgrade(node, binary):
@@ -35,8 +31,21 @@ def upgrade(node, binary):
 
 
 def downgrade(node):
-    node.cluster.binary = Path(OLD_BINARY)
+    node.cluster.binary = OLD_BINARY
     node.restart()
+
+
+def wait_until_applied(cluster):
+    """Waits until every replica has applied what any replica has applied by now."""
+
+    def applied(node):
+        return {group["shard"]: group["applied"] for group in node.http("/api/warren/shards", timeout_s=60)}
+
+    targets = [target for node in cluster.nodes for target in applied(node).items()]
+    eventually(
+        lambda: all(now[shard] >= index for now in map(applied, cluster.nodes) for shard, index in targets),
+        "every replica has caught up",
+    )
 
 
 def refusal(attach):
@@ -49,8 +58,7 @@ def refusal(attach):
 
 
 def test_amqp10_links_are_refused_until_the_last_node_is_upgraded(binary, tmp_path):
-    skip_if_old_release_has("amqp10_links_max", "AMQP 1.0")
-    with Cluster(OLD_BINARY, tmp_path) as cluster:
+    with small_cluster(OLD_BINARY, tmp_path) as cluster:
         first, second, last = cluster.nodes
         with connect(last) as connection:
             channel = connection.channel()
@@ -81,8 +89,7 @@ def test_amqp10_links_are_refused_until_the_last_node_is_upgraded(binary, tmp_pa
 
 
 def test_stream_clients_are_refused_until_the_last_node_is_upgraded(binary, tmp_path):
-    skip_if_old_release_has("stream_frame_max", "the stream protocol")
-    names, bodies = [f"events-{number}" for number in range(16)], []
+    names, bodies = [f"events-{number}" for number in range(2 * SHARDS)], []
 
     def check_amqp_on_every_node():
         for node in cluster.nodes:
@@ -99,7 +106,7 @@ def test_stream_clients_are_refused_until_the_last_node_is_upgraded(binary, tmp_
             lambda: leaders() >= {node.name for node in cluster.nodes}, "each node leads a stream", 120
         )
 
-    with Cluster(OLD_BINARY, tmp_path) as cluster:
+    with small_cluster(OLD_BINARY, tmp_path) as cluster:
         first, second, last = cluster.nodes
         with connect(last) as connection:
             channel = connection.channel()
@@ -137,8 +144,7 @@ def test_stream_clients_are_refused_until_the_last_node_is_upgraded(binary, tmp_
 
 
 def test_an_old_release_refuses_converted_streams_and_leaves_them_intact(binary, tmp_path):
-    skip_if_old_release_has("stream_frame_max", "the stream protocol")
-    with Cluster(OLD_BINARY, tmp_path) as cluster:
+    with small_cluster(OLD_BINARY, tmp_path) as cluster:
         for node in cluster.nodes:
             upgrade(node, binary)
         first = cluster.nodes[0]
@@ -146,8 +152,10 @@ def test_an_old_release_refuses_converted_streams_and_leaves_them_intact(binary,
             client.create("orders")
             publisher_of(client, "orders").store(message(b"kept"))
         eventually(lambda: all(read(node, "orders", 1) for node in cluster.nodes), "every node has it")
+        # A node whose replica lags reads from the leader.
+        wait_until_applied(cluster)
 
-        cluster.binary = Path(OLD_BINARY)
+        cluster.binary = OLD_BINARY
         for node in cluster.nodes:
             # A clean stop writes a checkpoint, so the log no longer has to be replayed.
             node.stop()
@@ -166,12 +174,11 @@ def test_an_old_release_refuses_converted_streams_and_leaves_them_intact(binary,
 
 
 def test_the_event_exchange_waits_for_the_last_node_and_survives_a_downgrade(binary, tmp_path):
-    skip_if_old_release_has("event_exchange", "the event exchange")
 
     def has_exchange(node):
         return http(node, "GET", f"/exchanges/%2F/{EXCHANGE}")[0] == 200
 
-    with Cluster(OLD_BINARY, tmp_path) as cluster:
+    with small_cluster(OLD_BINARY, tmp_path) as cluster:
         first = cluster.nodes[0]
         cluster.binary = Path(binary)
         for node in cluster.nodes:

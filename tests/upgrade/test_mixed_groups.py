@@ -1,4 +1,4 @@
-"""Message groups during a rolling upgrade. The tests need a `WARREN_OLD_BIN` without log format 7."""
+"""Message groups during a rolling upgrade from 0.1.0."""
 
 from pathlib import Path
 
@@ -6,20 +6,16 @@ import pika
 import pytest
 from kit.cluster import Cluster
 from kit.http import http
+from kit.releases import small_cluster
 from kit.wait import eventually
 
-from . import surface
 from .stored import connect, numbers, take
 from .stored_groups import DUE_AT, GROUPED, get, groups, publish, put
-from .test_mixed_cluster import OLD_BINARY
+from .test_mixed_cluster import OLD_BINARY, needs_old_release
+
+pytestmark = needs_old_release
 
 POLICY = {"pattern": "^by-policy$", "definition": {"group-by": "header:tenant"}}
-
-
-@pytest.fixture(scope="module", autouse=True)
-def old_release_without_groups():
-    if not OLD_BINARY or "groups" in surface.run(OLD_BINARY, "--help").split("\nCommands:\n")[1].split():
-        pytest.skip("set WARREN_OLD_BIN to the binary of a release without message groups")
 
 
 def switch(node, binary):
@@ -51,8 +47,10 @@ def test_groups_wait_for_the_last_node(binary, tmp_path):
                 first, second = channel.basic_get(queue), channel.basic_get(queue)
                 assert numbers([first[1:], second[1:]]) == [0, 1]
                 channel.basic_ack(second[0].delivery_tag, multiple=True)
+        # An ack has no response, and the node may be restarted next.
+        eventually(lambda: all(get(node, queue).get("messages") == 0 for queue in stored), "all are acked")
 
-    with Cluster(OLD_BINARY, tmp_path) as cluster:
+    with small_cluster(OLD_BINARY, tmp_path) as cluster:
         first, second, last = cluster.nodes
         check_old_behaviour(last)
         switch(first, binary)
@@ -100,9 +98,9 @@ def test_groups_wait_for_the_last_node(binary, tmp_path):
 
 @pytest.mark.parametrize(("feature", "end", "error"), [
     ("pause", "stop", "groups_need_log_format_7"),
-    ("pause", "kill", "format version 7"),
+    ("pause", "kill", "shard record of a newer version (7)"),
     ("policy", "stop", "policies"),
-    ("policy", "kill", "format version 7"),
+    ("policy", "kill", "catalogue command of a newer version (7)"),
 ])  # fmt: skip
 def test_an_old_release_stops_at_the_new_data_and_leaves_it_intact(binary, tmp_path, feature, end, error):
     """A clean stop moves the data to a checkpoint. After a kill, it is only in the log."""

@@ -1,40 +1,45 @@
-"""Adding shards during a rolling upgrade. The test needs a `WARREN_OLD_BIN` without log format 8."""
+"""Adding shards during a rolling upgrade from 0.1.0."""
 
 import pytest
-from kit.cluster import Cluster
+from kit.releases import SHARDS, small_cluster
 from kit.wait import eventually
 
-from . import surface
 from .stored import connect, durable, numbers, take
-from .test_mixed_cluster import OLD_BINARY
+from .test_mixed_cluster import OLD_BINARY, needs_old_release
 from .test_mixed_groups import switch
+
+pytestmark = needs_old_release
+
+GROWN = SHARDS + 2
 
 
 @pytest.mark.limit(300)
 def test_new_shards_wait_for_the_last_node(binary, tmp_path):
-    if not OLD_BINARY or "\n  shards " in surface.run(OLD_BINARY, "--help"):
-        pytest.skip("set WARREN_OLD_BIN to the binary of a release that cannot add shards")
-    with Cluster(OLD_BINARY, tmp_path) as cluster:
+    with small_cluster(OLD_BINARY, tmp_path) as cluster:
         first, second, last = cluster.nodes
         switch(first, binary)
         switch(second, binary)
-        status, said = first.ask("shards", "grow", "18")
+        status, said = first.ask("shards", "grow", str(GROWN))
         assert status == 1 and "cannot add shards until node n3 is upgraded" in said, said
-        assert last.is_ready() and len(cluster.shards()) == 16
+        assert last.is_ready() and len(cluster.shards()) == SHARDS
 
         switch(last, binary)
-        status, said = first.ask("shards", "grow", "18")
+        status, said = first.ask("shards", "grow", str(GROWN))
         assert status == 0, said
         with connect(first) as connection:
             channel = connection.channel()
             channel.confirm_delivery()
-            for number in range(18):
+            for number in range(GROWN):
                 channel.queue_declare(f"q{number}", durable=True)
                 channel.basic_publish("", f"q{number}", b"", durable(number))
-        eventually(lambda: len(last.http("/api/warren/shards")) == 19, "the last node has the new shards")
+        eventually(
+            lambda: len(last.http("/api/warren/shards")) == GROWN + 1, "the last node has the new shards"
+        )
 
         # A clean shutdown writes a checkpoint, from which the old release loads the shards.
         switch(last, OLD_BINARY)
         with connect(last) as connection:
             channel = connection.channel()
-            assert [numbers(take(channel, f"q{number}")) for number in range(18)] == [[n] for n in range(18)]
+            assert [numbers(take(channel, f"q{number}")) for number in range(GROWN)] == [
+                [n] for n in range(GROWN)
+            ]

@@ -1,21 +1,17 @@
-"""Pairing during a rolling upgrade. The tests need a `WARREN_OLD_BIN` without log format 9."""
+"""Pairing during a rolling upgrade from 0.1.0."""
 
 import subprocess
 
 import pytest
 from kit import standby
 from kit.cluster import Cluster
+from kit.releases import small_cluster
 
-from . import surface
 from .stored import connect, durable, numbers, take
-from .test_mixed_cluster import OLD_BINARY
+from .test_mixed_cluster import OLD_BINARY, needs_old_release
 from .test_mixed_groups import switch
 
-
-@pytest.fixture(scope="module", autouse=True)
-def old_release_without_standby():
-    if not OLD_BINARY or "\n  standby " in surface.run(OLD_BINARY, "--help"):
-        pytest.skip("set WARREN_OLD_BIN to the binary of a release without standby clusters")
+pytestmark = needs_old_release
 
 
 def refusal(primary, follower):
@@ -27,7 +23,10 @@ def refusal(primary, follower):
 @pytest.mark.limit(300)
 @pytest.mark.parametrize("older", ["primary", "standby"])
 def test_pairing_waits_for_the_last_node(binary, tmp_path, older):
-    with Cluster(OLD_BINARY, tmp_path / "mixed") as mixed, Cluster(binary, tmp_path / "new", size=1) as new:
+    with (
+        small_cluster(OLD_BINARY, tmp_path / "mixed") as mixed,
+        small_cluster(binary, tmp_path / "new", size=1) as new,
+    ):
         first, second, last = mixed.nodes
         primary, follower = (first, new.nodes[0]) if older == "primary" else (new.nodes[0], first)
         with connect(primary) as connection:

@@ -1,7 +1,9 @@
 """The OpenAPI document that a node serves describes its real requests and responses."""
 
+from urllib.parse import quote
+
 import jsonschema
-from kit import standby
+from kit import amqp10, standby
 from kit.http import http
 
 from . import single
@@ -10,6 +12,7 @@ from .stored import connect, durable
 
 # Only a fenced cluster serves this route, so it has its own test.
 UNSHIPPED = "/api/standby/unshipped"
+SESSIONS = "/api/connections/{name}/sessions"
 
 
 def find_path(document, path):
@@ -71,7 +74,22 @@ def test_requests_and_responses_match_the_document(binary, tmp_path):
 
     readable = {("GET", path) for path, item in document["paths"].items() if "get" in item}
     unchecked = {path for _, path in readable - exercised if "/health/" not in path}
-    assert unchecked == {"/api/session", "/api/warren/events", "/api/warren/openapi.json", UNSHIPPED}
+    not_json = {"/api/warren/events", "/api/config/effective"}
+    assert unchecked == {"/api/session", "/api/warren/openapi.json", UNSHIPPED, SESSIONS, *not_json}
+
+
+def test_amqp10_sessions_match_the_document(binary, tmp_path):
+    with single(binary, tmp_path) as cluster:
+        node = cluster.nodes[0]
+        document = node.http("/api/warren/openapi.json")
+        http(node, "PUT", "/queues/%2F/orders", {"durable": True})
+        session = amqp10.Connection(node.address).login().session()
+        session.sender()
+        session.receiver("/queues/orders")
+        sessions = node.http(SESSIONS.format(name=quote(node.http("/api/connections")[0]["name"])))
+    forbid_undocumented_fields(document)
+    assert sessions[0]["incoming_links"] and sessions[0]["outgoing_links"]
+    assert errors(document, document["paths"][SESSIONS]["get"]["responses"]["200"]["content"], sessions) == []
 
 
 def test_responses_of_paired_clusters_match_the_document(binary, tmp_path):

@@ -18,6 +18,7 @@ from . import (
     stored_groups,
     stored_links,
     stored_protocols,
+    stored_routing,
     stored_shards,
     stored_startup,
     stored_streams,
@@ -53,6 +54,11 @@ FORMATS = {
         stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
         stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
         stored_shards: 3,
+    },
+    "b1f7691": {
+        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
+        stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
+        stored_shards: 3, stored_routing: 11,
     },
 }  # fmt: skip
 
@@ -103,6 +109,7 @@ def test_a_backup_of_the_build_is_restored(opened, build):
         *(stored_events.inspect(node) if stored_events in FORMATS[build] else ()),
         *(stored_groups.inspect(node) if stored_groups in FORMATS[build] else ()),
         *(stored_shards.inspect(node) if stored_shards in FORMATS[build] else ()),
+        *(stored_routing.inspect(node) if stored_routing in FORMATS[build] else ()),
     ]
     assert [(name, seen) for name, right, seen in findings if not right] == []
 
@@ -150,6 +157,8 @@ DAMAGE = {
     ],
     "/queues/%2F/stream-trimmed": ["stream-trimmed: starts at its trimmed head"],
     "/queues/%2F/events/contents": ["event exchange: queued event"],
+    "/policies/routing/mirror": ["covered-quorum: backlog and policies"],
+    "/bindings/routing/e/modulus/q/part-a/1": ["modulus: keys keep their queues"],
     "/queues/%2F/on-shard-18/contents": ["on-shard-18: messages and their order"],
 }
 

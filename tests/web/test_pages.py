@@ -49,6 +49,20 @@ def test_a_search_for_queues_is_kept_in_the_address(desk, shop):
     expect(page.get_by_role("link", name="billing")).to_be_visible()
 
 
+def test_an_update_of_the_page_keeps_what_is_being_typed(desk, shop):
+    page = desk.open(f"queues/{shop.path}", "Queues")
+    expect(page.locator("tbody tr")).to_have_count(5)
+    # The menu button renders the page before the search starts.
+    seen = page.locator("[data-search]").evaluate("""async (field) => {
+        field.value = "mai";
+        field.dispatchEvent(new Event("input"));
+        document.querySelector(".burger").click();
+        await new Promise(requestAnimationFrame);
+        return [document.querySelector(".burger").ariaExpanded, field.value];
+    }""")
+    assert seen == ["true", "mai"]
+
+
 def test_queues_are_ordered_by_a_click(desk, shop):
     page = desk.open(f"queues/{shop.path}", "Queues")
     page.get_by_role("button", name="Total", exact=True).click()

@@ -1,0 +1,23 @@
+"""The binaries of earlier releases, which `tests/upgrade/release.sh` builds from git history."""
+
+import os
+from pathlib import Path
+
+from .cluster import Cluster
+
+# Earlier releases are built unoptimized. With the default of 16 shards, their nodes count as slow on a busy
+# machine, and a slow node leads nothing for minutes.
+SHARDS = 3
+
+
+def release_binary(commit):
+    cache = Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren"))
+    return cache / "releases" / commit / "warren"
+
+
+def small_cluster(binary, directory, size=3):
+    """Returns a cluster with `SHARDS` shards, for a rolling upgrade. It is not started."""
+    cluster = Cluster(binary, directory, size)
+    for node in cluster.nodes:
+        node.variables["WARREN_SHARDS"] = str(SHARDS)
+    return cluster

@@ -1,0 +1,92 @@
+"""Shovels whose source is a stream continue at their position."""
+
+import places
+import pytest
+from kit.amqp10_codec import message
+from kit.http import http
+from kit.wait import eventually
+from places import end
+
+STREAM = {"x-queue-type": "stream"}
+each_protocol = pytest.mark.parametrize("protocol", ["amqp091", "amqp10"])
+
+
+@pytest.fixture
+def near(here, name):
+    with places.vhost(here, name) as place:
+        place.declare("in")
+        yield place
+
+
+@pytest.fixture(params=["local", "remote"])
+def source(request, near, there, name):
+    """The source's virtual host, and its URI."""
+    if request.param == "local":
+        yield near, f"amqp:///{name}"
+        return
+    with places.vhost(there, name) as place:
+        yield place, place.uri
+
+
+class Shovel:
+    """Moves messages from `out` to `in`."""
+
+    def __init__(self, near, source, protocol, **options):
+        self.near, (self.far, uri), self.name = near, source, near.vhost
+        self.source, self.options = end(uri, "out", protocol), {"src_prefetch_count": 2, **options}
+
+    def start(self):
+        self.near.shovel(self.name, self.source, end(f"amqp:///{self.name}", "in"), **self.options)
+        self.near.side.state(self.name, "running")
+
+    def interrupt(self):
+        missing = end(f"amqp:///{self.name}", "missing")
+        self.near.shovel(self.name, self.source, missing, dest_predeclared=True, **self.options)
+        self.near.side.state(self.name, "terminated")
+
+    def delete(self):
+        self.near.delete("parameters/shovel", self.name)
+        path, nodes = f"/parameters/shovel/{self.name}/{self.name}", self.near.side.cluster.nodes
+        eventually(lambda: all(http(node, "GET", path)[0] == 404 for node in nodes), "no node has the shovel")
+
+    def publish(self, *bodies, **options):
+        self.far.fill("out", *(message(body, **options) for body in bodies))
+
+    def expect(self, *bodies):
+        assert tuple(one.body for one in self.near.take("in", len(bodies))) == bodies
+
+
+@each_protocol
+def test_a_shovel_continues_after_an_interruption(near, source, protocol):
+    shovel = Shovel(near, source, protocol, src_consumer_args={"x-stream-offset": "next"})
+    shovel.far.declare("out", STREAM)
+    shovel.start()
+    # The first interruption precedes the first delivery.
+    for bodies in (b"a", b"b", b"c", b"d", b"e"), (b"f", b"g"):
+        shovel.interrupt()
+        shovel.publish(*bodies)
+        shovel.start()
+        shovel.expect(*bodies)
+
+
+def test_a_shovel_that_is_created_again_has_no_position(near, source):
+    shovel = Shovel(near, source, "amqp091", src_consumer_args={"x-stream-offset": "first"})
+    shovel.far.declare("out", STREAM)
+    shovel.publish(b"a", b"b")
+    for _ in range(2):
+        shovel.start()
+        shovel.expect(b"a", b"b")
+        shovel.interrupt()
+        shovel.delete()
+
+
+@each_protocol
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_offsets_in_the_messages_of_a_queue_are_not_a_position(near, source, protocol):
+    shovel = Shovel(near, source, protocol)
+    shovel.far.declare("out")
+    for body in b"a", b"b":
+        shovel.publish(body, annotations={"x-stream-offset": 7})
+        shovel.start()
+        shovel.expect(body)
+        shovel.interrupt()

@@ -1,0 +1,105 @@
+"""The epochs of named producers, and the positions of consumer groups."""
+
+import time
+
+import pytest
+from checks import numbered
+from kit.stream import Refused
+from kit.stream_codec import NEXT, Code
+
+pytestmark = pytest.mark.warren_only("RabbitMQ records neither")
+GROUP = {"single-active-consumer": "true", "name": "g"}
+
+
+def store_chunks(publisher, count):
+    return [publisher.store(body)[0] for body in numbered(count)]
+
+
+def assert_fenced(publisher):
+    publisher.send(b"late", ids=[100])
+    assert publisher.outcomes(1) == [(100, Code.NOT_AVAILABLE)]
+    publisher.connection.eof()
+
+
+@pytest.mark.parametrize("query", ["after the declaration", "before it, on another node"])
+def test_a_producer_that_reads_its_sequence_fences_its_predecessor(client, connect, stream, query):
+    reference = "p" * 255
+    old, bystander = connect().publisher(stream, reference), client.publisher(stream, "p" * 254 + "q")
+    old.store(b"old")
+    if query != "after the declaration":
+        assert connect().sequence(reference, stream) == 1
+    new = connect().publisher(stream, reference)
+    if query == "after the declaration":
+        assert new.connection.sequence(reference, stream) == 1
+    assert_fenced(old)
+    new.store(b"new", ids=[2])
+    bystander.store(b"other")
+    assert client.subscribe(stream).take(3) == [b"old", b"new", b"other"]
+
+
+def test_a_declaration_fails_if_the_sequence_has_changed_since_it_was_read(client, other, stream):
+    old = other.publisher(stream, "p")
+    assert client.sequence("p", stream) == 0
+    old.store(b"late")
+    with pytest.raises(Refused):
+        client.publisher(stream, "p")
+    assert client.sequence("p", stream) == 1
+    client.publisher(stream, "p").store(b"new", ids=[2])
+    assert client.subscribe(stream).take(2) == [b"late", b"new"]
+
+
+def test_monitoring_a_sequence_does_not_fence_its_producer(client, other, stream):
+    publisher = client.publisher(stream, "p")
+    for count in range(3):
+        assert other.sequence("p", stream) == client.sequence("p", stream) == count
+        publisher.store(b"m")
+
+
+def test_epochs_and_positions_survive_the_leader(disturbed, connect, name):
+    stream = connect(disturbed.nodes[0]).create(name())
+    leader = disturbed.stable_leader_of(stream)
+    first, second = (node for node in disturbed.nodes if node is not leader)
+    old, new = connect(first).publisher(stream, "p"), connect(second).publisher(stream, "p")
+    assert new.connection.sequence("p", stream) == 0
+    active = connect(leader).subscribe(stream, NEXT, credit=1, properties=GROUP).activate(NEXT)
+    sent = store_chunks(new, 3)
+    assert active.chunk().messages() == sent[:1]
+    standby = connect(first).subscribe(stream, NEXT, properties=GROUP)
+    leader.kill()
+    assert_fenced(old)
+    new.store(b"end")
+    standby.activate(NEXT)
+    # The last position of a crashed member may not have been recorded.
+    assert [body for [body] in iter(lambda: standby.take(1), [b"end"])] in (sent, sent[1:])
+
+
+def test_next_continues_where_the_previous_member_stopped(client, connect, stream):
+    publisher = client.publisher(stream)
+    publisher.store(b"before the group")
+    active = connect().subscribe(stream, NEXT, credit=1, properties=GROUP).activate(NEXT)
+    sent = store_chunks(publisher, 4)
+    assert active.chunk().messages() == sent[:1]
+    standby = connect().subscribe(stream, NEXT, properties=GROUP)
+    active.unsubscribe()
+    assert standby.activate(NEXT).take(3) == sent[1:]
+
+
+def test_consumers_without_credit_continue_after_their_node_has_paused(own_cluster, connect):
+    [node] = own_cluster(1).nodes
+    node.start()
+    node.wait_ready()
+    client = connect(node)
+    publisher = client.publisher(client.create("s"))
+    member = connect(node).subscribe("s", NEXT, credit=1, properties=GROUP).activate(NEXT)
+    plain = connect(node).subscribe("s", credit=1)
+    sent = store_chunks(publisher, 5)
+    assert member.chunk().messages() == plain.chunk().messages() == sent[:1]
+    node.pause()
+    time.sleep(5.5)  # outlasts the member's lease, and the chunks that were read ahead
+    node.resume()
+    update = member.update()
+    assert not update.active
+    member.respond(update)
+    for subscription in member.activate(NEXT), plain:
+        subscription.credit()
+        assert subscription.take(4) == sent[1:]

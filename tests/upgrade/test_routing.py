@@ -1,0 +1,180 @@
+"""Policies and hash exchanges of an earlier release keep selecting the same queues."""
+
+import json
+import tarfile
+
+import pytest
+from kit import standby
+from kit.cluster import Cluster
+from kit.http import http
+from kit.releases import small_cluster
+from kit.wait import eventually
+
+from . import FOLDER, single, stored_routing
+from .stored import connect
+from .stored_routing import POLICIES, VHOST, recorded, routes
+from .test_mixed_groups import switch
+
+LEGACY = {"version", "retry", "timeout", "cap", "mirror"}
+
+
+@pytest.fixture
+def node(binary, tmp_path):
+    cluster = single(binary, tmp_path)
+    with tarfile.open(FOLDER / "b1f7691" / "stored.tar.xz") as archive:
+        archive.extractall(tmp_path, filter="data")
+    (tmp_path / "b1f7691").rename(cluster.nodes[0].data_path)
+    with cluster:
+        yield cluster.nodes[0]
+
+
+def legacy(node, vhost=VHOST):
+    policies = node.http(f"/api/policies/{vhost}") + node.http(f"/api/operator-policies/{vhost}")
+    return {policy["name"] for policy in policies if policy.get("legacy_reach")}
+
+
+def set_again(node, path):
+    assert http(node, "PUT", path, http(node, "GET", path)[1])[0] == 204
+
+
+def assert_unchanged(node):
+    assert [(name, seen) for name, right, seen in stored_routing.inspect(node) if not right] == []
+
+
+def import_as(node, vhost, document):
+    assert http(node, "PUT", f"/vhosts/{vhost}", {})[0] == 201
+    assert http(node, "POST", f"/definitions/{vhost}", document) == (204, None)
+
+
+def test_a_stored_policy_is_reported_and_keeps_its_reach_until_it_is_set_again(node, tmp_path):
+    assert legacy(node) == LEGACY
+    # The deduplication plugin's key has a legacy reach too, and the doctor names only five policies.
+    set_again(node, "/policies/%2F/scope-plugin-policy")
+    report = node.ask("doctor")[1]
+    assert all(f"policy '{name}' in vhost '{VHOST}'" in report for name in LEGACY), report
+    eventually(
+        lambda: node.log_tail(1000).count("keeps its legacy reach") >= len(LEGACY), "the node logs them"
+    )
+
+    # An operator's own file does not say which release it was written for.
+    export = recorded(node)["export"]
+    own = {kind: [one | {"vhost": VHOST} for one in export[kind]] for kind in ("policies", "parameters")}
+    assert http(node, "POST", "/definitions", own)[0] == 204
+    for policy in own["policies"]:
+        policy["priority"] += 5
+    (tmp_path / "own.json").write_text(json.dumps(own))
+    node.restart(*node.options, "--load-definitions", str(tmp_path / "own.json"))
+    assert node.http("/api/policies/routing/version")["priority"] == 5
+    assert legacy(node) == LEGACY
+    assert_unchanged(node)
+
+    for path in POLICIES:
+        set_again(node, path)
+    node.restart(*node.options)
+    assert legacy(node) == set() and "legacy reach" not in node.ask("doctor")[1]
+    assert node.http("/api/queues/routing/skipped-stream")["policy"] == "timeout"
+    channel = connect(node, VHOST).channel()
+    queues = [queue for queue in stored_routing.BACKLOGS if queue != "skipped-stream"]
+    eventually(
+        lambda: all(channel.queue_declare(queue, passive=True).method.message_count == 2 for queue in queues),
+        "the limits apply",
+    )
+
+
+def test_legacy_routing_survives_repeated_exports_and_a_restart(node):
+    import_as(node, "first", node.http(f"/api/definitions/{VHOST}"))
+    import_as(node, "second", node.http("/api/definitions/first"))
+    node.restart(*node.options)
+    assert routes(node, "second") == recorded(node)["routes"]
+    assert legacy(node, "second") == LEGACY
+
+
+def test_an_export_of_the_earlier_release_stays_legacy(node):
+    import_as(node, "copy", recorded(node)["export"])
+    assert legacy(node, "copy") == LEGACY
+    assert routes(node, "copy")["modulus"] == recorded(node)["routes"]["modulus"]
+    # The file has only the order of the queue IDs.
+    for exchange in node.http("/api/definitions/copy")["exchanges"]:
+        ids = exchange["legacy_queue_ids"]
+        assert sorted(ids, key=ids.get) == stored_routing.PARTITIONS
+
+
+def test_a_promoted_standby_keeps_both_kinds_of_routing(node, binary, tmp_path):
+    import_as(node, "new", recorded(node)["export"] | {"product_name": "RabbitMQ"})
+    new, old = routes(node, "new"), recorded(node)["routes"]
+    assert all(new[exchange] != old[exchange] for exchange in old)
+    assert http(node, "DELETE", "/warren/migration")[0] == 204
+    with standby.cluster(binary, tmp_path / "standby", size=1) as other:
+        standby.pair(node, other)
+        standby.wait_for_cut(other)
+        standby.promote(other)
+        promoted = other.nodes[0]
+        promoted.wait_ready()
+        assert_unchanged(promoted)
+        assert (routes(promoted, "new"), legacy(promoted, "new"), legacy(promoted)) == (new, set(), LEGACY)
+
+
+@pytest.mark.limit(300)
+def test_new_routing_waits_for_the_last_node(previous_release, binary, tmp_path):
+    with small_cluster(previous_release, tmp_path) as cluster:
+        first, second, last = cluster.nodes
+        switch(first, binary)
+        switch(second, binary)
+        stored_routing.fill(first)
+        eventually(
+            lambda: http(last, "GET", "/global-parameters/routing")[0] == 200, "the old node catches up"
+        )
+        assert_unchanged(last)
+        switch(last, binary)
+        assert_unchanged(last)
+        assert legacy(last) == LEGACY
+        set_again(last, "/policies/routing/version")
+        assert legacy(last) == LEGACY - {"version"}
+
+
+def test_a_stored_pattern_keeps_its_meaning_until_it_is_set_again(previous_release, binary, tmp_path):
+    policy, queue = "/policies/%2F/symbols", "/queues/%2F/%C3%A9"
+    with Cluster(previous_release, tmp_path, size=1) as cluster:
+        (node,) = cluster.nodes
+        assert http(node, "PUT", queue, {"durable": True})[0] == 201
+        assert http(node, "PUT", policy, {"pattern": r"\W", "definition": {"max-length": 0}})[0] == 201
+        cluster.binary = binary
+        node.restart()
+        assert legacy(node, "%2F") == {"symbols"} and not http(node, "GET", queue)[1].get("policy")
+        eventually(lambda: set_again(node, policy) or not legacy(node, "%2F"), "the policy is upgraded")
+        node.restart()
+        assert http(node, "GET", queue)[1]["policy"] == "symbols"
+
+
+def test_a_hold_refuses_imports_that_need_rabbitmqs_routing(previous_release, binary, tmp_path):
+    def document(name, **fields):
+        common = {"vhost": "/", "name": name, **fields}
+        return {
+            "exchanges": [common | {"type": "x-consistent-hash", "durable": True}],
+            "policies": [common | {"pattern": "", "definition": {"ha-mode": "all", "max-length": 1}}],
+        }
+
+    def mirrors(priority):
+        return {
+            "policies": [document("m", priority=priority)["policies"][0] | {"definition": {"ha-mode": "all"}}]
+        }
+
+    with Cluster(previous_release, tmp_path, size=1) as cluster:
+        (node,) = cluster.nodes
+        assert http(node, "POST", "/definitions", document("stored"))[0] == 204
+        export = node.http("/api/definitions/%2F")
+        assert http(node, "PUT", "/global-parameters/warren_upgrade_hold", {"value": "current"})[0] == 201
+        (tmp_path / "boot.json").write_text(json.dumps(document("boot")))
+        cluster.binary = binary
+        node.restart(*node.options, "--load-definitions", str(tmp_path / "boot.json"))
+        for refused, count in [(document("new"), 2), (mirrors(1), 1)]:
+            status, body = http(node, "POST", "/definitions", refused)
+            assert (status, body["reason"].count("upgrade is not complete")) == (400, count)
+        assert legacy(node, "%2F") == {"stored", "boot"}
+        import_as(node, "copy", export)
+        for accepted in (
+            document("stored"),
+            mirrors(-1),
+            document("new", legacy_reach=True, legacy_queue_ids={}),
+        ):
+            assert http(node, "POST", "/definitions", accepted)[0] == 204
