@@ -248,17 +248,23 @@ status() {
 
 FAILED=()
 SUMMARY=()
+# The file that collects the causes of failed steps, which `test` repeats at its end: a CI log is often cut in the middle.
+CAUSES=/dev/null
 # step NAME COMMAND...: runs it, remembers how it ended.
 step() {
-    local name=$1 began=$SECONDS
+    local name=$1 began=$SECONDS output
     shift
     printf '\n== %s\n' "$name"
-    if "$@"; then
+    output=$(mktemp)
+    if "$@" 2>&1 | tee "$output"; then
         SUMMARY+=("ok      $((SECONDS - began)) s  $name")
     else
         SUMMARY+=("FAILED  $((SECONDS - began)) s  $name")
         FAILED+=("$name")
+        sed -nE '/^(FAILED|ERROR|E   |error|[^ ]+\.py:[0-9]+: in )/p; /panicked at/{N;p}' "$output" |
+            cut -c1-200 | tail -n 20 >>"$CAUSES"
     fi
+    rm -f "$output"
 }
 
 suites() {
@@ -443,6 +449,7 @@ run_tests() {
     need_slapd
     tests/upgrade/release.sh "$PREVIOUS_RELEASE" || say "failed to build the previous release"
     tests/upgrade/release.sh 9bc9bb5 || say "failed to build 0.1.0"
+    CAUSES=$(mktemp)
     step "the binary" build
     # These suites mostly wait and tolerate a busy machine, so they run while the compiler uses the idle CPU time.
     local directory background suite
@@ -470,6 +477,8 @@ run_tests() {
     step tests/web suites tests/web
     printf '\n== summary\n'
     printf '%s\n' "${SUMMARY[@]}"
+    [ ! -s "$CAUSES" ] || { printf '\n== causes\n' && cat "$CAUSES"; }
+    rm -f "$CAUSES"
     printf '%s passed, %s failed\n' "$((${#SUMMARY[@]} - ${#FAILED[@]}))" "${#FAILED[@]}"
     [ ${#FAILED[@]} -eq 0 ]
 }
