@@ -95,8 +95,14 @@ def test_without_a_hold_the_last_node_enables_the_new_format(binary, previous_re
         use_features_of_the_new_format(first)
         with connect(last) as connection:
             assert numbers(take(connection.channel(), "jobs")) == [7]
-        status, output = first.ask("upgrade", "finalize", "--timeout", "2")
-        assert status == 8 and "runs on n3." in output, output
+
+        def finalize_names_the_old_node():
+            status, output = first.ask("upgrade", "finalize", "--timeout", "2")
+            assert status == 8 and "runs on n3." in output, output
+            return True
+
+        # The timeout also applies to each request, which a moving metadata leader can exceed.
+        eventually(finalize_names_the_old_node, "finalize waits for the last node")
         switch(last, binary)
         eventually(lambda: state(first, binary) == (False, False, False), "the new format is enabled")
 

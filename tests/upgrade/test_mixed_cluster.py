@@ -88,6 +88,7 @@ def test_amqp10_links_are_refused_until_the_last_node_is_upgraded(binary, tmp_pa
             assert session.receiver(ADDRESS, credit=2).take(2) == [b"before", b"after"]
 
 
+@pytest.mark.limit(300)
 def test_stream_clients_are_refused_until_the_last_node_is_upgraded(binary, tmp_path):
     names, bodies = [f"events-{number}" for number in range(2 * SHARDS)], []
 

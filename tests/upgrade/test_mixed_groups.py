@@ -47,7 +47,9 @@ def test_groups_wait_for_the_last_node(binary, tmp_path):
                 first, second = channel.basic_get(queue), channel.basic_get(queue)
                 assert numbers([first[1:], second[1:]]) == [0, 1]
                 channel.basic_ack(second[0].delivery_tag, multiple=True)
-        # An ack has no response, and the node may be restarted next.
+                # The node may be restarted next. An ack has no response, but the purge is committed after it.
+                publish(channel, queue, 2, tenant="a")
+                assert channel.queue_purge(queue).method.message_count == 1
         eventually(lambda: all(get(node, queue).get("messages") == 0 for queue in stored), "all are acked")
 
     with small_cluster(OLD_BINARY, tmp_path) as cluster:

@@ -21,7 +21,9 @@ def test_new_shards_wait_for_the_last_node(binary, tmp_path):
         switch(second, binary)
         status, said = first.ask("shards", "grow", str(GROWN))
         assert status == 1 and "cannot add shards until node n3 is upgraded" in said, said
-        assert last.is_ready() and len(cluster.shards()) == SHARDS
+        # A leader may still be moving after the restarts. This fails at once if the old node has exited.
+        last.wait_ready()
+        assert len(cluster.shards()) == SHARDS
 
         switch(last, binary)
         status, said = first.ask("shards", "grow", str(GROWN))
