@@ -48,6 +48,46 @@ def test_a_declaration_fails_if_the_sequence_has_changed_since_it_was_read(clien
     assert client.subscribe(stream).take(2) == [b"late", b"new"]
 
 
+def test_a_read_on_another_connection_fences_all_but_the_newest_publisher(client, connect, stream):
+    """The order of an application with the .NET client's raw producer."""
+    old, new = connect().publisher(stream, "p"), connect().publisher(stream, "p")
+    old.store(b"old")
+    assert client.sequence("p", stream) == 1
+    assert_fenced(old)
+    new.store(b"new", ids=[2])
+    assert client.subscribe(stream).take(2) == [b"old", b"new"]
+
+
+@pytest.mark.parametrize("own_query", ["none", "before the declaration", "after it"])
+def test_ids_that_were_used_after_a_read_on_another_connection_are_refused(
+    client, connect, stream, own_query
+):
+    """The Go and .NET clients read the sequence again, but their application has its ids already."""
+    old, connection = connect().publisher(stream, "p"), connect()
+    old.store(b"old")
+    assert client.sequence("p", stream) == 1
+    late = old.store(b"late 2", b"late 3")
+    if own_query == "before the declaration":
+        assert connection.sequence("p", stream) == 3
+    new = connection.publisher(stream, "p")
+    if own_query == "after it":
+        assert connection.sequence("p", stream) == 3
+    for number in 2, 3:
+        new.send(b"new", ids=[number])
+        assert new.outcomes(1) == [(number, Code.PRECONDITION_FAILED)]
+    new.store(b"new", ids=[4])
+    assert client.subscribe(stream).take(4) == [b"old", *late, b"new"]
+
+
+def test_a_monitored_producer_can_resend_its_messages(client, connect, stream):
+    old = connect().publisher(stream, "p")
+    old.store(b"1")
+    assert client.sequence("p", stream) == 1
+    old.store(b"2", b"3")
+    connect().publisher(stream, "p").store(b"2", b"3", b"4", ids=[2, 3, 4])
+    assert client.subscribe(stream).take(4) == [b"1", b"2", b"3", b"4"]
+
+
 def test_monitoring_a_sequence_does_not_fence_its_producer(client, other, stream):
     publisher = client.publisher(stream, "p")
     for count in range(3):

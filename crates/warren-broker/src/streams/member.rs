@@ -46,8 +46,9 @@ impl Member {
         member: u64,
     ) -> Result<Self, AmqpError> {
         let session = streams.cluster.session_id().0;
-        let position =
-            Arc::new(GroupPosition::new(StreamOwner::new(&streams, &spec, OwnerKind::Group, &name)).await?);
+        let position = Arc::new(
+            GroupPosition::new(StreamOwner::new(&streams, &spec, OwnerKind::Group, name.as_bytes())).await?,
+        );
         let request = GroupRequest {
             since: Some(position.merge_since(None)),
             stream: stream_id(&spec),

@@ -27,16 +27,16 @@ pub struct StreamOwner {
 }
 
 impl StreamOwner {
-    pub(crate) fn new(streams: &Arc<Streams>, spec: &Arc<QueueSpec>, kind: OwnerKind, name: &str) -> Self {
+    pub(crate) fn new(streams: &Arc<Streams>, spec: &Arc<QueueSpec>, kind: OwnerKind, name: &[u8]) -> Self {
         let (streams, spec) = (Arc::clone(streams), Arc::clone(spec));
-        Self { streams, spec, reference: kind.reference(name.as_bytes()), epoch: AtomicU64::new(0) }
+        Self { streams, spec, reference: kind.reference(name), epoch: AtomicU64::new(0) }
     }
 
     /// Returns a shovel's handle, or `None` if the queue is not a stream.
     #[must_use]
     pub fn shovel(streams: &Arc<Streams>, vhost: &str, queue: &str, name: &str) -> Option<Self> {
         let spec = Arc::clone(streams.cluster.catalogue().read().queue(vhost, queue)?);
-        is_stream(&spec.arguments).then(|| Self::new(streams, &spec, OwnerKind::Shovel, name))
+        is_stream(&spec.arguments).then(|| Self::new(streams, &spec, OwnerKind::Shovel, name.as_bytes()))
     }
 
     /// Whether every node supports owners.
@@ -59,14 +59,16 @@ impl StreamOwner {
 
     /// Starts a new epoch. A claim that reaches the leader after a later one has no effect.
     pub fn claim(&self) -> BoxFuture<'_, Result<(), AmqpError>> {
-        Box::pin(async {
-            let epoch = self.join().await?.saturating_add(1);
-            if self.send(StoredOffset { reference: &self.reference, offset: epoch, is_producer: true }).await
-            {
-                self.epoch.store(epoch, Ordering::Relaxed);
-            }
-            await_writes(&self.streams, &self.spec).await
-        })
+        Box::pin(async { self.raise_epoch(self.join().await?.saturating_add(1)).await })
+    }
+
+    /// Joins an epoch, and starts it unless a later one has started.
+    pub(crate) async fn raise_epoch(&self, epoch: u64) -> Result<(), AmqpError> {
+        if self.is_supported() {
+            self.epoch.store(epoch, Ordering::Relaxed);
+            self.send(StoredOffset { reference: &self.reference, offset: epoch, is_producer: true }).await;
+        }
+        await_writes(&self.streams, &self.spec).await
     }
 
     /// Returns the recorded position, and the offset that the stream's next message will get.

@@ -7,6 +7,7 @@ mod producers;
 mod requests;
 mod subscriptions;
 mod topology;
+mod used_ids;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,9 +17,10 @@ use parking_lot::Mutex;
 use tracing::info;
 use warren_catalogue::Access;
 use warren_proto::stream::{Owner, Publisher};
-use warren_types::QueueSpec;
 use warren_types::connection::{Command, Event};
+use warren_types::request::Publish;
 use warren_types::stream::{StreamCommand, StreamError, StreamEvent, StreamReply, StreamRequest};
+use warren_types::{PublishToken, QueueSpec};
 
 use self::offsets::{HeldOffset, HeldOffsets};
 use self::outcome::{Outcome, Refusal};
@@ -85,10 +87,16 @@ impl StreamClient {
     pub fn submit(&mut self, command: StreamCommand, events: &mut Vec<StreamEvent>) {
         match command {
             StreamCommand::Connection(mut command) => {
-                if let Command::Publish(publish) = &mut command {
-                    producers::set_epoch(self.publishers.values_mut(), &mut publish.message);
+                if let Command::Publish(Publish { channel, opening, number, message, .. }) = &mut command
+                    && let Err(error) = producers::admit(self.publishers.values_mut(), message)
+                {
+                    let connection = self.client.caller.connection;
+                    let token =
+                        PublishToken { connection, channel: *channel, opening: *opening, number: *number };
+                    self.client_events.push(Event::PublishFailed(token, error));
+                } else {
+                    self.client.submit(command, &mut self.client_events);
                 }
-                self.client.submit(command, &mut self.client_events);
             }
             StreamCommand::Request(request) => self.start_request(*request),
             StreamCommand::StoreOffset { stream, reference, offset } => {
@@ -193,9 +201,11 @@ impl StreamClient {
         self.is_delete =
             matches!(request, StreamRequest::Delete { .. } | StreamRequest::DeleteSuperStream { .. });
         let producer = match &request {
-            StreamRequest::QueryPublisherSequence { reference, stream } => {
-                self.publishers.values().find(|one| one.is_named(stream, reference.as_bytes())).cloned()
-            }
+            StreamRequest::QueryPublisherSequence { reference, stream } => self
+                .publishers
+                .values()
+                .find(|one| one.is_named(stream, reference.as_bytes()))
+                .map(Producer::for_query),
             _ => None,
         };
         let read = self.sequence.take();

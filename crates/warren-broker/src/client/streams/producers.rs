@@ -1,7 +1,8 @@
-//! Decides when a named publisher starts a new epoch.
+//! Keeps a named publisher's new messages from being dropped as duplicates of its predecessor's.
 //!
 //! A publisher that continues from the stream's sequence assigns the following ids to new messages, so earlier publishers
-//! must no longer use them. Publishers that never read the sequence choose their own ids, and share an epoch.
+//! must no longer use them. Every publisher gets its own epoch, and reading the sequence fences the earlier epochs.
+//! Publishers whose sequence is never read choose their own ids, and may run side by side.
 
 use std::sync::Arc;
 
@@ -9,9 +10,13 @@ use warren_proto::stream::status_request::Extra;
 use warren_types::chunk::{Chunk, OwnerKind};
 use warren_types::{AmqpError, Message, QueueId, QueueSpec, ReplyCode};
 
+use super::used_ids::UsedIds;
 use crate::streams::owner::StreamOwner;
 use crate::streams::state::Streams;
 use crate::streams::status::status;
+
+/// The position that stands for no read. Any other position is a sequence plus one.
+const NO_READ: u64 = 0;
 
 /// A producer's sequence, as a connection has read it.
 pub(super) struct Sequence {
@@ -21,73 +26,160 @@ pub(super) struct Sequence {
 }
 
 impl Sequence {
-    pub(super) async fn read(streams: &Streams, spec: &QueueSpec, name: &str) -> Result<Self, AmqpError> {
-        let found = status(streams, spec, Some(Extra::Producer(name.to_owned().into()))).await?.found;
-        Ok(Self { stream: spec.id, reference: name.to_owned(), value: found.unwrap_or(0) })
+    /// Reads a producer's sequence for a client. `own` is its connection's publisher of that name.
+    pub(super) async fn query(
+        streams: &Arc<Streams>,
+        spec: &Arc<QueueSpec>,
+        reference: String,
+        own: Option<OwnPublisher>,
+    ) -> Result<Self, AmqpError> {
+        let owners = Owners::new(streams, spec, &reference);
+        match &own {
+            Some(own) if own.has_published => {}
+            Some(own) => {
+                own.owners.start_epoch().await?;
+                own.owners.fence_earlier().await?;
+            }
+            // The newest publisher continues, because it may be the client's own, or the client may be monitoring it.
+            None => {
+                owners.newest.join().await?;
+                owners.fence_earlier().await?;
+            }
+        }
+        let value = read_sequence(streams, spec, &reference).await?;
+        if own.is_none() {
+            owners.record_read(value).await?;
+        }
+        Ok(Self { stream: spec.id, reference, value })
+    }
+}
+
+async fn read_sequence(streams: &Streams, spec: &QueueSpec, reference: &str) -> Result<u64, AmqpError> {
+    let extra = Extra::Producer(reference.to_owned().into());
+    Ok(status(streams, spec, Some(extra)).await?.found.unwrap_or(0))
+}
+
+/// A stream's two records of a producer name. Their positions are the last two sequences that connections without such
+/// a publisher have read since the last declaration. One would not be enough: the Go client reads the sequence itself,
+/// after its application has.
+struct Owners {
+    /// Has the earliest epoch whose messages the leader accepts, and the last read.
+    fence: StreamOwner,
+    /// Has the epoch of the newest publisher, and the read before the last.
+    newest: StreamOwner,
+}
+
+impl Owners {
+    fn new(streams: &Arc<Streams>, spec: &Arc<QueueSpec>, reference: &str) -> Self {
+        let owner = |name: &[u8]| StreamOwner::new(streams, spec, OwnerKind::Producer, name);
+        // No client's name starts with this byte, because it is not valid UTF-8.
+        Self { fence: owner(reference.as_bytes()), newest: owner(&[b"\xff", reference.as_bytes()].concat()) }
+    }
+
+    async fn start_epoch(&self) -> Result<(), AmqpError> {
+        // The stream may have forgotten one of the two records.
+        let last = self.fence.join().await?.max(self.newest.join().await?);
+        self.newest.raise_epoch(last.saturating_add(1)).await
+    }
+
+    async fn fence_earlier(&self) -> Result<(), AmqpError> {
+        if self.fence.join().await? < self.newest.epoch() {
+            self.fence.raise_epoch(self.newest.epoch()).await?;
+        }
+        Ok(())
+    }
+
+    async fn record_read(&self, sequence: u64) -> Result<(), AmqpError> {
+        let (last, read) = (self.fence.position().await?.0.unwrap_or(NO_READ), sequence.saturating_add(1));
+        if last != read {
+            self.newest.send_position(last).await;
+            self.fence.commit_position(read).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the recorded reads and forgets them. If there are any, it fences the earlier publishers.
+    async fn take_reads(&self) -> Result<Vec<u64>, AmqpError> {
+        let positions = [self.fence.position().await?.0, self.newest.position().await?.0];
+        let reads: Vec<u64> = positions.into_iter().filter_map(|position| position?.checked_sub(1)).collect();
+        if !reads.is_empty() {
+            self.fence_earlier().await?;
+            self.newest.send_position(NO_READ).await;
+            self.fence.commit_position(NO_READ).await?;
+        }
+        Ok(reads)
     }
 }
 
 /// A publisher of a connection.
-#[derive(Clone)]
 pub(super) struct Producer {
     pub(super) spec: Arc<QueueSpec>,
     pub(super) reference: String,
-    /// Its position is the last epoch in which a connection without such a publisher has read the sequence.
-    owner: Arc<StreamOwner>,
+    owners: Arc<Owners>,
+    has_published: bool,
+    used_ids: UsedIds,
+}
+
+/// What a query needs to know about its connection's publisher.
+pub(super) struct OwnPublisher {
+    owners: Arc<Owners>,
     has_published: bool,
 }
 
 impl Producer {
+    /// `read` is the sequence that the connection's previous request has read.
     pub(super) async fn declare(
         streams: &Arc<Streams>,
         spec: Arc<QueueSpec>,
         reference: String,
         read: Option<Sequence>,
     ) -> Result<Self, AmqpError> {
-        let owner = Arc::new(StreamOwner::new(streams, &spec, OwnerKind::Producer, &reference));
-        if !reference.is_empty() && Some(owner.join().await?) == owner.position().await?.0 {
-            owner.claim().await?;
+        let (owners, mut used_ids) = (Arc::new(Owners::new(streams, &spec, &reference)), UsedIds::None);
+        if !reference.is_empty() {
+            owners.start_epoch().await?;
+            let mut reads = owners.take_reads().await?;
+            let sequence = read_sequence(streams, &spec, &reference).await?;
             // The Go client reads the sequence first. A batch that arrived since then has used up its next ids.
             if let Some(read) = read.filter(|read| read.stream == spec.id && read.reference == reference)
-                && Sequence::read(streams, &spec, &reference).await?.value != read.value
+                && !reads.is_empty()
+                && read.value != sequence
             {
                 let text = format!("the sequence of producer {reference:?} changed after it was read");
                 return Err(AmqpError::new(ReplyCode::InternalError, text));
             }
+            reads.retain(|read| *read < sequence);
+            used_ids = UsedIds::load(streams, &spec, reads, sequence).await?;
         }
-        Ok(Self { spec, reference, owner, has_published: false })
+        Ok(Self { spec, reference, owners, has_published: false, used_ids })
     }
 
     pub(super) fn is_named(&self, stream: &str, reference: &[u8]) -> bool {
         self.reference.as_bytes() == reference && *self.spec.name == *stream
     }
-}
 
-/// Prepares for a client to read a producer's sequence. `own` is its connection's publisher of that name.
-pub(super) async fn before_query(
-    streams: &Arc<Streams>,
-    spec: &Arc<QueueSpec>,
-    reference: &str,
-    own: Option<Producer>,
-) -> Result<(), AmqpError> {
-    match own {
-        Some(own) if own.has_published => Ok(()),
-        Some(own) => own.owner.claim().await,
-        // The client may only be monitoring, so the epoch lasts until the next publisher is declared.
-        None => {
-            let owner = StreamOwner::new(streams, spec, OwnerKind::Producer, reference);
-            owner.commit_position(owner.join().await?).await
-        }
+    pub(super) fn for_query(&self) -> OwnPublisher {
+        OwnPublisher { owners: Arc::clone(&self.owners), has_published: self.has_published }
     }
 }
 
 /// Attaches the epoch of its publisher to a chunk that has a producer's name.
-pub(super) fn set_epoch<'a>(mut producers: impl Iterator<Item = &'a mut Producer>, message: &mut Message) {
+///
+/// # Errors
+/// Returns 406 if the stream would drop the chunk's messages although they are new.
+pub(super) fn admit<'a>(
+    mut producers: impl Iterator<Item = &'a mut Producer>,
+    message: &mut Message,
+) -> Result<(), AmqpError> {
     if let Some(chunk) = Chunk::of(message).filter(|chunk| !chunk.producer.is_empty())
         && let Some(producer) =
             producers.find(|one| one.is_named(message.routing_key.as_str(), chunk.producer))
     {
+        if producer.used_ids.refuses(&chunk) {
+            let text = "the publishing ids were used after the producer's sequence was read";
+            return Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
+        }
         producer.has_published = true;
-        message.set_epoch(producer.owner.epoch());
+        message.set_epoch(producer.owners.newest.epoch());
     }
+    Ok(())
 }

@@ -9,7 +9,7 @@ use warren_types::stream::{StreamError, StreamReply, StreamRequest, StreamStats,
 use warren_types::{AmqpError, QueueSpec};
 
 use super::outcome::{NewSubscription, Outcome, Refusal};
-use super::producers::{self, Producer, Sequence};
+use super::producers::{OwnPublisher, Producer, Sequence};
 use super::topology;
 use crate::client::authorize::find_stream;
 use crate::client::caller::Caller;
@@ -22,7 +22,7 @@ use crate::streams::status::{resolve, status};
 pub(super) async fn perform(
     caller: Caller,
     request: StreamRequest,
-    producer: Option<Producer>,
+    producer: Option<OwnPublisher>,
     read: Option<Sequence>,
 ) -> Result<Outcome, Refusal> {
     let (caller, broker) = (&caller, &caller.broker);
@@ -37,8 +37,9 @@ pub(super) async fn perform(
         StreamRequest::Subscribe(parameters) => return subscribe(caller, parameters).await,
         StreamRequest::QueryPublisherSequence { reference, stream } => {
             let spec = find(caller, Access::Read, &stream).await?;
-            producers::before_query(&broker.streams, &spec, &reference, producer).await?;
-            return Ok(Outcome::Sequence(Sequence::read(&broker.streams, &spec, &reference).await?));
+            return Ok(Outcome::Sequence(
+                Sequence::query(&broker.streams, &spec, reference, producer).await?,
+            ));
         }
         StreamRequest::QueryOffset { reference, stream } => {
             let spec = find(caller, Access::Read, &stream).await?;
