@@ -3,6 +3,7 @@ and what has become of it when there is one again."""
 
 import pytest
 from kit import amqp
+from kit.releases import small_cluster
 from kit.wait import eventually
 
 
@@ -63,6 +64,32 @@ def test_what_failed_without_a_majority_does_nothing_later(cluster):
     taken = open_channel(others[0])
     eventually(lambda: free(others[0], "mine"), "the exclusive queue of a connection that is gone", 30)
     taken.close()
+
+
+def test_a_queue_that_is_declared_again_is_not_auto_deleted_by_a_late_leader(binary, tmp_path):
+    # With five nodes, the shard can lose its majority while the client's node stays in the cluster's.
+    with small_cluster(binary, tmp_path, 5) as cluster:
+        queue = {"queue": "q", "durable": True, "auto_delete": True}
+        open_channel(cluster.nodes[0]).call(1, "queue.declare", **queue)
+        leader = eventually(
+            lambda: cluster.nodes[0].http("/api/queues/%2F/q").get("leader"), "q has a leader"
+        )
+        members = cluster.nodes[0].http("/api/queues/%2F/q")["members"]
+        paused = sorted(members, key=lambda name: name != leader)[:2]
+        home = next(node for node in cluster.nodes if node.name not in members)
+        consumer, declarer = open_channel(home), open_channel(home)
+        consumer.consume(1, "q", tag="c")
+        for name in paused:
+            cluster.node(name).pause()
+        consumer.call(1, "basic.cancel", consumer_tag="c")
+        declarer.send(1, "queue.declare", **queue)
+        # This outlasts the time for which any other declare waits for a leader.
+        declarer.expect_silence(7)
+        for name in paused:
+            cluster.node(name).resume()
+        declarer.expect("queue.declare-ok", 1)
+        declarer.publish_confirmed(1, "", "q", b"kept")
+        assert declarer.get(1, "q").body == b"kept"
 
 
 def free(node, queue):

@@ -97,14 +97,28 @@ pub(crate) async fn counts(
     uses: bool,
     timeout: Duration,
 ) -> Result<(u64, u32), AmqpError> {
+    match leader_counts(sessions, spec, uses, timeout).await {
+        Err(error) if error.code == ReplyCode::InternalError => Ok((0, 0)),
+        counts => counts,
+    }
+}
+
+/// Like [`counts`], but only the leader's response counts.
+///
+/// # Errors
+/// Returns 541 on a timeout, or 404 if the queue has been deleted.
+pub(crate) async fn leader_counts(
+    sessions: &Arc<Sessions>,
+    spec: &QueueSpec,
+    uses: bool,
+    timeout: Duration,
+) -> Result<(u64, u32), AmqpError> {
     let queue: QueueId = spec.id;
     match request_within(sessions, spec, SessionRequest::Info { queue, uses, after_deaths: false }, timeout)
-        .await
+        .await?
     {
-        Ok((SessionResponse::Info(counts), _)) => Ok((counts.ready, counts.consumers)),
-        Ok((other, _)) => Err(unexpected(&other)),
-        Err(error) if error.code == ReplyCode::InternalError => Ok((0, 0)),
-        Err(error) => Err(error),
+        (SessionResponse::Info(counts), _) => Ok((counts.ready, counts.consumers)),
+        (other, _) => Err(unexpected(&other)),
     }
 }
 

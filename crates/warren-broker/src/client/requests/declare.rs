@@ -19,7 +19,7 @@ use super::direct_reply;
 use super::performed::{Effect, RequestResult};
 use crate::client::caller::Caller;
 use crate::context::Broker;
-use crate::session::ask::counts;
+use crate::session::ask::{LEADER_TIMEOUT, counts, leader_counts, leader_timeout};
 
 /// How long a passive declare waits for the leader to report the queue's message count. A new leader may
 /// first have to wait for an unresponsive node to claim its unacknowledged deliveries.
@@ -112,8 +112,6 @@ async fn declare_active(
     }
     let arguments = stored(&command);
     broker.clients.traffic().add(Traffic { queue_declared: 1, ..Traffic::default() });
-    // A new leader may have postponed deleting the queue until it knows its consumers.
-    let timeout = if declare.auto_delete { PASSIVE_DECLARE_TIMEOUT } else { DECLARE_TIMEOUT };
     let known = |applied: &Applied| {
         applied.queue.and_then(|queue| broker.catalogue().read().queue_by_id(queue).cloned())
     };
@@ -121,7 +119,7 @@ async fn declare_active(
         let (durable, auto_delete) = (declare.durable, declare.auto_delete);
         let wanted = DeclaredQueue { durable, exclusive: owner, auto_delete, arguments: &arguments };
         if check_queue_equivalence(spec, &wanted).is_ok() {
-            if let Some(reply) = existing_queue_reply(caller, spec, true, declare.no_wait, timeout).await? {
+            if let Some(reply) = redeclare(caller, spec, declare.no_wait).await? {
                 return Ok(reply);
             }
             broker.wait_for_deletion(spec.id).await;
@@ -140,9 +138,13 @@ async fn declare_active(
         validate_queue_arguments(vhost, &name, &arguments)?;
     }
     let mut applied = change(broker, &command).await?;
-    if let (false, Some(spec)) = (applied.created, known(&applied)) {
-        if let Some(reply) = existing_queue_reply(caller, &spec, true, declare.no_wait, timeout).await? {
+    let until = Instant::now() + LEADER_TIMEOUT;
+    while let (false, Some(spec)) = (applied.created, known(&applied)) {
+        if let Some(reply) = redeclare(caller, &spec, declare.no_wait).await? {
             return Ok(reply);
+        }
+        if until <= Instant::now() {
+            return Err(leader_timeout(&spec));
         }
         // The queue is being deleted, because a client on another node has just released it.
         broker.wait_for_deletion(spec.id).await;
@@ -203,6 +205,22 @@ fn expires(broker: &Broker, spec: &QueueSpec) -> bool {
     queue_settings(&broker.catalogue().read().effective_arguments(spec)).expires_ms.is_some()
 }
 
+/// Builds the response to an active declare of an existing queue. Returns `None` if the queue is being deleted.
+///
+/// # Errors
+/// Returns 541 if the leader of an auto-delete queue does not respond. Its last consumer may have left, and a leader
+/// that takes over would then delete the queue under the client that has declared it.
+async fn redeclare(
+    caller: &Caller,
+    spec: &Arc<QueueSpec>,
+    no_wait: bool,
+) -> Result<Option<Reply>, AmqpError> {
+    if !spec.auto_delete {
+        return existing_queue_reply(caller, spec, true, no_wait, DECLARE_TIMEOUT).await;
+    }
+    counts_reply(spec, leader_counts(&caller.broker.sessions, spec, true, LEADER_TIMEOUT).await)
+}
+
 /// Builds the response for an existing queue. Returns `None` if the queue is being deleted. If `uses` is
 /// true, the expiry timer is restarted for every queue type, because applications redeclare their delay queue
 /// before each publish.
@@ -213,14 +231,16 @@ async fn existing_queue_reply(
     no_wait: bool,
     timeout: Duration,
 ) -> Result<Option<Reply>, AmqpError> {
-    let (messages, consumers) = if no_wait && !(uses && expires(&caller.broker, spec)) {
-        (0, 0)
-    } else {
-        match counts(&caller.broker.sessions, spec, uses, timeout).await {
-            Ok(counts) => counts,
-            Err(error) if error.code == ReplyCode::NotFound => return Ok(None),
-            Err(error) => return Err(error),
-        }
+    if no_wait && !(uses && expires(&caller.broker, spec)) {
+        return Ok(Some(empty_queue_reply(spec.name.to_string())));
+    }
+    counts_reply(spec, counts(&caller.broker.sessions, spec, uses, timeout).await)
+}
+
+fn counts_reply(spec: &QueueSpec, counts: Result<(u64, u32), AmqpError>) -> Result<Option<Reply>, AmqpError> {
+    let (messages, consumers) = match counts {
+        Err(error) if error.code == ReplyCode::NotFound => return Ok(None),
+        counts => counts?,
     };
     // RabbitMQ does not count the readers of a stream as consumers.
     let consumers = match QueueKind::of(&spec.arguments) {
