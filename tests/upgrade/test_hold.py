@@ -123,3 +123,29 @@ def test_an_older_standby_does_not_undo_the_new_format(binary, previous_release,
         other.binary = Path(binary)
         other.nodes[0].start()
         standby.wait_for_cut(other)
+
+
+def test_a_held_cluster_refuses_an_import_whose_policies_have_no_safe_order(
+    binary, previous_release, tmp_path
+):
+    def swapped(first, second):
+        common = {"vhost": "/", "apply-to": "queues"}
+        return [
+            {"name": name, "pattern": pattern, "definition": {"dead-letter-exchange": name}, **common}
+            for name, pattern in (("a", first), ("b", second))
+        ]
+
+    with small_cluster(previous_release, tmp_path, 1) as cluster:
+        [node] = cluster.nodes
+        queues = [{"vhost": "/", "name": name} for name in "xy"]
+        assert (
+            http(node, "POST", "/definitions", {"policies": swapped("^x$", "^y$"), "queues": queues})[0] < 300
+        )
+        upgrade(node, binary, "hold")
+        switch(node, binary)
+        document = {"policies": swapped("^y$", "^x$"), "vhosts": [{"name": "new"}]}
+        status, error = http(node, "POST", "/definitions", document)
+        assert (status, "complete the upgrade first" in error["reason"]) == (400, True)
+        assert http(node, "GET", "/vhosts/new")[0] == 404
+        upgrade(node, binary, "finalize")
+        assert http(node, "POST", "/definitions", document)[0] < 300

@@ -107,6 +107,10 @@ impl Policy {
         conflicts::with_arguments(definition, &queue.arguments).map(Mismatch::Conflict)
     }
 
+    pub(crate) fn matches_name(&self, name: &str) -> bool {
+        self.pattern.matches(name)
+    }
+
     fn applies_to_exchange(&self, name: &str) -> bool {
         matches!(self.record.apply_to, ApplyTo::All | ApplyTo::Exchanges) && self.pattern.matches(name)
     }

@@ -10,6 +10,7 @@ mod mirror;
 mod pairing;
 mod parameter;
 mod policy;
+mod policy_order;
 mod queue;
 mod user;
 mod vhost;

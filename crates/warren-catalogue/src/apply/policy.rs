@@ -1,6 +1,5 @@
 //! Applies the commands that set and clear policies.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use warren_proto::catalogue::{Command, PolicyRecord};
@@ -47,21 +46,18 @@ impl Catalogue {
     /// Returns the commands that set these policies. Of two with one name, the later wins.
     ///
     /// If they were set one by one, a queue could briefly get a policy that it has neither before nor afterwards, and
-    /// lose messages to its limits. During an upgrade they have to be, in an order that prevents this for new policies
-    /// and changed priorities.
-    #[must_use]
-    pub fn policy_commands(&self, records: Vec<PolicyRecord>) -> Vec<Command> {
+    /// lose messages to its limits. During an upgrade they have to be, in an order that prevents this.
+    ///
+    /// # Errors
+    /// Returns 406 during an upgrade, if a policy is invalid or no safe order is found.
+    pub fn policy_commands(&self, records: Vec<PolicyRecord>) -> Result<Vec<Command>, AmqpError> {
         let keyed = records.into_iter().map(|one| ((one.vhost.clone(), one.operator, one.name.clone()), one));
-        let mut records: Vec<_> = keyed.collect::<BTreeMap<_, _>>().into_values().collect();
+        let records: Vec<_> = keyed.collect::<BTreeMap<_, _>>().into_values().collect();
         if self.supports(Feature::PolicySets) {
             let vhosts = records.chunk_by(|one, next| one.vhost == next.vhost);
-            return vhosts.map(|records| Command::SetPolicies(records.to_vec())).collect();
+            return Ok(vhosts.map(|records| Command::SetPolicies(records.to_vec())).collect());
         }
-        records.sort_by_key(|new| match self.policy_replaced_by(new) {
-            Some(old) if old.priority > new.priority => (Some(old.priority), Reverse(new.priority)),
-            _ => (None, Reverse(new.priority)),
-        });
-        records.into_iter().map(Command::SetPolicy).collect()
+        Ok(self.order_policies(records)?.into_iter().map(Command::SetPolicy).collect())
     }
 
     pub(super) fn clear_policy(&mut self, vhost: &str, name: &str, operator: bool) -> Effect {

@@ -220,11 +220,37 @@ fn during_an_upgrade_new_priorities_never_select_a_third_policy() {
         policies([15, 25, 5]).for_each(|policy| set(&mut catalogue, policy));
         let new = [number % 4 * 10, number / 4 % 4 * 10 + 1, number / 16 * 10 + 2];
         let mut seen = vec!["b".to_owned()];
-        for command in catalogue.policy_commands(policies(new).collect()) {
+        for command in catalogue.policy_commands(policies(new).collect()).unwrap() {
             assert!(matches!(command, Command::SetPolicy(_)));
             catalogue.apply(&command).unwrap();
             seen.extend(applied_policies(&catalogue, "orders").0.map(str::to_owned));
         }
         assert!(seen.iter().all(|name| name == "b" || Some(name) == seen.last()), "{new:?}: {seen:?}");
     }
+}
+
+#[test]
+fn during_an_upgrade_a_queue_that_moves_between_patterns_gets_no_lower_limit() {
+    let limit = |length| table([("max-length", int(length))]);
+    let mut catalogue = with_queue("orders", none());
+    set(&mut catalogue, policy("default", ".*", 0, limit(1)));
+    set(&mut catalogue, policy("a", "^orders", 1, limit(100)));
+    set(&mut catalogue, policy("b", "^other", 1, limit(200)));
+    let swapped = vec![policy("a", "^other", 1, limit(100)), policy("b", "^orders", 1, limit(200))];
+    let mut seen = Vec::new();
+    for command in catalogue.policy_commands(swapped.clone()).unwrap() {
+        catalogue.apply(&command).unwrap();
+        seen.push(applied_policies(&catalogue, "orders").2);
+    }
+    assert_eq!(seen, [limit(100), limit(200)]);
+
+    // Now either step leaves one of the queues to the default policy.
+    catalogue.apply(&Command::DeclareQueue(queue("other"))).unwrap();
+    let back = vec![policy("a", "^orders", 1, limit(100)), policy("b", "^other", 1, limit(200))];
+    assert!(catalogue.policy_commands(back.clone()).unwrap_err().text.contains("could lose messages"));
+    assert_eq!(catalogue.policy_commands(swapped).unwrap(), []);
+
+    // Without it, that queue only has no limit for a moment.
+    clear(&mut catalogue, "default");
+    assert_eq!(catalogue.policy_commands(back).unwrap().len(), 2);
 }

@@ -99,6 +99,8 @@ impl ApiRequest<'_> {
         }
         self.check_bindings(&mut steps)?;
         self.skip_unchanged(&mut steps)?;
+        let mut policies = policies_of(&steps);
+        self.admin.check_policies(policies.clone()).await?;
         if self.flag("dry_run") {
             return Ok(Reply::document(&DryRunResult { dry_run: true, objects: steps.len() as u64 }));
         }
@@ -109,7 +111,6 @@ impl ApiRequest<'_> {
         steps.sort_by_key(|step| matches!(step, Step::Parameter(link) if link.vhost.is_some()));
         let exchanges: BTreeSet<(String, String)> =
             self.admin.exchanges(vhost).into_iter().map(|exchange| (exchange.vhost, exchange.name)).collect();
-        let mut policies = policies_of(&steps);
         for step in steps {
             let detail = step.detail();
             let done = match step {
