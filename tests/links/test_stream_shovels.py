@@ -1,11 +1,16 @@
 """Shovels whose source is a stream continue at their position."""
 
+import contextlib
+import time
+from concurrent.futures import ThreadPoolExecutor
+
 import places
 import pytest
 from kit.amqp10_codec import message
 from kit.http import http
 from kit.wait import eventually
 from places import end
+from relay import Relay
 
 STREAM = {"x-queue-type": "stream"}
 each_protocol = pytest.mark.parametrize("protocol", ["amqp091", "amqp10"])
@@ -67,6 +72,73 @@ def test_a_shovel_continues_after_an_interruption(near, source, protocol):
         shovel.publish(*bodies)
         shovel.start()
         shovel.expect(*bodies)
+
+
+@each_protocol
+@pytest.mark.parametrize(
+    ("source", "start", "old"),
+    [("remote", None, []), ("remote", None, [b"old"]), ("remote", "last", []), ("local", "last", [])],
+    indirect=["source"],
+)
+def test_a_shovel_has_a_position_before_its_first_delivery(near, source, protocol, start, old):
+    shovel = Shovel(near, source, protocol, src_consumer_args={"x-stream-offset": start} if start else {})
+    shovel.far.declare("out", STREAM)
+    shovel.publish(*old)
+    shovel.start()
+    shovel.interrupt()
+    shovel.publish(b"a")
+    shovel.publish(b"b")
+    shovel.start()
+    shovel.expect(b"a", b"b")
+
+
+@each_protocol
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_a_shovel_recognizes_a_remote_stream_by_its_last_message(near, source, protocol):
+    shovel = Shovel(near, source, protocol, src_consumer_args={"x-stream-offset": "next"})
+    shovel.far.declare("out", STREAM)
+    shovel.start()
+    shovel.publish(b"a")
+    shovel.expect(b"a")
+
+    shovel.interrupt()
+    shovel.publish(b"b")
+    with contextlib.closing(Relay(shovel.far.side.cluster.nodes[0].address)) as relay:
+        shovel.source["uri"] = f"amqp://guest:guest@127.0.0.1:{relay.port}/{shovel.name}"
+        shovel.start()
+        shovel.expect(b"b")
+
+        shovel.interrupt()
+        shovel.far.delete("queues", "out")
+        shovel.far.declare("out", STREAM)
+        shovel.publish(b"c", b"d", b"e")
+        shovel.start()
+        shovel.expect(b"c", b"d", b"e")
+
+
+@pytest.mark.parametrize("new", [3], indirect=True)
+def test_a_shovel_that_is_created_again_on_a_lagging_node_has_no_position(new, name):
+    with places.vhost(new, name) as near:
+        near.declare("in")
+        shovel = Shovel(
+            near, (near, f"amqp:///{name}"), "amqp091", src_consumer_args={"x-stream-offset": "first"}
+        )
+        near.declare("out", STREAM)
+        shovel.publish(b"a")
+        shovel.start()
+        shovel.expect(b"a")
+        path = f"/parameters/shovel/{name}/{name}"
+        lagging = new.cluster.node(new.state(name, "running")["node"].split("@")[-1])
+        value = {"value": http(lagging, "GET", path)[1]["value"]}
+        lagging.pause()
+        eventually(lambda: new.http("DELETE", path)[0] in (204, 404), "the shovel is deleted")
+        with ThreadPoolExecutor() as pool:
+            # The request waits in the socket, so it races with the node's catching up.
+            created = pool.submit(http, lagging, "PUT", path, value)
+            time.sleep(0.2)
+            lagging.resume()
+            assert created.result()[0] == 201
+        shovel.expect(b"a")
 
 
 def test_a_shovel_that_is_created_again_has_no_position(near, source):

@@ -33,7 +33,7 @@ pub(crate) struct DesiredLink {
 
 #[derive(Clone)]
 enum LinkSpec {
-    Shovel { vhost: String, name: String, value: String },
+    Shovel { vhost: String, name: String, value: String, generation: u64 },
     FederationLink(Box<FederationLink>),
     Migration(QueueLink),
     Stream(StreamLink),
@@ -57,9 +57,13 @@ pub(crate) fn desired_links(
         let Some(vhost) = &parameter.vhost else { continue };
         let id = parameter_id(shovel::COMPONENT, vhost, &parameter.name);
         let owner = records.owners.get(&id).cloned();
-        let fingerprint = fingerprint((&parameter.value, &owner, records.restarts.get(&id)));
+        let generation = records.generations.get(&id).copied().unwrap_or_default();
+        let fingerprint = fingerprint((&parameter.value, &owner, records.restarts.get(&id), generation));
         let (vhost, name, value) = (vhost.clone(), parameter.name.clone(), parameter.value.clone());
-        links.insert(id, DesiredLink { fingerprint, owner, spec: LinkSpec::Shovel { vhost, name, value } });
+        links.insert(
+            id,
+            DesiredLink { fingerprint, owner, spec: LinkSpec::Shovel { vhost, name, value, generation } },
+        );
     }
     for link in federation::links(admin, parameters) {
         let id = link.id();
@@ -127,7 +131,7 @@ impl DesiredLink {
     /// Returns the link's initial status.
     pub(crate) fn status(&self) -> Status {
         match &self.spec {
-            LinkSpec::Shovel { vhost, name, value } => {
+            LinkSpec::Shovel { vhost, name, value, .. } => {
                 let value: Value = serde_json::from_str(value).unwrap_or_default();
                 Status::new(Kind::Shovel, shovel::static_fields(vhost, name, &value))
             }
@@ -146,7 +150,7 @@ impl DesiredLink {
             return context.stop.cancelled().await;
         };
         match self.spec {
-            LinkSpec::Shovel { vhost, name, value } => {
+            LinkSpec::Shovel { vhost, name, value, generation } => {
                 let value: Value = serde_json::from_str(&value).unwrap_or_default();
                 let Some(definition) = Definition::parse(&value) else {
                     let errors = shovel::definition::validate(&name, &value).join("; ");
@@ -156,7 +160,9 @@ impl DesiredLink {
                 let identity =
                     Identity { owner, name: format!("Shovel {name}"), vhost: DEFAULT_VHOST.to_owned() };
                 let id = parameter_id(shovel::COMPONENT, &vhost, &name);
-                Shovel { id, identity, vhost, name, definition }.run(&cluster, &status, context).await;
+                Shovel { id, generation, identity, vhost, name, definition }
+                    .run(&cluster, &status, context)
+                    .await;
             }
             LinkSpec::FederationLink(link) => link.run(owner, &cluster, &status, context).await,
             LinkSpec::Migration(queue_link) => queue_link.run(&cluster, &status, context).await,

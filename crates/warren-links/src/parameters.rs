@@ -68,14 +68,15 @@ impl LinkAdmin for LinkOperations {
         name: &str,
     ) -> Result<(), AdminError> {
         let (id, parameters) = (parameter_id(component, vhost, name), admin.parameters());
-        // The records of a deleted shovel remain for a while, and a new one must not inherit its position.
-        let position = records::position(&id, &Value::Null).name;
-        if admin.global_parameter(&position).is_some()
-            && !parameters.iter().any(|one| {
-                one.vhost.as_deref() == Some(vhost) && one.component == component && one.name == name
-            })
+        let exists = parameters
+            .iter()
+            .any(|one| one.vhost.as_deref() == Some(vhost) && one.component == component && one.name == name);
+        // A deleted shovel's records remain for a while, and its node may not even notice the deletion.
+        if component == shovel::COMPONENT
+            && !exists
+            && Records::read(&parameters).assignments.contains_key(&id)
         {
-            admin.clear_parameter(None, "", &position).await?;
+            admin.set_parameter(records::generation(&id, admin.revision())).await?;
         }
         let record = records::owner(&id, owner);
         if !parameters.contains(&record) {

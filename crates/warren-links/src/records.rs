@@ -69,6 +69,8 @@ pub(crate) struct Records {
     pub(crate) runners: BTreeMap<Id, RunnerState>,
     /// A nonce that changes with each request to restart the link.
     pub(crate) restarts: BTreeMap<Id, String>,
+    /// Distinguishes a shovel from a deleted one with the same name.
+    pub(crate) generations: BTreeMap<Id, u64>,
     /// The name that the cluster had when the link of a federated exchange first started.
     pub(crate) cluster_names: BTreeMap<Id, String>,
 }
@@ -80,6 +82,7 @@ const RUNNER: &str = "runner";
 const RESTART: &str = "restart";
 const CLUSTER: &str = "cluster";
 const POSITION: &str = "position";
+const GENERATION: &str = "generation";
 
 fn record(kind: &str, id: &Id, value: &Value) -> ParameterRecord {
     let Id(id) = id;
@@ -117,6 +120,11 @@ pub(crate) fn cluster_name(link: &Id, name: &str) -> ParameterRecord {
     record(CLUSTER, link, &json!(name))
 }
 
+/// Builds the record of a shovel that is created again at this revision.
+pub(crate) fn generation(link: &Id, revision: u64) -> ParameterRecord {
+    record(GENERATION, link, &json!(revision))
+}
+
 /// Builds the record of a shovel's position in a stream.
 pub(crate) fn position(link: &Id, value: &Value) -> ParameterRecord {
     record(POSITION, link, value)
@@ -152,6 +160,7 @@ impl Records {
                 OWNER => drop(records.owners.insert(id, string())),
                 RESTART => drop(records.restarts.insert(id, string())),
                 CLUSTER => drop(records.cluster_names.insert(id, string())),
+                GENERATION => drop(records.generations.insert(id, value.as_u64().unwrap_or_default())),
                 RUNNER => {
                     let has_stopped = value.get("left").and_then(Value::as_bool).unwrap_or_default();
                     records.runners.insert(id, RunnerState { token: text("token"), has_stopped });

@@ -49,7 +49,8 @@ pub trait LinkAdmin: Send + Sync {
     /// owner's permissions.
     fn has_local_end(&self, value: &str) -> bool;
 
-    /// Records the owner of a parameter that is about to be set. Its links get the owner's permissions.
+    /// Records the owner of a parameter that is about to be set. Its links get the owner's permissions. The
+    /// node's catalogue must be up to date.
     ///
     /// # Errors
     /// Returns an [`AdminError`] if the write fails. The caller must not set the parameter in that case.

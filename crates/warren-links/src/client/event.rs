@@ -88,3 +88,22 @@ impl Event {
         (size_of::<Self>() + message) as u64
     }
 }
+
+impl Event {
+    /// Returns a consumer's delivery, or `None` for an event that does not concern consumers.
+    ///
+    /// # Errors
+    /// Returns the cause if the event has ended the consumer.
+    pub(crate) fn into_delivery(self) -> Result<Option<Delivery>, ClientError> {
+        match self {
+            Self::Delivered(delivery) => Ok(Some(delivery)),
+            Self::ChannelClosed { error, .. } => Err(error),
+            Self::Cancelled { .. } => Err(ClientError::Cancelled),
+            Self::Confirmed { .. }
+            | Self::Refused { .. }
+            | Self::Returned { .. }
+            | Self::Blocked(_)
+            | Self::Unblocked => Ok(None),
+        }
+    }
+}

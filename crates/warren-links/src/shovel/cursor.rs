@@ -6,24 +6,72 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use warren_message::Properties;
 use warren_types::table::integer;
+use warren_types::{Message, fnv};
 
+use super::rules::stable_body;
 use crate::client::{ClientError, Delivery};
 
 /// The consumer argument that selects the start, and the header with a delivery's offset.
 pub(super) const STREAM_OFFSET: &str = "x-stream-offset";
 /// The number of checks without any delivery after which an expected offset counts as missing.
 const SILENT_CHECKS_MAX: u32 = 3;
+/// How much of a body its digest covers.
+const DIGEST_MAX_BYTES: usize = 1024;
 
 /// Where a shovel continues in a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Resume {
-    /// At this Unix time, in seconds. Another broker reveals no offset before the first delivery.
-    Since(u64),
     /// At this offset.
     At(u64),
-    /// After this offset. The shovel requests it again, to detect a stream that was replaced by a shorter one.
-    After(u64),
+    /// At this message.
+    With(Anchor),
+    /// After this message.
+    After(Anchor),
+}
+
+/// A message that the shovel has seen. The shovel requests it again, to detect that the stream was replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Anchor {
+    pub(super) offset: u64,
+    digest: u64,
+}
+
+impl Resume {
+    /// The offset that a consumer must request.
+    pub(super) fn requested(self) -> u64 {
+        match self {
+            Self::At(offset) | Self::With(Anchor { offset, .. }) | Self::After(Anchor { offset, .. }) => {
+                offset
+            }
+        }
+    }
+
+    /// The first offset that has not been forwarded.
+    pub(super) fn next(self) -> u64 {
+        self.requested().saturating_add(matches!(self, Self::After(_)).into())
+    }
+
+    pub(super) fn anchor(self) -> Option<Anchor> {
+        match self {
+            Self::At(_) => None,
+            Self::With(anchor) | Self::After(anchor) => Some(anchor),
+        }
+    }
+}
+
+impl Anchor {
+    /// Returns `None` unless the message has an offset.
+    pub(super) fn of(message: &Message) -> Option<Self> {
+        let properties = Properties::new(&message.properties);
+        let offset = integer(&properties.header(STREAM_OFFSET)?)?.try_into().ok()?;
+        let body = stable_body(message);
+        // The end is used, because messages of one publisher often start alike.
+        let tail = body.get(body.len().saturating_sub(DIGEST_MAX_BYTES)..).unwrap_or_default();
+        let numbers = [body.len() as u64, properties.timestamp().unwrap_or_default()].map(u64::to_be_bytes);
+        let id = properties.message_id().unwrap_or_default();
+        Some(Self { offset, digest: fnv::hash64([numbers.as_flattened(), id.as_bytes(), tail].concat()) })
+    }
 }
 
 /// A position, and the tag of the last delivery that it covers.
@@ -39,14 +87,12 @@ pub(super) struct Cursor {
     pub(super) progress: watch::Sender<Progress>,
     /// The last tag whose position is committed, if acks wait for that. The prefetch then bounds the duplicates.
     pub(super) committed: Option<watch::Receiver<u64>>,
-    /// The position to use if the source turns out to be a stream before it has delivered anything.
-    pub(super) start: Option<Resume>,
+    /// The position that the consumer has requested, if the source is certain to be a stream.
+    pub(super) requested: Option<Resume>,
     /// Whether the source expects no acks.
     pub(super) is_settled: bool,
-    /// Whether the source is certain to be a stream if it accepts an offset.
-    pub(super) trusts_offsets: bool,
-    /// Each delivery's tag, its offset, and whether it has been forwarded.
-    pending: VecDeque<(u64, Option<u64>, bool)>,
+    /// Each delivery's tag, its message, and whether it has been forwarded.
+    pending: VecDeque<(u64, Message, bool)>,
     has_delivered: bool,
     silent_checks: u32,
 }
@@ -54,23 +100,24 @@ pub(super) struct Cursor {
 impl Cursor {
     /// Whether the source may be a stream.
     pub(super) fn is_needed(&self) -> bool {
-        !self.has_delivered || self.committed.is_some() || self.resume().is_some()
+        !self.has_delivered || self.committed.is_some() || self.progress.borrow().resume.is_some()
     }
 
     /// Tracks a delivery. Returns false if an earlier connection has forwarded it.
     pub(super) fn on_delivery(&mut self, delivery: &Delivery) -> Result<bool, ClientError> {
-        let header = Properties::new(&delivery.message.properties).header(STREAM_OFFSET);
-        let offset = header.as_ref().and_then(integer).and_then(|offset| u64::try_from(offset).ok());
         if !std::mem::replace(&mut self.has_delivered, true)
-            && let Some(first) = offset
+            && let Some(first) = Anchor::of(&delivery.message)
         {
-            match self.resume().filter(|_| self.trusts_offsets) {
-                Some(Resume::After(last)) if first == last => return Ok(false),
-                Some(Resume::After(last)) if first < last => return Err(self.rewind(last)),
-                Some(_) | None => self.set(Some(Resume::At(first))),
+            match self.requested.and_then(Resume::anchor) {
+                // Retention may have removed the message, but it does not change it.
+                Some(anchor) if first.offset <= anchor.offset && first != anchor => {
+                    return Err(self.rewind(anchor));
+                }
+                _ if self.requested == Some(Resume::After(first)) => return Ok(false),
+                Some(_) | None => self.set(Resume::With(first)),
             }
         }
-        self.pending.push_back((delivery.tag, offset, false));
+        self.pending.push_back((delivery.tag, delivery.message.clone(), false));
         if self.is_settled {
             self.on_ack(delivery.tag, true);
         }
@@ -82,40 +129,35 @@ impl Cursor {
         let end = self.pending.partition_point(|(tag, ..)| *tag <= acked);
         let covered = self.pending.range_mut(..end).rev().take_while(|(tag, ..)| multiple || *tag == acked);
         covered.for_each(|(.., is_forwarded)| *is_forwarded = true);
-        self.progress.send_modify(|progress| {
-            while let Some((tag, offset, _)) = self.pending.pop_front_if(|(.., is_forwarded)| *is_forwarded) {
-                *progress =
-                    Progress { resume: offset.map(Resume::After).or(progress.resume), tag: Some(tag) };
-            }
-        });
+        let forwarded = std::iter::from_fn(|| self.pending.pop_front_if(|(.., is_forwarded)| *is_forwarded));
+        if let Some((tag, message, _)) = forwarded.last() {
+            let resume = Anchor::of(&message).map(Resume::After);
+            self.progress.send_modify(|progress| {
+                *progress = Progress { resume: resume.or(progress.resume), tag: Some(tag) };
+            });
+        }
     }
 
     /// Handles a periodic check of the source that found no new delivery.
-    pub(super) fn on_silence(&mut self, is_stream: bool) -> Result<(), ClientError> {
+    pub(super) fn on_silence(&mut self) -> Result<(), ClientError> {
         self.silent_checks = self.silent_checks.saturating_add(1);
-        match self.resume() {
-            _ if self.has_delivered => {}
-            Some(Resume::After(last)) if self.silent_checks >= SILENT_CHECKS_MAX => {
-                return Err(self.rewind(last));
+        match self.requested.and_then(Resume::anchor) {
+            Some(anchor) if !self.has_delivered && self.silent_checks >= SILENT_CHECKS_MAX => {
+                Err(self.rewind(anchor))
             }
-            None if is_stream => self.set(self.start),
-            Some(_) | None => {}
+            Some(_) | None => Ok(()),
         }
-        Ok(())
     }
 
-    fn rewind(&self, missing: u64) -> ClientError {
-        self.set(Some(Resume::At(0)));
+    fn rewind(&self, missing: Anchor) -> ClientError {
+        self.set(Resume::At(0));
         ClientError::Protocol(format!(
-            "the stream no longer has offset {missing}; restarting at its first message"
+            "the stream no longer has the shovel's message at offset {}; restarting at its first message",
+            missing.offset
         ))
     }
 
-    fn resume(&self) -> Option<Resume> {
-        self.progress.borrow().resume
-    }
-
-    fn set(&self, resume: Option<Resume>) {
-        self.progress.send_modify(|progress| progress.resume = resume);
+    fn set(&self, resume: Resume) {
+        self.progress.send_modify(|progress| progress.resume = Some(resume));
     }
 }

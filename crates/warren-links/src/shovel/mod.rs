@@ -7,6 +7,7 @@ mod cursor;
 pub(crate) mod definition;
 mod ends;
 mod position;
+mod probe;
 mod protocol;
 mod rules;
 
@@ -20,6 +21,7 @@ pub(crate) use warren_broker::interfaces::links::SHOVEL as COMPONENT;
 use self::addresses::Attachment;
 use self::definition::{Definition, Destination, Source};
 use self::position::Position;
+use self::probe::Probe;
 use self::protocol::{Protocol, ShovelEnd};
 use self::rules::{Countdown, ShovelRules, shovelled_entry};
 use crate::client::ClientError;
@@ -62,6 +64,8 @@ pub(crate) fn static_fields(vhost: &str, name: &str, value: &Value) -> Map<Strin
 /// A shovel to run.
 pub(crate) struct Shovel {
     pub(crate) id: Id,
+    /// Differs from that of a deleted shovel with the same id.
+    pub(crate) generation: u64,
     pub(crate) identity: Identity,
     pub(crate) vhost: String,
     pub(crate) name: String,
@@ -72,7 +76,8 @@ impl Shovel {
     /// Runs the shovel until it is asked to stop. Removes its parameter when it has completed its work.
     pub(crate) async fn run(self, cluster: &Cluster, status: &Status, mut context: LinkContext) {
         let mut count = Countdown::default();
-        let mut position = Position::load(cluster, &self.definition, self.id.clone(), &self.identity.vhost);
+        let mut position =
+            Position::load(cluster, &self.definition, self.id.clone(), self.generation, &self.identity.vhost);
         let until = self
             .definition
             .delete_after_s
@@ -166,13 +171,16 @@ impl Shovel {
         let destination = status.track_request(Side::Destination, self.open_destination(cluster)).await;
         let (destination, destination_uri) = destination.map_err(|error| (Side::Destination, error))?;
         let opening = async {
-            let connected_at = position::now();
             let mut opened = self.open_source(cluster, count, position).await;
             if opened.as_ref().is_err_and(|error| position.forget_if_refused(error)) {
                 opened = self.open_source(cluster, count, position).await;
             }
             let (mut source, queue, uri) = opened?;
-            source.cursor = position.start(connected_at).await?;
+            // A shovel that has nothing left to move has no consumer.
+            if count.remaining() != Some(0) {
+                let probe = Probe { cluster, identity: &self.identity, definition: &self.definition };
+                Box::pin(position.start(&mut source, &probe)).await?;
+            }
             Ok((source, queue, uri))
         };
         let source = status.track_request(Side::Source, opening).await;

@@ -14,8 +14,10 @@ use warren_amqp10::address::Address;
 use warren_broker::StreamOwner;
 use warren_types::{AMQPValue, FieldTable};
 
-use super::cursor::{Cursor, Progress, Resume, STREAM_OFFSET};
+use super::cursor::{Anchor, Cursor, Progress, Resume, STREAM_OFFSET};
 use super::definition::{Definition, DeleteAfter, Source};
+use super::probe::Probe;
+use super::protocol::ShovelEnd;
 use crate::client::ClientError;
 use crate::cluster::Cluster;
 use crate::pump::AckMode;
@@ -28,15 +30,25 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// A shovel's record in the catalogue.
 #[derive(Clone, Serialize, Deserialize)]
 struct Record {
-    /// A hash of the stream's name and the configured start. The position is void after either has changed.
+    /// A hash of the stream's name, the configured start and the shovel's generation. Any change voids the position.
     source: String,
-    /// The source's brokers and virtual hosts. The position is valid while one of them remains.
+    /// The source's brokers and virtual hosts. A position that cannot be verified is valid while one of them remains.
     places: BTreeSet<String>,
     /// The shovel's name in a local stream. A shovel that is deleted and created again gets another one.
     owner: String,
     /// The id of the local stream that the position refers to.
     stream: Option<u64>,
     resume: Option<Resume>,
+}
+
+/// The `x-stream-offset` of a shovel's definition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Start {
+    Next,
+    Last,
+    Age,
+    /// A start that does not depend on when the shovel connects.
+    Fixed,
 }
 
 /// The position of a running shovel. It survives reconnects.
@@ -59,6 +71,7 @@ impl<'a> Position<'a> {
         cluster: &'a Cluster,
         definition: &'a Definition,
         link: Id,
+        generation: u64,
         default_vhost: &'a str,
     ) -> Self {
         let uris = &definition.source_uris;
@@ -76,11 +89,15 @@ impl<'a> Position<'a> {
             })
             .collect();
         let local = uris.first().filter(|uri| uri.endpoint == Endpoint::Local && places.len() == 1);
-        let source = Id::of(&[name, &definition.stream_offset]).to_string();
+        let source = Id::of(&[name, &definition.stream_offset, &generation.to_string()]).to_string();
         // A `queue-length` shovel counts the whole stream again when it starts.
         let is_valid = |record: &Record| {
+            // A broker with a new address is recognized by its message.
+            let is_portable = local.is_none()
+                && record.stream.is_none()
+                && record.resume.is_some_and(|resume| resume.anchor().is_some() || resume == Resume::At(0));
             record.source == source
-                && !record.places.is_disjoint(&places)
+                && (is_portable || !record.places.is_disjoint(&places))
                 && definition.delete_after != DeleteAfter::QueueLength
         };
         let stored = cluster.admin.global_parameter(&records::position(&link, &json!(null)).name);
@@ -89,7 +106,10 @@ impl<'a> Position<'a> {
             None => Record {
                 source,
                 places,
-                owner: format!("{link} {}", now().as_nanos()),
+                owner: format!(
+                    "{link} {}",
+                    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos()
+                ),
                 stream: None,
                 resume: None,
             },
@@ -130,9 +150,9 @@ impl<'a> Position<'a> {
                     self.record.resume = Some(Resume::At(0));
                 }
                 let (recorded, end) = owner.position().await.map_err(failed)?;
-                let start = self.starts_at_end().then_some(Resume::At(end));
+                let start = (self.configured_start() == Start::Next).then_some(Resume::At(end));
                 resume = recorded
-                    .or(next_offset(self.record.resume).filter(|next| *next <= end))
+                    .or(self.record.resume.map(Resume::next).filter(|next| *next <= end))
                     .map(Resume::At)
                     .or(start);
             }
@@ -141,45 +161,83 @@ impl<'a> Position<'a> {
         let resume = resume.filter(|_| self.may_be_stream);
         self.progress.send_replace(Progress { resume, tag: None });
         let mut arguments = self.definition.consumer_arguments.clone();
-        let start = match resume {
-            Some(Resume::Since(seconds)) => AMQPValue::Timestamp(seconds),
-            Some(Resume::At(offset) | Resume::After(offset)) => AMQPValue::LongLongInt(offset.cast_signed()),
-            None => return Ok(arguments),
-        };
-        arguments.insert(STREAM_OFFSET.into(), start);
+        if let Some(resume) = resume {
+            arguments.insert(STREAM_OFFSET.into(), AMQPValue::LongLongInt(resume.requested().cast_signed()));
+        }
         Ok(arguments)
     }
 
     /// Drops the position if the source has refused it, and returns whether it did. A queue's messages have offsets too
     /// if they were once in a stream.
     pub(super) fn forget_if_refused(&mut self, error: &ClientError) -> bool {
-        let is_refused = matches!(error, ClientError::Channel { code: 406, .. } | ClientError::Protocol(_))
-            && error.to_string().contains("stream-offset")
-            && self.progress.borrow().resume.is_some();
+        let is_refused = refuses_offset(error) && self.progress.borrow().resume.is_some();
         self.may_be_stream &= !is_refused;
         is_refused
     }
 
-    /// Stores the start of a connection. The source must have accepted the consumer, which authorizes the shovel.
-    pub(super) async fn start(&mut self, connected_at: Duration) -> Result<Option<Cursor>, ClientError> {
-        let Definition { source, ack_mode, consumer_arguments, .. } = self.definition;
-        let is_stream = consumer_arguments.contains_key(STREAM_OFFSET);
+    /// Stores the start of a connection, and gives the source its cursor. The source must have accepted the consumer,
+    /// which authorizes the shovel.
+    pub(super) async fn start(
+        &mut self,
+        source: &mut ShovelEnd,
+        probe: &Probe<'_>,
+    ) -> Result<(), ClientError> {
+        if !self.may_be_stream {
+            return Ok(());
+        }
+        let (definition, requested) = (self.definition, self.progress.borrow().resume);
+        let needs_start = requested.is_none() && self.configured_start() != Start::Fixed;
+        // An AMQP 0-9-1 queue refuses an offset, but one that is read with AMQP 1.0 may ignore it.
+        let is_stream = definition.consumer_arguments.contains_key(STREAM_OFFSET)
+            || self.record.stream.is_some()
+            || (requested.is_some() && matches!(definition.source, Source::Queue(_)));
+        let description = if needs_start || !is_stream { probe.describe(source).await? } else { None };
+        let is_stream = is_stream || description.is_some_and(|source| source.is_stream);
+        if needs_start && is_stream {
+            let start =
+                self.find_start(source, probe, description.is_some_and(|source| source.is_empty)).await?;
+            self.progress.send_modify(|progress| progress.resume = start);
+        }
         let mut cursor = Cursor::default();
         cursor.progress = self.progress.clone();
-        cursor.start = self.starts_at_end().then_some(Resume::Since(connected_at.as_secs()));
-        cursor.is_settled = *ack_mode == AckMode::NoAck;
-        cursor.trusts_offsets = is_stream || matches!(source, Source::Queue(_));
-        self.progress
-            .send_modify(|progress| progress.resume = progress.resume.or(cursor.start.filter(|_| is_stream)));
+        cursor.requested = requested.filter(|_| is_stream);
+        cursor.is_settled = definition.ack_mode == AckMode::NoAck;
         if let Some(owner) = &self.owner {
             owner.claim().await.map_err(failed)?;
-            cursor.committed = (*ack_mode == AckMode::OnConfirm).then(|| self.committed.subscribe());
+            cursor.committed =
+                (definition.ack_mode == AckMode::OnConfirm).then(|| self.committed.subscribe());
         }
         self.save().await?;
         if self.owner.is_some() {
             self.write_record(None).await?;
         }
-        Ok(self.may_be_stream.then_some(cursor))
+        source.cursor = Some(cursor);
+        Ok(())
+    }
+
+    /// Returns the position of the consumer's first delivery, or the stream's end if none arrives.
+    async fn find_start(
+        &self,
+        source: &mut ShovelEnd,
+        probe: &Probe<'_>,
+        is_empty: bool,
+    ) -> Result<Option<Resume>, ClientError> {
+        let tail = tokio::select! {
+            biased;
+            first = source.peek_delivery() => return Ok(Anchor::of(&first?.message).map(Resume::With)),
+            tail = probe.read_tail(is_empty) => match tail {
+                // The source is a queue, although it has reported no consumers.
+                Err(error) if refuses_offset(&error) => return Ok(None),
+                tail => tail?,
+            },
+        };
+        let Some((first, last)) = tail else { return Ok(Some(Resume::At(0))) };
+        let resume =
+            if self.configured_start() == Start::Last { Resume::With(first) } else { Resume::After(last) };
+        // A consumer with a filter may never receive the message, so it cannot verify the position.
+        let has_filter =
+            self.definition.consumer_arguments.inner().keys().any(|key| key.as_str() != STREAM_OFFSET);
+        Ok(Some(if has_filter { Resume::At(resume.next()) } else { resume }))
     }
 
     /// Stores the position whenever it changes.
@@ -199,7 +257,7 @@ impl<'a> Position<'a> {
 
     pub(super) async fn save(&mut self) -> Result<(), ClientError> {
         let Progress { resume, tag } = *self.progress.borrow();
-        match (&self.owner, next_offset(resume)) {
+        match (&self.owner, resume.map(Resume::next)) {
             (Some(owner), Some(next)) => owner.commit_position(next).await.map_err(failed)?,
             (None, _) if resume != self.record.resume => self.write_record(resume).await?,
             _ => {}
@@ -221,22 +279,23 @@ impl<'a> Position<'a> {
         Ok(())
     }
 
-    fn starts_at_end(&self) -> bool {
-        let start = self.definition.consumer_arguments.inner().get(STREAM_OFFSET);
-        start.is_none_or(|start| *start == AMQPValue::LongString("next".into()))
+    fn configured_start(&self) -> Start {
+        match self.definition.consumer_arguments.inner().get(STREAM_OFFSET) {
+            None => Start::Next,
+            Some(AMQPValue::LongString(text)) => match text.as_bytes() {
+                b"first" => Start::Fixed,
+                b"next" => Start::Next,
+                b"last" => Start::Last,
+                _ => Start::Age,
+            },
+            Some(_) => Start::Fixed,
+        }
     }
 }
 
-pub(super) fn now() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
-}
-
-fn next_offset(resume: Option<Resume>) -> Option<u64> {
-    match resume? {
-        Resume::At(offset) => Some(offset),
-        Resume::After(offset) => offset.checked_add(1),
-        Resume::Since(_) => None,
-    }
+fn refuses_offset(error: &ClientError) -> bool {
+    matches!(error, ClientError::Channel { code: 406, .. } | ClientError::Protocol(_))
+        && error.to_string().contains("stream-offset")
 }
 
 fn failed(error: impl std::fmt::Display) -> ClientError {

@@ -4,7 +4,7 @@ use warren_types::Message;
 
 use super::cursor::Cursor;
 use crate::amqp10::Amqp10End;
-use crate::client::{ClientError, Event};
+use crate::client::{ClientError, Delivery, Event};
 use crate::pump::{End, LinkEnd};
 
 /// A connected source or destination.
@@ -14,6 +14,8 @@ pub(super) struct ShovelEnd {
     pub(super) cursor: Option<Cursor>,
     /// The last tag that was acknowledged after its position had been committed. A second ack would close the channel.
     acked: Option<u64>,
+    /// The result of [`Self::peek_delivery`].
+    peeked: Option<Delivery>,
 }
 
 pub(super) enum Protocol {
@@ -33,7 +35,27 @@ macro_rules! either {
 
 impl ShovelEnd {
     pub(super) fn new(protocol: Protocol) -> Self {
-        Self { protocol, cursor: None, acked: None }
+        Self { protocol, cursor: None, acked: None, peeked: None }
+    }
+
+    /// Waits for the next delivery. This method is cancel safe.
+    pub(super) async fn next_delivery(&mut self) -> Result<Delivery, ClientError> {
+        loop {
+            match self.take()?.map(Event::into_delivery) {
+                Some(delivery) => {
+                    if let Some(delivery) = delivery? {
+                        return Ok(delivery);
+                    }
+                }
+                None => self.wait(true).await?,
+            }
+        }
+    }
+
+    /// Waits for the next delivery without taking it. The cursor must not be set yet. This method is cancel safe.
+    pub(super) async fn peek_delivery(&mut self) -> Result<&Delivery, ClientError> {
+        let delivery = self.next_delivery().await?;
+        Ok(self.peeked.insert(delivery))
     }
 
     pub(super) async fn close(self) {
@@ -43,7 +65,10 @@ impl ShovelEnd {
 
 impl LinkEnd for ShovelEnd {
     fn take(&mut self) -> Result<Option<Event>, ClientError> {
-        let event = either!(&mut self.protocol, end => end.take())?;
+        let event = match self.peeked.take() {
+            None => either!(&mut self.protocol, end => end.take())?,
+            Some(delivery) => Some(Event::Delivered(delivery)),
+        };
         self.cursor.take_if(|cursor| !cursor.is_needed());
         if let (Some(Event::Delivered(delivery)), Some(cursor)) = (&event, &mut self.cursor)
             && !cursor.on_delivery(delivery)?

@@ -75,11 +75,15 @@ impl Countdown {
     }
 }
 
-/// Hashes the body of a forwarded message, without the annotations that differ between deliveries.
+/// Returns a message's body, without the annotations that differ between deliveries.
+pub(super) fn stable_body(message: &Message) -> &[u8] {
+    let sections = (message.format == MessageFormat::AMQP_10).then(|| Sections::parse(&message.body).ok());
+    sections.flatten().map_or(&*message.body, |sections| sections.from_properties)
+}
+
 fn hash(message: &Message) -> u64 {
     let mut hasher = DefaultHasher::new();
-    let sections = (message.format == MessageFormat::AMQP_10).then(|| Sections::parse(&message.body).ok());
-    sections.flatten().map_or(&*message.body, |sections| sections.from_properties).hash(&mut hasher);
+    stable_body(message).hash(&mut hasher);
     hasher.finish()
 }
 
@@ -231,8 +235,7 @@ impl Rules<ShovelEnd> for ShovelRules<'_> {
             _ => None,
         };
         if let Some(cursor) = source.cursor.as_mut().filter(|_| is_quiet) {
-            // A stream reports no consumers.
-            cursor.on_silence(info.as_ref().is_some_and(|info| info.consumers == 0))?;
+            cursor.on_silence()?;
         }
         // The shovel is waiting behind a single active consumer.
         let is_starved = info.is_some_and(|info| info.messages > 0 && info.consumers > 1);

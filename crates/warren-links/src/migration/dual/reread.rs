@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use crate::client::{ClientError, Connection, Consume, Delivery, Event};
+use crate::client::{ClientError, Connection, Consume, Delivery};
 
 /// The time without a delivery after which the queue's length is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -32,7 +32,7 @@ pub(super) async fn receive(
     let (mut deliveries, mut progress_at) = (Vec::new(), Instant::now());
     while deliveries.len() < usize::from(count) {
         if let Ok(event) = timeout(CHECK_INTERVAL, old.next()).await {
-            deliveries.extend(into_delivery(event?)?);
+            deliveries.extend(event?.into_delivery()?);
             progress_at = Instant::now();
             continue;
         }
@@ -45,20 +45,7 @@ pub(super) async fn receive(
     }
     old.cancel(channel, &consumer).await?;
     while let Some(event) = old.take()? {
-        deliveries.extend(into_delivery(event)?);
+        deliveries.extend(event.into_delivery()?);
     }
     Ok(deliveries)
-}
-
-fn into_delivery(event: Event) -> Result<Option<Delivery>, ClientError> {
-    match event {
-        Event::Delivered(delivery) => Ok(Some(delivery)),
-        Event::ChannelClosed { error, .. } => Err(error),
-        Event::Cancelled { .. } => Err(ClientError::Cancelled),
-        Event::Confirmed { .. }
-        | Event::Refused { .. }
-        | Event::Returned { .. }
-        | Event::Blocked(_)
-        | Event::Unblocked => Ok(None),
-    }
 }

@@ -26,6 +26,8 @@ impl ApiRequest<'_> {
         let ParameterRecord { vhost: Some(vhost), component, name, .. } = record.clone() else {
             return self.admin.set_parameter(record).await;
         };
+        // The writes below depend on the stored parameter and its owner, which another node may have just changed.
+        self.admin.linearize().await?;
         let previous = self.links.owners(self.admin)(&component, &vhost, &name);
         let set_owner = |owner| self.links.set_owner(self.admin, owner, &component, &vhost, &name);
         let Some(previous) = previous.as_deref().filter(|previous| *previous != owner) else {
@@ -72,6 +74,7 @@ impl ApiRequest<'_> {
         let ParameterRecord { vhost: Some(vhost), component, name, .. } = &record else {
             return self.admin.set_parameter(record).await;
         };
+        self.admin.linearize().await?;
         let listed = self.body.get("parameters").and_then(Value::as_array).into_iter().flatten();
         let named = listed
             .filter(|item| text(item, "name") == Some(name) && text(item, "component") == Some(component))

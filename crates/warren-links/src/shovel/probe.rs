@@ -1,0 +1,106 @@
+//! Finds out whether a shovel's source is a stream, and where that stream ends. AMQP reveals an offset only with a
+//! delivery, so a shovel that waits for its first message would otherwise have no position.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout, timeout_at};
+use warren_types::{AMQPValue, FieldTable};
+
+use super::addresses::Attachment;
+use super::cursor::{Anchor, STREAM_OFFSET};
+use super::definition::{Definition, Source};
+use super::ends;
+use super::protocol::{Protocol, ShovelEnd};
+use crate::client::{ClientError, Consume};
+use crate::cluster::{Cluster, Identity};
+use crate::pump::{End, LinkEnd as _};
+
+const PREFETCH: u16 = 256;
+/// How long an AMQP 1.0 broker may take to describe a queue. One without a management node may never respond.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time without a delivery after which the probe has reached the end.
+const QUIET: Duration = Duration::from_millis(300);
+/// How long a stream that may have messages may take to deliver the first one.
+const FIRST_DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the probe follows a stream that is never quiet.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What a broker reports about the source.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Description {
+    pub(super) is_stream: bool,
+    pub(super) is_empty: bool,
+}
+
+/// Makes the requests of a shovel that is starting.
+pub(super) struct Probe<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) identity: &'a Identity,
+    pub(super) definition: &'a Definition,
+}
+
+impl Probe<'_> {
+    /// Describes a source that the shovel is consuming from. Returns `None` if the broker cannot describe it.
+    pub(super) async fn describe(&self, source: &mut ShovelEnd) -> Result<Option<Description>, ClientError> {
+        let (Source::Queue(name) | Source::Address(name) | Source::Exchange(name, _)) =
+            &self.definition.source;
+        if let Protocol::Amqp091(end) = &mut source.protocol {
+            // A stream reports no consumers.
+            let info = ends::inspect(&mut end.connection, name).await?;
+            return Ok(
+                info.map(|info| Description { is_stream: info.consumers == 0, is_empty: info.messages == 0 })
+            );
+        }
+        let (mut connection, _) =
+            self.cluster.connect_amqp10(&self.definition.source_uris, self.identity).await?;
+        let described = timeout(DESCRIBE_TIMEOUT, connection.describe_queue(name)).await;
+        connection.close().await;
+        match described {
+            Ok(Ok((kind, is_empty))) => Ok(Some(Description { is_stream: kind == "stream", is_empty })),
+            Ok(Err(error @ ClientError::ConnectionLost(_))) => Err(error),
+            // The broker has no management node, or the user may not use it.
+            Ok(Err(_)) | Err(_) => Ok(None),
+        }
+    }
+
+    /// Returns the first message of the stream's last chunk, and the stream's last message, unless it is empty.
+    pub(super) async fn read_tail(&self, is_empty: bool) -> Result<Option<(Anchor, Anchor)>, ClientError> {
+        let mut reader = self.open().await?;
+        let mut deadline = Instant::now() + if is_empty { QUIET } else { FIRST_DELIVERY_TIMEOUT };
+        let (mut tail, mut stop_at) = (None, None);
+        while let Ok(delivery) = timeout_at(deadline, reader.next_delivery()).await {
+            let delivery = delivery?;
+            let Some(last) = Anchor::of(&delivery.message) else { break };
+            reader.ack(delivery.tag, false);
+            tail = Some((tail.map_or(last, |(first, _)| first), last));
+            let now = Instant::now();
+            deadline = (now + QUIET).min(*stop_at.get_or_insert(now + READ_TIMEOUT));
+            if deadline <= now {
+                break;
+            }
+        }
+        reader.close().await;
+        Ok(tail)
+    }
+
+    async fn open(&self) -> Result<ShovelEnd, ClientError> {
+        let Self { cluster, identity, definition } = self;
+        let mut arguments = FieldTable::default();
+        arguments.insert(STREAM_OFFSET.into(), AMQPValue::LongString("last".into()));
+        let protocol = match &definition.source {
+            Source::Address(address) => {
+                let attachment =
+                    Attachment::source(definition, &identity.name, address, PREFETCH, &arguments);
+                Protocol::Amqp10(Box::new(attachment.open(cluster, identity).await?.0))
+            }
+            Source::Queue(queue) | Source::Exchange(queue, _) => {
+                let (mut connection, _) = cluster.connect(&definition.source_uris, identity).await?;
+                let channel = connection.open_channel().await?;
+                connection.prefetch(channel, PREFETCH).await?;
+                connection.consume(channel, queue, Consume { arguments, ..Consume::default() }).await?;
+                Protocol::Amqp091(Box::new(End { connection, channel }))
+            }
+        };
+        Ok(ShovelEnd::new(protocol))
+    }
+}
