@@ -1,7 +1,6 @@
 """Two brokers and the links between them. `here` has three nodes and runs the links, `there` has one; both
 last for the whole suite. A test that hurts a node asks for a cluster of its own."""
 
-import os
 import uuid
 
 import places
@@ -10,11 +9,9 @@ import rabbitmq
 from kit import cluster as clusters
 from kit import rabbitmq as rabbitmq43
 from kit.certificates import Authority
-from migration_brokers import Migration, as_side, warren
+from migration_brokers import IS_LIVE, Migration, as_side, warren
 from sides import Side
 
-# `./warren.sh compare migration` sets this, and runs the tests that need RabbitMQ 4.3.
-IS_LIVE = bool(os.environ.get("MIGRATION_LIVE"))
 collect_ignore = [] if IS_LIVE else ["test_migration_seeds.py"]
 
 
@@ -82,12 +79,19 @@ def warren_pair(binary, tmp_path_factory):
         yield Side(old), Side(new)
 
 
+@pytest.fixture(scope="module")
+def previous(previous_release, tmp_path_factory):
+    """The previous release, which links read with both protocols, like RabbitMQ 4."""
+    with warren(previous_release, tmp_path_factory.mktemp("previous")) as made:
+        yield Side(made)
+
+
 @pytest.fixture(params=["warren", "rabbit43"] if IS_LIVE else ["warren"])
 def migration(request, binary, warren_pair, name):
     """The migration of a new virtual host, between brokers that speak every protocol."""
     source, target = warren_pair
     with places.vhost(
-        source if request.param == "warren" else request.getfixturevalue("rabbit43"), name
+        source if request.param == "warren" else request.getfixturevalue(request.param), name
     ) as place:
         yield Migration(binary, place, target)
         target.http("DELETE", "/warren/migration")

@@ -1,5 +1,6 @@
 """The brokers of the migration tests that need more than AMQP 0-9-1. Each test migrates one virtual host."""
 
+import os
 import re
 from types import SimpleNamespace
 
@@ -9,6 +10,9 @@ from kit.wait import eventually
 from places import Place
 from sides import Side
 from test_migration import migrate
+
+# `./warren.sh compare migration` sets this, and runs the tests that need RabbitMQ 4.3.
+IS_LIVE = bool(os.environ.get("MIGRATION_LIVE"))
 
 
 def warren(binary, directory, size=1):

@@ -9,10 +9,11 @@ import places
 import pytest
 from kit.amqp10_codec import Decimal, Message, Symbol, Timestamp, ULong, message
 from kit.wait import eventually
-from migration_brokers import Migration, amqp_client, node_of, warren
+from migration_brokers import IS_LIVE, Migration, amqp_client, node_of, warren
 from relay import Relay
 from sides import Side
 
+AMQP_10_SASL_HEADER = b"AMQP\x03\x01"
 BASIC_CANCEL = bytes([0, 60, 0, 30])
 TYPED = {"s": Symbol("s"), "u": ULong(1), "t": Timestamp(5999), "b": b"text", "l": "l" * 4097}
 NATIVE = [
@@ -26,8 +27,12 @@ NATIVE = [
 ]
 # AMQP 1.0 has no application properties of these types.
 NESTED = {"delivery_mode": 2, "type": "t", "headers": {"limits": [1, None], "stamps": {"a": "b"}}}
+READ_TWICE = ["previous", "rabbit43"] if IS_LIVE else ["previous"]
+read_twice = pytest.mark.parametrize("migration", READ_TWICE, indirect=True)
+every_source = pytest.mark.parametrize("migration", ["warren", *READ_TWICE], indirect=True)
 
 
+@every_source
 @pytest.mark.parametrize("kind", ["classic", "quorum"])
 def test_a_queue_with_messages_of_both_protocols_moves_unchanged_and_in_order(migration, kind):
     migration.old.declare("q", {"x-queue-type": kind})
@@ -49,6 +54,19 @@ def test_a_queue_with_messages_of_both_protocols_moves_unchanged_and_in_order(mi
         assert (got.body, got.content.properties, got.redelivered) == (b"m", properties, False)
 
 
+@pytest.mark.parametrize("migration", ["warren"], indirect=True)
+def test_a_warren_cluster_is_read_with_one_protocol(migration):
+    migration.old.declare("q")
+    migration.old.fill("q", *NATIVE)
+    with contextlib.closing(Relay(node_of(migration.old).address)) as relay:
+        migration.uri = f"amqp://guest:guest@127.0.0.1:{relay.port}/{migration.old.vhost}"
+        relay.stall_at = AMQP_10_SASL_HEADER
+        migration.run("start")
+        assert len(migration.new.take("q", len(NATIVE))) == len(NATIVE)
+        assert not relay.stalled
+
+
+@every_source
 def test_requeued_messages_keep_their_order_and_their_flag(migration):
     migration.old.declare("q", {"x-queue-type": "quorum"})
     client, bodies = amqp_client(migration.old), [b"%d" % number for number in range(600)]
@@ -63,6 +81,7 @@ def test_requeued_messages_keep_their_order_and_their_flag(migration):
     assert got == [(body, number >= 300) for number, body in enumerate(bodies)]
 
 
+@read_twice
 def test_a_mixed_queue_keeps_its_order_when_its_link_breaks(migration):
     old, bodies = migration.old, [b"%d" % number for number in range(40)]
     old.declare("q", {"x-queue-type": "quorum"})
@@ -83,6 +102,7 @@ def test_a_mixed_queue_keeps_its_order_when_its_link_breaks(migration):
     assert list(received) == bodies
 
 
+@read_twice
 def test_a_message_that_the_old_broker_cannot_convert_blocks_nothing(migration):
     def connect(place):
         return pika.BlockingConnection(pika.ConnectionParameters(*node_of(place).address, place.vhost))
@@ -113,6 +133,7 @@ def test_the_reply_to_an_amqp10_request_reaches_the_old_broker(migration):
     assert eventually(lambda: requester.get(1, "replies"), "the reply arrives").body == b"!"
 
 
+@read_twice
 def test_a_link_leaves_messages_that_it_could_confuse_to_the_old_consumers(migration):
     # AMQP 0-9-1 rounds these times to the same second.
     old, sent = migration.old, [message(b"m", creation_time=Timestamp(ms)) for ms in range(5001, 5005)]

@@ -5,7 +5,7 @@ use amq_protocol::protocol::{AMQPClass, connection};
 use bytes::{Buf, BytesMut};
 use warren_types::sasl::{Mechanism, amqplain};
 use warren_types::table::ShortString;
-use warren_types::{AMQPValue, AmqpError, ChannelNumber, FieldTable, ReplyCode};
+use warren_types::{AMQPValue, AmqpError, ChannelNumber, FieldTable, NATIVE_MARKER_PROPERTY, ReplyCode};
 
 use super::{Connection, External, Limits, Phase};
 use crate::action::{Action, CloseMode};
@@ -54,6 +54,8 @@ pub fn server_properties(announced: &str, version: &str, cluster_name: &str) -> 
     ] {
         insert(&mut properties, key, AMQPValue::LongString(value.into()));
     }
+    // A migration need not read this broker with AMQP 1.0 too.
+    insert(&mut properties, NATIVE_MARKER_PROPERTY, AMQPValue::Boolean(true));
     properties
 }
 

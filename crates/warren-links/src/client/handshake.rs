@@ -155,7 +155,7 @@ impl Connection {
         for (key, value) in [("product", "Warren"), ("version", env!("CARGO_PKG_VERSION"))] {
             properties.insert(key.into(), AMQPValue::LongString(value.into()));
         }
-        if login.keeps_amqp10 && self.is_warren {
+        if login.keeps_amqp10 && start.server_properties.contains_key(NATIVE_MARKER_PROPERTY) {
             let marker = format!("x-{:x}", RandomState::new().hash_one(0));
             properties.insert(NATIVE_MARKER_PROPERTY.into(), AMQPValue::LongString(marker.as_str().into()));
             self.native_marker = Some(marker);

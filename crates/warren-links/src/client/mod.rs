@@ -277,6 +277,11 @@ impl Connection {
         Ok(())
     }
 
+    /// Whether the broker delivers AMQP 1.0 messages unconverted on this connection.
+    pub(crate) fn keeps_amqp10(&self) -> bool {
+        self.native_marker.is_some()
+    }
+
     /// Queues a frame as an event, or returns it if it is the response to a request.
     fn dispatch(&mut self, mut frame: ServerFrame) -> Result<Option<(u16, Response)>, ClientError> {
         if let Some(marker) = &self.native_marker

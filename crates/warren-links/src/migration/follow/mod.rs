@@ -130,6 +130,7 @@ async fn connect_and_follow(
     let spec = &definition.spec;
     let settings = &local.unsuspended_settings(spec);
     let reads_both = local.accepts_amqp10()
+        && !old_broker.keeps_amqp10()
         && preserves_amqp10(&old_broker.version, &spec.name, spec.auto_delete, settings);
     let identity = Identity { owner: String::new(), name: link.name(), vhost: link.vhost.clone() };
     let dual = DualReader::new(
