@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use warren_message::Properties;
+use warren_message::amqp10::Sections;
 use warren_types::table::integer;
-use warren_types::{Message, fnv};
+use warren_types::{Message, MessageFormat, fnv};
 
-use super::rules::stable_body;
 use crate::client::{ClientError, Delivery};
 
 /// The consumer argument that selects the start, and the header with a delivery's offset.
@@ -160,4 +160,10 @@ impl Cursor {
     fn set(&self, resume: Resume) {
         self.progress.send_modify(|progress| progress.resume = Some(resume));
     }
+}
+
+/// Returns a message's body, without the annotations that differ between deliveries.
+pub(super) fn stable_body(message: &Message) -> &[u8] {
+    let sections = (message.format == MessageFormat::AMQP_10).then(|| Sections::parse(&message.body).ok());
+    sections.flatten().map_or(&*message.body, |sections| sections.from_properties)
 }

@@ -5,7 +5,7 @@ use warren_types::{FieldTable, ShortStr};
 use super::definition::{Definition, Destination, Source};
 use super::position::Position;
 use super::rules::Countdown;
-use crate::client::{ClientError, Connection, Consume, QueueDeclare, QueueInfo};
+use crate::client::{ClientError, Connection, Consume, QueueDeclare};
 use crate::pump::{AckMode, End};
 
 const ACCESS_REFUSED: u16 = 403;
@@ -94,15 +94,6 @@ pub(super) async fn rebind(
         Err(error @ ClientError::Channel { .. }) => Ok(Some(error.to_string())),
         bound => bound.map(|()| None),
     }
-}
-
-/// Returns the queue's counts, unless the connection has no channel to spare.
-pub(super) async fn inspect(
-    connection: &mut Connection,
-    queue: &str,
-) -> Result<Option<QueueInfo>, ClientError> {
-    let Some(channel) = connection.spare_channel().await? else { return Ok(None) };
-    connection.declare_passive(channel, queue).await.map(Some)
 }
 
 /// Declares the destination queue again if it was deleted. Returns whether it exists.

@@ -9,9 +9,8 @@ use warren_types::{AMQPValue, FieldTable};
 use super::addresses::Attachment;
 use super::cursor::{Anchor, STREAM_OFFSET};
 use super::definition::{Definition, Source};
-use super::ends;
 use super::protocol::{Protocol, ShovelEnd};
-use crate::client::{ClientError, Consume};
+use crate::client::{ClientError, Connection, Consume, QueueInfo};
 use crate::cluster::{Cluster, Identity};
 use crate::pump::{End, LinkEnd as _};
 
@@ -46,7 +45,7 @@ impl Probe<'_> {
             &self.definition.source;
         if let Protocol::Amqp091(end) = &mut source.protocol {
             // A stream reports no consumers.
-            let info = ends::inspect(&mut end.connection, name).await?;
+            let info = inspect(&mut end.connection, name).await?;
             return Ok(
                 info.map(|info| Description { is_stream: info.consumers == 0, is_empty: info.messages == 0 })
             );
@@ -103,4 +102,13 @@ impl Probe<'_> {
         };
         Ok(ShovelEnd::new(protocol))
     }
+}
+
+/// Returns the queue's counts, unless the connection has no channel to spare.
+pub(super) async fn inspect(
+    connection: &mut Connection,
+    queue: &str,
+) -> Result<Option<QueueInfo>, ClientError> {
+    let Some(channel) = connection.spare_channel().await? else { return Ok(None) };
+    connection.declare_passive(channel, queue).await.map(Some)
 }

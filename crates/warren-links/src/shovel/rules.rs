@@ -7,14 +7,15 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 use tokio::time::{Duration, Instant};
-use warren_message::amqp10::{self, Sections};
+use warren_message::amqp10;
 use warren_message::{Properties, Property, PropertyValue, with_header, with_property};
 use warren_types::table::{AMQPValue, FieldTable};
-use warren_types::{Message, MessageFormat, ShortStr};
+use warren_types::{Message, ShortStr};
 
+use super::cursor::stable_body;
 use super::definition::{Definition, DeleteAfter, Destination, Source};
-use super::ends;
 use super::protocol::{Protocol, ShovelEnd};
+use super::{ends, probe};
 use crate::client::{ClientError, Delivery};
 use crate::headers::{prepend, sanitize_properties};
 use crate::json::ToLongString as _;
@@ -73,12 +74,6 @@ impl Countdown {
             *remaining_count += 1;
         }
     }
-}
-
-/// Returns a message's body, without the annotations that differ between deliveries.
-pub(super) fn stable_body(message: &Message) -> &[u8] {
-    let sections = (message.format == MessageFormat::AMQP_10).then(|| Sections::parse(&message.body).ok());
-    sections.flatten().map_or(&*message.body, |sections| sections.from_properties)
 }
 
 fn hash(message: &Message) -> u64 {
@@ -230,7 +225,7 @@ impl Rules<ShovelEnd> for ShovelRules<'_> {
                 return ends::rebind(&mut end.connection, &self.queue, exchange, key).await;
             }
             (Protocol::Amqp091(end), _) if is_quiet => {
-                ends::inspect(&mut end.connection, &self.queue).await?
+                probe::inspect(&mut end.connection, &self.queue).await?
             }
             _ => None,
         };
