@@ -6,6 +6,7 @@ thread_local! {
     static ENABLED: Cell<bool> = const { Cell::new(false) };
     static MEMORY_USED: Cell<u64> = const { Cell::new(0) };
     static TRAFFIC_WEIGHT: Cell<u64> = const { Cell::new(1) };
+    static MAX_LOG_FORMAT: Cell<u32> = const { Cell::new(u32::MAX) };
     #[cfg(debug_assertions)]
     static INJECTED_BUG: Cell<Option<InjectedBug>> = const { Cell::new(None) };
 }
@@ -41,6 +42,17 @@ pub fn set_traffic_weight(weight: u64) {
 #[must_use]
 pub fn traffic_weight() -> u64 {
     TRAFFIC_WEIGHT.get()
+}
+
+/// Makes the nodes on this thread announce at most this log format, as an older release does.
+pub fn set_max_log_format(format: u32) {
+    MAX_LOG_FORMAT.set(format);
+}
+
+/// Returns the newest log format that the nodes on this thread may announce. There is no limit outside a simulation.
+#[must_use]
+pub fn max_log_format() -> u32 {
+    MAX_LOG_FORMAT.get()
 }
 
 /// A deliberately injected bug that the simulator must detect. Bugs cannot be injected in a release build.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use warren_proto::catalogue::{Command, NodeUp};
 use warren_rpc::PeerStatus;
+use warren_store::simulation::max_log_format;
 use warren_types::NodeId;
 
 use crate::context::Shared;
@@ -33,7 +34,7 @@ fn is_format_outdated(shared: &Shared) -> bool {
     let catalogue = shared.catalogue.read();
     catalogue.node(shared.options.node).is_some_and(|node| {
         node.incarnation == shared.options.incarnation
-            && node.log_format != catalogue.log_format_to_announce()
+            && node.log_format != catalogue.log_format_to_announce().min(max_log_format())
     })
 }
 
@@ -93,7 +94,7 @@ async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> 
         name: shared.options.name.clone(),
         http_address: shared.options.http_address.clone(),
         alive: alive.map(|(node, peer)| (*node, peer.incarnation)).collect(),
-        log_format: shared.catalogue.read().log_format_to_announce(),
+        log_format: shared.catalogue.read().log_format_to_announce().min(max_log_format()),
     });
     match client::propose(shared, &command, PROPOSE_TIMEOUT).await {
         Ok(Ok(_)) => true,
