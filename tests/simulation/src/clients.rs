@@ -17,8 +17,9 @@ pub(crate) use self::consumer::Consumer;
 pub(crate) use self::publisher::Publisher;
 use crate::amqp::{Client, HEARTBEAT_S, Method, Value};
 use crate::history::History;
-use crate::kinds::{DEAD_LETTER_QUEUE, Kind};
+use crate::kinds::{Kind, Traits};
 use crate::network::{CLIENTS, Host, Net, Port};
+use crate::queue_settings::QueueSettings;
 use crate::rng::Rng;
 use crate::trace::Trace;
 
@@ -32,40 +33,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a commit may take.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The protocol of a run's clients.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ClientProtocol {
-    /// The seed chooses between AMQP 0-9-1 and MQTT with STOMP.
-    #[default]
-    Any,
-    Mqtt,
-    Amqp10,
-    Streams,
-    /// AMQP 0-9-1 clients of queues with message groups.
-    Groups,
-}
-
-impl ClientProtocol {
-    /// Returns the command-line option that selects this protocol.
-    pub(crate) fn option(self) -> Option<&'static str> {
-        match self {
-            Self::Any => None,
-            Self::Mqtt => Some("--mqtt"),
-            Self::Amqp10 => Some("--amqp10"),
-            Self::Streams => Some("--streams"),
-            Self::Groups => Some("--groups"),
-        }
-    }
-}
-
 /// The state that clients share.
 #[derive(Clone)]
 pub(crate) struct ClientContext {
     pub(crate) net: Net,
     pub(crate) history: History,
     pub(crate) trace: Trace,
-    /// The kind of each queue.
-    pub(crate) kinds: Arc<[Kind]>,
+    /// The queues that the AMQP 0-9-1 and AMQP 1.0 workloads share.
+    pub(crate) queues: Arc<[QueueSettings]>,
+    /// Whether the run lasts only a few seconds.
+    pub(crate) is_short: bool,
     pub(crate) controls: Arc<Controls>,
 }
 
@@ -79,6 +56,8 @@ pub(crate) struct Controls {
     /// Whether publishers send more than a narrow link can carry. Each then sends about 65 messages of 1 KB
     /// per second.
     pub(crate) saturate: AtomicBool,
+    /// Whether some node may still use the previous log format.
+    pub(crate) is_upgrading: AtomicBool,
     /// Number of publishers that are still running.
     pub(crate) publishers: AtomicU32,
     /// Number of machines that clients connect to.
@@ -89,28 +68,20 @@ pub(crate) struct Controls {
 
 impl ClientContext {
     fn queues(&self) -> usize {
-        self.kinds.len()
+        self.queues.len()
     }
 
     /// Returns the number of queues that clients publish to.
     fn targets(&self) -> usize {
-        self.kinds.iter().filter(|kind| **kind != Kind::DeadLetters).count()
+        self.queues.iter().filter(|queue| queue.kind != Kind::DeadLetters).count()
     }
 
     fn kind(&self, queue: usize) -> Kind {
-        self.kinds.get(queue).copied().unwrap_or(Kind::Plain)
+        self.queues.get(queue).map_or(Kind::Queue(Traits::default()), |queue| queue.kind)
     }
 
     fn name(&self, queue: usize) -> String {
-        match self.kind(queue) {
-            Kind::DeadLetters => DEAD_LETTER_QUEUE.to_owned(),
-            Kind::Plain
-            | Kind::Priority
-            | Kind::SingleActive
-            | Kind::DeadLettering { .. }
-            | Kind::Dedup
-            | Kind::Stream => format!("q{queue}"),
-        }
+        self.queues.get(queue).map(|queue| queue.name.clone()).unwrap_or_default()
     }
 
     /// Connects to a random node, retrying until it succeeds.
@@ -135,9 +106,8 @@ impl ClientContext {
     pub(crate) async fn declare(&self, mut rng: Rng) {
         loop {
             let (_, mut client) = self.connect(&mut rng).await;
-            if self.try_declare(&mut client).await.is_ok() {
-                return;
-            }
+            let Err(error) = self.try_declare(&mut client).await else { return };
+            self.trace.record(format_args!("failed to declare the queues: {error}"));
             sleep(Duration::from_millis(300)).await;
         }
     }
@@ -148,15 +118,14 @@ impl ClientContext {
         let late =
             Method::new(40, 10).short(0).shortstr(DELAYED_EXCHANGE).shortstr("x-delayed-message").octet(2);
         client.call(late.arguments(&[("x-delayed-type", Value::Text("direct"))]), 40, 11).await?;
-        for queue in 0..self.queues() {
-            let (name, arguments) = (self.name(queue), self.kind(queue).arguments());
-            let declare = Method::new(50, 10).short(0).shortstr(&name).octet(2).arguments(&arguments);
+        for QueueSettings { name, kind, arguments, .. } in self.queues.iter() {
+            let declare = Method::new(50, 10).short(0).shortstr(name).octet(2).arguments(arguments);
             client.call(declare, 50, 11).await?;
-            if self.kind(queue) == Kind::DeadLetters {
+            if *kind == Kind::DeadLetters {
                 continue;
             }
             for (exchange, key) in [(FANOUT_EXCHANGE, ""), (DELAYED_EXCHANGE, name.as_str())] {
-                let bind = Method::new(50, 20).short(0).shortstr(&name).shortstr(exchange).shortstr(key);
+                let bind = Method::new(50, 20).short(0).shortstr(name).shortstr(exchange).shortstr(key);
                 client.call(bind.octet(0).table(), 50, 21).await?;
             }
         }

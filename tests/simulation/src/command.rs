@@ -8,30 +8,37 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::clients::ClientProtocol;
 use crate::faults::Theme;
+use crate::mix::{Selection, Workload};
 use crate::world::{self, Outcome};
 
 const SEED_VARIABLE: &str = "WARREN_SIMULATION_SEED";
 const USAGE: &str = "\
-warren-simulation [--seconds N] [--seeds N] [--seed FIRST] [--jobs N] [--keep-going] [THEME] [CLIENTS] [--plant BUG]
+warren-simulation [--seconds N] [--seeds N] [--seed FIRST] [--jobs N] [--keep-going] [MIX] [--plant BUG]
     Runs many seeds, one per core, until one fails. A failing seed is run twice to check that it is deterministic.
     A seed fails if it needs more than five minutes of CPU time.
-warren-simulation run --seed SEED [--trace] [THEME] [CLIENTS] [--plant BUG]
+warren-simulation run --seed SEED [--trace] [MIX] [--plant BUG]
     Runs one seed. RUST_LOG=info shows the nodes' logs.
 
-THEME (by default the seed chooses):
-    --restless      nodes join and leave all the time
-    --one-sick      one node of three is unhealthy, and publishers must not notice
-    --slow-network  every link has a long delay with jitter
-    --narrow-link   every link carries 1 Mbit/s and is saturated
+The seed chooses the parts of the MIX that are not given.
+Faults (at most one; --dense if a workload is given):
+    --dense           a few seconds of short, frequent faults
+    --long            up to a minute of faults, with fault-free periods
+    --restless        nodes join and leave all the time
+    --one-sick        one node of three is unhealthy, and publishers must not notice
+    --slow-network    every link has a long delay with jitter
+    --narrow-link     every link carries 1 Mbit/s and is saturated
     --moving-leaders  leaders follow the clients from node to node, without faults
-    --standby       a primary and a standby cluster, with promotions; it has its own AMQP 0-9-1 clients
-CLIENTS (by default AMQP 0-9-1, and MQTT and STOMP in a fifth of the seeds):
-    --mqtt          MQTT and STOMP clients
-    --amqp10        AMQP 1.0 clients; without a THEME, a short run with dense faults
-    --streams       stream protocol clients; without a THEME, a short run with dense faults
-    --groups        clients of queues with message groups; without a THEME, a short run with dense faults
+Workloads (any number):
+    --amqp            AMQP 0-9-1 clients of queues with random arguments and policies
+    --amqp10          AMQP 1.0 clients of the same queues
+    --mqtt            MQTT and STOMP clients
+    --streams         stream protocol clients
+    --groups          clients of queues with message groups
+    --standby         a standby cluster with planned promotions, and with forced ones if it is the only workload;
+                      it needs --dense faults
+Upgrade:
+    --hold            the cluster starts under an upgrade hold, which is finalized during the faults
 BUG: skip-sync, confirm-early, forget-sequence, serve-early, count-untaken, close-early
     with --mqtt: puback-early, skip-session-log, ignore-publish-id, forget-session, skip-lost-wills, skip-will-delay,
     stale-retained, retain-unauthorized
@@ -58,8 +65,7 @@ struct Arguments {
     /// Whether to continue after a seed that fails.
     keep_going: bool,
     plant: Option<String>,
-    theme: Theme,
-    protocol: ClientProtocol,
+    selection: Selection,
 }
 
 fn arguments() -> Option<Arguments> {
@@ -75,21 +81,18 @@ fn arguments() -> Option<Arguments> {
             "--seconds" => found.seconds = Some(number()?),
             "--jobs" => found.jobs = Some(usize::try_from(number()?).ok()?),
             "--keep-going" => found.keep_going = true,
-            "--restless" => found.theme = Theme::MembershipChurn,
-            "--one-sick" => found.theme = Theme::OneUnhealthy,
-            "--slow-network" => found.theme = Theme::SlowNetwork,
-            "--narrow-link" => found.theme = Theme::NarrowLink,
-            "--moving-leaders" => found.theme = Theme::MovingLeaders,
-            "--standby" => found.theme = Theme::Standby,
-            "--mqtt" => found.protocol = ClientProtocol::Mqtt,
-            "--amqp10" => found.protocol = ClientProtocol::Amqp10,
-            "--streams" => found.protocol = ClientProtocol::Streams,
-            "--groups" => found.protocol = ClientProtocol::Groups,
+            "--hold" => found.selection.has_hold = true,
             "--plant" => found.plant = Some(given.next()?),
-            _ => return None,
+            option => match Theme::ALL.into_iter().find(|theme| theme.option() == option) {
+                Some(theme) => found.selection.theme = Some(theme),
+                None => {
+                    let workload = Workload::ALL.into_iter().find(|workload| workload.option() == option)?;
+                    found.selection.workloads.insert(workload);
+                }
+            },
         }
     }
-    Some(found)
+    found.selection.is_valid().then_some(found)
 }
 
 pub(crate) fn main() -> ExitCode {
@@ -121,7 +124,7 @@ fn child(arguments: &Arguments, seed: u64) -> Command {
     if arguments.trace {
         command.arg("--trace");
     }
-    command.args(arguments.theme.option()).args(arguments.protocol.option());
+    command.args(arguments.selection.options());
     if let Some(plant) = &arguments.plant {
         command.args(["--plant", plant]);
     }
@@ -223,7 +226,7 @@ impl SeedRunner<'_> {
         print!("{}{text}", String::from_utf8_lossy(&ran.stderr));
         let mut options =
             self.arguments.plant.as_ref().map(|plant| format!(" --plant {plant}")).unwrap_or_default();
-        for option in self.arguments.theme.option().into_iter().chain(self.arguments.protocol.option()) {
+        for option in self.arguments.selection.options() {
             options = format!("{options} {option}");
         }
         let count = found.count;
@@ -295,9 +298,8 @@ fn run_seed(arguments: &Arguments) -> ExitCode {
     let mut directory = tempfile::Builder::new();
     directory.prefix(&prefix);
     let directory = if root.is_dir() { directory.tempdir_in(root) } else { directory.tempdir() };
-    let ran = directory.and_then(|directory| {
-        world::run(seed, directory.path(), arguments.trace, arguments.theme, arguments.protocol)
-    });
+    let ran = directory
+        .and_then(|directory| world::run(seed, directory.path(), arguments.trace, &arguments.selection));
     let Outcome { mut violations, hash, events, simulated_ms, faults, confirmed, deliveries, counters } =
         match ran {
             Ok(outcome) => outcome,

@@ -44,11 +44,12 @@ pub(crate) enum Fault {
 }
 
 /// The class of faults in a run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Theme {
-    /// The seed chooses.
-    #[default]
-    Any,
+    /// A few seconds of short, frequent faults. These runs are the cheapest, because cost grows with simulated time.
+    Dense,
+    /// Faults of every kind, with fault-free periods between them.
+    Long,
     /// Nodes join and leave all the time.
     MembershipChurn,
     /// One node of three is low on resources or has a slow disk. There is no other fault, so publishers must not stall.
@@ -62,35 +63,40 @@ pub(crate) enum Theme {
     /// Clients favour one node after another, and leaders follow them. No node fails, so no acked message may be
     /// redelivered.
     MovingLeaders,
-    /// Two clusters replicate and swap roles, with faults in both and on the link between them.
-    Standby,
 }
 
 impl Theme {
+    pub(crate) const ALL: [Self; 7] = [
+        Self::Dense,
+        Self::Long,
+        Self::MembershipChurn,
+        Self::OneUnhealthy,
+        Self::SlowNetwork,
+        Self::NarrowLink,
+        Self::MovingLeaders,
+    ];
+
     /// Returns the command-line option that selects this theme.
-    pub(crate) fn option(self) -> Option<&'static str> {
+    pub(crate) fn option(self) -> &'static str {
         match self {
-            Self::Any => None,
-            Self::MembershipChurn => Some("--restless"),
-            Self::OneUnhealthy => Some("--one-sick"),
-            Self::SlowNetwork => Some("--slow-network"),
-            Self::NarrowLink => Some("--narrow-link"),
-            Self::MovingLeaders => Some("--moving-leaders"),
-            Self::Standby => Some("--standby"),
+            Self::Dense => "--dense",
+            Self::Long => "--long",
+            Self::MembershipChurn => "--restless",
+            Self::OneUnhealthy => "--one-sick",
+            Self::SlowNetwork => "--slow-network",
+            Self::NarrowLink => "--narrow-link",
+            Self::MovingLeaders => "--moving-leaders",
         }
     }
 
-    /// Returns this theme, or a random one for [`Theme::Any`].
-    pub(crate) fn or_random(self, rng: &mut Rng) -> Self {
-        if self != Self::Any {
-            return self;
-        }
-        match rng.range(0, 1000) {
-            0..100 => Self::OneUnhealthy,
-            100..130 => Self::SlowNetwork,
-            130..160 => Self::NarrowLink,
-            160..200 => Self::MovingLeaders,
-            _ => Self::Any,
+    pub(crate) fn random(rng: &mut Rng) -> Self {
+        match rng.range(0, 100) {
+            0..5 => Self::OneUnhealthy,
+            5..7 => Self::SlowNetwork,
+            7..9 => Self::NarrowLink,
+            9..11 => Self::MovingLeaders,
+            11..40 => Self::Long,
+            _ => Self::Dense,
         }
     }
 
@@ -111,18 +117,17 @@ pub(crate) enum MembershipChanges {
 
 impl MembershipChanges {
     pub(crate) fn random(rng: &mut Rng, theme: Theme) -> Self {
-        match (theme, rng.chance_permille(400)) {
-            (Theme::MembershipChurn, _) => Self::Many,
-            (Theme::Any, true) => Self::Some,
-            (Theme::Any, false)
-            | (
-                Theme::OneUnhealthy
-                | Theme::SlowNetwork
-                | Theme::NarrowLink
-                | Theme::MovingLeaders
-                | Theme::Standby,
-                _,
-            ) => Self::None,
+        match theme {
+            Theme::MembershipChurn => Self::Many,
+            Theme::Long if rng.chance_permille(400) => Self::Some,
+            // Replicas take longer to move than the rest of a short run takes.
+            Theme::Dense if rng.chance_permille(100) => Self::Some,
+            Theme::Dense
+            | Theme::Long
+            | Theme::OneUnhealthy
+            | Theme::SlowNetwork
+            | Theme::NarrowLink
+            | Theme::MovingLeaders => Self::None,
         }
     }
 

@@ -1,4 +1,4 @@
-//! The workload of a run with message groups. Its clients use AMQP 0-9-1.
+//! The workload with message groups. Its clients use AMQP 0-9-1.
 //!
 //! | Client | Behaviour |
 //! | --- | --- |
@@ -21,12 +21,11 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 use self::consumer::Consumer;
-pub(crate) use self::ledger::{Counter, Failover, Ledger};
+pub(crate) use self::ledger::{Failover, Ledger};
 use self::publisher::Publisher;
 pub(crate) use self::settings::{Grouping, Settings};
 use crate::amqp::{Client, Connection, Event, Method};
 use crate::clients::ClientContext;
-use crate::kinds::DEAD_LETTER_QUEUE;
 use crate::network::{CLIENTS, Host, Port};
 use crate::rng::Rng;
 use crate::runtime::NodeRuntime;
@@ -34,6 +33,8 @@ use crate::runtime::NodeRuntime;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const DEPTH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PUBLISHERS: u32 = 2;
+/// The queue that receives the rejected messages. It has no consumer.
+const DEAD_LETTER_QUEUE: &str = "failed-jobs";
 
 /// The state that the clients of a run share. Cheap to clone.
 #[derive(Clone)]
@@ -71,7 +72,7 @@ impl GroupWorkload {
 
     /// Starts the publishers. The first one begins with the backlog, if a queue has one.
     pub(crate) fn start_publishers(&self, clients: &NodeRuntime, rng: &mut Rng) {
-        self.context.controls.publishers.store(PUBLISHERS, Ordering::Relaxed);
+        self.context.controls.publishers.fetch_add(PUBLISHERS, Ordering::Relaxed);
         for number in 0..PUBLISHERS {
             clients.spawn(Publisher::new(self.clone(), number, rng.fork()).run());
         }
@@ -88,7 +89,6 @@ impl GroupWorkload {
 
     /// Starts the monitor, and a fast consumer for the backlog.
     pub(crate) fn start_draining(&self, clients: &NodeRuntime, rng: &mut Rng) {
-        self.context.controls.drain.store(true, Ordering::Relaxed);
         for settings in self.queues.iter().filter(|settings| settings.backlog > 0) {
             clients.spawn(Consumer::new(self.clone(), *settings, None, rng.fork()).run());
         }

@@ -3,6 +3,7 @@
 
 mod amqp10;
 mod checks;
+mod outcome;
 mod shutdown;
 mod streams;
 
@@ -16,7 +17,7 @@ use parking_lot::Mutex;
 use self::amqp10::Amqp10Records;
 pub(crate) use self::streams::StartOffset;
 use self::streams::Stream;
-use crate::kinds::Kind;
+use crate::kinds::{Kind, Traits};
 use crate::network::Host;
 use crate::trace::Trace;
 
@@ -225,6 +226,7 @@ impl History {
         let sent = message.sent;
         inner.check_confirm_latency(id, sent);
         inner.confirmed += 1;
+        inner.amqp10.record_confirm(id);
         if before != PublishState::Open {
             inner.violation(format_args!("contradiction: {id} is confirmed after it was {before:?}"));
         }
@@ -292,12 +294,11 @@ impl History {
         match inner.kind(queue) {
             Kind::Stream => inner.check_offset(session, queue, offset, id, redelivered),
             Kind::DeadLetters => {}
-            Kind::SingleActive => {
+            Kind::Queue(traits) => {
                 inner.check_copy(session, queue, id, redelivered, now);
-                inner.check_active(session, queue, id, now);
-            }
-            Kind::Plain | Kind::Priority | Kind::DeadLettering { .. } | Kind::Dedup => {
-                inner.check_copy(session, queue, id, redelivered, now);
+                if traits.has_single_active_consumer {
+                    inner.check_active(session, queue, id, now);
+                }
             }
         }
         if inner.kind(queue) != Kind::Stream {
@@ -416,45 +417,6 @@ impl History {
         let inner = self.0.lock();
         (inner.confirmed, inner.deliveries)
     }
-
-    /// Returns the confirmed messages that no client has acked yet, by queue. For a stream, returns the
-    /// messages that the final readers have not read.
-    pub(crate) fn outstanding(&self) -> BTreeMap<usize, Vec<MessageId>> {
-        let inner = self.0.lock();
-        let mut left: BTreeMap<usize, Vec<MessageId>> = BTreeMap::new();
-        let dead = inner.kinds.iter().position(|kind| *kind == Kind::DeadLetters);
-        for (id, message) in
-            inner.messages.iter().filter(|(_, message)| message.state == PublishState::Confirmed)
-        {
-            // Each ack on the dead-letter queue accounts for one of the queues that the message was routed to.
-            let mut deaths = dead.map_or(0, |dead| inner.acks(dead, *id));
-            for queue in &message.published.queues {
-                if inner.is_done(*queue, *id, message) {
-                    continue;
-                }
-                if inner.kind(*queue).dead_letters() && deaths > 0 {
-                    deaths -= 1;
-                } else {
-                    left.entry(*queue).or_default().push(*id);
-                }
-            }
-        }
-        left
-    }
-
-    /// Reports every outstanding message as lost. Called once the broker reports all queues as empty.
-    pub(crate) fn check_outcome(&self) {
-        let left = self.outstanding();
-        let mut inner = self.0.lock();
-        for (queue, ids) in left {
-            let first: Vec<String> = ids.iter().take(5).map(ToString::to_string).collect();
-            inner.violation(format_args!(
-                "lost: {} confirmed messages of q{queue}: {}",
-                ids.len(),
-                first.join(" ")
-            ));
-        }
-    }
 }
 
 impl Inner {
@@ -466,21 +428,8 @@ impl Inner {
         }
     }
 
-    fn acks(&self, queue: usize, id: MessageId) -> usize {
-        self.copies.get(&(queue, id)).map_or(0, |copy| copy.acks.len())
-    }
-
-    /// Whether a client has consumed the message from the queue, or an earlier message with its deduplication key.
-    fn is_done(&self, queue: usize, id: MessageId, message: &Message) -> bool {
-        if let Some(stream) = self.streams.get(&queue) {
-            return stream.was_in_final_read(id);
-        }
-        let first = message.published.key.and_then(|key| self.keys.get(&(queue, key)));
-        self.acks(queue, *first.unwrap_or(&id)) > 0
-    }
-
     fn kind(&self, queue: usize) -> Kind {
-        self.kinds.get(queue).copied().unwrap_or(Kind::Plain)
+        self.kinds.get(queue).copied().unwrap_or(Kind::Queue(Traits::default()))
     }
 
     fn violation(&mut self, text: fmt::Arguments<'_>) {

@@ -16,6 +16,7 @@ use warren_store::{Store, StoreOptions};
 use warren_types::{NodeId, ShardId};
 
 use crate::disk::Disk;
+use crate::mix::{Mix, Workload};
 use crate::network::{Host, Net, NodeNet, Port};
 use crate::rng::Rng;
 use crate::runtime::NodeRuntime;
@@ -58,10 +59,23 @@ pub(crate) struct Plan {
     pub(crate) replication: u32,
     pub(crate) checkpoints: Checkpoints,
     /// The protocols that the nodes serve besides AMQP.
-    pub(crate) ports: &'static [(Protocol, Port)],
+    pub(crate) ports: Vec<(Protocol, Port)>,
 }
 
 impl Plan {
+    /// Returns the listeners that the workloads need besides AMQP.
+    pub(crate) fn ports(mix: &Mix) -> Vec<(Protocol, Port)> {
+        let all = [
+            (Workload::Mqtt, Protocol::Mqtt, Port::Mqtt),
+            (Workload::Mqtt, Protocol::Stomp, Port::Stomp),
+            (Workload::Streams, Protocol::Stream, Port::Stream),
+        ];
+        all.into_iter()
+            .filter(|(workload, ..)| mix.has(*workload))
+            .map(|(_, protocol, port)| (protocol, port))
+            .collect()
+    }
+
     /// Picks either the default checkpoint settings, or checkpoints so frequent that followers need
     /// snapshots.
     pub(crate) fn checkpoints(rng: &mut Rng) -> Checkpoints {
@@ -99,7 +113,7 @@ pub(crate) struct Machine {
     rng: Rng,
     config: BrokerConfig,
     checkpoints: Checkpoints,
-    ports: &'static [(Protocol, Port)],
+    ports: Vec<(Protocol, Port)>,
     /// The size of the log's segments. The log is limited to four of them.
     pub(crate) segment_bytes: u64,
     /// The maximum duration of an fsync in milliseconds.
@@ -185,7 +199,7 @@ impl Machine {
             rng,
             config,
             checkpoints: plan.checkpoints,
-            ports: plan.ports,
+            ports: plan.ports.clone(),
             segment_bytes: SEGMENT_BYTES,
             sync_ms: 3,
             low_memory: false,

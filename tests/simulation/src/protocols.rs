@@ -1,4 +1,4 @@
-//! The workload of an MQTT run: MQTT 3.1.1, MQTT 5.0 and STOMP clients, which share no code with the broker.
+//! The MQTT workload: MQTT 3.1.1, MQTT 5.0 and STOMP clients, which share no code with the broker.
 //!
 //! | Client | Behaviour |
 //! | --- | --- |
@@ -42,12 +42,6 @@ const SUBSCRIBERS: u32 = 2;
 const DEVICES: u32 = 2;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether a seed uses the MQTT workload by default, which a fifth of all seeds do. This does not draw from
-/// the run's own random number generator.
-pub(crate) fn is_default_for(seed: u64) -> bool {
-    Rng::new(seed ^ 0x4d51_5454_0030_0000).chance_permille(200)
-}
-
 /// How a client ends its connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum CloseMode {
@@ -66,13 +60,13 @@ impl CloseMode {
 
 /// The state that the clients of a run share. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Workload {
+pub(crate) struct MqttWorkload {
     context: ClientContext,
     ledger: Arc<Mutex<Ledger>>,
     is_finishing: Arc<AtomicBool>,
 }
 
-impl Workload {
+impl MqttWorkload {
     pub(crate) fn new(context: ClientContext) -> Self {
         let ledger = Ledger::new(context.history.clone(), context.trace.clone());
         Self { context, ledger: Arc::new(Mutex::new(ledger)), is_finishing: Arc::default() }

@@ -1,4 +1,4 @@
-//! The workload of a run with two clusters. Its clients use AMQP 0-9-1, and have the addresses of both clusters.
+//! The workload that checks promotions. Its clients use AMQP 0-9-1, and have the addresses of both clusters.
 //!
 //! | Client | Behaviour |
 //! | --- | --- |

@@ -1,8 +1,9 @@
-//! The workload of a run with stream protocol clients, which share no code with the broker.
+//! The workload of stream protocol clients, which share no code with the broker.
 //!
 //! | Client | Behaviour |
 //! | --- | --- |
 //! | named producer | reconnects to any node, and then queries its sequence or resends from an earlier id, sometimes through two nodes |
+//! | restarting producer | is named, and continues from its sequence with new messages, while its old connection delivers a late batch |
 //! | unnamed producer | never resends |
 //! | consumer | subscribes with little credit and every offset type; there is one for each node |
 //! | group member | is one of three single active consumers |
@@ -108,7 +109,10 @@ impl StreamWorkload {
     pub(crate) fn start(&self, clients: &NodeRuntime, rng: &mut Rng) {
         let producers = [
             (Stream::Events, producer::Kind::Named),
-            (Stream::Events, producer::Kind::Named),
+            (
+                Stream::Events,
+                rng.of([producer::Kind::Named, producer::Kind::Restarting, producer::Kind::Restarting]),
+            ),
             (Stream::Events, producer::Kind::Unnamed),
             (Stream::Bounded, producer::Kind::Named),
         ];

@@ -5,14 +5,14 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     COMMIT_TIMEOUT, ClientContext, DELAYED_EXCHANGE, FANOUT_EXCHANGE, HEARTBEAT_INTERVAL, READ_TIMEOUT,
 };
 use crate::amqp::{Client, Event, Method, Publish, Value};
 use crate::history::{MessageId, PublishState, Published};
-use crate::kinds::{Kind, priority};
+use crate::kinds::{PUBLISHER_HEADER, priority};
 use crate::rng::Rng;
 
 /// The number of recent deduplication keys from which a publisher may pick a duplicate.
@@ -64,11 +64,12 @@ impl Publisher {
         open: &mut BTreeMap<u64, MessageId>,
     ) -> io::Result<()> {
         client.call(Method::new(85, 10).octet(0), 85, 11).await?;
+        let pauses_ms = if self.context.is_short { [80, 200, 400] } else { [6, 30, 90] };
         let (window, pause_ms) =
-            if self.is_saturating() { (120, 30) } else { (1 + self.rng.index(24), self.rng.of([6, 30, 90])) };
+            if self.is_saturating() { (120, 30) } else { (1 + self.rng.index(24), self.rng.of(pauses_ms)) };
         let life = 20 + self.rng.range(0, 400);
         let mut number: u32 = 0;
-        let mut silent = Duration::ZERO;
+        let (mut silent, mut due) = (Duration::ZERO, Instant::now());
         loop {
             let stop = self.context.controls.stop.load(Ordering::Relaxed) || u64::from(number) >= life;
             if stop && open.is_empty() {
@@ -76,12 +77,19 @@ impl Publisher {
             }
             let wait = if stop || open.len() >= window {
                 HEARTBEAT_INTERVAL
+            } else if self.context.is_short && Instant::now() < due {
+                // In a long run each confirm triggers a publish too, which is several times as expensive.
+                due - Instant::now()
             } else {
                 number += 1;
                 let id = MessageId { publisher: self.number, connection, number };
                 open.insert(u64::from(number), id);
                 self.send(client, id, PublishState::Open).await?;
-                Duration::from_millis(self.rng.range(0, pause_ms))
+                // Some messages share a log entry.
+                let is_burst = self.context.is_short && self.rng.chance_permille(500);
+                let pause = Duration::from_millis(if is_burst { 0 } else { self.rng.range(0, pause_ms) });
+                due = Instant::now() + pause;
+                pause
             };
             match timeout(wait, client.next()).await {
                 Ok(event) => {
@@ -114,12 +122,12 @@ impl Publisher {
         };
         let body = id.body(usize::try_from(length).unwrap_or(16));
         let targets = self.context.targets();
-        let (mut due_ms, mut headers) = (0, Vec::new());
+        let (mut due_ms, mut headers) = (0, vec![(PUBLISHER_HEADER, Value::Number(self.number.into()))]);
         let queues = if self.rng.chance_permille(100) {
             (0..targets).collect()
         } else {
             if self.rng.chance_permille(60) {
-                let delay_ms = self.rng.of([30, 300, 1500, 4000]);
+                let delay_ms = self.rng.of([30, 300, 1500, if self.context.is_short { 30 } else { 4000 }]);
                 due_ms = self.context.trace.now_ms() + delay_ms;
                 headers.push(("x-delay", Value::Number(delay_ms)));
             }
@@ -148,7 +156,9 @@ impl Publisher {
     /// Picks a deduplication key, either new or recently used. Returns `None` for some messages, and always
     /// if no queue deduplicates.
     pub(super) fn key(&mut self) -> Option<u64> {
-        if !self.context.kinds.contains(&Kind::Dedup) || self.rng.chance_permille(300) {
+        if !self.context.queues.iter().any(|queue| queue.kind.traits().deduplicates)
+            || self.rng.chance_permille(300)
+        {
             return None;
         }
         let again = self.rng.chance_permille(300);
@@ -188,7 +198,8 @@ impl Publisher {
                 self.commit(client).await?;
                 std::mem::take(open).into_values().for_each(|id| self.context.history.confirmed(id));
             }
-            sleep(Duration::from_millis(self.rng.range(0, 100))).await;
+            let max_pause_ms = if self.context.is_short { 400 } else { 100 };
+            sleep(Duration::from_millis(self.rng.range(0, max_pause_ms))).await;
         }
         Ok(())
     }

@@ -35,7 +35,6 @@ pub(crate) enum Counter {
     FailoversInFlight,
     /// Failovers of a queue with more than 1,024 waiting messages.
     FailoversWithBacklog,
-    LostDisks,
     /// Repeated deliveries of a message.
     Redeliveries,
     /// Redeliveries of a message that a consumer had already acked or rejected.
@@ -252,7 +251,8 @@ impl Ledger {
 
     pub(super) fn begin_session(&mut self, queue: usize, host: Host, prefetch: Option<u16>) -> usize {
         let (session, requested_ms) = (self.sessions.len(), self.trace.now_ms());
-        self.trace.record(format_args!("session {session}: q{queue} on node {host}, prefetch {prefetch:?}"));
+        self.trace
+            .record(format_args!("session {session}: jobs{queue} on node {host}, prefetch {prefetch:?}"));
         self.first_session_ms = self.first_session_ms.min(requested_ms);
         self.sessions.push(Session {
             queue,

@@ -1,10 +1,11 @@
 //! The random settings of a run's queues, as arguments and as policies.
 
 use warren_broker::admin::PolicyInfo;
-use warren_types::{AMQPValue, FieldTable};
+use warren_types::queue_arguments::QueueKind;
 
+use super::DEAD_LETTER_QUEUE;
 use crate::amqp::Value;
-use crate::kinds::DEAD_LETTER_QUEUE;
+use crate::queue_settings::policy;
 use crate::rng::Rng;
 
 /// The headers that can hold a group key. A message has an independent key in each, or none.
@@ -23,8 +24,9 @@ impl Grouping {
         Self { header, concurrency: rng.of([1, 1, 1, 1, 3, 3, 0]) }
     }
 
-    fn group_by(self) -> &'static str {
-        if self.header == 0 { "header:tenant" } else { "header:account" }
+    fn arguments(self) -> [(&'static str, Value); 2] {
+        let source = if self.header == 0 { "header:tenant" } else { "header:account" };
+        [("x-group-by", Value::Text(source)), ("x-group-concurrency", Value::Number(self.concurrency as u64))]
     }
 }
 
@@ -101,7 +103,7 @@ impl Settings {
     }
 
     pub(crate) fn name(&self) -> String {
-        format!("q{}", self.queue)
+        format!("jobs{}", self.queue)
     }
 
     /// Returns the arguments that the queue is declared with.
@@ -113,8 +115,7 @@ impl Settings {
             arguments.push(("x-delivery-limit", Value::Number(1_000_000)));
         }
         if let Some(grouping) = self.grouping.filter(|_| self.regrouping.is_none()) {
-            arguments.push(("x-group-by", Value::Text(grouping.group_by())));
-            arguments.push(("x-group-concurrency", Value::Number(grouping.concurrency as u64)));
+            arguments.extend(grouping.arguments());
         }
         arguments.extend(self.group_rate.map(|rate| ("x-group-rate", Value::Number(rate))));
         arguments.extend(self.delivery_rate.map(|rate| ("x-delivery-rate", Value::Number(rate))));
@@ -142,18 +143,7 @@ impl Settings {
     /// Returns the policy that gives the queue this grouping. The later of a queue's two policies has the higher
     /// priority.
     pub(crate) fn policy(&self, grouping: Grouping) -> PolicyInfo {
-        let mut definition = FieldTable::default();
-        definition.insert("group-by".into(), AMQPValue::LongString(grouping.group_by().into()));
-        definition.insert("group-concurrency".into(), AMQPValue::LongLongInt(grouping.concurrency as i64));
-        PolicyInfo {
-            has_legacy_reach: false,
-            vhost: "/".to_owned(),
-            name: format!("{}-{}", self.name(), grouping.header),
-            operator: false,
-            pattern: format!("^{}$", self.name()),
-            apply_to: "queues".to_owned(),
-            priority: grouping.header as i64,
-            definition,
-        }
+        let queue_type = if self.is_quorum { QueueKind::Quorum } else { QueueKind::Classic };
+        policy(&self.name(), queue_type, grouping.header as i64, &grouping.arguments())
     }
 }

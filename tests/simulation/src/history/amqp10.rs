@@ -13,8 +13,15 @@ pub(super) struct Amqp10Records {
     bare_messages: BTreeMap<MessageId, Bytes>,
     /// The sessions that have sent a drain or an echo, and have not received the flow for it.
     awaiting_flow: BTreeSet<u64>,
+    accepted: u64,
     deliveries: u64,
     drains: u64,
+}
+
+impl Amqp10Records {
+    pub(super) fn record_confirm(&mut self, id: MessageId) {
+        self.accepted += u64::from(self.bare_messages.contains_key(&id));
+    }
 }
 
 /// What the AMQP 1.0 clients have achieved so far.
@@ -31,13 +38,16 @@ impl History {
         self.0.lock().amqp10.bare_messages.insert(id, bare);
     }
 
-    /// Checks that a delivery has the bytes that were published.
-    pub(crate) fn check_bare_message(&self, id: MessageId, bare: &[u8]) {
+    /// Checks that a delivery has the bytes that were published. Returns false if the message was published with
+    /// AMQP 0-9-1, and so had no bare message.
+    pub(crate) fn check_bare_message(&self, id: MessageId, bare: &[u8]) -> bool {
         let mut inner = self.0.lock();
         inner.amqp10.deliveries += 1;
-        if inner.amqp10.bare_messages.get(&id).is_none_or(|published| published != bare) {
+        let Some(published) = inner.amqp10.bare_messages.get(&id) else { return false };
+        if published != bare {
             inner.violation(format_args!("changed: the bare message of {id} differs from the published one"));
         }
+        true
     }
 
     /// Records that a session has sent a drain or an echo.
@@ -64,7 +74,7 @@ impl History {
         let inner = self.0.lock();
         Progress {
             published: inner.messages.len(),
-            accepted: inner.confirmed,
+            accepted: inner.amqp10.accepted,
             deliveries: inner.amqp10.deliveries,
             drains: inner.amqp10.drains,
         }

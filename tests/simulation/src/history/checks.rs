@@ -31,18 +31,21 @@ impl Inner {
     /// key was delivered.
     pub(super) fn check_message(&mut self, queue: usize, id: MessageId, now: u64) {
         let Some(message) = self.messages.get(&id) else { return };
-        let Message { published: Published { due_ms, key, .. }, state, .. } = message;
+        let Message { published: Published { queues, due_ms, key }, state, .. } = message;
         let (due, key, state) = (*due_ms, *key, *state);
+        let may_be_refused = self.kind(queue) == Kind::DeadLetters
+            && state != PublishState::Confirmed
+            && queues.iter().any(|source| self.kind(*source).traits().dead_letters_refusals);
         if state == PublishState::Uncommitted {
             self.violation(format_args!("uncommitted: {id} of q{queue} is delivered"));
         }
         if state == PublishState::Discarded {
             self.violation(format_args!("shutdown: {id} of q{queue} was not confirmed before the close"));
         }
-        if now < due {
+        if now < due && !may_be_refused {
             self.violation(format_args!("early: {id} of q{queue} is due at {due} ms"));
         }
-        if let Some(key) = key.filter(|_| self.kind(queue) == Kind::Dedup) {
+        if let Some(key) = key.filter(|_| self.kind(queue).traits().deduplicates) {
             let first = *self.keys.entry((queue, key)).or_insert(id);
             if first != id {
                 self.violation(format_args!(

@@ -7,12 +7,12 @@ use tokio::time::Instant;
 
 use super::ledger::Payload;
 use super::mqtt::{Client, Connect, PUBACK, Packet, Publish, SUBACK, Will};
-use super::{CloseMode, Workload, invalid, pause};
+use super::{CloseMode, MqttWorkload, invalid, pause};
 use crate::rng::Rng;
 
 /// Runs a device. On each connection, it announces that it is online and then publishes increasing values,
 /// one at a time.
-pub(super) async fn run(workload: Workload, device: u32, mut rng: Rng) {
+pub(super) async fn run(workload: MqttWorkload, device: u32, mut rng: Rng) {
     let (id, is_persistent) = (format!("device{device}"), rng.chance_permille(600));
     let delay_s = if is_persistent { rng.of([0, 2]) } else { 0 };
     // Some devices leave before the end of the run, and the others stay connected.
@@ -63,7 +63,12 @@ pub(super) async fn run(workload: Workload, device: u32, mut rng: Rng) {
 }
 
 /// Publishes a retained QoS 1 message, and waits for its PUBACK.
-async fn retain(workload: &Workload, client: &mut Client, topic: String, payload: Payload) -> io::Result<()> {
+async fn retain(
+    workload: &MqttWorkload,
+    client: &mut Client,
+    topic: String,
+    payload: Payload,
+) -> io::Result<()> {
     let sent_ms = workload.now_ms();
     let publish = Publish { topic, payload: payload.to_string(), qos: 1, id: 1, retain: true, dup: false };
     client.publish(&publish).await?;
@@ -91,7 +96,7 @@ async fn idle(client: &mut Client, ms: u64) -> io::Result<()> {
 
 /// Runs the dashboard. Each connection starts a new session, so the retained messages that it receives race
 /// with live ones.
-pub(super) async fn run_dashboard(workload: Workload, mut rng: Rng) {
+pub(super) async fn run_dashboard(workload: MqttWorkload, mut rng: Rng) {
     let mut _abandoned = None;
     loop {
         let connect =

@@ -9,7 +9,7 @@ use warren_broker::admin::{Admin, AdminError, Password, PermissionInfo};
 
 use super::ledger::Payload;
 use super::mqtt::{Client, Connect, PUBREL, Packet, Publish, Will};
-use super::{Workload, pause, stomp};
+use super::{MqttWorkload, pause, stomp};
 use crate::rng::Rng;
 
 const USER: &str = "intruder";
@@ -22,7 +22,7 @@ pub(crate) async fn create_user(admin: Arc<dyn Admin>) -> Result<(), AdminError>
     admin.set_permissions(permission).await.map(drop)
 }
 
-pub(super) async fn run(workload: Workload, mut rng: Rng) {
+pub(super) async fn run(workload: MqttWorkload, mut rng: Rng) {
     while !workload.is_finishing() {
         pause(&mut rng, 2000).await;
         if rng.chance_permille(150) {

@@ -359,6 +359,10 @@ impl Ledger {
         }
     }
 
+    pub(crate) fn published_count(&self) -> usize {
+        self.published.len()
+    }
+
     /// Returns the number of acknowledged publishes and the number of deliveries.
     pub(crate) fn counts(&self) -> (u64, u64) {
         ((self.acknowledged.len() + self.retained.len()) as u64, self.deliveries)

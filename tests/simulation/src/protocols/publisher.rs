@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::ledger::{MessageId, Payload};
 use super::mqtt::{Client, Connect, PUBACK, PUBCOMP, PUBREC, PUBREL, Packet, Publish};
-use super::{Workload, invalid, pause};
+use super::{MqttWorkload, invalid, pause};
 use crate::rng::Rng;
 
 struct InFlight {
@@ -18,7 +18,7 @@ struct InFlight {
 }
 
 struct Publisher {
-    workload: Workload,
+    workload: MqttWorkload,
     rng: Rng,
     last: MessageId,
     /// Whether the client uses the lowest free packet identifier, instead of counting up.
@@ -28,7 +28,7 @@ struct Publisher {
     has_session: bool,
 }
 
-pub(super) async fn run(workload: Workload, number: u32, mut rng: Rng) {
+pub(super) async fn run(workload: MqttWorkload, number: u32, mut rng: Rng) {
     let (id, reuses_ids) = (format!("publisher{number}"), rng.chance_permille(500));
     let mut publisher = Publisher {
         workload: workload.clone(),

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 use warren_rpc::network::Wire;
 
 use super::ledger::{Consumer, MessageId, Payload};
-use super::{Workload, invalid, pause};
+use super::{MqttWorkload, invalid, pause};
 use crate::network::Port;
 use crate::rng::Rng;
 
@@ -42,7 +42,7 @@ struct Client {
 }
 
 impl Client {
-    async fn open(workload: &Workload, user: &str, rng: &mut Rng) -> io::Result<Self> {
+    async fn open(workload: &MqttWorkload, user: &str, rng: &mut Rng) -> io::Result<Self> {
         let (host, stream) = workload.dial(Port::Stomp, rng).await;
         workload.record(format_args!("STOMP client: connecting to node {host}"));
         let mut client =
@@ -107,7 +107,7 @@ impl Client {
 }
 
 /// Sends numbered messages with receipts. A message without a receipt is not sent again.
-pub(super) async fn produce(workload: Workload, publisher: u32, mut rng: Rng) {
+pub(super) async fn produce(workload: MqttWorkload, publisher: u32, mut rng: Rng) {
     let mut number = 0;
     while !workload.is_finishing() {
         let result = async {
@@ -142,14 +142,14 @@ pub(super) async fn produce(workload: Workload, publisher: u32, mut rng: Rng) {
 }
 
 /// Sends one forbidden message, and succeeds if it gets a receipt.
-pub(super) async fn send_once(workload: &Workload, user: &str, rng: &mut Rng) -> io::Result<()> {
+pub(super) async fn send_once(workload: &MqttWorkload, user: &str, rng: &mut Rng) -> io::Result<()> {
     let mut client = Client::open(workload, user, rng).await?;
     client.publish(Payload::Forbidden, 1).await?;
     client.next("RECEIPT", HEART_BEAT).await?.map(drop).ok_or(io::ErrorKind::TimedOut.into())
 }
 
 /// Declares the queues, and then consumes [`LIVE_QUEUE`] with ACK and NACK.
-pub(super) async fn consume(workload: Workload, mut rng: Rng) {
+pub(super) async fn consume(workload: MqttWorkload, mut rng: Rng) {
     let audit_type = rng.of(["classic", "quorum", "stream"]);
     while workload.declare_queues(audit_type, &mut rng).await.is_err() {
         pause(&mut rng, 400).await;
@@ -189,7 +189,7 @@ pub(super) async fn consume(workload: Workload, mut rng: Rng) {
 }
 
 /// Reads [`AUDIT_QUEUE`] without acknowledging, so each connection sees the whole queue.
-pub(super) async fn audit(workload: Workload, mut rng: Rng) {
+pub(super) async fn audit(workload: MqttWorkload, mut rng: Rng) {
     loop {
         let result = async {
             let mut client = Client::open(&workload, "guest", &mut rng).await?;

@@ -10,11 +10,11 @@ use super::ledger::Consumer;
 use super::mqtt::{
     Client, Connect, PUBACK, PUBCOMP, PUBREC, PUBREL, Packet, Publish, RECEIVE_MAXIMUM, SUBACK,
 };
-use super::{Workload, invalid, pause};
+use super::{MqttWorkload, invalid, pause};
 use crate::rng::Rng;
 
 struct Subscriber {
-    workload: Workload,
+    workload: MqttWorkload,
     number: u32,
     rng: Rng,
     is_subscribed: bool,
@@ -22,7 +22,7 @@ struct Subscriber {
     unreleased: BTreeMap<u16, Publish>,
 }
 
-pub(super) async fn run(workload: Workload, number: u32, mut rng: Rng) {
+pub(super) async fn run(workload: MqttWorkload, number: u32, mut rng: Rng) {
     let id = format!("subscriber{number}");
     let mut subscriber = Subscriber {
         workload: workload.clone(),

@@ -3,7 +3,8 @@
 use std::fmt;
 
 use crate::amqp::{Method, Value};
-use crate::kinds::DEAD_LETTER_QUEUE;
+
+const DEAD_LETTER_QUEUE: &str = "standby-dead";
 
 /// A durable queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +25,9 @@ pub(crate) enum Queue {
 }
 
 impl Queue {
+    /// The start of each name, which separates these queues from those of other workloads.
+    pub(crate) const PREFIX: &str = "standby-";
+
     /// The queues that exist throughout a run. Each is placed on the least loaded shard, so with this order messages
     /// move between two shards in both directions.
     pub(crate) const PERMANENT: [Self; 8] = [
@@ -66,13 +70,14 @@ impl Queue {
 
 impl fmt::Display for Queue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(Self::PREFIX)?;
         match self {
             Self::Plain => f.write_str("plain"),
             Self::Backlog => f.write_str("backlog"),
             Self::Source(number) => write!(f, "source{number}"),
             Self::Target(number) => write!(f, "target{number}"),
             Self::Rejected => f.write_str("rejected"),
-            Self::DeadLetters => f.write_str(DEAD_LETTER_QUEUE),
+            Self::DeadLetters => f.write_str("dead"),
             Self::Temporary(number) => write!(f, "temporary{number}"),
         }
     }

@@ -24,7 +24,6 @@ pub(crate) enum Counter {
     Crashes,
     Partitions,
     Pauses,
-    LostDisks,
     LeaderChanges,
     SegmentsWritten,
     SegmentsDeleted,
@@ -40,6 +39,8 @@ pub(crate) enum Counter {
     Duplicates,
     /// Publish frames that a named producer sent through two connections at once.
     MirroredFrames,
+    /// Batches that a producer's old connection sent after its successor had started to publish.
+    LateBatches,
     SequenceQueries,
     OffsetQueries,
     /// Stored offsets from an abandoned connection that replaced a newer one.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use tokio::time::{Duration, Instant};
 
@@ -16,9 +17,12 @@ const PUBLISHER_ID: u8 = 7;
 /// The maximum number of unconfirmed entries.
 const WINDOW: usize = 12;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Kind {
+    #[default]
     Named,
+    /// A named producer that forgets its messages on each connection, and reuses the ids that follow its sequence.
+    Restarting,
     Unnamed,
 }
 
@@ -33,21 +37,35 @@ struct Producer {
     connection: u32,
     /// The difference between consecutive publishing ids.
     id_step: u64,
+    /// The publishing id before that of the first entry.
+    base_id: u64,
     /// The numbers of each entry's messages.
     entries: Vec<Range<u32>>,
     /// The indexes of the entries that the server has never confirmed.
     unconfirmed: BTreeSet<usize>,
     /// The highest publishing id that a confirm or a query has reported as stored.
     stored_id: u64,
+    /// The highest publishing id that the producer has used.
+    sent_id: u64,
     /// The indexes of the entries that await a confirm on this connection.
     in_flight: BTreeSet<usize>,
     /// A second connection that gets a copy of every frame. It imitates an old connection whose node still forwards
     /// publishes while the producer resends them.
     mirror: Option<Client>,
+    /// The previous connection of a restarting producer, and its last batch. Sending the batch late imitates a node that
+    /// was paused before it read the batch.
+    late_batch: Option<(Client, Request)>,
 }
 
 pub(super) async fn run(workload: StreamWorkload, number: u32, stream: Stream, kind: Kind, mut rng: Rng) {
     let name = format!("producer{number}");
+    // The previous log format cannot fence a producer.
+    while kind == Kind::Restarting && workload.context.controls.is_upgrading.load(Ordering::Relaxed) {
+        pause(&mut rng, 200).await;
+        if workload.phase() > Phase::Faults {
+            return;
+        }
+    }
     workload.ledger().producer_started(number);
     let mut producer = Producer {
         workload: workload.clone(),
@@ -58,20 +76,28 @@ pub(super) async fn run(workload: StreamWorkload, number: u32, stream: Stream, k
         rng: rng.fork(),
         connection: 0,
         id_step: rng.of([1, 1, 3]),
+        base_id: 0,
         entries: Vec::new(),
         unconfirmed: BTreeSet::new(),
         stored_id: 0,
+        sent_id: 0,
         in_flight: BTreeSet::new(),
         mirror: None,
+        late_batch: None,
     };
     while workload.phase() < Phase::Finishing || !producer.unconfirmed.is_empty() {
         let mut client = workload.connect(&name, None, &mut rng).await;
         let result = producer.publish(&mut client).await;
         producer.mirror = None;
-        workload.end(&name, client, result, &mut rng).await;
+        if kind == Kind::Restarting && result.is_ok() && workload.phase() == Phase::Faults {
+            let first = producer.entries.len();
+            producer.late_batch = Some((client, producer.build_frame(first, first + WINDOW)));
+        } else {
+            workload.end(&name, client, result, &mut rng).await;
+        }
     }
     // The sequence must also outlast the last fault.
-    let mut is_done = kind == Kind::Unnamed;
+    let mut is_done = kind != Kind::Named;
     while !is_done {
         let mut client = workload.connect(&name, None, &mut rng).await;
         let result = producer.query_sequence(&mut client).await.map(drop);
@@ -92,10 +118,19 @@ impl Producer {
         }
         let (pause_ms, leave_at) = (
             self.rng.of(if self.stream == Stream::Bounded { [200, 400, 400] } else { [250, 500, 900] }),
-            within(&mut self.rng, 5000),
+            within(&mut self.rng, if self.kind == Kind::Restarting { 2000 } else { 5000 }),
         );
         let mut due = Instant::now();
         loop {
+            if (next > 0 || self.rng.chance_permille(300))
+                && let Some((mut old, batch)) = self.late_batch.take()
+                && old.send(batch).await.is_ok()
+            {
+                self.workload.record(format_args!("{}: the old connection sends a batch", self.name));
+                self.workload.ledger().count(Counter::LateBatches, 1);
+                // The node must read the batch before it notices the close.
+                drop(tokio::spawn(old.close()));
+            }
             let phase = self.workload.phase();
             if phase == Phase::Finishing && self.in_flight.is_empty() && next == self.entries.len() {
                 return Ok(());
@@ -123,12 +158,15 @@ impl Producer {
     /// Declares the publisher, and returns the index of the first entry to send.
     async fn declare(&mut self, client: &mut Client) -> io::Result<usize> {
         self.in_flight.clear();
-        if self.kind == Kind::Unnamed {
+        if self.kind != Kind::Named {
             self.connection += 1;
             self.entries.clear();
             self.unconfirmed.clear();
         }
         self.declare_on(client).await?;
+        if self.kind == Kind::Restarting {
+            self.base_id = self.read_sequence(client).await?;
+        }
         if self.kind == Kind::Named && self.rng.chance_permille(400) {
             return self.query_sequence(client).await;
         }
@@ -137,27 +175,29 @@ impl Producer {
     }
 
     async fn declare_on(&mut self, client: &mut Client) -> io::Result<()> {
-        let reference = if self.kind == Kind::Named { self.name.as_str() } else { "" };
+        let reference = if self.kind == Kind::Unnamed { "" } else { self.name.as_str() };
         let declare = Request::call(key::DECLARE_PUBLISHER).u8(PUBLISHER_ID).string(reference);
         client.call(declare.string(self.stream.name()), &[code::OK]).await.map(drop)
     }
 
-    /// Returns the number of entries that the server reports as stored, which then count as confirmed.
-    async fn query_sequence(&mut self, client: &mut Client) -> io::Result<usize> {
+    /// Returns the highest publishing id that the server reports as stored.
+    async fn read_sequence(&mut self, client: &mut Client) -> io::Result<u64> {
         let query = Request::call(key::QUERY_SEQUENCE).string(&self.name).string(self.stream.name());
         let id = client.call(query, &[code::OK]).await?.1.number(8)?;
-        let count = (id / self.id_step) as usize;
         self.workload.record(format_args!("{}: sequence is {id}", self.name));
         self.workload.ledger().count(Counter::SequenceQueries, 1);
-        if id < self.stored_id || count > self.entries.len() || id % self.id_step != 0 {
+        if id < self.stored_id || id > self.sent_id || id % self.id_step != 0 {
             self.workload.context.history.violation(format_args!(
-                "sequence: node {} reports {id} for {}, but {} is stored and {} was sent last",
-                client.host,
-                self.name,
-                self.stored_id,
-                self.entries.len() as u64 * self.id_step
+                "sequence: node {} reports {id} for {}, but {} is stored and the highest id sent is {}",
+                client.host, self.name, self.stored_id, self.sent_id
             ));
         }
+        Ok(id)
+    }
+
+    /// Returns the number of entries that the server reports as stored, which then count as confirmed.
+    async fn query_sequence(&mut self, client: &mut Client) -> io::Result<usize> {
+        let count = (self.read_sequence(client).await? / self.id_step) as usize;
         let count = count.min(self.entries.len());
         while let Some(index) = self.unconfirmed.first().copied().filter(|index| *index < count) {
             self.record_stored(index);
@@ -178,18 +218,7 @@ impl Producer {
         if self.kind == Kind::Named {
             self.workload.ledger().count(Counter::Duplicates, duplicates.count() as u64);
         }
-        while self.entries.len() < end {
-            self.add_entry();
-        }
-        let mut frame = Request::new(key::PUBLISH).u8(PUBLISHER_ID).u32((end - first) as u32);
-        for (index, numbers) in self.entries.iter().enumerate().take(end).skip(first) {
-            let data: Vec<u8> = numbers.clone().flat_map(|number| self.encode(number)).collect();
-            frame = frame.u64(self.id(index));
-            frame = match numbers.len() {
-                1 => frame.raw(&data),
-                count => frame.u8(BATCH).u16(count as u16).u32(data.len() as u32).bytes(&data),
-            };
-        }
+        let frame = self.build_frame(first, end);
         self.in_flight.extend(first..end);
         self.workload.record(format_args!(
             "{}: sends ids {}..={}",
@@ -207,7 +236,25 @@ impl Producer {
         Ok(end)
     }
 
+    /// Builds a frame with the entries `first..end`, and creates those that do not exist yet.
+    fn build_frame(&mut self, first: usize, end: usize) -> Request {
+        while self.entries.len() < end {
+            self.add_entry();
+        }
+        let mut frame = Request::new(key::PUBLISH).u8(PUBLISHER_ID).u32((end - first) as u32);
+        for (index, numbers) in self.entries.iter().enumerate().take(end).skip(first) {
+            let data: Vec<u8> = numbers.clone().flat_map(|number| self.encode(number)).collect();
+            frame = frame.u64(self.id(index));
+            frame = match numbers.len() {
+                1 => frame.raw(&data),
+                count => frame.u8(BATCH).u16(count as u16).u32(data.len() as u32).bytes(&data),
+            };
+        }
+        frame
+    }
+
     fn add_entry(&mut self) {
+        self.sent_id = self.sent_id.max(self.id(self.entries.len()));
         let first = self.entries.last().map_or(0, |last| last.end);
         let numbers = first..first + self.rng.of([1, 1, 1, 2, 3]);
         let mut ledger = self.workload.ledger();
@@ -219,7 +266,7 @@ impl Producer {
 
     fn on_confirm(&mut self, mut frame: Frame) -> io::Result<()> {
         // A delayed request from one of the producer's earlier connections can start a new epoch.
-        if frame.key == key::PUBLISH_ERROR && self.kind == Kind::Named {
+        if frame.key == key::PUBLISH_ERROR && self.kind != Kind::Unnamed {
             return Err(io::Error::other("the producer is fenced"));
         }
         if frame.key != key::PUBLISH_CONFIRM || frame.number(1)? != u64::from(PUBLISHER_ID) {
@@ -227,7 +274,7 @@ impl Producer {
         }
         for _ in 0..frame.number(4)? {
             let id = frame.number(8)?;
-            let index = ((id / self.id_step) as usize).wrapping_sub(1);
+            let index = ((id.saturating_sub(self.base_id) / self.id_step) as usize).wrapping_sub(1);
             if !self.in_flight.remove(&index) || self.id(index) != id {
                 return Err(invalid(format!("id {id} is confirmed, but not in flight")));
             }
@@ -246,7 +293,7 @@ impl Producer {
     }
 
     fn id(&self, index: usize) -> u64 {
-        (index as u64 + 1) * self.id_step
+        self.base_id + (index as u64 + 1) * self.id_step
     }
 
     fn message(&self, number: u32) -> MessageId {

@@ -23,7 +23,7 @@ impl World {
         if !self.until(BALANCE_TIMEOUT_MS, |world| world.trace.now_ms() % 250 == 0 && world.is_balanced()) {
             self.history.violation(format_args!("stuck: leaders do not reach their preferred nodes"));
         }
-        let is_narrow = self.theme == Theme::NarrowLink;
+        let is_narrow = self.mix.theme == Theme::NarrowLink;
         self.history.expect_final_acks();
         self.context.controls.saturate.store(is_narrow, Ordering::Relaxed);
         self.start_clients();
@@ -45,8 +45,7 @@ impl World {
         for _ in 0..transfers {
             self.until(DEGRADED_MS / (transfers + 1), |_| false);
             let fault = Fault::TransferLeadership { host: 1 + self.rng.index(self.machines.len()) };
-            self.trace.record(format_args!("{fault:?}"));
-            self.inject(fault);
+            self.record_and_inject(fault);
         }
         self.until(DEGRADED_MS / (transfers + 1), |_| false);
         if is_narrow && self.net.saturated_ms() == 0 {

@@ -13,8 +13,8 @@ const STAYS_MS: [u64; 3] = [6000, 9000, 14_000];
 
 /// Decides whether leaders follow traffic. Apart from their own theme, they do so in a quarter of the long runs with
 /// faults.
-pub(super) fn weigh_traffic(seed: u64, theme: Theme, is_short: bool) {
-    let follows = theme == Theme::MovingLeaders || (theme == Theme::Any && !is_short && seed % 4 == 1);
+pub(super) fn weigh_traffic(seed: u64, theme: Theme) {
+    let follows = theme == Theme::MovingLeaders || (theme == Theme::Long && seed % 4 == 1);
     warren_store::simulation::set_traffic_weight(if follows { TRAFFIC_WEIGHT } else { 1 });
 }
 
@@ -34,13 +34,11 @@ impl World {
 
     /// Counts the shards that traffic keeps away from their preferred leader. Faults would have the same effect, so
     /// only runs without them have this counter.
-    pub(super) fn moved_leaders(&self) -> Vec<(String, u64)> {
+    pub(super) fn moved_leaders(&self) -> u64 {
         let node =
-            self.machines.iter().find_map(Machine::node).filter(|_| self.theme == Theme::MovingLeaders);
+            self.machines.iter().find_map(Machine::node).filter(|_| self.mix.theme == Theme::MovingLeaders);
         let shards =
             node.into_iter().flat_map(|node| node.admin().shards()).filter(|group| group.shard.is_some());
-        let moved =
-            shards.filter(|group| group.leader.is_some() && group.leader != group.preferred).count() as u64;
-        (moved > 0).then(|| ("MovedLeaders".to_owned(), moved)).into_iter().collect()
+        shards.filter(|group| group.leader.is_some() && group.leader != group.preferred).count() as u64
     }
 }

@@ -73,14 +73,18 @@ impl World {
     }
 
     /// Checks that all replicas of each shard converge to the same state.
-    pub(super) fn check_replicas_converge(&mut self, shards: u32) {
+    pub(super) fn check_replicas_converge(&mut self) {
+        // After a violation the clients may never stop, and the run has failed anyway.
+        if !self.history.violations().is_empty() {
+            return;
+        }
         let mut differs = String::new();
         let same = self.until(CONVERGENCE_TIMEOUT_MS, |world| {
             if world.trace.now_ms() % 200 != 0 {
                 return false;
             }
             differs.clear();
-            for shard in (1..=shards.max(world.shard_count())).map(ShardId) {
+            for shard in (1..=world.shard_count()).map(ShardId) {
                 if let Some(how) = world.replica_difference(shard) {
                     differs = format!("{shard}: {how}");
                 }
@@ -89,7 +93,7 @@ impl World {
                 differs = how;
             }
             // A slow shutdown can end after the last fault, and the node's restart is then still scheduled.
-            let mut members = world.machines.iter().filter(|machine| !world.spare.contains(&machine.host));
+            let mut members = world.members().filter(|machine| !world.spare.contains(&machine.host));
             if let Some(machine) = members.find(|machine| machine.node().is_none()) {
                 differs = format!("node {} is not up", machine.host);
             }
@@ -103,7 +107,7 @@ impl World {
     /// Describes a shard whose leader is unknown to some node, if there is one. This is normal for a short
     /// time while leadership moves back to the preferred node.
     fn find_leaderless_shard(&self) -> Option<String> {
-        self.machines.iter().find_map(|machine| {
+        self.members().find_map(|machine| {
             let shards = machine.node()?.admin().shards();
             let without = shards.iter().find(|shard| shard.leader.is_none())?;
             Some(format!("node {} knows no leader of {:?}", machine.host, without.shard))
@@ -113,7 +117,7 @@ impl World {
     /// Describes how a shard's replicas differ, or why they cannot be compared. Returns `None` if they are
     /// equal.
     fn replica_difference(&self, shard: ShardId) -> Option<String> {
-        let known = self.machines.iter().find_map(|machine| {
+        let known = self.members().find_map(|machine| {
             let shards = machine.node()?.admin().shards();
             shards.into_iter().find(|known| known.shard == Some(shard))
         });
@@ -134,7 +138,7 @@ impl World {
 
     /// Formats the cluster's nodes as seen by the first running node.
     fn nodes(&self) -> String {
-        let Some(node) = self.machines.iter().find_map(Machine::node) else { return String::new() };
+        let Some(node) = self.members().find_map(Machine::node) else { return String::new() };
         let nodes = node.admin().nodes();
         let descriptions = nodes.iter().map(|node| {
             format!("{} {} {} {}", node.name, node.id, node.duty, if node.running { "up" } else { "down" })
@@ -143,6 +147,6 @@ impl World {
     }
 
     fn machine_of(&self, node: NodeId) -> Option<&Machine> {
-        self.machines.iter().find(|machine| machine.id() == Some(node))
+        self.members().find(|machine| machine.id() == Some(node))
     }
 }

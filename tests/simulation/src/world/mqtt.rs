@@ -1,10 +1,10 @@
-//! Setup and final checks for runs with MQTT and STOMP clients.
+//! Setup and final checks for the MQTT and STOMP clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{FORMATION_TIMEOUT_MS, PROPAGATION_DELAY_MS, World};
-use crate::protocols::{self, Workload};
+use super::{FORMATION_TIMEOUT_MS, World};
+use crate::protocols;
 
 /// How long clients may take to finish after the last fault. Publishing the wills of a lost node's clients
 /// takes up to 30 s.
@@ -13,8 +13,9 @@ const FINISH_TIMEOUT_MS: u64 = 60_000;
 const AUDIT_MS: u64 = 300;
 
 impl World {
-    /// Creates the sessions, the queues and the intruder's user, and then starts the other clients.
-    pub(super) fn start_workload(&mut self, workload: &Workload) {
+    /// Creates the sessions, the queues and the intruder's user.
+    pub(super) fn set_up_mqtt(&mut self) {
+        let Some(workload) = self.mqtt.clone() else { return };
         workload.start_consumers(&self.clients, &mut self.rng);
         let is_subscribed = self.until(FORMATION_TIMEOUT_MS, |_| workload.ledger().is_subscribed());
         let has_user = Arc::new(AtomicBool::new(false));
@@ -24,19 +25,16 @@ impl World {
                 has_user.store(protocols::create_user(admin).await.is_ok(), Ordering::Relaxed);
             });
         }
-        self.until(PROPAGATION_DELAY_MS / 2, |_| false);
         if !is_subscribed || !self.until(FORMATION_TIMEOUT_MS, |_| has_user.load(Ordering::Relaxed)) {
             self.history.violation(format_args!("stuck: failed to create the sessions or the user"));
         }
-        workload.start_producers(&self.clients, &mut self.rng);
     }
 
     /// Waits until every client has received all expected messages, and then reads the audit queue.
-    pub(super) fn finish_workload(&mut self, workload: &Workload) {
-        if !self.history.violations().is_empty() {
+    pub(super) fn finish_mqtt(&mut self) {
+        let Some(workload) = self.mqtt.clone().filter(|_| self.history.violations().is_empty()) else {
             return;
-        }
-        workload.finish();
+        };
         let is_complete = |world: &mut Self| {
             world.trace.now_ms().is_multiple_of(50) && workload.ledger().pending().is_none()
         };

@@ -13,7 +13,7 @@ const RETRY_INTERVAL_MS: u64 = 200;
 
 impl World {
     pub(super) fn adds_shards(&self) -> bool {
-        self.moves != MembershipChanges::None && !self.is_short
+        self.moves != MembershipChanges::None && !self.mix.is_short()
     }
 
     /// Grows the cluster before any queue is declared, so that an added shard can hold the clients' messages.

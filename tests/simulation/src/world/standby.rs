@@ -1,5 +1,6 @@
 //! A run with two clusters, east and west. East starts as the primary, and an operator pairs the clusters, promotes
-//! the standby a few times, and compares them.
+//! the standby, and compares them. A forced promotion may lose messages, which only the standby's own workload can
+//! check, so a run with other workloads has only planned promotions.
 
 mod acks;
 mod faults;
@@ -11,24 +12,21 @@ mod roles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use warren_broker::Checkpoints;
-use warren_broker::admin::{Role, is_internal_queue};
+use warren_broker::admin::Role;
 use warren_types::UnixMillis;
 
 use self::acks::StoredMessages;
-use super::{Outcome, World};
-use crate::clients::ClientContext;
-use crate::history::History;
-use crate::machine::{Machine, Plan};
-use crate::network::{Host, Net};
+use super::World;
+use crate::machine::Plan;
+use crate::mix::Workload;
+use crate::network::Host;
 use crate::rng::Rng;
 use crate::standby::{Queue, StandbyWorkload};
-use crate::trace::Trace;
 
 /// How long any step may take. The faults of a step end after a few seconds.
 const STEP_TIMEOUT_MS: u64 = 60_000;
@@ -85,7 +83,9 @@ impl Region {
     }
 }
 
-pub(super) fn run(directory: &Path, mut rng: Rng, trace: Trace, net: Net) -> std::io::Result<Outcome> {
+/// Adds the two clusters to a world, and runs it to its end.
+pub(super) fn run(mut world: World, directory: &Path) -> World {
+    let (mut rng, trace) = (world.rng.fork(), world.trace.clone());
     let east = Region { first: 1, last: rng.of([1, 3, 3, 3]) };
     let west = Region { first: east.last + 1, last: east.last + rng.of([1, 3, 3]) };
     let has_small_log = rng.chance_permille(300);
@@ -96,37 +96,40 @@ pub(super) fn run(directory: &Path, mut rng: Rng, trace: Trace, net: Net) -> std
             keep_log_bytes: 0,
             ..Checkpoints::default()
         }
+    } else if world.mix.has(Workload::Streams) {
+        Checkpoints {
+            keep_log_bytes: Checkpoints::default().keep_log_bytes,
+            ..Plan::frequent_checkpoints(&mut rng)
+        }
     } else {
         Checkpoints::default()
     };
-    let mut machines = Vec::new();
     for (name, region, shards) in
         [("east", east, rng.of([1, 2, 2, 2, 2])), ("west", west, rng.of([1, 2, 2, 3]))]
     {
         let nodes = region.hosts().count();
         trace.record(format_args!("{name}: nodes {:?}, {shards} shards, {checkpoints:?}", region.hosts()));
-        let plan = Plan { nodes, shards, replication: nodes as u32, checkpoints, ports: &[] };
+        let plan =
+            Plan { nodes, shards, replication: nodes as u32, checkpoints, ports: Plan::ports(&world.mix) };
         for host in region.hosts() {
-            let directory = directory.join(format!("node-{host}"));
-            let mut machine = Machine::new(host, directory, net.clone(), trace.clone(), rng.fork(), &plan);
+            let mut machine = world.new_machine(directory, host, &plan);
             if has_small_log {
                 machine.segment_bytes = SMALL_SEGMENT_BYTES;
             }
-            machines.push(machine.in_cluster(name, region.hosts()));
+            world.machines.push(machine.in_cluster(name, region.hosts()));
         }
     }
     let round_trip_ms = rng.range(5, 61);
     trace.record(format_args!("the clusters are {round_trip_ms} ms apart"));
     for (from, to) in faults::links_between(east, west) {
-        net.set_distance(from, to, round_trip_ms / 2);
+        world.net.set_distance(from, to, round_trip_ms / 2);
     }
-    let history = History::new(trace.clone(), Arc::new([]), u64::MAX);
-    let context = ClientContext { net, history, trace, kinds: Arc::new([]), controls: Arc::default() };
     // Until west is a standby it would serve clients as a separate broker.
-    context.controls.nodes.store(east.last, Ordering::Relaxed);
+    world.context.controls.nodes.store(east.last, Ordering::Relaxed);
+    world.serving = east.hosts();
     let mut run = StandbyRun {
-        workload: StandbyWorkload::new(context.clone()),
-        world: World::new(context, machines, rng.fork())?,
+        workload: StandbyWorkload::new(world.context.clone()),
+        world,
         rng,
         primary: east,
         standby: west,
@@ -142,17 +145,10 @@ pub(super) fn run(directory: &Path, mut rng: Rng, trace: Trace, net: Net) -> std
     if let Err(problem) = run.run_scenario() {
         run.world.history.violation(format_args!("{problem}"));
     }
-    let mut counters = run.workload.ledger().counters().clone();
-    Ok(Outcome {
-        violations: run.world.history.violations(),
-        hash: run.world.trace.hash(),
-        events: run.world.trace.events(),
-        simulated_ms: run.now_ms(),
-        faults: run.world.faults,
-        confirmed: counters.remove("Confirms").unwrap_or_default(),
-        deliveries: counters.remove("Deliveries").unwrap_or_default(),
-        counters: counters.into_iter().collect(),
-    })
+    for (name, count) in run.workload.ledger().counters() {
+        run.world.count(name, *count);
+    }
+    run.world
 }
 
 impl StandbyRun {
@@ -166,6 +162,7 @@ impl StandbyRun {
                 .iter()
                 .all(|machine| machine.node().is_some_and(|node| node.admin().ready().is_ok()))
         })?;
+        self.world.hold_upgrade();
         if self.rng.chance_permille(600) {
             self.count("PairingsWithBacklog");
             self.start_workload()?;
@@ -177,16 +174,34 @@ impl StandbyRun {
             self.start_workload()?;
         }
         self.await_catch_up()?;
-        for _ in 0..self.rng.of([1, 1, 2, 3]) {
+        if self.has_other_workloads() {
             self.run_round()?;
+            // An aborted promotion does not count, because the other workloads must run on the former standby.
+            while self.epoch == 1 {
+                self.promote_somehow()?;
+            }
+            self.schedule_faults();
+            self.sleep_up_to(2000);
+        } else {
+            for _ in 0..self.rng.of([1, 1, 2, 3]) {
+                self.run_round()?;
+            }
         }
         self.finish()
+    }
+
+    fn has_other_workloads(&self) -> bool {
+        self.world.mix.workloads.len() > 1
     }
 
     fn start_workload(&mut self) -> Step {
         let declaration = self.workload.clone().declare(self.rng.fork());
         self.run_client("the declarations", declaration)?;
+        if self.has_other_workloads() && !self.world.set_up_workloads() {
+            return Err("stuck: failed to set up the workloads".to_owned());
+        }
         self.fill_queues()?;
+        self.world.start_clients();
         self.workload.start(&self.world.clients, &mut self.rng);
         Ok(())
     }
@@ -229,14 +244,14 @@ impl StandbyRun {
         self.heal();
         self.await_catch_up()?;
         self.verify()?;
-        self.world.context.controls.stop.store(true, Ordering::Relaxed);
+        self.world.finish_workloads();
         self.wait_until("the clients to stop", |run| !run.has_clients(run.primary))?;
         let names = self.retry(self.primary, "list the queues", |admin| async move {
             // After a change of its own, the node's catalogue is current.
             admin.create_vhost("final", None).await?;
             Ok(admin.queue_specs(Some("/")).iter().map(|spec| spec.name.to_string()).collect::<Vec<_>>())
         })?;
-        let names = names.into_iter().filter(|name| !is_internal_queue(name)).collect();
+        let names = names.into_iter().filter(|name| name.starts_with(Queue::PREFIX)).collect();
         let queues = self.workload.ledger().check_queues(names);
         for queue in &queues {
             self.world.clients.spawn(self.workload.clone().drain(*queue, self.rng.fork()));
@@ -248,6 +263,7 @@ impl StandbyRun {
                 || (run.now_ms().is_multiple_of(100) && run.workload.ledger().missing_messages().is_empty())
         })?;
         self.workload.ledger().check_outcome();
+        self.world.check_replicas_converge();
         Ok(())
     }
 
@@ -292,6 +308,7 @@ impl StandbyRun {
         let now = self.now_ms();
         if now.is_multiple_of(POLL_INTERVAL_MS) {
             self.poll_roles();
+            self.record_promotion_as_fault();
         }
         if now.is_multiple_of(ACK_POLL_INTERVAL_MS) {
             self.poll_acks();

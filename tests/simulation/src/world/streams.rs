@@ -1,16 +1,13 @@
-//! Setup, faults and final checks for runs with stream protocol clients. Like those with AMQP 1.0 clients, these runs
-//! are short and their faults are dense.
+//! Setup, faults and final checks for the stream protocol clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren_config::Protocol;
 use warren_types::QueueHost;
 
 use super::World;
-use crate::faults::{Fault, Nemesis, Theme};
-use crate::machine::{Machine, Plan};
-use crate::network::{Host, Port};
-use crate::rng::Rng;
+use crate::faults::Fault;
+use crate::machine::Machine;
+use crate::network::Host;
 use crate::streams::{Counter, Ledger, Phase, Stream, StreamWorkload};
 
 /// How long each step of the final checks may take.
@@ -53,6 +50,10 @@ impl StreamRun {
             ledger.record_failure(*host);
             ledger.count(Counter::Pauses, u64::from(matches!(fault, Fault::Pause { .. })));
         }
+    }
+
+    pub(super) fn has_segments(&self) -> bool {
+        self.segments.values().any(|files| !files.is_empty())
     }
 
     pub(super) fn record_crash(&self, host: Host) {
@@ -105,23 +106,6 @@ impl StreamRun {
     }
 }
 
-/// Adds the stream listener and frequent checkpoints. Some clusters also get a node without a replica, or five replicas.
-pub(super) fn adapt_plan(plan: Plan, theme: Theme, rng: &mut Rng) -> Plan {
-    let (nodes, replication) = if theme == Theme::Any {
-        rng.of([(3, 3), (3, 3), (3, 3), (4, 3), (4, 3), (5, 5)])
-    } else {
-        (plan.nodes, plan.replication)
-    };
-    let checkpoints = Plan::frequent_checkpoints(rng);
-    Plan {
-        nodes,
-        shards: plan.shards.min(2),
-        replication,
-        checkpoints,
-        ports: &[(Protocol::Stream, Port::Stream)],
-    }
-}
-
 impl World {
     pub(super) fn stream_workload(&self) -> Option<StreamWorkload> {
         self.streams.as_ref().map(|run| run.workload.clone())
@@ -147,24 +131,18 @@ impl World {
         }
     }
 
-    pub(super) fn inject_stream_faults(&mut self, workload: &StreamWorkload) {
-        let nemesis = Nemesis::new(self.rng.fork(), self.machines.len(), self.moves, self.theme).dense();
-        // The first fault must find messages in segment files.
-        self.until(PROGRESS_TIMEOUT_MS, |world| {
-            world.streams.as_ref().is_some_and(|run| run.segments.values().any(|files| !files.is_empty()))
-        });
-        // The nemesis rarely picks these faults, or never.
+    /// Sometimes injects a fault that the nemesis rarely picks, or never.
+    pub(super) fn disturb_streams(&mut self) {
+        let Some(workload) = self.stream_workload() else { return };
         match self.rng.range(0, 10) {
             0 => {
                 let host = 1 + self.rng.index(self.machines.len());
-                self.inject(Fault::Wipe { host, restart_after_ms: 300 });
+                self.record_and_inject(Fault::Wipe { host, restart_after_ms: 300 });
             }
-            1..4 => self.isolate_leader(workload),
-            4 => self.pause_active_member(workload),
+            1..4 => self.isolate_leader(&workload),
+            4 => self.pause_active_member(&workload),
             _ => {}
         }
-        let (first_after_ms, duration_ms) = (self.rng.range(100, 1500), self.rng.range(3000, 6000));
-        self.run_nemesis(nemesis, first_after_ms, duration_ms);
     }
 
     /// Lets a stream's leader append entries that cannot be committed. In a shard with five replicas, one follower
@@ -190,8 +168,7 @@ impl World {
             majority.flat_map(|other| minority.iter().flat_map(move |one| [(*one, other), (other, *one)]));
         let fault = Fault::Cut { links: links.collect(), duration_ms: self.rng.range(2000, 7500) };
         self.await_publish_in_flight();
-        self.trace.record(format_args!("{fault:?}"));
-        self.inject(fault);
+        self.record_and_inject(fault);
         // Another fault could keep the majority from electing a leader, and the entries would then survive.
         self.until(ELECTION_MS, |_| false);
     }
@@ -201,26 +178,26 @@ impl World {
         let Some(host) = workload.ledger().active_member_host() else { return };
         let duration_ms = self.rng.range(5000, 8000);
         let fault = Fault::Pause { host, suspended: self.rng.chance_permille(500), duration_ms };
-        self.trace.record(format_args!("{fault:?}"));
-        self.inject(fault);
+        self.record_and_inject(fault);
         self.until(duration_ms - 2500, |_| false);
     }
 
-    /// Checks that all clients make progress without faults, and then reads the final streams from every node.
-    pub(super) fn finish_streams(&mut self, workload: &StreamWorkload) {
-        let healed_ms = self.trace.now_ms();
-        workload.ledger().count(Counter::LostDisks, self.wiped.into());
-        workload.ledger().phase = Phase::Quiet;
-        if self.await_streams(workload, |ledger| ledger.find_stalled(healed_ms)) {
-            workload.ledger().phase = Phase::Finishing;
-            self.await_streams(workload, Ledger::find_unfinished);
-        }
-        // The audit also runs after a stall, because it may reveal the cause.
+    /// Checks that all clients have made progress since the last fault, and then lets them finish.
+    pub(super) fn check_stream_progress(&mut self, healed_ms: u64) {
+        let Some(workload) = self.stream_workload() else { return };
+        self.await_streams(&workload, |ledger| ledger.find_stalled(healed_ms));
         workload.ledger().phase = Phase::Finishing;
-        let running = self.machines.iter().filter(|machine| machine.node().is_some());
+    }
+
+    /// Waits for the clients, and then reads the final streams from every node.
+    pub(super) fn finish_streams(&mut self) {
+        let Some(workload) = self.stream_workload() else { return };
+        self.await_streams(&workload, Ledger::find_unfinished);
+        // The audit also runs after a stall, because it may reveal the cause.
+        let running = self.members().filter(|machine| machine.node().is_some());
         let hosts: Vec<Host> = running.map(|machine| machine.host).collect();
         workload.start_audit(&self.clients, &hosts, &mut self.rng);
-        if self.await_streams(workload, Ledger::find_unaudited) {
+        if self.await_streams(&workload, Ledger::find_unaudited) {
             workload.ledger().check_outcome();
         }
     }

@@ -294,8 +294,8 @@ impl Amqp10Consumer {
         self.0.last_offsets.extend(offset.map(|offset| (of.queue, offset)));
         let id = history.delivered(of.number, !message.is_first_acquirer, offset, &message.body);
         let id = id.ok_or_else(|| io::Error::other("unknown message"))?;
-        history.check_bare_message(id, message.bare);
-        if !message.has_annotations_of(id) {
+        let is_native = history.check_bare_message(id, message.bare);
+        if !message.has_annotations_of(id, is_native) {
             history.violation(format_args!("annotations: {id} has {:?}", message.annotations));
         }
         Ok(id)

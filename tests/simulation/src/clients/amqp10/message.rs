@@ -83,10 +83,11 @@ impl<'a> Received<'a> {
     }
 
     /// Whether the publisher's annotation is intact, and any annotation from a consumer belongs to this message.
-    /// A new leader does not know the annotations from consumers, so those may be missing.
-    pub(super) fn has_annotations_of(&self, id: MessageId) -> bool {
+    /// A new leader does not know the annotations from consumers, so those may be missing. Only a message that
+    /// `is_native` was published with AMQP 1.0.
+    pub(super) fn has_annotations_of(&self, id: MessageId, is_native: bool) -> bool {
         let id = Value::string(id.to_string());
-        self.annotations.get(PUBLISHED_AS) == Some(&id)
+        self.annotations.get(PUBLISHED_AS) == is_native.then_some(&id)
             && self.annotations.get(RETURNED_AS).is_none_or(|returned| *returned == id)
     }
 }

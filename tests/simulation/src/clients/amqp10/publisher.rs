@@ -15,6 +15,7 @@ use warren_amqp10::performative::{
 use super::{Connection, connect, first_serial, message, remaining};
 use crate::clients::{DELAYED_EXCHANGE, FANOUT_EXCHANGE, Publisher};
 use crate::history::{MessageId, PublishState, Published};
+use crate::kinds::PUBLISHER_HEADER;
 
 const HANDLE: u32 = 0;
 
@@ -169,6 +170,7 @@ impl Amqp10Publisher {
         let is_saturating = self.0.is_saturating();
         let Publisher { context, rng, .. } = &mut self.0;
         let mut annotations: Vec<_> = key.map(|key| ("x-deduplication-header", key)).into_iter().collect();
+        annotations.push((PUBLISHER_HEADER, link.last_message.publisher.into()));
         let (mut due_ms, mut ttl_ms) = (0, None);
         let queues = match destination {
             Destination::AllQueues => (0..context.targets()).collect(),

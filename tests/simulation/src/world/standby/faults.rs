@@ -83,8 +83,7 @@ impl StandbyRun {
 
     fn inject(&mut self, counter: &str, fault: Fault) {
         self.count(counter);
-        self.world.trace.record(format_args!("{fault:?}"));
-        self.world.inject(fault);
+        self.world.record_and_inject(fault);
     }
 
     /// Crashes one node of the region, or all of them.

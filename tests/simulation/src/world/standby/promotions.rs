@@ -15,7 +15,7 @@ enum Disaster {
 
 impl StandbyRun {
     pub(super) fn promote_somehow(&mut self) -> Step {
-        match self.rng.range(0, 20) {
+        match self.rng.range(0, if self.has_other_workloads() { 9 } else { 20 }) {
             0..3 => self.promote_planned(),
             3..6 => self.interrupt_planned(),
             6..9 => self.abort_planned(),
@@ -274,6 +274,7 @@ impl StandbyRun {
 
     fn swap_regions(&mut self) {
         std::mem::swap(&mut self.primary, &mut self.standby);
+        self.world.serving = self.primary.hosts();
         self.epoch += 1;
         self.is_promoting = false;
         self.known_cut = None;

@@ -27,6 +27,16 @@ impl StandbyRun {
         self.workload.ledger().check_accepted_clients();
     }
 
+    /// Reports a promotion to the other workloads as a fault of every node, because it ends every connection.
+    pub(super) fn record_promotion_as_fault(&self) {
+        if self.is_promoting || !self.all_have_role(self.primary, Role::Primary) {
+            for host in 1..=self.world.machines.len() {
+                self.world.history.record_fault(&[host]);
+                self.world.streams.iter().for_each(|run| run.workload.ledger().record_failure(host));
+            }
+        }
+    }
+
     fn record_role(&mut self, host: Host, role: Role, epoch: u64) {
         self.world.trace.record(format_args!("node {host}: {} in epoch {epoch}", role.as_str()));
         self.roles.insert(host, (role, epoch));
