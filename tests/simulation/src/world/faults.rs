@@ -28,13 +28,27 @@ impl World {
                 && (!world.mix.has(Workload::Amqp10) || world.history.amqp10_progress().accepted > 0)
                 && world.streams.as_ref().is_none_or(|run| run.has_segments())
         });
-        if self.groups.is_some() && (self.streams.is_none() || self.rng.chance_permille(500)) {
+        if self.rng.chance_permille(200) {
+            self.lose_uncommitted_entries();
+        } else if self.groups.is_some() && (self.streams.is_none() || self.rng.chance_permille(500)) {
             self.disturb_group_leader();
         } else {
             self.disturb_streams();
         }
         let (first_after_ms, duration_ms) = (self.rng.range(100, 1200), self.rng.range(2500, 5000));
         self.run_nemesis(nemesis.dense(), first_after_ms, duration_ms);
+    }
+
+    /// Stalls every disk while the network works, and then cuts the power. Clients must not have seen any effect of the
+    /// entries that are lost.
+    fn lose_uncommitted_entries(&mut self) {
+        let (hosts, duration_ms) = (Vec::from_iter(self.serving.clone()), self.rng.range(200, 700));
+        self.await_publish_in_flight();
+        for host in &hosts {
+            self.record_and_inject(Fault::SlowDisk { host: *host, sync_ms: 10_000, duration_ms });
+        }
+        self.until(duration_ms - 1, |_| false);
+        self.record_and_inject(Fault::Crash { hosts, crash: Crash::Power, restart_after_ms: 200 });
     }
 
     fn run_nemesis(&mut self, mut nemesis: Nemesis, first_after_ms: u64, duration_ms: u64) {
