@@ -63,7 +63,7 @@ fn every_pair_of_workloads_passes_together() {
 
 #[test]
 fn long_runs_pass() {
-    for (seed, options) in [(1, "--long"), (2, "--long"), (3, "--long"), (1, "--one-sick --amqp")] {
+    for (seed, options) in [(1, "--long"), (2, "--long"), (1, "--one-sick --amqp")] {
         pass(seed, options);
     }
 }

@@ -41,9 +41,9 @@ impl World {
         self.until(delay_ms, |_| false);
     }
 
-    /// Returns the highest shard count that a running node knows.
+    /// Returns the highest shard count that a running node of the serving cluster knows.
     pub(super) fn shard_count(&self) -> u32 {
-        let groups = self.machines.iter().filter_map(Machine::node).flat_map(|node| node.admin().shards());
+        let groups = self.members().filter_map(Machine::node).flat_map(|node| node.admin().shards());
         groups.filter_map(|group| group.shard).max().map_or(0, |shard| shard.0)
     }
 
