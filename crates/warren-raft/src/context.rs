@@ -25,6 +25,7 @@ use crate::membership::seeds::Seeds;
 use crate::membership::tombstones::Tombstones;
 use crate::metadata::catalogue::CatalogueHandle;
 use crate::options::RaftOptions;
+use crate::soundness::state::{Fence, Soundness};
 use crate::standby_state::StandbyState;
 use crate::storage::log_retention::LogRetention;
 use crate::storage::snapshot::Incoming;
@@ -63,6 +64,7 @@ pub(crate) struct Shared {
     pub(crate) reconfiguring_groups: Mutex<BTreeSet<GroupId>>,
     /// The tombstones of replicas that were deleted on this node.
     pub(crate) tombstones: Tombstones,
+    pub(crate) soundness: Arc<Soundness>,
     /// The seeds from peer discovery, which replace the configured ones.
     pub(crate) discovered_seeds: Mutex<Option<Seeds>>,
     /// The last reason that a cluster gave for refusing this node. It is stored so that it is logged only
@@ -84,6 +86,11 @@ impl Shared {
     pub(crate) fn seeds(&self) -> Seeds {
         let configured = || Seeds { addresses: self.options.seeds.clone(), expect: self.options.expect };
         self.discovered_seeds.lock().clone().unwrap_or_else(configured)
+    }
+
+    /// Whether the local replica has every entry that this node has ever acknowledged, and so may lead.
+    pub(crate) fn may_campaign(&self, group: GroupId) -> bool {
+        !self.tombstones.is_set(group) && self.soundness.fence(group) == Fence::Open
     }
 
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {

@@ -22,6 +22,7 @@ use crate::metadata::pending_reads::PendingReads;
 use crate::replication::commit_waiters::{self, CommitWaiters};
 use crate::replication::deferred_followers::DeferredFollowers;
 use crate::replication::network::NetworkFactory;
+use crate::soundness::state::Soundness;
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot_rate::RateLimiter;
 use crate::types::{Types, Vote, store_index};
@@ -62,6 +63,8 @@ pub(crate) fn raft_config() -> Result<Arc<Config>, StartError> {
         // has confirmed.
         enable_leader_restore: Some(false),
         enable_pre_vote: Some(true),
+        // A follower whose disk was reverted receives the entries again (see `soundness`).
+        allow_log_reversion: Some(true),
         // With quorum loss probing, a leader that stalled briefly would stay silent for another 2.8 s and be
         // replaced needlessly.
         quorum_loss_probe_interval: None,
@@ -89,6 +92,7 @@ pub(crate) fn raft_config() -> Result<Arc<Config>, StartError> {
 pub(crate) struct ReplicationOptions {
     pub(crate) rate_limiter: Arc<RateLimiter>,
     pub(crate) spare_copy_delay: Duration,
+    pub(crate) soundness: Arc<Soundness>,
 }
 
 /// A running group.
@@ -142,6 +146,7 @@ impl Group {
             .map_err(|error| StartError::Store(error.to_string()))?
             .map_err(|error| StartError::Store(error.to_string()))?;
         let log = LogStore::new(log);
+        log.on_committed(machine.progress().applied);
         let commit_waiters = Arc::new(CommitWaiters::default());
         let purges = watch::Sender::new(LogIndex(0));
         let delay = match id.shard() {
@@ -156,6 +161,7 @@ impl Group {
             peers: peers.clone(),
             group: id,
             rate_limiter: sending.rate_limiter,
+            soundness: sending.soundness,
             commit_waiters: Arc::clone(&commit_waiters),
             purges: purges.subscribe(),
             deferred_followers: (!delay.is_zero()).then(|| Arc::clone(&deferred_followers)),

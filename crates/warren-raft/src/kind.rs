@@ -29,6 +29,10 @@ pub(crate) const BACKUP: u32 = 15;
 pub(crate) const STEP_DOWN: u32 = 16;
 /// Reports the groups from which a node has stepped down.
 pub(crate) const STEPPED_DOWN: u32 = 17;
+/// Reports the caller's history, and asks for its latest known mark (see `soundness::witness`).
+pub(crate) const WITNESS: u32 = 18;
+/// Asks for the state of a node's replicas (see `soundness::recovery`).
+pub(crate) const REPLICAS: u32 = 19;
 /// Asks which messages of a shard are still live (see `storage::settle_ahead`).
 pub(crate) const LIVE_SET: u32 = 24;
 /// Asks a shard's leader to report commits without delay (see `replication::follower_reads`).

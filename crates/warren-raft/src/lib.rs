@@ -23,6 +23,7 @@ mod options;
 mod peer_service;
 mod replication;
 mod runtime;
+mod soundness;
 mod standby;
 mod standby_state;
 mod start_group;

@@ -28,6 +28,7 @@ use crate::election::step_down_requests::StepDownRequests;
 use crate::membership::announcement;
 use crate::membership::bootstrap_promise;
 use crate::membership::tombstones::Tombstones;
+use crate::soundness::{recovery, witness};
 use crate::standby::StandbyAccess;
 use crate::standby_state::StandbyState;
 use crate::storage::checkpoint::Reason;
@@ -100,16 +101,16 @@ impl RaftNode {
             let (events, receiver) = mpsc::channel(EVENT_CHANNEL_CAPACITY);
             let catalogue = CatalogueHandle::new();
             let stored = {
-                let (store, handle) = (store.clone(), catalogue.clone());
+                let (store, handle, incarnation) = (store.clone(), catalogue.clone(), options.incarnation);
                 blocking(move || {
                     let machine =
                         CatalogueMachine::recover(&store, handle).map_err(|error| error.to_string())?;
                     let promise = bootstrap_promise::load(&store).map_err(|error| error.to_string())?;
-                    Ok((machine, promise))
+                    Ok((machine, promise, witness::begin_run(&store, incarnation)?))
                 })
             };
             let stored = stored.await.map_err(|error| error.to_string()).and_then(|stored| stored);
-            let (machine, promise) = stored.map_err(StartError::Store)?;
+            let (machine, promise, soundness) = stored.map_err(StartError::Store)?;
             let rate_limiter = Arc::new(RateLimiter::new(options.snapshot_bytes_per_s));
             let retention = LogRetention::new(options.snapshot_log_retention_bytes);
             let shared = Arc::new(Shared {
@@ -133,6 +134,7 @@ impl RaftNode {
                 has_cluster: AtomicBool::new(false),
                 reconfiguring_groups: Mutex::default(),
                 tombstones: Tombstones::default(),
+                soundness: Arc::new(soundness),
                 discovered_seeds: Mutex::default(),
                 last_join_error: Mutex::default(),
                 pause: WriteBarrier::default(),
@@ -151,11 +153,17 @@ impl RaftNode {
             });
             let metadata = shared.start_group(GroupId::METADATA, Machine::Catalogue(machine)).await?;
             let fresh = promise.is_none() && !metadata.is_initialized().await;
+            if fresh {
+                // A node without data has forgotten nothing, or else it is refused when it joins.
+                shared.soundness.state.send_modify(|state| state.confirmed_by = None);
+            }
             bootstrap::update_identity(&shared, promise.as_ref(), fresh);
             controller::sync_peers(&shared);
             for shard in controller::local_shards(&shared).await? {
                 shared.start_shard(shard).await?;
             }
+            tokio::spawn(witness::run(Arc::clone(&shared)));
+            tokio::spawn(recovery::run(Arc::clone(&shared)));
             tokio::spawn(bootstrap::run(Arc::clone(&shared), metadata));
             tokio::spawn(controller::run(Arc::clone(&shared)));
             tokio::spawn(announcement::run(Arc::clone(&shared)));
@@ -363,6 +371,12 @@ impl RaftNode {
         self.shared.conditions.send_replace(conditions);
     }
 
+    /// Returns the health issues of this node's replicas: whether they are reverted or have diverged.
+    #[must_use]
+    pub fn replica_conditions(&self) -> Conditions {
+        self.shared.soundness.conditions()
+    }
+
     /// Whether a shard's leader reports that its members match the catalogue, with no change in progress.
     #[must_use]
     pub fn is_settled(&self, shard: ShardId) -> bool {
@@ -403,6 +417,7 @@ impl RaftNode {
             if let Err(error) = checkpoint::write_checkpoint(&self.shared, Reason::Shutdown).await {
                 tracing::warn!(%error, "final checkpoint failed; the next start recovers from the log");
             }
+            witness::save_marks(&self.shared).await;
             // Transfer leadership of any remaining groups, because a group whose leader stops is stalled until
             // the lease expires.
             transfer::transfer_all(&self.shared).await;

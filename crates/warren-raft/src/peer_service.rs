@@ -34,6 +34,8 @@ use crate::membership::replica_removal;
 use crate::metadata::client;
 use crate::replication::follower_reads;
 use crate::replication::wire;
+use crate::soundness::state::Fence;
+use crate::soundness::{recovery, witness};
 use crate::standby;
 use crate::status;
 use crate::storage::held_ranges;
@@ -43,12 +45,18 @@ use crate::types::{AppendRequest, Types};
 
 /// Timeout for a request to a peer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before a refused append stream ends, because openraft opens the next one at once.
+const REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
 /// The handler for requests from peers. It holds only a weak reference, so it does not keep the node alive.
 pub(crate) struct Service(pub(crate) Weak<Shared>);
 
 fn not_understood(error: wire::Malformed) -> CallError {
     CallError::NotUnderstood(error.to_string())
+}
+
+fn unsound() -> CallError {
+    CallError::Refused("this replica is not known to be sound".to_owned())
 }
 
 fn stopped(_: impl std::error::Error) -> CallError {
@@ -94,6 +102,14 @@ impl MemberService for Service {
                 let shared = self.0.upgrade().ok_or(CallError::Stopping)?;
                 Ok(check::handle(&shared, from))
             }
+            kind::WITNESS => {
+                let shared = self.0.upgrade().ok_or(CallError::Stopping)?;
+                witness::handle(&shared, from, payload).map_err(not_understood)
+            }
+            kind::REPLICAS => {
+                let shared = self.0.upgrade().ok_or(CallError::Stopping)?;
+                Ok(recovery::report(&shared).await.encode())
+            }
             kind::IS_REPLICA_NEEDED => {
                 let (_, group) = self.group(from, group)?;
                 Ok(replica_removal::handle(&group, from))
@@ -116,6 +132,9 @@ impl MemberService for Service {
                     return Err(CallError::Refused("the leader was asked to step down".to_owned()));
                 }
                 let request = wire::decode_append(payload).map_err(not_understood)?;
+                if !recovery::accepts(&shared, &group, from, &request).await {
+                    return Err(unsound());
+                }
                 let response = group.raft.append_entries(request).await.map_err(stopped)?;
                 if response.is_success() {
                     group.on_leader_message();
@@ -125,6 +144,9 @@ impl MemberService for Service {
             kind::VOTE | kind::PRE_VOTE => {
                 let (shared, group) = self.group(from, group)?;
                 let request = wire::decode_vote_request(payload).map_err(not_understood)?;
+                if let Some(rejection) = recovery::vote_rejection(&shared, &group, from, &request).await {
+                    return Ok(wire::encode_vote_response(&rejection));
+                }
                 let candidate = request.last_log_id;
                 let vote_rejection = replica_removal::vote_rejection(&shared, &group, &request).await;
                 let response =
@@ -141,7 +163,7 @@ impl MemberService for Service {
             kind::TRANSFER => {
                 let (shared, group) = self.group(from, group)?;
                 let request = wire::decode_transfer(payload).map_err(not_understood)?;
-                if shared.tombstones.is_set(group.id) {
+                if !shared.may_campaign(group.id) {
                     return Ok(Bytes::from(vec![1]));
                 }
                 group.release(*request.from_leader());
@@ -150,7 +172,7 @@ impl MemberService for Service {
             }
             kind::SNAPSHOT => {
                 let (shared, group) = self.group(from, group)?;
-                receive_snapshot_chunk(shared, group, payload).await
+                receive_snapshot_chunk(shared, group, from, payload).await
             }
             kind::PROPOSE => {
                 let (_, metadata) = self.group(from, GroupId::METADATA)?;
@@ -207,9 +229,7 @@ impl MemberService for Service {
             Ok(found) => found,
             Err(error) => {
                 tracing::debug!(node = %from, %group, %error, "append stream refused");
-                // The group has not started here yet. Delay the response, because openraft retries at once when a
-                // stream ends.
-                tokio::time::sleep(Duration::from_millis(100)).await;
+                tokio::time::sleep(REFUSAL_DELAY).await;
                 return stream::empty().boxed();
             }
         };
@@ -389,6 +409,10 @@ fn requests(
                 }
                 match wire::decode_append(bytes) {
                     Ok(mut request) => {
+                        if !recovery::accepts(&shared, &group, from, &request).await {
+                            tokio::time::sleep(REFUSAL_DELAY).await;
+                            return None;
+                        }
                         if is_bug_injected(InjectedBug::ServeUncommitted)
                             && matches!(group.machine, Machine::Shard(_))
                         {
@@ -420,16 +444,20 @@ fn requests(
 async fn receive_snapshot_chunk(
     shared: Arc<Shared>,
     group: Arc<Group>,
+    from: NodeId,
     payload: Bytes,
 ) -> Result<Bytes, CallError> {
+    if shared.soundness.fence(group.id) == Fence::Closed {
+        return Err(unsound());
+    }
     if node_health::refuses_entries(&shared, &group) {
         // The chunks received so far use disk space too.
         shared.incoming.discard(group.id);
         return Err(CallError::Refused("this node is low on disk".to_owned()));
     }
-    let (id, machine) = (group.id, group.machine.clone());
+    let (id, machine, receiver) = (group.id, group.machine.clone(), Arc::clone(&shared));
     let taken = blocking(move || {
-        shared.incoming.take(id, payload, || match &machine {
+        receiver.incoming.take(id, payload, || match &machine {
             Machine::Catalogue(_) => Ok(None),
             Machine::Shard(machine) => machine.replica().snapshot_writer().map(Some),
         })
@@ -448,6 +476,9 @@ async fn receive_snapshot_chunk(
             let _no_entries = group.install_lock.write().await;
             let last = meta.last_log_id;
             let known = AppendRequest { vote, prev_log_id: last, leader_commit: last, entries: Vec::new() };
+            if !recovery::accepts(&shared, &group, from, &known).await {
+                return Err(unsound());
+            }
             if group.raft.append_entries(known).await.map_err(stopped)?.is_success() {
                 tracing::info!(group = %id, %meta, "skipping a snapshot that the log already covers");
                 return Ok(wire::encode_vote(&vote));

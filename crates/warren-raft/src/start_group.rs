@@ -42,7 +42,8 @@ impl Shared {
         let node = self.options.node;
         let (rate_limiter, spare_copy_delay) =
             (Arc::clone(&self.rate_limiter), self.options.spare_copy_delay);
-        let sending = ReplicationOptions { rate_limiter, spare_copy_delay };
+        let sending =
+            ReplicationOptions { rate_limiter, spare_copy_delay, soundness: Arc::clone(&self.soundness) };
         let group = Group::start(id, node, config, &self.store, &self.peers, sending, machine).await?;
         heartbeats::disable_group_timer(&group);
         self.groups.insert(Arc::clone(&group));

@@ -345,6 +345,13 @@ impl Store {
         }
     }
 
+    /// Returns a count of the log's batches that are on disk. No crash lowers it, so a lower count after a restart
+    /// means that the disk was reverted.
+    #[must_use]
+    pub fn synced_batches(&self) -> u64 {
+        self.0.core.wal.synced_batches()
+    }
+
     /// Returns the duration of the slowest log write since the last call, including one in progress, or zero
     /// if there was none.
     #[must_use]

@@ -23,6 +23,14 @@ pub enum Condition {
     /// The node's alarms block only the publishers that depend on this node. Without this flag they block all
     /// publishers in the cluster, either by the operator's choice or because the node runs an older release.
     LocalAlarms = 1 << 7,
+    /// The node's disk was reverted to an earlier state, and its replicas have not caught up yet.
+    Reverted = 1 << 8,
+    /// One of the node's replicas has committed entries that its leader lacks.
+    Diverged = 1 << 9,
+    /// The node runs on a store that it knows to be corrupt.
+    Corrupt = 1 << 10,
+    /// The node's clock is far from the clocks of a majority.
+    ClockSkew = 1 << 11,
 }
 
 /// The set of a node's conditions.
@@ -31,12 +39,16 @@ pub struct Conditions(u32);
 
 impl Conditions {
     /// The conditions that are health issues rather than protective measures.
-    pub const ISSUES: [Condition; 5] = [
+    pub const ISSUES: [Condition; 9] = [
         Condition::LowDisk,
         Condition::LowMemory,
         Condition::SlowDisk,
         Condition::SlowNode,
         Condition::Partitioned,
+        Condition::Reverted,
+        Condition::Diverged,
+        Condition::Corrupt,
+        Condition::ClockSkew,
     ];
 
     /// Decodes the bits that a peer sent. Conditions from later releases are ignored.
@@ -72,6 +84,12 @@ impl Conditions {
     #[must_use]
     pub fn is_healthy(self) -> bool {
         self.issues().next().is_none()
+    }
+
+    /// Returns whether the node's replicas count as copies of their groups' data.
+    #[must_use]
+    pub const fn is_sound(self) -> bool {
+        !(self.has(Condition::Reverted) || self.has(Condition::Diverged) || self.has(Condition::Corrupt))
     }
 }
 

@@ -13,7 +13,8 @@ use crate::cluster::Cluster;
 /// A health issue of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthReport {
-    /// The kind: `low_disk`, `low_memory`, `slow_disk`, `slow_node`, `cut_off`, `split_cluster` or `missing_members`.
+    /// The kind: `low_disk`, `low_memory`, `slow_disk`, `slow_node`, `cut_off`, `reverted_disk`, `diverged`,
+    /// `corrupt_store`, `clock_skew`, `split_cluster` or `missing_members`.
     pub kind: &'static str,
     /// When the issue was detected, in Unix milliseconds.
     pub since: u64,
@@ -21,6 +22,15 @@ pub struct HealthReport {
     pub stops_publishers: bool,
     /// A human-readable description of the issue.
     pub text: String,
+}
+
+impl HealthReport {
+    /// Whether the issue means that the node's replicas do not count as copies of their groups' data.
+    #[must_use]
+    pub fn is_unsound(&self) -> bool {
+        let issue = Conditions::ISSUES.into_iter().find(|condition| kind(*condition) == self.kind);
+        issue.is_some_and(|condition| !Conditions::default().set(condition, true).is_sound())
+    }
 }
 
 /// Returns all known health issues of a node.
@@ -45,6 +55,10 @@ fn kind(condition: Condition) -> &'static str {
         Condition::SlowDisk => "slow_disk",
         Condition::SlowNode => "slow_node",
         Condition::Partitioned => "cut_off",
+        Condition::Reverted => "reverted_disk",
+        Condition::Diverged => "diverged",
+        Condition::Corrupt => "corrupt_store",
+        Condition::ClockSkew => "clock_skew",
     }
 }
 
@@ -56,6 +70,10 @@ pub(crate) fn cleared_text(condition: Condition) -> &'static str {
         Condition::SlowDisk => "disk latency has recovered; this node may lead again",
         Condition::SlowNode => "response times have recovered; this node may lead again",
         Condition::Partitioned => "reconnected to the cluster; accepting clients again",
+        Condition::Reverted | Condition::Diverged | Condition::Corrupt => {
+            "this node's replicas are sound again"
+        }
+        Condition::ClockSkew => "the clock is no longer far from the majority's; this node may lead again",
     }
 }
 
@@ -116,11 +134,33 @@ impl IssueContext {
             Condition::SlowDisk => ("degraded by a slow disk", "check the volume of its data directory"),
             Condition::SlowNode => ("slow to respond", "check its CPU load and its network"),
             Condition::Partitioned => ("partitioned from its cluster", "check its network"),
+            Condition::Reverted => (
+                "recovering from a reverted disk",
+                "start the nodes that are down, and it catches up automatically",
+            ),
+            Condition::Diverged => (
+                "holding committed data that the other nodes have lost",
+                "stop it, move its data directory to a safe place, and start it with an empty one",
+            ),
+            Condition::Corrupt => (
+                "running on a corrupt store",
+                "start the nodes that are down, or see \"Unsound replicas\" in docs/operating.md if none is",
+            ),
+            Condition::ClockSkew => (
+                "running with a clock that is far from the majority's",
+                "correct its clock, for example with NTP",
+            ),
         };
         let reaction = match condition {
             Condition::Partitioned => {
                 "its clients were disconnected so that they move to other nodes".to_owned()
             }
+            Condition::Reverted => "its replicas do not vote until they have caught up".to_owned(),
+            Condition::Diverged => "the affected replicas keep that data and reject their leaders".to_owned(),
+            Condition::Corrupt => {
+                "it is rebuilt as soon as every shard has a sound majority without it".to_owned()
+            }
+            Condition::ClockSkew => "it leads no durable queues".to_owned(),
             _ => self.reaction(),
         };
         format!("{} {}: {reaction}; {remedy}", self.name, with_duration(what, self.duration))

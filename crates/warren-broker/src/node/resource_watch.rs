@@ -84,6 +84,7 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
             is_partitioned: is_partitioned(&broker),
             has_healthy_peer: has_healthy_peer(&broker),
         });
+        let now = Conditions::from_bits(now.bits() | broker.raft().replica_conditions().bits());
         let others_go_on = !now.is_healthy() && broker.config().alarm_scope == AlarmScope::Affected;
         let now = now.set(Condition::LocalAlarms, others_go_on);
         if now != before {

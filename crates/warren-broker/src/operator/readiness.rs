@@ -63,6 +63,11 @@ impl Readiness {
         if broker.catalogue().read().predecessor(broker.node()).is_some() {
             return Err(String::from("this node has lost its data and is still being rebuilt"));
         }
+        if !broker.raft().replica_conditions().is_sound() {
+            return Err(String::from(
+                "this node's replicas are reverted or have diverged; run `warren doctor`",
+            ));
+        }
         // A node that has just reconnected refuses clients until its next health check.
         if !broker.raft().has_majority() || broker.alarms.own().has(Condition::Partitioned) {
             *self.leaderless.lock() = None;

@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(4);
 /// A node id that is never assigned. Transferring leadership to this id ends the lease without naming a
 /// successor.
-const NO_NODE: u64 = 0;
+pub(crate) const NO_NODE: u64 = 0;
 
 fn is_gone(peer: &PeerStatus) -> bool {
     match peer.state {
@@ -119,7 +119,7 @@ pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Leader
             let voters = metrics.membership_config.voter_ids().map(NodeId);
             (metrics.vote, voters.filter(|voter| *voter != lost.node()).collect::<Vec<_>>())
         };
-        if lost.is_resolved(&shared, &group, &vote) || shared.tombstones.is_set(group.id) {
+        if lost.is_resolved(&shared, &group, &vote) || !shared.may_campaign(group.id) {
             return;
         }
         if matches!(lost, LeaderLoss::Ignored(_)) && group.has_recent_leader() {

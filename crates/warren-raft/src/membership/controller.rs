@@ -263,12 +263,15 @@ impl Controller {
         self.retired.insert(record.shard, Instant::now() + replica_removal::DELETION_DELAY);
     }
 
-    /// Deletes a stopped replica, if its leader agrees.
+    /// Deletes a stopped replica, if its leader agrees and has all of its committed entries.
     async fn delete_replica(&mut self, shard: ShardId) {
         let Some(due) = self.retired.get(&shard).copied().filter(|_| !self.deletion_attempted) else {
             return;
         };
         let shared = Arc::clone(&self.shared);
+        if shared.soundness.has_diverged(GroupId::from(shard)) {
+            return;
+        }
         let leader = shared.leader_claims.leader(GroupId::from(shard));
         let Some(leader) = leader.filter(|leader| *leader != shared.options.node && Instant::now() >= due)
         else {
@@ -299,7 +302,7 @@ impl Controller {
     async fn may_initialize(&self, record: &ShardRecord, waited: bool) -> bool {
         let shared = &self.shared;
         let group = GroupId::from(record.shard);
-        if shared.tombstones.is_set(group) {
+        if !shared.may_campaign(group) {
             return false;
         }
         let mut others: Vec<NodeId> = match record.replicas.len() {

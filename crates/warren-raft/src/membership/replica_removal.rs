@@ -64,7 +64,7 @@ pub(crate) async fn clear_expired_tombstone(shared: &Shared, group: &Group) {
 }
 
 /// Returns the id of the last entry in this node's log, or `None` if the log is empty or cannot be read.
-async fn last(group: &Group) -> Option<LogId> {
+pub(crate) async fn last(group: &Group) -> Option<LogId> {
     group.log.clone().get_log_state().await.ok().and_then(|state| state.last_log_id)
 }
 

@@ -30,6 +30,7 @@ use crate::replication::deferred_followers::DeferredFollowers;
 use crate::replication::reclaimable_stream::reclaimable;
 use crate::replication::wire;
 use crate::runtime::HEARTBEAT_TIMEOUT;
+use crate::soundness::state::{Fence, Soundness};
 use crate::storage::snapshot::{self, SnapshotData};
 use crate::storage::snapshot_rate::RateLimiter;
 use crate::types::{
@@ -55,6 +56,7 @@ pub(crate) struct NetworkFactory {
     pub(crate) group: GroupId,
     /// Limits the rate of snapshots.
     pub(crate) rate_limiter: Arc<RateLimiter>,
+    pub(crate) soundness: Arc<Soundness>,
     /// The nodes that are waiting for commits.
     pub(crate) commit_waiters: Arc<CommitWaiters>,
     /// The index up to which the log will be purged, even if a follower has not reached it.
@@ -70,6 +72,7 @@ pub(crate) struct Network {
     target: u64,
     heartbeat: bool,
     rate_limiter: Arc<RateLimiter>,
+    soundness: Arc<Soundness>,
     commit_waiters: Arc<CommitWaiters>,
     purges: watch::Receiver<LogIndex>,
     deferred_followers: Option<Arc<DeferredFollowers>>,
@@ -88,6 +91,7 @@ impl NetworkFactory {
             target,
             heartbeat,
             rate_limiter: Arc::clone(&self.rate_limiter),
+            soundness: Arc::clone(&self.soundness),
             commit_waiters: Arc::clone(&self.commit_waiters),
             purges: self.purges.clone(),
             deferred_followers: self.deferred_followers.clone(),
@@ -112,8 +116,14 @@ pub(crate) fn unreachable(text: impl ToString) -> RpcError {
 }
 
 impl Network {
-    fn vote_timeout(&self) -> Duration {
-        VOTE_TIMEOUT + self.peers.extra_timeout()
+    /// Asks for a vote or a pre-vote, if this replica may campaign.
+    async fn request_vote(&self, kind: u32, request: &VoteRequest) -> Result<VoteResponse, RpcError> {
+        if self.soundness.election_fence(&self.peers, node_id(self.target), self.group).await != Fence::Open {
+            return Err(unreachable("this replica is not known to be sound"));
+        }
+        let timeout = VOTE_TIMEOUT + self.peers.extra_timeout();
+        let response = self.call(kind, wire::encode_vote_request(request), timeout).await?;
+        wire::decode_vote_response(response).map_err(malformed)
     }
 
     /// Whether the peer rejects snapshots because it is low on disk.
@@ -286,15 +296,11 @@ impl RaftNetworkV2<Types> for Network {
     }
 
     async fn vote(&mut self, request: VoteRequest, _option: RPCOption) -> Result<VoteResponse, RpcError> {
-        let response =
-            self.call(kind::VOTE, wire::encode_vote_request(&request), self.vote_timeout()).await?;
-        wire::decode_vote_response(response).map_err(malformed)
+        self.request_vote(kind::VOTE, &request).await
     }
 
     async fn pre_vote(&mut self, request: VoteRequest, _option: RPCOption) -> Result<VoteResponse, RpcError> {
-        let response =
-            self.call(kind::PRE_VOTE, wire::encode_vote_request(&request), self.vote_timeout()).await?;
-        wire::decode_vote_response(response).map_err(malformed)
+        self.request_vote(kind::PRE_VOTE, &request).await
     }
 
     async fn full_snapshot(

@@ -182,6 +182,7 @@ impl ScriptedCluster {
         let sending = ReplicationOptions {
             rate_limiter: Arc::new(RateLimiter::new(0)),
             spare_copy_delay: Duration::ZERO,
+            soundness: Arc::default(),
         };
         let started = Group::start(GroupId::METADATA, NodeId(1), config, &store, &peers, sending, machine);
         let group = started.await.expect("starts");

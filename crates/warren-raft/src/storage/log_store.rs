@@ -18,6 +18,7 @@ use warren_types::{LogIndex, NodeId, Term};
 
 use crate::blocking;
 use crate::replication::wire;
+use crate::soundness::committed::Committed;
 use crate::types::{Entry, LogId, Payload, Types, Vote, log_id, raft_index, store_index};
 
 /// Maximum payload bytes in one append to a follower, or in one batch of applied entries.
@@ -38,6 +39,7 @@ struct Shared {
     /// Whether an append has failed, in which case the node is about to stop.
     broken: AtomicBool,
     truncations: Truncations,
+    committed: Mutex<Committed>,
 }
 
 /// Counts the truncations of a log, which happen only on followers. Cheap to clone.
@@ -97,6 +99,20 @@ impl LogStore {
 
     pub(crate) fn truncations(&self) -> Truncations {
         self.shared.truncations.clone()
+    }
+
+    pub(crate) fn committed(&self) -> Committed {
+        *self.shared.committed.lock()
+    }
+
+    pub(crate) fn on_committed(&self, last: Option<LogId>) {
+        let mut committed = self.shared.committed.lock();
+        committed.last = committed.last.max(last);
+    }
+
+    fn on_vote(&self, vote: &Vote) {
+        let mut committed = self.shared.committed.lock();
+        committed.term = committed.term.max(vote.leader_id.term);
     }
 
     /// Returns the number of payload bytes appended since startup.
@@ -218,7 +234,8 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        self.log.vote().map(|vote| wire::decode_vote(vote).map_err(malformed)).transpose()
+        let vote = self.log.vote().map(|vote| wire::decode_vote(vote).map_err(malformed)).transpose()?;
+        Ok(vote.inspect(|vote| self.on_vote(vote)))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
@@ -256,12 +273,14 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        self.on_vote(vote);
         let (saved, wait) = oneshot::channel();
         self.log.save_vote(wire::encode_vote(vote), Box::new(move |result| drop(saved.send(result))));
         wait_for_flush(wait).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
+        self.on_committed(committed);
         self.log.save_committed(wire::encode_log_id(committed.as_ref()));
         Ok(())
     }
@@ -271,7 +290,9 @@ impl RaftLogStorage<Types> for LogStore {
             self.log.committed().map(|bytes| wire::decode_log_id(bytes).map_err(malformed)).transpose()?;
         // The index is saved lazily and after its entries, and never used beyond the last entry.
         let last = self.last_index();
-        Ok(committed.flatten().filter(|log_id| store_index(log_id.index) <= last))
+        let committed = committed.flatten().filter(|log_id| store_index(log_id.index) <= last);
+        self.on_committed(committed);
+        Ok(committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> Result<(), io::Error>

@@ -4,4 +4,5 @@ mod cluster;
 mod deferred_followers;
 mod kit;
 mod members;
+mod reverted;
 mod unhealthy;

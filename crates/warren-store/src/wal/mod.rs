@@ -26,6 +26,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -61,6 +62,8 @@ pub(crate) struct Wal {
     log: u64,
     shared: Mutex<Shared>,
     cursor: Mutex<WritePosition>,
+    /// The number of the batch after the last one with records that is on disk.
+    synced: AtomicU64,
 }
 
 /// The index and segment files that readers use. It reflects only data that is on disk.
@@ -100,6 +103,11 @@ impl Wal {
     /// Returns the id that this log was created with.
     pub(crate) fn id(&self) -> u64 {
         self.log
+    }
+
+    /// Returns a count of the batches on disk, which no crash lowers.
+    pub(crate) fn synced_batches(&self) -> u64 {
+        self.synced.load(Ordering::Acquire)
     }
 
     /// Returns a group's on-disk state.
@@ -188,6 +196,7 @@ impl Wal {
         if !simulated::is_bug_injected(InjectedBug::SkipSync) {
             cursor.file.sync().map_err(StoreError::io("sync the log"))?;
         }
+        self.synced.store(cursor.batch, Ordering::Release);
         cursor.sealed = false;
         if cursor.scratch.capacity() > 4 << 20 {
             cursor.scratch = Vec::new();

@@ -43,6 +43,7 @@ impl Wal {
             log: found.log,
             shared: Mutex::new(Shared { groups: found.groups, segments: found.segments }),
             cursor: Mutex::new(cursor),
+            synced: found.batch.into(),
         };
         // Start a new segment now, because the node relies on what it has read even if it writes nothing, and
         // the new header makes corruption of the old tail detectable. If the newest segment is empty, leave

@@ -39,8 +39,9 @@ impl ApiRequest<'_> {
             });
         }
         let this = nodes.iter().find(|node| node.this).map(|node| node.id);
+        let sound = nodes.iter().filter(|node| !node.troubles.iter().any(|issue| issue.is_unsound()));
         let others_running: Vec<_> =
-            nodes.iter().filter(|node| node.running && !node.this).map(|node| node.id).collect();
+            sound.filter(|node| node.running && !node.this).map(|node| node.id).collect();
         let mut critical = self.admin.shards();
         critical.retain(|group| {
             let left = group.members.iter().filter(|member| others_running.contains(member)).count();

@@ -211,6 +211,20 @@ impl TestCluster {
         twin
     }
 
+    /// Takes a snapshot of a stopped node's disk.
+    pub(crate) fn snapshot_disk(&self, node: usize) -> PathBuf {
+        let path = self.directory.path().join(format!("snapshot-{node}-{}", self.starts));
+        // Opening the store waits until the node has released it.
+        wait_for("the store is free", || Store::open(&self.path(node), self.store_options.clone()).is_ok());
+        copy(&self.path(node), &path);
+        path
+    }
+
+    /// Makes a stopped node start from a snapshot of its disk.
+    pub(crate) fn revert_disk(&mut self, node: usize, snapshot: PathBuf) {
+        self.moved.insert(node, snapshot);
+    }
+
     /// Starts `count` nodes, and waits until the cluster has formed and every shard is hosted.
     pub(crate) fn formed(count: usize) -> Self {
         let mut world = Self::new(count);

@@ -1,0 +1,54 @@
+//! Detects a leader whose log contradicts entries that this replica knows to be committed.
+//!
+//! Raft rules that out, unless a majority has lost data. openraft checks it only in debug builds. A release build
+//! would skip the leader's entries, and serve a mixture of both logs.
+
+use crate::types::{AppendRequest, LogId};
+
+/// The last entry that a replica knows to be committed, and its term at that time or later.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Committed {
+    pub(crate) term: u64,
+    pub(crate) last: Option<LogId>,
+}
+
+impl Committed {
+    /// Whether the request proves that its sender's log lacks the committed entry. A deposed leader may lack it, and
+    /// Raft rejects its requests.
+    pub(crate) fn is_contradicted_by(self, request: &AppendRequest) -> bool {
+        let Some(last) = self.last.filter(|_| request.vote.leader_id.term >= self.term) else { return false };
+        // Terms never decrease along a log.
+        let contradicts = |other: &LogId| {
+            (other.index <= last.index && *other.leader_id > *last.leader_id)
+                || (other.index >= last.index && *other.leader_id < *last.leader_id)
+        };
+        request.prev_log_id.iter().chain(request.entries.iter().map(|entry| &entry.log_id)).any(contradicts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::entry::RaftPayload;
+
+    use super::*;
+    use crate::types::{Entry, Payload, Vote, log_id};
+
+    fn contradicts(leader_term: u64, previous: (u64, u64), terms: &[u64]) -> bool {
+        let entry =
+            |(index, term): (u64, &u64)| Entry { log_id: log_id(*term, index), payload: Payload::blank() };
+        Committed { term: 5, last: Some(log_id(3, 10)) }.is_contradicted_by(&AppendRequest {
+            vote: Vote::new_committed(leader_term, 1),
+            prev_log_id: Some(log_id(previous.0, previous.1)),
+            leader_commit: None,
+            entries: (previous.1 + 1..).zip(terms).map(entry).collect(),
+        })
+    }
+
+    #[test]
+    fn only_a_current_leader_without_the_committed_entry_contradicts_it() {
+        assert!(!contradicts(5, (2, 8), &[3, 3, 5]) && !contradicts(6, (3, 10), &[6]));
+        assert!(contradicts(6, (2, 8), &[3, 6]) && contradicts(6, (6, 9), &[]));
+        assert!(contradicts(6, (2, 12), &[]), "its older entries extend past the committed one");
+        assert!(!contradicts(4, (2, 8), &[4]), "it was deposed");
+    }
+}

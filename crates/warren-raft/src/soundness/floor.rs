@@ -1,0 +1,133 @@
+//! Works out, from the other replicas' logs, the most that a reverted replica can have promised.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use warren_types::{GroupId, NodeId};
+
+use crate::replication::wire::{self, Malformed, Reader};
+use crate::types::LogId;
+
+/// An upper bound for the votes and acknowledgements that a reverted replica has forgotten.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Floor {
+    pub(crate) term: u64,
+    pub(crate) last: Option<LogId>,
+}
+
+/// The state of one replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ReplicaReport {
+    pub(crate) term: u64,
+    pub(crate) last: Option<LogId>,
+    /// The voters: one set, two during joint consensus, or none before the group is initialized.
+    pub(crate) voters: Vec<BTreeSet<u64>>,
+}
+
+/// The state of a node's replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct NodeReport {
+    pub(crate) is_reverted: bool,
+    pub(crate) replicas: BTreeMap<GroupId, ReplicaReport>,
+}
+
+impl NodeReport {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = vec![u8::from(self.is_reverted)];
+        for (group, replica) in &self.replicas {
+            out.extend_from_slice(&group.0.to_le_bytes());
+            wire::put_u64(replica.term, &mut out);
+            wire::put_maybe_log_id(replica.last.as_ref(), &mut out);
+            wire::put_count(replica.voters.len(), &mut out);
+            for voters in &replica.voters {
+                wire::put_count(voters.len(), &mut out);
+                voters.iter().for_each(|voter| wire::put_u64(*voter, &mut out));
+            }
+        }
+        out.into()
+    }
+
+    pub(crate) fn decode(bytes: Bytes) -> Result<Self, Malformed> {
+        let mut reader = Reader::new(bytes, "report of replicas");
+        let (is_reverted, mut replicas) = (reader.flag()?, BTreeMap::new());
+        while !reader.is_empty() {
+            let (group, term, last) = (GroupId(reader.u32()?), reader.u64()?, reader.maybe_log_id()?);
+            let mut voters = Vec::new();
+            for _ in 0..reader.u32()? {
+                voters.push((0..reader.u32()?).map(|_| reader.u64()).collect::<Result<_, _>>()?);
+            }
+            replicas.insert(group, ReplicaReport { term, last, voters });
+        }
+        Ok(Self { is_reverted, replicas })
+    }
+}
+
+/// Returns a group's floor, or `None` if too few nodes have reported. `reports` includes this node's, and `nodes` is
+/// the size of the cluster.
+///
+/// Every majority must include a node that has reported and was not reverted, because that node remembers what the
+/// majority decided. If several nodes were reverted, all voters must report, and the longest log is the best there is.
+pub(crate) fn of(group: GroupId, reports: &BTreeMap<NodeId, NodeReport>, nodes: usize) -> Option<Floor> {
+    let replicas = || reports.iter().filter_map(|(node, report)| Some((*node, report.replicas.get(&group)?)));
+    let (_, longest) = replicas().max_by_key(|(_, replica)| (replica.last, !replica.voters.is_empty()))?;
+    let is_known = |voters: &BTreeSet<u64>| {
+        let reported = || voters.iter().filter_map(|voter| reports.get(&NodeId(*voter)));
+        let unreliable = voters.len() - reported().filter(|report| !report.is_reverted).count();
+        unreliable * 2 <= voters.len() || reported().count() == voters.len()
+    };
+    let has_enough =
+        if longest.voters.is_empty() { reports.len() >= nodes } else { longest.voters.iter().all(is_known) };
+    let voters = replicas().filter(|(node, _)| longest.voters.iter().any(|voters| voters.contains(&node.0)));
+    let term = voters.map(|(_, replica)| replica.term).fold(longest.term, u64::max);
+    has_enough.then_some(Floor { term, last: longest.last })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::log_id;
+
+    const GROUP: GroupId = GroupId(1);
+
+    fn report(is_reverted: bool, term: u64, index: u64, voters: &[&[u64]]) -> NodeReport {
+        let voters = voters.iter().map(|voters| voters.iter().copied().collect()).collect();
+        let replica = ReplicaReport { term, last: Some(log_id(1, index)), voters };
+        NodeReport { is_reverted, replicas: BTreeMap::from([(GROUP, replica)]) }
+    }
+
+    fn floor(reports: &[NodeReport]) -> Option<(u64, u64)> {
+        let reports = (1..).map(NodeId).zip(reports.iter().cloned()).collect();
+        of(GROUP, &reports, 5).map(|floor| (floor.term, floor.last.unwrap().index))
+    }
+
+    #[test]
+    fn every_majority_needs_a_node_that_remembers() {
+        let of_three = |is_reverted, term, index| report(is_reverted, term, index, &[&[1, 2, 3]]);
+        assert_eq!(floor(&[of_three(true, 1, 5), of_three(false, 1, 7)]), None);
+        assert_eq!(
+            floor(&[of_three(true, 1, 5), of_three(false, 4, 7), of_three(false, 2, 9)]),
+            Some((4, 9))
+        );
+        let of_five = |is_reverted| report(is_reverted, 1, 5, &[&[1, 2, 3, 4, 5]]);
+        assert_eq!(floor(&[true, false, false].map(of_five)), None);
+        assert_eq!(floor(&[true, false, false, false].map(of_five)), Some((1, 5)));
+        assert_eq!(floor(&[true, true, false, false].map(of_five)), None);
+        assert_eq!(floor(&[true; 5].map(of_five)), Some((1, 5)), "all disks were reverted");
+    }
+
+    #[test]
+    fn the_longest_log_names_the_voters() {
+        let outdated = report(true, 1, 5, &[&[1]]);
+        assert_eq!(floor(&[outdated.clone(), report(false, 1, 9, &[&[1, 2], &[1, 2, 3]])]), None);
+        assert_eq!(floor(&[outdated, report(false, 1, 9, &[&[1, 2]])]), Some((1, 9)));
+        assert_eq!(floor(&[report(true, 0, 0, &[])]), None, "a node that is down may have initialized it");
+    }
+
+    #[test]
+    fn a_report_round_trips() {
+        let report = report(true, 3, 4, &[&[1, 2], &[2, 3]]);
+        let bytes = report.encode();
+        assert_eq!(NodeReport::decode(bytes.clone()), Ok(report));
+        assert!((2..bytes.len()).all(|end| NodeReport::decode(bytes.slice(..end)).is_err()));
+    }
+}

@@ -1,0 +1,180 @@
+//! Makes the replicas of a reverted node sound again, and fences a replica that has diverged from its leader.
+//!
+//! A reverted replica is a valid earlier state of itself, so its leader can bring it up to date like any lagging
+//! follower, and nothing is deleted. It only must not break the promises that it has forgotten. It therefore raises
+//! its term to the group's [`Floor`], and votes as if its log ended there until it does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use warren_rpc::{CallError, RpcError};
+use warren_store::simulation::{InjectedBug, is_bug_injected};
+use warren_types::{GroupId, NodeId};
+
+use crate::blocking::blocking;
+use crate::context::Shared;
+use crate::election::failover::NO_NODE;
+use crate::group::Group;
+use crate::membership::replica_removal;
+use crate::soundness::floor::{self, Floor, NodeReport, ReplicaReport};
+use crate::soundness::state::Fence;
+use crate::soundness::witness;
+use crate::types::{AppendRequest, Vote, VoteRequest, VoteResponse};
+use crate::{kind, runtime};
+
+/// Interval between the steps of a recovery.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Recovers from every revert, until the node stops.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut state = shared.soundness.state.subscribe();
+    let recoveries = async {
+        while state.wait_for(|state| state.stored.is_reverted).await.is_ok() {
+            recover(&shared).await;
+        }
+    };
+    shared.stop.run_until_cancelled(recoveries).await;
+}
+
+async fn recover(shared: &Shared) {
+    let mut floors = BTreeMap::new();
+    loop {
+        find_floors(shared, &mut floors).await;
+        for group in shared.groups.all() {
+            let Some(floor) = floors.get(&group.id) else { continue };
+            let own = replica_removal::last(&group).await;
+            let fence = floor.last.filter(|last| own < Some(*last)).map_or(Fence::Open, Fence::Below);
+            shared
+                .soundness
+                .state
+                .send_if_modified(|state| state.fences.insert(group.id, fence) != Some(fence));
+        }
+        if has_caught_up(shared, &floors) {
+            break;
+        }
+        runtime::pause(POLL_INTERVAL).await;
+    }
+    // A follower may apply an entry before it has synced it.
+    let store = shared.store.clone();
+    if !matches!(blocking(move || store.sync()).await, Ok(Ok(()))) {
+        return std::future::pending().await;
+    }
+    let latest = witness::current_history(shared).latest();
+    shared.soundness.state.send_modify(|state| {
+        state.stored.is_reverted = false;
+        state.stored.history.forgive(latest);
+        state.confirmed_by = None;
+        state.fences.clear();
+    });
+    witness::save(shared).await;
+}
+
+/// Adds the floors of the groups that have none yet, if enough nodes respond.
+async fn find_floors(shared: &Shared, floors: &mut BTreeMap<GroupId, Floor>) {
+    let mut groups = shared.groups.all();
+    groups.retain(|group| !floors.contains_key(&group.id));
+    if groups.is_empty() {
+        return;
+    }
+    let table = shared.peers.table();
+    let requests = table.iter().filter(|(_, peer)| peer.is_connected()).map(|(node, _)| async {
+        let call = shared.peers.call(*node, GroupId::METADATA, kind::REPLICAS, Bytes::new(), REQUEST_TIMEOUT);
+        (*node, call.await)
+    });
+    let mut reports = BTreeMap::from([(shared.options.node, report(shared).await)]);
+    for (node, response) in join_all(requests).await {
+        match response.map(NodeReport::decode) {
+            Ok(Ok(report)) => drop(reports.insert(node, report)),
+            // An older release counts as a node that is down.
+            Err(RpcError::Remote { error: CallError::NotUnderstood(_), .. }) => {}
+            // This peer may know of a membership that the others have missed.
+            Ok(Err(_)) | Err(_) => return,
+        }
+    }
+    for group in groups {
+        if let Some(floor) = floor::of(group.id, &reports, table.len() + 1)
+            && raise_term(&group, floor).await
+        {
+            floors.insert(group.id, floor);
+        }
+    }
+}
+
+/// Stores a vote for no node in the floor's term. The replica then rejects older leaders, and cannot vote a second
+/// time in that term.
+async fn raise_term(group: &Group, floor: Floor) -> bool {
+    if group.vote().leader_id.term >= floor.term {
+        return true;
+    }
+    let vote = Vote::new(floor.term, NO_NODE);
+    let response =
+        group.raft.vote(VoteRequest { vote, last_log_id: floor.last, leadership_transfer: true }).await;
+    response.is_ok_and(|response| response.vote.leader_id.term >= floor.term)
+}
+
+/// Whether every replica has applied its floor. The catalogue comes first, because it may add replicas.
+fn has_caught_up(shared: &Shared, floors: &BTreeMap<GroupId, Floor>) -> bool {
+    let is_done = |id: GroupId| {
+        let group = shared.groups.get(id).zip(floors.get(&id));
+        group.is_some_and(|(group, floor)| group.machine.progress().applied >= floor.last)
+    };
+    let placed = || -> Vec<GroupId> {
+        let catalogue = shared.catalogue.read();
+        let placed = catalogue.shards().filter(|shard| shard.replicas.contains(&shared.options.node));
+        placed.map(|shard| GroupId::from(shard.shard)).collect()
+    };
+    is_done(GroupId::METADATA)
+        && placed().into_iter().all(is_done)
+        && shared.groups.all().iter().all(|group| is_done(group.id))
+}
+
+/// Describes this node's replicas to a node that is recovering.
+pub(crate) async fn report(shared: &Shared) -> NodeReport {
+    let mut replicas = BTreeMap::new();
+    for group in shared.groups.all() {
+        let last = replica_removal::last(&group).await.max(shared.tombstones.get(group.id));
+        let metrics = group.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let voters = metrics.membership_config.membership().get_joint_config().clone();
+        replicas.insert(group.id, ReplicaReport { term: metrics.vote.leader_id.term, last, voters });
+    }
+    NodeReport { is_reverted: shared.soundness.is_reverted(), replicas }
+}
+
+/// Rejects a candidate for which this replica must not vote. `None` leaves the decision to Raft.
+pub(crate) async fn vote_rejection(
+    shared: &Shared,
+    group: &Group,
+    from: NodeId,
+    request: &VoteRequest,
+) -> Option<VoteResponse> {
+    let is_rejected = match shared.soundness.election_fence(&shared.peers, from, group.id).await {
+        Fence::Open => false,
+        Fence::Below(floor) => request.last_log_id < Some(floor),
+        Fence::Closed => true,
+    };
+    is_rejected.then(|| VoteResponse { vote: group.vote(), vote_granted: false, last_log_id: None })
+}
+
+/// Whether a leader's request may be passed to Raft. A request that contradicts the replica's committed entries fences
+/// the replica permanently, because it may hold the only copy of them.
+pub(crate) async fn accepts(shared: &Shared, group: &Group, from: NodeId, request: &AppendRequest) -> bool {
+    if !shared.soundness.follows(&shared.peers, from, group.id).await {
+        return false;
+    }
+    if !group.log.committed().is_contradicted_by(request) || is_bug_injected(InjectedBug::ServeUncommitted) {
+        return true;
+    }
+    tracing::error!(
+        group = %group.id, leader = %shared.peers.name_of(from),
+        "the leader lacks entries that this replica has committed; keeping them and rejecting the leader"
+    );
+    shared.soundness.state.send_if_modified(|state| state.stored.diverged.insert(group.id));
+    witness::save(shared).await;
+    false
+}
