@@ -59,7 +59,7 @@ pub use kinds::{
     QueueKind, adapt_to_default_type, check_consumer_arguments, check_new_queue, consumer_priority,
     default_type,
 };
-pub use moves::{METADATA_VOTERS_MAX, NodeView, metadata_voters, next_moves};
+pub use moves::{METADATA_VOTERS_MAX, NodeView, blocked_by_removal, metadata_voters, next_moves};
 pub use names::{
     check_exchange_deletable, check_exchange_name, check_not_default_exchange, check_queue_name,
     history_exchange, is_hidden, is_internal, no_exchange, no_queue,

@@ -3,7 +3,7 @@
 //! finish, and calls it again.
 //!
 //! A move changes one replica of a shard, and only if a majority of the shard's replicas is alive
-//! both before and after. Raft adds the new replica as a learner, lets it catch up, and then
+//! both before and after, and enough sound copies remain. Raft adds the new replica as a learner, lets it catch up, and then
 //! changes the voters. The criteria are, in order: replicas on leaving nodes, missing replicas,
 //! zone spread and balance. Every move improves one criterion without worsening an earlier one, so
 //! the process terminates. The metadata leader combines the two moves that grow a shard from one
@@ -18,6 +18,8 @@ use warren_types::{NodeId, ShardId};
 pub const METADATA_VOTERS_MAX: usize = 5;
 /// The minimum number of voters that tolerates one failure.
 const FAULT_TOLERANT_VOTERS_MIN: usize = 3;
+/// The number of sound replicas that a shard keeps, unless the cluster or its replication factor is smaller.
+const COPIES_MIN: usize = 2;
 /// Maximum number of preferred leaders to rebalance at once.
 const LEADER_CHANGES_MAX: usize = 8;
 
@@ -32,6 +34,8 @@ pub struct NodeView {
     pub duty: Duty,
     /// Whether the node is reachable.
     pub alive: bool,
+    /// Whether the node's replicas count as copies: its store is neither reverted, diverged nor corrupt.
+    pub sound: bool,
 }
 
 /// Plans the next placement changes, most important first. The result is empty if the placement is final or
@@ -75,6 +79,21 @@ pub fn next_moves(
     };
     changed.extend(preferred);
     changed
+}
+
+/// Returns the number of shards from which `node` could not be removed now, because they would lose their majority or
+/// keep too few sound copies.
+#[must_use]
+pub fn blocked_by_removal(
+    node_views: &[NodeView],
+    shards: &[ShardRecord],
+    replication: u32,
+    node: NodeId,
+) -> usize {
+    let mut after = node_views.to_vec();
+    after.iter_mut().filter(|site| site.node == node).for_each(|site| site.duty = Duty::Leaving);
+    let plan = Plan::new(&after, shards, replication);
+    shards.iter().filter(|shard| shard.replicas.contains(&node) && plan.evict(shard, node).is_none()).count()
 }
 
 /// Places new shards with the given ids on the nodes that have the fewest replicas and leaders. Returns `None` if a
@@ -130,6 +149,10 @@ impl<'a> Plan<'a> {
         self.node_views.get(&node).is_some_and(|site| site.alive)
     }
 
+    fn is_sound(&self, node: NodeId) -> bool {
+        self.node_views.get(&node).is_some_and(|site| site.alive && site.sound)
+    }
+
     fn duty(&self, node: NodeId) -> Duty {
         // A node that is not in the catalogue was removed.
         self.node_views.get(&node).map_or(Duty::Leaving, |site| site.duty)
@@ -169,10 +192,23 @@ impl<'a> Plan<'a> {
         replicas.iter().filter(|node| self.alive(**node)).count() * 2 > replicas.len()
     }
 
+    fn copies_min(&self) -> usize {
+        COPIES_MIN.min(self.replica_bounds.1)
+    }
+
+    /// Whether a change loses no sound replica, or leaves a sound majority of at least [`COPIES_MIN`] replicas.
+    fn keeps_copies(&self, before: &[NodeId], after: &[NodeId]) -> bool {
+        let sound = |replicas: &[NodeId]| replicas.iter().filter(|node| self.is_sound(**node)).count();
+        sound(after) >= sound(before).min(self.copies_min().max(after.len() / 2 + 1))
+    }
+
     /// Returns the shard's record with the given replicas, or `None` unless a majority is alive both before
-    /// and after the change.
+    /// and after the change, and enough copies remain.
     fn with_replicas(&self, shard: &ShardRecord, replicas: Vec<NodeId>) -> Option<ShardRecord> {
         if replicas.is_empty() || !self.has_majority(&shard.replicas) || !self.has_majority(&replicas) {
+            return None;
+        }
+        if !self.keeps_copies(&shard.replicas, &replicas) {
             return None;
         }
         let mut record = ShardRecord { replicas, ..shard.clone() };
@@ -190,10 +226,14 @@ impl<'a> Plan<'a> {
 
     /// Chooses the best node to add to the replicas in `rest`, excluding the nodes in `taken`.
     fn candidate(&self, rest: &[NodeId], taken: &[NodeId]) -> Option<NodeId> {
+        self.candidate_with(Duty::Full, rest, taken)
+    }
+
+    fn candidate_with(&self, duty: Duty, rest: &[NodeId], taken: &[NodeId]) -> Option<NodeId> {
         let free = self
             .node_views
             .values()
-            .filter(|site| site.duty == Duty::Full && site.alive && !taken.contains(&site.node));
+            .filter(|site| site.duty == duty && self.is_sound(site.node) && !taken.contains(&site.node));
         free.map(|site| site.node).min_by_key(|node| {
             let mut all = rest.to_vec();
             all.push(*node);
@@ -217,6 +257,22 @@ impl<'a> Plan<'a> {
         self.has_majority(&record.replicas).then_some(record)
     }
 
+    /// Plans the move of a replica off a drained or leaving node.
+    fn evict(&self, shard: &ShardRecord, node: NodeId) -> Option<ShardRecord> {
+        let rest: Vec<NodeId> = shard.replicas.iter().copied().filter(|other| *other != node).collect();
+        let move_to = |duty| {
+            let target = self.candidate_with(duty, &rest, &shard.replicas)?;
+            self.with_replicas(shard, [rest.as_slice(), &[target]].concat())
+        };
+        if self.duty(node) != Duty::Leaving {
+            return move_to(Duty::Full);
+        }
+        // A drained node gets the replica only if the shard would otherwise have a single copy.
+        move_to(Duty::Full)
+            .or_else(|| (rest.len() < self.copies_min()).then(|| move_to(Duty::Drained)).flatten())
+            .or_else(|| self.with_replicas(shard, rest.clone()))
+    }
+
     /// Plans a move that fixes one problem of a shard: a replica on a node without [`Duty::Full`], too few or
     /// too many replicas, or two replicas in one zone.
     fn repair(&self, shard: &ShardRecord) -> Option<ShardRecord> {
@@ -227,22 +283,8 @@ impl<'a> Plan<'a> {
             .copied()
             .filter(|node| !self.has_full_duty(*node))
             .min_by_key(|node| (self.duty(*node) != Duty::Leaving, self.alive(*node), *node));
-        if let Some(node) = misplaced {
-            let rest: Vec<NodeId> = replicas.iter().copied().filter(|other| *other != node).collect();
-            if let Some(target) = self.candidate(&rest, replicas) {
-                let mut moved = rest.clone();
-                moved.push(target);
-                if let Some(record) = self.with_replicas(shard, moved) {
-                    return Some(record);
-                }
-            }
-            // No other node can take the replica. Remove it from a leaving node, but keep it on a drained
-            // node.
-            if self.duty(node) == Duty::Leaving
-                && let Some(record) = self.with_replicas(shard, rest)
-            {
-                return Some(record);
-            }
+        if let Some(record) = misplaced.and_then(|node| self.evict(shard, node)) {
+            return Some(record);
         }
         if replicas.len() < self.replica_bounds.0
             && let Some(target) = self.candidate(replicas, replicas)
@@ -254,7 +296,9 @@ impl<'a> Plan<'a> {
         let without = |node: &NodeId| -> Vec<NodeId> {
             replicas.iter().copied().filter(|other| other != node).collect()
         };
-        if replicas.len() > self.replica_bounds.1 {
+        // The replica of a leaving node that must wait is not a reason to drop another one.
+        let staying = replicas.iter().filter(|node| self.duty(**node) != Duty::Leaving);
+        if staying.count() > self.replica_bounds.1 {
             let spare = replicas.iter().copied().min_by_key(|node| {
                 let load = usize::MAX - self.load_of(*node);
                 (

@@ -49,6 +49,7 @@ impl Catalogue {
             zone: node.zone.clone(),
             duty: node.duty,
             alive: is_alive(node.id),
+            sound: true,
         };
         let nodes: Vec<NodeView> = self.nodes().map(view).collect();
         let shards: Vec<ShardRecord> = self.shards().cloned().collect();

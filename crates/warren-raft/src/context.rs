@@ -18,6 +18,7 @@ use crate::election::leader_claims::LeaderClaims;
 use crate::election::leader_map::LeaderMap;
 use crate::election::leadership_event::Leadership;
 use crate::election::loads::Loads;
+use crate::election::peer_health;
 use crate::election::step_down_requests::StepDownRequests;
 use crate::groups::Groups;
 use crate::membership::bootstrap_promise::Promise;
@@ -86,6 +87,14 @@ impl Shared {
     pub(crate) fn seeds(&self) -> Seeds {
         let configured = || Seeds { addresses: self.options.seeds.clone(), expect: self.options.expect };
         self.discovered_seeds.lock().clone().unwrap_or_else(configured)
+    }
+
+    /// Returns the health issues of this node or of a connected peer, or `None` if the node is unreachable.
+    pub(crate) fn conditions_of(&self, node: NodeId) -> Option<Conditions> {
+        if node == self.options.node {
+            return Some(*self.conditions.borrow());
+        }
+        self.peers.table().get(&node).filter(|peer| peer.is_connected()).map(peer_health::of)
     }
 
     /// Whether the local replica has every entry that this node has ever acknowledged, and so may lead.

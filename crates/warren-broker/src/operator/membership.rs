@@ -7,6 +7,7 @@ use warren_types::{AmqpError, NodeId, ReplyCode};
 
 use super::admin::{AdminError, NodeChange};
 use crate::context::Broker;
+use crate::limits::troubles::conditions_of;
 
 fn precondition_failed(text: String) -> AdminError {
     AdminError::Refused(AmqpError::new(ReplyCode::PreconditionFailed, text))
@@ -89,13 +90,11 @@ fn check_replacement_exists(broker: &Broker, node: NodeId) -> Result<(), AdminEr
     let catalogue = broker.catalogue().read();
     let held = catalogue.shards().filter(|shard| shard.replicas.contains(&node));
     let needed = held.map(|shard| shard.replicas.len()).max().unwrap_or_default();
-    let table = broker.peers().table();
-    let is_connected = |other: NodeId| {
-        other == broker.node() || table.get(&other).is_some_and(warren_rpc::PeerStatus::is_connected)
-    };
+    let is_sound =
+        |other: NodeId| broker.is_reachable(other) && conditions_of(broker, &broker.alarms, other).is_sound();
     let others = catalogue
         .nodes()
-        .filter(|other| other.id != node && other.duty == Duty::Full && is_connected(other.id))
+        .filter(|other| other.id != node && other.duty == Duty::Full && is_sound(other.id))
         .count();
     if others < needed {
         return Err(precondition_failed(format!(

@@ -101,6 +101,7 @@ impl Catalogue {
             zone: node.zone.clone(),
             duty: node.duty,
             alive: true,
+            sound: true,
         };
         let nodes: Vec<NodeView> = self.nodes().map(view).collect();
         let shards: Vec<ShardRecord> = self.shards().cloned().collect();

@@ -13,12 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::world::*;
 use proptest::prelude::*;
-use warren_catalogue::{Catalogue, Duty, NodeView, ShardRecord, metadata_voters, next_moves};
+use warren_catalogue::{
+    Catalogue, Duty, NodeView, ShardRecord, blocked_by_removal, metadata_voters, next_moves,
+};
 use warren_proto::catalogue::Command;
 use warren_types::{NodeId, ShardId};
 
 fn node_view(node: u64, zone: Option<&str>) -> NodeView {
-    NodeView { node: NodeId(node), zone: zone.map(str::to_owned), duty: Duty::Full, alive: true }
+    NodeView { node: NodeId(node), zone: zone.map(str::to_owned), duty: Duty::Full, alive: true, sound: true }
 }
 
 fn shards(count: u32, replicas: &[u64]) -> Vec<ShardRecord> {
@@ -64,7 +66,8 @@ fn run_moves(sites: &[NodeView], shards: &mut [ShardRecord], replication: u32, a
                 assert!(has_majority(sites, &before.replicas) && has_majority(sites, &moved.replicas));
                 for node in new.difference(&old) {
                     let place = sites.iter().find(|node_view| node_view.node == **node).unwrap();
-                    assert!(place.alive && place.duty == Duty::Full, "{place:?}");
+                    let is_last_resort = place.duty == Duty::Drained && new.len() <= 2;
+                    assert!(place.alive && (place.duty == Duty::Full || is_last_resort), "{place:?}");
                 }
             }
             added += come;
@@ -73,6 +76,34 @@ fn run_moves(sites: &[NodeView], shards: &mut [ShardRecord], replication: u32, a
         assert!(replaced <= at_once);
     }
     panic!("the moves do not terminate: {shards:?}");
+}
+
+#[test]
+fn a_removal_waits_while_it_would_leave_one_sound_copy() {
+    let third = || node_view(3, None);
+    for absent in
+        [NodeView { alive: false, duty: Duty::Drained, ..third() }, NodeView { sound: false, ..third() }]
+    {
+        let (mut sites, mut shards) =
+            ([node_view(1, None), node_view(2, None), absent], shards(2, &[1, 2, 3]));
+        assert_eq!(blocked_by_removal(&sites, &shards, 3, NodeId(2)), 2);
+        assert_eq!(blocked_by_removal(&sites, &shards, 3, NodeId(3)), 0, "the absent node is no copy");
+        sites[1].duty = Duty::Leaving;
+        run_moves(&sites, &mut shards, 3, 2);
+        assert!(shards.iter().all(|shard| shard.replicas.len() == 3), "{shards:?}");
+        (sites[2].alive, sites[2].sound) = (true, true);
+        run_moves(&sites, &mut shards, 3, 2);
+        assert!(shards.iter().all(|shard| shard.replicas == [NodeId(1), NodeId(3)]), "{shards:?}");
+    }
+}
+
+#[test]
+fn a_drained_node_takes_the_second_copy_when_no_other_node_can() {
+    let with_duty = |node, duty| NodeView { duty, ..node_view(node, None) };
+    let sites = [node_view(1, None), with_duty(2, Duty::Leaving), with_duty(3, Duty::Drained)];
+    let mut shards = shards(1, &[1, 2]);
+    run_moves(&sites, &mut shards, 3, 2);
+    assert_eq!(shards[0].replicas, [NodeId(1), NodeId(3)]);
 }
 
 #[test]

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use warren_catalogue::{Duty, NodeView, metadata_voters, next_moves};
+use warren_catalogue::{Duty, NodeView, blocked_by_removal, metadata_voters, next_moves};
 use warren_proto::catalogue::{Command, ShardRecord};
-use warren_types::{GroupId, NodeId, QueueHost};
+use warren_types::{Conditions, GroupId, NodeId, QueueHost};
 
 use crate::context::Shared;
 use crate::election::transfer;
@@ -67,16 +67,11 @@ impl View {
 }
 
 fn view(shared: &Shared) -> View {
-    let table = shared.peers.table();
-    let alive = |node: NodeId| {
-        node == shared.options.node || table.get(&node).is_some_and(|peer| peer.is_connected())
-    };
     let catalogue = shared.catalogue.read();
-    let sites = catalogue.nodes().map(|node| NodeView {
-        node: node.id,
-        zone: node.zone.clone(),
-        duty: node.duty,
-        alive: alive(node.id),
+    let sites = catalogue.nodes().map(|node| {
+        let conditions = shared.conditions_of(node.id);
+        let (alive, sound) = (conditions.is_some(), conditions.is_some_and(Conditions::is_sound));
+        NodeView { node: node.id, zone: node.zone.clone(), duty: node.duty, alive, sound }
     });
     View {
         sites: sites.collect(),
@@ -363,13 +358,20 @@ pub(super) async fn propose(shared: &Shared, command: Command) -> bool {
     }
 }
 
-/// Describes the data loss that removing an unreachable node would cause, if any. Removing a live node is
-/// safe, because its data is moved first.
+/// Describes the data loss that removing a node would cause or risk, if any.
 pub(crate) fn removal_hazard(shared: &Shared, node: NodeId) -> Option<String> {
     let view = view(shared);
     let site = view.sites.iter().find(|site| site.node == node)?;
     if site.alive {
-        return None;
+        // The catalogue refuses to remove the last active node, with its own reason.
+        view.sites.iter().find(|other| other.node != node && other.duty == Duty::Full)?;
+        let blocked = blocked_by_removal(&view.sites, &view.shards, view.replication, node);
+        return (blocked > 0).then(|| {
+            format!(
+                "{blocked} shards would have too few sound replicas without this node; start or repair the other \
+                 nodes, or add a new one first"
+            )
+        });
     }
     let held: Vec<&ShardRecord> = view.shards.iter().filter(|shard| shard.replicas.contains(&node)).collect();
     let only = held.iter().filter(|shard| shard.replicas.len() == 1).count();
@@ -406,7 +408,7 @@ mod tests {
     use super::*;
 
     fn site(node: u64, alive: bool, duty: Duty) -> NodeView {
-        NodeView { node: NodeId(node), zone: None, duty, alive }
+        NodeView { node: NodeId(node), zone: None, duty, alive, sound: true }
     }
 
     fn shard(number: u32, replicas: &[u64]) -> ShardRecord {

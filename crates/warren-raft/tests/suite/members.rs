@@ -136,6 +136,16 @@ fn a_dead_node_is_removed_and_refused_when_it_comes_back() {
     wait_for("the loss is noticed", || world.node(0).raft.removal_hazard(world.ids[1]).is_some());
 }
 
+#[test]
+fn a_running_node_is_not_removed_while_it_is_one_of_two_copies() {
+    let mut world = TestCluster::formed(3);
+    wait_settled(&world, 0, 3);
+    let hazard = |world: &TestCluster| world.node(0).raft.removal_hazard(world.ids[1]);
+    wait_for("the removal is safe", || hazard(&world).is_none());
+    world.kill(2);
+    wait_for("it is refused", || hazard(&world).is_some_and(|text| text.contains("too few sound replicas")));
+}
+
 /// The only thing on the node's disk is the record that it was admitted to the cluster.
 #[test]
 fn node_removed_before_first_sync_detects_removal_through_seeds() {
