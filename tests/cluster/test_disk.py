@@ -183,6 +183,32 @@ def test_with_nobody_to_rebuild_it_a_node_that_met_damage_serves_what_it_has(clu
     assert contents(cluster.nodes[0]) == [*BODIES, b"last"]
 
 
+@pytest.mark.limit(300)
+def test_a_corrupt_node_is_reported_leads_nothing_and_is_rebuilt_once_that_is_safe(cluster):
+    good, down, sick = cluster.nodes
+    fill(cluster)
+    before = ids(cluster)
+    down.kill()
+    sick.kill()
+    spoil(sick, "word")
+    sick.start()
+
+    def is_sidelined():
+        node = next(node for node in good.http("/api/nodes") if node["name"] == sick.name)
+        leaders = {shard["leader"] for shard in good.http("/api/warren/shards")}
+        return "corrupt_store" in [issue["kind"] for issue in node["troubles"]] and leaders == {good.name}
+
+    eventually(is_sidelined, "the corrupt node is reported and leads nothing", 90, 0.5)
+    assert "running on a corrupt store" in good.ask("doctor")[1]
+    down.start()
+    eventually(
+        lambda: len(before - ids(cluster)) == 1 and len(ids(cluster)) == 3, "the node is rebuilt", 180, 0.5
+    )
+    sick.wait_ready()
+    assert "corrupt store" not in good.ask("doctor")[1]
+    assert contents(sick) == [*BODIES, b"last"]
+
+
 @pytest.mark.limit(240)
 def test_a_write_that_the_power_cut_short_is_dropped_and_nothing_else(single):
     (node,) = single.nodes

@@ -38,6 +38,7 @@ pub use context::Broker;
 pub use events::state::Events;
 pub use journal::{JournalEntry, Journals};
 pub use limits::alarms::AlarmSet;
+pub use node::is_rebuild_request;
 pub use node::resource_watch::wait_for_disk_space;
 pub use node::{Admission, Checkpoints, IdentityError, Node, SimulatedWorld, StartError, renewal, restore};
 pub use operator::topology::Topology;

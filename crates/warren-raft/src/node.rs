@@ -50,6 +50,7 @@ use crate::membership::bootstrap;
 use crate::membership::check;
 use crate::membership::controller;
 use crate::membership::rebalance;
+use crate::membership::rejoin;
 use crate::metadata::client;
 use crate::replication::follower_reads;
 use crate::storage::checkpoint;
@@ -388,6 +389,16 @@ impl RaftNode {
     #[must_use]
     pub fn removal_hazard(&self, node: NodeId) -> Option<String> {
         rebalance::removal_hazard(&self.shared, node)
+    }
+
+    /// Whether every group has a majority and a sound leader without this node, so that it may discard its store.
+    pub fn can_be_rebuilt(&self) -> BoxFuture<'_, bool> {
+        Box::pin(rejoin::can_rebuild(&self.shared))
+    }
+
+    /// Marks the node as failed, so that [`RaftNode::fatal`] reports `reason`.
+    pub fn fail(&self, reason: &str) {
+        self.shared.fail(reason);
     }
 
     /// Whether a node votes in the metadata group, as far as this node knows.

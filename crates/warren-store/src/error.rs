@@ -142,6 +142,7 @@ impl StoreError {
         move |error| {
             let reason = error.to_string();
             let is_corruption = error.kind() == rocksdb::ErrorKind::Corruption
+                || (what.starts_with("read") && reason.contains("Input/output error"))
                 || reason.contains("No such file or directory")
                 || reason.contains("create_if_missing is false");
             if is_corruption { Self::CorruptFiles { what, reason } } else { Self::Disk { what, reason } }

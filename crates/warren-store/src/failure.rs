@@ -16,6 +16,7 @@ struct State {
     reason: Option<String>,
     listeners: Vec<OnFailure>,
     tolerates_corruption: bool,
+    is_corrupt: bool,
 }
 
 /// Reports whether the store has failed. Cheap to clone.
@@ -60,6 +61,17 @@ impl Failure {
         self.0.0.lock().tolerates_corruption = true;
     }
 
+    /// Records that the store keeps running although it is corrupt.
+    pub fn mark_corrupt(&self) {
+        self.0.0.lock().is_corrupt = true;
+    }
+
+    /// Whether the store is running with known corruption.
+    #[must_use]
+    pub fn is_corrupt(&self) -> bool {
+        self.0.0.lock().is_corrupt
+    }
+
     /// Marks the store as failed. Only the first reason is kept.
     pub(crate) fn fail(&self, reason: &str) {
         let listeners = {
@@ -96,6 +108,7 @@ impl Failure {
             && self.0.0.lock().tolerates_corruption
         {
             tracing::error!(%error, "the store is corrupt and cannot be rebuilt; serving the readable data");
+            self.mark_corrupt();
             return result;
         }
         self.record_result(result)
@@ -133,6 +146,7 @@ mod tests {
         failure.tolerate_corruption();
         assert_eq!(failure.record_read_result(damage()), damage());
         assert_eq!(failure.reason(), None);
+        assert!(failure.is_corrupt());
         assert_eq!(failure.record_result(damage()), damage());
         assert!(failure.reason().is_some());
     }

@@ -96,9 +96,13 @@ fn start(loaded: LoadedConfig, arguments: &Arguments) -> ExitCode {
 /// Re-executes this process with the same command line, at most once. The new process finds the corruption
 /// marker, and rebuilds the node from its peers if possible. Returns only if the process was not replaced.
 fn restart() {
-    if std::env::var_os(RESTARTED_ENV_VAR).is_some() {
-        return;
+    if std::env::var_os(RESTARTED_ENV_VAR).is_none() {
+        reexecute();
     }
+}
+
+/// Replaces this process with a new one that has the same command line. Returns only if that fails.
+fn reexecute() {
     tracing::warn!("restarting to recover from corruption");
     let program = std::env::current_exe();
     let error = match program {
@@ -320,8 +324,12 @@ async fn exit_on_fatal_error(node: &Node) -> Infallible {
     let reason = node.fatal().wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
     let reason = reason.unwrap_or_else(|| "replication stopped unexpectedly".to_owned());
     let is_corruption = node.record_fatal_error(&reason);
+    let is_rebuild_request = warren_broker::is_rebuild_request(&reason);
     tracing::error!("{}", Failure::Fatal(reason));
-    if is_corruption {
+    if is_rebuild_request {
+        // The node limits the rate of these restarts itself.
+        reexecute();
+    } else if is_corruption {
         restart();
     }
     // Exit immediately. Closing the store would retry the failed write, and RocksDB would then abort with an

@@ -38,6 +38,7 @@ use self::opening::Identity;
 use self::peer_service::RemoteSessions;
 use self::renewal::Renewable;
 pub use self::restore::restore;
+pub use self::store_rebuild::is_rebuild_request;
 use crate::clock;
 use crate::cluster::{Cluster, stall_detector};
 use crate::context::Broker;
@@ -152,6 +153,8 @@ impl Node {
             })?;
             let (broker, running) = (Arc::clone(&started.broker), started.running.clone());
             tokio::spawn(renewal::follow(vec![Renewable::cluster(renewing)], running.clone()));
+            let rebuild = store_rebuild::resume_when_possible(Arc::clone(&broker), started.store.clone());
+            tokio::spawn(started.accepting.clone().run_until_cancelled_owned(rebuild));
             let peers = broker.peers().clone();
             let max_connections = broker.config().cluster_connections_max;
             tokio::spawn(serve_nodes(cluster, peers, services, max_connections, running));

@@ -41,7 +41,8 @@ pub(crate) async fn open_or_rebuild(
     // If the node can never be rebuilt, tolerate corruption. Otherwise it would stop on the same unreadable
     // message after every restart.
     let mut tolerates_corruption = store_rebuild::rebuild_blocker(config).is_some();
-    if let Some(corruption) = store_rebuild::recorded_corruption(&config.data_dir) {
+    let recorded = store_rebuild::recorded_corruption(&config.data_dir);
+    if let Some(corruption) = &recorded {
         match rebuild(corruption.trim_end()).await {
             Ok(identity) => return Ok((identity, open_store(config).await?)),
             Err(reason) => {
@@ -57,6 +58,9 @@ pub(crate) async fn open_or_rebuild(
         Ok(store) => {
             if tolerates_corruption {
                 store.failed().tolerate_corruption();
+            }
+            if recorded.is_some() {
+                store.failed().mark_corrupt();
             }
             Ok((identity, store))
         }

@@ -84,7 +84,8 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
             is_partitioned: is_partitioned(&broker),
             has_healthy_peer: has_healthy_peer(&broker),
         });
-        let now = Conditions::from_bits(now.bits() | broker.raft().replica_conditions().bits());
+        let now = Conditions::from_bits(now.bits() | broker.raft().replica_conditions().bits())
+            .set(Condition::Corrupt, store.failed().is_corrupt());
         let others_go_on = !now.is_healthy() && broker.config().alarm_scope == AlarmScope::Affected;
         let now = now.set(Condition::LocalAlarms, others_go_on);
         if now != before {

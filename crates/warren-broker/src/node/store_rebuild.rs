@@ -16,6 +16,7 @@ use warren_proto::catalogue::NodeRecord;
 use warren_raft::blocking;
 use warren_rpc::tls::Security;
 use warren_rpc::{ClusterId, Hello, Peers};
+use warren_store::{Store, StoreError};
 use warren_types::NodeId;
 
 use super::identity::{self, store_directory};
@@ -33,6 +34,34 @@ const FORMER_NODE_ID_FILE: &str = "former-node-id";
 pub(crate) const STATE_FILES: [&str; 2] = [CLUSTER_ID_FILE, CORRUPTION_MARKER];
 /// Timeout for the other nodes' response.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval at which a corrupt node checks whether it can be rebuilt.
+const REBUILD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Delay before the next attempt if a node restarted for its rebuild and was then refused.
+const REBUILD_BACKOFF: Duration = Duration::from_secs(300);
+/// The part of a fatal error that identifies a restart for a postponed rebuild.
+const REBUILD_REQUEST: &str = "the other nodes can now rebuild it";
+
+/// Whether a node's fatal error only asks for the restart that rebuilds its corrupt store.
+#[must_use]
+pub fn is_rebuild_request(reason: &str) -> bool {
+    reason.contains(REBUILD_REQUEST)
+}
+
+/// Restarts a node that runs on a corrupt store, as soon as the other nodes can rebuild it.
+pub(crate) async fn resume_when_possible(broker: Arc<Broker>, store: Store) {
+    let directory = &broker.config().data_dir;
+    if !store.failed().is_corrupt() || rebuild_blocker(broker.config()).is_some() {
+        return;
+    }
+    if recorded_corruption(directory).is_some_and(|reason| is_rebuild_request(&reason)) {
+        tokio::time::sleep(REBUILD_BACKOFF).await;
+    }
+    while !broker.raft().can_be_rebuilt().await {
+        warren_raft::pause(REBUILD_CHECK_INTERVAL).await;
+    }
+    let error = StoreError::CorruptFiles { what: "read all data", reason: REBUILD_REQUEST.to_owned() };
+    broker.raft().fail(&error.to_string());
+}
 
 /// If `reason`, the reason why the node is exiting, indicates corruption, records it for the next start and
 /// returns true. Recording is best effort, since the disk itself may have failed.

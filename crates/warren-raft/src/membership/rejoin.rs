@@ -1,12 +1,13 @@
 //! Checks that the cluster would let a node rejoin, before the node discards its corrupt data.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 use warren_proto::catalogue::NodeRecord;
-use warren_rpc::{ClusterId, PeerStatus, Peers};
-use warren_types::{GroupId, NodeId, ShardId};
+use warren_rpc::{ClusterId, Peers};
+use warren_types::{Condition, Conditions, GroupId, NodeId, ShardId};
 
 use crate::context::Shared;
 use crate::kind;
@@ -90,15 +91,10 @@ pub(crate) async fn check_shards(shared: &Shared, former: &[NodeId]) -> Result<(
     let shards: Vec<ShardId> = shared.catalogue.read().shards().map(|record| record.shard).collect();
     let voters =
         join_all(shards.iter().map(|shard| change::query_voters(shared, GroupId::from(*shard)))).await;
-    let table = shared.peers.table();
-    let remains = |node: &&NodeId| {
-        !former.contains(*node)
-            && (**node == shared.options.node || table.get(*node).is_some_and(PeerStatus::is_connected))
-    };
     let at_risk: Vec<String> = shards
         .iter()
         .zip(voters)
-        .filter(|(_, voters)| voters.iter().filter(remains).count() * 2 <= voters.len())
+        .filter(|(shard, voters)| !can_spare(shared, GroupId::from(**shard), voters, former))
         .map(|(shard, _)| shard.to_string())
         .collect();
     if at_risk.is_empty() {
@@ -110,4 +106,71 @@ pub(crate) async fn check_shards(shared: &Shared, former: &[NodeId]) -> Result<(
          are down or they are lost, the shards cannot be rebuilt: restore the cluster from a backup",
         at_risk.join(", ")
     ))
+}
+
+/// Whether the other nodes could rebuild this one now.
+pub(crate) async fn can_rebuild(shared: &Shared) -> bool {
+    let me = [shared.options.node];
+    let voters = change::query_voters(shared, GroupId::METADATA).await;
+    can_spare(shared, GroupId::METADATA, &voters, &me) && check_shards(shared, &me).await.is_ok()
+}
+
+fn can_spare(shared: &Shared, group: GroupId, voters: &BTreeSet<NodeId>, former: &[NodeId]) -> bool {
+    has_majority_without(voters, shared.leader_claims.leader(group), former, |node| {
+        shared.conditions_of(node)
+    })
+}
+
+/// Whether a group has a running majority without the `former` members, and a sound leader to rebuild them from.
+///
+/// A corrupt replica still votes correctly. It counts only for a node with a lower id, so that two corrupt nodes never
+/// rely on each other and discard their stores at the same time.
+fn has_majority_without(
+    voters: &BTreeSet<NodeId>,
+    leader: Option<NodeId>,
+    former: &[NodeId],
+    conditions_of: impl Fn(NodeId) -> Option<Conditions>,
+) -> bool {
+    let is_member = former.iter().any(|node| voters.contains(node));
+    let is_sound =
+        |node: NodeId| !former.contains(&node) && conditions_of(node).is_some_and(Conditions::is_sound);
+    let waits_its_turn = |node: NodeId| {
+        former.iter().all(|former| *former < node)
+            && conditions_of(node).is_some_and(|own| own.set(Condition::Corrupt, false).is_sound())
+    };
+    let remains = |node: &&NodeId| {
+        if is_member { is_sound(**node) || waits_its_turn(**node) } else { conditions_of(**node).is_some() }
+    };
+    voters.iter().filter(remains).count() * 2 > voters.len() && (!is_member || leader.is_some_and(is_sound))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether node `former` may be rebuilt. `None` stands for a node that is down.
+    fn may_rebuild(former: u64, leader: u64, nodes: [Option<&[Condition]>; 3]) -> bool {
+        let conditions_of = |node: NodeId| {
+            let own = nodes[usize::try_from(node.0).unwrap()]?;
+            Some(own.iter().fold(Conditions::default(), |all, one| all.set(*one, true)))
+        };
+        has_majority_without(
+            &(0..3).map(NodeId).collect(),
+            Some(NodeId(leader)),
+            &[NodeId(former)],
+            conditions_of,
+        )
+    }
+
+    #[test]
+    fn a_store_is_discarded_only_while_a_sound_leader_has_a_majority() {
+        let [sound, corrupt, reverted] = [&[][..], &[Condition::Corrupt], &[Condition::Reverted]].map(Some);
+        assert!(may_rebuild(0, 1, [corrupt, sound, sound]));
+        assert!(!may_rebuild(0, 0, [corrupt, sound, sound]), "it still leads");
+        assert!(!may_rebuild(0, 1, [corrupt, sound, None]) && !may_rebuild(0, 1, [corrupt, sound, reverted]));
+        assert!(
+            may_rebuild(0, 2, [corrupt, corrupt, sound]) && !may_rebuild(1, 2, [corrupt, corrupt, sound])
+        );
+        assert!(!may_rebuild(0, 1, [corrupt; 3]));
+    }
 }

@@ -68,6 +68,7 @@ impl Inner {
             // Only the readers of the damaged stream are affected.
             Err(error) if error.is_corruption() && log.failure().tolerates_corruption() => {
                 tracing::error!(%error, "a stream has lost a segment; serving the readable data");
+                log.failure().mark_corrupt();
             }
             result => result?,
         }

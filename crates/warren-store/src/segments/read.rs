@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
+use rustix::io::Errno;
 
 use super::files::Segment;
 use super::format::{Frame, INDEX_ENTRY_BYTES, RawFrame, Seek, decode_index_entry};
@@ -81,6 +82,7 @@ impl Segment {
     fn read_range(&self, path: &Path, range: Range<u64>) -> Result<Bytes, StoreError> {
         File::open(path).and_then(|file| read_from(&file, range)).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof => self.corrupt(),
+            _ if Errno::from_io_error(&error) == Some(Errno::IO) => self.corrupt(),
             _ => StoreError::io("read a stream's segment")(error),
         })
     }
