@@ -114,7 +114,7 @@ pub(crate) struct Group {
     /// Serializes snapshot installation with appends. The write lock is held while a snapshot is installed.
     /// An append request holds a read lock until it is in Raft's queue.
     pub(crate) install_lock: Arc<tokio::sync::RwLock<()>>,
-    peers: Peers,
+    pub(crate) peers: Peers,
     lease: Mutex<LeaderLease>,
     /// When a candidate with a shorter log last asked for this node's vote.
     rejected_shorter_log: Mutex<Option<Instant>>,

@@ -6,6 +6,7 @@
 
 mod batch;
 mod bulk;
+mod clock;
 mod contacts;
 mod dial;
 mod error;
@@ -32,6 +33,7 @@ mod suspicion;
 mod throttle;
 pub mod tls;
 
+pub use clock::ClockVerdict;
 pub use error::{CallError, HelloError, RpcError, ServeError};
 pub use frame_decoder::decode_frames;
 pub use hello::{ClusterId, Hello, PROTOCOL};

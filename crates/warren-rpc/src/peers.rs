@@ -23,7 +23,7 @@ use crate::remote::registry::{Registry, RemoteService};
 use crate::rope::Rope;
 use crate::shared::{Client, Connection, Shared, StreamPair, broken, host_to_header};
 use crate::tls::Security;
-use crate::{Hello, HelloError, PeerTable, RpcError, batch, latency};
+use crate::{ClockVerdict, Hello, HelloError, PeerTable, RpcError, batch, latency};
 
 /// Maximum payload size of a call on the urgent connection. Larger calls use the bulk connection.
 const URGENT_BYTES: usize = 64 * 1024;
@@ -64,6 +64,7 @@ impl Peers {
             alarms: AtomicU32::new(0),
             security,
             contacts: Mutex::default(),
+            clocks: Mutex::default(),
             remote: Registry::default(),
         });
         let guard = Arc::new(ShutdownGuard(Arc::downgrade(&shared)));
@@ -194,6 +195,21 @@ impl Peers {
     #[must_use]
     pub fn min_round_trip(&self, node: NodeId) -> Duration {
         self.shared.links.lock().get(&node).map(|link| link.latency.lock().min()).unwrap_or_default()
+    }
+
+    /// Compares this node's wall clock, as it is now, with its peers'.
+    #[must_use]
+    pub fn clock_verdict(&self) -> ClockVerdict {
+        let (table, mut clocks) = (self.table(), self.shared.clocks.lock());
+        let offset = clocks.own_offset();
+        clocks.judge(offset, &table)
+    }
+
+    /// Whether this node's wall clock has jumped away from the majority's. Cheap unless the clock has jumped.
+    #[must_use]
+    pub fn has_clock_jumped_away(&self) -> bool {
+        let has_jumped = self.shared.clocks.lock().has_jumped();
+        has_jumped && self.clock_verdict() == ClockVerdict::Skewed
     }
 
     /// Returns the addresses of cluster members that sent a handshake to this node while it belonged to no

@@ -393,12 +393,7 @@ impl Member for ClusterPort {
     async fn liveness(&self, request: Request<Streaming<Beat>>) -> Result<Response<BeatStream>, Status> {
         let from = self.admit(request.metadata())?;
         let shared = self.shared.clone();
-        let responses = request.into_inner().map(move |beat| {
-            let beat = beat?;
-            let number = beat.number;
-            shared.on_heartbeat(from, beat);
-            Ok(shared.next_heartbeat(number))
-        });
+        let responses = request.into_inner().map(move |beat| Ok(shared.on_heartbeat(from, beat?)));
         Ok(Response::new(Box::pin(responses)))
     }
 }

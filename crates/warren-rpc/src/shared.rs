@@ -18,6 +18,7 @@ use warren_types::{NodeId, QueueHost, ShardId};
 
 use crate::batch::PendingCalls;
 use crate::bulk;
+use crate::clock::{self, Clocks};
 use crate::contacts::Contacts;
 use crate::generated::Beat;
 use crate::generated::member_client::MemberClient;
@@ -45,6 +46,7 @@ pub(crate) struct Shared {
     pub(crate) alarms: AtomicU32,
     pub(crate) security: Security,
     pub(crate) contacts: Mutex<Contacts>,
+    pub(crate) clocks: Mutex<Clocks>,
     pub(crate) remote: Registry,
 }
 
@@ -158,8 +160,11 @@ impl Shared {
             let table = self.table.borrow();
             table.iter().filter(|(_, peer)| matches(peer)).map(|(node, _)| node.0).collect()
         };
+        let sent_ms = self.clocks.lock().monotonic_ms();
         Beat {
             number,
+            sent_ms,
+            unix_ms: 0,
             gossip: self.gossip(),
             alarms: self.alarms.load(Ordering::Relaxed),
             sees,
@@ -308,16 +313,23 @@ impl Shared {
 
     /// Records a response to a heartbeat, which proves that the peer is alive.
     pub(crate) fn on_heartbeat_response(&self, node: NodeId, beat: Beat) {
+        {
+            let mut clocks = self.clocks.lock();
+            let received_ms = clocks.monotonic_ms();
+            clocks.record(node, beat.unix_ms, beat.sent_ms, received_ms);
+        }
         self.record_heartbeat(node, beat, true);
     }
 
-    /// Records a heartbeat that the peer initiated.
-    pub(crate) fn on_heartbeat(&self, node: NodeId, beat: Beat) {
+    /// Records a heartbeat that the peer initiated, and returns the response.
+    pub(crate) fn on_heartbeat(&self, node: NodeId, beat: Beat) -> Beat {
+        let (number, sent_ms) = (beat.number, beat.sent_ms);
         self.record_heartbeat(node, beat, false);
+        Beat { sent_ms, unix_ms: clock::unix_ms(), ..self.next_heartbeat(number) }
     }
 
     fn record_heartbeat(&self, node: NodeId, beat: Beat, is_response: bool) {
-        let Beat { number: _, gossip, alarms, sees, late, stuck, uneasy } = beat;
+        let Beat { number: _, sent_ms: _, unix_ms: _, gossip, alarms, sees, late, stuck, uneasy } = beat;
         let [sees, late] = [sees, late].map(|nodes| nodes.into_iter().map(NodeId).collect::<Vec<_>>());
         let of = |nodes: Vec<u64>, suspicion| nodes.into_iter().map(move |node| (NodeId(node), suspicion));
         let suspicions: Vec<_> = of(stuck, Suspicion::Strong).chain(of(uneasy, Suspicion::Some)).collect();

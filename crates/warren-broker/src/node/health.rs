@@ -28,6 +28,8 @@ const LOW_MEMORY_GRACE: Duration = Duration::from_secs(3);
 /// How long a node may be without a quorum before it disconnects its clients, so that they reconnect to
 /// another node.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the clock must be skewed before that is reported. After a suspend, it looks skewed until the peers respond.
+const CLOCK_SKEW_GRACE: Duration = Duration::from_secs(3);
 
 /// The measurements since the previous check.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +49,8 @@ pub(super) struct Sample {
     pub(super) responds_late: bool,
     /// Whether this node is partitioned from a majority that is probably still running.
     pub(super) is_partitioned: bool,
+    /// Whether this node's clock is far from the majority's.
+    pub(super) is_clock_skewed: bool,
     /// Whether a healthy peer is available to take over leadership from this node.
     pub(super) has_healthy_peer: bool,
 }
@@ -139,6 +143,8 @@ pub(super) struct Health {
     low_memory: Duration,
     /// How long the node has been partitioned.
     partitioned: Duration,
+    /// How long the clock has been skewed.
+    clock_skewed: Duration,
 }
 
 impl Health {
@@ -155,6 +161,7 @@ impl Health {
             |before: Duration, is_on: bool| if is_on { before + elapsed } else { Duration::ZERO };
         self.low_memory = accumulate(self.low_memory, sample.low_memory);
         self.partitioned = accumulate(self.partitioned, sample.is_partitioned);
+        self.clock_skewed = accumulate(self.clock_skewed, sample.is_clock_skewed);
         let stops = sample.low_memory && (!sample.has_healthy_peer || self.low_memory >= LOW_MEMORY_GRACE);
         [
             (Condition::LowMemory, sample.low_memory),
@@ -164,6 +171,7 @@ impl Health {
             (Condition::SlowDisk, slow_disk),
             (Condition::SlowNode, slow_node),
             (Condition::Partitioned, self.partitioned >= PARTITION_TIMEOUT),
+            (Condition::ClockSkew, self.clock_skewed >= CLOCK_SKEW_GRACE),
         ]
         .into_iter()
         .fold(Conditions::default(), |all, (condition, is_on)| all.set(condition, is_on))
@@ -182,6 +190,7 @@ mod tests {
         log_delay: Duration::from_millis(2),
         responds_late: false,
         is_partitioned: false,
+        is_clock_skewed: false,
         has_healthy_peer: true,
     };
 

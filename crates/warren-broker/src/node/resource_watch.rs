@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use warren_config::{AlarmScope, BrokerConfig};
 use warren_raft::blocking;
-use warren_rpc::PeerState;
+use warren_rpc::{ClockVerdict, PeerState};
 use warren_store::{Store, simulation};
 use warren_types::{Condition, Conditions, NodeId};
 
@@ -82,6 +82,7 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
             log_delay: store.log_delay(),
             responds_late: responds_late(&broker),
             is_partitioned: is_partitioned(&broker),
+            is_clock_skewed: broker.peers().clock_verdict() == ClockVerdict::Skewed,
             has_healthy_peer: has_healthy_peer(&broker),
         });
         let now = Conditions::from_bits(now.bits() | broker.raft().replica_conditions().bits())

@@ -8,7 +8,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use warren_proto::shard::{AppliedRecord, OpeningState};
-use warren_rpc::PeerStatus;
+use warren_rpc::{ClockVerdict, PeerStatus};
 use warren_types::{LogIndex, NodeId, ShardId, Term};
 
 use crate::Proposer;
@@ -132,7 +132,11 @@ impl LeadershipTracker {
         }
         let Machine::Shard(machine) = &self.group.machine else { return };
         let machine = Arc::clone(machine);
-        let hosts = is_leader && (silence <= LEASE || self.expects_renewal(silence));
+        // A host stamps and expires messages, so its clock must agree with the majority's.
+        let clock = is_leader.then(|| self.shared.peers.clock_verdict());
+        let hosts = is_leader
+            && clock != Some(ClockVerdict::Skewed)
+            && (silence <= LEASE || self.expects_renewal(silence));
         let has_ended = self
             .leading
             .as_ref()
@@ -146,7 +150,9 @@ impl LeadershipTracker {
                 tracing::debug!(group = %self.group.id, has_lease, "leader lease changed");
                 leading.has_lease.send_replace(has_lease);
             }
-            None if hosts && has_lease => self.begin(term, &machine),
+            None if hosts && has_lease && clock == Some(ClockVerdict::Plausible) => {
+                self.begin(term, &machine)
+            }
             Some(_) | None => {}
         }
         self.announce(&machine).await;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use warren_rpc::Peers;
+use warren_rpc::{ClockVerdict, Peers};
 use warren_types::{Condition, Conditions, GroupId, NodeId};
 
 use crate::context::Shared;
@@ -78,7 +78,9 @@ pub(crate) async fn wait_until_accepting(
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut conditions = shared.conditions.subscribe();
     loop {
-        let now = *conditions.borrow_and_update();
+        // A skewed leader hosts no queues, so it does not wait until the skew is reported.
+        let is_skewed = shared.peers.clock_verdict() == ClockVerdict::Skewed;
+        let now = conditions.borrow_and_update().set(Condition::ClockSkew, is_skewed);
         let pause = if now.is_healthy() || transfer_to_healthy(&shared, now).await {
             POLL_INTERVAL
         } else {

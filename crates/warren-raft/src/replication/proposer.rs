@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use warren_proto::shard::Record;
+use warren_rpc::Peers;
 use warren_types::{ShardId, Term};
 
 use crate::NotLeader;
@@ -33,6 +34,7 @@ struct Inner {
     in_flight: Arc<AtomicUsize>,
     has_lease: watch::Receiver<bool>,
     cancel: CancellationToken,
+    peers: Peers,
 }
 
 impl std::fmt::Debug for Proposer {
@@ -57,7 +59,7 @@ impl Proposer {
         let (raft, log) = (group.raft.clone(), group.log.clone());
         let gates = (log, pause.clone(), has_lease.clone());
         tokio::spawn(forward(raft, gates, term, records, Arc::clone(&in_flight), cancel.clone()));
-        Self(Arc::new(Inner { shard, term, queue, in_flight, has_lease, cancel }))
+        Self(Arc::new(Inner { shard, term, queue, in_flight, has_lease, cancel, peers: group.peers.clone() }))
     }
 
     /// Proposes a record without waiting for it to commit. Applied records are delivered in the same order
@@ -79,6 +81,11 @@ impl Proposer {
         let inner = &*self.0;
         let refused = NotLeader(inner.shard);
         if inner.cancel.is_cancelled() {
+            return Err(refused);
+        }
+        if inner.peers.has_clock_jumped_away() {
+            // The record was stamped with the wrong time, and may expire messages early.
+            inner.cancel.cancel();
             return Err(refused);
         }
         let data = Data::record(record, inner.cancel.clone());

@@ -1,0 +1,68 @@
+"""A node whose wall clock is far from the majority's neither leads nor expires messages."""
+
+from pathlib import Path
+
+import pytest
+from kit import amqp
+from kit import cluster as clusters
+from kit.wait import eventually
+
+QUEUES = [f"clock-{n}" for n in range(3)]
+DAY_S = 86_400
+
+
+def set_clock(node, offset_s):
+    new = node.directory / "clock.new"
+    new.write_text(f"{offset_s:+d}\n")
+    new.replace(node.directory / f"{node.name}.clock")
+
+
+@pytest.fixture
+def faked(binary, tmp_path):
+    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
+    if library is None:
+        pytest.skip("needs libfaketime")
+    cluster = clusters.Cluster(binary, tmp_path)
+    for node in cluster.nodes:
+        set_clock(node, 0)
+        node.options = ["--shards", "3"]
+        node.variables |= {
+            "LD_PRELOAD": str(library),
+            "FAKETIME_TIMESTAMP_FILE": str(tmp_path / f"{node.name}.clock"),
+            "FAKETIME_CACHE_DURATION": "1",
+            "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+            "FAKETIME_FORCE_MONOTONIC_FIX": "0",
+            "NO_FAKE_STAT": "1",
+        }
+    with cluster:
+        yield cluster
+
+
+@pytest.mark.limit(240)
+def test_a_leader_whose_clock_jumps_ahead_expires_nothing_and_is_reported(faked):
+    client = amqp.Client(*faked.nodes[0].address).login()
+    client.confirm_channel(1)
+    for queue in QUEUES:
+        client.declare(1, queue, durable=True, arguments={"x-message-ttl": DAY_S * 1000})
+        client.publish_confirmed(1, "", queue, b"kept", delivery_mode=2)
+    client.close()
+    wrong = faked.leader_of(QUEUES[0])
+    good = next(node for node in faked.nodes if node is not wrong)
+
+    def skewed():
+        nodes = good.http("/api/nodes")
+        return [n["name"] for n in nodes if any(issue["kind"] == "clock_skew" for issue in n["troubles"])]
+
+    set_clock(wrong, 30 * DAY_S)
+    eventually(lambda: skewed() == [wrong.name], "the skew is reported", 60)
+    eventually(
+        lambda: all(shard["leader"] not in (None, wrong.name) for shard in good.http("/api/warren/shards")),
+        "the other nodes lead",
+        60,
+    )
+    assert "far from the majority's" in good.ask("doctor")[1]
+    client = amqp.Client(*good.address).login()
+    client.channel(1)
+    assert [client.get_all(1, queue) for queue in QUEUES] == [[b"kept"]] * 3
+    set_clock(wrong, 0)
+    eventually(lambda: not skewed(), "the issue clears", 60)
