@@ -51,6 +51,7 @@ use crate::membership::check;
 use crate::membership::controller;
 use crate::membership::rebalance;
 use crate::membership::rejoin;
+use crate::membership::relocation;
 use crate::metadata::client;
 use crate::replication::follower_reads;
 use crate::storage::checkpoint;
@@ -158,6 +159,7 @@ impl RaftNode {
                 // A node without data has forgotten nothing, or else it is refused when it joins.
                 shared.soundness.state.send_modify(|state| state.confirmed_by = None);
             }
+            relocation::avoid_former_addresses(&shared, &metadata, promise.as_ref()).await?;
             bootstrap::update_identity(&shared, promise.as_ref(), fresh);
             controller::sync_peers(&shared);
             for shard in controller::local_shards(&shared).await? {

@@ -59,12 +59,26 @@ pub(crate) async fn handshake(
     }
     let theirs = Hello::from_wire(greeting);
     shared.contacts.lock().on_handshake(&ours, &theirs, address, Instant::now());
+    shared.trust(&theirs);
     match (theirs.cluster, ours.cluster) {
         (Some(found), Some(ours)) if found != ours => {
             Err(HelloError::OtherCluster { address: address.to_owned(), found, ours })
         }
         (Some(_) | None, Some(_) | None) => Ok(theirs),
     }
+}
+
+/// Checks that an address may be dialed.
+///
+/// # Errors
+/// Returns [`HelloError::Unreachable`] if the address is avoided.
+fn check_not_avoided(shared: &Shared, address: &str) -> Result<(), HelloError> {
+    if !shared.avoids(address) {
+        return Ok(());
+    }
+    let reason = "this node's address and seeds have changed, so that address may belong to the cluster that it was \
+                  cloned from; if it is the same cluster, add the address to `seeds`";
+    Err(HelloError::Unreachable { address: address.to_owned(), reason: reason.to_owned() })
 }
 
 /// Classifies a failed handshake.
@@ -158,6 +172,7 @@ async fn connect_or_relay(
     node: NodeId,
     address: &str,
 ) -> Result<PeerConnection, HelloError> {
+    check_not_avoided(shared, address)?;
     let error = match connect(shared, node, address, Route::Direct(shared.security.clone())).await {
         Err(error @ HelloError::Unreachable { .. }) => error,
         established => return established,

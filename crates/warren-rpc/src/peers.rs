@@ -1,5 +1,6 @@
 //! Tracks a node's peers, including their identities, connections and liveness.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -64,6 +65,7 @@ impl Peers {
             alarms: AtomicU32::new(0),
             security,
             contacts: Mutex::default(),
+            avoided: Mutex::default(),
             clocks: Mutex::default(),
             remote: Registry::default(),
         });
@@ -94,6 +96,18 @@ impl Peers {
         if let Some(link) = self.shared.upsert_peer(node, address) {
             tokio::spawn(link::run(self.shared.clone(), link));
         }
+    }
+
+    /// Sets the addresses that this node must not dial. An address is dialed again once a member has advertised it in a
+    /// handshake.
+    pub fn avoid(&self, addresses: BTreeSet<String>) {
+        *self.shared.avoided.lock() = addresses;
+    }
+
+    /// The addresses that this node still avoids.
+    #[must_use]
+    pub fn avoided(&self) -> BTreeSet<String> {
+        self.shared.avoided.lock().clone()
     }
 
     /// Records a peer's name, so that logs can show it before the first handshake.

@@ -1,7 +1,7 @@
 //! Shared state about a node's peers, including their addresses, their latest announcements and the open
 //! connections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -46,6 +46,8 @@ pub(crate) struct Shared {
     pub(crate) alarms: AtomicU32,
     pub(crate) security: Security,
     pub(crate) contacts: Mutex<Contacts>,
+    /// See [`Peers::avoid`](crate::Peers::avoid).
+    pub(crate) avoided: Mutex<BTreeSet<String>>,
     pub(crate) clocks: Mutex<Clocks>,
     pub(crate) remote: Registry,
 }
@@ -236,7 +238,7 @@ impl Shared {
 
     /// Records a peer's address, and reconnects if it has changed.
     fn update_address(&self, link: &Link, address: &str) {
-        if address.is_empty() || self.address_of(link.node) == address {
+        if address.is_empty() || self.address_of(link.node) == address || self.avoids(address) {
             return;
         }
         self.table.send_modify(|table| {
@@ -247,9 +249,21 @@ impl Shared {
         link.wake.notify_one();
     }
 
+    pub(crate) fn avoids(&self, address: &str) -> bool {
+        self.avoided.lock().contains(address)
+    }
+
+    /// Stops avoiding the address of a member that has completed a handshake, in either direction.
+    pub(crate) fn trust(&self, hello: &Hello) {
+        if hello.cluster.is_some() && hello.cluster == self.hello.read().cluster {
+            self.avoided.lock().remove(&hello.address);
+        }
+    }
+
     /// Records the address from a known peer's handshake. Unknown nodes are not added, because the catalogue lists the
     /// peers.
     pub(crate) fn on_hello(&self, hello: &Hello) {
+        self.trust(hello);
         let same_cluster = hello.cluster.is_some() && hello.cluster == self.hello.read().cluster;
         if same_cluster && let Some(link) = self.links.lock().get(&hello.node) {
             self.update_address(link, &hello.address);

@@ -135,7 +135,10 @@ enum Handshakes {
 
 async fn handshake_with_peers(shared: &Shared) -> Handshakes {
     let mut addresses: BTreeSet<String> = shared.seeds().addresses.into_iter().collect();
-    addresses.extend(shared.peers.table().values().map(|peer| peer.address.clone()));
+    let avoided = shared.peers.avoided();
+    let known = shared.peers.table();
+    addresses
+        .extend(known.values().map(|peer| peer.address.clone()).filter(|known| !avoided.contains(known)));
     addresses.remove(&shared.options.advertise);
     if addresses.is_empty() {
         return Handshakes::Accepted;

@@ -8,6 +8,7 @@ pub(crate) mod check;
 pub(crate) mod controller;
 pub(crate) mod rebalance;
 pub(crate) mod rejoin;
+pub(crate) mod relocation;
 pub(crate) mod replica_removal;
 pub(crate) mod seeds;
 pub(crate) mod tombstones;

@@ -224,6 +224,31 @@ fn a_copy_of_a_data_directory_is_refused_while_the_original_runs() {
 }
 
 #[test]
+fn a_clone_with_its_own_seeds_never_contacts_the_original() {
+    let mut world = TestCluster::formed(3);
+    world.publish(SHARD, 3, 1..=10, 100);
+    world.wait_converged(SHARD);
+    (0..3).for_each(|node| world.stop(node));
+    let clones = [1, 2].map(|node| world.twin(node));
+    // The original's nodes 1 and 2 are down, so their clones could take their places.
+    world.start(0);
+    world.options.seeds = clones.map(|clone| world.address(clone)).to_vec();
+    for last in [20, 30] {
+        clones.iter().for_each(|clone| world.start(*clone));
+        world.publish(SHARD, 3, last - 9..=last, 100);
+        for clone in clones {
+            let node = world.node(clone);
+            wait_for("its new address is recorded", || {
+                node.raft.catalogue().read().node(world.ids[clone]).unwrap().address == world.address(clone)
+            });
+        }
+        assert!(world.node(0).peers.table().values().all(|peer| peer.incarnation == 0));
+        clones.iter().for_each(|clone| world.stop(*clone));
+    }
+    assert_eq!(messages(&world, 0), 10);
+}
+
+#[test]
 fn a_node_of_another_cluster_is_refused_by_its_seeds() {
     let mut world = TestCluster::single_node(2);
     let seeds = std::mem::take(&mut world.options.seeds);

@@ -202,13 +202,17 @@ impl TestCluster {
     /// Adds a node with a copy of a stopped node's data, at an address of its own.
     pub(crate) fn twin(&mut self, node: usize) -> usize {
         let twin = self.nodes.len();
-        let path = self.directory.path().join("twin");
+        let path = self.directory.path().join(format!("twin-{twin}"));
         copy(&self.path(node), &path);
         self.moved.insert(twin, path);
         self.addresses.push(free_address());
         self.ids.push(self.ids[node]);
         self.nodes.push(None);
         twin
+    }
+
+    pub(crate) fn address(&self, node: usize) -> String {
+        self.addresses[node].to_string()
     }
 
     /// Takes a snapshot of a stopped node's disk.
