@@ -432,7 +432,7 @@ run_tests() {
     unset WARREN_BIN # what is built here is tested
     # What a next build could reuse costs time to write: worth it only where somebody builds again and again.
     [[ -d $CARGO_TARGET_DIR/debug && ${CI:-} != true ]] || export CARGO_INCREMENTAL=0
-    need_packages curl amqp-tools mosquitto-clients openssl strace iproute2 procps
+    need_packages curl amqp-tools mosquitto-clients openssl strace iproute2 procps libfaketime
     # What Helm is made of, to render the chart.
     need_packages golang-go golang-github-masterminds-sprig-dev golang-k8s-sigs-yaml-dev
     need_venv venv requirements.txt
