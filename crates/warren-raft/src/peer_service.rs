@@ -132,7 +132,7 @@ impl MemberService for Service {
                     return Err(CallError::Refused("the leader was asked to step down".to_owned()));
                 }
                 let request = wire::decode_append(payload).map_err(not_understood)?;
-                if !recovery::accepts(&shared, &group, from, &request).await {
+                if !recovery::accepts_heartbeat(&shared, &group, from, &request).await {
                     return Err(unsound());
                 }
                 let response = group.raft.append_entries(request).await.map_err(stopped)?;

@@ -3,7 +3,9 @@
 //! Raft rules that out, unless a majority has lost data. openraft checks it only in debug builds. A release build
 //! would skip the leader's entries, and serve a mixture of both logs.
 
-use crate::types::{AppendRequest, LogId};
+use warren_store::LogEntry;
+
+use crate::types::{AppendRequest, Entry, Kind, LogId};
 
 /// The last entry that a replica knows to be committed, and its term at that time or later.
 #[derive(Clone, Copy, Debug, Default)]
@@ -13,10 +15,24 @@ pub(crate) struct Committed {
 }
 
 impl Committed {
-    /// Whether the request proves that its sender's log lacks the committed entry. A deposed leader may lack it, and
-    /// Raft rejects its requests.
+    /// Returns the entry that the request's sender must have. A deposed leader may lack it, and Raft rejects its
+    /// requests.
+    fn required_of(self, request: &AppendRequest) -> Option<LogId> {
+        self.last.filter(|_| request.vote.leader_id.term >= self.term)
+    }
+
+    /// Returns the last entry that the request sends or refers to, among those before the committed one. Raft would
+    /// skip these entries unread.
+    pub(crate) fn overlap(self, request: &AppendRequest) -> Option<(LogId, Option<&Entry>)> {
+        let last = self.required_of(request)?;
+        let previous = request.prev_log_id.map(|id| (id, None));
+        let all = previous.into_iter().chain(request.entries.iter().map(|entry| (entry.log_id, Some(entry))));
+        all.take_while(|(id, _)| id.index < last.index).last()
+    }
+
+    /// Whether the request proves that its sender's log lacks the committed entry.
     pub(crate) fn is_contradicted_by(self, request: &AppendRequest) -> bool {
-        let Some(last) = self.last.filter(|_| request.vote.leader_id.term >= self.term) else { return false };
+        let Some(last) = self.required_of(request) else { return false };
         // Terms never decrease along a log.
         let contradicts = |other: &LogId| {
             (other.index <= last.index && *other.leader_id > *last.leader_id)
@@ -26,12 +42,19 @@ impl Committed {
     }
 }
 
+/// Whether a stored entry differs from the leader's entry with the same index. After a revert, two leaders may have
+/// written in the same term, so records are compared too.
+pub(crate) fn differs(stored: &LogEntry, id: LogId, sent: Option<&Entry>) -> bool {
+    let record = sent.filter(|entry| entry.payload.kind() == Kind::Record);
+    stored.term.0 != *id.leader_id || record.is_some_and(|entry| *entry.payload.data() != stored.payload)
+}
+
 #[cfg(test)]
 mod tests {
     use openraft::entry::RaftPayload;
 
     use super::*;
-    use crate::types::{Entry, Payload, Vote, log_id};
+    use crate::types::{Payload, Vote, log_id};
 
     fn contradicts(leader_term: u64, previous: (u64, u64), terms: &[u64]) -> bool {
         let entry =

@@ -22,8 +22,8 @@ use crate::group::Group;
 use crate::membership::replica_removal;
 use crate::soundness::floor::{self, Floor, NodeReport, ReplicaReport};
 use crate::soundness::state::Fence;
-use crate::soundness::witness;
-use crate::types::{AppendRequest, Vote, VoteRequest, VoteResponse};
+use crate::soundness::{committed, witness};
+use crate::types::{AppendRequest, Vote, VoteRequest, VoteResponse, store_index};
 use crate::{kind, runtime};
 
 /// Interval between the steps of a recovery.
@@ -161,20 +161,45 @@ pub(crate) async fn vote_rejection(
     is_rejected.then(|| VoteResponse { vote: group.vote(), vote_granted: false, last_log_id: None })
 }
 
-/// Whether a leader's request may be passed to Raft. A request that contradicts the replica's committed entries fences
-/// the replica permanently, because it may hold the only copy of them.
-pub(crate) async fn accepts(shared: &Shared, group: &Group, from: NodeId, request: &AppendRequest) -> bool {
+/// Whether a leader's heartbeat may be passed to Raft. Never reads the disk.
+pub(crate) async fn accepts_heartbeat(
+    shared: &Shared,
+    group: &Group,
+    from: NodeId,
+    request: &AppendRequest,
+) -> bool {
     if !shared.soundness.follows(&shared.peers, from, group.id).await {
         return false;
     }
-    if !group.log.committed().is_contradicted_by(request) || is_bug_injected(InjectedBug::ServeUncommitted) {
-        return true;
+    let is_contradicted = group.log.committed().is_contradicted_by(request);
+    !(is_contradicted && fence_diverged(shared, group, from).await)
+}
+
+/// Like [`accepts_heartbeat`], but also compares the request with the stored log. The two overlap only while a leader
+/// searches for the end of the follower's log.
+pub(crate) async fn accepts(shared: &Shared, group: &Group, from: NodeId, request: &AppendRequest) -> bool {
+    if !accepts_heartbeat(shared, group, from, request).await {
+        return false;
+    }
+    let Some((id, sent)) = group.log.committed().overlap(request) else { return true };
+    // A purged entry cannot be compared.
+    let stored = group.log.read(id.index, id.index + 1, usize::MAX).await.unwrap_or_default();
+    let stored = stored.first().filter(|stored| stored.index == store_index(id.index));
+    let differs = stored.is_some_and(|stored| committed::differs(stored, id, sent));
+    !(differs && fence_diverged(shared, group, from).await)
+}
+
+/// Fences a replica permanently, because it may hold the only copy of its committed entries. Returns `false` if an
+/// injected bug is the cause, which the simulation must find by itself.
+async fn fence_diverged(shared: &Shared, group: &Group, leader: NodeId) -> bool {
+    if is_bug_injected(InjectedBug::ServeUncommitted) {
+        return false;
     }
     tracing::error!(
-        group = %group.id, leader = %shared.peers.name_of(from),
+        group = %group.id, leader = %shared.peers.name_of(leader),
         "the leader lacks entries that this replica has committed; keeping them and rejecting the leader"
     );
     shared.soundness.state.send_if_modified(|state| state.stored.diverged.insert(group.id));
     witness::save(shared).await;
-    false
+    true
 }
