@@ -138,7 +138,8 @@ fn a_replica_keeps_committed_entries_that_a_majority_has_lost() {
     }
     world.publish(SHARD, 4, 1..=1, 100);
     world.start(0);
-    wait_for("the divergence is detected", || has(&world, 0, Condition::Diverged));
+    // If node 0 wins an election first, the other nodes are the ones that keep their entries.
+    wait_for("the divergence is detected", || (0..3).any(|node| has(&world, node, Condition::Diverged)));
     assert_eq!(messages(&world, 0), 40);
 }
 
