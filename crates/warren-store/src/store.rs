@@ -394,7 +394,7 @@ impl Store {
     }
 }
 
-fn read_blob(rocks: &Rocks, name: &str) -> Result<Option<Bytes>, StoreError> {
+pub(crate) fn read_blob(rocks: &Rocks, name: &str) -> Result<Option<Bytes>, StoreError> {
     let key = keys::blob(name);
     let Some(sealed) = rocks.get_state(&key)? else {
         return large_blob::read(rocks, name);

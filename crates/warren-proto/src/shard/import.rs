@@ -46,6 +46,8 @@ pub fn is_standby_session(session: SessionId) -> bool {
 pub enum Import {
     /// Drop all queues, streams and sessions, except the staging queues and the standby's sessions.
     Reset,
+    /// Forget which queues have had a consumer, so that auto-delete queues wait for a new one. Needs log format 10.
+    ResetUsage,
     /// Store a message at given positions.
     Message(Box<ImportedMessage>),
     /// Create a queue if necessary, and raise its metadata to these values.
@@ -134,6 +136,7 @@ impl Import {
     pub(super) fn to_wire(&self) -> wire::Import {
         let step = match self {
             Self::Reset => wire::import::Step::Reset(wire::ImportReset {}),
+            Self::ResetUsage => wire::import::Step::ResetUsage(wire::ImportReset {}),
             Self::Message(imported) => wire::import::Step::Message(wire::ImportMessage {
                 places: imported.places.iter().map(place_to_wire).collect(),
                 time_ms: imported.time.0,
@@ -171,6 +174,7 @@ impl Import {
     pub(super) fn from_wire(import: wire::Import) -> Result<Self, DecodeError> {
         Ok(match import.step.ok_or(DecodeError::Unknown { what: "import" })? {
             wire::import::Step::Reset(wire::ImportReset {}) => Self::Reset,
+            wire::import::Step::ResetUsage(wire::ImportReset {}) => Self::ResetUsage,
             wire::import::Step::Message(imported) => {
                 if !imported.places.is_sorted_by(|a, b| a.queue < b.queue) {
                     return Err(invalid("places"));

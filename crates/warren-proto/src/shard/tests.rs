@@ -68,6 +68,7 @@ fn any_import() -> impl Strategy<Value = Import> {
         });
     prop_oneof![
         Just(Import::Reset),
+        Just(Import::ResetUsage),
         (places, time(), message()).prop_map(|(places, time, message)| {
             Import::Message(Box::new(ImportedMessage { places, time, message }))
         }),

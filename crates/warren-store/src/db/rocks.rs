@@ -89,6 +89,20 @@ impl Rocks {
         Ok(rocks)
     }
 
+    /// Opens a stopped node's database without writing to its directory. A missing or corrupt file fails only the
+    /// reads that need it.
+    pub(crate) fn open_read_only(dir: &Path) -> Result<Self, StoreError> {
+        let options = StoreOptions { must_exist: true, ..StoreOptions::default() };
+        let mut database = database_options(&options);
+        database.create_missing_column_families(false);
+        database.set_paranoid_checks(false);
+        let state = state_options(&options, &Cache::new_lru_cache(options.cache_bytes));
+        let families = [ColumnFamilyDescriptor::new(STATE, state)];
+        let db = Db::open_cf_descriptors_read_only(&database, dir, families, false)
+            .map_err(StoreError::disk("open the database"))?;
+        Ok(Self { db, markers: Mutex::default(), has_uncounted_garbage: AtomicBool::new(false) })
+    }
+
     /// Durably marks the database as one that has streams; see [`STREAMS_MARKER`].
     pub(crate) fn mark_streams(&self) -> Result<(), StoreError> {
         self.mark(STREAMS_MARKER)

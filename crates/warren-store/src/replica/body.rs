@@ -51,7 +51,11 @@ fn imported_message(import: Import) -> Option<EnqueuedMessage> {
             (imported.places.iter().map(|place| place.queue).collect(), imported.message)
         }
         Import::Frame(frame) => (vec![frame.queue], frame.message),
-        Import::Reset | Import::Queue { .. } | Import::Stream(_) | Import::Reference(_) => return None,
+        Import::Reset
+        | Import::ResetUsage
+        | Import::Queue { .. }
+        | Import::Stream(_)
+        | Import::Reference(_) => return None,
     };
     Some(EnqueuedMessage { seq: 0, queues, message })
 }
@@ -165,7 +169,7 @@ pub(crate) fn read_moved(
     Ok(())
 }
 
-fn read_verified(rocks: &Rocks, shard: ShardId, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+pub(crate) fn read_verified(rocks: &Rocks, shard: ShardId, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
     let Some(value) = rocks.get_state(key)? else {
         return Ok(None);
     };

@@ -7,6 +7,7 @@ mod body;
 pub(crate) mod checkpoint;
 pub(crate) mod export;
 mod record_time;
+pub(crate) mod salvage;
 pub(crate) mod segment_store;
 pub(crate) mod snapshot;
 pub(crate) mod state;

@@ -8,6 +8,7 @@
 
 mod chunks;
 mod install;
+mod salvaged;
 mod streams;
 
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ use crate::{Failure, StoreError, simulated};
 
 pub(super) use self::chunks::StopReason;
 pub use self::install::SnapshotWriter;
+pub use self::salvaged::LostMessages;
 
 /// Capacity of the chunk channel in a simulation, which has no threads and must buffer the whole snapshot.
 const SIMULATED_CHUNKS: usize = 1 << 12;
@@ -199,43 +201,49 @@ pub(super) fn freeze(replica: &Inner) -> Result<(FrozenReplica<'_>, SnapshotMeta
     Ok((frozen, meta))
 }
 
+fn send_header(meta: &SnapshotMeta, state: &ShardState, chunks: &mut ChunkWriter) -> Result<(), StopReason> {
+    let mut header = Vec::with_capacity(16 + meta.raft_meta.len());
+    header.extend_from_slice(&meta.applied.0.to_le_bytes());
+    header.extend_from_slice(&meta.term.0.to_le_bytes());
+    header.extend_from_slice(&meta.raft_meta);
+    chunks.item(HEADER, &[], &header)?;
+    if state.has_side_lanes() {
+        chunks.item(SIDE_LANES, &[], &[])?;
+    }
+    Ok(())
+}
+
+fn send_state(space: KeySpace, change: &Change, chunks: &mut ChunkWriter) -> Result<(), StopReason> {
+    match change {
+        Change::PutQueue { queue, meta } => {
+            chunks.key_value(&space.queue(*queue), &values::encode_queue(*meta))
+        }
+        Change::PutRun { queue, run, settled, counts } => {
+            chunks.key_value(&space.run(*queue, run.first), &values::encode_run(run, settled, counts))
+        }
+        Change::PutSession { session, last_seq, refused } => {
+            let value = values::encode_session(*last_seq, refused);
+            chunks.key_value(&space.session(*session), &value)
+        }
+        // A full state contains no deletions.
+        Change::Reset
+        | Change::DropQueue { .. }
+        | Change::DeleteRuns { .. }
+        | Change::FreeMessages { .. }
+        | Change::FreeEntry { .. }
+        | Change::DeleteSession { .. } => Ok(()),
+    }
+}
+
 impl FrozenReplica<'_> {
     fn send(&self, meta: &SnapshotMeta, chunks: &mut ChunkWriter) -> Result<(), StopReason> {
-        let mut header = Vec::with_capacity(16 + meta.raft_meta.len());
-        header.extend_from_slice(&meta.applied.0.to_le_bytes());
-        header.extend_from_slice(&meta.term.0.to_le_bytes());
-        header.extend_from_slice(&meta.raft_meta);
-        chunks.item(HEADER, &[], &header)?;
-        if self.state.has_side_lanes() {
-            chunks.item(SIDE_LANES, &[], &[])?;
-        }
+        send_header(meta, &self.state, chunks)?;
         for change in self.state.as_changes() {
-            self.send_state(&change, chunks)?;
+            send_state(self.space, &change, chunks)?;
         }
         self.send_moved(b'M', chunks)?;
         self.send_moved(b'S', chunks)?;
         self.send_unmoved(chunks)
-    }
-
-    fn send_state(&self, change: &Change, chunks: &mut ChunkWriter) -> Result<(), StopReason> {
-        match change {
-            Change::PutQueue { queue, meta } => {
-                chunks.key_value(&self.space.queue(*queue), &values::encode_queue(*meta))
-            }
-            Change::PutRun { queue, run, settled, counts } => chunks
-                .key_value(&self.space.run(*queue, run.first), &values::encode_run(run, settled, counts)),
-            Change::PutSession { session, last_seq, refused } => {
-                let value = values::encode_session(*last_seq, refused);
-                chunks.key_value(&self.space.session(*session), &value)
-            }
-            // A full state contains no deletions.
-            Change::Reset
-            | Change::DropQueue { .. }
-            | Change::DeleteRuns { .. }
-            | Change::FreeMessages { .. }
-            | Change::FreeEntry { .. }
-            | Change::DeleteSession { .. } => Ok(()),
-        }
     }
 
     /// Sends the live values of one kind from the message store.

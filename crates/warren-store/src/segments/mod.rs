@@ -9,6 +9,7 @@ pub(crate) mod format;
 mod locate;
 mod open;
 mod read;
+mod salvage;
 mod write;
 
 pub(crate) use self::files::{Segment, SegmentDirectory};

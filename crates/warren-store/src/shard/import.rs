@@ -1,6 +1,6 @@
 //! The `Import` operation, which rebuilds the state of another cluster's shard.
 
-use warren_proto::shard::{Import, ImportedMessage, is_staging_queue, is_standby_session};
+use warren_proto::shard::{Import, ImportedMessage, is_side_lane, is_staging_queue, is_standby_session};
 use warren_types::{QueueId, SessionId};
 
 use super::apply::ShardState;
@@ -17,6 +17,7 @@ impl ShardState {
         }
         match import {
             Import::Reset => self.reset(),
+            Import::ResetUsage => self.reset_usage(),
             Import::Message(imported) => self.import_message(imported, open_runs),
             Import::Queue { queue, next, mark, used } => {
                 let meta = &mut self.queue_mut(*queue).meta;
@@ -57,6 +58,14 @@ impl ShardState {
         let sessions = self.sessions.keys().copied().filter(|session| !is_standby_session(*session));
         for session in sessions.collect::<Vec<SessionId>>() {
             self.close_session(session);
+        }
+    }
+
+    fn reset_usage(&mut self) {
+        // The flag of a side lane has another meaning.
+        let used = self.all_queues().filter(|(id, queue)| queue.meta.used && !is_side_lane(*id));
+        for id in used.map(|(id, _)| id).collect::<Vec<QueueId>>() {
+            self.queue_mut(id).meta.used = false;
         }
     }
 

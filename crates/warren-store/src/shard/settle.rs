@@ -8,7 +8,7 @@ use super::journal::Journal;
 use super::queue::Queue;
 
 impl ShardState {
-    pub(super) fn settle(&mut self, id: QueueId, ranges: &[PositionRange]) {
+    pub(crate) fn settle(&mut self, id: QueueId, ranges: &[PositionRange]) {
         if !self.queues.contains_key(&id) {
             return;
         }

@@ -163,7 +163,7 @@ fn discard(path: &Path) {
     }
 }
 
-fn number_of(path: &Path, kind: &str) -> Option<u64> {
+pub(super) fn number_of(path: &Path, kind: &str) -> Option<u64> {
     let name = path.file_name()?.to_str()?;
     let (number, found) = name.split_once('.')?;
     (found == kind && number.len() == 16).then(|| u64::from_str_radix(number, 16).ok()).flatten()

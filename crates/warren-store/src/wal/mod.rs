@@ -19,6 +19,7 @@ mod format;
 mod groups;
 mod open;
 mod recover;
+mod salvage;
 mod segment;
 mod spares;
 #[cfg(test)]
@@ -43,6 +44,7 @@ pub(crate) use self::files::{DiskDir, has_spare};
 pub use self::files::{LogDir, LogFile};
 pub(crate) use self::format::{Kind, RecordHeader};
 pub(crate) use self::groups::Group;
+pub(crate) use self::salvage::{SalvagedLog, read_tolerantly, readable};
 
 /// How long a query of the segment count waits for the writer's lock.
 const SEGMENT_COUNT_LOCK_TIMEOUT: Duration = Duration::from_millis(20);

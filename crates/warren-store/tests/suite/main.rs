@@ -8,4 +8,5 @@ mod kit;
 mod large_blob;
 mod log;
 mod replica;
+mod salvage;
 mod system_library;

@@ -58,14 +58,8 @@ impl SegmentStore {
         let mut store = Self::default();
         let mut restore = |key: &[u8], sealed: &[u8]| {
             let (queue, value) = (QueueId(keys::first_number(key)?), checksum::unseal(key, sealed)?);
-            if key != space.stream(queue) {
-                return values::decode_references(value, state.streams.get_mut(&queue)?);
-            }
-            let empty = |opened_at, first| directory.segment(space.generation, queue, opened_at, first);
-            let (stream, segments) = values::decode_stream(value, empty)?;
-            state.streams.insert(queue, stream);
-            store.by_stream.insert(queue, segments);
-            Some(())
+            let kind = if key == space.stream(queue) { b'T' } else { b'U' };
+            store.restore((kind, queue), value, space, directory, state)
         };
         let mut stored =
             rocks.db().raw_iterator_cf_opt(&rocks.state()?, scan(space.kind(b'T'), space.kind(b'V')));
@@ -77,6 +71,25 @@ impl SegmentStore {
         }
         stored.status().map_err(StoreError::disk("read the state"))?;
         Ok(store)
+    }
+
+    /// Adds a stored stream (kind `T`) or its references (kind `U`). Returns `None` if the value is invalid.
+    pub(crate) fn restore(
+        &mut self,
+        (kind, queue): (u8, QueueId),
+        value: &[u8],
+        space: KeySpace,
+        directory: &SegmentDirectory,
+        state: &mut ShardState,
+    ) -> Option<()> {
+        if kind != b'T' {
+            return values::decode_references(value, state.streams.get_mut(&queue)?);
+        }
+        let empty = |opened_at, first| directory.segment(space.generation, queue, opened_at, first);
+        let (stream, segments) = values::decode_stream(value, empty)?;
+        state.streams.insert(queue, stream);
+        self.by_stream.insert(queue, segments);
+        Some(())
     }
 
     /// Returns a stream's segments, oldest first.

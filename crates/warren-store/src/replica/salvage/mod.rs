@@ -1,0 +1,6 @@
+//! Reads the store of a stopped node, which may be corrupt, without changing it. The result is a snapshot of each
+//! shard, which a new store installs.
+
+mod checkpoint;
+pub(crate) mod shard;
+pub(crate) mod store;

@@ -1,0 +1,221 @@
+//! Reads the log of a stopped node without changing it. Unlike recovery at startup, it continues after corruption and
+//! keeps every entry whose checksum is valid.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, IoSlice};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use bytes::Bytes;
+use warren_types::GroupId;
+
+use super::files::{LogFile, number_of};
+use super::format::{
+    ALIGN, BATCH_HEADER_BYTES, Batch, Kind, PAGE_BYTES, RECORD_HEADER_BYTES, RecordHeader, SegmentHeader,
+};
+use super::groups::Location;
+use super::segment::read_entry;
+use crate::{LogEntry, StoreError};
+
+/// The readable entries of all groups.
+#[derive(Default)]
+pub(crate) struct SalvagedLog {
+    files: BTreeMap<u64, ReadOnlyFile>,
+    groups: BTreeMap<GroupId, GroupIndex>,
+    /// Whether some records are unreadable. They may have belonged to any group.
+    pub(crate) is_corrupt: bool,
+}
+
+#[derive(Default)]
+struct GroupIndex {
+    /// Purged entries are included, because they can replace a corrupt checkpoint.
+    locations: BTreeMap<u64, Location>,
+    /// The index after the last entry that is known to have been appended.
+    next: u64,
+}
+
+impl GroupIndex {
+    fn end_at(&mut self, next: u64) {
+        self.locations.split_off(&next);
+        self.next = next;
+    }
+}
+
+/// A batch whose header is valid.
+struct FoundBatch {
+    number: u64,
+    records: Vec<(RecordHeader, Location)>,
+    is_intact: bool,
+}
+
+impl SalvagedLog {
+    /// Indexes the segments in `directory`.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Disk`] if the user may not read the files.
+    pub(crate) fn open(directory: &Path) -> Result<Self, StoreError> {
+        let mut log = Self::default();
+        let listed = readable(std::fs::read_dir(directory))?.into_iter().flatten().flatten();
+        for path in listed.map(|entry| entry.path()) {
+            let Some(number) = number_of(&path, "log") else { continue };
+            match readable(File::open(&path))? {
+                Some(file) => drop(log.files.insert(number, ReadOnlyFile(file))),
+                None => log.is_corrupt = true,
+            }
+        }
+        log.is_corrupt |= log.files.is_empty();
+        let mut next_batch = None;
+        for number in log.files.keys().copied().collect::<Vec<u64>>() {
+            log.scan(number, &mut next_batch);
+        }
+        Ok(log)
+    }
+
+    /// Returns the groups that have had entries.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = GroupId> {
+        self.groups.iter().filter(|(_, index)| index.next > 0).map(|(group, _)| *group)
+    }
+
+    /// Returns the index of the last entry that is known to have been appended, even if it is unreadable.
+    pub(crate) fn last_index(&self, group: GroupId) -> u64 {
+        self.groups.get(&group).map_or(0, |index| index.next.saturating_sub(1))
+    }
+
+    /// Returns an entry, unless it is missing or corrupt.
+    pub(crate) fn entry(&self, group: GroupId, index: u64) -> Option<LogEntry> {
+        let location = *self.groups.get(&group)?.locations.get(&index)?;
+        read_entry(group, index, location, self.files.get(&location.segment)?).ok()
+    }
+
+    /// Returns the readable entries after `after`, in order.
+    pub(crate) fn entries_after(
+        &self,
+        group: GroupId,
+        after: u64,
+    ) -> impl DoubleEndedIterator<Item = LogEntry> {
+        let indexes = self.groups.get(&group).map(|index| index.locations.range(after.saturating_add(1)..));
+        indexes.into_iter().flatten().filter_map(move |(index, _)| self.entry(group, *index))
+    }
+
+    /// Indexes one segment. `next_batch` is the number that the next batch has unless some are lost.
+    fn scan(&mut self, segment: u64, next_batch: &mut Option<u64>) {
+        let Some(file) = self.files.get(&segment) else { return };
+        let bytes = read_tolerantly(&file.0);
+        let header = SegmentHeader::decode(&bytes).filter(|(header, _)| header.segment == segment);
+        if let Some((header, _)) = &header {
+            self.is_corrupt |= next_batch.replace(header.batch).is_some_and(|next| next != header.batch);
+            self.is_corrupt |= (bytes.len() as u64) < header.size;
+            for group in &header.groups {
+                self.groups.entry(group.group).or_default().end_at(group.next);
+            }
+        }
+        let mut batches = find_batches(&bytes, segment, header.map_or(0, |(_, begin)| begin));
+        // An incomplete last batch is a torn write. If it was synced, the next segment's header reveals that.
+        batches.pop_if(|last| !last.is_intact);
+        for batch in batches {
+            // The pointer to the next segment does not use up a batch number.
+            if batch.records.iter().any(|(head, _)| head.kind == Kind::Next) {
+                self.is_corrupt |= !self.files.contains_key(&segment.saturating_add(1));
+                break;
+            }
+            let expected = next_batch.replace(batch.number.saturating_add(1));
+            self.is_corrupt |= !batch.is_intact || expected != Some(batch.number);
+            batch.records.into_iter().for_each(|(head, location)| self.apply(&head, location));
+        }
+    }
+
+    fn apply(&mut self, head: &RecordHeader, location: Location) {
+        let group = self.groups.entry(head.group).or_default();
+        match head.kind {
+            Kind::Entry => {
+                group.end_at(head.index.saturating_add(1));
+                group.locations.insert(head.index, location);
+            }
+            Kind::Moved => drop(group.locations.insert(head.index, location)),
+            Kind::Truncate => group.end_at(group.next.min(head.index)),
+            Kind::Purge => group.next = group.next.max(head.index),
+            Kind::Forget => group.end_at(0),
+            Kind::Vote | Kind::Committed | Kind::Dropped | Kind::Next => {}
+        }
+    }
+}
+
+/// Returns `None` for a file that is lost. Any other error is the operator's to fix, and must not pass as a loss.
+pub(crate) fn readable<T>(result: io::Result<T>) -> Result<Option<T>, StoreError> {
+    use rustix::io::Errno;
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(error) => match Errno::from_io_error(&error) {
+            Some(Errno::NOENT | Errno::IO | Errno::BADMSG | Errno::UCLEAN) => Ok(None),
+            Some(_) | None => Err(StoreError::io("read its files")(error)),
+        },
+    }
+}
+
+/// Reads a whole file. Pages that the disk fails to read are returned as zeros.
+pub(crate) fn read_tolerantly(file: &File) -> Bytes {
+    let size = file.metadata().map_or(0, |data| data.len());
+    let mut bytes = vec![0; usize::try_from(size).unwrap_or_default()];
+    if file.read_exact_at(&mut bytes, 0).is_err() {
+        for (page, number) in bytes.chunks_mut(PAGE_BYTES as usize).zip(0..) {
+            if file.read_exact_at(page, number * PAGE_BYTES).is_err() {
+                page.fill(0);
+            }
+        }
+    }
+    bytes.into()
+}
+
+/// Returns the batches from offset `begin` on, skipping any bytes between them.
+fn find_batches(bytes: &[u8], segment: u64, begin: u64) -> Vec<FoundBatch> {
+    let (mut found, mut at) = (Vec::<FoundBatch>::new(), begin);
+    while let Some(rest) = usize::try_from(at).ok().and_then(|at| bytes.get(at..)) {
+        let follows = |batch: &Batch| found.last().is_none_or(|last| last.number < batch.number);
+        let Some(batch) = Batch::decode(segment, rest).filter(follows) else {
+            at += ALIGN;
+            continue;
+        };
+        let body = rest.get(BATCH_HEADER_BYTES..).unwrap_or_default();
+        let body = body.get(..batch.bytes as usize).unwrap_or(body);
+        let records = find_records(body, segment, at + BATCH_HEADER_BYTES as u64);
+        let is_intact = records.len() == batch.records as usize;
+        found.push(FoundBatch { number: batch.number, records, is_intact });
+        at += Batch::padded_size(batch.bytes.into());
+    }
+    found
+}
+
+/// Returns the valid records of a batch whose body is at `offset`. A corrupt record is skipped by its length. Its
+/// payload is never searched, because a client's message could imitate a record.
+fn find_records(mut body: &[u8], segment: u64, mut offset: u64) -> Vec<(RecordHeader, Location)> {
+    let mut records = Vec::new();
+    while let Some(length) = body.get(4..).and_then(<[u8]>::first_chunk).copied().map(u32::from_le_bytes) {
+        if let Some((head, _)) = RecordHeader::decode(segment, body) {
+            records.push((head, Location { segment, offset, length }));
+        }
+        let size = RECORD_HEADER_BYTES + length as usize;
+        (body, offset) = (body.get(size..).unwrap_or_default(), offset + size as u64);
+    }
+    records
+}
+
+struct ReadOnlyFile(File);
+
+impl LogFile for ReadOnlyFile {
+    fn write(&self, _: u64, _: &mut [IoSlice<'_>]) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.0.read_exact_at(buffer, offset)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn size(&self) -> u64 {
+        self.0.metadata().map_or(0, |data| data.len())
+    }
+}
