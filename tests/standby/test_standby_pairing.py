@@ -92,7 +92,6 @@ def test_a_standby_refuses_clients_and_changes_but_serves_reads(primary, followe
         ("POST", "/exchanges/%2F/amq.default/publish", message),
         ("PUT", "/users/new", {"password": "x", "tags": ""}),
         ("PUT", "/warren/shards", {"count": 9}),
-        ("POST", "/warren/backups", {}),
         ("POST", "/standby/replay", {"messages": []}),
     ]:
         code, response = http(node, method, path, body)

@@ -73,10 +73,10 @@ def opened(binary, tmp_path):
     cluster = single(binary, tmp_path)
     node = cluster.nodes[0]
 
-    def start(build, kept="stored"):
+    def start(build, kept="stored", is_restored=False):
         with tarfile.open(FOLDER / build / f"{kept}.tar.xz") as archive:
             archive.extractall(tmp_path, filter="data")
-        if kept == "backup":
+        if kept == "backup" or is_restored:
             subprocess.run([binary, "restore", tmp_path / build, "--data-dir", node.data_path], check=True)
         else:
             (tmp_path / build).rename(node.data_path)
@@ -98,8 +98,16 @@ def test_all_that_the_build_stored_is_still_there(opened, build, parts):
 
 @pytest.mark.parametrize("build", BACKUPS)
 def test_a_backup_of_the_build_is_restored(opened, build):
+    assert_restored(opened(build, "backup"), build)
+
+
+@pytest.mark.parametrize("build", ["13f58c4", "b1f7691"])
+def test_a_data_directory_of_the_build_is_restored(opened, build):
+    assert_restored(opened(build, is_restored=True), build)
+
+
+def assert_restored(node, build):
     """Some of each part is enough: the directory's test looks at all."""
-    node = opened(build, "backup")
     findings = [
         *stored.inspect_settings(node),
         *stored.inspect_special_queues(stored.connect(node).channel()),

@@ -96,6 +96,7 @@ impl Catalogue {
         );
         let is_allowed = match pairing.role() {
             // Closing the clients deletes queues. Exclusive ones must also go if the promotion is then aborted.
+            Role::Yielding if self.deletes_replicated_auto_delete_queue(command) => false,
             Role::Yielding => !pairing.is_frozen || matches!(command, Command::ReleaseOwner { .. }),
             Role::Primary | Role::Fenced | Role::Standby => false,
         };
@@ -103,6 +104,19 @@ impl Catalogue {
             Some(reason) => Err(refusal(format!("cannot change definitions: {reason}"))),
             None => Ok(()),
         }
+    }
+
+    /// A planned promotion closes all consumers, which must not cost a queue its messages.
+    fn deletes_replicated_auto_delete_queue(&self, command: &Command) -> bool {
+        let Command::DeleteQueue { queue } = command else { return false };
+        self.keeps_auto_delete_queues()
+            && self.queue_by_id(*queue).is_some_and(|spec| spec.durable && spec.auto_delete)
+    }
+
+    /// Returns whether a promotion keeps durable auto-delete queues until they have had a new consumer.
+    #[must_use]
+    pub fn keeps_auto_delete_queues(&self) -> bool {
+        self.supports(Feature::Takeover)
     }
 
     pub(crate) fn stored_pairing(&self) -> Option<Pairing> {
@@ -130,7 +144,7 @@ impl Catalogue {
     /// Makes a restored backup an unpaired primary. The higher epoch opens any shard that was sealed.
     pub(crate) fn dissolve_pairing(&mut self) -> Result<(), AmqpError> {
         if self.role() == Role::Standby {
-            return Err(refusal("this is a backup of a standby, whose shards are not consistent"));
+            return Err(refusal("a standby must be promoted before it is restored"));
         }
         let dissolved =
             |pairing: Pairing| Pairing { epoch: pairing.epoch.saturating_add(1), ..Pairing::default() };

@@ -70,9 +70,9 @@ enum Operator {
     Migrate(operator::Migrate),
     /// Run a health check; exits with 0 if it passes and 1 if it fails.
     Check(operator::CheckArguments),
-    /// Back up the running cluster, including all messages, to a directory.
+    /// Back up the running cluster, including all messages, to a directory, or verify a backup.
     Backup(operator::BackupArguments),
-    /// Restore a backup as the first node of a new cluster.
+    /// Create the first node of a new cluster from a backup, or from stopped nodes' data directories.
     Restore(operator::RestoreArguments),
     /// Replicate to a standby cluster in another region, promote it, and fail back.
     #[command(subcommand)]

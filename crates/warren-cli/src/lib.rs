@@ -12,6 +12,6 @@ mod rabbit;
 
 pub use command::Command;
 pub use escape::EscapingWriter;
-pub use operator::print_stdout;
 pub use operator::standby::syntax as standby_syntax;
+pub use operator::{CreateStore, print_stdout};
 pub use rabbit::{Tool, run as run_rabbitmq_tool};

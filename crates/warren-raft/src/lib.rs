@@ -33,6 +33,7 @@ mod types;
 
 pub use backup::coordinator::{Backup, BackupError};
 pub use backup::restore::{RestoreError, RestoreSession};
+pub use backup::survivor::{CatalogueCopy, CopyStatus, Survivor};
 pub use blocking::blocking;
 pub use deadline::Deadline;
 pub use election::leader_map::LeaderMap;

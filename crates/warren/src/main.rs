@@ -96,7 +96,10 @@ fn main() -> ExitCode {
     }
     match Cli::parse_from(rewrite_rabbitmq_server(std::env::args_os())).command {
         Command::Server(arguments) => server::run(&arguments),
-        Command::Operator(command) => command.run(warren_broker::restore),
+        Command::Operator(command) => command.run(warren_cli::CreateStore {
+            from_backup: warren_broker::restore,
+            from_nodes: warren_broker::restore_from_nodes,
+        }),
         Command::Bench(arguments) => warren_bench::bench(arguments),
         Command::Completions { shell } => manual::completions(Cli::command(), shell),
         Command::Kubernetes(job) => job.run(),

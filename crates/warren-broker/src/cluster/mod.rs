@@ -3,6 +3,7 @@
 
 pub(crate) mod abandoned;
 mod client_gate;
+mod names;
 pub(crate) mod pairing;
 pub(crate) mod requests;
 pub(crate) mod serving_period;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use tokio::sync::watch;
-use warren_config::{BrokerConfig, DEFAULT_CLUSTER_NAME};
+use warren_config::BrokerConfig;
 use warren_proto::catalogue::{Applied, BindingRecord, Command};
 use warren_raft::{CatalogueHandle, LeaderMap, ProposeError, RaftNode};
 use warren_rpc::Peers;
@@ -22,6 +23,7 @@ use warren_types::request::Binding;
 use warren_types::{AmqpError, GroupId, NodeId, QueueHost, QueueSpec, ReplyCode, SessionId};
 
 use self::client_gate::ClientGate;
+use self::names::Names;
 use self::serving_period::ServingPeriod;
 
 /// How long a change of the catalogue may take before the client gets an error.
@@ -113,16 +115,17 @@ impl Cluster {
     #[must_use]
     pub fn cluster_identity(&self) -> String {
         let catalogue = self.catalogue().read();
-        let given = catalogue.global_parameter("cluster_name").map(|json| json.trim_matches('"').to_owned());
-        // Federation names its upstream queues after the identity, so a name that was configured only after the
-        // cluster formed must not change it.
-        let own = || {
-            catalogue.cluster().map(|cluster| match cluster.name.as_str() {
-                DEFAULT_CLUSTER_NAME => format!("{}-{:016x}", cluster.name, cluster.id),
-                configured => configured.to_owned(),
-            })
-        };
-        given.or_else(own).unwrap_or_else(|| self.config.node_name.clone())
+        let effective = || Names::effective(&catalogue, None).map(|names| names.identity);
+        names::given(&catalogue).or_else(effective).unwrap_or_else(|| self.config.node_name.clone())
+    }
+
+    /// Returns the cluster's name in the HTTP API and in metrics.
+    pub(crate) fn cluster_name(&self) -> String {
+        let (catalogue, configured) = (self.catalogue().read(), self.config.cluster_name.as_deref());
+        let effective = || Names::effective(&catalogue, configured).map(|names| names.name);
+        names::given(&catalogue)
+            .or_else(effective)
+            .unwrap_or_else(|| configured.unwrap_or_default().to_owned())
     }
 
     /// Returns whether `node` is this node or a connected peer.

@@ -8,6 +8,7 @@ use warren_standby::Phase;
 use warren_types::AmqpError;
 
 use super::Cluster;
+use super::names::{self, Names};
 
 impl Cluster {
     /// Returns the cluster's role, according to this node's catalogue.
@@ -32,10 +33,18 @@ impl Cluster {
         self.propose(command).await.map(drop)
     }
 
+    /// Stores this primary's names in the catalogue, from which its standby copies them.
+    pub(crate) async fn share_names(&self) -> Result<(), AmqpError> {
+        let update = Names::update(&self.catalogue().read(), self.config.cluster_name.as_deref());
+        let Some(command) = update else { return Ok(()) };
+        self.propose(command).await.map(drop)
+    }
+
     /// Describes this cluster to the other one.
     pub(crate) fn as_peer(&self) -> Peer {
-        let name = self.cluster_identity();
         let catalogue = self.catalogue().read();
+        let own = || Names::own(&catalogue, None).map(|names| names.identity);
+        let name = names::given(&catalogue).or_else(own).unwrap_or_default();
         let identity = catalogue.pairing().and_then(|pairing| pairing.identity.as_ref());
         Peer {
             cluster: catalogue.cluster().map_or(0, |cluster| cluster.id),

@@ -1,59 +1,66 @@
-//! Restores a backup into the empty data directory of the first node of a new cluster.
+//! Creates the data directory of a new cluster's first node, from a backup or from the directories of stopped nodes.
 
+mod choice;
+mod new_cluster;
+mod report;
+mod survivors;
+mod target;
+
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use warren_proto::catalogue::NodeRecord;
-use warren_raft::{RestoreError, RestoreSession};
-use warren_rpc::ClusterId;
-use warren_store::{Store, StoreOptions};
-use warren_types::{NodeId, ShardId};
+use warren_catalogue::Catalogue;
+use warren_raft::RestoreError;
+use warren_types::ShardId;
 
-use super::error::StartError;
-use super::identity;
-use crate::random::random;
+use self::new_cluster::{Failure, NewCluster};
 
-/// The node's placeholder name until it starts and reports its own.
-const PLACEHOLDER_NAME: &str = "restored";
 /// Maximum size of a part in a shard's backup file. Nodes send parts of at most 1 MiB.
 const PART_MAX_BYTES: u32 = 16 << 20;
 
-/// Creates a store in `directory` from the shards' backup files and the encoded catalogue.
+/// Creates a store in `directory` from the shards' backup files and the encoded catalogue. Returns notes for the
+/// operator, one per line.
 ///
 /// # Errors
-/// Returns an error message if the directory already contains a node's data, or a file cannot be read or written.
-pub fn restore(directory: &Path, shards: &[(ShardId, PathBuf)], catalogue: &[u8]) -> Result<(), String> {
-    let (session, cluster) = begin(directory).map_err(|error| error.to_string())?;
+/// Returns an error message if the directory already contains a node's data, or a file cannot be read or written. The
+/// directory then has no new files.
+pub fn restore(
+    directory: &Path,
+    shards: &[(ShardId, PathBuf)],
+    catalogue: &[u8],
+) -> Result<Vec<String>, String> {
+    restore_backup(directory, shards, catalogue).map_err(|error| error.to_string())
+}
+
+/// Creates a store in `directory` from the data directories of stopped nodes, which it does not change. Returns the
+/// lines of a report on what it has recovered and what may be missing.
+///
+/// # Errors
+/// Fails like [`restore`], and if a node is running, the nodes are of different clusters, or none has a catalogue.
+pub fn restore_from_nodes(directory: &Path, sources: &[PathBuf]) -> Result<Vec<String>, String> {
+    survivors::restore(directory, sources).map_err(|error| error.to_string())
+}
+
+fn restore_backup(
+    directory: &Path,
+    shards: &[(ShardId, PathBuf)],
+    catalogue: &[u8],
+) -> Result<Vec<String>, Failure> {
+    let catalogue = Catalogue::decode(catalogue).map_err(|error| format!("catalogue: {error}"))?;
+    let cluster = NewCluster::begin(directory)?;
     for (shard, path) in shards {
         let name = path.file_name().unwrap_or_default().display();
         let file = File::open(path).map_err(|error| format!("{name}: {error}"))?;
-        session.shard(*shard, Parts(BufReader::new(file))).map_err(|error| format!("{name}: {error}"))?;
+        cluster
+            .session
+            .shard(*shard, Parts(BufReader::new(file)))
+            .map_err(|error| format!("{name}: {error}"))?;
     }
-    session.finish(catalogue, cluster).map_err(|error| error.to_string())?;
-    // A node refuses to start from the directory until it has this marker.
-    identity::mark_store_created(directory).map_err(|error| error.to_string())
-}
-
-/// Starts a restore into a data directory, and generates the new cluster's ID.
-fn begin(directory: &Path) -> Result<(RestoreSession, ClusterId), StartError> {
-    if identity::has_store(directory) || identity::store_directory(directory).exists() {
-        let error = std::io::Error::other("it already contains a node's data; choose an empty directory");
-        return Err(
-            identity::IdentityError::Directory { directory: directory.display().to_string(), error }.into()
-        );
-    }
-    let (node, _) = identity::load_or_generate(directory)?;
-    let cluster = ClusterId(u64::from_be_bytes(random().map_err(StartError::Random)?).max(1));
-    let place = identity::store_directory(directory);
-    let store = Store::open(&place, StoreOptions::default());
-    let store = store.map_err(|error| StartError::Store { directory: place.display().to_string(), error })?;
-    Ok((RestoreSession::new(store, record(node)), cluster))
-}
-
-fn record(id: NodeId) -> NodeRecord {
-    NodeRecord { id, name: PLACEHOLDER_NAME.to_owned(), address: String::new(), zone: None }
+    let restored = cluster.finish(catalogue, 0, &BTreeSet::new())?;
+    Ok(Vec::from_iter(restored.cut.map(|cut| format!("Note: {}.", report::describe_cut(cut)))))
 }
 
 /// Iterates over the length-prefixed chunks of a shard's backup file.

@@ -27,7 +27,7 @@ const CLUSTER_ID_FILE: &str = "cluster-id";
 /// The marker file that a running node writes when it detects corruption. It contains the error message.
 const CORRUPTION_MARKER: &str = "damaged";
 /// The name of the directory to which a corrupt store is moved.
-const QUARANTINE_DIR: &str = "store.damaged";
+pub(super) const QUARANTINE_DIR: &str = "store.damaged";
 /// The name of the file in the old store that holds the node's former ID.
 const FORMER_NODE_ID_FILE: &str = "former-node-id";
 /// The data directory's files that describe the previous node.
@@ -209,7 +209,7 @@ pub(crate) fn quarantine_path(directory: &Path) -> PathBuf {
     directory.join(QUARANTINE_DIR)
 }
 
-fn cluster(directory: &Path) -> Option<ClusterId> {
+pub(super) fn cluster(directory: &Path) -> Option<ClusterId> {
     number(&directory.join(CLUSTER_ID_FILE)).map(ClusterId)
 }
 
@@ -217,7 +217,7 @@ fn former(directory: &Path) -> Option<NodeId> {
     number(&directory.join(QUARANTINE_DIR).join(FORMER_NODE_ID_FILE)).map(NodeId)
 }
 
-fn number(path: &Path) -> Option<u64> {
+pub(super) fn number(path: &Path) -> Option<u64> {
     let text = std::fs::read_to_string(path).ok()?;
     u64::from_str_radix(text.trim(), 16).ok().filter(|number| *number != 0)
 }

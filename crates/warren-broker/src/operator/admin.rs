@@ -23,7 +23,7 @@ use async_trait::async_trait;
 use warren_types::groups::GroupBy;
 use warren_types::{FieldTable, NodeId, QueueSpec, ShardId};
 
-pub use warren_catalogue::{Pattern, SHARD_COUNT_MAX};
+pub use warren_catalogue::{Pattern, RESTORED_AS, SHARD_COUNT_MAX};
 pub use warren_message::to_table as properties_table;
 pub use warren_proto::operate::{Attempt, NodeStatus, ProcessStats, ReplicaLag};
 pub use warren_proto::session::{Detail, QueueCounters};

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use warren_proto::standby::Role;
 use warren_raft::Backup;
 use warren_types::ShardId;
 
@@ -27,7 +28,21 @@ impl Backups for Operator {
         if let Some(former) = former {
             self.broker.raft().end_backup(&former).await;
         }
+        let pairing = self.current_pairing().await?;
+        let is_standby = pairing.role() == Role::Standby;
+        if is_standby {
+            let report = self.report(&pairing).await;
+            if report.ok_or_else(|| unavailable("the standby's first shard has no leader"))?.cut_ms == 0 {
+                return Err(unavailable("the standby has not finished its first copy of the primary"));
+            }
+        }
         let backup = Arc::new(self.broker.raft().begin_backup().await.map_err(unavailable)?);
+        // A restore tells from the catalogue, which was read last, whether the shards are a standby's.
+        let phase = self.broker.phase();
+        if (phase.role == Role::Standby) != is_standby || (is_standby && phase.epoch != pairing.epoch) {
+            self.broker.raft().end_backup(&backup).await;
+            return Err(unavailable("the cluster's role changed while the backup started; try again"));
+        }
         let info = BackupInfo { id: backup.id, shards: backup.shards.keys().copied().collect() };
         *self.backup.lock() = Some(backup);
         Ok(info)

@@ -32,10 +32,7 @@ impl Admin for Operator {
     }
 
     fn cluster_name(&self) -> String {
-        let catalogue = self.broker.catalogue().read();
-        let given = catalogue.global_parameter("cluster_name").map(|json| json.trim_matches('"').to_owned());
-        let given = given.or_else(|| self.broker.config().cluster_name.clone());
-        given.or_else(|| catalogue.cluster().map(|cluster| cluster.name.clone())).unwrap_or_default()
+        self.broker.cluster_name()
     }
 
     async fn wait_for_catalogue_sync(&self) {

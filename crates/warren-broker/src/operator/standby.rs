@@ -64,7 +64,7 @@ fn check_options(options: &PairingOptions) -> Result<(), AdminError> {
 
 impl Operator {
     /// Returns the pairing as of now.
-    async fn current_pairing(&self) -> Result<Pairing, AdminError> {
+    pub(super) async fn current_pairing(&self) -> Result<Pairing, AdminError> {
         self.broker.linearize().await.map_err(|error| AdminError::Unavailable(error.text))?;
         Ok(self.broker.pairing())
     }
@@ -88,7 +88,7 @@ impl Operator {
     }
 
     /// Returns the standby's progress, as this node or the coordinator knows it.
-    async fn report(&self, pairing: &Pairing) -> Option<Report> {
+    pub(super) async fn report(&self, pairing: &Pairing) -> Option<Report> {
         if pairing.role() == Role::Standby {
             let request = Kind::Order(Order::default());
             let result =

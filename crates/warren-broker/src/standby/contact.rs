@@ -86,8 +86,15 @@ pub(super) async fn announce(standby: Arc<StandbyNode>) {
         standby.state.transfers.release_idle();
         let report = standby.state.report.lock().clone().filter(|report| report.epoch == pairing.epoch);
         let is_replicating = report.is_some_and(|report| report.current().is_connected);
+        let is_leader = standby.broker.leader_of(GroupId::METADATA) == Some(standby.broker.node());
+        if is_leader
+            && pairing.role() == Role::Primary
+            && let Err(error) = standby.broker.share_names().await
+        {
+            debug!(%error, "failed to store the cluster's names for the standby; retrying");
+        }
         if !is_replicating
-            && standby.broker.leader_of(GroupId::METADATA) == Some(standby.broker.node())
+            && is_leader
             && let Some(peer) = exchange(&standby, &pairing, 2 * ANNOUNCE_TIMEOUT).await
             && let Err(error) = act_on(&standby, &peer).await
         {

@@ -13,6 +13,7 @@ pub(crate) mod calls;
 mod contact;
 mod coordinator;
 mod node_service;
+pub(crate) mod offline;
 mod promotion;
 mod reads;
 mod sampling;

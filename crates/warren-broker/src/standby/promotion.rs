@@ -34,6 +34,11 @@ pub(super) async fn complete(
     let reset = Record { ops: vec![Op::Import(Import::Reset)], ..Record::default() }.encode();
     let unused = (1..=shards).filter(|shard| *shard as usize >= copied);
     items.extend(unused.map(|group| Item { group, payload: reset.clone(), ..Item::default() }));
+    // In a planned promotion, the primary's seals have done this.
+    if progress.outcome() == Outcome::Forced && cluster.catalogue().read().keeps_auto_delete_queues() {
+        let reset = Record { ops: vec![Op::Import(Import::ResetUsage)], ..Record::default() }.encode();
+        items.extend((1..=shards).map(|group| Item { group, payload: reset.clone(), ..Item::default() }));
+    }
 
     let mut groups = batches.number(items, progress.first_item, |_| true);
     for shard in 1..=shards {

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info};
 use warren_catalogue::role_refusal;
-use warren_proto::shard::{Op, STANDBY_SEAL, is_staging_queue, is_standby_session};
+use warren_proto::shard::{Import, Op, STANDBY_SEAL, is_staging_queue, is_standby_session};
 use warren_proto::standby::Role;
 use warren_raft::{Leadership, ShardLeadership};
 use warren_standby::{Phase, Service, ShardDuty};
@@ -154,7 +154,12 @@ async fn hold(
         ShardDuty::Wait => {}
         ShardDuty::Seal(wanted) | ShardDuty::Follow(wanted) => {
             if seal < wanted {
-                writer.seal(wanted).await?;
+                // The consumers are gone, so both clusters must keep the auto-delete queues until they return.
+                let resets_usage = matches!(duty, ShardDuty::Seal(_))
+                    && standby.broker.catalogue().read().keeps_auto_delete_queues();
+                writer
+                    .seal(wanted, Vec::from_iter(resets_usage.then_some(Op::Import(Import::ResetUsage))))
+                    .await?;
             }
             standby.state.seals.lock().insert(shard, wanted);
         }

@@ -86,8 +86,10 @@ impl ShardWriter {
         self.wait_for(proposed.records).await.map(drop)
     }
 
-    pub(super) async fn seal(&self, seal: u64) -> Result<(), String> {
-        self.commit(vec![raise(STANDBY_SEAL, seal)]).await
+    /// Commits a seal, in one record with `ops`.
+    pub(super) async fn seal(&self, seal: u64, mut ops: Vec<Op>) -> Result<(), String> {
+        ops.push(raise(STANDBY_SEAL, seal));
+        self.commit(ops).await
     }
 
     /// Stores a batch in the staging queue, removes others, and returns the new batch's position.

@@ -1,12 +1,11 @@
-//! `warren backup` downloads a copy of a running cluster. `warren restore` turns it into the data directory of a new
-//! cluster's first node.
+//! `warren backup` downloads a copy of a running cluster, or verifies one.
 //!
 //! A backup is a directory with the catalogue, one file of length-prefixed parts per shard, and `backup.json`. That
 //! manifest lists the other files with their checksums, and is written last.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -16,39 +15,40 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use warren_api::{Backup, BackupPart};
+use warren_catalogue::Catalogue;
 use warren_types::ShardId;
 
 use super::api::{Api, Failure, decode};
 use super::{Connection, print_stdout};
 use crate::escape::escaped;
 
-const MANIFEST: &str = "backup.json";
+pub(super) const MANIFEST: &str = "backup.json";
 const CATALOGUE: &str = "catalogue";
 /// The version of the directory layout. Every release reads all earlier versions.
 const FORMAT: u32 = 1;
-
-/// Creates a store in a data directory from the shards' files and the catalogue. The binary supplies it.
-pub(crate) type CreateStore = fn(&Path, &[(ShardId, PathBuf)], &[u8]) -> Result<(), String>;
 
 /// The command line of `warren backup`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupArguments {
     /// A new or empty directory. Only you can read the backup, because it contains all messages and password hashes.
     directory: PathBuf,
+    /// Check that the directory holds a complete backup without corruption. This needs no running node.
+    #[arg(long)]
+    verify: bool,
     #[command(flatten)]
     connection: Connection,
 }
 
-/// The command line of `warren restore`.
-#[derive(Debug, Args)]
-pub(crate) struct RestoreArguments {
-    /// A directory written by `warren backup`.
-    backup: PathBuf,
-    /// An empty or new data directory for the new cluster's first node [default: WARREN_DATA_DIR, or data_dir in the
-    /// configuration file]
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<PathBuf>,
+/// A backup whose files match their checksums.
+pub(super) struct VerifiedBackup {
+    pub(super) cluster_name: String,
+    taken_unix_s: u64,
+    queues: usize,
+    pub(super) shards: Vec<(ShardId, PathBuf)>,
+    pub(super) catalogue: Vec<u8>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ struct ManifestEntry {
     sha256: String,
 }
 
-fn io_error<'a>(path: &'a Path) -> impl Fn(io::Error) -> Failure + 'a {
+pub(super) fn io_error<'a>(path: &'a Path) -> impl Fn(io::Error) -> Failure + 'a {
     move |error| Failure::Disk { path: path.display().to_string(), reason: error.to_string() }
 }
 
@@ -111,6 +111,18 @@ fn download_part(api: &Api, path: &str) -> Result<Vec<u8>, Failure> {
 /// Runs `warren backup`. After a failure the directory has no manifest, so it cannot be restored by mistake.
 pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
     let directory = &arguments.directory;
+    if arguments.verify {
+        let VerifiedBackup { cluster_name, taken_unix_s, queues, shards, .. } = verify_backup(directory)?;
+        let taken =
+            i64::try_from(taken_unix_s).ok().and_then(|time| OffsetDateTime::from_unix_timestamp(time).ok());
+        print_stdout(&format!(
+            "The backup is intact: cluster {}, taken at {}, with {queues} queues in {} shards.\n",
+            escaped(&cluster_name),
+            taken.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default(),
+            shards.len(),
+        ));
+        return Ok(());
+    }
     let api = arguments.connection.api()?;
     prepare_directory(directory)?;
     let backup: Backup = api.post("/api/warren/backups", &json!({}))?;
@@ -141,7 +153,7 @@ fn prepare_directory(directory: &Path) -> Result<(), Failure> {
     Err(Failure::Failed(format!("failed to create the backup in {}: {reason}", directory.display())))
 }
 
-fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
     fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
 }
 
@@ -185,35 +197,29 @@ fn download(api: &Api, path: &str, backup: &Backup, directory: &Path) -> Result<
     Ok(bytes)
 }
 
-/// Runs `warren restore`. After a failure the data directory is incomplete, and a node refuses to start from it.
-pub(crate) fn restore(arguments: &RestoreArguments, create_store: CreateStore) -> Result<(), Failure> {
-    let backup = &arguments.backup;
-    let configured = || warren_config::configured_data_dir(&warren_config::variables());
-    let data_dir = &arguments.data_dir.clone().or_else(configured).ok_or_else(|| {
-        Failure::Usage("no data directory is configured: pass --data-dir or set WARREN_DATA_DIR".to_owned())
-    })?;
-    let manifest = read_manifest(backup)?;
-    // Verify every file before writing anything.
-    manifest.files.iter().try_for_each(|file| verify(backup, file))?;
-    let existing = entries(data_dir).unwrap_or_default();
-    let failed = |reason: String| Failure::Failed(format!("failed to restore the backup: {reason}"));
-    // Only the node's user may read its files.
-    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+/// Checks every file against the manifest, and that the manifest lists the catalogue and all of its shards.
+pub(super) fn verify_backup(backup: &Path) -> Result<VerifiedBackup, Failure> {
+    let Manifest { cluster_name, taken_unix_s, files, .. } = read_manifest(backup)?;
+    files.iter().try_for_each(|file| verify(backup, file))?;
+    let unlisted = |name: &str| {
+        Failure::Failed(format!(
+            "{} is not a complete backup: {MANIFEST} does not list {name}",
+            backup.display()
+        ))
+    };
+    files.iter().find(|file| file.name == CATALOGUE).ok_or_else(|| unlisted("the catalogue"))?;
+    let path = backup.join(CATALOGUE);
+    let catalogue = fs::read(&path).map_err(io_error(&path))?;
+    let decoded = Catalogue::decode(&catalogue)
+        .map_err(|error| Failure::Failed(format!("failed to read {}: {error}", path.display())))?;
     let shard_file = |file: &ManifestEntry| Some((ShardId(file.shard?), backup.join(&file.name)));
-    let shards: Vec<_> = manifest.files.iter().filter_map(shard_file).collect();
-    let file_path = backup.join(CATALOGUE);
-    let catalogue = fs::read(&file_path).map_err(io_error(&file_path))?;
-    create_store(data_dir, &shards, &catalogue).map_err(failed)?;
-    if rustix::process::geteuid().is_root() {
-        assign_to_directory_owner(data_dir, &existing).map_err(io_error(data_dir))?;
+    let shards: Vec<_> = files.iter().filter_map(shard_file).collect();
+    if let Some(missing) =
+        decoded.shards().find(|record| shards.iter().all(|(shard, _)| *shard != record.shard))
+    {
+        return Err(unlisted(&format!("shard {}", missing.shard)));
     }
-    print_stdout(&format!(
-        "Restored cluster {} to {}.\nStart this node first. Then start the other nodes with empty data directories, \
-         and with this node among their seeds.\n",
-        escaped(&manifest.cluster_name),
-        data_dir.display(),
-    ));
-    Ok(())
+    Ok(VerifiedBackup { cluster_name, taken_unix_s, queues: decoded.queue_count(), shards, catalogue })
 }
 
 fn read_manifest(backup: &Path) -> Result<Manifest, Failure> {
@@ -231,32 +237,6 @@ fn read_manifest(backup: &Path) -> Result<Manifest, Failure> {
         return Err(Failure::Failed(format!("{backup} was written by a newer release, Warren {version}")));
     }
     Ok(manifest)
-}
-
-/// Changes the owner of the restored files to that of the data directory, so that the service's user can open them.
-fn assign_to_directory_owner(data_dir: &Path, existing: &[PathBuf]) -> io::Result<()> {
-    let owner = fs::metadata(data_dir)?;
-    if owner.uid() == 0 {
-        eprintln!(
-            "note: root owns {}; change its owner if the node runs as another user",
-            data_dir.display()
-        );
-        return Ok(());
-    }
-    let mut paths = entries(data_dir)?;
-    paths.retain(|path| !existing.contains(path));
-    let mut next = 0;
-    while let Some(path) = paths.get(next) {
-        if path.symlink_metadata()?.is_dir() {
-            paths.extend(entries(path)?);
-        }
-        next += 1;
-    }
-    // Children come first, so that the owner cannot replace entries of a directory that is still being processed.
-    paths
-        .iter()
-        .rev()
-        .try_for_each(|path| std::os::unix::fs::lchown(path, Some(owner.uid()), Some(owner.gid())))
 }
 
 fn verify(backup: &Path, entry: &ManifestEntry) -> Result<(), Failure> {

@@ -15,6 +15,7 @@ mod messages;
 mod migrate;
 mod nodes;
 mod queues;
+mod restore;
 mod scheduled;
 mod settings;
 mod shards;
@@ -37,7 +38,7 @@ use crate::escape::escape_json;
 
 pub(crate) use self::api::Failure;
 use self::api::{Api, decode};
-pub(crate) use self::backup::{BackupArguments, CreateStore, RestoreArguments, backup, restore};
+pub(crate) use self::backup::{BackupArguments, backup};
 pub(crate) use self::doctor::{DoctorArguments, doctor};
 pub(crate) use self::explain_access::{ExplainAccessArguments, explain_access};
 pub(crate) use self::groups::{Groups, groups};
@@ -49,6 +50,8 @@ pub(crate) use self::messages::{BrowseArguments, MoveArguments, browse, move_mes
 pub(crate) use self::migrate::{Migrate, migrate};
 pub(crate) use self::nodes::{NodeOperation, NodesArguments, nodes};
 pub(crate) use self::queues::{QueuesArguments, queues};
+pub use self::restore::CreateStore;
+pub(crate) use self::restore::{RestoreArguments, restore};
 pub(crate) use self::scheduled::{Scheduled, scheduled};
 pub(crate) use self::settings::{
     Limits, Parameters, TopicPermissions, limits, parameters, topic_permissions,

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use warren_broker::admin::ExchangeInfo;
+use warren_broker::admin::{ExchangeInfo, RESTORED_AS};
 use warren_message::{Properties, Property, with_header, with_property};
 use warren_types::table::{AMQPValue, FieldTable};
 use warren_types::{Message, ShortStr};
@@ -72,6 +72,15 @@ fn queue_name(link: &FederationLink, uri: &AmqpUri, cluster: &str) -> String {
     format!("federation: {upstream} -> {cluster}{suffix}")
 }
 
+/// Makes the name of a restored cluster differ from that of its original, which may still consume from its queues.
+fn distinct_name(name: String, cluster: &Cluster) -> String {
+    let parameters = cluster.admin.parameters();
+    match parameters.iter().find(|parameter| parameter.vhost.is_none() && parameter.name == RESTORED_AS) {
+        Some(restore) => format!("{name}-restored-{}", restore.value.trim_matches('"')),
+        None => name,
+    }
+}
+
 fn recorded_cluster_name(link: &FederationLink, cluster: &Cluster) -> Option<String> {
     Records::read(&cluster.admin.parameters()).cluster_names.remove(&link.id())
 }
@@ -92,7 +101,8 @@ async fn pin_cluster_name(link: &FederationLink, cluster: &Cluster) -> Result<St
 async fn clean_up(link: &FederationLink, identity: &Identity, cluster: &Cluster) -> Result<(), ClientError> {
     let (mut connection, uri) = cluster.connect(&link.upstream.uris, identity).await?;
     let recorded = recorded_cluster_name(link, cluster);
-    let queue = queue_name(link, uri, &recorded.unwrap_or_else(|| cluster.admin.cluster_identity()));
+    let name = recorded.unwrap_or_else(|| cluster.admin.cluster_identity());
+    let queue = queue_name(link, uri, &distinct_name(name, cluster));
     let channel = connection.open_channel().await?;
     connection.delete_queue(channel, &queue).await?;
     for suffix in ["A", "B"] {
@@ -113,7 +123,7 @@ async fn open<'a>(
     let cluster_name = pin_cluster_name(link, cluster).await.map_err(|error| (Side::Destination, error))?;
     let opening = status.track_request(Side::Source, async {
         let (mut connection, uri) = cluster.connect(&link.upstream.uris, identity).await?;
-        let queue = queue_name(link, uri, &cluster_name);
+        let queue = queue_name(link, uri, &distinct_name(cluster_name, cluster));
         let mut rules = ExchangeRules {
             cluster,
             link,

@@ -271,7 +271,7 @@ async fn only_a_serving_primary_accepts_changes_of_replicated_state() {
             node.fake.standby.lock().unwrap().role = role;
             let is_allowed = route.effect == Effect::Read
                 || (path.starts_with("/api/standby") && !path.ends_with("/replay"))
-                || (path == "/api/warren/backups" && role != Standby)
+                || path == "/api/warren/backups"
                 || ["/api/warren/nodes/", "/api/warren/backups/", "/api/auth/", "/api/warren/explain-access"]
                     .iter()
                     .any(|prefix| path.starts_with(prefix));

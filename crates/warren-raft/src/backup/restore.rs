@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use warren_catalogue::Catalogue;
 use warren_proto::catalogue::NodeRecord;
+use warren_proto::shard::{Import, Op, Record, STANDBY_CURSOR, STANDBY_SEAL};
 use warren_rpc::ClusterId;
-use warren_store::{CheckpointPart, Store, StoreError};
+use warren_store::{CheckpointPart, LogEntry, LostMessages, Replica, SalvagedShard, Store, StoreError};
 use warren_types::{GroupId, LogIndex, NodeId, ShardId, Term};
 
 use crate::apply::catalogue as metadata;
@@ -15,6 +16,9 @@ use crate::apply::progress::Progress;
 use crate::membership::bootstrap_promise::{self, Promise};
 use crate::replication::wire;
 use crate::types::{Member, Membership, StoredMembership, Vote, log_id, raft_index};
+
+/// The size of the message bodies that one checkpoint holds in memory.
+const CHECKPOINT_BYTES: usize = 64 << 20;
 
 /// An error that occurred while restoring a backup.
 #[derive(Debug, thiserror::Error)]
@@ -25,9 +29,6 @@ pub enum RestoreError {
     /// The backup cannot be read.
     #[error("{0}")]
     Source(String),
-    /// The catalogue is corrupt, or cannot be converted for a single node.
-    #[error("failed to restore the catalogue: {0}")]
-    Catalogue(String),
 }
 
 /// A restore in progress.
@@ -59,28 +60,94 @@ impl RestoreSession {
         for part in parts {
             writer.push(part?)?;
         }
-        let meta = writer.finish()?;
-        // One additional entry makes this node the only member.
-        let index = LogIndex(meta.applied.0 + 1);
-        let term = Term(meta.term.0.max(1));
-        let membership = self.sole_membership(index, term);
-        replica.set_applied_with(index, term, wire::encode_stored_membership(&membership))?;
-        let part = replica.checkpoint_part(index, &mut usize::MAX.clone())?;
-        self.store.checkpoint(vec![part])?;
-        self.begin_log(GroupId::from(shard), index, term)
+        writer.finish()?;
+        Ok(())
     }
 
-    /// Restores the catalogue and completes the restore. Must be called after all shards have been restored.
-    /// Blocks the calling thread.
+    /// Restores a shard from a stopped node's copy, and returns the messages that were unreadable. Blocks.
     ///
     /// # Errors
-    /// Returns [`RestoreError`] if the catalogue is corrupt or cannot be converted for a single node, or if
-    /// the store fails.
-    pub fn finish(self, catalogue: &[u8], cluster: ClusterId) -> Result<(), RestoreError> {
-        let refused = |error: String| RestoreError::Catalogue(error);
-        let catalogue = Catalogue::decode(catalogue).map_err(|error| refused(error.to_string()))?;
-        let catalogue =
-            catalogue.into_single_node(&self.node, cluster.0).map_err(|error| refused(error.to_string()))?;
+    /// Returns [`RestoreError::Store`] if the new store fails.
+    pub fn salvaged_shard(
+        &self,
+        shard: ShardId,
+        copy: &SalvagedShard<'_>,
+    ) -> Result<LostMessages, RestoreError> {
+        let mut writer = self.store.replica(shard)?.snapshot_writer()?;
+        let lost = copy.write_snapshot(&mut |chunk| writer.push(chunk))?;
+        writer.finish()?;
+        Ok(lost)
+    }
+
+    /// Returns a shard's replica, which is empty unless the shard was restored.
+    ///
+    /// # Errors
+    /// Returns [`RestoreError::Store`] if the store fails.
+    pub fn replica(&self, shard: ShardId) -> Result<Replica, RestoreError> {
+        Ok(self.store.replica(shard)?)
+    }
+
+    /// Applies further records to a restored shard. Blocks.
+    ///
+    /// # Errors
+    /// Returns [`RestoreError::Store`] if the store fails or a record is invalid.
+    pub fn append(&self, shard: ShardId, records: Vec<Bytes>) -> Result<(), RestoreError> {
+        let replica = self.store.replica(shard)?;
+        let (applied, term) = replica.applied();
+        let entry = |(payload, index)| LogEntry {
+            index: LogIndex(index),
+            term,
+            node: NodeId(0),
+            kind: LogEntry::RECORD,
+            payload,
+        };
+        let entries: Vec<LogEntry> = records.into_iter().zip(applied.0 + 1..).map(entry).collect();
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let (saved, wait) = std::sync::mpsc::sync_channel(1);
+        let log = self.store.log(GroupId::from(shard))?;
+        log.append(entries.clone(), Box::new(move |result| drop(saved.send(result))));
+        wait.recv().map_err(|_| StoreError::ShutDown)??;
+        for entry in entries {
+            replica.apply(entry.index, term, entry.payload)?;
+        }
+        Ok(())
+    }
+
+    /// Makes this node the shard's only member, and checkpoints it. No entry stays in its log, so a record that needs
+    /// a new log format never reaches another node.
+    fn finish_shard(&self, shard: ShardId) -> Result<(), RestoreError> {
+        // The old cluster's consumers and its role in a pair do not carry over.
+        let mut ops = vec![Op::Import(Import::ResetUsage)];
+        ops.extend([STANDBY_SEAL, STANDBY_CURSOR].map(|session| Op::CloseSession { session }));
+        let replica = self.store.replica(shard)?;
+        let (applied, term) = replica.applied();
+        let (index, term) = (LogIndex(applied.0 + 2), Term(term.0.max(1)));
+        replica.apply(LogIndex(applied.0 + 1), term, Record { ops, ..Record::default() }.encode())?;
+        let membership = self.sole_membership(index, term);
+        replica.set_applied_with(index, term, wire::encode_stored_membership(&membership))?;
+        loop {
+            let part = replica.checkpoint_part(index, &mut CHECKPOINT_BYTES.clone())?;
+            let is_done = part.purge_up_to() >= index;
+            if part.is_out_of_space() {
+                let reason = "the disk is full".to_owned();
+                return Err(StoreError::Disk { what: "write a stream's segment", reason }.into());
+            }
+            self.store.checkpoint(vec![part])?;
+            if is_done {
+                return self.begin_log(GroupId::from(shard), index, term);
+            }
+        }
+    }
+
+    /// Completes the restore with a catalogue from [`Catalogue::into_single_node`]. Those of its shards that were not
+    /// restored are empty. Blocks the calling thread.
+    ///
+    /// # Errors
+    /// Returns [`RestoreError::Store`] if the store fails.
+    pub fn finish(self, catalogue: &Catalogue, cluster: ClusterId) -> Result<(), RestoreError> {
+        catalogue.shards().try_for_each(|shard| self.finish_shard(shard.shard))?;
         let (index, term) = (LogIndex(1), Term(1));
         let progress = Progress::stored(index, term, self.sole_membership(index, term));
         let part: CheckpointPart = metadata::part(&progress, catalogue.encode().into());

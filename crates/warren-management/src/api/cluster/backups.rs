@@ -6,19 +6,14 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use warren_api::{Backup, BackupPart};
-use warren_broker::admin::Role;
 use warren_types::ShardId;
 
-use crate::api::{ApiRequest, require_primary};
+use crate::api::ApiRequest;
 use crate::error::ApiError;
 use crate::response::reply::Reply;
 
 impl ApiRequest<'_> {
     pub(crate) async fn begin_backup(&self) -> Result<Reply, ApiError> {
-        // A standby's shards are at different cuts while it applies one. A fenced cluster's data is worth saving.
-        if self.admin.standby_role().0 == Role::Standby {
-            require_primary(self.admin)?;
-        }
         let backup = self.admin.begin_backup().await?;
         let id = format!("{:016x}", backup.id);
         self.details.add(format!("backup {id} started"));

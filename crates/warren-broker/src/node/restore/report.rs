@@ -1,0 +1,134 @@
+//! Tells the operator what a restore has recovered from stopped nodes, and what may be missing.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use warren_catalogue::{Catalogue, RECOVERED_VHOST};
+use warren_raft::CopyStatus;
+use warren_store::LostMessages;
+use warren_types::{QueueHost, QueueSpec, ShardId, UnixMillis};
+
+use super::new_cluster::{Restored, has_client_messages, owner};
+
+/// The copy from which a group was restored.
+pub(super) struct Origin {
+    pub(super) directory: PathBuf,
+    pub(super) status: CopyStatus,
+    /// Whether the copy is known to have every committed entry.
+    pub(super) is_complete: bool,
+    pub(super) lost: LostMessages,
+    pub(super) last_write: Option<UnixMillis>,
+}
+
+impl Origin {
+    pub(super) fn new(directory: PathBuf, status: CopyStatus, is_complete: bool) -> Self {
+        Self { directory, status, is_complete, lost: LostMessages::new(), last_write: None }
+    }
+}
+
+pub(super) struct Report {
+    pub(super) catalogue: Origin,
+    /// `None` for a shard of which no directory has a copy.
+    pub(super) shards: BTreeMap<ShardId, Option<Origin>>,
+    corrupt_logs: Vec<PathBuf>,
+}
+
+impl Report {
+    pub(super) fn new(catalogue: Origin, corrupt_logs: Vec<PathBuf>) -> Self {
+        Self { catalogue, shards: BTreeMap::new(), corrupt_logs }
+    }
+
+    pub(super) fn lines(&self, restored: &Restored) -> Vec<String> {
+        let (queues, from) = (restored.catalogue.queue_count(), self.catalogue.directory.display());
+        let mut lines = vec!["Recovered:".to_owned(), format!("  catalogue: {queues} queues from {from}")];
+        for (shard, origin) in &self.shards {
+            let Some(origin) = origin else { continue };
+            let count = restored.messages.get(shard).copied().unwrap_or_default();
+            let time = origin.last_write.map(|time| format!(", last write at {}", format_time(time)));
+            let (from, time) = (origin.directory.display(), time.unwrap_or_default());
+            lines.push(format!("  shard {shard}: {count} messages from {from}{time}"));
+        }
+        lines.extend(restored.undeclared.iter().map(|queue| {
+            format!(
+                "  a queue whose declaration is lost is now '{}' in vhost '{RECOVERED_VHOST}'",
+                queue.name()
+            )
+        }));
+        let losses = self.losses(restored);
+        if losses.is_empty() {
+            lines
+                .push("Nothing is missing, unless a directory is an outdated copy of its node's.".to_owned());
+        } else {
+            lines.push("Missing or possibly missing:".to_owned());
+            lines.extend(losses.into_iter().map(|loss| format!("  {loss}")));
+        }
+        lines
+    }
+
+    fn losses(&self, restored: &Restored) -> Vec<String> {
+        let mut losses = Vec::from_iter(restored.cut.map(describe_cut));
+        losses
+            .extend(self.corrupt_logs.iter().map(|path| format!("the log in {} is corrupt", path.display())));
+        match self.catalogue.status.missing_entries {
+            0 if self.catalogue.is_complete => {}
+            0 => losses.push("catalogue: the last changes of definitions may be missing".to_owned()),
+            count => losses.push(format!("catalogue: the last {count} log entries are lost")),
+        }
+        let mut outdated = Vec::new();
+        for (shard, origin) in &self.shards {
+            let Some(origin) = origin else {
+                let queues = restored.catalogue.queues_of_host(QueueHost::Shard(*shard));
+                losses.push(format!("shard {shard}: no directory has a readable copy"));
+                losses.extend(queues.map(|spec| format!("{}: all messages are lost", describe(spec))));
+                continue;
+            };
+            losses.extend(shard_losses(*shard, origin, &restored.catalogue));
+            outdated.extend((!origin.is_complete).then(|| shard.to_string()));
+        }
+        if !outdated.is_empty() {
+            losses.push(format!(
+                "shards {}: other replicas may have had later writes; messages confirmed after the last write may be \
+                 missing, and messages acknowledged after it are delivered again",
+                outdated.join(", ")
+            ));
+        }
+        losses
+    }
+}
+
+fn shard_losses(shard: ShardId, origin: &Origin, catalogue: &Catalogue) -> Vec<String> {
+    const ACKS_UNDONE: &str = "messages acknowledged later are delivered again";
+    let (mut losses, missing) = (Vec::new(), origin.status.missing_entries);
+    if origin.status.is_checkpoint_corrupt {
+        losses.push(format!(
+            "shard {shard}: its checkpoint is corrupt, so an unknown number of messages is lost; {ACKS_UNDONE}"
+        ));
+    }
+    if missing > 0 {
+        losses.push(format!(
+            "shard {shard}: {missing} log entries are lost with their messages; {ACKS_UNDONE}"
+        ));
+    }
+    for (stored, count) in &origin.lost {
+        let Some(spec) = catalogue.queue_by_id(owner(*stored)) else { continue };
+        let kind = if has_client_messages(*stored) { "messages" } else { "records of its state" };
+        losses.push(format!("{}: {count} {kind} are unreadable", describe(spec)));
+    }
+    losses
+}
+
+/// Describes what the data of a standby lacks.
+pub(super) fn describe_cut(cut: UnixMillis) -> String {
+    format!("the data is a standby's, and lacks what the primary stored after {}", format_time(cut))
+}
+
+fn describe(spec: &QueueSpec) -> String {
+    format!("queue '{}' in vhost '{}'", spec.name, spec.vhost)
+}
+
+fn format_time(time: UnixMillis) -> String {
+    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000).ok();
+    time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
+}

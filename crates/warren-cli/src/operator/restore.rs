@@ -1,0 +1,121 @@
+//! `warren restore` creates the data directory of a new cluster's first node, from a backup or from the data
+//! directories of stopped nodes.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use clap::Args;
+use warren_types::ShardId;
+
+use super::api::Failure;
+use super::backup::{MANIFEST, entries, io_error, verify_backup};
+use super::print_stdout;
+use crate::escape::escaped;
+
+/// The lines to print, or an error message.
+type Created = Result<Vec<String>, String>;
+type ShardFiles = [(ShardId, PathBuf)];
+
+/// The functions that create a store in a data directory. The binary supplies them.
+#[derive(Clone, Copy, Debug)]
+pub struct CreateStore {
+    /// Creates it from the shards' files and the catalogue of a backup.
+    pub from_backup: fn(&Path, &ShardFiles, &[u8]) -> Created,
+    /// Creates it from the data directories of stopped nodes.
+    pub from_nodes: fn(&Path, &[PathBuf]) -> Created,
+}
+
+/// The command line of `warren restore`.
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArguments {
+    /// A directory written by `warren backup`, or the data directories of stopped nodes of one cluster. They are only
+    /// read.
+    #[arg(required = true, value_name = "SOURCE")]
+    sources: Vec<PathBuf>,
+    /// An empty or new data directory for the new cluster's first node [default: WARREN_DATA_DIR, or data_dir in the
+    /// configuration file]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+}
+
+/// Runs `warren restore`. A failed restore removes the files that it has written.
+pub(crate) fn restore(arguments: &RestoreArguments, create_store: CreateStore) -> Result<(), Failure> {
+    let configured = || warren_config::configured_data_dir(&warren_config::variables());
+    let data_dir = &arguments.data_dir.clone().or_else(configured).ok_or_else(|| {
+        Failure::Usage("no data directory is configured: pass --data-dir or set WARREN_DATA_DIR".to_owned())
+    })?;
+    let existing = entries(data_dir).unwrap_or_default();
+    // Only the node's user may read its files.
+    rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
+    let (created, cluster) = match backup_among(&arguments.sources)? {
+        Some(backup) => {
+            let backup = verify_backup(backup)?;
+            let created = (create_store.from_backup)(data_dir, &backup.shards, &backup.catalogue);
+            (created, format!("cluster {}", escaped(&backup.cluster_name)))
+        }
+        None => ((create_store.from_nodes)(data_dir, &arguments.sources), "the cluster".to_owned()),
+    };
+    let lines = created.map_err(|reason| Failure::Failed(format!("failed to restore: {reason}")))?;
+    // The lines contain names that clients chose.
+    lines.iter().for_each(|line| print_stdout(&format!("{}\n", escaped(line))));
+    if rustix::process::geteuid().is_root() {
+        assign_to_directory_owner(data_dir, &existing).map_err(io_error(data_dir))?;
+    }
+    print_stdout(&format!(
+        "Restored {cluster} to {}.\nStart this node first. Then start the other nodes with empty data directories, \
+         and with this node among their seeds.\n",
+        data_dir.display(),
+    ));
+    Ok(())
+}
+
+/// Returns the source if it is a backup, or `None` if all sources are data directories.
+fn backup_among(sources: &[PathBuf]) -> Result<Option<&Path>, Failure> {
+    for source in sources {
+        let files = entries(source).map_err(io_error(source))?;
+        let has = |prefix: &str| {
+            files.iter().filter_map(|path| path.file_name()?.to_str()).any(|name| name.starts_with(prefix))
+        };
+        let name = source.display();
+        if !has(MANIFEST) && has("store") {
+            continue;
+        }
+        if !has(MANIFEST) && !has("shard-") {
+            return Err(Failure::Failed(format!("{name} is neither a backup nor a node's data directory")));
+        }
+        if sources.len() > 1 {
+            return Err(Failure::Usage(format!(
+                "{name} is a backup, which cannot be combined with other sources"
+            )));
+        }
+        return Ok(Some(source));
+    }
+    Ok(None)
+}
+
+/// Changes the owner of the restored files to that of the data directory, so that the service's user can open them.
+fn assign_to_directory_owner(data_dir: &Path, existing: &[PathBuf]) -> io::Result<()> {
+    let owner = fs::metadata(data_dir)?;
+    if owner.uid() == 0 {
+        eprintln!(
+            "note: root owns {}; change its owner if the node runs as another user",
+            data_dir.display()
+        );
+        return Ok(());
+    }
+    let mut paths = entries(data_dir)?;
+    paths.retain(|path| !existing.contains(path));
+    let mut next = 0;
+    while let Some(path) = paths.get(next) {
+        if path.symlink_metadata()?.is_dir() {
+            paths.extend(entries(path)?);
+        }
+        next += 1;
+    }
+    // Children come first, so that the owner cannot replace entries of a directory that is still being processed.
+    paths
+        .iter()
+        .rev()
+        .try_for_each(|path| std::os::unix::fs::lchown(path, Some(owner.uid()), Some(owner.gid())))
+}

@@ -1,0 +1,86 @@
+"""What a promotion keeps, and restores from a standby."""
+
+import subprocess
+import threading
+
+from kit import amqp, standby
+from kit.wait import eventually
+from standby_steps import bodies_of, connected, fill, numbered
+
+
+def restore(binary, directory, source):
+    restored = standby.cluster(binary, directory, size=1)
+    command = [binary, "restore", source, "--data-dir", restored.nodes[0].data_path]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, "the data is a standby's" in done.stdout) == (0, True), done
+    return restored
+
+
+def names(cluster):
+    """Returns the cluster's name in the HTTP API, and the one that a client is sent."""
+    client = amqp.Client(*cluster.nodes[0].address)
+    try:
+        return cluster.ask("/api/overview")["cluster_name"], client.start().server_properties["cluster_name"]
+    finally:
+        client.abort()
+
+
+def test_a_promotion_keeps_auto_delete_queues_and_the_names(binary, tmp_path):
+    with (
+        standby.cluster(binary, tmp_path / "east", size=1, shards=2) as east,
+        standby.cluster(binary, tmp_path / "west", size=1, shards=2, options=["--cluster-name", "west"]) as west,
+    ):
+        before = names(east)
+        standby.pair(east, west)
+        eventually(lambda: west.ask("/api/overview")["cluster_name"] == before[0], "the standby has the name")
+        for primary, successor, force in (east, west, False), (west, east, True):
+            with connected(primary) as consumer, connected(primary) as publisher:
+                consumer.declare(1, "jobs", durable=True, auto_delete=True)
+                consumer.consume(1, "jobs")
+                publisher.publish_confirmed(1, "", "jobs", b"job")
+                standby.wait_for_cut(successor)
+                if force:
+                    primary.nodes[0].kill()
+                standby.promote(successor, force=force)
+            assert names(successor) == before
+        with connected(east) as client:
+            assert client.get_all(1, "jobs") == [b"job", b"job"]
+            client.consume(1, "jobs")
+        eventually(lambda: not east.ask("/api/queues"), "the queue is deleted after its next consumer")
+
+
+def test_a_standby_is_restored_from_its_backup_and_from_its_data_directory(binary, tmp_path):
+    bodies, moved, stop = numbered("moving", 300), [], threading.Event()
+
+    def move(client):
+        """Each message is always in at least one of the two queues."""
+        queues = ["from", "to"]
+        while not stop.is_set():
+            if got := client.get(1, queues[0]):
+                client.publish_confirmed(1, "", queues[1], got.body)
+                client.send(1, "basic.ack", delivery_tag=got.delivery_tag)
+                moved.append(got.body)
+            else:
+                queues.reverse()
+
+    with (
+        standby.cluster(binary, tmp_path / "east", size=1, shards=2) as east,
+        standby.cluster(binary, tmp_path / "west", size=1, shards=3) as west,
+    ):
+        fill(east, "from", bodies)
+        fill(east, "to", [])
+        standby.pair(east, west)
+        with connected(east) as client:
+            mover = threading.Thread(target=move, args=[client], daemon=True)
+            mover.start()
+            eventually(lambda: len(moved) > 20, "messages move")
+            standby.wait_for_cut(west)
+            code, output = west.nodes[0].ask("backup", str(tmp_path / "backup"))
+            west.nodes[0].kill()
+            stop.set()
+            mover.join()
+        assert code == 0, output
+    for name, source in ("of-backup", tmp_path / "backup"), ("of-directory", west.nodes[0].data_path):
+        with restore(binary, tmp_path / name, source) as restored:
+            assert (standby.status(restored)["state"], standby.status(restored)["stage"]) == ("primary", "unpaired")
+            assert {*bodies_of(restored, "from"), *bodies_of(restored, "to")} == set(bodies)
