@@ -91,7 +91,10 @@ def test_a_corrupt_log_is_salvaged_and_the_losses_are_reported(binary, tmp_path)
     # Without its database, the node has no checkpoint that could replace these entries.
     (source / "store/CURRENT").unlink()
     restored, report = restore(binary, tmp_path / "new", source)
-    for line in ("1 log entries are lost with their messages", "is now 'queue-2' in vhost 'warren-recovered'"):
+    for line in (
+        "1 log entries are lost with their messages",
+        "is now 'queue-2' in vhost 'warren-recovered'",
+    ):
         assert line in report, report
     with restored:
         node = restored.nodes[0]
@@ -122,7 +125,11 @@ def test_unsuitable_sources_are_refused_and_leave_no_target(binary, tmp_path):
     # This is found only after the new store has been created.
     shard = (backup / "shard-1").read_bytes()
     (backup / "shard-1").write_bytes(shard[:-1])
-    manifest = (backup / "backup.json").read_text().replace(sha256(shard).hexdigest(), sha256(shard[:-1]).hexdigest())
+    manifest = (
+        (backup / "backup.json")
+        .read_text()
+        .replace(sha256(shard).hexdigest(), sha256(shard[:-1]).hexdigest())
+    )
     (backup / "backup.json").write_text(manifest)
     assert_refused(binary, target, backup, cause="shard-1")
     assert not target.parent.exists()
@@ -157,7 +164,11 @@ def test_a_restored_cluster_keeps_auto_delete_queues_and_has_its_own_federation_
         client.consume(1, "jobs")
         connect(node).publish_confirmed(1, "", "jobs", b"kept")
         uri = f"amqp://guest:guest@127.0.0.1:{upstream.nodes[0].amqp_port}"
-        policy = {"pattern": "^amq.fanout$", "apply-to": "exchanges", "definition": {"federation-upstream": "up"}}
+        policy = {
+            "pattern": "^amq.fanout$",
+            "apply-to": "exchanges",
+            "definition": {"federation-upstream": "up"},
+        }
         assert http(node, "PUT", "/parameters/federation-upstream/%2F/up", {"value": {"uri": uri}})[0] < 300
         assert http(node, "PUT", "/policies/%2F/federate", policy)[0] < 300
 

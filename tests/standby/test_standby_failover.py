@@ -221,3 +221,31 @@ def test_the_maximum_lag_blocks_publishers_until_the_standby_returns_or_is_remov
                 release()
                 assert {client.recv().name, client.recv().name} == {"connection.unblocked", "basic.ack"}
         assert standby.status(west)["role"] == "standby"
+
+
+def test_a_restarted_primary_starts_no_links_until_its_role_is_confirmed(binary, tmp_path):
+    def is_waiting(status):
+        return "links are stopped" in (status["error"] or "")
+
+    with regions(binary, tmp_path) as both:
+        east, node = both.east, both.east.nodes[0]
+        fill(east, "outbox", [])
+        fill(east, "sent", [])
+        value = {"src-uri": "amqp://", "src-queue": "outbox", "dest-uri": "amqp://", "dest-queue": "sent"}
+        assert http(node, "PUT", "/parameters/shovel/%2F/forward", {"value": value})[0] < 300
+        for warnings, confirm in enumerate(
+            [both.heal, lambda: standby.succeed(east, "promote", "--abort", "--force")]
+        ):
+            both.partition()
+            node.restart()
+            eventually(
+                lambda n=warnings: node.log_tail(10_000).count("links are stopped") > n, "the links wait"
+            )
+            assert is_waiting(standby.status(east))
+            fill(east, "outbox", [b"message"])
+            with connected(east) as client:
+                client.consume(1, "sent", no_ack=True)
+                client.expect_silence(3)
+                confirm()
+                assert client.deliveries(1)[0].body == b"message"
+            assert not is_waiting(standby.status(east))

@@ -28,7 +28,9 @@ def names(cluster):
 def test_a_promotion_keeps_auto_delete_queues_and_the_names(binary, tmp_path):
     with (
         standby.cluster(binary, tmp_path / "east", size=1, shards=2) as east,
-        standby.cluster(binary, tmp_path / "west", size=1, shards=2, options=["--cluster-name", "west"]) as west,
+        standby.cluster(
+            binary, tmp_path / "west", size=1, shards=2, options=["--cluster-name", "west"]
+        ) as west,
     ):
         before = names(east)
         standby.pair(east, west)
@@ -82,5 +84,8 @@ def test_a_standby_is_restored_from_its_backup_and_from_its_data_directory(binar
         assert code == 0, output
     for name, source in ("of-backup", tmp_path / "backup"), ("of-directory", west.nodes[0].data_path):
         with restore(binary, tmp_path / name, source) as restored:
-            assert (standby.status(restored)["state"], standby.status(restored)["stage"]) == ("primary", "unpaired")
+            assert (standby.status(restored)["state"], standby.status(restored)["stage"]) == (
+                "primary",
+                "unpaired",
+            )
             assert {*bodies_of(restored, "from"), *bodies_of(restored, "to")} == set(bodies)

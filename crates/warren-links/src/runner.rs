@@ -91,6 +91,9 @@ impl Links {
 /// Runs a new supervisor whenever the node starts to admit clients, and stops it when the node refuses them.
 async fn run_while_serving(cluster: Cluster, statuses: Statuses, stop: CancellationToken) {
     let broker = Arc::clone(cluster.local.broker());
+    if stop.run_until_cancelled(broker.wait_for_role_confirmation()).await.is_none() {
+        return;
+    }
     while let Some(period) = stop.run_until_cancelled(broker.wait_until_serving()).await {
         let _runner = broker.register_link_runner();
         let supervisor = Supervisor {

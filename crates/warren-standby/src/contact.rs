@@ -26,6 +26,13 @@ pub fn react(own: &Pairing, peer: &Announcement) -> Option<Kind> {
     Some(if is_swap { Kind::Follow(peer) } else { Kind::Fence(peer) })
 }
 
+/// Returns whether the peer of this primary can have been promoted. The peer of a forced promotion cannot, until it has
+/// rejoined.
+#[must_use]
+pub fn may_be_superseded(own: &Pairing) -> bool {
+    own.peer.is_some() && own.succession.as_ref().is_none_or(|succession| succession.attempt != 0)
+}
+
 #[cfg(test)]
 mod tests {
     use warren_proto::standby::{Peer, Succession};

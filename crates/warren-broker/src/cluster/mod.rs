@@ -42,6 +42,8 @@ pub struct Cluster {
     gate: ClientGate,
     period: RwLock<Arc<ServingPeriod>>,
     read_coalescer: ReadCoalescer,
+    /// Whether this node has learned since it started that no standby has replaced its cluster.
+    is_role_confirmed: watch::Sender<bool>,
 }
 
 /// Coalesces the linearizable reads of publishes that find no queue.
@@ -67,8 +69,19 @@ impl Cluster {
         peers: Peers,
     ) -> Self {
         let (catalogue, period) = (raft.catalogue().clone(), RwLock::new(ServingPeriod::first(session)));
-        let (gate, read_coalescer) = Default::default();
-        Self { config, node, incarnation, raft, catalogue, peers, gate, period, read_coalescer }
+        let (gate, read_coalescer, is_role_confirmed) = Default::default();
+        Self {
+            config,
+            node,
+            incarnation,
+            raft,
+            catalogue,
+            peers,
+            gate,
+            period,
+            read_coalescer,
+            is_role_confirmed,
+        }
     }
 
     pub(crate) fn catalogue(&self) -> &CatalogueHandle {

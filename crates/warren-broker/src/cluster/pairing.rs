@@ -17,6 +17,20 @@ impl Cluster {
         self.catalogue().read().role()
     }
 
+    /// Waits until this node has learned that no standby replaced its cluster while it was down. Cancel safe.
+    pub async fn wait_for_role_confirmation(&self) {
+        // `self` owns the sender, so this cannot fail.
+        drop(self.is_role_confirmed.subscribe().wait_for(|is_confirmed| *is_confirmed).await);
+    }
+
+    pub(crate) fn is_role_confirmed(&self) -> bool {
+        *self.is_role_confirmed.borrow()
+    }
+
+    pub(crate) fn confirm_role(&self) {
+        self.is_role_confirmed.send_replace(true);
+    }
+
     pub(crate) fn phase(&self) -> Phase {
         Phase::of(self.catalogue().read().pairing())
     }

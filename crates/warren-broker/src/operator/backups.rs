@@ -28,7 +28,7 @@ impl Backups for Operator {
         if let Some(former) = former {
             self.broker.raft().end_backup(&former).await;
         }
-        let pairing = self.current_pairing().await?;
+        let pairing = self.broker.pairing();
         let is_standby = pairing.role() == Role::Standby;
         if is_standby {
             let report = self.report(&pairing).await;

@@ -11,6 +11,7 @@ use warren_proto::standby::node_request::Kind;
 use warren_proto::standby::{
     Announcement, Encoding, Identity, Offer, Order, OrderResult, Pairing, Peer, Report, Role, Stage, order,
 };
+use warren_standby::may_be_superseded;
 use warren_types::{AmqpError, GroupId, ReplyCode, ShardId, UnixMillis};
 
 use super::Operator;
@@ -18,6 +19,7 @@ use super::admin::{
     AdminError, PairingOptions, Promotion, Standby, StandbyPeer, StandbyStatus, Verification,
 };
 use crate::standby::calls;
+use crate::standby::confirmation::UNCONFIRMED;
 
 /// A lower limit would block publishers during every leader election.
 const MAX_LAG_MIN: Duration = Duration::from_secs(1);
@@ -64,7 +66,7 @@ fn check_options(options: &PairingOptions) -> Result<(), AdminError> {
 
 impl Operator {
     /// Returns the pairing as of now.
-    pub(super) async fn current_pairing(&self) -> Result<Pairing, AdminError> {
+    async fn current_pairing(&self) -> Result<Pairing, AdminError> {
         self.broker.linearize().await.map_err(|error| AdminError::Unavailable(error.text))?;
         Ok(self.broker.pairing())
     }
@@ -125,6 +127,10 @@ impl Operator {
         Ok(None)
     }
 
+    fn awaits_confirmation(&self, pairing: &Pairing) -> bool {
+        pairing.role() == Role::Primary && may_be_superseded(pairing) && !self.broker.is_role_confirmed()
+    }
+
     /// Returns the epoch if this cluster is a standby.
     async fn require_standby(&self, verb: &str) -> Result<u64, AdminError> {
         let pairing = self.current_pairing().await?;
@@ -166,6 +172,9 @@ impl Standby for Operator {
         let mut report = report.filter(|_| divergence.is_none()).unwrap_or_default();
         if is_silent {
             "the standby's first shard has no leader yet".clone_into(&mut report.error);
+        }
+        if self.awaits_confirmation(&pairing) && !report.is_connected {
+            UNCONFIRMED.clone_into(&mut report.error);
         }
         let cut_ms = divergence.map_or(report.cut_ms, |divergence| divergence.cut_ms);
         let own = self.broker.catalogue().read().cluster().map_or(0, |cluster| cluster.id);
@@ -275,12 +284,18 @@ impl Standby for Operator {
             },
             Role::Yielding if force => {
                 self.broker.change_pairing(pairing.epoch, Change::SetAttempt(pairing.attempt + 1)).await?;
+                self.broker.confirm_role();
                 calls::broadcast::<()>(&self.standby, &Kind::Serve(pairing.epoch), SERVE_TIMEOUT).await;
                 Ok(())
             }
             Role::Yielding => Err(refusal(
                 "the standby may have completed the promotion; abort it there, or add --force if the standby is lost",
             )),
+            // The other nodes learn it from this one.
+            Role::Primary if force && self.awaits_confirmation(&pairing) => {
+                self.broker.confirm_role();
+                Ok(())
+            }
             Role::Primary | Role::Fenced => Err(refusal("no planned promotion is in progress")),
         }
     }

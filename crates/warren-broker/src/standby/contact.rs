@@ -19,7 +19,7 @@ use crate::cluster::pairing::keys;
 /// Interval between announcements to a peer that does not replicate.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a node waits for the other cluster's epoch. A starting node serves no clients meanwhile.
-const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(1500);
+pub(super) const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(1500);
 const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Fences this cluster, or makes it the standby, if the peer has been promoted. A standby updates its primary's
@@ -35,7 +35,11 @@ pub(super) async fn act_on(standby: &StandbyNode, peer: &Announcement) -> Result
 }
 
 /// Returns the first response of the other cluster's nodes to this cluster's announcement.
-async fn exchange(standby: &StandbyNode, pairing: &Pairing, timeout: Duration) -> Option<Announcement> {
+pub(super) async fn exchange(
+    standby: &StandbyNode,
+    pairing: &Pairing,
+    timeout: Duration,
+) -> Option<Announcement> {
     let (keys, peer) = (keys(pairing)?, pairing.peer.as_ref()?);
     let request = RemoteRequest { kind: Some(Kind::Announce(standby.broker.announcement())) }.encode_to_vec();
     let call = async |address: &String| {

@@ -10,6 +10,7 @@
 
 mod batches;
 pub(crate) mod calls;
+pub(crate) mod confirmation;
 mod contact;
 mod coordinator;
 mod node_service;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
 use warren_proto::standby::node_request::Kind;
 use warren_proto::standby::{
-    Digest, Digests, Encoding, Notice, Order, OrderResult, Sample, Sampled, Samples, Write, order,
+    Digest, Digests, Encoding, Notice, Order, OrderResult, Role, Sample, Sampled, Samples, Write, order,
 };
 use warren_raft::blocking;
 use warren_types::{GroupId, LogIndex, ShardId};
@@ -131,6 +131,11 @@ async fn write(standby: &StandbyNode, request: Write) -> Result<Sampled, String>
 
 async fn pass_order(standby: &StandbyNode, request: Order) -> Result<OrderResult, String> {
     const NO_COORDINATOR: &str = "the standby is electing the leader of its first shard";
+    // A primary has no coordinator. Its nodes use this request to learn from each other that their role is confirmed.
+    if request.kind() == order::Kind::Status && standby.broker.role() == Role::Primary {
+        let is_confirmed = standby.broker.is_role_confirmed();
+        return is_confirmed.then(OrderResult::default).ok_or_else(|| "the role is not confirmed".to_owned());
+    }
     let orders =
         standby.state.orders.lock().clone().filter(|orders| !orders.is_closed()).ok_or(NO_COORDINATOR)?;
     if request.kind() == order::Kind::Status {

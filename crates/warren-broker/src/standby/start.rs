@@ -12,7 +12,7 @@ use warren_rpc::CallError;
 use warren_rpc::remote::{Keys, RemoteService};
 
 use super::state::{StandbyNode, StandbyState};
-use super::{contact, node_service, source, supervisor};
+use super::{confirmation, contact, node_service, source, supervisor};
 use crate::cluster::pairing::keys;
 use crate::context::Broker;
 
@@ -38,6 +38,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Arc<StandbyNode> {
     );
     tokio::spawn(running.clone().run_until_cancelled_owned(contact::announce(Arc::clone(&standby))));
     tokio::spawn(running.clone().run_until_cancelled_owned(contact::enforce_max_lag(Arc::clone(&standby))));
+    tokio::spawn(running.clone().run_until_cancelled_owned(confirmation::run(Arc::clone(&standby))));
     standby
 }
 

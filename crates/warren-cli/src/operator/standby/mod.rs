@@ -79,7 +79,7 @@ pub(crate) struct Pairing {
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
     /// Serve from the last complete cut without the primary, and lose what it has not shipped. With --abort: make a
-    /// yielding primary serve again without its standby's consent.
+    /// yielding primary serve again, or a restarted primary start its links, without its standby's consent.
     #[arg(long)]
     force: bool,
     /// Abort a planned promotion, so that the primary serves clients again.
