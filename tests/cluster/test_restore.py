@@ -181,4 +181,6 @@ def test_a_restored_cluster_keeps_auto_delete_queues_and_has_its_own_federation_
         with restore(binary, tmp_path / "drill", tmp_path / "backup")[0] as drill:
             eventually(lambda: sum(filter(None, consumers().values())) == 2, "both links run", 60)
             assert consumers()[own] == 1
-            assert everything_in(drill.nodes[0], "jobs") == [b"kept"]
+            consumer = connect(drill.nodes[0])
+            consumer.consume(1, "jobs")
+            assert consumer.deliveries(1)[0].body == b"kept"

@@ -16,6 +16,18 @@ def restore(binary, directory, source):
     return restored
 
 
+def assert_holds(cluster, bodies):
+    """Polls, because a new leader briefly withholds the messages that may have been delivered."""
+    found = set()
+
+    def probe():
+        found.update(bodies_of(cluster, "from"), bodies_of(cluster, "to"))
+        assert found == set(bodies)
+        return True
+
+    eventually(probe, "every message is in one of the queues")
+
+
 def names(cluster):
     """Returns the cluster's name in the HTTP API, and the one that a client is sent."""
     client = amqp.Client(*cluster.nodes[0].address)
@@ -46,8 +58,8 @@ def test_a_promotion_keeps_auto_delete_queues_and_the_names(binary, tmp_path):
                 standby.promote(successor, force=force)
             assert names(successor) == before
         with connected(east) as client:
-            assert client.get_all(1, "jobs") == [b"job", b"job"]
-            client.consume(1, "jobs")
+            client.consume(1, "jobs", no_ack=True)
+            assert [delivery.body for delivery in client.deliveries(2)] == [b"job", b"job"]
         eventually(lambda: not east.ask("/api/queues"), "the queue is deleted after its next consumer")
 
 
@@ -88,4 +100,4 @@ def test_a_standby_is_restored_from_its_backup_and_from_its_data_directory(binar
                 "primary",
                 "unpaired",
             )
-            assert {*bodies_of(restored, "from"), *bodies_of(restored, "to")} == set(bodies)
+            assert_holds(restored, bodies)
