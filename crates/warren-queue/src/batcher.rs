@@ -109,6 +109,8 @@ pub(crate) struct Batcher {
     purges: Vec<Op>,
     /// The operations that open and trim streams. They come first, since the publishes rely on an open stream.
     streams: Vec<Op>,
+    /// The new marks of settings lanes. All of them go into the next record.
+    marks: BTreeMap<QueueId, Position>,
     used: BTreeSet<QueueId>,
     drops: BTreeSet<QueueId>,
     closes: BTreeSet<SessionId>,
@@ -144,6 +146,7 @@ impl Batcher {
     pub(crate) fn has_ops(&self) -> bool {
         !(self.publishes.is_empty()
             && self.streams.is_empty()
+            && self.marks.is_empty()
             && self.side.entries.is_empty()
             && self.side.removals.is_empty()
             && self.moves.is_empty()
@@ -228,6 +231,10 @@ impl Batcher {
 
     pub(crate) fn change_stream(&mut self, change: Op) {
         self.streams.push(change);
+    }
+
+    pub(crate) fn raise_mark(&mut self, lane: QueueId, up_to: Position) {
+        self.marks.insert(lane, up_to);
     }
 
     pub(crate) fn mark_used(&mut self, queue: QueueId) {
@@ -375,6 +382,9 @@ impl Batcher {
         self.has_urgent_settlement = false;
         self.awaited = false;
         ops.append(&mut self.purges);
+        ops.extend(
+            std::mem::take(&mut self.marks).into_iter().map(|(queue, up_to)| Op::Reserve { queue, up_to }),
+        );
         ops.extend(std::mem::take(&mut self.used).into_iter().map(|queue| Op::MarkUsed { queue }));
         ops.extend(std::mem::take(&mut self.drops).into_iter().map(|queue| Op::DropQueue { queue }));
         // A session is closed only after all of its publishes are recorded.

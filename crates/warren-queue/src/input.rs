@@ -119,6 +119,9 @@ pub enum Input {
     },
     /// The queue was deleted. The directory passed to this step no longer contains it.
     QueueDeleted(QueueId),
+    /// The catalogue includes every change that was committed before this leader was elected. It may still be behind the
+    /// shard's [stored revision](crate::HostLeader::is_ahead_of), after a restore or a promotion.
+    CatalogueCurrent,
     /// A periodic tick, sent a few times per second.
     Tick,
 }

@@ -42,6 +42,8 @@ impl LaneId {
     pub(crate) const STATE: Self = Self(2 * LOW_PRIORITY_BASE + 1);
     pub(crate) const MESSAGE_KEYS: Self = Self(2 * LOW_PRIORITY_BASE + 2);
     pub(crate) const GROUP_INDEX: Self = Self(2 * LOW_PRIORITY_BASE + 3);
+    /// A lane without messages, whose mark describes the settings in use (`shard::used_settings`).
+    pub(crate) const SETTINGS: Self = Self(2 * LOW_PRIORITY_BASE + 4);
     /// The bit mask that extracts a time bucket's number from a lane number.
     pub(crate) const BUCKETS_MASK: u64 = 0x7fff;
     /// The first lane that is served after the default lane.

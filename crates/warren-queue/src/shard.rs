@@ -35,6 +35,7 @@ mod sweep;
 mod takeover;
 mod totals;
 mod transit;
+mod used_settings;
 mod worklist;
 
 pub use control::{ControlError, Controlled, StoredAt};
@@ -108,7 +109,8 @@ impl HostLeader {
     /// been delivered are withheld until each of these nodes has attached, is reported dead, or has
     /// been unreachable for `claim_grace_ms`.
     #[must_use]
-    pub fn open(config: LeaderConfig, recovery: OpeningState, nodes: &[NodeId], now: UnixMillis) -> Self {
+    pub fn open(config: LeaderConfig, mut recovery: OpeningState, nodes: &[NodeId], now: UnixMillis) -> Self {
+        let used_settings = used_settings::UsedSettings::open(&mut recovery);
         let mut queues: BTreeMap<QueueId, Box<Queue>> = BTreeMap::new();
         let in_use = recovery.queues.iter().filter(|state| !IdleQueue::fits(state)).map(|state| state.queue);
         for stored in in_use.chain(recovery.streams.iter().map(|stream| stream.queue)) {
@@ -122,6 +124,9 @@ impl HostLeader {
                 Some(queue) => queue.open(lane, state),
                 None => idle.get_or_insert(id, now).open(state, now),
             }
+        }
+        if used_settings.is_stored() {
+            queues.values_mut().for_each(|queue| queue.settings.inherit_ttl());
         }
         for stream in recovery.streams {
             if let Some(queue) = queues.get_mut(&stream.queue) {
@@ -149,7 +154,7 @@ impl HostLeader {
             cache: Cache::new(config.cache_bytes),
             batcher,
             proposals: record::Proposals::new(config.publish_delay_ms, now),
-            catalogue: refresh::CatalogueSync::default(),
+            catalogue: refresh::CatalogueSync::new(used_settings),
             expiry_checks: expiry::ExpiryChecks::new(config.claim_deadline(now, now)),
             migrations: backlog::Migrations::default(),
             flow: transit::FlowControl::default(),
@@ -172,7 +177,7 @@ impl HostLeader {
         outputs: &mut Vec<Output>,
     ) {
         if self.catalogue.revision().is_none() {
-            self.refresh(now, directory);
+            return self.start(now, directory, input, outputs);
         }
         self.resume_waiting_if_due(now, directory, outputs);
         match input {
@@ -226,6 +231,7 @@ impl HostLeader {
             Input::DeadLettered { queue, position } => self.on_dead_lettered(queue, position),
             Input::QueueDeleted(queue) => self.on_queue_deleted(queue, outputs),
             Input::Tick => self.on_tick(now, directory, outputs),
+            Input::CatalogueCurrent => {}
         }
         if self.sessions.is_blocked(Blocker::Claims) {
             self.retry_requests_awaiting_claims(now, directory, outputs);
@@ -242,6 +248,9 @@ impl HostLeader {
     /// Ends a batch of inputs: delivers messages, proposes pending operations while there are free
     /// slots, and sends confirms to the sessions.
     pub fn flush(&mut self, now: UnixMillis, outputs: &mut Vec<Output>) {
+        if self.catalogue.used().is_waiting() {
+            return;
+        }
         self.wake(now);
         self.deliver(now, outputs);
         self.propose(now, outputs);
@@ -316,6 +325,9 @@ impl HostLeader {
             self.batcher.drop_queue(id);
             if idle.has_state_lane() {
                 self.batcher.drop_lane(LaneId::STATE.of(id));
+            }
+            if idle.has_settings_lane() {
+                self.batcher.drop_lane(LaneId::SETTINGS.of(id));
             }
         }
         let Some(mut queue) = self.remove_queue(id) else { return };
@@ -404,6 +416,7 @@ impl HostLeader {
         self.track(id);
         self.schedule_expiry(now, id);
         self.catalogue.add(id, directory);
+        self.store_settings(id, true, directory);
     }
 
     /// Whether the queue has moved from this host to another, because this host was unreachable for

@@ -10,8 +10,8 @@ const ID_BITS: u32 = 48;
 const ID_MASK: u64 = (1 << ID_BITS) - 1;
 /// The lanes from this one on hold keys, state and delayed messages, which consumers do not receive.
 const FIRST_HIDDEN_LANE: u64 = 0x200;
-/// The lanes of a queue's state and of its group index. Their new entries assume the removals before them.
-const DERIVED_LANES: [u64; 2] = [0x201, 0x203];
+/// The lanes of a queue's state, group index and settings. Their new entries assume the removals before them.
+const DERIVED_LANES: [u64; 3] = [0x201, 0x203, 0x204];
 
 /// Reduces a record from between a cut's two samples to its publishes. A removal or a stored offset there may depend
 /// on a publish after the second sample. Queues above `last_queue` are not in the cut's metadata.
@@ -36,8 +36,9 @@ pub fn salvage(mut record: Record, last_queue: u64) -> Record {
 /// delivered any of them after the cut.
 #[must_use]
 pub fn flag_redelivered(state: &OpeningState) -> Vec<Op> {
+    let lanes = state.queues.iter().filter(|queue| queue.queue.0 >> ID_BITS < FIRST_HIDDEN_LANE);
     let in_use: BTreeSet<u64> =
-        (state.queues.iter()).filter(|queue| queue.mark.0 > 0).map(|queue| queue.queue.0 & ID_MASK).collect();
+        lanes.filter(|queue| queue.mark.0 > 0).map(|queue| queue.queue.0 & ID_MASK).collect();
     let streams: BTreeSet<QueueId> = state.streams.iter().map(|stream| stream.queue).collect();
     let flagged = state.queues.iter().filter(|queue| {
         let (lane, id) = (queue.queue.0 >> ID_BITS, queue.queue.0 & ID_MASK);
@@ -79,6 +80,7 @@ mod tests {
                 (&[1], MessageFormat::STORED_OFFSET),
             ]),
             Op::DropQueue { queue: QueueId(2) },
+            Op::Reserve { queue: QueueId(0x204 << ID_BITS | 1), up_to: Position(1) },
             Op::OpenStream { queue: QueueId(3) },
         ];
         assert_eq!(salvage(Record { ops, ..Record::default() }, 2).ops, [enqueue(&[(&[1, lane], plain)])]);

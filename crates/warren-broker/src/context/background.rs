@@ -20,6 +20,9 @@ use crate::queues::hosts::HostInput;
 const DELETION_BATCH: usize = 64;
 /// Debounce interval for catalogue changes before checking for new shards.
 const ATTACH_DEBOUNCE: Duration = Duration::from_millis(20);
+/// The timeout of a new host's check that the catalogue is current, and the pause before the next attempt.
+const CATALOGUE_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+const CATALOGUE_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long the counters of a deleted exchange may stay in memory.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -28,7 +31,13 @@ impl Broker {
     pub(crate) fn host_shard(&self, leadership: ShardLeadership) {
         let nodes: Vec<NodeId> = self.catalogue().read().nodes().map(|node| node.id).collect();
         let placement = self.raft().placement(leadership.shard);
-        host::lead_shard(&self.host_context, leadership, placement, &nodes);
+        let raft = Arc::clone(self.raft());
+        let catalogue_current = Box::pin(async move {
+            while raft.linearize(CATALOGUE_CHECK_TIMEOUT).await.is_err() {
+                tokio::time::sleep(CATALOGUE_RETRY_DELAY).await;
+            }
+        });
+        host::lead_shard(&self.host_context, leadership, placement, &nodes, catalogue_current);
         // The new host must not wait for crashed nodes to claim their unacknowledged deliveries.
         for node in dead(&self.peers().table()) {
             notify_node_dead(self, node);

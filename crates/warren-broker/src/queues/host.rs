@@ -13,6 +13,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -78,18 +79,28 @@ enum Backend {
     Memory(MemoryStore),
 }
 
-/// Starts hosting a shard that this node was elected to lead.
+/// Starts hosting a shard that this node was elected to lead. `catalogue_current` completes once this node's catalogue has
+/// every change that was committed before it was first polled.
 pub(crate) fn lead_shard(
     context: &HostContext,
     leadership: ShardLeadership,
     placement: Option<ShardPlacement>,
     nodes: &[NodeId],
+    catalogue_current: BoxFuture<'static, ()>,
 ) {
     let ShardLeadership { shard, term, opening, applied, proposer, replica } = leadership;
     let host = QueueHost::Shard(shard);
     debug!(%shard, %term, queues = opening.queues.len(), "hosting a shard's queues");
     let locality = placement.map(|placement| Locality::new(shard, placement, Arc::clone(&context.hosts)));
-    start(context, host, term, opening, nodes, applied, (Backend::Raft { proposer, replica }, locality));
+    start(
+        context,
+        host,
+        term,
+        opening,
+        nodes,
+        applied,
+        (Backend::Raft { proposer, replica }, locality, catalogue_current),
+    );
 }
 
 /// Starts hosting this node's transient queues.
@@ -105,7 +116,7 @@ pub(crate) fn host_transient(context: &HostContext, node: NodeId) {
         OpeningState::default(),
         &[],
         applied,
-        (Backend::Memory(MemoryStore::default()), None),
+        (Backend::Memory(MemoryStore::default()), None, Box::pin(async {})),
     );
     tokio::spawn(async move {
         never.closed().await;
@@ -119,7 +130,7 @@ fn start(
     opening: OpeningState,
     nodes: &[NodeId],
     applied: mpsc::Receiver<Vec<AppliedRecord>>,
-    (backend, locality): (Backend, Option<Locality>),
+    (backend, locality, catalogue_current): (Backend, Option<Locality>, BoxFuture<'static, ()>),
 ) {
     let (inputs, receiver) = mpsc::channel(INPUTS_MAX);
     let stop = CancellationToken::new();
@@ -141,7 +152,7 @@ fn start(
     if let Some(locality) = &locality {
         machine.inherit_counters(&locality.take_counters());
     }
-    let task = HostTask {
+    let mut task = HostTask {
         host,
         machine,
         catalogue: context.catalogue.clone(),
@@ -177,6 +188,7 @@ fn start(
         HostHandle { inputs, term, number, stop, last_totals: Arc::clone(&last_totals), consumer_groups };
     hosts.insert(host, handle);
     context.hosts.tasks.spawn(async move {
+        task.await_catalogue(catalogue_current).await;
         hosts.keep_counters(task.run().await, &last_totals);
         // Compare `number`, since another host for the same term may have started in the meantime.
         hosts.remove_if(host, |handle| handle.number == number);

@@ -32,9 +32,23 @@ pub(crate) struct DeadLetters {
     next: u64,
     /// Dead letters to pass to the broker in this flush, with their failed deliveries.
     due: VecDeque<(Position, DeathReason, u32, Message)>,
-    /// Dead letters that the broker is publishing, with their sizes.
-    in_flight: BTreeMap<Position, u64>,
+    /// Dead letters that the broker is publishing, with their reasons and sizes.
+    in_flight: BTreeMap<Position, (DeathReason, u64)>,
     bytes: u64,
+    /// The deaths that have yet to be written to the state lane.
+    unstored: Vec<Death>,
+}
+
+/// What a new leader needs in order to continue with a dead letter.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Death {
+    pub(super) position: Position,
+    pub(super) reason: DeathReason,
+    /// The size of the body; 0 if the message is below the delivered mark, where a new leader does not count it.
+    pub(super) size: u32,
+    pub(super) failures: u32,
+    /// Whether a rejection adds a failure to `failures`.
+    pub(super) has_failed: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -100,6 +114,28 @@ impl DeadLetters {
         if let Some(unread) = self.unread.get_mut(&position) {
             unread.has_failed = true;
         }
+        if let Some(death) = self.unstored.last_mut().filter(|death| death.position == position) {
+            death.has_failed = true;
+        }
+    }
+
+    pub(super) fn push_unstored(&mut self, death: Death) {
+        self.unstored.push(death);
+    }
+
+    pub(super) fn has_unstored(&self) -> bool {
+        !self.unstored.is_empty()
+    }
+
+    pub(super) fn take_unstored(&mut self) -> Vec<Death> {
+        std::mem::take(&mut self.unstored)
+    }
+
+    /// Returns why a message is being dead-lettered, if it is.
+    pub(super) fn reason(&self, position: Position) -> Option<DeathReason> {
+        let due = || self.due.iter().find(|(other, ..)| *other == position).map(|(_, reason, ..)| *reason);
+        let in_flight = || self.in_flight.get(&position).map(|(reason, _)| *reason);
+        self.unread.get(&position).map(|unread| unread.reason).or_else(in_flight).or_else(due)
     }
 
     /// Returns the positions to read next: the first unread dead letter and the consecutive ones that follow
@@ -155,8 +191,8 @@ impl DeadLetters {
         settings: &Arc<QueueSettings>,
     ) -> impl Iterator<Item = Box<DeadLetter>> + use<> {
         let due = std::mem::take(&mut self.due);
-        for (position, .., message) in &due {
-            self.in_flight.insert(*position, size_of(message));
+        for (position, reason, _, message) in &due {
+            self.in_flight.insert(*position, (*reason, size_of(message)));
         }
         let settings = Arc::clone(settings);
         due.into_iter().map(move |(position, reason, failures, message)| {
@@ -174,7 +210,7 @@ impl DeadLetters {
     /// Removes a dead letter that its destination queues have stored. Returns false if no dead letter is in
     /// flight at this position.
     pub(crate) fn complete(&mut self, position: Position) -> bool {
-        let Some(size) = self.in_flight.remove(&position) else { return false };
+        let Some((_, size)) = self.in_flight.remove(&position) else { return false };
         self.bytes = self.bytes.saturating_sub(size);
         true
     }

@@ -9,9 +9,11 @@
 
 use std::collections::BTreeMap;
 
+use warren_message::Properties;
 use warren_proto::shard::StoredMessage;
-use warren_types::{Position, PositionRange, UnixMillis};
+use warren_types::{Message, Position, PositionRange, UnixMillis};
 
+use super::deliver::Head;
 use super::policy::NO_EXPIRY;
 use super::stored::ExpiriesEntry;
 use super::{Cache, Lane, Queue, Ready, before, body_size};
@@ -31,12 +33,18 @@ const SINGLE_REMOVALS_MAX: u64 = 4;
 const RANGE_STEP: u64 = 4096;
 /// The number of messages per read when a new leader reads that range.
 const MESSAGES_PER_READ: u32 = 512;
+/// The longest time for which a new message outlives its TTL, because its consumer waits for a read.
+const READ_WAIT_MS: u64 = 50;
 
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
     may_expire: bool,
     /// `None` unless messages expire out of order, or were removed from the middle of the queue.
     expiring: Option<Box<ExpiryIndex>>,
+    /// The latest expiry time of the accepted messages whose record is not applied yet.
+    latest_admitted: UnixMillis,
+    /// Since when new messages have been waiting behind one that is being read for a consumer.
+    awaits_read_since: Option<UnixMillis>,
     rate: RateLimiter,
 }
 
@@ -92,8 +100,12 @@ impl Deadlines {
         self.expiring.as_ref().is_some_and(|index| !index.unread.is_empty())
     }
 
+    /// Stops tracking the ready messages. The stored range stays, because delivered messages may return.
     pub(super) fn untrack_all(&mut self) {
-        self.expiring = None;
+        self.expiring = self.expiring.take().filter(|index| index.out_of_order.is_some());
+        if let Some(index) = &mut self.expiring {
+            (index.times, index.by_position, index.removed) = Default::default();
+        }
     }
 
     /// Records that a message was removed from the middle of the queue.
@@ -163,6 +175,56 @@ impl ExpiryIndex {
 }
 
 impl Queue {
+    /// Extends the stored range if an accepted message may expire out of order, and returns true if so. The range must
+    /// share a record with the message, because this leader may not see that record committed.
+    #[inline]
+    pub(super) fn anticipate_expiry(&mut self, lane: LaneId, message: &Message, now: UnixMillis) -> bool {
+        let own = Properties::new(&message.properties).expiration_ms().ok().flatten();
+        let Some(ttl_ms) = own.into_iter().chain(self.settings.message_ttl_ms).min() else {
+            self.deadlines.latest_admitted = NO_EXPIRY;
+            return false;
+        };
+        let (expires, admitted) = (UnixMillis(now.0.saturating_add(ttl_ms)), self.inventory.admitted());
+        let ahead = if admitted > 0 { self.deadlines.latest_admitted } else { UnixMillis(0) };
+        self.deadlines.latest_admitted = ahead.max(expires);
+        let is_alone = self.inventory.live() == 0 && self.inventory.withdrawn().is_empty();
+        let lane = self.lanes.get_mut(lane);
+        let latest = if is_alone { ahead } else { ahead.max(lane.latest_expiry) };
+        let may_overtake = expires < latest && !self.schedule.is_stream();
+        if may_overtake {
+            self.deadlines.record_out_of_order(lane.predicted, latest);
+            self.deadlines.record_out_of_order(
+                Position(lane.next.0.saturating_add(admitted)).max(lane.predicted),
+                latest,
+            );
+        }
+        may_overtake
+    }
+
+    /// Whether the new messages are still to be offered to a consumer that waits for the read of an earlier one.
+    pub(crate) fn keeps_new_messages_for_read(&mut self, now: UnixMillis) -> bool {
+        let awaits_read = self.may_expire()
+            && self.has_unexamined()
+            && self.inventory.withheld().is_empty()
+            && !self.consumers.has_gets()
+            && self.consumers.has_capacity()
+            && match self.schedule.groups() {
+                Some(groups) => groups.needs_fetch() || groups.is_loading(),
+                None => matches!(self.lanes.head().1, Head::NotLoaded) && !self.is_throttled(now),
+            };
+        let since = &mut self.deadlines.awaits_read_since;
+        *since = awaits_read.then(|| since.unwrap_or(now));
+        awaits_read
+    }
+
+    /// Whether the wait that [`Self::keeps_new_messages_for_read`] allows is over.
+    pub(crate) fn take_read_timeout(&mut self, now: UnixMillis) -> bool {
+        self.deadlines
+            .awaits_read_since
+            .take_if(|since| now.0.saturating_sub(since.0) >= READ_WAIT_MS)
+            .is_some()
+    }
+
     /// Stores the range in which messages expire out of order, if it has changed.
     pub(super) fn store_expiries(&mut self) {
         let entry = self.deadlines.expiring.as_ref().and_then(|index| index.out_of_order);
@@ -275,7 +337,7 @@ impl Queue {
             return false;
         }
         self.inventory.remove_ready(position, body.into());
-        self.discard_unread(position, DeathReason::Expired);
+        self.discard_unread(position, body, DeathReason::Expired);
         true
     }
 
@@ -304,7 +366,21 @@ impl Queue {
             let last = lane.window.front().map_or(lane.loaded_to, |first| before(first.position));
             expiring.removed.take_range(PositionRange { first: lane.id.start(), last });
         }
-        if !expiring.times.is_empty() || !expiring.unread.is_empty() || !expiring.removed.is_empty() {
+        // A message that is not ready has no tracked time, but needs the range again if it returns.
+        let inventory = &self.inventory;
+        let is_range_needed = expiring.out_of_order.is_some_and(|ExpiriesEntry { range, .. }| {
+            let held = inventory.unacked().iter().map(|(position, _)| position);
+            let mut absent =
+                held.chain(inventory.retries().positions()).chain(inventory.withdrawn().positions());
+            inventory.admitted() > 0
+                || !inventory.withheld().is_empty()
+                || absent.any(|position| (range.first..=range.last).contains(&position))
+        });
+        if is_range_needed
+            || !expiring.times.is_empty()
+            || !expiring.unread.is_empty()
+            || !expiring.removed.is_empty()
+        {
             self.deadlines.expiring = Some(expiring);
         }
     }

@@ -140,6 +140,7 @@ impl Queue {
         for (position, delay, size) in std::mem::take(&mut self.inventory.retries_mut().deferred) {
             if !self.inventory.take_withheld(PositionRange::one(position)).is_empty() {
                 self.inventory.retries_mut().add(position, delay, size, NO_EXPIRY);
+                self.inventory.record_unmeasured(PositionRange::one(position));
                 self.schedule.report_status(position, Status::Delayed);
             }
         }
@@ -196,6 +197,7 @@ impl Queue {
                     || self.take_ready(position, size, cache))
             {
                 self.inventory.retries_mut().start(position, retry.until);
+                self.inventory.record_unmeasured(PositionRange::one(position));
                 self.schedule.report_status(position, Status::Delayed);
             }
         }

@@ -126,6 +126,7 @@ impl Queue {
         };
         self.meter.total_mut().redeliver += u64::from(redelivered);
         self.inventory.leave_ready(position, body);
+        self.stored.iter_mut().for_each(|stored| stored.keep_replaced(position, false));
         let lane = self.lanes.at(position);
         lane.delivered_to = lane.delivered_to.max(position);
         if ready.delivery_count > 0 {

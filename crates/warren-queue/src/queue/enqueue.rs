@@ -37,14 +37,17 @@ impl Queue {
         }
     }
 
-    /// Counts a message that was accepted into `lane` until its record is applied.
-    pub(crate) fn admit(&mut self, lane: LaneId, message: &Message) {
+    /// Counts a message that was accepted into `lane` until its record is applied. Returns true if the queue must be
+    /// served before that record is proposed.
+    pub(crate) fn admit(&mut self, lane: LaneId, message: &Message, now: UnixMillis) -> bool {
         if lane.is_bucket() {
             self.inventory.scheduled_or_default().admit(lane, body_size(message), true);
-        } else {
-            self.inventory.admit(body_size(message));
-            self.group_admitted(message);
+            return false;
         }
+        let may_overtake = self.anticipate_expiry(lane, message, now);
+        self.inventory.admit(body_size(message));
+        self.group_admitted(message);
+        may_overtake
     }
 
     /// Undoes [`Self::admit`], because the message was applied or never will be.

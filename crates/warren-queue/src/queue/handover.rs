@@ -24,10 +24,10 @@ impl Queue {
             || self.usage.deleting().is_some()
         {
             Some("a queue is being migrated, edited or deleted")
-        } else if self.schedule.is_grouped() && (is_consumed || self.inventory.live() > 0) {
-            Some("a queue has message groups")
-        } else if self.is_paused() && self.reserved_undelivered() > 0 {
-            Some("a paused queue has messages below its delivered mark")
+        } else if self.is_loading_groups() || (self.restricts_deliveries() && self.reserved_undelivered() > 0)
+        {
+            // The consumers would take too long to use up the delivered mark.
+            Some("a pause, a rate limit or a message group holds back messages below the delivered mark")
         } else if self.may_have_get_in_flight(now) {
             Some("a queue is being read with basic.get")
         } else if is_consumed {
@@ -44,17 +44,21 @@ impl Queue {
         !self.redeliveries.is_empty()
             || self.inventory.retries().len() > 0
             || self.deadlines.is_tracking()
+            || self.settings.delivery_rate.is_some()
+            || (self.schedule.is_grouped() && (!self.consumers.is_empty() || self.inventory.live() > 0))
             || self.consumers.active().is_some()
             || self.consumers.iter().any(|(_, consumer)| consumer.exclusive || consumer.priority != 0)
     }
 
-    /// A handover pauses deliveries, and limits would remove or refuse the messages that arrive meanwhile. Under a rate
-    /// limit, consumers take too long to use up the delivered mark.
+    /// A handover pauses deliveries, and limits would remove or refuse the messages that arrive meanwhile.
     fn consumer_obstacle(&self, now: UnixMillis) -> Option<&'static str> {
         if self.schedule.is_stream() {
             None
-        } else if self.has_length_limit() || self.settings.delivery_rate.is_some() {
-            Some("a queue with consumers has a length or rate limit")
+        } else if self.settings.max_length.is_some()
+            || self.settings.max_length_bytes.is_some()
+            || self.has_group_length_limit()
+        {
+            Some("a queue with consumers has a length limit")
         } else if self.expires_soon(now) {
             Some("a queue with consumers has a short message TTL")
         } else {

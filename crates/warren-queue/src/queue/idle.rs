@@ -3,6 +3,7 @@
 use warren_proto::shard::QueueState;
 use warren_types::{Position, UnixMillis};
 
+use super::settings::TtlMark;
 use super::{Lane, Queue, Usage};
 use crate::lane::LaneId;
 use crate::rate_limiter::RateLimiter;
@@ -14,6 +15,7 @@ pub(crate) struct IdleQueue {
     mark: Position,
     /// The next position of the empty state lane; 0 if the queue has none.
     state_next: Position,
+    ttl_mark: TtlMark,
     used: bool,
     rate: RateLimiter,
     /// When the queue last had a consumer or a `basic.get`.
@@ -29,6 +31,7 @@ impl IdleQueue {
             next: Position(1),
             mark: Position(0),
             state_next: Position(0),
+            ttl_mark: TtlMark::default(),
             used: false,
             rate: RateLimiter::default(),
             last_used: now,
@@ -47,7 +50,7 @@ impl IdleQueue {
     /// Whether a lane's stored state fits the compact form. A queue that is marked as used does not, because the new
     /// leader may have to auto-delete it, or rank its consumers.
     pub(crate) fn fits(state: &QueueState) -> bool {
-        matches!(LaneId::split(state.queue).1, LaneId::DEFAULT | LaneId::STATE)
+        matches!(LaneId::split(state.queue).1, LaneId::DEFAULT | LaneId::STATE | LaneId::SETTINGS)
             && state.live == 0
             && !state.used
     }
@@ -56,11 +59,16 @@ impl IdleQueue {
         self.state_next > Position(0)
     }
 
+    pub(crate) fn has_settings_lane(&self) -> bool {
+        self.ttl_mark.is_used()
+    }
+
     /// Takes over one lane of a queue whose lanes all [fit](Self::fits).
     pub(crate) fn open(&mut self, state: &QueueState, now: UnixMillis) {
-        if LaneId::split(state.queue).1 == LaneId::STATE {
-            self.state_next = state.next_position.max(Position(1));
-            return;
+        match LaneId::split(state.queue).1 {
+            LaneId::STATE => return self.state_next = state.next_position.max(Position(1)),
+            LaneId::SETTINGS => return self.ttl_mark = TtlMark::new(state.mark),
+            _ => {}
         }
         let has_delivered = state.mark > Position(0);
         *self = Self {
@@ -104,6 +112,7 @@ impl Queue {
             next: lane.next,
             mark: lane.mark,
             state_next,
+            ttl_mark: self.settings.ttl_mark(),
             used: self.usage.had_consumer(),
             rate: self.deadlines.rate(),
             last_used: self.usage.last_used(),
@@ -121,6 +130,7 @@ impl Queue {
         lane.loaded_to = tail;
         self.usage = Usage::new(idle.used, idle.last_used);
         *self.deadlines.rate_mut() = idle.rate;
+        self.settings.set_ttl_mark(idle.ttl_mark);
         if idle.has_state_lane() {
             self.stored.get_or_insert_default().lane_mut().resume(idle.state_next);
         }
@@ -139,6 +149,7 @@ impl Queue {
             || self.hosting.has_deferred()
             || self.deadlines.is_tracking()
             || self.window.is_some()
+            || self.stored.as_ref().is_some_and(|stored| stored.has_purges())
             || self.inventory.scheduled().is_some_and(|delayed| delayed.lanes().next().is_some())
             || self.settings.stream.as_ref().is_some_and(|stream| stream.max_age_ms.is_some())
             || self.lanes.iter().any(Lane::is_decaying)

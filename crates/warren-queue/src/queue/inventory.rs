@@ -2,13 +2,13 @@
 //!
 //! Ready messages are only counted here. The lanes keep their order, and know which of them are in memory.
 
-use warren_proto::shard::StoredMessage;
 use warren_types::{Position, PositionRange, SessionId, SubscriptionId, UnixMillis};
 
 use super::dead_letters::DeadLetters;
 use super::delayed::Amount;
 use super::{Delayed, DelayedRetries, Holder, Ready, Withdrawn, body_size};
 use crate::held::Held;
+use crate::lane::LaneId;
 use crate::read::{Purpose, Read};
 use crate::{DeathReason, PositionSet};
 
@@ -73,6 +73,12 @@ pub(crate) struct Inventory {
     unknown_size: PositionSet,
     /// The mean size of the messages that an earlier leader delivered, according to the replica.
     unknown_size_mean: u64,
+    /// The total size of those messages.
+    inherited_bytes: u64,
+    /// Messages of unknown size that were claimed or wait for a retry.
+    unmeasured: PositionSet,
+    /// Whether the sizes are not read yet unless a limit needs them, so that deliveries resume first.
+    defers_sizes: bool,
     is_reading_sizes: bool,
     retries: DelayedRetries,
     withheld: PositionSet,
@@ -131,7 +137,7 @@ impl Inventory {
 
     /// Returns the total body size of the ready messages, using an estimate for those of unknown size.
     pub(crate) fn estimated_ready_bytes(&self) -> u64 {
-        let unknown = self.estimate_bytes(self.unknown_size.count());
+        let unknown = self.unknown_size.count().saturating_mul(self.unknown_size_mean);
         if self.count(MessageState::Ready) == 0 { 0 } else { self.ready_bytes.saturating_add(unknown) }
     }
 
@@ -142,9 +148,29 @@ impl Inventory {
         delayed
     }
 
-    /// Estimates the body size of messages that an earlier leader delivered.
-    pub(super) fn estimate_bytes(&self, messages: u64) -> u64 {
-        messages.saturating_mul(self.unknown_size_mean)
+    /// Returns an upper bound on the body size of the messages that are ready or withheld.
+    pub(super) fn max_ready_bytes(&self) -> u64 {
+        let is_exact = self.withheld.is_empty() && !self.has_unknown_sizes();
+        self.ready_bytes.saturating_add(if is_exact { 0 } else { self.inherited_bytes })
+    }
+
+    pub(super) fn has_unknown_sizes(&self) -> bool {
+        !(self.unknown_size.is_empty() && self.unmeasured.is_empty())
+    }
+
+    pub(crate) fn defers_sizes(&self) -> bool {
+        self.defers_sizes
+    }
+
+    pub(crate) fn stop_deferring_sizes(&mut self) {
+        self.defers_sizes = false;
+        // Most claimed messages have been settled by now.
+        let held = self.unacked.iter().map(|(position, _)| position).chain(self.retries.positions());
+        self.unmeasured = held.filter(|at| self.unmeasured.contains(*at)).map(PositionRange::one).collect();
+    }
+
+    pub(super) fn record_unmeasured(&mut self, range: PositionRange) {
+        self.unmeasured.insert_range(range);
     }
 
     pub(crate) fn withheld(&self) -> &PositionSet {
@@ -214,9 +240,10 @@ impl Inventory {
 
     /// Adds messages that an earlier leader may have delivered.
     pub(super) fn inherit(&mut self, withheld: &PositionSet, bytes: u64) {
-        let bytes = self.estimate_bytes(self.withheld.count()).saturating_add(bytes);
+        self.inherited_bytes = self.inherited_bytes.saturating_add(bytes);
+        self.defers_sizes |= !withheld.is_empty();
         self.live += withheld.ranges().map(|range| self.withheld.insert_range(range)).sum::<u64>();
-        self.unknown_size_mean = bytes / self.withheld.count().max(1);
+        self.unknown_size_mean = self.inherited_bytes / self.withheld.count().max(1);
     }
 
     /// Counts the bytes of a message that is ready again. A size of 0 means that it is unknown.
@@ -250,17 +277,22 @@ impl Inventory {
         }
     }
 
-    /// Starts reading ready messages of unknown size, so that a limit in bytes can count them.
-    pub(crate) fn start_sizes_read(&mut self) -> Option<Read> {
-        let range = self.unknown_size.ranges().next()?;
-        (!std::mem::replace(&mut self.is_reading_sizes, true))
-            .then(|| Read::new(Purpose::Sizes, vec![range], SIZES_PER_READ))
+    /// Starts reading messages of unknown size.
+    pub(super) fn start_sizes_read(&mut self) -> Option<Read> {
+        let unknown = if self.unknown_size.is_empty() { &self.unmeasured } else { &self.unknown_size };
+        let lane = LaneId::at(unknown.first().filter(|_| !self.is_reading_sizes)?);
+        self.is_reading_sizes = true;
+        let ranges = unknown.ranges().take_while(|range| LaneId::at(range.first) == lane);
+        Some(Read::new(Purpose::Sizes, ranges.take(SIZES_PER_READ as usize).collect(), SIZES_PER_READ))
     }
 
-    pub(super) fn on_sizes_read(&mut self, messages: &[StoredMessage], covered: &[PositionRange]) {
+    /// Ends a read that has searched these ranges.
+    pub(super) fn finish_sizes_read(&mut self, covered: &[PositionRange]) {
         self.is_reading_sizes = false;
-        messages.iter().for_each(|stored| self.learn_size(stored.position, body_size(&stored.message)));
-        covered.iter().for_each(|range| drop(self.unknown_size.take_range(*range)));
+        for range in covered {
+            self.unknown_size.take_range(*range);
+            self.unmeasured.take_range(*range);
+        }
     }
 
     /// Resets the byte count, which is an estimate after a failover, if no message is ready.

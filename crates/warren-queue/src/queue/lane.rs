@@ -397,7 +397,8 @@ impl Queue {
         let side = [LaneId::STATE, LaneId::GROUP_INDEX, LaneId::MESSAGE_KEYS]
             .into_iter()
             .filter(|_| self.has_side_lanes());
-        self.lanes.others.keys().copied().chain(buckets).chain(keys).chain(side).collect()
+        let settings = self.settings.ttl_mark().is_used().then_some(LaneId::SETTINGS);
+        self.lanes.others.keys().copied().chain(buckets).chain(keys).chain(side).chain(settings).collect()
     }
 
     /// Records that a lane's delivered mark is committed.

@@ -163,13 +163,15 @@ impl Queue {
             return Vec::new();
         };
         let mut removed = Vec::new();
-        for position in stored.take_unchecked_replaced() {
+        for (position, is_kept) in stored.take_unchecked_replaced() {
             let Some(&(key, _)) = self.message_keys.as_ref().and_then(|keys| keys.by_message.get(&position))
             else {
                 self.stored.get_or_insert_default().forget_replaced(PositionRange::one(position), |_| true);
                 continue;
             };
-            let is_stale = match self.status_of(position) {
+            let status = self.status_of(position);
+            let is_stale = match status {
+                Some(MessageStatus::Ready { .. }) if is_kept => false,
                 Some(MessageStatus::Ready { .. }) => {
                     let Some(precedes) = self.precedes_newest_value(position, key.hash) else {
                         self.stored.get_or_insert_default().recheck_if_replaced(position);
@@ -180,6 +182,8 @@ impl Queue {
                 Some(MessageStatus::Delayed) => true,
                 Some(MessageStatus::Unacked { .. }) | None => false,
             };
+            let is_kept = !is_stale && matches!(status, Some(MessageStatus::Ready { .. }));
+            self.stored.get_or_insert_default().keep_replaced(position, is_kept);
             if is_stale && self.remove_waiting(position, key.size, cache) {
                 removed.push(position);
             }

@@ -9,7 +9,7 @@ use warren_types::{Message, Overflow, Position, QueueSettings, UnixMillis};
 
 use super::delayed::Amount;
 use super::deliver::Head;
-use super::{Cache, Lane, Queue, Ready, before, body_size, size_of};
+use super::{Cache, Lane, MessageState, Queue, Ready, before, body_size, size_of, stored_size};
 use crate::DeathReason;
 use crate::lane::LaneId;
 
@@ -24,7 +24,7 @@ impl Queue {
             self.stream_log().into_iter().for_each(|log| log.recheck());
         }
         self.deadlines.expect_expiry(settings.message_ttl_ms.is_some());
-        if self.settings.is_known() && settings.message_ttl_ms != self.settings.message_ttl_ms {
+        if self.settings.had_other_ttl(settings.message_ttl_ms) {
             self.keep_ttl_of_backlog();
         }
         self.settings.replace(settings);
@@ -38,9 +38,7 @@ impl Queue {
             return;
         }
         for lane in self.lanes.iter() {
-            self.stored
-                .get_or_insert_default()
-                .keep_ttl(before(lane.predicted), self.settings.message_ttl_ms);
+            self.stored.get_or_insert_default().keep_ttl(before(lane.predicted), self.settings.used_ttl_ms());
         }
     }
 
@@ -67,6 +65,36 @@ impl Queue {
         }
     }
 
+    /// Whether a publish must wait, because claims or reads that are still to come decide whether it fits.
+    /// `is_reattaching` is whether healthy nodes may still report consumers.
+    #[inline]
+    pub(crate) fn awaits_counts(&self, message: &Message, is_reattaching: bool) -> bool {
+        self.settings.overflow != Overflow::DropHead
+            && (is_reattaching
+                || self.is_counting()
+                || (!self.inventory.withheld().is_empty() && !self.refuses(message, true)))
+            && self.may_be_full(message)
+    }
+
+    /// Whether a few reads will change the counts that the length limits use.
+    pub(crate) fn is_counting(&self) -> bool {
+        self.is_loading_stored_state()
+            || self.is_briefly_loading()
+            || (self.settings.max_length_bytes.is_some()
+                && self.inventory.has_unknown_sizes()
+                && !self.is_loading_groups())
+    }
+
+    /// Whether the message would exceed a limit if no consumer held or took any other.
+    fn may_be_full(&self, message: &Message) -> bool {
+        let messages = self.inventory.total(|state| state != MessageState::Unacked);
+        let sizes = [self.inventory.admitted_bytes(), self.inventory.delayed().bytes, body_size(message)];
+        let bytes = sizes.into_iter().fold(self.inventory.max_ready_bytes(), u64::saturating_add);
+        self.settings.max_length.is_some_and(|max| messages >= max)
+            || self.settings.max_length_bytes.is_some_and(|max| bytes > max)
+            || self.group_may_be_full(message, messages)
+    }
+
     /// Whether a due message does not fit. Messages that are due later must not displace it.
     pub(crate) fn refuses_due(&self, message: &Message) -> bool {
         let retries = self.inventory.retries();
@@ -76,9 +104,7 @@ impl Queue {
     fn lacks_capacity(&self, message: &Message, is_scheduled: bool, delayed: Amount) -> bool {
         let kept =
             if self.settings.keeps_dead_letters { self.inventory.dead_letters().len() as u64 } else { 0 };
-        // The new leader of a grouped queue withholds the whole backlog, not just the messages near the head.
-        let withheld = if self.schedule.is_grouped() { self.inventory.withheld().count() } else { 0 };
-        let passing = self.ready().saturating_add(self.inventory.admitted()).saturating_add(withheld);
+        let passing = self.ready().saturating_add(self.inventory.admitted());
         let capacity = if self.restricts_deliveries() { 0 } else { self.consumers.capacity(passing) };
         let stays = passing.saturating_sub(capacity);
         let messages = stays.saturating_add(delayed.messages).saturating_add(kept).saturating_add(1);
@@ -87,10 +113,7 @@ impl Queue {
         } else {
             self.inventory.estimated_ready_bytes().saturating_add(self.inventory.admitted_bytes())
         };
-        let bytes = bytes
-            .saturating_add(self.inventory.estimate_bytes(withheld))
-            .saturating_add(delayed.bytes)
-            .saturating_add(body_size(message));
+        let bytes = bytes.saturating_add(delayed.bytes).saturating_add(body_size(message));
         self.settings.max_length.is_some_and(|max| messages > max)
             || self.settings.max_length_bytes.is_some_and(|max| bytes > max)
             || (!is_scheduled && self.group_refuses(message))
@@ -221,6 +244,10 @@ impl Queue {
 
     /// How many more messages may be removed now.
     pub(crate) fn removal_capacity(&self) -> usize {
+        if self.stored.as_ref().is_some_and(|stored| stored.has_unchecked_replaced()) {
+            // A stale value must not become a dead letter, and the check depends on the newer one.
+            return 0;
+        }
         self.inventory.dead_letters().capacity(self.settings.keeps_dead_letters)
     }
 
@@ -237,6 +264,7 @@ impl Queue {
         self.redeliveries.forget(ready.position);
         self.report_failure(ready.position, reason);
         self.count_migrated_drop(ready.position, reason);
+        self.record_death(ready.position, stored_size(&ready.message), reason, ready.delivery_count);
         if self.has_dead_letter_exchange()
             && (self.inventory.dead_letters().is_full() || self.inventory.dead_letters().has_unread())
         {
@@ -254,11 +282,12 @@ impl Queue {
     }
 
     /// Permanently removes a message that is not in memory and was already subtracted from the
-    /// counts.
-    pub(crate) fn discard_unread(&mut self, position: Position, reason: DeathReason) {
+    /// counts. `size` may be 0 for a message that has been delivered.
+    pub(crate) fn discard_unread(&mut self, position: Position, size: u32, reason: DeathReason) {
         let failures = self.redeliveries.forget(position);
         self.report_failure(position, reason);
         self.count_migrated_drop(position, reason);
+        self.record_death(position, size, reason, failures);
         if self.has_dead_letter_exchange() {
             self.inventory.dead_letters_mut().add_unread(position, reason, failures);
         } else {

@@ -18,6 +18,8 @@ use crate::lane::LaneId;
 /// Maximum number of deduplication keys per queue, which bounds the leader's memory. Further messages are
 /// stored without a key.
 const KEYS_MAX: usize = 1_000_000;
+/// Maximum number of earlier messages that are remembered for one key.
+const EARLIER_OWNERS_MAX: usize = 16;
 /// The first byte of a [`KeyRecord`], which distinguishes it from keys with the scope `window`.
 const TAG: u8 = b'q';
 
@@ -73,6 +75,8 @@ pub(crate) enum KeyOwner {
 #[derive(Debug, Default)]
 pub(crate) struct QueuedKeys {
     key_owners: HashMap<Bytes, KeyOwner>,
+    /// The messages that a later one has taken the key from. One that an operator was moving may return.
+    earlier_owners: HashMap<Bytes, Vec<KeyOwner>>,
     /// Maps each message's position to its key and the position of its [`KeyRecord`].
     records: BTreeMap<Position, (Bytes, Position)>,
     /// Messages that left the queue while the keys were being loaded.
@@ -89,9 +93,19 @@ impl QueuedKeys {
             self.obsolete.push(position);
             return;
         }
-        self.key_owners
-            .insert(record.key.clone(), KeyOwner::At { position: record.message, expires: record.expires });
+        self.set_owner(
+            record.key.clone(),
+            KeyOwner::At { position: record.message, expires: record.expires },
+        );
         self.stored(record, position);
+    }
+
+    fn set_owner(&mut self, key: Bytes, owner: KeyOwner) {
+        if let Some(earlier @ KeyOwner::At { .. }) = self.key_owners.insert(key.clone(), owner) {
+            let owners = self.earlier_owners.entry(key).or_default();
+            owners.insert(0, earlier);
+            owners.truncate(EARLIER_OWNERS_MAX);
+        }
     }
 
     /// Ends loading, and returns the records to settle.
@@ -111,9 +125,15 @@ impl QueuedKeys {
             && let Some((key, record)) = self.records.remove(&message)
         {
             // The key may now belong to a later message.
-            if matches!(self.key_owners.get(&key), Some(KeyOwner::At { position, .. }) if *position == message)
-            {
+            let is_message =
+                |owner: &KeyOwner| matches!(owner, KeyOwner::At { position, .. } if *position == message);
+            if self.key_owners.get(&key).is_some_and(is_message) {
                 self.key_owners.remove(&key);
+            } else if let Some(owners) = self.earlier_owners.get_mut(&key) {
+                owners.retain(|owner| !is_message(owner));
+                if owners.is_empty() {
+                    self.earlier_owners.remove(&key);
+                }
             }
             released.push(record);
         }
@@ -137,12 +157,12 @@ impl Queue {
 
     /// Returns the state of the message with this key, if it is still in the queue.
     pub(crate) fn key_owner(&self, key: &Bytes, now: UnixMillis) -> Option<KeyOwner> {
-        let key_owner = *self.window.as_ref()?.queued().key_owners.get(key)?;
-        let is_queued = match key_owner {
+        let keys = self.window.as_ref()?.queued();
+        let earlier = keys.earlier_owners.get(key).into_iter().flatten();
+        keys.key_owners.get(key).into_iter().chain(earlier).copied().find(|owner| match *owner {
             KeyOwner::Published | KeyOwner::Due => true,
             KeyOwner::At { position, expires } => now < expires && self.holds_key_of(position),
-        };
-        is_queued.then_some(key_owner)
+        })
     }
 
     fn holds_key_of(&self, position: Position) -> bool {
@@ -167,7 +187,7 @@ impl Queue {
         if keys.key_owners.len().max(keys.records.len()) >= KEYS_MAX {
             return None;
         }
-        keys.key_owners.insert(key.clone(), key_owner);
+        keys.set_owner(key.clone(), key_owner);
         Some(KeyRecord { message: lane.start(), expires, key }.encode())
     }
 
@@ -178,7 +198,7 @@ impl Queue {
         record.message = super::before(self.lanes.at(record.message).predicted);
         *body = record.encode();
         let key_owner = KeyOwner::At { position: record.message, expires: record.expires };
-        self.window.get_or_insert_default().queued_mut().key_owners.insert(record.key, key_owner);
+        self.window.get_or_insert_default().queued_mut().set_owner(record.key, key_owner);
     }
 
     /// Releases the keys of the messages in these ranges, and returns the records to settle.

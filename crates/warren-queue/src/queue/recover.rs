@@ -1,14 +1,17 @@
 //! Recovers a queue after a leader change, including the deliveries that home nodes claim when they attach.
 
-use warren_proto::shard::QueueState;
-use warren_types::{Position, PositionRange, SessionId, SubscriptionId};
+use warren_proto::shard::{QueueState, StoredMessage};
+use warren_types::{Position, PositionRange, SessionId, SubscriptionId, UnixMillis};
 
+use super::cache::enqueued_at;
 use super::policy::NO_EXPIRY;
-use super::{Cache, EVERYTHING, Holder, Lane, Queue, ReturnMode, before, size_of};
+use super::settings::TtlMark;
+use super::{Cache, EVERYTHING, Holder, Lane, Queue, ReturnMode, before, size_of, stored_size};
 use crate::held::RETURNING_SUBSCRIPTION;
 use crate::lane::LaneId;
 use crate::positions::PositionSet;
 use crate::rate_limiter::RateLimiter;
+use crate::read::Read;
 use crate::scheduler::Status;
 
 impl Queue {
@@ -25,6 +28,7 @@ impl Queue {
                 self.usage.set_ranked(state.used);
                 return self.stored.get_or_insert_default().lane_mut().open(state);
             }
+            LaneId::SETTINGS => return self.settings.set_ttl_mark(TtlMark::new(state.mark)),
             LaneId::GROUP_INDEX => return self.stored.get_or_insert_default().index_mut().open(state),
             LaneId::MESSAGE_KEYS => return self.message_keys.get_or_insert_default().lane_mut().open(state),
             _ => {}
@@ -166,9 +170,35 @@ impl Queue {
         }
     }
 
+    /// Starts reading the messages whose size only an earlier leader knew. A grouped queue learns most from its index.
+    pub(crate) fn start_sizes_read(&mut self) -> Option<Read> {
+        let is_due = self.inventory.has_unknown_sizes()
+            && (!self.inventory.defers_sizes() || self.settings.max_length_bytes.is_some())
+            && !self.is_loading_stored_state()
+            && !self.is_loading_groups();
+        is_due.then(|| self.inventory.start_sizes_read())?
+    }
+
+    pub(super) fn on_sizes_read(
+        &mut self,
+        messages: &[StoredMessage],
+        covered: &[PositionRange],
+        now: UnixMillis,
+    ) {
+        for stored in messages {
+            let (position, size) = (stored.position, stored_size(&stored.message));
+            let expires = self.expires(position, enqueued_at(stored, now), &stored.message);
+            self.inventory.learn_size(position, size.into());
+            self.inventory.learn_expiry(position, expires, size);
+        }
+        self.inventory.finish_sizes_read(covered);
+    }
+
     fn hold(&mut self, session: SessionId, subscription: Option<SubscriptionId>, range: PositionRange) {
+        self.inventory.record_unmeasured(range);
         for position in range.iter() {
             self.schedule.report_status(position, Status::InFlight);
+            self.stored.iter_mut().for_each(|stored| stored.recheck_if_replaced(position));
             // The client has received the message, so it is `redelivered` if it is returned.
             self.inventory.hold(
                 position,

@@ -33,7 +33,7 @@ impl Queue {
             self.discard(ready, reason, cache);
         } else if self.take_ready(position, size, cache) {
             self.inventory.remove(1);
-            self.discard_unread(position, reason);
+            self.discard_unread(position, size, reason);
         }
     }
 

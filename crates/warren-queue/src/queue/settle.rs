@@ -3,7 +3,7 @@
 use warren_proto::shard::Op;
 use warren_types::{Position, PositionRange, SessionId};
 
-use super::{Cache, EVERYTHING, Holder, Queue};
+use super::{Cache, EVERYTHING, Holder, MessageStatus, Queue};
 use crate::DeathReason;
 use crate::lane::{stored, stored_range};
 use crate::scheduler::Status;
@@ -95,10 +95,10 @@ impl Queue {
         PositionRange::collect(given)
     }
 
-    /// Adds annotations to the deliveries in these ranges that the session holds.
-    pub(crate) fn annotate(&mut self, session: SessionId, ranges: &[PositionRange], added: &[u8]) {
+    /// Adds annotations to the unacknowledged messages in these ranges. Another client may hold them by now.
+    pub(crate) fn annotate(&mut self, ranges: &[PositionRange], added: &[u8]) {
         for position in ranges.iter().flat_map(|range| range.iter()) {
-            if self.inventory.unacked().get(position).is_some_and(|holder| holder.session == session) {
+            if matches!(self.status_of(position), Some(MessageStatus::Unacked { .. })) {
                 self.redeliveries.annotations_mut().add(position, added);
             }
         }
@@ -163,7 +163,7 @@ impl Queue {
             self.redeliveries.set_failures(position, count);
             if self.exceeds_delivery_limit(count) {
                 self.inventory.remove(1);
-                self.discard_unread(position, DeathReason::DeliveryLimit);
+                self.discard_unread(position, 0, DeathReason::DeliveryLimit);
                 return;
             }
         }

@@ -139,6 +139,7 @@ impl Queue {
         };
         self.deadlines.mark_removed(position);
         self.inventory.withdraw(ready, retry_at);
+        self.stored.iter_mut().for_each(|stored| stored.keep_replaced(position, false));
         self.schedule.report_status(position, Status::Leaving);
         true
     }

@@ -86,7 +86,9 @@ impl Scheduler {
             }
         };
         let limits = group.limits(self.limits);
-        let is_served = group.state() == GroupState::Running && group.delayed == 0;
+        let first = group.line.front().and_then(|first| self.slots.get(*first));
+        let is_blocked = group.delayed > 0 || first.is_some_and(|first| first.status() == Status::Leaving);
+        let is_served = group.state() == GroupState::Running && !is_blocked;
         let passing = match limits.rate {
             _ if !is_served => 0,
             Some(_) => u32::from(group.rate.blocked_until(limits.rate, self.now).is_none()),

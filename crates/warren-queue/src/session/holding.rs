@@ -10,7 +10,7 @@ use warren_types::link::Modification;
 use warren_types::request::{ReturnReason, Settlement};
 use warren_types::{Position, PositionRange, QueueId, SubscriptionId};
 
-use crate::held::{Held, RETURNING_SUBSCRIPTION};
+use crate::held::{Held, RETURNING_SUBSCRIPTION, SUPERSEDED_LANE};
 use crate::positions::PositionSet;
 
 #[derive(Debug)]
@@ -27,6 +27,8 @@ pub(super) struct DeliveryTracker {
     /// number `first_seq`.
     unsettled: VecDeque<HomeFrame>,
     first_seq: u64,
+    /// The messages of each of those frames that were redelivered before the leader confirmed it.
+    superseded: BTreeMap<u64, Vec<PositionRange>>,
     /// Whether a client is waiting for the pending settlements and returns to be recorded.
     awaited: bool,
 }
@@ -40,6 +42,7 @@ impl DeliveryTracker {
             returning: BTreeMap::new(),
             unsettled: VecDeque::new(),
             first_seq: 1,
+            superseded: BTreeMap::new(),
             awaited: false,
         }
     }
@@ -133,6 +136,7 @@ impl DeliveryTracker {
     /// Drops the frames up to `up_to_seq`, which the leader has recorded.
     pub(super) fn recorded(&mut self, up_to_seq: u64) {
         while self.first_seq <= up_to_seq && self.unsettled.pop_front().is_some() {
+            self.superseded.remove(&self.first_seq);
             self.first_seq += 1;
         }
     }
@@ -219,9 +223,9 @@ impl DeliveryTracker {
             });
         }
         for frame in self.unsettled.iter_mut().rev() {
-            let (HomeFrame::Settle { queue, ranges, .. }
-            | HomeFrame::Return { queue, ranges, .. }
-            | HomeFrame::Modify { queue, ranges, .. }) = frame
+            let (HomeFrame::Settle { seq, queue, ranges, .. }
+            | HomeFrame::Return { seq, queue, ranges, .. }
+            | HomeFrame::Modify { seq, queue, ranges, .. }) = frame
             else {
                 continue;
             };
@@ -231,12 +235,38 @@ impl DeliveryTracker {
                 kept.insert_range(range);
                 for superseded in later.take_range(range) {
                     kept.take_range(superseded);
+                    self.superseded.entry(*seq).or_default().push(superseded);
                 }
                 later.insert_range(range);
             }
             // An empty frame is kept, because sequence numbers must have no gaps.
             *ranges = kept.ranges().collect();
         }
+    }
+
+    /// Returns the frames to resend. A return is followed by a copy for its superseded messages, whose counts and
+    /// annotations may not have been recorded.
+    pub(super) fn frames_to_resend(&self) -> impl Iterator<Item = HomeFrame> {
+        self.unsettled
+            .iter()
+            .flat_map(|frame| std::iter::once(frame.clone()).chain(self.superseded_part(frame)))
+    }
+
+    fn superseded_part(&self, frame: &HomeFrame) -> Option<HomeFrame> {
+        let mut copy = frame.clone();
+        let (HomeFrame::Return { seq, queue, ranges, delivered: true, .. }
+        | HomeFrame::Modify {
+            seq,
+            queue,
+            ranges,
+            modification: Modification { outcome: Settlement::Requeue { .. }, .. },
+        }) = &mut copy
+        else {
+            return None;
+        };
+        *ranges = self.superseded.get(seq)?.iter().copied().collect::<PositionSet>().ranges().collect();
+        *queue = SUPERSEDED_LANE.of(*queue);
+        Some(copy)
     }
 
     /// Returns the deliveries that a leader must not redeliver, because clients still hold them or their

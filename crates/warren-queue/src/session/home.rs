@@ -203,7 +203,7 @@ impl HomeSession {
         })));
         // Settlements are resent after the claims, so that the leader finds their deliveries.
         // Duplicates are harmless.
-        outputs.extend(self.holding.unsettled().iter().cloned().map(HomeOutput::Send));
+        outputs.extend(self.holding.frames_to_resend().map(HomeOutput::Send));
     }
 
     /// Records that the stream has closed. No frame from that stream may be passed in afterwards.

@@ -62,6 +62,8 @@ pub(crate) struct Session {
     pub(crate) is_resending: bool,
     /// The sequence number of the last return that this leader has processed.
     pub(crate) returned_seq: u64,
+    /// The value of `returned_seq` when the session last attached.
+    pub(crate) returned_before_attach: u64,
     /// Frames that are blocked behind a publish to a queue that is not in this node's catalogue yet.
     pub(crate) waiting: VecDeque<HomeFrame>,
 }

@@ -41,6 +41,7 @@ impl HostLeader {
         session.epoch = attach.epoch;
         session.holds_resources = true;
         session.is_resending = true;
+        session.returned_before_attach = session.returned_seq;
         let last_seq = session.applied_seq.unwrap_or_default();
         session.reported_seq = 0;
         let rejected = session.take_unreported_rejections(last_seq);

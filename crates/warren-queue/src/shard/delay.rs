@@ -20,6 +20,13 @@ impl HostLeader {
             // Due messages need the keys. The queue is served again once they are loaded.
             return;
         }
+        if queue.settings.overflow == Overflow::RejectPublishDeadLetter
+            && queue.has_length_limit()
+            && (self.phase.is_taking_over() || queue.is_counting())
+        {
+            // The counts decide whether a due message is dead-lettered.
+            return;
+        }
         let Some(delayed) = queue.inventory.scheduled_mut() else { return };
         while let Some(read) = delayed.start_next_read(now) {
             outputs.push(Output::Load {
@@ -50,7 +57,7 @@ impl HostLeader {
                 // The message is due later than any bucket reached when it was published.
                 Some(due) => {
                     let to = Delayed::lane(due, now);
-                    queue.admit(to, &message);
+                    queue.admit(to, &message, now);
                     let from = LaneId::at(position).of(id);
                     self.batcher.move_message(from, lane::stored(position), to.of(id), message, None);
                 }
@@ -77,7 +84,7 @@ impl HostLeader {
             return queue.inventory.dead_letters_mut().add(position, DeathReason::MaxLength, 0, message);
         }
         let to = queue.lane_for(&message);
-        queue.admit(to, &message);
+        queue.admit(to, &message, now);
         let key = key.and_then(|key| queue.claim_key(key, KeyOwner::Due, to, &message, now));
         self.batcher.move_message(
             LaneId::at(position).of(id),

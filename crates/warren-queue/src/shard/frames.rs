@@ -6,6 +6,8 @@ use warren_types::request::Settlement;
 use warren_types::{PositionRange, QueueId, SessionId, SessionPublish, UnixMillis};
 
 use super::HostLeader;
+use crate::held::SUPERSEDED_LANE;
+use crate::lane::LaneId;
 use crate::queue::ReturnMode;
 use crate::session::leader::Blocker;
 use crate::{DeathReason, Output, QueueDirectory};
@@ -72,8 +74,8 @@ impl HostLeader {
                 self.on_return(session, seq, queue, &ranges, mode);
             }
             HomeFrame::Modify { seq, queue, ranges, modification } => {
-                if let Some(queue) = self.queues.get_mut(&queue) {
-                    queue.annotate(session, &ranges, &modification.annotations);
+                if let Some(queue) = self.queues.get_mut(&LaneId::split(queue).0) {
+                    queue.annotate(&ranges, &modification.annotations);
                 }
                 let Settlement::Requeue { failed } = modification.outcome else {
                     let failed = modification.outcome == Settlement::Reject;
@@ -223,10 +225,7 @@ impl HostLeader {
                 && (queue.has_dead_letter_exchange() || queue.schedule.is_grouped())
             {
                 for position in settled.iter().flat_map(|range| range.iter()) {
-                    if self.catalogue.supports_groups() {
-                        queue.store_rejection((session, seq), position, failed);
-                    }
-                    queue.discard_unread(position, DeathReason::Rejected);
+                    queue.discard_unread(position, 0, DeathReason::Rejected);
                     if failed {
                         queue.inventory.dead_letters_mut().count_failed_rejection(position);
                     }
@@ -256,18 +255,31 @@ impl HostLeader {
         ranges: &[PositionRange],
         mut mode: ReturnMode,
     ) {
-        if let Some(of) = self.sessions.get_mut(&session) {
-            // A resent return was already counted.
-            mode.failed &= seq > of.returned_seq;
-            of.returned_seq = of.returned_seq.max(seq);
-        }
+        let Some(of) = self.sessions.get_mut(&session) else { return };
+        // This leader has counted a return that it got on an earlier stream.
+        let is_new = seq > of.returned_before_attach;
+        mode.failed &= is_new;
+        of.returned_seq = of.returned_seq.max(seq);
+        let (id, lane) = LaneId::split(id);
         if let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.schedule.is_stream()) {
             // Nothing is requeued to a stream, because its messages stay for all readers.
             queue.stream_settle(session, ranges, false);
             self.worklist.touch(queue);
         } else if let Some(queue) = self.queues.get_mut(&id) {
             self.worklist.touch(queue);
-            if self.catalogue.supports_groups() && queue.stores_return(mode) {
+            let is_stored = self.catalogue.supports_groups() && queue.stores_return(mode);
+            if lane == SUPERSEDED_LANE {
+                if is_stored && is_new {
+                    queue.count_superseded((session, seq), ranges, mode.failed);
+                }
+            } else if is_stored {
+                if is_new {
+                    queue.count_superseded(
+                        (session, seq),
+                        &queue.held_by_others(session, ranges),
+                        mode.failed,
+                    );
+                }
                 queue.return_and_store((session, seq), ranges, mode);
             } else {
                 let given = queue.return_deliveries(session, ranges, mode);

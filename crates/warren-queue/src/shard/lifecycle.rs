@@ -43,7 +43,7 @@ impl Admission {
         self.refused_in_flight > 0
     }
 
-    /// Retries the blocked publishes in this step, because a queue has loaded its keys or the takeover has ended.
+    /// Retries the blocked publishes, because what they wait for may have arrived.
     pub(super) fn request_retry(&mut self) {
         self.should_retry = true;
     }
@@ -131,6 +131,8 @@ impl HostLeader {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         if queue.inventory.dead_letters_mut().complete(position) {
             self.metrics.count_dead_letter_stored(&queue.settings);
+            // A new leader relies on the stored death being removed in the same record as its message.
+            queue.forget_retries(PositionRange::one(position));
             self.worklist.touch(queue);
             self.batcher.settle(id, SettleReason::DeadLettered, vec![PositionRange::one(position)]);
         }
@@ -139,8 +141,8 @@ impl HostLeader {
     /// Admits a publish to each of its queues that exists and accepts it, and chooses its lane in
     /// each. The publish is nacked if a queue refuses it, and reported as gone if all of its queues
     /// are deleted. Returns the data to record with it. Returns `None`, without any effect, if one
-    /// of the queues is not in this node's catalogue yet or is still loading its deduplication
-    /// keys.
+    /// of the queues is not in this node's catalogue yet, is still loading its deduplication
+    /// keys, or cannot tell yet whether it is full.
     pub(super) fn admit(
         &mut self,
         now: UnixMillis,
@@ -173,15 +175,22 @@ impl HostLeader {
         {
             remove_exchange_delay(message);
         }
+        let is_reattaching = self.phase.is_reattaching();
         if queues.len() > 1 {
             let mut unknown = |id: &QueueId| {
                 let Some(queue) = self.queue(now, *id, directory) else { return false };
+                if !is_backlog && queue.awaits_counts(message, is_reattaching) {
+                    self.admission.request_retry();
+                    return true;
+                }
                 queue.is_loading_keys() || (!queue.settings.is_known() && *id > directory.newest())
             };
             if queues.iter().any(&mut unknown) {
                 return None;
             }
         }
+        // A publish to several queues has been checked above, and cannot wait once it is in one of them.
+        let may_wait = queues.len() == 1 && !is_backlog;
         let (mut refused, mut known, mut removed, mut keys) = (false, true, false, Vec::new());
         queues.retain_mut(|id| {
             if publish_id.is_some_and(|publish_id| self.is_duplicate_publish(now, *id, publish_id)) {
@@ -224,6 +233,12 @@ impl HostLeader {
                     return true;
                 }
             };
+            if may_wait && queue.awaits_counts(message, is_reattaching) {
+                // Almost any input can complete the counts.
+                self.admission.request_retry();
+                known = false;
+                return true;
+            }
             // Migrated messages are never rejected, because the queue would then wait for its backlog
             // forever.
             if !is_backlog && queue.refuses(message, due.is_some()) && !queue.absorbs(message, due.is_some())
@@ -252,8 +267,11 @@ impl HostLeader {
                 None if *is_redrive => queue.lane_for_redrive(message),
                 None => queue.lane_for(message),
             };
-            queue.admit(lane, message);
+            let has_state_to_store = queue.admit(lane, message, now);
             let has_message_keys = queue.settings.has_message_keys;
+            if has_state_to_store {
+                self.touch(*id);
+            }
             self.admission.has_message_keys |= has_message_keys;
             if let Some(stored) = key.and_then(|key| self.record_key(now, (*id, lane), key, message)) {
                 keys.push((LaneId::KEYS.of(*id), stored));

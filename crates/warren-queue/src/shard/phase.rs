@@ -103,6 +103,12 @@ impl Takeover {
         }
     }
 
+    /// Restarts the deadlines.
+    pub(super) fn restart(&mut self, now: UnixMillis) {
+        (self.since, self.reachable_at) = (now, now);
+        self.reattach_deadline = Some(UnixMillis(now.0.saturating_add(REATTACH_MS)));
+    }
+
     pub(super) fn remove(&mut self, node: NodeId) {
         self.nodes.remove(&node);
     }

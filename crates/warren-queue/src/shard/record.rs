@@ -246,7 +246,7 @@ impl HostLeader {
                 }
                 Op::Reserve { queue, up_to } => {
                     let (queue, lane) = LaneId::split(queue);
-                    if let Some(queue) = self.queues.get_mut(&queue) {
+                    if let Some(queue) = self.queues.get_mut(&queue).filter(|_| lane.is_ready()) {
                         queue.reserved(lane, lane.position(up_to));
                         self.worklist.touch(queue);
                     }

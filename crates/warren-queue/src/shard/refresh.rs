@@ -11,6 +11,7 @@ use std::sync::Arc;
 use warren_types::{QueueId, QueueSettings, UnixMillis};
 
 use super::HostLeader;
+use super::used_settings::UsedSettings;
 use crate::QueueDirectory;
 
 /// Maximum number of queues of each kind (declared, in use, idle) that one step of a scan visits.
@@ -51,11 +52,26 @@ pub(super) struct CatalogueSync {
     unannounced: BTreeSet<QueueId>,
     /// Queues inherited from an earlier leader whose first message has not been checked for expiry yet.
     unexamined: Vec<QueueId>,
+    /// Inherited queues that have yet to read the sizes of the messages below their delivered marks.
+    unmeasured: Vec<QueueId>,
+    used: UsedSettings,
     supports_groups: bool,
     supports_takeover: bool,
 }
 
 impl CatalogueSync {
+    pub(super) fn new(used: UsedSettings) -> Self {
+        Self { used, ..Self::default() }
+    }
+
+    pub(super) fn used(&self) -> &UsedSettings {
+        &self.used
+    }
+
+    pub(super) fn used_mut(&mut self) -> &mut UsedSettings {
+        &mut self.used
+    }
+
     /// The catalogue's revision at the last refresh.
     pub(super) fn revision(&self) -> Option<u64> {
         self.refreshed_at
@@ -142,6 +158,11 @@ impl HostLeader {
                 self.catalogue.refreshed_settings_revision = scan.settings_revision;
             }
         }
+        if self.catalogue.used.is_before(settings_revision)
+            && !directory.leases(self.config.host, QueueId(0), 1).is_empty()
+        {
+            self.store_revision(settings_revision, directory);
+        }
         let is_current = self.catalogue.refreshed_settings_revision == settings_revision
             && self.catalogue.refreshed_to == newest;
         if is_current {
@@ -167,7 +188,8 @@ impl HostLeader {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         queue.settings.set_revision(revision);
         let Some(settings) = directory.settings(id) else { return };
-        if settings != *queue.settings || !queue.settings.is_known() {
+        let is_new = !queue.settings.is_known();
+        if is_new || settings != *queue.settings {
             if let Some(lease) = settings.expires_ms {
                 if queue.settings.expires_ms != Some(lease) {
                     queue.usage.record_use(now);
@@ -176,6 +198,7 @@ impl HostLeader {
             }
             queue.configure(self.catalogue.share(settings));
             self.worklist.touch(queue);
+            self.store_settings(id, is_new, directory);
         }
     }
 
@@ -189,6 +212,7 @@ impl HostLeader {
             if queue.inventory.live() > 0 || queue.inventory.scheduled().is_some() {
                 self.catalogue.unexamined.push(id);
             }
+            self.catalogue.unmeasured.extend(queue.inventory.defers_sizes().then_some(id));
             // Publishes and deliveries wait until these keys and side lanes are read.
             if queue.window.is_some() || queue.has_side_lanes() {
                 self.worklist.touch(queue);
@@ -196,11 +220,18 @@ impl HostLeader {
         }
     }
 
-    /// Checks the first messages of some inherited queues for expiry.
+    /// Checks the first messages of some inherited queues for expiry. After the takeover, it also lets some read sizes.
     pub(super) fn examine_inherited(&mut self) {
         for _ in 0..HEAD_CHECKS_PER_TICK {
             let Some(id) = self.catalogue.unexamined.pop() else { break };
             self.touch(id);
+        }
+        for _ in 0..HEAD_CHECKS_PER_TICK {
+            let Some(id) = self.catalogue.unmeasured.pop_if(|_| !self.phase.is_taking_over()) else { break };
+            if let Some(queue) = self.queues.get_mut(&id) {
+                queue.inventory.stop_deferring_sizes();
+                self.worklist.touch(queue);
+            }
         }
     }
 

@@ -97,6 +97,14 @@ impl HostLeader {
             return true;
         }
         match kind {
+            // The stored state has the retries, the dead letters and the purges of earlier leaders.
+            SessionRequest::Info { queue, .. }
+            | SessionRequest::Purge { queue }
+            | SessionRequest::CheckDelete { queue, if_empty: true, .. }
+                if self.queues.get(queue).is_some_and(|queue| queue.is_loading_stored_state()) =>
+            {
+                true
+            }
             SessionRequest::Info { queue, .. }
             | SessionRequest::Purge { queue }
             | SessionRequest::CheckDelete { queue, .. } => self
@@ -198,7 +206,7 @@ impl HostLeader {
                     None => SessionResponse::NoQueue,
                 })
             }
-            SessionRequest::Purge { queue } => self.purge(directory, session, request, *queue, outputs),
+            SessionRequest::Purge { queue } => self.purge(now, directory, session, request, *queue, outputs),
             SessionRequest::CheckDelete { queue, if_unused, if_empty } => {
                 Some(self.check_delete(now, directory, *queue, *if_unused, *if_empty))
             }
@@ -251,6 +259,7 @@ impl HostLeader {
     /// Removes the queue's ready messages. The response is sent once that is recorded.
     fn purge(
         &mut self,
+        now: UnixMillis,
         directory: &dyn QueueDirectory,
         session: SessionId,
         request: RequestId,
@@ -265,6 +274,11 @@ impl HostLeader {
             // Home nodes refuse to purge a stream, but this response would be correct anyway.
             return Some(SessionResponse::Purged(0));
         }
+        if let Some(messages) = queue.stored.as_ref().and_then(|stored| stored.purged_by((session, request)))
+        {
+            self.batcher.defer_response(session, request, SessionResponse::Purged(messages));
+            return None;
+        }
         let purged = queue.purge(&mut self.cache);
         self.worklist.touch(queue);
         if purged.had_dead_letters_in_flight {
@@ -272,6 +286,9 @@ impl HostLeader {
         }
         if purged.messages > 0 {
             purged.ops.into_iter().for_each(|purge| self.batcher.purge(purge));
+            if self.catalogue.supports_takeover() && queue.lanes.uses_delivered_marks() {
+                queue.stored.get_or_insert_default().record_purge((session, request), purged.messages, now);
+            }
         }
         self.purge_keys(id);
         self.batcher.defer_response(session, request, SessionResponse::Purged(purged.messages));

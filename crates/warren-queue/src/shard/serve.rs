@@ -48,8 +48,8 @@ impl HostLeader {
             gets: Vec::new(),
             wait_times: self.metrics.wait_times_mut(),
         };
-        if self.phase.is_taking_over() && queue.consumers.has_gets() {
-            // Only consumers may get the expired messages that are kept below.
+        if queue.take_read_timeout(now) || (self.phase.is_taking_over() && queue.consumers.has_gets()) {
+            // Only consumers may get the expired messages that are kept below, and only for a short time.
             queue.mark_examined();
         }
         queue.expire(now, &mut self.cache);
@@ -71,7 +71,7 @@ impl HostLeader {
         let may_have_consumer = self.phase.is_reattaching()
             && (!queue.consumers.has_capacity() || !queue.inventory.withheld().is_empty())
             && queue.may_expire();
-        if !queue.lanes.waits_for_mark() && !may_have_consumer {
+        if !queue.keeps_new_messages_for_read(now) && !queue.lanes.waits_for_mark() && !may_have_consumer {
             queue.mark_examined();
             queue.expire(now, &mut self.cache);
         }
@@ -122,6 +122,7 @@ impl HostLeader {
             }
             self.sessions.send(get.session, request::get_reply(get.request, delivery, remaining), outputs);
         }
+        queue.store_deaths(self.catalogue.supports_takeover());
         if queue.has_side_lanes() {
             self.drive_side_lanes(id, outputs);
         }
@@ -139,10 +140,7 @@ impl HostLeader {
 
     fn load(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        // A grouped queue learns the sizes from its index.
-        if queue.settings.max_length_bytes.is_some() && !queue.schedule.is_grouped() {
-            outputs.extend(queue.inventory.start_sizes_read().map(|read| read.into_output(id, 0)));
-        }
+        outputs.extend(queue.start_sizes_read().map(|read| read.into_output(id, 0)));
         let Some(request) = queue.start_next_load(now, &self.cache) else { return };
         if !self.cache.has_capacity(request.max_bytes) {
             self.unload_idle(id);

@@ -92,25 +92,27 @@ pub enum Op {
     Crash(u8, u64),
     /// All nodes are down for this many milliseconds.
     Restart(u64),
-    /// The leader crashes during the next operation, if that is a client's.
+    /// The leader crashes during the next operation, if that is a client's or a policy change.
     Interrupt(Fault),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Fault {
-    /// The operation reaches the new leader before the other node has attached.
+    /// The operation reaches the new leader before the other node has attached. A policy changes while there is no leader.
     Takeover,
     /// The operation's first record is lost.
     RecordLost,
     /// The operation's first record commits, but the leader does not learn that.
     RecordCommitted,
+    /// The operation reaches a new leader whose catalogue lacks the last policy change. It also applies to a crash.
+    StaleCatalogue,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum LeaderChange {
     Handover,
     Crash,
-    CrashWithRecordInFlight,
+    CrashWithRecordInFlight { is_committed: bool },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -21,13 +21,11 @@ pub fn is_fatal(part: &str) -> bool {
     matches!(part, "panic" | "busy")
 }
 
-/// Unless `is_strict` is set, sizes are not compared while the queue has messages from an earlier leader. That open
-/// defect would end most cases at their first leader change.
-pub fn compare(case: &Case, is_strict: bool) -> Result<(), Difference> {
+pub fn compare(case: &Case) -> Result<(), Difference> {
     let mut cluster = Cluster::new(case);
     // All states of the model that explain the observations so far.
     let mut models = vec![Model::new(case)];
-    let (mut fault, mut last_inherited) = (None, None);
+    let mut fault = None;
     for (at, op) in case.ops.iter().enumerate() {
         let mut next = match op {
             Op::Handover(_) | Op::Crash(..) | Op::Restart(_) | Op::Interrupt(_)
@@ -49,16 +47,10 @@ pub fn compare(case: &Case, is_strict: bool) -> Result<(), Difference> {
                 part: if details.contains(NEVER_IDLE) { "busy" } else { "panic" },
                 details,
             })?;
-            if cluster.change.is_some() && !is_strict {
-                last_inherited = actual.messages.keys().last().copied();
-            }
             let successors = models.iter().flat_map(|model| model.successors(&op, cluster.change, &actual));
             let (mut matching, mut first) = (Vec::new(), None);
             for mut model in successors {
-                let mut expected = std::mem::take(&mut model.expected);
-                if actual.messages.keys().any(|id| Some(*id) <= last_inherited) {
-                    expected.bytes = actual.bytes;
-                }
+                let expected = std::mem::take(&mut model.expected);
                 match expected.difference(&actual) {
                     Some(part) => first = first.or(Some((part, expected))),
                     None if matching.contains(&model) => {}

@@ -27,8 +27,8 @@ impl Random {
     }
 
     /// Keeps each item with its probability in percent.
-    fn subset<T: Copy>(&mut self, items: &[(usize, T)]) -> Vec<T> {
-        items.iter().filter(|(percent, _)| self.chance(*percent)).map(|(_, item)| *item).collect()
+    fn subset<T: Clone>(&mut self, items: &[(usize, T)]) -> Vec<T> {
+        items.iter().filter(|(percent, _)| self.chance(*percent)).map(|(_, item)| item.clone()).collect()
     }
 }
 
@@ -43,9 +43,13 @@ pub fn generate(seed: u64) -> Case {
     let arguments = settings::arguments(random, kind);
     // Each case omits some operations, so that it uses the others often enough to reach deep states.
     let enabled: Vec<usize> = (0..100).filter(|number| *number < 12 || random.chance(60)).collect();
-    let ops = (0..60).map(|_| match random.pick(&enabled) {
-        96.. => Op::Policy(settings::policy(random, kind, &arguments)),
-        number => op(random, number),
+    let ops = (0..60).flat_map(|_| match random.pick(&enabled) {
+        96.. => {
+            let before = random.subset(&[(25, Op::Interrupt(Fault::Takeover))]);
+            let after = random.subset(&[(25, Op::Interrupt(Fault::StaleCatalogue))]);
+            [before, vec![Op::Policy(settings::policy(random, kind, &arguments))], after].concat()
+        }
+        number => vec![op(random, number)],
     });
     Case { ops: ops.collect(), setup, arguments }
 }

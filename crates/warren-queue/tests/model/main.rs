@@ -9,12 +9,10 @@ mod compare;
 mod generate;
 #[path = "../suite/kit/mod.rs"]
 mod kit;
-mod open_defects;
 mod reference;
 mod regressions;
 mod settings;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use compare::{Difference, compare, is_fatal};
@@ -32,26 +30,20 @@ fn seeds() -> Range<u64> {
 
 #[test]
 fn the_leader_behaves_like_the_model() {
-    let (mut known, mut failed) = (BTreeMap::<&str, u64>::new(), Vec::new());
+    let mut failed = Vec::new();
     for seed in seeds() {
         let mut case = generate(seed);
-        let Err(Difference { at, part, .. }) = compare(&case, false) else { continue };
+        let Err(Difference { at, part, .. }) = compare(&case) else { continue };
         case.ops.truncate(at + 1);
         let case = shrink(case, |case| {
-            compare(case, false)
-                .is_err_and(|other| other.part == part || !(is_fatal(other.part) || is_fatal(part)))
+            compare(case).is_err_and(|other| other.part == part || !(is_fatal(other.part) || is_fatal(part)))
         });
-        let Difference { part, details, .. } = compare(&case, false).unwrap_err();
-        if let Some(defect) = open_defects::explain(&case, part) {
-            *known.entry(defect).or_default() += 1;
-            continue;
-        }
+        let Difference { part, details, .. } = compare(&case).unwrap_err();
         println!("seed {seed}, {part}: {case}\n{details}");
         failed.push(seed);
         if failed.len() == DIFFERENCES_MAX {
             break;
         }
     }
-    println!("cases that ended at an open defect: {known:#?}");
     assert!(failed.is_empty(), "the leader differs from the model for the seeds {failed:?}");
 }

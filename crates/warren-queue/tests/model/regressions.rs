@@ -1,14 +1,17 @@
 //! Shrunk cases of defects that are fixed.
 
-use crate::case::{Case, Fault::*, Op::*, Outcome::*, Property::*, Setup::*, case};
+use crate::case::{Case, ConsumerOption::*, Fault::*, Op::*, Outcome::*, Property::*, Setup::*, case};
 use crate::compare::compare;
 
 const GROUPS: (&str, &str) = ("x-group-by", "header:tenant");
 const KEYS: (&str, &str) = ("x-message-keys", "true");
 const QUORUM: (&str, &str) = ("x-queue-type", "quorum");
+const DEAD_LETTERS: (&str, &str) = ("x-dead-letter-exchange", "failed");
+const AT_LEAST_ONCE: (&str, &str) = ("x-dead-letter-strategy", "at-least-once");
+const REJECT_PUBLISH: (&str, &str) = ("x-overflow", "reject-publish");
 
 fn check(case: Case) {
-    if let Err(difference) = compare(&case, false) {
+    if let Err(difference) = compare(&case) {
         panic!("operation {}:\n{}", difference.at, difference.details);
     }
 }
@@ -227,5 +230,235 @@ fn a_single_active_consumer_gets_a_message_with_a_ttl_of_0_during_a_takeover() {
         [],
         [("x-single-active-consumer", "true")],
         [Consume(0, vec![]), Interrupt(Takeover), Publish(0, vec![Expiration(0)])],
+    ));
+}
+
+#[test]
+fn a_stale_catalogue_does_not_bring_back_a_removed_ttl() {
+    check(case(
+        [],
+        [],
+        [
+            Policy(vec![("x-message-ttl", "1000")]),
+            Policy(vec![]),
+            Publish(0, vec![]),
+            Interrupt(StaleCatalogue),
+            Crash(0, 0),
+            Wait(1000),
+        ],
+    ));
+}
+
+#[test]
+fn a_stale_catalogue_does_not_bring_back_a_removed_length_limit() {
+    check(case(
+        [],
+        [],
+        [
+            Policy(vec![("x-max-length", "1")]),
+            Policy(vec![]),
+            Publish(0, vec![]),
+            Publish(0, vec![]),
+            Interrupt(StaleCatalogue),
+            Crash(0, 0),
+        ],
+    ));
+}
+
+#[test]
+fn a_ttl_that_is_set_while_there_is_no_leader_spares_the_backlog() {
+    check(case(
+        [],
+        [],
+        [Publish(0, vec![]), Wait(5000), Interrupt(Takeover), Policy(vec![("x-message-ttl", "1000")])],
+    ));
+}
+
+#[test]
+fn a_ttl_that_is_removed_while_there_is_no_leader_stays_with_the_backlog() {
+    check(case(
+        [],
+        [],
+        [
+            Policy(vec![("x-message-ttl", "1000")]),
+            Publish(0, vec![]),
+            Interrupt(Takeover),
+            Policy(vec![]),
+            Publish(0, vec![]),
+            Crash(0, 1000),
+        ],
+    ));
+}
+
+#[test]
+fn a_new_leader_keeps_a_replaced_message_that_was_requeued_before_the_newest_value_expired() {
+    check(case(
+        [],
+        [KEYS],
+        [
+            Publish(0, vec![Key("k", "")]),
+            Get(0),
+            Publish(0, vec![Key("k", "replace"), Expiration(1000)]),
+            Settle(0, Requeue),
+            Wait(1000),
+            Crash(0, 0),
+        ],
+    ));
+}
+
+#[test]
+fn a_new_leader_learns_the_sizes_of_the_messages_below_the_delivered_mark() {
+    check(case([], [], [Consume(0, vec![]), Publish(0, vec![]), Crash(0, 0)]));
+}
+
+#[test]
+fn reject_publish_counts_unclaimed_messages() {
+    check(case(
+        [],
+        [("x-max-length", "1"), REJECT_PUBLISH],
+        [
+            Consume(0, vec![Prefetch(1)]),
+            Publish(0, vec![]),
+            Publish(0, vec![]),
+            Interrupt(Takeover),
+            Publish(1, vec![]),
+        ],
+    ));
+}
+
+#[test]
+fn a_pending_dead_letter_of_a_grouped_queue_survives_a_crash() {
+    check(case(
+        [],
+        [QUORUM, DEAD_LETTERS, REJECT_PUBLISH, AT_LEAST_ONCE, ("x-group-by", "routing-key")],
+        [DeadLetterOutage(true), Publish(0, vec![]), Get(0), Settle(0, Reject), Crash(0, 0)],
+    ));
+}
+
+#[test]
+fn a_crash_does_not_undo_a_rejection() {
+    check(case([], [DEAD_LETTERS], [Publish(0, vec![]), Get(0), Interrupt(RecordLost), Settle(0, Reject)]));
+}
+
+#[test]
+fn a_message_with_a_ttl_of_0_expires_if_its_leader_crashes_after_the_commit() {
+    check(case([], [], [Consume(0, vec![]), Interrupt(RecordCommitted), Publish(0, vec![Expiration(0)])]));
+}
+
+#[test]
+fn a_requeue_counts_if_the_message_was_redelivered_before_its_commit() {
+    check(case(
+        [],
+        [],
+        [
+            Consume(0, vec![]),
+            Publish(0, vec![]),
+            Interrupt(RecordLost),
+            Settle(0, Modify(0)),
+            Settle(0, Requeue),
+        ],
+    ));
+}
+
+#[test]
+fn a_resent_purge_reports_its_messages() {
+    check(case([], [], [Publish(0, vec![]), Interrupt(RecordCommitted), Purge]));
+}
+
+#[test]
+fn a_new_leader_expires_a_message_that_its_predecessor_did_not_see_committed() {
+    check(case(
+        [ShortReads],
+        [],
+        [Publish(0, vec![]), Interrupt(RecordCommitted), Publish(0, vec![Expiration(0)])],
+    ));
+}
+
+#[test]
+fn a_new_leader_counts_the_failures_in_a_plain_queue() {
+    check(case(
+        [],
+        [],
+        [Publish(0, vec![]), Consume(0, vec![]), Settle(0, Fail), Handover(0), Settle(0, Fail)],
+    ));
+}
+
+#[test]
+fn a_stale_catalogue_does_not_skip_the_limit_of_an_unused_queue() {
+    check(case(
+        [],
+        [REJECT_PUBLISH],
+        [Policy(vec![("x-max-length", "0")]), Interrupt(StaleCatalogue), Publish(0, vec![])],
+    ));
+}
+
+#[test]
+fn a_delivered_message_expires_on_time_after_a_purge_and_a_restart() {
+    check(case(
+        [ShortReads],
+        [],
+        [Publish(0, vec![]), Consume(1, vec![]), Publish(0, vec![Expiration(1000)]), Purge, Restart(5000)],
+    ));
+}
+
+#[test]
+fn a_replaced_message_is_not_dead_lettered_while_its_groups_load() {
+    check(case(
+        [ShortReads],
+        [KEYS, GROUPS, DEAD_LETTERS, ("x-max-length", "0")],
+        [
+            Consume(1, vec![]),
+            Publish(0, vec![Key("k", "drop")]),
+            Publish(1, vec![Tenant("a"), Key("k", "replace")]),
+            Restart(700_000),
+        ],
+    ));
+}
+
+#[test]
+fn a_group_whose_first_message_is_being_moved_keeps_its_length_limit() {
+    check(case(
+        [],
+        [GROUPS, REJECT_PUBLISH, ("x-group-max-length", "1")],
+        [
+            Publish(0, vec![Tenant("a")]),
+            StartMove(0),
+            Publish(0, vec![Tenant("a")]),
+            Consume(0, vec![]),
+            Publish(0, vec![Tenant("a")]),
+        ],
+    ));
+}
+
+#[test]
+fn a_message_keeps_its_deduplication_key_after_a_failed_move() {
+    check(case(
+        [],
+        [("x-message-deduplication", "true"), ("x-deduplication-scope", "queue")],
+        [
+            Publish(0, vec![Id("j")]),
+            StartMove(0),
+            Publish(0, vec![Id("j"), Expiration(1000)]),
+            AbortMove(0),
+            Wait(1000),
+            Publish(0, vec![Id("j")]),
+        ],
+    ));
+}
+
+#[test]
+fn a_new_leader_does_not_count_a_retry_as_ready() {
+    check(case(
+        [],
+        [],
+        [
+            Consume(0, vec![]),
+            Publish(0, vec![]),
+            Cancel(0),
+            Settle(0, Modify(1500)),
+            Policy(vec![]),
+            Interrupt(StaleCatalogue),
+            Declare,
+        ],
     ));
 }

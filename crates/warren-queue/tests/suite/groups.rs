@@ -104,6 +104,8 @@ fn fail_over_to_stale_catalogue(harness: &mut Harness) -> Arc<QueueSettings> {
 /// Returns a harness with two messages of one group, in a queue that a policy of revision 5 has grouped.
 fn grouped_by_policy() -> Harness {
     let mut harness = ordered_harness();
+    // Otherwise the whole shard would wait for the catalogue.
+    harness.directory.has_old_node = true;
     (harness.directory.revision, harness.directory.settings_revision) = (5, 5);
     publish(&mut harness, &["a1", "a2"]);
     harness

@@ -237,7 +237,15 @@ fn a_resent_return_does_not_requeue_a_redelivery() {
         failed: false,
         deferrable: true,
     };
-    assert_eq!(out[1..], [HomeOutput::Send(return_deliveries), HomeOutput::Send(settle)]);
+    // The leader only counts the return of the messages that it has redelivered.
+    let superseded = HomeFrame::Return {
+        seq: 1,
+        queue: crate::groups::STATE_LANE,
+        ranges: vec![range(1, 3)],
+        failed: true,
+        delivered: true,
+    };
+    assert_eq!(out[1..], [return_deliveries, superseded, settle].map(HomeOutput::Send));
 }
 
 #[test]

@@ -10,6 +10,11 @@ use crate::kit::*;
 
 const QUEUES: u64 = 1500;
 
+/// Returns the number of lanes in the store, apart from the one with the shard's revision.
+fn stored_lanes(harness: &Harness) -> u64 {
+    harness.store.opening_state().queues.len() as u64 - 1
+}
+
 /// Returns a harness in which each of `count` queues has had one message.
 fn used_once(count: u64) -> Harness {
     let mut harness = Harness::with(config(), Directory::with(1..=count));
@@ -106,6 +111,8 @@ fn a_message_whose_removal_is_uncommitted_does_not_return_to_an_idle_queue() {
     let mut harness = used_once(1);
     harness.hold = true;
     assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q }), None);
+    // The queue keeps the result of the purge for a minute.
+    harness.wait(60_000);
     harness.wait(10_000);
     assert_eq!((sizes(&harness), harness.store.live(Q)), ((0, 1, 0), vec![Position(1)]));
     let got = harness.request(1, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual });
@@ -131,7 +138,7 @@ fn a_new_leader_scans_idle_queues_in_steps_and_drops_the_deleted_ones() {
     assert!(most <= 1024, "{most} lookups in one tick");
     harness.wait(5000);
     assert_eq!(sizes(&harness), (0, QUEUES - 1, 0));
-    assert_eq!(harness.store.opening_state().queues.len() as u64, QUEUES - 1);
+    assert_eq!(stored_lanes(&harness), QUEUES - 1);
 }
 
 #[test]
@@ -139,7 +146,7 @@ fn deleting_an_idle_queue_drops_its_stored_state() {
     let mut harness = idle(1);
     harness.directory.queues.remove(&Q);
     harness.input(Input::QueueDeleted(Q));
-    assert_eq!((sizes(&harness), harness.store.opening_state().queues), ((0, 0, 0), vec![]));
+    assert_eq!((sizes(&harness), stored_lanes(&harness)), ((0, 0, 0), 0));
 }
 
 #[test]

@@ -27,4 +27,6 @@ mod publishing;
 mod sessions;
 mod single_active;
 mod streams;
+mod structure;
 mod takeover;
+mod used_settings;

@@ -1,10 +1,14 @@
 //! A planned change of leader, which clients must not notice.
 
+use crate::groups::{grouping, with_headers};
 use crate::kit::{Harness, Q, consumer, held, message, range};
 use warren_proto::session::{Counts, HomeFrame, SessionRequest, SessionResponse, Subscribe};
 use warren_queue::{HandoverStage, Input, SessionKey};
-use warren_types::groups::QueueControl;
+use warren_types::groups::{GroupLimits, QueueControl, Rate};
 use warren_types::{Message, QueueSettings};
+
+const HELD_BACK: &str =
+    "a pause, a rate limit or a message group holds back messages below the delivered mark";
 
 /// A queue with six messages, whose consumer has received the first two. All are below the delivered mark.
 fn with_backlog(settings: QueueSettings, subscribe: Subscribe) -> Harness {
@@ -107,7 +111,27 @@ fn a_handover_does_not_wait_for_a_paused_queue() {
     let mut harness = with_backlog(QueueSettings::default(), consumer(7, 2));
     assert!(harness.leader.control(harness.now, &harness.directory, Q, QueueControl::Pause, 1).is_ok());
     harness.flush();
-    assert_eq!(advance(&mut harness), Err("a paused queue has messages below its delivered mark"));
+    assert_eq!(advance(&mut harness), Err(HELD_BACK));
+}
+
+#[test]
+fn groups_and_rate_limits_prevent_a_handover_only_while_they_hold_back_messages() {
+    let limits = GroupLimits { concurrency: 1, ..GroupLimits::default() };
+    let rate = std::num::NonZeroU64::new(1).map(Rate);
+    for settings in [
+        QueueSettings { grouping: Some(grouping("user", limits, false)), ..QueueSettings::default() },
+        QueueSettings { delivery_rate: rate, ..QueueSettings::default() },
+    ] {
+        let mut harness = Harness::new();
+        harness.directory.settings.insert(Q, settings.into());
+        harness.attach(1, 1, 1);
+        harness.subscribe(1, 7, 5);
+        harness.publish_messages(1, vec![with_headers("a", &[("user", "u")])]);
+        assert_eq!(harness.delivered(1, 7), ["a"]);
+        assert_eq!(harness.leader.handover_obstacle(harness.now), None);
+        harness.publish_messages(1, vec![with_headers("b", &[("user", "u")])]);
+        assert_eq!(advance(&mut harness), Err(HELD_BACK));
+    }
 }
 
 #[test]

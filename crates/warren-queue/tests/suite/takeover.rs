@@ -123,7 +123,7 @@ fn a_plain_queue_waits_for_no_node_and_stores_nothing() {
     harness.fail_over(0, &[1, 2]);
     harness.attach_with(2, 2, 2, vec![consumer(1, 0)], vec![]);
     harness.publish(2, &["a"]);
-    harness.return_deliveries(2, &[range(1, 1)], true, true);
+    harness.return_deliveries(2, &[range(1, 1)], false, true);
     assert_eq!(harness.delivered(2, 1), ["a", "a*"]);
     assert_eq!(harness.store.opening_state().queues.len(), 1);
 }
@@ -346,6 +346,39 @@ fn a_new_message_does_not_expire_while_its_consumer_waits_for_claims() {
     harness.publish(2, &["b"]);
     harness.attach_with(1, 1, 2, vec![], vec![held(None, &[range(1, 1)])]);
     assert_eq!(harness.delivered(2, 2), ["b"]);
+}
+
+#[test]
+fn a_new_message_outlives_its_ttl_only_briefly_while_its_consumer_waits_for_a_read() {
+    for (read_ms, expected) in [(0, &["a", "b"][..]), (50, &["a"])] {
+        let mut harness = with(QueueSettings::default());
+        harness.publish(1, &["a"]);
+        harness.hold_reads = true;
+        harness.configure(grouped(None));
+        harness.subscribe(1, 7, 0);
+        harness.publish_messages(1, vec![expiring("b", "0")]);
+        harness.wait(read_ms);
+        harness.hold_reads = false;
+        assert!(!harness.pending_reads.is_empty());
+        while let Some(read) = harness.pending_reads.pop_front() {
+            harness.input(read);
+        }
+        assert_eq!(harness.delivered(1, 7), expected);
+    }
+}
+
+#[test]
+fn only_a_publish_that_may_not_fit_waits_for_the_claims() {
+    let overflow = warren_types::Overflow::RejectPublish;
+    let mut harness = with(QueueSettings { max_length: Some(2), overflow, ..QueueSettings::default() });
+    harness.subscribe(1, 7, 1);
+    harness.publish(1, &["a"]);
+    harness.fail_over(0, &[1, 2]);
+    harness.attach(3, 2, 2);
+    harness.publish(3, &["b", "c"]);
+    assert_eq!(harness.confirmed_seqs(3).0, 1);
+    harness.attach_with(4, 1, 2, existing(consumer(7, 1)), vec![held(Some(7), &[range(1, 1)])]);
+    assert_eq!((harness.confirmed_seqs(3).0, harness.counts()), (2, (2, 1)));
 }
 
 #[test]

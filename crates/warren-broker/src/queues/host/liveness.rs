@@ -1,12 +1,42 @@
-//! Handles network delays in a host. The host waits for its leader lease to be renewed, and for reachable
-//! nodes to claim their unacknowledged deliveries.
+//! Handles network delays in a host. The host waits for its catalogue to catch up, for its leader lease to be
+//! renewed, and for reachable nodes to claim their unacknowledged deliveries.
 
+use futures_util::future::BoxFuture;
+use tokio::time::Instant;
+use tracing::info;
 use warren_queue::Input;
 use warren_types::NodeId;
 
+use super::directory::Directory;
 use super::{Backend, HostTask};
 
 impl HostTask {
+    /// Waits while this node's catalogue is older than one that an earlier leader has used, or until the host stops.
+    pub(super) async fn await_catalogue(&mut self, mut catalogue_current: BoxFuture<'static, ()>) {
+        let mut revisions = self.catalogue.revision();
+        if !self.is_catalogue_behind() {
+            return;
+        }
+        info!(host = %self.host, "waiting for this node's metadata to catch up before serving the shard");
+        self.step(Input::Tick);
+        while self.is_catalogue_behind() {
+            tokio::select! {
+                () = self.stop.cancelled() => return,
+                // The host has proposed nothing, so the channel can only close.
+                _ = self.applied.recv() => return,
+                Ok(()) = revisions.changed() => {}
+                () = &mut catalogue_current => self.step(Input::CatalogueCurrent),
+            }
+        }
+        // The state machine starts with this step, so that no inspection finds it waiting.
+        self.step(Input::Tick);
+        self.woken = Instant::now();
+    }
+
+    fn is_catalogue_behind(&self) -> bool {
+        self.machine.is_ahead_of(&Directory(&self.catalogue.read(), self.host))
+    }
+
     /// Returns whether the host holds the leader lease and may deliver messages. Without the lease, another
     /// node may already lead the shard.
     pub(super) fn has_lease(&self) -> bool {

@@ -23,6 +23,21 @@ impl Queue {
         groups.scheduler.room(&key, capacity).is_some_and(|room| room <= admitted)
     }
 
+    pub(in crate::queue) fn has_group_length_limit(&self) -> bool {
+        let mut overrides =
+            self.stored.iter().flat_map(|stored| stored.groups()).map(|(_, group)| group.overrides);
+        self.schedule.groups().is_some_and(|groups| {
+            groups.grouping.limits.max_length.is_some() || overrides.any(|own| own.max_length.is_some())
+        })
+    }
+
+    /// Whether the message's group would be full with this many messages, or its limit has not been read yet.
+    pub(in crate::queue) fn group_may_be_full(&self, message: &Message, messages: u64) -> bool {
+        let (Some(groups), Some(stored)) = (self.schedule.groups(), &self.stored) else { return false };
+        let own = stored.group(&group_key(message, &groups.grouping.by)).overrides.max_length;
+        stored.is_loading() || own.or(groups.grouping.limits.max_length).is_some_and(|max| messages >= max)
+    }
+
     /// Whether the message at `position` is known to be in another group than `message`.
     pub(crate) fn is_in_other_group(&self, position: Position, message: &Message) -> bool {
         self.schedule.groups().is_some_and(|groups| {

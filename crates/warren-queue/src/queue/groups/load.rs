@@ -221,7 +221,8 @@ impl Queue {
         covered: &[PositionRange],
     ) {
         for stored in messages {
-            let status = self.group_status(stored.position).unwrap_or(Status::Settling);
+            let status =
+                self.group_status(stored.position).unwrap_or_else(|| self.leaving_status(stored.position));
             let Some(groups) = self.schedule.groups_mut() else { return };
             let Some(loading) = groups.loading.as_deref_mut() else { return };
             if loading.unplaced.contains(stored.position) {
@@ -336,7 +337,9 @@ impl Queue {
         };
         let (is_early, resumed) = (loading.early.remove(position), loading.resumed);
         let is_leaving = is_early || loading.unplaced.contains(position);
-        let Some(status) = status.or(is_leaving.then_some(Status::Settling)) else { return false };
+        let Some(status) = status.or_else(|| is_leaving.then(|| self.leaving_status(position))) else {
+            return false;
+        };
         self.lanes.at(position).open_up_to(position, status == Status::Ready);
         if status == Status::Ready {
             self.inventory.learn_size(position, size.into());

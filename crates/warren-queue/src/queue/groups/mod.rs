@@ -112,6 +112,10 @@ impl Queue {
         }
     }
 
+    pub(crate) fn is_loading_groups(&self) -> bool {
+        self.schedule.groups().is_some_and(Groups::is_loading)
+    }
+
     /// Returns the grouping to apply. Only an operator ends a hold, so the keys do not change while a group is held.
     fn effective_grouping(&self) -> Option<Grouping> {
         let configured = self.settings.grouping.as_deref().cloned();
@@ -203,12 +207,17 @@ impl Queue {
         if groups.grouping.holds_on_failure {
             groups.hold(position, stored);
         }
-        let status = match reason {
-            DeathReason::Rejected | DeathReason::DeliveryLimit => Status::Settling,
-            DeathReason::MaxLength => Status::Dropped,
-            DeathReason::Expired => Status::Expired,
-        };
-        groups.set_status(position, status);
+        groups.set_status(position, status_after(reason));
+    }
+
+    /// Reports a dead letter that an earlier leader left. That leader has stored the hold, if there was one.
+    pub(super) fn report_earlier_failure(&mut self, position: Position, reason: DeathReason) {
+        self.schedule.report_status(position, status_after(reason));
+    }
+
+    /// Returns the status of a message that has left the queue, and whose settlement is not committed.
+    fn leaving_status(&self, position: Position) -> Status {
+        self.inventory.dead_letters().reason(position).map_or(Status::Settling, status_after)
     }
 
     /// Releases the groups of messages whose settlement is committed.
@@ -279,6 +288,14 @@ impl Queue {
         groups.scheduler.set_control(key, control);
         self.configure_groups();
         true
+    }
+}
+
+fn status_after(reason: DeathReason) -> Status {
+    match reason {
+        DeathReason::Rejected | DeathReason::DeliveryLimit => Status::Settling,
+        DeathReason::MaxLength => Status::Dropped,
+        DeathReason::Expired => Status::Expired,
     }
 }
 

@@ -6,8 +6,9 @@ use std::num::NonZeroU64;
 use bytes::Bytes;
 use warren_proto::operate::Taken;
 use warren_types::groups::{GroupOverrides, GroupState, Rate};
-use warren_types::{Position, PositionRange, SessionId, UnixMillis};
+use warren_types::{Position, PositionRange, RequestId, SessionId, UnixMillis};
 
+use crate::DeathReason;
 use crate::scheduler::GroupControl;
 
 const QUEUE_TAG: u8 = b'q';
@@ -23,6 +24,11 @@ const CLOCK_TAG: u8 = b'c';
 const RETURN_TAG: u8 = b'n';
 const RESERVED_TAG: u8 = b'v';
 const EXPIRIES_TAG: u8 = b'e';
+const PURGE_TAG: u8 = b'p';
+
+/// The reasons of deaths, which are numbered from 1 in this order.
+const DEATH_REASONS: [DeathReason; 4] =
+    [DeathReason::Rejected, DeathReason::DeliveryLimit, DeathReason::Expired, DeathReason::MaxLength];
 
 /// The state of the queue as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,9 +75,17 @@ pub(crate) struct ReturnEntry {
     pub(crate) frame: (SessionId, u64),
     pub(crate) failures: u32,
     pub(crate) returns: u32,
-    /// Whether the message was rejected, and waits to be dead-lettered.
-    pub(crate) is_rejected: bool,
+    /// The reason and the size of a message that waits to be dead-lettered.
+    pub(crate) death: Option<(DeathReason, u32)>,
     pub(crate) annotations: Bytes,
+}
+
+/// The result of a purge whose request may be resent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PurgeEntry {
+    pub(crate) request: (SessionId, RequestId),
+    pub(crate) messages: u64,
+    pub(crate) time: UnixMillis,
 }
 
 /// The part of a queue in which messages expire out of order.
@@ -97,8 +111,10 @@ pub(crate) enum StateEntry {
     Expiries(ExpiriesEntry),
     /// The queue's TTL for the messages of a lane up to this position, and above the previous such entry.
     Ttl(Position, Option<u64>),
-    /// A publisher replaced this message while it could not be removed.
-    Replaced(Position),
+    /// A publisher replaced this message while it could not be removed. The flag is whether it has returned since, and
+    /// keeps its place.
+    Replaced(Position, bool),
+    Purge(PurgeEntry),
 }
 
 /// The `x-message-key` of one message, with what is needed to remove that message without reading it.
@@ -147,7 +163,10 @@ impl StateEntry {
             Self::Ttl(last, ttl_ms) => {
                 encode(TTL_TAG, &[last.0, ttl_ms.map_or(0, |ms| ms.saturating_add(1))], &[])
             }
-            Self::Replaced(position) => encode(REPLACED_TAG, &[position.0], &[]),
+            Self::Replaced(position, is_kept) => encode(REPLACED_TAG, &[position.0, (*is_kept).into()], &[]),
+            Self::Purge(PurgeEntry { request: (session, request), messages, time }) => {
+                encode(PURGE_TAG, &[session.0, request.0, *messages, time.0], &[])
+            }
             Self::Migration(MigrationEntry { migration, baseline, dropped, taken }) => encode(
                 MIGRATION_TAG,
                 &[*migration, *baseline, *dropped, taken.messages, taken.next_offset],
@@ -158,17 +177,22 @@ impl StateEntry {
             }
             Self::Return(
                 position,
-                ReturnEntry { frame: (session, seq), failures, returns, is_rejected, annotations },
+                ReturnEntry { frame: (session, seq), failures, returns, death, annotations },
             ) => {
+                let reason =
+                    (1..).zip(DEATH_REASONS).find(|(_, reason)| Some(*reason) == death.map(|death| death.0));
                 let numbers = [
                     position.0,
                     session.0,
                     *seq,
                     (*failures).into(),
                     (*returns).into(),
-                    (*is_rejected).into(),
+                    reason.map_or(0, |(number, _)| number),
                 ];
-                encode(RETURN_TAG, &numbers, annotations)
+                let mut out = vec![RETURN_TAG];
+                put_fields(&mut out, &numbers, annotations);
+                death.iter().for_each(|(_, size)| put_number(&mut out, (*size).into()));
+                out.into()
             }
             Self::Reserved(messages) => {
                 let (mut out, mut last) = (vec![RESERVED_TAG], 0);
@@ -218,16 +242,21 @@ impl StateEntry {
                 let (time, is_group, key) = (fields.number()?, fields.number()? != 0, fields.bytes()?);
                 Self::Clock(is_group.then(|| Bytes::copy_from_slice(key)), UnixMillis(time))
             }
-            RETURN_TAG => Self::Return(
-                Position(fields.number()?),
-                ReturnEntry {
-                    frame: (SessionId(fields.number()?), fields.number()?),
-                    failures: fields.small_number()?,
-                    returns: fields.small_number()?,
-                    is_rejected: fields.number()? != 0,
-                    annotations: Bytes::copy_from_slice(fields.bytes()?),
-                },
-            ),
+            RETURN_TAG => {
+                let (message, frame) =
+                    (Position(fields.number()?), (SessionId(fields.number()?), fields.number()?));
+                let (failures, returns, reason) =
+                    (fields.small_number()?, fields.small_number()?, fields.number()?);
+                let annotations = Bytes::copy_from_slice(fields.bytes()?);
+                let reason = (1..).zip(DEATH_REASONS).find(|(number, _)| *number == reason);
+                let death = reason.map(|(_, reason)| (reason, fields.small_number().unwrap_or_default()));
+                Self::Return(message, ReturnEntry { frame, failures, returns, death, annotations })
+            }
+            PURGE_TAG => Self::Purge(PurgeEntry {
+                request: (SessionId(fields.number()?), RequestId(fields.number()?)),
+                messages: fields.number()?,
+                time: UnixMillis(fields.number()?),
+            }),
             RESERVED_TAG => {
                 let (mut messages, mut last) = (Vec::new(), 0_u64);
                 while !fields.0.is_empty() {
@@ -241,7 +270,7 @@ impl StateEntry {
                 latest: UnixMillis(fields.number()?),
             }),
             TTL_TAG => Self::Ttl(Position(fields.number()?), fields.number()?.checked_sub(1)),
-            REPLACED_TAG => Self::Replaced(Position(fields.number()?)),
+            REPLACED_TAG => Self::Replaced(Position(fields.number()?), fields.number()? != 0),
             RETRY_TAG => Self::Retry(
                 Position(fields.number()?),
                 RetryEntry { until: UnixMillis(fields.number()?), attempts: fields.small_number()? },
@@ -383,7 +412,7 @@ mod tests {
             frame: (SessionId(2), 3),
             failures: 4,
             returns: 5,
-            is_rejected: false,
+            death: None,
             annotations: "a".into(),
         };
         let expiries = ExpiriesEntry { range: PositionRange::one(Position(1)), latest: UnixMillis(2) };
@@ -398,10 +427,25 @@ mod tests {
             ),
             (StateEntry::Clock(Some("a".into()), UnixMillis(8)), b"c\x08\x01\x01a"),
             (StateEntry::Reserved(vec![Position(5), Position(7)]), b"v\x05\x02"),
+            (
+                StateEntry::Return(
+                    Position(1),
+                    ReturnEntry { death: Some((DeathReason::Expired, 9)), ..returned.clone() },
+                ),
+                b"n\x01\x02\x03\x04\x05\x03\x01a\x09",
+            ),
+            (
+                StateEntry::Purge(PurgeEntry {
+                    request: (SessionId(1), RequestId(2)),
+                    messages: 3,
+                    time: UnixMillis(4),
+                }),
+                b"p\x01\x02\x03\x04\x00",
+            ),
             (StateEntry::Return(Position(1), returned), b"n\x01\x02\x03\x04\x05\x00\x01a"),
             (StateEntry::Expiries(expiries), b"e\x01\x01\x02\x00"),
             (StateEntry::Ttl(Position(7), Some(0)), b"l\x07\x01\x00"),
-            (StateEntry::Replaced(Position(7)), b"x\x07\x00"),
+            (StateEntry::Replaced(Position(7), true), b"x\x07\x01\x00"),
             (StateEntry::Queue(queue), &b"q\x01\xac\x02\x01\x05\x0brouting-key"[..]),
             (
                 StateEntry::Group(

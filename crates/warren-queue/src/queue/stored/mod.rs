@@ -5,7 +5,9 @@
 //! before it delivers, and changes nothing until then.
 
 mod clocks;
+mod deaths;
 mod format;
+mod purges;
 mod replaced;
 mod reservations;
 mod returns;
@@ -49,6 +51,7 @@ pub(crate) struct StoredState {
     committed_to: Position,
     ttls: ttl::EarlierTtls,
     replaced: replaced::Replaced,
+    purges: Vec<(format::PurgeEntry, Position)>,
     /// The number of dropped messages that `migration` does not include yet.
     unrecorded_drops: u64,
     /// The entry that must be committed before the next delivery.
@@ -134,11 +137,18 @@ impl StoredState {
                     None
                 }
                 Some(StateEntry::Ttl(last, ttl_ms)) => self.ttls.load(last, ttl_ms, at),
-                Some(StateEntry::Replaced(message)) => self.replaced.load(message, at),
+                Some(StateEntry::Replaced(message, is_kept)) => self.replaced.load(message, is_kept, at),
+                Some(StateEntry::Purge(entry)) => {
+                    self.purges.push((entry, at));
+                    None
+                }
                 // A later release wrote this entry.
                 None => None,
             };
             replaced.into_iter().for_each(|old| self.lane.remove(old));
+        }
+        if !self.is_loading() {
+            self.replaced.finish_loading();
         }
     }
 

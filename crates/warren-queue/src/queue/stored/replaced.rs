@@ -1,6 +1,6 @@
 //! The messages that a publisher replaced while a consumer held them. They are stale if they return to the queue.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use warren_types::{Position, PositionRange};
 
@@ -9,17 +9,21 @@ use super::format::StateEntry;
 
 #[derive(Debug, Default)]
 pub(super) struct Replaced {
-    /// The position of each message's entry.
-    entries: BTreeMap<Position, Position>,
-    /// The messages that may have returned since they were last checked.
-    unchecked: BTreeSet<Position>,
+    /// The position of each message's entry, and whether the message has returned and keeps its place.
+    entries: BTreeMap<Position, (Position, bool)>,
+    /// The messages to check, each with whether it has changed hands under this leader.
+    unchecked: BTreeMap<Position, bool>,
 }
 
 impl Replaced {
     /// Adds a stored entry, and returns the entry that it makes obsolete.
-    pub(super) fn load(&mut self, message: Position, at: Position) -> Option<Position> {
-        self.unchecked.insert(message);
-        self.entries.insert(message, at)
+    pub(super) fn load(&mut self, message: Position, is_kept: bool, at: Position) -> Option<Position> {
+        self.unchecked.entry(message).or_insert(false);
+        self.entries.insert(message, (at, is_kept)).map(|(old, _)| old)
+    }
+
+    pub(super) fn finish_loading(&mut self) {
+        self.unchecked.retain(|message, _| self.entries.contains_key(message));
     }
 }
 
@@ -28,8 +32,16 @@ impl StoredState {
         self.replaced
             .entries
             .entry(message)
-            .or_insert_with(|| self.lane.write(StateEntry::Replaced(message).encode()));
-        self.replaced.unchecked.insert(message);
+            .or_insert_with(|| (self.lane.write(StateEntry::Replaced(message, false).encode()), false));
+        self.replaced.unchecked.insert(message, true);
+    }
+
+    /// Stores whether a replaced message is ready and stays so, whatever becomes of the newer value.
+    pub(crate) fn keep_replaced(&mut self, message: Position, is_kept: bool) {
+        if let Some(entry) = self.replaced.entries.get_mut(&message).filter(|entry| entry.1 != is_kept) {
+            self.lane.remove(entry.0);
+            *entry = (self.lane.write(StateEntry::Replaced(message, is_kept).encode()), is_kept);
+        }
     }
 
     pub(crate) fn is_replaced(&self, message: Position) -> bool {
@@ -37,8 +49,8 @@ impl StoredState {
     }
 
     pub(crate) fn recheck_if_replaced(&mut self, message: Position) {
-        if self.is_replaced(message) {
-            self.replaced.unchecked.insert(message);
+        if self.is_replaced(message) || self.is_loading() {
+            self.replaced.unchecked.insert(message, true);
         }
     }
 
@@ -46,8 +58,13 @@ impl StoredState {
         !self.replaced.unchecked.is_empty()
     }
 
-    pub(crate) fn take_unchecked_replaced(&mut self) -> BTreeSet<Position> {
-        std::mem::take(&mut self.replaced.unchecked)
+    /// Takes the replaced messages to check, each with whether an earlier leader's decision to keep it still holds.
+    pub(crate) fn take_unchecked_replaced(&mut self) -> Vec<(Position, bool)> {
+        let unchecked = std::mem::take(&mut self.replaced.unchecked).into_iter();
+        let entries = &self.replaced.entries;
+        unchecked
+            .filter_map(|(message, has_moved)| Some((message, entries.get(&message)?.1 && !has_moved)))
+            .collect()
     }
 
     /// Removes the entries of the messages in `range` for which `is_gone` returns true. Returns true if there were any.
@@ -61,7 +78,7 @@ impl StoredState {
         if before > 0 && range.count() > 0 {
             entries
                 .extract_if(range.first..=range.last, |message, _| is_gone(*message))
-                .for_each(|(_, at)| self.lane.remove(at));
+                .for_each(|(_, (at, _))| self.lane.remove(at));
         }
         entries.len() < before
     }

@@ -18,12 +18,20 @@ const ENTRY_BYTES: usize = 64;
 /// The session and sequence number of a frame that returns messages.
 type Frame = (SessionId, u64);
 
+#[derive(Clone, Copy, Debug)]
+struct Return {
+    frame: Frame,
+    failed: bool,
+    /// Whether an earlier leader has processed the return and redelivered the message, so that it is only counted.
+    is_superseded: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Returns {
     entries: BTreeMap<Position, (ReturnEntry, Position)>,
     bytes: usize,
-    /// The returns to store once the lane has been read, each with whether it is a failure.
-    pending: Vec<(PositionRange, Frame, bool)>,
+    /// The returns to store once the lane has been read.
+    pending: Vec<(PositionRange, Return)>,
     /// The messages whose entry did not fit.
     unstored: PositionSet,
 }
@@ -45,7 +53,11 @@ impl StoredState {
         !self.returns.pending.is_empty() || !self.returns.unstored.is_empty()
     }
 
-    fn set_return(&mut self, message: Position, entry: ReturnEntry) {
+    pub(super) fn return_entry(&self, message: Position) -> ReturnEntry {
+        self.returns.entries.get(&message).map(|(entry, _)| entry.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn set_return(&mut self, message: Position, entry: ReturnEntry) {
         self.remove_returns(PositionRange::one(message), |_| true);
         if self.returns.bytes + size(&entry) > TOTAL_MAX_BYTES {
             self.returns.unstored.insert(message);
@@ -78,9 +90,7 @@ impl StoredState {
 impl Queue {
     /// Whether such a return changes anything that clients see, other than the `redelivered` flag.
     pub(crate) fn stores_return(&self, mode: ReturnMode) -> bool {
-        let is_counted = self.settings.is_quorum
-            || self.settings.delivery_limit.is_some()
-            || (mode.failed && (self.settings.delayed_retry.is_some() || self.has_dead_letter_exchange()));
+        let is_counted = mode.failed || self.settings.is_quorum || self.settings.delivery_limit.is_some();
         mode.seen
             && self.lanes.uses_delivered_marks()
             && (is_counted || !self.redeliveries.annotations().is_empty())
@@ -99,11 +109,26 @@ impl Queue {
             }
         }
         let returned = self.return_deliveries(frame.0, ranges, mode).into_iter();
+        let pending = Return { frame, failed: mode.failed, is_superseded: false };
+        self.stored.get_or_insert_default().returns.pending.extend(returned.map(|range| (range, pending)));
+    }
+
+    /// Counts a return of messages that have been redelivered since. The leader that redelivered them may have failed
+    /// before it had stored the return.
+    pub(crate) fn count_superseded(&mut self, frame: Frame, ranges: &[PositionRange], failed: bool) {
+        let pending = Return { frame, failed, is_superseded: true };
         self.stored
             .get_or_insert_default()
             .returns
             .pending
-            .extend(returned.map(|range| (range, frame, mode.failed)));
+            .extend(ranges.iter().map(|range| (*range, pending)));
+    }
+
+    /// Returns the messages in these ranges that another session holds.
+    pub(crate) fn held_by_others(&self, session: SessionId, ranges: &[PositionRange]) -> Vec<PositionRange> {
+        let is_other =
+            |at: &Position| self.inventory.unacked().get(*at).is_some_and(|holder| holder.session != session);
+        PositionRange::collect(ranges.iter().flat_map(|range| range.iter()).filter(is_other))
     }
 
     /// Stores the pending returns. Returns the messages for which the replicas must count a failed delivery.
@@ -112,9 +137,9 @@ impl Queue {
             return Vec::new();
         };
         let mut failures = PositionSet::new();
-        for (range, frame, failed) in std::mem::take(&mut stored.returns.pending) {
+        for (range, pending) in std::mem::take(&mut stored.returns.pending) {
             for message in
-                range.iter().filter(|message| self.store_return(*message, frame, failed, cache) && failed)
+                range.iter().filter(|message| self.store_return(*message, pending, cache) && pending.failed)
             {
                 failures.insert(message);
             }
@@ -122,70 +147,55 @@ impl Queue {
         failures.ranges().collect()
     }
 
-    /// Stores a rejection if its dead letter may stay pending for long, so that a new leader does not redeliver it.
-    pub(crate) fn store_rejection(&mut self, frame: Frame, message: Position, failed: bool) {
-        // Repeating the rejection could hold a group that an operator has resumed since.
-        if self.settings.keeps_dead_letters
-            && self.has_dead_letter_exchange()
-            && !self.schedule.is_grouped()
-            && !self.is_loading_stored_state()
-        {
-            let failures = self.redeliveries.failures(message).saturating_add(failed.into());
-            let annotations = self.redeliveries.annotations().get(message);
-            let entry = ReturnEntry { frame, failures, returns: 0, is_rejected: true, annotations };
-            self.stored.get_or_insert_default().set_return(message, entry);
-        }
-    }
-
-    /// Dead-letters or drops a message because of its stored returns. Returns false if a home node has claimed it.
-    fn discard_returned(
-        &mut self,
-        message: Position,
-        failures: u32,
-        reason: DeathReason,
-        cache: &mut Cache,
-    ) -> bool {
+    /// Takes a message that no client holds out of its state. It still counts as live. `size` may be 0 for a message
+    /// below the delivered mark. Returns false if there is no such message.
+    pub(super) fn take_unclaimed(&mut self, message: Position, size: u32, cache: &mut Cache) -> bool {
         let size =
-            self.lanes.at(message).requeued.get(&message).map_or(0, |ready| stored_size(&ready.message));
-        let is_taken = !self.inventory.take_withheld(PositionRange::one(message)).is_empty()
+            self.lanes.at(message).requeued.get(&message).map_or(size, |ready| stored_size(&ready.message));
+        !self.inventory.take_withheld(PositionRange::one(message)).is_empty()
             || !self.inventory.retries_mut().take_range(PositionRange::one(message)).is_empty()
-            || self.take_ready(message, size, cache);
-        if is_taken {
-            self.inventory.remove(1);
-            self.redeliveries.set_failures(message, failures);
-            self.discard_unread(message, reason);
-        }
-        is_taken
+            || self.take_ready(message, size, cache)
     }
 
     /// Returns false if the return was stored before.
-    fn store_return(&mut self, message: Position, frame: Frame, failed: bool, cache: &mut Cache) -> bool {
+    fn store_return(&mut self, message: Position, pending: Return, cache: &mut Cache) -> bool {
+        let Return { frame, failed, is_superseded } = pending;
         let is_live = self.status_of(message).is_some();
         let stored = self.stored.get_or_insert_default();
-        let before = stored.returns.entries.get(&message).map(|(entry, _)| entry.clone()).unwrap_or_default();
-        if !is_live {
-            return before.frame != frame;
+        let before = stored.return_entry(message);
+        let is_stored = before.frame.0 == frame.0 && before.frame.1 >= frame.1;
+        if is_superseded && (is_stored || stored.returns.unstored.contains(message)) {
+            return false;
         }
-        if before.frame == frame {
+        if !is_live {
+            return !is_stored && before.death.is_none();
+        }
+        if is_stored {
             self.redeliveries.set_counts(message, before.failures, before.returns);
             return false;
         }
+        let counted = (self.redeliveries.failures(message), self.redeliveries.returns(message));
+        // The counts in memory may include a later return than a superseded one.
+        let (failures, returns) = if is_superseded { (0, 0) } else { counted };
         let entry = ReturnEntry {
             frame,
-            failures: self.redeliveries.failures(message).max(before.failures.saturating_add(failed.into())),
-            returns: self.redeliveries.returns(message).max(before.returns.saturating_add(1)),
-            is_rejected: false,
+            failures: failures.max(before.failures.saturating_add(failed.into())),
+            returns: returns.max(before.returns.saturating_add(1)),
+            death: None,
             annotations: self.redeliveries.annotations().get(message),
         };
+        self.redeliveries.set_counts(message, entry.failures.max(counted.0), entry.returns.max(counted.1));
         // The message may have been returned before its earlier failures were read.
         if failed
+            && !is_superseded
             && self.exceeds_delivery_limit(entry.failures)
-            && self.discard_returned(message, entry.failures, DeathReason::DeliveryLimit, cache)
+            && self.take_unclaimed(message, 0, cache)
         {
-            return true;
+            self.inventory.remove(1);
+            self.discard_unread(message, 0, DeathReason::DeliveryLimit);
+        } else {
+            self.stored.get_or_insert_default().set_return(message, entry);
         }
-        self.redeliveries.set_counts(message, entry.failures, entry.returns);
-        self.stored.get_or_insert_default().set_return(message, entry);
         true
     }
 
@@ -194,15 +204,19 @@ impl Queue {
         let Some(returns) = self.stored.as_ref().map(|stored| &stored.returns) else { return };
         let (mut entries, has_pending) =
             (Vec::from_iter(returns.entries.clone()), !returns.pending.is_empty());
-        // Dead letters keep the order of their rejection.
+        // Dead letters keep the order of their deaths.
         entries.sort_unstable_by_key(|(_, (_, at))| *at);
         let dead: PositionSet = self.inventory.dead_letters().positions().map(PositionRange::one).collect();
         for (message, (entry, _)) in entries {
             let is_live = self.status_of(message).is_some();
-            if is_live && entry.is_rejected && self.has_dead_letter_exchange() {
-                // A home node that has claimed the message is about to resend the rejection.
-                self.discard_returned(message, entry.failures, DeathReason::Rejected, cache);
+            if let Some(death) = entry.death.filter(|_| is_live && self.has_dead_letter_exchange()) {
+                self.restore_death(message, death, entry.failures, cache);
             } else if is_live {
+                if entry.death.is_some() {
+                    // The message stays, because the queue no longer has a dead-letter exchange.
+                    let entry = ReturnEntry { death: None, ..entry.clone() };
+                    self.stored.get_or_insert_default().set_return(message, entry);
+                }
                 let failures = self.redeliveries.failures(message).max(entry.failures);
                 self.redeliveries.set_counts(message, failures, entry.returns);
             } else if !dead.contains(message) {

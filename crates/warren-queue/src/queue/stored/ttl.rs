@@ -13,8 +13,11 @@ use crate::lane::LaneId;
 pub(super) struct EarlierTtls(BTreeMap<Position, (Option<u64>, Option<Position>)>);
 
 impl EarlierTtls {
-    /// Adds a stored entry, and returns the entry that it makes obsolete.
+    /// Adds a stored entry, and returns the entry that it makes obsolete. The first entry for a message is the valid one.
     pub(super) fn load(&mut self, last: Position, ttl_ms: Option<u64>, at: Position) -> Option<Position> {
+        if self.0.get(&last).is_some_and(|(_, known)| known.is_some_and(|known| known < at)) {
+            return Some(at);
+        }
         self.0.insert(last, (ttl_ms, Some(at)))?.1
     }
 }
@@ -35,12 +38,13 @@ impl StoredState {
         self.ttls.0.entry(last).or_insert((ttl_ms, None));
     }
 
-    /// Writes the new entries, or removes all of them if the queue is empty.
+    /// Writes the new entries, or removes all of them if the queue is empty. A new entry must share a record with the
+    /// queue's new TTL, so it does not wait until the lane has been read.
     pub(crate) fn store_ttls(&mut self, is_queue_empty: impl FnOnce() -> bool) {
-        if self.ttls.0.is_empty() || self.is_loading() {
+        if self.ttls.0.is_empty() {
             return;
         }
-        if is_queue_empty() {
+        if !self.is_loading() && is_queue_empty() {
             std::mem::take(&mut self.ttls.0)
                 .into_values()
                 .filter_map(|(_, at)| at)

@@ -28,6 +28,8 @@ pub struct Cluster<'a> {
     leader: HostLeader,
     store: MemoryStore,
     directory: Directory,
+    /// The catalogue before the last policy change.
+    stale_directory: Option<Directory>,
     homes: [Home; 2],
     now: UnixMillis,
     /// The source of session keys, epochs and request ids.
@@ -85,6 +87,7 @@ impl<'a> Cluster<'a> {
             config,
             store,
             directory: Directory::default(),
+            stale_directory: None,
             homes: [Home::start(0, 0), Home::start(1, 0)],
             now,
             serial: 0,
@@ -102,6 +105,7 @@ impl<'a> Cluster<'a> {
         };
         cluster.directory.declare(Q, case.setup.contains(&Setup::AutoDelete));
         cluster.set_policy(&Vec::new());
+        cluster.step(Input::Tick);
         cluster.apply(&Op::Declare, None);
         cluster
     }
@@ -109,8 +113,12 @@ impl<'a> Cluster<'a> {
     /// Executes a resolved operation completely.
     pub fn apply(&mut self, op: &Op, fault: Option<Fault>) -> Observation {
         self.change = None;
+        let may_be_stale = self.node_of(op).is_some() || matches!(op, Op::Crash(..) | Op::Restart(_));
+        let stale =
+            self.stale_directory.clone().filter(|_| may_be_stale && fault == Some(Fault::StaleCatalogue));
+        let current = stale.map(|stale| std::mem::replace(&mut self.directory, stale));
         match (self.node_of(op), fault) {
-            (Some(node), Some(Fault::Takeover)) => {
+            (Some(node), Some(Fault::Takeover | Fault::StaleCatalogue)) => {
                 self.crash(0);
                 self.attach(node);
             }
@@ -118,7 +126,11 @@ impl<'a> Cluster<'a> {
             (None, _) => {}
         }
         match *op {
-            Op::Policy(ref policy) => self.set_policy(policy),
+            Op::Policy(ref policy) => {
+                self.stale_directory = Some(self.directory.clone());
+                self.set_policy(policy);
+                if fault == Some(Fault::Takeover) { self.crash(0) } else { self.step(Input::Tick) }
+            }
             Op::Wait(ms) => {
                 self.now.0 += ms;
                 self.step(Input::Tick);
@@ -153,6 +165,13 @@ impl<'a> Cluster<'a> {
         self.fault = None;
         self.attach(0);
         self.attach(1);
+        if let Some(current) = current {
+            self.step(Input::Tick);
+            self.run();
+            self.directory = current;
+            self.step(Input::Tick);
+            self.run();
+        }
         if self.change.is_some() {
             self.step(Input::Tick);
             self.run();
@@ -169,7 +188,6 @@ impl<'a> Cluster<'a> {
         self.directory.settings.insert(Q, Arc::new(effective(&self.case.arguments, policy)));
         self.directory.revision += 1;
         self.directory.settings_revision += 1;
-        self.step(Input::Tick);
     }
 
     fn attach(&mut self, node: u8) {
@@ -249,7 +267,9 @@ impl<'a> Cluster<'a> {
             let applied = (fault != Some(Fault::RecordLost)).then(|| self.store.apply(record));
             match applied.filter(|_| fault.is_none()) {
                 Some(applied) => self.step(Input::Applied(vec![applied])),
-                None => self.replace_leader(LeaderChange::CrashWithRecordInFlight),
+                None => self.replace_leader(LeaderChange::CrashWithRecordInFlight {
+                    is_committed: fault != Some(Fault::RecordLost),
+                }),
             }
         } else if let Some(letter) = self.dead_letters.pop_front_if(|_| may_dead_letter) {
             self.receive_dead_letter(&letter);

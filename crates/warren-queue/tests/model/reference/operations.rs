@@ -17,7 +17,7 @@ impl Model {
         if change.is_some() {
             self.leader_since = self.now;
         }
-        if change == Some(LeaderChange::CrashWithRecordInFlight) {
+        if matches!(change, Some(LeaderChange::CrashWithRecordInFlight { .. })) {
             self.rate_since = self.now;
         }
         let has_crashed = change.is_some_and(|change| change != LeaderChange::Handover);
@@ -36,10 +36,18 @@ impl Model {
             for id in self.select(|m| m.state == State::Moving) {
                 self.put_back(id, State::Ready);
             }
+            // The new leader may serve its consumers before it gets a request.
+            if matches!(op, Op::Declare | Op::Purge | Op::DeleteIfEmpty) && choices.either() {
+                self.run(choices);
+            }
         }
         match *op {
             Op::Publish(_, ref properties) => {
                 let is_accepted = self.publish(properties, has_crashed, choices);
+                // A TTL of 0 is over by the time that another leader finds the message in the log.
+                if change == Some(LeaderChange::CrashWithRecordInFlight { is_committed: true }) {
+                    self.messages.last_mut().unwrap().is_new = false;
+                }
                 self.respond(if is_accepted { Response::Accepted } else { Response::Refused });
             }
             Op::Consume(node, ref options) => self.consume(node, options),
@@ -83,6 +91,12 @@ impl Model {
             Op::Policy(ref policy) => {
                 self.policy.clone_from(policy);
                 self.configure();
+                // A new leader has nowhere to send a pending dead letter if the exchange is gone, so the message stays.
+                if has_crashed && self.settings.dead_letter_exchange.is_none() {
+                    for id in self.select(Message::is_dead_letter) {
+                        self.put_back(id, State::Ready);
+                    }
+                }
             }
             Op::Pause | Op::Resume => self.is_paused = *op == Op::Pause,
             Op::PauseGroup(key) => {

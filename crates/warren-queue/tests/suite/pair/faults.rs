@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use warren_proto::session::{HomeFrame, LeaderFrame};
-use warren_queue::{HostLeader, Input, Output, SessionKey};
+use warren_queue::{HostLeader, Input, Output, SessionKey, read_ranges};
 use warren_types::{NodeId, UnixMillis};
 
 use super::{GRACE_MS, HOMES, Home, Link, World};
@@ -70,10 +70,19 @@ impl World {
     }
 
     pub(super) fn load(&mut self) {
-        if let Some(Output::Load { queue, after, max_messages, max_bytes }) = self.loads.pop_front() {
-            // Small reads, so that a queue needs several.
-            let (messages, end) = self.store.load(queue, after, max_messages.min(3), max_bytes);
-            self.input(Input::Loaded { queue, messages, end });
+        // Small reads, so that a queue needs several.
+        match self.loads.pop_front() {
+            Some(Output::Load { queue, after, max_messages, max_bytes }) => {
+                let (messages, end) = self.store.load(queue, after, max_messages.min(3), max_bytes);
+                self.input(Input::Loaded { queue, messages, end });
+            }
+            Some(Output::Read { lane, ticket, ranges, max_messages, max_bytes }) => {
+                let load =
+                    |after, messages, bytes| Ok::<_, ()>(self.store.load(lane, after, messages, bytes));
+                let (messages, end) = read_ranges(&ranges, (max_messages.min(3), max_bytes), load).unwrap();
+                self.input(Input::Read { lane, ticket, messages, end });
+            }
+            _ => {}
         }
     }
 
@@ -156,10 +165,9 @@ impl World {
                         link.down.push_back(frame.encode());
                     }
                 }
-                load @ Output::Load { .. } => self.loads.push_back(load),
+                load @ (Output::Load { .. } | Output::Read { .. }) => self.loads.push_back(load),
                 Output::DeadLetter(letter) => panic!("{} has no dead-letter exchange", letter.queue),
                 Output::DeliveryLimitDropped { queue, .. } => panic!("{queue} has no delivery limit"),
-                Output::Read { lane, .. } => panic!("{lane} has no groups or side lanes"),
                 Output::FindHead { queue, .. } => panic!("{queue} is not a stream"),
                 Output::Purged { queue } => panic!("{queue} has no dead letters"),
                 Output::Removed(_) => panic!("no operator removes messages"),

@@ -1,0 +1,112 @@
+//! Stores which settings a shard's leader has used, so that the next leader never acts on older ones.
+//!
+//! The shard stores a revision of the catalogue, and each queue stores its TTL. Both are the marks of lanes without
+//! messages, so a new leader knows them without a read. They are recorded no later than any effect of the settings.
+
+use warren_proto::shard::OpeningState;
+use warren_types::{Position, QueueHost, QueueId, UnixMillis};
+
+use super::HostLeader;
+use super::phase::Phase;
+use crate::lane::LaneId;
+use crate::{Input, Output, QueueDirectory};
+
+/// The id under which a shard stores its revision. The catalogue assigns ids from 1.
+const SHARD: QueueId = QueueId(0);
+
+#[derive(Debug, Default)]
+pub(super) struct UsedSettings {
+    /// The highest revision that a leader has used; 0 if no leader has stored its settings.
+    revision: u64,
+    /// The inputs that arrived while the catalogue was behind; `None` if it never was.
+    postponed: Option<Vec<Input>>,
+}
+
+impl UsedSettings {
+    /// Takes the shard's revision out of a replica's state.
+    pub(super) fn open(state: &mut OpeningState) -> Self {
+        let mut own = state.queues.extract_if(.., |lane| lane.queue == LaneId::SETTINGS.of(SHARD));
+        Self { revision: own.next().map_or(0, |lane| lane.mark.0), postponed: None }
+    }
+
+    /// Whether earlier leaders have stored the TTL of every queue that has one.
+    pub(super) fn is_stored(&self) -> bool {
+        self.revision > 0
+    }
+
+    pub(super) fn is_before(&self, revision: u64) -> bool {
+        self.revision < revision
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        self.postponed.is_some()
+    }
+}
+
+impl HostLeader {
+    /// Whether the leader cannot start, because an earlier one has used a newer catalogue. In that case, call
+    /// [`step`](Self::step) when the catalogue changes, and check whether it is [current](Input::CatalogueCurrent).
+    /// Execute no operator's command in the meantime.
+    #[must_use]
+    pub fn is_ahead_of(&self, directory: &dyn QueueDirectory) -> bool {
+        self.catalogue.revision().is_none() && directory.revision() < self.catalogue.used().revision
+    }
+
+    /// Handles the first input, or postpones it until the catalogue has caught up.
+    pub(super) fn start(
+        &mut self,
+        now: UnixMillis,
+        directory: &dyn QueueDirectory,
+        input: Input,
+        outputs: &mut Vec<Output>,
+    ) {
+        if self.is_ahead_of(directory) && !matches!(input, Input::CatalogueCurrent) {
+            let postponed = self.catalogue.used_mut().postponed.get_or_insert_default();
+            return postponed.extend(Some(input).filter(|input| !matches!(input, Input::Tick)));
+        }
+        let postponed = self.catalogue.used_mut().postponed.take();
+        if let (Phase::TakingOver(takeover), Some(_)) = (&mut self.phase, &postponed) {
+            // No node could attach so far.
+            takeover.restart(now);
+        }
+        self.refresh(now, directory);
+        for input in postponed.into_iter().flatten().chain([input]) {
+            self.step(now, directory, input, outputs);
+        }
+    }
+
+    /// Stores that this leader uses the settings of a revision.
+    pub(super) fn store_revision(&mut self, revision: u64, directory: &dyn QueueDirectory) {
+        let used = self.catalogue.used_mut();
+        let is_first = !used.is_stored();
+        if !used.is_before(revision)
+            || matches!(self.config.host, QueueHost::Node(_))
+            || (is_first && !directory.supports_takeover())
+        {
+            return;
+        }
+        used.revision = revision;
+        self.batcher.raise_mark(LaneId::SETTINGS.of(SHARD), Position(revision));
+        if is_first {
+            self.queues.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.store_ttl(id));
+        }
+    }
+
+    /// Stores the settings that a queue has just been given. `is_new` is whether it had none.
+    pub(super) fn store_settings(&mut self, id: QueueId, is_new: bool, directory: &dyn QueueDirectory) {
+        // A leader uses the defaults for a queue that is not in its catalogue, and a declaration does not change the
+        // settings revision.
+        let needs_declaration =
+            is_new && self.queues.get(&id).is_some_and(|queue| !queue.settings.is_default());
+        let revision = if needs_declaration { directory.revision() } else { directory.settings_revision() };
+        self.store_revision(revision, directory);
+        self.store_ttl(id);
+    }
+
+    fn store_ttl(&mut self, id: QueueId) {
+        let queue = self.queues.get_mut(&id).filter(|_| self.catalogue.used().is_stored());
+        if let Some(mark) = queue.and_then(|queue| queue.settings.update_ttl_mark()) {
+            self.batcher.raise_mark(LaneId::SETTINGS.of(id), mark);
+        }
+    }
+}
