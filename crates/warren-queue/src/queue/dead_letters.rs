@@ -119,6 +119,13 @@ impl DeadLetters {
         }
     }
 
+    /// Corrects the count of an unread dead letter whose earlier failures were not known when it died.
+    pub(super) fn raise_failures(&mut self, position: Position, failures: u32) {
+        if let Some(unread) = self.unread.get_mut(&position).filter(|unread| !unread.has_failed) {
+            unread.failures = unread.failures.max(failures);
+        }
+    }
+
     pub(super) fn push_unstored(&mut self, death: Death) {
         self.unstored.push(death);
     }

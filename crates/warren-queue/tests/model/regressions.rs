@@ -462,3 +462,11 @@ fn a_new_leader_does_not_count_a_retry_as_ready() {
         ],
     ));
 }
+
+#[test]
+fn a_dead_letter_has_its_earlier_failures_if_it_dies_before_they_are_read() {
+    let policy = Policy(vec![DEAD_LETTERS, ("x-delivery-limit", "0")]);
+    let (consume, publish) = (Consume(1, vec![]), Publish(0, vec![]));
+    let ops = [consume, publish, Settle(0, Fail), policy, Interrupt(StaleCatalogue), Settle(0, Fail)];
+    check(case([], [QUORUM], ops));
+}

@@ -168,7 +168,10 @@ impl Queue {
             return false;
         }
         if !is_live {
-            return !is_stored && before.death.is_none();
+            let is_new = !is_stored && before.death.is_none();
+            let failures = before.failures.saturating_add((is_new && failed).into());
+            self.inventory.dead_letters_mut().raise_failures(message, failures);
+            return is_new;
         }
         if is_stored {
             self.redeliveries.set_counts(message, before.failures, before.returns);
