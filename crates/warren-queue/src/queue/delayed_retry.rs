@@ -182,7 +182,10 @@ impl Queue {
         let Some(stored) = self.stored.as_deref().filter(|stored| !stored.is_loading()) else { return };
         for (position, retry) in stored.retries().collect::<Vec<_>>() {
             if self.status_of(position).is_none() {
-                self.forget_retries(PositionRange::one(position));
+                // A dead letter keeps its entries until it is settled.
+                if self.inventory.dead_letters().reason(position).is_none() {
+                    self.forget_retries(PositionRange::one(position));
+                }
                 continue;
             }
             // Size 0 leaves the byte count alone, so read the size first if the message is in memory.

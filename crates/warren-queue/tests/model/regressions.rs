@@ -470,3 +470,46 @@ fn a_dead_letter_has_its_earlier_failures_if_it_dies_before_they_are_read() {
     let ops = [consume, publish, Settle(0, Fail), policy, Interrupt(StaleCatalogue), Settle(0, Fail)];
     check(case([], [QUORUM], ops));
 }
+
+#[test]
+fn a_dead_letter_that_was_retried_survives_two_leader_changes() {
+    check(case(
+        [],
+        [QUORUM, ("x-message-ttl", "0")],
+        [
+            Policy(vec![DEAD_LETTERS, AT_LEAST_ONCE, REJECT_PUBLISH]),
+            DeadLetterOutage(true),
+            Consume(0, vec![]),
+            Publish(0, vec![]),
+            Settle(3, Modify(1500)),
+            Release(0),
+            Interrupt(Takeover),
+            Consume(0, vec![]),
+            Interrupt(Takeover),
+            Policy(vec![DEAD_LETTERS]),
+        ],
+    ));
+}
+
+#[test]
+fn a_new_leader_keeps_the_group_rate_while_a_hold_outlasts_its_policy() {
+    check(case(
+        [],
+        [],
+        [
+            Policy(vec![
+                ("x-message-ttl", "3000"),
+                ("x-group-by", "routing-key"),
+                ("x-group-on-failure", "hold"),
+            ]),
+            Publish(0, vec![RoutingKey("a")]),
+            Wait(2000),
+            Crash(1, 1000),
+            Policy(vec![GROUPS, ("x-group-rate", "2")]),
+            Consume(0, vec![]),
+            Publish(0, vec![]),
+            Publish(0, vec![]),
+            Crash(1, 0),
+        ],
+    ));
+}

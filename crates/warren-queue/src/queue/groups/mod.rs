@@ -159,8 +159,9 @@ impl Queue {
         let stored = self.stored.get_or_insert_default();
         stored.start_generation();
         // If an earlier leader had the same groups, it may have served any of them a moment ago.
-        let existed = stored.is_loading()
-            || (stored.generation() == 1 && stored.queue().group_by == grouping.by.to_string());
+        let is_first =
+            stored.generation() == 1 || self.schedule.groups().is_some_and(|groups| !groups.has_started());
+        let existed = stored.is_loading() || (is_first && stored.queue().group_by == grouping.by.to_string());
         let initial_rate = if existed { self.deadlines.rate().assumed() } else { RateLimiter::default() };
         let mut loading = Loading::default();
         if let Some(earlier) = self.schedule.groups_mut().and_then(|groups| groups.loading.take()) {

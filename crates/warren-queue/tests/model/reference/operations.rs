@@ -24,6 +24,9 @@ impl Model {
         if has_crashed {
             for message in &mut self.messages {
                 message.may_be_flagged |= !message.is_scheduled();
+                if matches!(message.state, State::Retry(due) if due <= self.now) {
+                    message.state = State::Ready;
+                }
             }
             // The newest value of a key may become due before an older one is back.
             while let Some(id) = self.first_due()
