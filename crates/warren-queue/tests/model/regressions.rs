@@ -513,3 +513,41 @@ fn a_new_leader_keeps_the_group_rate_while_a_hold_outlasts_its_policy() {
         ],
     ));
 }
+
+#[test]
+fn a_new_leader_applies_an_overridden_group_limit_before_that_of_the_queue() {
+    check(case(
+        [ShortReads],
+        [],
+        [
+            Publish(0, vec![]),
+            Publish(1, vec![RoutingKey("a"), Large]),
+            Policy(vec![("x-group-by", "routing-key")]),
+            Consume(1, vec![]),
+            Publish(0, vec![RoutingKey("a"), Delay(2500)]),
+            LimitGroup("a", Some(2), Some(1)),
+            Settle(1, Fail),
+            Publish(0, vec![]),
+            Policy(vec![("x-max-length-bytes", "60"), ("x-group-by", "routing-key")]),
+            Publish(0, vec![]),
+            Restart(5000),
+        ],
+    ));
+}
+
+#[test]
+#[ignore = "an open defect, which seed 66996 also finds: the queue nacks a replacement that fits"]
+fn a_replacement_counts_the_space_of_all_messages_that_it_removes() {
+    check(case(
+        [],
+        [("x-max-length-bytes", "60"), REJECT_PUBLISH, KEYS],
+        [
+            Publish(0, vec![Key("l", "")]),
+            Publish(1, vec![DeliverIn(600_000), Key("l", "")]),
+            Publish(0, vec![]),
+            Publish(0, vec![Large, Delay(2500)]),
+            StartMove(3),
+            Publish(1, vec![Large, Key("l", "replace")]),
+        ],
+    ));
+}

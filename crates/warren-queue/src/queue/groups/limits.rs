@@ -74,6 +74,8 @@ impl Queue {
     /// messages are dropped in waves with a delivery in between.
     pub(in crate::queue) fn enforce_group_limits(&mut self, cache: &mut Cache) {
         let exceeds_limit = self.exceeds_limit();
+        // The groups that are still being loaded may drop enough messages.
+        let awaits_groups = self.is_loading_groups() && self.has_group_length_limit();
         let Some(groups) = self.schedule.groups_mut() else { return };
         if self.settings.overflow != Overflow::DropHead || !(groups.scheduler.has_excess() || exceeds_limit) {
             groups.serving.fetches = 0;
@@ -86,8 +88,6 @@ impl Queue {
             return;
         }
         groups.serving.fetches = 0;
-        // The groups that are still being loaded may drop enough messages.
-        let awaits_groups = groups.is_loading() && groups.grouping.limits.max_length.is_some();
         for (position, size) in groups.scheduler.excess().take(REMOVALS_MAX).collect::<Vec<_>>() {
             if !self.may_remove() {
                 return;
