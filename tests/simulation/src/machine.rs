@@ -358,6 +358,13 @@ impl Machine {
         self.node()?.admin().nodes().iter().find(|node| node.this).map(|node| node.id)
     }
 
+    /// Returns a health issue of the node that no simulated fault can cause, if it reports one.
+    pub(crate) fn false_diagnosis(&self) -> Option<String> {
+        let own = self.node()?.admin().nodes().into_iter().find(|node| node.this)?;
+        let impossible = ["reverted_disk", "diverged", "clock_skew"];
+        own.troubles.into_iter().find(|issue| impossible.contains(&issue.kind)).map(|issue| issue.text)
+    }
+
     /// Returns whether, in this node's view, every shard has a leader and is on its target replicas. Returns
     /// `None` if the node is down.
     pub(crate) fn is_settled(&self) -> Option<bool> {

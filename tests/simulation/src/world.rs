@@ -41,6 +41,8 @@ use crate::trace::Trace;
 
 /// How long the cluster may take to form, and clients to declare their queues.
 const FORMATION_TIMEOUT_MS: u64 = 60_000;
+/// How often the nodes' health issues are checked. A recovery from a reverted disk takes longer.
+const DIAGNOSIS_INTERVAL_MS: u64 = 200;
 /// How long a publisher may wait for a confirm when only one node of three is unhealthy.
 const MAX_CONFIRM_LATENCY_MS: u64 = 5000;
 /// How long a publisher may wait for a confirm on a slow network: a few round trips of up to 600 ms.
@@ -270,6 +272,11 @@ impl World {
                 machine.resume(now - since);
             }
             match machine.turn() {
+                Turn::Nothing if now.is_multiple_of(DIAGNOSIS_INTERVAL_MS) => {
+                    if let Some(issue) = machine.false_diagnosis() {
+                        self.history.violation(format_args!("false diagnosis: {issue}"));
+                    }
+                }
                 Turn::Nothing => {}
                 Turn::PowerLost => {
                     self.trace.record(format_args!("node {host}: lost power during a write"));
