@@ -226,6 +226,7 @@ impl HostLeader {
                     }
                     self.worklist.touch(queue);
                 }
+                self.measure_inherited();
             }
             Input::HeadFound { queue, head } => self.on_head_found(queue, head),
             Input::DeadLettered { queue, position } => self.on_dead_lettered(queue, position),

@@ -137,7 +137,7 @@ impl Inventory {
 
     /// Returns the total body size of the ready messages, using an estimate for those of unknown size.
     pub(crate) fn estimated_ready_bytes(&self) -> u64 {
-        let unknown = self.unknown_size.count().saturating_mul(self.unknown_size_mean);
+        let unknown = self.estimate_bytes(self.unknown_size.count());
         if self.count(MessageState::Ready) == 0 { 0 } else { self.ready_bytes.saturating_add(unknown) }
     }
 
@@ -148,6 +148,11 @@ impl Inventory {
         delayed
     }
 
+    /// Estimates the body size of messages that an earlier leader delivered.
+    pub(super) fn estimate_bytes(&self, messages: u64) -> u64 {
+        messages.saturating_mul(self.unknown_size_mean)
+    }
+
     /// Returns an upper bound on the body size of the messages that are ready or withheld.
     pub(super) fn max_ready_bytes(&self) -> u64 {
         let is_exact = self.withheld.is_empty() && !self.has_unknown_sizes();
@@ -156,6 +161,11 @@ impl Inventory {
 
     pub(super) fn has_unknown_sizes(&self) -> bool {
         !(self.unknown_size.is_empty() && self.unmeasured.is_empty())
+    }
+
+    /// Whether the queue has started to read the unknown sizes, and has not finished.
+    pub(crate) fn is_measuring(&self) -> bool {
+        !self.defers_sizes && (self.is_reading_sizes || self.has_unknown_sizes())
     }
 
     pub(crate) fn defers_sizes(&self) -> bool {

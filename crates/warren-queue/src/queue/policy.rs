@@ -65,14 +65,13 @@ impl Queue {
         }
     }
 
-    /// Whether a publish must wait, because claims or reads that are still to come decide whether it fits.
-    /// `is_reattaching` is whether healthy nodes may still report consumers.
+    /// Whether a publish must wait, because claims or reads that are about to arrive decide whether it fits.
+    /// `is_reattaching` is whether healthy nodes may still report consumers. A publish does not wait for a late node,
+    /// because it blocks the later frames of its session.
     #[inline]
     pub(crate) fn awaits_counts(&self, message: &Message, is_reattaching: bool) -> bool {
         self.settings.overflow != Overflow::DropHead
-            && (is_reattaching
-                || self.is_counting()
-                || (!self.inventory.withheld().is_empty() && !self.refuses(message, true)))
+            && (is_reattaching || self.is_counting())
             && self.may_be_full(message)
     }
 
@@ -104,7 +103,9 @@ impl Queue {
     fn lacks_capacity(&self, message: &Message, is_scheduled: bool, delayed: Amount) -> bool {
         let kept =
             if self.settings.keeps_dead_letters { self.inventory.dead_letters().len() as u64 } else { 0 };
-        let passing = self.ready().saturating_add(self.inventory.admitted());
+        // Unclaimed messages become ready unless a late node claims them.
+        let withheld = self.inventory.withheld().count();
+        let passing = self.ready().saturating_add(self.inventory.admitted()).saturating_add(withheld);
         let capacity = if self.restricts_deliveries() { 0 } else { self.consumers.capacity(passing) };
         let stays = passing.saturating_sub(capacity);
         let messages = stays.saturating_add(delayed.messages).saturating_add(kept).saturating_add(1);
@@ -113,7 +114,8 @@ impl Queue {
         } else {
             self.inventory.estimated_ready_bytes().saturating_add(self.inventory.admitted_bytes())
         };
-        let bytes = bytes.saturating_add(delayed.bytes).saturating_add(body_size(message));
+        let sizes = [self.inventory.estimate_bytes(withheld), delayed.bytes, body_size(message)];
+        let bytes = sizes.into_iter().fold(bytes, u64::saturating_add);
         self.settings.max_length.is_some_and(|max| messages > max)
             || self.settings.max_length_bytes.is_some_and(|max| bytes > max)
             || (!is_scheduled && self.group_refuses(message))

@@ -3,7 +3,7 @@
 use warren_proto::shard::Op;
 use warren_types::{Position, PositionRange, SessionId};
 
-use super::{Cache, EVERYTHING, Holder, MessageStatus, Queue};
+use super::{Cache, EVERYTHING, Holder, Queue};
 use crate::DeathReason;
 use crate::lane::{stored, stored_range};
 use crate::scheduler::Status;
@@ -93,15 +93,6 @@ impl Queue {
             self.mark_out_of_order_redelivered(&given);
         }
         PositionRange::collect(given)
-    }
-
-    /// Adds annotations to the unacknowledged messages in these ranges. Another client may hold them by now.
-    pub(crate) fn annotate(&mut self, ranges: &[PositionRange], added: &[u8]) {
-        for position in ranges.iter().flat_map(|range| range.iter()) {
-            if matches!(self.status_of(position), Some(MessageStatus::Unacked { .. })) {
-                self.redeliveries.annotations_mut().add(position, added);
-            }
-        }
     }
 
     /// Flags returned messages that no client received as redelivered if a client may have received a later

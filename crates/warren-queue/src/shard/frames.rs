@@ -74,8 +74,10 @@ impl HostLeader {
                 self.on_return(session, seq, queue, &ranges, mode);
             }
             HomeFrame::Modify { seq, queue, ranges, modification } => {
-                if let Some(queue) = self.queues.get_mut(&LaneId::split(queue).0) {
-                    queue.annotate(&ranges, &modification.annotations);
+                if self.sessions.get(&session).is_some_and(|of| seq > of.returned_before_attach)
+                    && let Some(queue) = self.queues.get_mut(&LaneId::split(queue).0)
+                {
+                    queue.annotate((session, seq), &ranges, &modification.annotations);
                 }
                 let Settlement::Requeue { failed } = modification.outcome else {
                     let failed = modification.outcome == Settlement::Reject;

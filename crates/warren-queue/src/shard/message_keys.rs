@@ -225,15 +225,17 @@ impl Queue {
             Some(OnDuplicate::Cancel) => true,
             Some(OnDuplicate::Drop) => found.any(|(at, _)| self.is_waiting(at)),
             Some(OnDuplicate::Replace) => {
-                found.any(|(at, old)| self.makes_room(at, old.size, message, is_scheduled))
+                let replaced: Vec<_> = found.filter(|(at, _)| self.is_waiting(*at)).collect();
+                let freed = replaced.iter().map(|(_, old)| old.size).fold(0, u32::saturating_add);
+                replaced.iter().any(|(at, _)| self.makes_room(*at, freed, message, is_scheduled))
             }
             None => false,
         }
     }
 
-    /// Whether removing the message at `position`, of `size` bytes, makes room for its replacement.
-    fn makes_room(&self, position: Position, size: u32, replacement: &Message, is_scheduled: bool) -> bool {
-        let growth = u64::from(stored_size(replacement).saturating_sub(size));
+    /// Whether removing the message at `position` makes room for its replacement, which frees `freed` bytes in all.
+    fn makes_room(&self, position: Position, freed: u32, replacement: &Message, is_scheduled: bool) -> bool {
+        let growth = u64::from(stored_size(replacement).saturating_sub(freed));
         let bytes = self
             .inventory
             .estimated_ready_bytes()
@@ -242,8 +244,7 @@ impl Queue {
             .saturating_add(growth);
         let joins_group = !is_scheduled
             && (LaneId::at(position).is_bucket() || self.is_in_other_group(position, replacement));
-        self.is_waiting(position)
-            && (growth == 0 || self.settings.max_length_bytes.is_none_or(|max| bytes <= max))
+        (growth == 0 || self.settings.max_length_bytes.is_none_or(|max| bytes <= max))
             && !(joins_group && self.group_refuses(replacement))
     }
 

@@ -52,7 +52,8 @@ pub(super) struct CatalogueSync {
     unannounced: BTreeSet<QueueId>,
     /// Queues inherited from an earlier leader whose first message has not been checked for expiry yet.
     unexamined: Vec<QueueId>,
-    /// Inherited queues that have yet to read the sizes of the messages below their delivered marks.
+    /// Inherited queues that have yet to read the sizes of the messages below their delivered marks. Only the last
+    /// one reads, unless a limit needs the sizes.
     unmeasured: Vec<QueueId>,
     used: UsedSettings,
     supports_groups: bool,
@@ -220,18 +221,31 @@ impl HostLeader {
         }
     }
 
-    /// Checks the first messages of some inherited queues for expiry. After the takeover, it also lets some read sizes.
+    /// Checks the first messages of some inherited queues for expiry. After the takeover, it also lets one read sizes.
     pub(super) fn examine_inherited(&mut self) {
         for _ in 0..HEAD_CHECKS_PER_TICK {
             let Some(id) = self.catalogue.unexamined.pop() else { break };
             self.touch(id);
         }
+        self.measure_inherited();
+    }
+
+    /// Lets the next inherited queue read sizes once the previous one has finished.
+    pub(super) fn measure_inherited(&mut self) {
         for _ in 0..HEAD_CHECKS_PER_TICK {
-            let Some(id) = self.catalogue.unmeasured.pop_if(|_| !self.phase.is_taking_over()) else { break };
-            if let Some(queue) = self.queues.get_mut(&id) {
-                queue.inventory.stop_deferring_sizes();
-                self.worklist.touch(queue);
+            let Some(id) = self.catalogue.unmeasured.last().filter(|_| !self.phase.is_taking_over()) else {
+                break;
+            };
+            if let Some(queue) = self.queues.get_mut(id) {
+                if queue.inventory.defers_sizes() {
+                    queue.inventory.stop_deferring_sizes();
+                    self.worklist.touch(queue);
+                }
+                if queue.inventory.is_measuring() {
+                    break;
+                }
             }
+            self.catalogue.unmeasured.pop();
         }
     }
 

@@ -375,10 +375,10 @@ fn a_new_leader_expires_a_message_that_its_predecessor_did_not_see_committed() {
 }
 
 #[test]
-fn a_new_leader_counts_the_failures_in_a_plain_queue() {
+fn a_new_leader_counts_the_failures_in_a_queue_with_dead_letters() {
     check(case(
         [],
-        [],
+        [DEAD_LETTERS],
         [Publish(0, vec![]), Consume(0, vec![]), Settle(0, Fail), Handover(0), Settle(0, Fail)],
     ));
 }
@@ -536,7 +536,6 @@ fn a_new_leader_applies_an_overridden_group_limit_before_that_of_the_queue() {
 }
 
 #[test]
-#[ignore = "an open defect, which seed 66996 also finds: the queue nacks a replacement that fits"]
 fn a_replacement_counts_the_space_of_all_messages_that_it_removes() {
     check(case(
         [],

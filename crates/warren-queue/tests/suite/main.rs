@@ -24,6 +24,7 @@ mod pair;
 mod planned_handover;
 mod priorities;
 mod publishing;
+mod resent_returns;
 mod sessions;
 mod single_active;
 mod streams;

@@ -3,12 +3,14 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 use warren_proto::session::SubscribeOutcome::{ExclusiveUse, Subscribed};
-use warren_proto::session::{DeleteOutcome, HomeFrame, SessionRequest, SessionResponse, Subscribe};
+use warren_proto::session::{DeleteOutcome, Held, HomeFrame, SessionRequest, SessionResponse, Subscribe};
 use warren_queue::{HandoverStage, HomeConfig, HomeOutput, HomeSession, Input, SessionKey};
 use warren_types::groups::{GroupLimits, Rate};
 use warren_types::link::Modification;
 use warren_types::request::Settlement;
-use warren_types::{NodeId, PositionRange, QueueSettings, RequestId, SessionId, SubscriptionId, UnixMillis};
+use warren_types::{
+    NodeId, PositionRange, QueueId, QueueSettings, RequestId, SessionId, SubscriptionId, UnixMillis,
+};
 
 use crate::groups::{STATE_LANE, grouping, with_headers};
 use crate::kit::*;
@@ -123,7 +125,7 @@ fn a_plain_queue_waits_for_no_node_and_stores_nothing() {
     harness.fail_over(0, &[1, 2]);
     harness.attach_with(2, 2, 2, vec![consumer(1, 0)], vec![]);
     harness.publish(2, &["a"]);
-    harness.return_deliveries(2, &[range(1, 1)], false, true);
+    harness.return_deliveries(2, &[range(1, 1)], true, true);
     assert_eq!(harness.delivered(2, 1), ["a", "a*"]);
     assert_eq!(harness.store.opening_state().queues.len(), 1);
 }
@@ -379,6 +381,40 @@ fn only_a_publish_that_may_not_fit_waits_for_the_claims() {
     assert_eq!(harness.confirmed_seqs(3).0, 1);
     harness.attach_with(4, 1, 2, existing(consumer(7, 1)), vec![held(Some(7), &[range(1, 1)])]);
     assert_eq!((harness.confirmed_seqs(3).0, harness.counts()), (2, (2, 1)));
+}
+
+#[test]
+fn a_full_queue_waits_only_briefly_for_a_silent_node() {
+    let overflow = warren_types::Overflow::RejectPublish;
+    let mut harness = with(QueueSettings { max_length: Some(2), overflow, ..QueueSettings::default() });
+    harness.subscribe(1, 7, 1);
+    harness.publish(1, &["a"]);
+    harness.fail_over(0, &[1, 2]);
+    harness.attach(3, 2, 2);
+    harness.publish(3, &["b", "c"]);
+    harness.wait(200);
+    assert_eq!((harness.confirmed_seqs(3).0, harness.nacked), (2, vec![2]));
+}
+
+#[test]
+fn queues_without_a_limit_read_their_sizes_one_at_a_time() {
+    let mut harness = Harness::with(config(), Directory::with([1, 2, 3]));
+    harness.attach(1, 1, 1);
+    for id in 1..=3 {
+        harness.frame(1, HomeFrame::Subscribe(Subscribe { queue: QueueId(id), ..consumer(id, 1) }));
+        harness.publish_to(1, &[QueueId(id)], &["a"]);
+    }
+    harness.hold_reads = true;
+    harness.fail_over(0, &[1]);
+    let claim = |id| Held { queue: QueueId(id), ..held(None, &[range(1, 1)]) };
+    harness.attach_with(1, 1, 2, vec![], (1..=3).map(claim).collect());
+    harness.wait(0);
+    for _ in 1..=3 {
+        assert_eq!(harness.pending_reads.len(), 1);
+        let read = harness.pending_reads.pop_front().unwrap();
+        harness.input(read);
+    }
+    assert!(harness.pending_reads.is_empty());
 }
 
 #[test]

@@ -73,6 +73,8 @@ pub(crate) struct MigrationEntry {
 pub(crate) struct ReturnEntry {
     /// The session and sequence number of the last return.
     pub(crate) frame: (SessionId, u64),
+    /// The last returns of other sessions, newest first.
+    pub(crate) earlier_frames: Vec<(SessionId, u64)>,
     pub(crate) failures: u32,
     pub(crate) returns: u32,
     /// The reason and the size of a message that waits to be dead-lettered.
@@ -177,7 +179,7 @@ impl StateEntry {
             }
             Self::Return(
                 position,
-                ReturnEntry { frame: (session, seq), failures, returns, death, annotations },
+                ReturnEntry { frame: (session, seq), earlier_frames, failures, returns, death, annotations },
             ) => {
                 let reason =
                     (1..).zip(DEATH_REASONS).find(|(_, reason)| Some(*reason) == death.map(|death| death.0));
@@ -192,6 +194,10 @@ impl StateEntry {
                 let mut out = vec![RETURN_TAG];
                 put_fields(&mut out, &numbers, annotations);
                 death.iter().for_each(|(_, size)| put_number(&mut out, (*size).into()));
+                for (session, seq) in earlier_frames {
+                    put_number(&mut out, session.0);
+                    put_number(&mut out, *seq);
+                }
                 out.into()
             }
             Self::Reserved(messages) => {
@@ -250,7 +256,12 @@ impl StateEntry {
                 let annotations = Bytes::copy_from_slice(fields.bytes()?);
                 let reason = (1..).zip(DEATH_REASONS).find(|(number, _)| *number == reason);
                 let death = reason.map(|(_, reason)| (reason, fields.small_number().unwrap_or_default()));
-                Self::Return(message, ReturnEntry { frame, failures, returns, death, annotations })
+                let earlier_frames =
+                    std::iter::from_fn(|| Some((SessionId(fields.number()?), fields.number()?))).collect();
+                Self::Return(
+                    message,
+                    ReturnEntry { frame, earlier_frames, failures, returns, death, annotations },
+                )
             }
             PURGE_TAG => Self::Purge(PurgeEntry {
                 request: (SessionId(fields.number()?), RequestId(fields.number()?)),
@@ -410,6 +421,7 @@ mod tests {
         let overrides = GroupOverrides { concurrency: Some(0), rate: None, max_length: Some(9) };
         let returned = ReturnEntry {
             frame: (SessionId(2), 3),
+            earlier_frames: Vec::new(),
             failures: 4,
             returns: 5,
             death: None,
@@ -433,6 +445,13 @@ mod tests {
                     ReturnEntry { death: Some((DeathReason::Expired, 9)), ..returned.clone() },
                 ),
                 b"n\x01\x02\x03\x04\x05\x03\x01a\x09",
+            ),
+            (
+                StateEntry::Return(
+                    Position(1),
+                    ReturnEntry { earlier_frames: vec![(SessionId(6), 7)], ..returned.clone() },
+                ),
+                b"n\x01\x02\x03\x04\x05\x00\x01a\x06\x07",
             ),
             (
                 StateEntry::Purge(PurgeEntry {

@@ -1,19 +1,22 @@
-//! Stores the counts and annotations of returned messages. Each entry names the frame of its last return, so a return
-//! that a home node resends to a new leader counts once.
+//! Stores the counts and annotations of returned messages. Each entry names the last return of each session, so a
+//! return that a home node resends to a new leader counts once.
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use warren_types::{Position, PositionRange, SessionId};
 
 use super::format::ReturnEntry;
 use super::{StateEntry, StoredState};
-use crate::queue::{Cache, Queue, ReturnMode, stored_size};
+use crate::queue::{Cache, MessageStatus, Queue, ReturnMode, stored_size};
 use crate::{DeathReason, PositionSet};
 
 /// The maximum size of one queue's entries. One record may have to hold them all.
 const TOTAL_MAX_BYTES: usize = 4 << 20;
 /// The size of an entry without annotations.
 const ENTRY_BYTES: usize = 64;
+/// The maximum number of other sessions in an entry.
+const EARLIER_FRAMES_MAX: usize = 7;
 
 /// The session and sequence number of a frame that returns messages.
 type Frame = (SessionId, u64);
@@ -32,6 +35,8 @@ pub(super) struct Returns {
     bytes: usize,
     /// The returns to store once the lane has been read.
     pending: Vec<(PositionRange, Return)>,
+    /// The annotations to add once the lane has been read, unless it shows that their frame was processed before.
+    pending_annotations: Vec<(Frame, Position, Bytes)>,
     /// The messages whose entry did not fit.
     unstored: PositionSet,
 }
@@ -44,13 +49,35 @@ impl Returns {
 }
 
 fn size(entry: &ReturnEntry) -> usize {
-    ENTRY_BYTES + entry.annotations.len()
+    ENTRY_BYTES + entry.earlier_frames.len() * size_of::<Frame>() + entry.annotations.len()
+}
+
+impl ReturnEntry {
+    /// Returns the last return of each session, newest first.
+    fn frames(&self) -> impl Iterator<Item = Frame> {
+        // An entry that only records a death has no frame.
+        Some(self.frame).filter(|frame| frame.1 > 0).into_iter().chain(self.earlier_frames.iter().copied())
+    }
+
+    /// Whether the counts and annotations are known to include this return.
+    fn includes(&self, frame: Frame) -> bool {
+        self.frames().any(|(session, seq)| session == frame.0 && seq >= frame.1)
+    }
+
+    /// Whether other sessions may have displaced this one from the entry.
+    fn may_have_dropped(&self, session: SessionId) -> bool {
+        self.earlier_frames.len() >= EARLIER_FRAMES_MAX && self.frames().all(|frame| frame.0 != session)
+    }
 }
 
 impl StoredState {
     /// Whether a new leader would lack the counts or annotations of a message.
     pub(crate) fn has_unstored_returns(&self) -> bool {
         !self.returns.pending.is_empty() || !self.returns.unstored.is_empty()
+    }
+
+    fn includes_return(&self, message: Position, frame: Frame) -> bool {
+        self.returns.entries.get(&message).is_some_and(|(entry, _)| entry.includes(frame))
     }
 
     pub(super) fn return_entry(&self, message: Position) -> ReturnEntry {
@@ -88,12 +115,33 @@ impl StoredState {
 }
 
 impl Queue {
-    /// Whether such a return changes anything that clients see, other than the `redelivered` flag.
+    /// Whether such a return needs an entry. A plain queue does not act on failures, and leaves their count to the replicas.
     pub(crate) fn stores_return(&self, mode: ReturnMode) -> bool {
-        let is_counted = mode.failed || self.settings.is_quorum || self.settings.delivery_limit.is_some();
+        let is_counted = self.settings.is_quorum
+            || self.settings.delivery_limit.is_some()
+            || (mode.failed && (self.settings.delayed_retry.is_some() || self.has_dead_letter_exchange()));
         mode.seen
             && self.lanes.uses_delivered_marks()
-            && (is_counted || !self.redeliveries.annotations().is_empty())
+            && (is_counted
+                || !self.redeliveries.annotations().is_empty()
+                || self.stored.as_ref().is_some_and(|stored| !stored.returns.pending_annotations.is_empty()))
+    }
+
+    /// Adds annotations to the unacknowledged messages in these ranges. Another client may hold them by now. A frame
+    /// that an earlier leader has stored is skipped, because it would overwrite newer annotations.
+    pub(crate) fn annotate(&mut self, frame: Frame, ranges: &[PositionRange], added: &Bytes) {
+        for message in ranges.iter().flat_map(|range| range.iter()) {
+            if !matches!(self.status_of(message), Some(MessageStatus::Unacked { .. })) {
+                continue;
+            }
+            match self.stored.as_deref_mut() {
+                Some(stored) if stored.is_loading() => {
+                    stored.returns.pending_annotations.push((frame, message, added.clone()));
+                }
+                Some(stored) if stored.includes_return(message, frame) => {}
+                _ => self.redeliveries.annotations_mut().add(message, added),
+            }
+        }
     }
 
     /// Requeues deliveries, and leaves it to [`Self::store_returns`] to record that.
@@ -101,7 +149,7 @@ impl Queue {
         let entries = &self.stored.get_or_insert_default().returns.entries;
         let failed = ranges.iter().filter(|range| mode.failed && range.count() > 0);
         for (message, (entry, _)) in failed.flat_map(|range| entries.range(range.first..=range.last)) {
-            if entry.frame == frame
+            if entry.includes(frame)
                 && self.inventory.unacked().get(*message).is_some_and(|holder| holder.session == frame.0)
             {
                 // The count includes this failure already, and must not reach the delivery limit early.
@@ -163,8 +211,10 @@ impl Queue {
         let is_live = self.status_of(message).is_some();
         let stored = self.stored.get_or_insert_default();
         let before = stored.return_entry(message);
-        let is_stored = before.frame.0 == frame.0 && before.frame.1 >= frame.1;
-        if is_superseded && (is_stored || stored.returns.unstored.contains(message)) {
+        let is_stored = before.includes(frame);
+        // Counting a return twice could drop its message early, so an uncertain one is not counted.
+        let is_uncertain = before.may_have_dropped(frame.0) || stored.returns.unstored.contains(message);
+        if is_superseded && (is_stored || is_uncertain) {
             return false;
         }
         if !is_live {
@@ -182,6 +232,11 @@ impl Queue {
         let (failures, returns) = if is_superseded { (0, 0) } else { counted };
         let entry = ReturnEntry {
             frame,
+            earlier_frames: before
+                .frames()
+                .filter(|other| other.0 != frame.0)
+                .take(EARLIER_FRAMES_MAX)
+                .collect(),
             failures: failures.max(before.failures.saturating_add(failed.into())),
             returns: returns.max(before.returns.saturating_add(1)),
             death: None,
@@ -227,6 +282,14 @@ impl Queue {
                 continue;
             }
             self.redeliveries.annotations_mut().restore(message, &entry.annotations);
+        }
+        let stored = self.stored.get_or_insert_default();
+        let mut added = std::mem::take(&mut stored.returns.pending_annotations);
+        added.retain(|(frame, message, _)| !stored.includes_return(*message, *frame));
+        for (_, message, added) in added {
+            if self.status_of(message).is_some() || dead.contains(message) {
+                self.redeliveries.annotations_mut().add(message, &added);
+            }
         }
         if has_pending {
             // A returned message that is loaded already has an incomplete count.

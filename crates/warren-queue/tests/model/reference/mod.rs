@@ -62,7 +62,16 @@ struct Message {
     /// The number of requeues by clients. The loss of a node may or may not count as one.
     returns: u32,
     failures: u32,
+    /// Whether a delivery has failed while the queue was plain: classic, with no delivery limit, delayed retry or dead
+    /// letter exchange.
+    has_plain_failure: bool,
+    /// Whether the leader has changed since the last delivery.
+    is_inherited: bool,
+    /// The allowed error of `failures`. It grows by one if a message with a plain failure fails across a leader change.
+    failures_error: u32,
     retries: u32,
+    /// Whether a new leader has computed a retry delay before it had read the plain failures.
+    may_have_fewer_retries: bool,
     is_annotated: bool,
     /// Whether the message may be flagged as redelivered without a delivery.
     may_be_flagged: bool,
@@ -127,6 +136,19 @@ struct Choices<'a> {
     used: usize,
 }
 
+impl Message {
+    /// Returns the lowest and highest allowed number of failures.
+    fn failure_bounds(&self) -> (u32, u32) {
+        (self.failures.saturating_sub(self.failures_error), self.failures + self.failures_error)
+    }
+
+    /// Returns the allowed number of failures that is closest to `actual`.
+    fn closest_failures(&self, actual: u32) -> u32 {
+        let (lowest, highest) = self.failure_bounds();
+        actual.clamp(lowest, highest)
+    }
+}
+
 impl Choices<'_> {
     fn either(&mut self) -> bool {
         self.used += 1;
@@ -155,6 +177,10 @@ impl Model {
             let mut next = self.clone();
             next.apply(op, change, &mut choices);
             next.observe();
+            for (id, (_, failures, _)) in &mut next.expected.dead_letters {
+                let actual = actual.dead_letters.get(id).map_or(*failures, |letter| letter.1);
+                *failures = next.messages[*id].closest_failures(actual);
+            }
             if change.is_some() {
                 // Counters are in a leader's memory, and may restart with it.
                 next.expected.deaths = actual.deaths;

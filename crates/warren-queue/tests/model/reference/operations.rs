@@ -16,6 +16,7 @@ impl Model {
         }
         if change.is_some() {
             self.leader_since = self.now;
+            self.messages.iter_mut().for_each(|message| message.is_inherited = true);
         }
         if matches!(change, Some(LeaderChange::CrashWithRecordInFlight { .. })) {
             self.rate_since = self.now;
@@ -147,6 +148,10 @@ impl Model {
             }
         }
         self.run(choices);
+        // Such a crash may follow the operation's deliveries.
+        if matches!(change, Some(LeaderChange::CrashWithRecordInFlight { .. })) {
+            self.messages.iter_mut().for_each(|message| message.is_inherited = true);
+        }
     }
 
     fn respond(&mut self, response: Response) {
@@ -356,8 +361,18 @@ impl Model {
         message.failures += u32::from(matches!(outcome, Outcome::Reject | Outcome::Fail));
         message.returns += 1;
         message.is_annotated |= matches!(outcome, Outcome::Modify(_));
-        let is_over_limit =
-            self.settings.delivery_limit.is_some_and(|limit| u64::from(message.failures) > limit);
+        if outcome == Outcome::Fail {
+            let settings = &self.settings;
+            message.has_plain_failure |= !settings.is_quorum
+                && settings.delivery_limit.is_none()
+                && settings.delayed_retry.is_none()
+                && settings.dead_letter_exchange.is_none();
+            message.failures_error += u32::from(message.has_plain_failure && message.is_inherited);
+        }
+        let (lowest, highest) = message.failure_bounds();
+        let exceeds =
+            |failures| self.settings.delivery_limit.is_some_and(|limit| u64::from(failures) > limit);
+        let is_over_limit = exceeds(lowest) || (exceeds(highest) && choices.either());
         match outcome {
             Outcome::Ack => message.state = State::Removed(Reason::Acked),
             Outcome::Reject | Outcome::Discard => self.fail(id, DeathReason::Rejected),
@@ -389,12 +404,18 @@ impl Model {
         let message = &mut self.messages[id];
         let is_attempt = has_failed || retry.multiplier_permille.is_some();
         message.retries = message.failures.max(message.retries + u32::from(is_attempt));
-        let factor = match retry.multiplier_permille {
-            Some(permille) => u64::from(permille / 1000).pow(message.retries - 1),
-            None => message.retries.max(1).into(),
+        let delay = |retries: u32| {
+            let factor = match retry.multiplier_permille {
+                Some(permille) => u64::from(permille / 1000).pow(retries.max(1) - 1),
+                None => retries.max(1).into(),
+            };
+            retry.max_ms.min(retry.min_ms * factor)
         };
-        let longest = retry.max_ms.min(retry.min_ms * factor);
-        let shortest = longest - longest * u64::from(retry.jitter_permille) / 1000;
+        let longest = delay(message.retries + message.failures_error);
+        message.may_have_fewer_retries |= message.has_plain_failure && message.is_inherited;
+        let fewest = message.retries.saturating_sub(message.failures_error);
+        let shortest = delay(if message.may_have_fewer_retries { 0 } else { fewest });
+        let shortest = shortest - shortest * u64::from(retry.jitter_permille) / 1000;
         Some(match choices.actual.messages.get(&id) {
             Some(Listed::DelayedUntil(due)) => {
                 (START_MS + due).clamp(self.now + shortest, self.now + longest)

@@ -184,11 +184,12 @@ impl Model {
         self.expected.deliveries.entry(consumer).or_default().push(Delivered {
             message: id,
             redelivered,
-            failures: message.failures,
+            failures: message.closest_failures(actual.failures),
             acquired: if self.settings.is_quorum { acquired } else { 0 },
             is_annotated: message.is_annotated,
         });
         message.deliveries += 1;
+        message.is_inherited = false;
         message.state = State::Unacked { node, consumer };
         Some(id)
     }
