@@ -29,11 +29,21 @@ pub(crate) struct ReplicaReport {
 pub(crate) struct NodeReport {
     pub(crate) is_reverted: bool,
     pub(crate) replicas: BTreeMap<GroupId, ReplicaReport>,
+    /// The addresses of the node's directly connected peers.
+    pub(crate) addresses: BTreeMap<NodeId, String>,
 }
 
 impl NodeReport {
+    /// Returns the voters whose addresses this report includes.
+    pub(crate) fn voter_addresses(&self) -> impl Iterator<Item = (&NodeId, &String)> {
+        self.addresses.iter().filter(|(node, _)| {
+            self.replicas.values().flat_map(|replica| &replica.voters).any(|voters| voters.contains(&node.0))
+        })
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = vec![u8::from(self.is_reverted)];
+        wire::put_count(self.replicas.len(), &mut out);
         for (group, replica) in &self.replicas {
             out.extend_from_slice(&group.0.to_le_bytes());
             wire::put_u64(replica.term, &mut out);
@@ -44,13 +54,18 @@ impl NodeReport {
                 voters.iter().for_each(|voter| wire::put_u64(*voter, &mut out));
             }
         }
+        wire::put_count(self.addresses.len(), &mut out);
+        for (node, address) in &self.addresses {
+            wire::put_u64(node.0, &mut out);
+            wire::put_bytes(address.as_bytes(), &mut out);
+        }
         out.into()
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes, "report of replicas");
         let (is_reverted, mut replicas) = (reader.flag()?, BTreeMap::new());
-        while !reader.is_empty() {
+        for _ in 0..reader.u32()? {
             let (group, term, last) = (GroupId(reader.u32()?), reader.u64()?, reader.maybe_log_id()?);
             let mut voters = Vec::new();
             for _ in 0..reader.u32()? {
@@ -58,7 +73,11 @@ impl NodeReport {
             }
             replicas.insert(group, ReplicaReport { term, last, voters });
         }
-        Ok(Self { is_reverted, replicas })
+        let mut addresses = BTreeMap::new();
+        for _ in 0..reader.u32()? {
+            addresses.insert(NodeId(reader.u64()?), reader.text()?);
+        }
+        Ok(Self { is_reverted, replicas, addresses })
     }
 }
 
@@ -92,7 +111,7 @@ mod tests {
     fn report(is_reverted: bool, term: u64, index: u64, voters: &[&[u64]]) -> NodeReport {
         let voters = voters.iter().map(|voters| voters.iter().copied().collect()).collect();
         let replica = ReplicaReport { term, last: Some(log_id(1, index)), voters };
-        NodeReport { is_reverted, replicas: BTreeMap::from([(GROUP, replica)]) }
+        NodeReport { is_reverted, replicas: BTreeMap::from([(GROUP, replica)]), addresses: BTreeMap::new() }
     }
 
     fn floor(reports: &[NodeReport]) -> Option<(u64, u64)> {
@@ -125,7 +144,9 @@ mod tests {
 
     #[test]
     fn a_report_round_trips() {
-        let report = report(true, 3, 4, &[&[1, 2], &[2, 3]]);
+        let addresses = BTreeMap::from([(NodeId(3), "voter".to_owned()), (NodeId(4), "other".to_owned())]);
+        let report = NodeReport { addresses, ..report(true, 3, 4, &[&[1, 2], &[2, 3]]) };
+        assert_eq!(report.voter_addresses().map(|(node, _)| node.0).collect::<Vec<_>>(), [3]);
         let bytes = report.encode();
         assert_eq!(NodeReport::decode(bytes.clone()), Ok(report));
         assert!((2..bytes.len()).all(|end| NodeReport::decode(bytes.slice(..end)).is_err()));

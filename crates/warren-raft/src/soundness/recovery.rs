@@ -96,6 +96,12 @@ async fn find_floors(shared: &Shared, floors: &mut BTreeMap<GroupId, Floor>) {
             Ok(Err(_)) | Err(_) => return,
         }
     }
+    // The outdated catalogue lacks the nodes that joined after the snapshot. They are asked in the next round.
+    for (node, address) in reports.values().flat_map(NodeReport::voter_addresses) {
+        if !table.contains_key(node) && !shared.catalogue.read().is_removed(*node) {
+            shared.peers.set(*node, address);
+        }
+    }
     for group in groups {
         if let Some(floor) = floor::of(group.id, &reports, table.len() + 1)
             && raise_term(&group, floor).await
@@ -143,7 +149,10 @@ pub(crate) async fn report(shared: &Shared) -> NodeReport {
         let voters = metrics.membership_config.membership().get_joint_config().clone();
         replicas.insert(group.id, ReplicaReport { term: metrics.vote.leader_id.term, last, voters });
     }
-    NodeReport { is_reverted: shared.soundness.is_reverted(), replicas }
+    let table = shared.peers.table();
+    let direct = table.iter().filter(|(_, peer)| peer.is_connected() && peer.relay.is_none());
+    let addresses = direct.map(|(node, peer)| (*node, peer.address.clone())).collect();
+    NodeReport { is_reverted: shared.soundness.is_reverted(), replicas, addresses }
 }
 
 /// Rejects a candidate for which this replica must not vote. `None` leaves the decision to Raft.

@@ -156,3 +156,23 @@ fn a_crashed_node_is_not_mistaken_for_a_reverted_one() {
         assert!(!has(&world, 2, Condition::Reverted));
     }
 }
+
+#[test]
+fn a_reverted_node_recovers_after_the_cluster_has_grown() {
+    let mut world = TestCluster::new(5);
+    (world.options.shards, world.options.expect) = (1, 3);
+    world.options.seeds.truncate(3);
+    (0..3).for_each(|node| world.start(node));
+    world.wait_ready();
+    let snapshot = restart_with_snapshot(&mut world, 2);
+    (0..2).for_each(|witness| wait_witnessed(&world, witness, 2));
+    (3..5).for_each(|node| world.start(node));
+    wait_for("five nodes vote", || {
+        world.running().all(|node| world.ids.iter().all(|id| node.raft.votes_in_metadata(*id)))
+    });
+    world.kill(2);
+    world.revert_disk(2, snapshot);
+    world.start(2);
+    wait_for("it has caught up", || world.node(2).raft.catalogue().read().nodes().count() == 5);
+    wait_sound(&world);
+}
