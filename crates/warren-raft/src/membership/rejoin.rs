@@ -88,13 +88,30 @@ async fn query_seed(
 /// # Errors
 /// Returns a message for the operator that names the other shards.
 pub(crate) async fn check_shards(shared: &Shared, former: &[NodeId]) -> Result<(), String> {
+    check_shards_counting(shared, former, CorruptVoters::All).await
+}
+
+/// The running corrupt replicas that count toward a majority. A corrupt replica still votes correctly.
+#[derive(Clone, Copy)]
+enum CorruptVoters {
+    /// For a node that has already stopped. It may be unable to run, so it cannot wait for another node's rebuild.
+    All,
+    /// For a running node, so that two corrupt nodes do not stop for their rebuilds at the same time.
+    WithHigherId,
+}
+
+async fn check_shards_counting(
+    shared: &Shared,
+    former: &[NodeId],
+    corrupt: CorruptVoters,
+) -> Result<(), String> {
     let shards: Vec<ShardId> = shared.catalogue.read().shards().map(|record| record.shard).collect();
     let voters =
         join_all(shards.iter().map(|shard| change::query_voters(shared, GroupId::from(*shard)))).await;
     let at_risk: Vec<String> = shards
         .iter()
         .zip(voters)
-        .filter(|(shard, voters)| !can_spare(shared, GroupId::from(**shard), voters, former))
+        .filter(|(shard, voters)| !can_spare(shared, GroupId::from(**shard), voters, former, corrupt))
         .map(|(shard, _)| shard.to_string())
         .collect();
     if at_risk.is_empty() {
@@ -110,33 +127,41 @@ pub(crate) async fn check_shards(shared: &Shared, former: &[NodeId]) -> Result<(
 
 /// Whether the other nodes could rebuild this one now.
 pub(crate) async fn can_rebuild(shared: &Shared) -> bool {
-    let me = [shared.options.node];
+    let (me, corrupt) = ([shared.options.node], CorruptVoters::WithHigherId);
     let voters = change::query_voters(shared, GroupId::METADATA).await;
-    can_spare(shared, GroupId::METADATA, &voters, &me) && check_shards(shared, &me).await.is_ok()
+    can_spare(shared, GroupId::METADATA, &voters, &me, corrupt)
+        && check_shards_counting(shared, &me, corrupt).await.is_ok()
 }
 
-fn can_spare(shared: &Shared, group: GroupId, voters: &BTreeSet<NodeId>, former: &[NodeId]) -> bool {
-    has_majority_without(voters, shared.leader_claims.leader(group), former, |node| {
+fn can_spare(
+    shared: &Shared,
+    group: GroupId,
+    voters: &BTreeSet<NodeId>,
+    former: &[NodeId],
+    corrupt: CorruptVoters,
+) -> bool {
+    has_majority_without(voters, shared.leader_claims.leader(group), former, corrupt, |node| {
         shared.conditions_of(node)
     })
 }
 
 /// Whether a group has a running majority without the `former` members, and a sound leader to rebuild them from.
-///
-/// A corrupt replica still votes correctly. It counts only for a node with a lower id, so that two corrupt nodes never
-/// rely on each other and discard their stores at the same time.
 fn has_majority_without(
     voters: &BTreeSet<NodeId>,
     leader: Option<NodeId>,
     former: &[NodeId],
+    corrupt: CorruptVoters,
     conditions_of: impl Fn(NodeId) -> Option<Conditions>,
 ) -> bool {
     let is_member = former.iter().any(|node| voters.contains(node));
     let is_sound =
         |node: NodeId| !former.contains(&node) && conditions_of(node).is_some_and(Conditions::is_sound);
     let waits_its_turn = |node: NodeId| {
-        former.iter().all(|former| *former < node)
-            && conditions_of(node).is_some_and(|own| own.set(Condition::Corrupt, false).is_sound())
+        let counts = match corrupt {
+            CorruptVoters::All => !former.contains(&node),
+            CorruptVoters::WithHigherId => former.iter().all(|former| *former < node),
+        };
+        counts && conditions_of(node).is_some_and(|own| own.set(Condition::Corrupt, false).is_sound())
     };
     let remains = |node: &&NodeId| {
         if is_member { is_sound(**node) || waits_its_turn(**node) } else { conditions_of(**node).is_some() }
@@ -150,6 +175,15 @@ mod tests {
 
     /// Whether node `former` may be rebuilt. `None` stands for a node that is down.
     fn may_rebuild(former: u64, leader: u64, nodes: [Option<&[Condition]>; 3]) -> bool {
+        has_majority(former, leader, nodes, CorruptVoters::WithHigherId)
+    }
+
+    fn has_majority(
+        former: u64,
+        leader: u64,
+        nodes: [Option<&[Condition]>; 3],
+        corrupt: CorruptVoters,
+    ) -> bool {
         let conditions_of = |node: NodeId| {
             let own = nodes[usize::try_from(node.0).unwrap()]?;
             Some(own.iter().fold(Conditions::default(), |all, one| all.set(*one, true)))
@@ -158,6 +192,7 @@ mod tests {
             &(0..3).map(NodeId).collect(),
             Some(NodeId(leader)),
             &[NodeId(former)],
+            corrupt,
             conditions_of,
         )
     }
@@ -172,5 +207,13 @@ mod tests {
             may_rebuild(0, 2, [corrupt, corrupt, sound]) && !may_rebuild(1, 2, [corrupt, corrupt, sound])
         );
         assert!(!may_rebuild(0, 1, [corrupt; 3]));
+    }
+
+    #[test]
+    fn a_stopped_node_counts_a_running_corrupt_node_with_any_id() {
+        let [sound, corrupt] = [&[][..], &[Condition::Corrupt]].map(Some);
+        assert!(has_majority(2, 0, [sound, corrupt, None], CorruptVoters::All));
+        assert!(!has_majority(2, 1, [sound, corrupt, None], CorruptVoters::All), "the leader is corrupt");
+        assert!(!has_majority(2, 0, [sound, None, corrupt], CorruptVoters::All), "it never counts itself");
     }
 }
