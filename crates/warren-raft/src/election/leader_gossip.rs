@@ -14,6 +14,7 @@ use warren_types::{GroupId, NodeId, Term};
 
 use crate::context::Shared;
 use crate::election::leader_claims::{Claim, MAINTENANCE, STOPPING, UNSETTLED, decode, digest, encode};
+use crate::election::node_health;
 use crate::group::Group;
 use crate::runtime;
 
@@ -53,9 +54,11 @@ pub(crate) fn publish_now(shared: &Shared) {
     let mut claims: Vec<Claim> =
         shared.groups.all().iter().filter_map(|group| claim(shared, group)).collect();
     shared.leader_claims.take(shared.options.node, &claims);
+    // Older releases ignore the conditions that make a node unfit, but never transfer leadership to a stopping node.
+    let is_unfit = !node_health::can_serve(*shared.conditions.borrow());
     if shared.maintenance.load(Ordering::Acquire) {
         claims.extend([STOPPING, MAINTENANCE]);
-    } else if shared.stopping.load(Ordering::Acquire) {
+    } else if is_unfit || shared.stopping.load(Ordering::Acquire) {
         claims.push(STOPPING);
     }
     shared.peers.set_gossip(encode(&claims));

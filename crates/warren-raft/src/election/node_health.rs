@@ -113,19 +113,27 @@ async fn transfer_to_healthy(shared: &Shared, conditions: Conditions) -> bool {
     futures_util::future::join_all(transfers).await.into_iter().all(|transferred| transferred)
 }
 
+/// Whether a node with these conditions can serve a shard, even if it is degraded.
+pub(crate) fn can_serve(conditions: Conditions) -> bool {
+    conditions.is_sound() && !conditions.has(Condition::ClockSkew)
+}
+
 /// Returns the healthy members that have caught up and respond in time. Response times are ignored if this
-/// node is slow itself, because it then sees every response late.
+/// node is slow itself, because it then sees every response late. If there are none and this node cannot serve,
+/// degraded members qualify too.
 fn healthy_successors(shared: &Shared, group: &Group, own: Conditions) -> Vec<NodeId> {
     let (status, table) = (status::of(group), shared.peers.table());
     let has_log =
         |node: NodeId| status.replicas.iter().any(|one| one.node == node && one.lag <= CAUGHT_UP_LAG_MAX);
     let responds = |node: NodeId| own.has(Condition::SlowNode) || group.responds_in_time(node);
     let mut successors = transfer::successors(shared, group, None);
-    successors.retain(|successor| {
-        table.get(successor).is_some_and(|peer| peer_health::of(peer).is_healthy())
-            && has_log(*successor)
-            && responds(*successor)
-    });
+    let conditions_of = |node: &NodeId| table.get(node).map(peer_health::of);
+    let is_healthy =
+        |node: &NodeId| conditions_of(node).is_some_and(Conditions::is_healthy) && responds(*node);
+    successors.retain(|node| has_log(*node) && conditions_of(node).is_some_and(can_serve));
+    if can_serve(own) || successors.iter().any(is_healthy) {
+        successors.retain(is_healthy);
+    }
     successors
 }
 

@@ -72,3 +72,25 @@ fn a_lagging_replica_gets_a_snapshot_once_it_has_space() {
     low_on_disk(&world, sick, false);
     world.wait_converged(SHARD);
 }
+
+#[test]
+fn a_corrupt_leader_announces_that_it_is_stopping_and_accepts_a_degraded_successor() {
+    let world = TestCluster::formed(3);
+    let corrupt = world.leader(SHARD);
+    let other = (corrupt + 1) % 3;
+    let seen = |by: usize, node: usize| world.node(by).peers.table().get(&world.ids[node]).cloned().unwrap();
+    let low_disk = Conditions::default().set(Condition::LowDisk, true);
+    for node in [other, (corrupt + 2) % 3] {
+        world.node(node).peers.set_alarms(low_disk.bits());
+        wait_for("the low disk is reported", || seen(corrupt, node).alarms == low_disk.bits());
+    }
+    let conditions = Conditions::default().set(Condition::Corrupt, true);
+    world.node(corrupt).peers.set_alarms(conditions.bits());
+    world.node(corrupt).raft.set_conditions(conditions);
+    wait_for("another node leads", || world.leader(SHARD) != corrupt);
+    // The claim of a stopping node names the highest group id and term 0.
+    let stopping = [u32::MAX.to_le_bytes(), [0; 4], [0; 4]].concat();
+    wait_for("older releases avoid it", || {
+        seen(other, corrupt).gossip.windows(stopping.len()).any(|bytes| bytes == stopping)
+    });
+}
