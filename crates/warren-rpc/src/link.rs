@@ -172,7 +172,6 @@ async fn connect_or_relay(
     node: NodeId,
     address: &str,
 ) -> Result<PeerConnection, HelloError> {
-    check_not_avoided(shared, address)?;
     let error = match connect(shared, node, address, Route::Direct(shared.security.clone())).await {
         Err(error @ HelloError::Unreachable { .. }) => error,
         established => return established,
@@ -192,6 +191,10 @@ async fn connect(
     address: &str,
     route: Route,
 ) -> Result<PeerConnection, HelloError> {
+    // A relay ignores the address, and reaches only the nodes that it is connected to itself.
+    if route.relay().is_none() {
+        check_not_avoided(shared, address)?;
+    }
     let ours = shared.hello();
     let broken = Arc::new(Notify::new());
     let (channel, first) = dial(address, &route, KEEPALIVE_TIMEOUT, Arc::clone(&broken)).await?;

@@ -377,6 +377,17 @@ async fn partitioned_peer_is_relayed_until_the_link_heals() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn peer_at_an_avoided_address_is_reached_through_a_relay() {
+    let relay = NodeId(3);
+    let (a, b, c) = (node(A, Some(5)).await, node(B, Some(5)).await, node(relay, Some(5)).await);
+    a.peers.avoid([b.address.to_string()].into());
+    c.peers.set(B, &b.address.to_string());
+    a.peers.set(relay, &c.address.to_string());
+    a.peers.set(B, &b.address.to_string());
+    wait_state(&a.peers, B, |state| state == PeerState::Connected).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn silent_peer_is_suspected_despite_an_open_connection() {
     let b = node(B, Some(5)).await;
     let (address, stop) = pausable_proxy(b.address).await;
