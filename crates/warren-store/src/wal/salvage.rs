@@ -18,12 +18,15 @@ use super::groups::Location;
 use super::segment::read_entry;
 use crate::{LogEntry, StoreError};
 
+/// Fills a buffer from an offset of a file.
+type ReadAt = fn(&File, &mut [u8], u64) -> io::Result<()>;
+
 /// The readable entries of all groups.
 #[derive(Default)]
 pub(crate) struct SalvagedLog {
     files: BTreeMap<u64, ReadOnlyFile>,
     groups: BTreeMap<GroupId, GroupIndex>,
-    /// Whether some records are unreadable. They may have belonged to any group.
+    /// Whether some records are or may be unreadable. They may have belonged to any group.
     pub(crate) is_corrupt: bool,
 }
 
@@ -55,6 +58,10 @@ impl SalvagedLog {
     /// # Errors
     /// Returns [`StoreError::Disk`] if the user may not read the files.
     pub(crate) fn open(directory: &Path) -> Result<Self, StoreError> {
+        Self::open_with(directory, File::read_exact_at)
+    }
+
+    fn open_with(directory: &Path, read: ReadAt) -> Result<Self, StoreError> {
         let mut log = Self::default();
         let listed = readable(std::fs::read_dir(directory))?.into_iter().flatten().flatten();
         for path in listed.map(|entry| entry.path()) {
@@ -67,7 +74,7 @@ impl SalvagedLog {
         log.is_corrupt |= log.files.is_empty();
         let mut next_batch = None;
         for number in log.files.keys().copied().collect::<Vec<u64>>() {
-            log.scan(number, &mut next_batch);
+            log.scan(number, read, &mut next_batch);
         }
         Ok(log)
     }
@@ -99,10 +106,12 @@ impl SalvagedLog {
     }
 
     /// Indexes one segment. `next_batch` is the number that the next batch has unless some are lost.
-    fn scan(&mut self, segment: u64, next_batch: &mut Option<u64>) {
+    fn scan(&mut self, segment: u64, read: ReadAt, next_batch: &mut Option<u64>) {
         let Some(file) = self.files.get(&segment) else { return };
-        let bytes = read_tolerantly(&file.0);
+        let (bytes, is_whole) = read_pages(&file.0, read);
         let header = SegmentHeader::decode(&bytes).filter(|(header, _)| header.segment == segment);
+        // An unreadable page may have held the end of the log, which no later batch reveals.
+        self.is_corrupt |= !is_whole || header.is_none();
         if let Some((header, _)) = &header {
             self.is_corrupt |= next_batch.replace(header.batch).is_some_and(|next| next != header.batch);
             self.is_corrupt |= (bytes.len() as u64) < header.size;
@@ -111,12 +120,13 @@ impl SalvagedLog {
             }
         }
         let mut batches = find_batches(&bytes, segment, header.map_or(0, |(_, begin)| begin));
-        // An incomplete last batch is a torn write. If it was synced, the next segment's header reveals that.
-        batches.pop_if(|last| !last.is_intact);
+        // Only the next segment's header reveals whether an incomplete last batch was a torn write or had been synced.
+        let has_next = self.files.contains_key(&segment.saturating_add(1));
+        batches.pop_if(|last| has_next && !last.is_intact);
         for batch in batches {
             // The pointer to the next segment does not use up a batch number.
             if batch.records.iter().any(|(head, _)| head.kind == Kind::Next) {
-                self.is_corrupt |= !self.files.contains_key(&segment.saturating_add(1));
+                self.is_corrupt |= !has_next;
                 break;
             }
             let expected = next_batch.replace(batch.number.saturating_add(1));
@@ -155,16 +165,23 @@ pub(crate) fn readable<T>(result: io::Result<T>) -> Result<Option<T>, StoreError
 
 /// Reads a whole file. Pages that the disk fails to read are returned as zeros.
 pub(crate) fn read_tolerantly(file: &File) -> Bytes {
+    read_pages(file, File::read_exact_at).0
+}
+
+/// Works like [`read_tolerantly`], and also returns whether every page was readable.
+fn read_pages(file: &File, read: ReadAt) -> (Bytes, bool) {
+    let mut is_whole = true;
     let size = file.metadata().map_or(0, |data| data.len());
     let mut bytes = vec![0; usize::try_from(size).unwrap_or_default()];
-    if file.read_exact_at(&mut bytes, 0).is_err() {
+    if read(file, &mut bytes, 0).is_err() {
         for (page, number) in bytes.chunks_mut(PAGE_BYTES as usize).zip(0..) {
-            if file.read_exact_at(page, number * PAGE_BYTES).is_err() {
+            if read(file, page, number * PAGE_BYTES).is_err() {
                 page.fill(0);
+                is_whole = false;
             }
         }
     }
-    bytes.into()
+    (bytes.into(), is_whole)
 }
 
 /// Returns the batches from offset `begin` on, skipping any bytes between them.
@@ -217,5 +234,27 @@ impl LogFile for ReadOnlyFile {
 
     fn size(&self) -> u64 {
         self.0.metadata().map_or(0, |data| data.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Store, StoreOptions};
+
+    #[test]
+    fn unreadable_pages_at_the_end_of_the_log_are_corruption() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = StoreOptions { log_segment_bytes: 64 << 10, ..StoreOptions::default() };
+        Store::open(dir.path(), options).unwrap().shutdown();
+        let log = dir.path().join("log");
+        assert!(!SalvagedLog::open(&log).unwrap().is_corrupt);
+        let first_page_only: ReadAt = |file, buffer, offset| {
+            if offset + buffer.len() as u64 > PAGE_BYTES {
+                return Err(rustix::io::Errno::IO.into());
+            }
+            file.read_exact_at(buffer, offset)
+        };
+        assert!(SalvagedLog::open_with(&log, first_page_only).unwrap().is_corrupt);
     }
 }

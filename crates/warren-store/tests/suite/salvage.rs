@@ -181,3 +181,31 @@ fn a_whole_log_replaces_a_lost_database() {
         assert_eq!((salvaged.numbers(Q1), salvaged.replica.applied().0), (vec![2], LogIndex(3)), "{lost}");
     }
 }
+
+#[test]
+fn a_corrupt_last_batch_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path(), (1..=3).map(|number| publish(number, &[Q1])).collect(), 0);
+    // This zeroes the end of the last message, and the seal after it.
+    let find = |bytes: &[u8]| bytes.windows(6).position(|window| window == b"<3>...");
+    let mut logs = files(&dir.path().join("log")).into_iter();
+    let (at, path, mut bytes) = logs.find_map(|(path, bytes)| Some((find(&bytes)?, path, bytes))).unwrap();
+    bytes[at..].fill(0);
+    std::fs::write(path, bytes).unwrap();
+    let salvaged = Salvaged::from(dir.path());
+    assert_eq!((salvaged.numbers(Q1), salvaged.is_log_corrupt), (vec![1, 2], true));
+}
+
+#[test]
+fn a_lost_database_is_a_corrupt_checkpoint_unless_the_log_replaces_it() {
+    let dir = tempfile::tempdir().unwrap();
+    write(dir.path(), (1..=3).map(|number| publish(number, &[Q1])).collect(), 2);
+    std::fs::remove_file(dir.path().join("CURRENT")).unwrap();
+    let is_corrupt = || {
+        let stopped = StoppedStore::open(dir.path()).unwrap();
+        SalvagedShard::read(&stopped, SHARD).unwrap().is_checkpoint_corrupt
+    };
+    assert!(!is_corrupt());
+    corrupt(dir.path(), "log", 1, 0);
+    assert!(is_corrupt());
+}

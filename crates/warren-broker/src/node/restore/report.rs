@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use warren_catalogue::{Catalogue, RECOVERED_VHOST};
+use warren_proto::shard::is_staging_queue;
 use warren_raft::CopyStatus;
 use warren_store::LostMessages;
 use warren_types::{QueueHost, QueueSpec, ShardId, UnixMillis};
@@ -25,6 +26,15 @@ pub(super) struct Origin {
 impl Origin {
     pub(super) fn new(directory: PathBuf, status: CopyStatus, is_complete: bool) -> Self {
         Self { directory, status, is_complete, lost: LostMessages::new(), last_write: None }
+    }
+
+    /// Whether the copy may lack committed entries, or lacks batches that a standby has staged.
+    pub(super) fn is_outdated(&self) -> bool {
+        !self.is_complete || self.lost_batches() > 0
+    }
+
+    fn lost_batches(&self) -> u64 {
+        self.lost.iter().filter(|(stored, _)| is_staging_queue(**stored)).map(|(_, count)| count).sum()
     }
 }
 
@@ -69,8 +79,11 @@ impl Report {
 
     fn losses(&self, restored: &Restored) -> Vec<String> {
         let mut losses = Vec::from_iter(restored.cut.map(describe_cut));
-        losses
-            .extend(self.corrupt_logs.iter().map(|path| format!("the log in {} is corrupt", path.display())));
+        losses.extend(
+            self.corrupt_logs
+                .iter()
+                .map(|path| format!("the log in {} is corrupt or ends with a torn write", path.display())),
+        );
         match self.catalogue.status.missing_entries {
             0 if self.catalogue.is_complete => {}
             0 => losses.push("catalogue: the last changes of definitions may be missing".to_owned()),
@@ -111,7 +124,14 @@ fn shard_losses(shard: ShardId, origin: &Origin, catalogue: &Catalogue) -> Vec<S
             "shard {shard}: {missing} log entries are lost with their messages; {ACKS_UNDONE}"
         ));
     }
-    for (stored, count) in &origin.lost {
+    let batches = origin.lost_batches();
+    if batches > 0 {
+        losses.push(format!(
+            "shard {shard}: {batches} batches from the primary are unreadable, so any shard may lack messages from \
+             before the last cut, and the last changes of definitions may be missing; {ACKS_UNDONE}"
+        ));
+    }
+    for (stored, count) in origin.lost.iter().filter(|(stored, _)| !is_staging_queue(**stored)) {
         let Some(spec) = catalogue.queue_by_id(owner(*stored)) else { continue };
         let kind = if has_client_messages(*stored) { "messages" } else { "records of its state" };
         losses.push(format!("{}: {count} {kind} are unreadable", describe(spec)));
@@ -131,4 +151,23 @@ fn describe(spec: &QueueSpec) -> String {
 fn format_time(time: UnixMillis) -> String {
     let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000).ok();
     time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_proto::shard::staging_queue;
+    use warren_types::QueueId;
+
+    use super::*;
+
+    #[test]
+    fn an_unreadable_staged_batch_is_a_gap_and_is_reported() {
+        let mut origin = Origin::new(PathBuf::new(), CopyStatus::default(), true);
+        origin.lost.insert(QueueId(1), 5);
+        assert!(!origin.is_outdated());
+        origin.lost.insert(staging_queue(1), 2);
+        assert!(origin.is_outdated());
+        let losses = shard_losses(ShardId(1), &origin, &Catalogue::default()).concat();
+        assert!(losses.contains("2 batches from the primary are unreadable"), "{losses}");
+    }
 }

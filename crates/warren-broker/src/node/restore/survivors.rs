@@ -40,10 +40,10 @@ pub(super) fn restore(directory: &Path, sources: &[PathBuf]) -> Result<Vec<Strin
     for shard in shards {
         report.shards.insert(shard, restore_shard(&cluster, &sources, shard)?);
     }
-    let is_outdated = |origin: Option<&Origin>| origin.is_none_or(|origin| !origin.is_complete);
     let groups = report.shards.iter().map(|(shard, origin)| (GroupId::from(*shard), origin.as_ref()));
     let groups = groups.chain([(GroupId::METADATA, Some(&report.catalogue))]);
-    let outdated = groups.filter(|(_, origin)| is_outdated(*origin)).map(|(group, _)| group).collect();
+    let outdated =
+        groups.filter(|(_, origin)| origin.is_none_or(Origin::is_outdated)).map(|(group, _)| group).collect();
     let highest = report.shards.keys().next_back().map_or(0, |shard| shard.0);
     Ok(report.lines(&cluster.finish(catalogue, highest, &outdated)?))
 }

@@ -20,7 +20,7 @@ pub struct SalvagedShard<'a> {
     pub(in crate::replica) replica: LockedState,
     /// The number of log entries that could not be applied.
     pub missing_entries: u64,
-    /// Whether part of the checkpoint is lost, and with it an unknown number of messages.
+    /// Whether all or part of the checkpoint is lost, and with it an unknown number of messages.
     pub is_checkpoint_corrupt: bool,
     /// The last applied entry that has a payload but no record. Its content is `warren-raft`'s.
     pub last_raft_entry: Option<LogEntry>,
@@ -32,7 +32,11 @@ impl<'a> SalvagedShard<'a> {
     pub fn read(store: &'a StoppedStore, shard: ShardId) -> Option<Self> {
         let rocks = store.rocks.as_ref().ok();
         let stored = rocks.and_then(|rocks| checkpoint::read(rocks, &store.path, shard).ok());
-        let from_log = || Self::replay(store, checkpoint::empty(shard), false);
+        let from_log = || {
+            let mut copy = Self::replay(store, checkpoint::empty(shard), false);
+            copy.is_checkpoint_corrupt = copy.missing_entries > 0;
+            copy
+        };
         let salvaged = match stored {
             Some((replica, true)) => Self::replay(store, replica, false),
             // A log that was never purged replaces the checkpoint.
