@@ -79,6 +79,41 @@ def test_ids_that_were_used_after_a_read_on_another_connection_are_refused(
     assert client.subscribe(stream).take(4) == [b"old", *late, b"new"]
 
 
+def test_a_read_outlasts_declarations_whose_publishers_do_not_publish(client, connect, stream):
+    """The Go client reads the sequence before each attempt, and its application keeps its ids."""
+    old, connection = connect().publisher(stream, "p"), connect()
+    old.store(b"old")
+    assert client.sequence("p", stream) == 1
+    old.store(b"late 2")
+    assert connection.sequence("p", stream) == 2
+    old.store(b"late 3")
+    with pytest.raises(Refused):
+        connection.publisher(stream, "p")
+    for _ in range(2):
+        assert connection.sequence("p", stream) == 3
+        new = connect().publisher(stream, "p")
+    new.send(b"new", ids=[2])
+    assert new.outcomes(1) == [(2, Code.PRECONDITION_FAILED)]
+
+
+def test_publishers_run_side_by_side_again_once_a_reader_has_published(client, connect, stream):
+    old = connect().publisher(stream, "p")
+    assert client.sequence("p", stream) == 0
+    old.store(b"1")
+    new = connect().publisher(stream, "p")
+    new.store(b"2", ids=[2])
+    new.store(b"3", ids=[3])
+    connect().publisher(stream, "p")
+    new.store(b"4", ids=[4])
+
+
+def test_a_user_who_may_only_read_fences_no_publisher(connect, user, stream):
+    old, _ = connect().publisher(stream, "p"), connect().publisher(stream, "p")
+    old.store(b"1")
+    assert connect(**user(write="^$")).sequence("p", stream) == 1
+    old.store(b"2")
+
+
 def test_a_monitored_producer_can_resend_its_messages(client, connect, stream):
     old = connect().publisher(stream, "p")
     old.store(b"1")

@@ -26,12 +26,14 @@ pub(super) struct Sequence {
 }
 
 impl Sequence {
-    /// Reads a producer's sequence for a client. `own` is its connection's publisher of that name.
+    /// Reads a producer's sequence for a client. `own` is its connection's publisher of that name. Only a client
+    /// that may write to the stream fences publishers.
     pub(super) async fn query(
         streams: &Arc<Streams>,
         spec: &Arc<QueueSpec>,
         reference: String,
         own: Option<OwnPublisher>,
+        may_write: bool,
     ) -> Result<Self, AmqpError> {
         let owners = Owners::new(streams, spec, &reference);
         match &own {
@@ -43,7 +45,11 @@ impl Sequence {
             // The newest publisher continues, because it may be the client's own, or the client may be monitoring it.
             None => {
                 owners.newest.join().await?;
-                owners.fence_earlier().await?;
+                if may_write {
+                    owners.fence_earlier().await?;
+                } else {
+                    owners.fence.join().await?;
+                }
             }
         }
         let value = read_sequence(streams, spec, &reference).await?;
@@ -59,21 +65,25 @@ async fn read_sequence(streams: &Streams, spec: &QueueSpec, reference: &str) -> 
     Ok(status(streams, spec, Some(extra)).await?.found.unwrap_or(0))
 }
 
-/// A stream's two records of a producer name. Their positions are the last two sequences that connections without such
-/// a publisher have read since the last declaration. One would not be enough: the Go client reads the sequence itself,
-/// after its application has.
+/// A stream's records of a producer name. The positions of the first two are the last two sequences that connections
+/// without such a publisher have read since the last declaration. One would not be enough: the Go client reads the
+/// sequence itself, after its application has.
 struct Owners {
     /// Has the earliest epoch whose messages the leader accepts, and the last read.
     fence: StreamOwner,
     /// Has the epoch of the newest publisher, and the read before the last.
     newest: StreamOwner,
+    /// Have the reads that a declaration has found to be outdated, until its publisher publishes. The declaration may
+    /// fail, and its client may then read the sequence again, so these are kept apart from the recent reads.
+    outdated: [StreamOwner; 2],
 }
 
 impl Owners {
     fn new(streams: &Arc<Streams>, spec: &Arc<QueueSpec>, reference: &str) -> Self {
         let owner = |name: &[u8]| StreamOwner::new(streams, spec, OwnerKind::Producer, name);
-        // No client's name starts with this byte, because it is not valid UTF-8.
-        Self { fence: owner(reference.as_bytes()), newest: owner(&[b"\xff", reference.as_bytes()].concat()) }
+        // No client's name starts with these bytes, because they are not valid UTF-8.
+        let hidden = |prefix: u8| owner(&[&[prefix], reference.as_bytes()].concat());
+        Self { fence: owner(reference.as_bytes()), newest: hidden(0xff), outdated: [0xfe, 0xfd].map(hidden) }
     }
 
     async fn start_epoch(&self) -> Result<(), AmqpError> {
@@ -98,16 +108,33 @@ impl Owners {
         Ok(())
     }
 
-    /// Returns the recorded reads and forgets them. If there are any, it fences the earlier publishers.
-    async fn take_reads(&self) -> Result<Vec<u64>, AmqpError> {
-        let positions = [self.fence.position().await?.0, self.newest.position().await?.0];
-        let reads: Vec<u64> = positions.into_iter().filter_map(|position| position?.checked_sub(1)).collect();
-        if !reads.is_empty() {
-            self.fence_earlier().await?;
-            self.newest.send_position(NO_READ).await;
-            self.fence.commit_position(NO_READ).await?;
+    /// Returns the recorded reads, the recent ones first.
+    async fn reads(&self) -> Result<Vec<u64>, AmqpError> {
+        let mut reads = Vec::new();
+        for record in [&self.fence, &self.newest].into_iter().chain(&self.outdated) {
+            let read = record.position().await?.0.and_then(|position| position.checked_sub(1));
+            let read = read.filter(|read| !reads.contains(read));
+            reads.extend(read);
         }
         Ok(reads)
+    }
+
+    /// Replaces the recorded reads with the outdated ones. Earlier publishers can no longer erase them.
+    async fn keep_only(&self, outdated: &[u64]) -> Result<(), AmqpError> {
+        // A single read is written to both records.
+        for (record, read) in self.outdated.iter().zip(outdated.iter().cycle()) {
+            record.claim().await?;
+            record.commit_position(read.saturating_add(1)).await?;
+        }
+        self.newest.send_position(NO_READ).await;
+        self.fence.commit_position(NO_READ).await
+    }
+
+    /// Erases the reads that [`Self::keep_only`] has stored. If this fails, the next publisher is checked against them.
+    async fn erase_outdated(self: Arc<Self>) {
+        for record in self.outdated.iter().filter(|record| record.epoch() > 0) {
+            record.send_position(NO_READ).await;
+        }
     }
 }
 
@@ -137,17 +164,24 @@ impl Producer {
         let (owners, mut used_ids) = (Arc::new(Owners::new(streams, &spec, &reference)), UsedIds::None);
         if !reference.is_empty() {
             owners.start_epoch().await?;
-            let mut reads = owners.take_reads().await?;
+            let mut reads = owners.reads().await?;
+            let was_read = !reads.is_empty();
+            if was_read {
+                owners.fence_earlier().await?;
+            }
             let sequence = read_sequence(streams, &spec, &reference).await?;
+            reads.retain(|read| *read < sequence);
+            if was_read {
+                owners.keep_only(&reads).await?;
+            }
             // The Go client reads the sequence first. A batch that arrived since then has used up its next ids.
             if let Some(read) = read.filter(|read| read.stream == spec.id && read.reference == reference)
-                && !reads.is_empty()
+                && was_read
                 && read.value != sequence
             {
                 let text = format!("the sequence of producer {reference:?} changed after it was read");
                 return Err(AmqpError::new(ReplyCode::InternalError, text));
             }
-            reads.retain(|read| *read < sequence);
             used_ids = UsedIds::load(streams, &spec, reads, sequence).await?;
         }
         Ok(Self { spec, reference, owners, has_published: false, used_ids })
@@ -178,7 +212,9 @@ pub(super) fn admit<'a>(
             let text = "the publishing ids were used after the producer's sequence was read";
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
         }
-        producer.has_published = true;
+        if !std::mem::replace(&mut producer.has_published, true) {
+            tokio::spawn(Arc::clone(&producer.owners).erase_outdated());
+        }
         message.set_epoch(producer.owners.newest.epoch());
     }
     Ok(())

@@ -37,8 +37,9 @@ pub(super) async fn perform(
         StreamRequest::Subscribe(parameters) => return subscribe(caller, parameters).await,
         StreamRequest::QueryPublisherSequence { reference, stream } => {
             let spec = find(caller, Access::Read, &stream).await?;
+            let may_write = caller.require(Access::Write, Resource::Queue(&stream)).await.is_ok();
             return Ok(Outcome::Sequence(
-                Sequence::query(&broker.streams, &spec, reference, producer).await?,
+                Sequence::query(&broker.streams, &spec, reference, producer, may_write).await?,
             ));
         }
         StreamRequest::QueryOffset { reference, stream } => {
