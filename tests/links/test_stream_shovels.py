@@ -152,6 +152,52 @@ def test_a_shovel_that_is_created_again_has_no_position(near, source):
         shovel.delete()
 
 
+def test_a_shovel_that_another_user_creates_again_has_no_position(near, name):
+    local = near, f"amqp:///{name}"
+    shovel = Shovel(near, local, "amqp091", src_consumer_args={"x-stream-offset": "first"})
+    near.declare("out", STREAM)
+    shovel.publish(b"a")
+    shovel.start()
+    shovel.expect(b"a")
+    path, side = f"/parameters/shovel/{name}/{name}", near.side
+    value = {"value": side.http("GET", path)[1]["value"]}
+    assert side.http("PUT", f"/users/{name}", {"password": "secret", "tags": "administrator"})[0] == 201
+    try:
+        near.put("permissions", name, dict.fromkeys(("configure", "write", "read"), ".*"))
+        shovel.interrupt()
+        shovel.delete()
+        eventually(lambda: side.http("PUT", path, value, user=f"{name}:secret")[0] == 201, "it is created")
+        shovel.expect(b"a")
+    finally:
+        side.http("DELETE", f"/users/{name}")
+
+
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_a_shovel_reads_a_queue_of_a_broker_that_allows_one_connection(near, source):
+    shovel = Shovel(near, source, "amqp10")
+    shovel.far.declare("out")
+    shovel.publish(b"a")
+    shovel.far.put("vhost-limits", "max-connections", {"value": 1})
+    shovel.start()
+    shovel.expect(b"a")
+
+
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_a_known_stream_is_verified_without_a_second_connection(near, source):
+    shovel = Shovel(near, source, "amqp10")
+    shovel.far.declare("out", STREAM)
+    shovel.start()
+    shovel.publish(b"a", b"b")
+    shovel.expect(b"a", b"b")
+    shovel.interrupt()
+    shovel.far.delete("queues", "out")
+    shovel.far.declare("out", STREAM)
+    shovel.publish(b"c", b"d", b"e")
+    shovel.far.put("vhost-limits", "max-connections", {"value": 1})
+    shovel.start()
+    shovel.expect(b"c", b"d", b"e")
+
+
 @each_protocol
 @pytest.mark.parametrize("source", ["remote"], indirect=True)
 def test_offsets_in_the_messages_of_a_queue_are_not_a_position(near, source, protocol):

@@ -59,10 +59,9 @@ impl LinkAdmin for LinkOperations {
         uris(&object).any(|uri| uri.endpoint == Endpoint::Local)
     }
 
-    async fn set_owner(
+    async fn start_generation(
         &self,
         admin: &dyn Admin,
-        owner: &str,
         component: &str,
         vhost: &str,
         name: &str,
@@ -78,8 +77,19 @@ impl LinkAdmin for LinkOperations {
         {
             admin.set_parameter(records::generation(&id, admin.revision())).await?;
         }
-        let record = records::owner(&id, owner);
-        if !parameters.contains(&record) {
+        Ok(())
+    }
+
+    async fn set_owner(
+        &self,
+        admin: &dyn Admin,
+        owner: &str,
+        component: &str,
+        vhost: &str,
+        name: &str,
+    ) -> Result<(), AdminError> {
+        let record = records::owner(&parameter_id(component, vhost, name), owner);
+        if !admin.parameters().contains(&record) {
             admin.set_parameter(record).await?;
         }
         Ok(())

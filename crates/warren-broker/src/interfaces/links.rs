@@ -63,6 +63,19 @@ pub trait LinkAdmin: Send + Sync {
         name: &str,
     ) -> Result<(), AdminError>;
 
+    /// Keeps a shovel that is about to be created from inheriting the position of a deleted one with the same name. This
+    /// node's catalogue must be up to date.
+    ///
+    /// # Errors
+    /// Returns an [`AdminError`] if the write fails. The caller must not set the parameter in that case.
+    async fn start_generation(
+        &self,
+        admin: &dyn Admin,
+        component: &str,
+        vhost: &str,
+        name: &str,
+    ) -> Result<(), AdminError>;
+
     /// Removes the owner of a parameter. Its links stop until [`Self::set_owner`] sets a new one.
     ///
     /// # Errors

@@ -26,6 +26,8 @@ use crate::uri::Endpoint;
 
 /// The minimum interval between writes to the catalogue, and the delay after a failed write.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The delay after a failed attempt to find a stream's end.
+const PROBE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// A shovel's record in the catalogue.
 #[derive(Clone, Serialize, Deserialize)]
@@ -38,6 +40,9 @@ struct Record {
     owner: String,
     /// The id of the local stream that the position refers to.
     stream: Option<u64>,
+    /// Whether the source was a stream when its broker last described it.
+    #[serde(default)]
+    is_stream: bool,
     resume: Option<Resume>,
 }
 
@@ -111,6 +116,7 @@ impl<'a> Position<'a> {
                     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos()
                 ),
                 stream: None,
+                is_stream: false,
                 resume: None,
             },
         };
@@ -192,7 +198,8 @@ impl<'a> Position<'a> {
             || self.record.stream.is_some()
             || (requested.is_some() && matches!(definition.source, Source::Queue(_)));
         let description = if needs_start || !is_stream { probe.describe(source).await? } else { None };
-        let is_stream = is_stream || description.is_some_and(|source| source.is_stream);
+        self.record.is_stream = description.map_or(self.record.is_stream, |source| source.is_stream);
+        let is_stream = is_stream || self.record.is_stream;
         if needs_start && is_stream {
             let start =
                 self.find_start(source, probe, description.is_some_and(|source| source.is_empty)).await?;
@@ -222,15 +229,25 @@ impl<'a> Position<'a> {
         probe: &Probe<'_>,
         is_empty: bool,
     ) -> Result<Option<Resume>, ClientError> {
+        // The consumer stays attached between attempts, because a new one would skip the messages in between.
+        let read_tail = async {
+            loop {
+                match probe.read_tail(is_empty).await {
+                    Err(error) if !refuses_offset(&error) => {
+                        tracing::warn!(shovel = %probe.identity.name, %error, "failed to find the end of the stream; retrying");
+                        tokio::time::sleep(PROBE_RETRY_DELAY).await;
+                    }
+                    result => break result,
+                }
+            }
+        };
         let tail = tokio::select! {
             biased;
             first = source.peek_delivery() => return Ok(Anchor::of(&first?.message).map(Resume::With)),
-            tail = probe.read_tail(is_empty) => match tail {
-                // The source is a queue, although it has reported no consumers.
-                Err(error) if refuses_offset(&error) => return Ok(None),
-                tail => tail?,
-            },
+            tail = read_tail => tail,
         };
+        // A source that refuses the offset is a queue, although it has reported no consumers.
+        let Ok(tail) = tail else { return Ok(None) };
         let Some((first, last)) = tail else { return Ok(Some(Resume::At(0))) };
         let resume =
             if self.configured_start() == Start::Last { Resume::With(first) } else { Resume::After(last) };

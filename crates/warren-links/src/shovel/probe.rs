@@ -50,14 +50,17 @@ impl Probe<'_> {
                 info.map(|info| Description { is_stream: info.consumers == 0, is_empty: info.messages == 0 })
             );
         }
-        let (mut connection, _) =
-            self.cluster.connect_amqp10(&self.definition.source_uris, self.identity).await?;
+        // The broker may allow only one connection.
+        let Ok((mut connection, _)) =
+            self.cluster.connect_amqp10(&self.definition.source_uris, self.identity).await
+        else {
+            return Ok(None);
+        };
         let described = timeout(DESCRIBE_TIMEOUT, connection.describe_queue(name)).await;
         connection.close().await;
         match described {
             Ok(Ok((kind, is_empty))) => Ok(Some(Description { is_stream: kind == "stream", is_empty })),
-            Ok(Err(error @ ClientError::ConnectionLost(_))) => Err(error),
-            // The broker has no management node, or the user may not use it.
+            // The broker has no management node, or the user may not use it. Some brokers then drop the connection.
             Ok(Err(_)) | Err(_) => Ok(None),
         }
     }

@@ -28,6 +28,7 @@ impl ApiRequest<'_> {
         };
         // The writes below depend on the stored parameter and its owner, which another node may have just changed.
         self.admin.linearize().await?;
+        self.links.start_generation(self.admin, &component, &vhost, &name).await?;
         let previous = self.links.owners(self.admin)(&component, &vhost, &name);
         let set_owner = |owner| self.links.set_owner(self.admin, owner, &component, &vhost, &name);
         let Some(previous) = previous.as_deref().filter(|previous| *previous != owner) else {
