@@ -414,14 +414,19 @@ impl<'a> Plan<'a> {
 /// Chooses the voters of the metadata group: an odd number of at most [`METADATA_VOTERS_MAX`]
 /// nodes, or both nodes of a two-node cluster. They are spread across as many zones as possible,
 /// and current voters are preferred. Drained nodes vote while there are fewer than three others, because
-/// two voters tolerate no failure and one keeps no second copy. The result is empty only if `current` is.
+/// two voters tolerate no failure and one keeps no second copy. An unreplicated cluster prefers one voter to two, so
+/// that its drained node can be stopped. The result is empty only if `current` is.
 #[must_use]
-pub fn metadata_voters(node_views: &[NodeView], current: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+pub fn metadata_voters(
+    node_views: &[NodeView],
+    current: &BTreeSet<NodeId>,
+    replication: u32,
+) -> BTreeSet<NodeId> {
     let of_duty = |duty| node_views.iter().filter(move |site| site.duty == duty);
     let mut eligible: Vec<&NodeView> = of_duty(Duty::Full).collect();
     let missing = FAULT_TOLERANT_VOTERS_MIN.saturating_sub(eligible.len());
     let mut drained: Vec<&NodeView> = of_duty(Duty::Drained).collect();
-    if !eligible.is_empty() {
+    if !eligible.is_empty() && (replication > 1 || drained.len() >= missing) {
         drained.sort_unstable_by_key(|site| (!site.alive, !current.contains(&site.node), site.node));
         eligible.extend(drained.into_iter().take(missing));
     }

@@ -195,7 +195,7 @@ fn replicas_in_one_zone_are_spread_when_a_zone_is_added() {
 fn metadata_voters_are_odd_at_most_five_and_stable() {
     let voters = |sites: &[NodeView], current: &[u64]| -> Vec<u64> {
         let current = current.iter().map(|node| NodeId(*node)).collect();
-        metadata_voters(sites, &current).iter().map(|node| node.0).collect()
+        metadata_voters(sites, &current, 3).iter().map(|node| node.0).collect()
     };
     let mut sites: Vec<NodeView> = (1..=7).map(|node| node_view(node, None)).collect();
     assert_eq!(voters(&sites[..1], &[1]), [1]);
@@ -215,6 +215,8 @@ fn metadata_voters_are_odd_at_most_five_and_stable() {
     assert_eq!(voters(&three, &[1, 2, 3]), [1, 2, 3]);
     assert_eq!(voters(&three, &[3]), [1, 2, 3]);
     assert_eq!(voters(&three[1..], &[2, 3]), [2, 3], "one voter would hold the only copy");
+    let unreplicated = metadata_voters(&three[1..], &[NodeId(2), NodeId(3)].into(), 1);
+    assert_eq!(unreplicated, [NodeId(3)].into(), "the drained node holds no shard, and may be stopped");
     three[1].duty = Duty::Leaving;
     assert_eq!(voters(&three, &[1, 2, 3]), [1, 3], "a removal during maintenance");
     for node_view in &mut sites {

@@ -139,7 +139,7 @@ impl Rebalancer {
             let down_nodes = self.down_nodes.get(&site.node);
             site.alive = down_nodes.is_none_or(|since| since.elapsed() < FAILED_AFTER);
         }
-        let voters = metadata_voters(&sites, &present);
+        let voters = metadata_voters(&sites, &present, view.replication);
         let member = |node: NodeId| view.addresses.get(&node.0).map(|member| (node.0, member.clone()));
         let learners = view.sites.iter().map(|site| site.node).filter(|node| !voters.contains(node));
         let wanted = DesiredMembers {
