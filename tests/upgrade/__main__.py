@@ -27,11 +27,11 @@ from . import (
     stored_groups,
     stored_links,
     stored_protocols,
-    stored_routing,
     stored_shards,
     stored_standby,
     stored_startup,
     stored_streams,
+    stored_takeover,
     stored_timers,
     surface,
 )
@@ -47,7 +47,7 @@ PARTS = (
     stored_events,
     stored_groups,
     stored_shards,
-    stored_routing,
+    stored_takeover,
     stored_timers,
     stored_protocols,
 )

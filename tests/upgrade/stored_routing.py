@@ -40,10 +40,15 @@ BINDINGS = [("part-d", "3"), ("part-b", "1"), ("part-c", "2"), ("part-a", "1"), 
 KEYS = 24
 
 
-def fill(node: Node) -> None:
+def add_vhost(node: Node) -> None:
     assert http(node, "PUT", f"/vhosts/{VHOST}", {})[0] == 201
     everything = {"configure": ".*", "write": ".*", "read": ".*"}
     assert http(node, "PUT", f"/permissions/{VHOST}/guest", everything)[0] in (201, 204)
+
+
+def fill(node: Node) -> None:
+    """The node must not have enabled log format 10."""
+    add_vhost(node)
     for path, (queue, priority, definition) in POLICIES.items():
         policy = {
             "pattern": f"^{queue}$",
@@ -59,6 +64,13 @@ def fill(node: Node) -> None:
             channel.queue_declare(queue, durable=True, arguments={"x-queue-type": queue.split("-")[1]})
             for number in range(BACKLOG):
                 channel.basic_publish("", queue, str(number).encode())
+    fill_exchanges(node)
+
+
+def fill_exchanges(node: Node) -> None:
+    """Declares the hash exchanges, and records how this build routes."""
+    with connect(node, VHOST) as connection:
+        channel = connection.channel()
         for queue in PARTITIONS:
             channel.queue_declare(queue, durable=True)
         for exchange, (kind, arguments) in EXCHANGES.items():
@@ -106,6 +118,10 @@ def inspect_backlogs(node: Node) -> Iterator[Finding]:
 
 def inspect(node: Node) -> Iterator[Finding]:
     yield from inspect_backlogs(node)
+    yield from inspect_exchanges(node)
+
+
+def inspect_exchanges(node: Node) -> Iterator[Finding]:
     expected = recorded(node)["routes"]
     for exchange, seen in routes(node).items():
         yield f"{exchange}: keys keep their queues", seen == expected[exchange], seen

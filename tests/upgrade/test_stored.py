@@ -22,6 +22,7 @@ from . import (
     stored_shards,
     stored_startup,
     stored_streams,
+    stored_takeover,
     stored_timers,
 )
 
@@ -59,6 +60,11 @@ FORMATS = {
         stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
         stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
         stored_shards: 3, stored_routing: 11,
+    },
+    "bcd4337": {
+        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
+        stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
+        stored_shards: 3, stored_takeover: 10,
     },
 }  # fmt: skip
 
@@ -118,6 +124,7 @@ def assert_restored(node, build):
         *(stored_groups.inspect(node) if stored_groups in FORMATS[build] else ()),
         *(stored_shards.inspect(node) if stored_shards in FORMATS[build] else ()),
         *(stored_routing.inspect(node) if stored_routing in FORMATS[build] else ()),
+        *(stored_takeover.inspect(node) if stored_takeover in FORMATS[build] else ()),
     ]
     assert [(name, seen) for name, right, seen in findings if not right] == []
 
@@ -173,8 +180,7 @@ DAMAGE = {
 
 def test_something_that_is_missing_is_found(opened, monkeypatch):
     monkeypatch.setattr(stored, "PATIENCE_S", 0.2)
-    build, parts = list(FORMATS.items())[-1]
-    node = opened(build)
+    node, parts = opened("b1f7691"), FORMATS["b1f7691"]
     for path in DAMAGE:
         assert http(node, "DELETE", path)[0] == 204, path
     wrong = {name for part in parts for name, right, _ in part.inspect(node) if not right}
