@@ -1,11 +1,13 @@
 """The epochs of named producers, and the positions of consumer groups."""
 
+import itertools
 import time
 
 import pytest
 from checks import numbered
 from kit.stream import Refused
 from kit.stream_codec import NEXT, Code
+from kit.wait import eventually
 
 pytestmark = pytest.mark.warren_only("RabbitMQ records neither")
 GROUP = {"single-active-consumer": "true", "name": "g"}
@@ -97,14 +99,21 @@ def test_a_read_outlasts_declarations_whose_publishers_do_not_publish(client, co
 
 
 def test_publishers_run_side_by_side_again_once_a_reader_has_published(client, connect, stream):
-    old = connect().publisher(stream, "p")
-    assert client.sequence("p", stream) == 0
-    old.store(b"1")
-    new = connect().publisher(stream, "p")
-    new.store(b"2", ids=[2])
-    new.store(b"3", ids=[3])
-    connect().publisher(stream, "p")
-    new.store(b"4", ids=[4])
+    names = (f"p{number}" for number in itertools.count())
+
+    def attempt():
+        name = next(names)
+        old = connect().publisher(stream, name)
+        assert client.sequence(name, stream) == 0
+        old.store(b"1")
+        new = connect().publisher(stream, name)
+        new.store(b"2", ids=[2])
+        new.store(b"3", ids=[3])
+        connect().publisher(stream, name)
+        return new.store(b"4", ids=[4])
+
+    # The first publish erases the read in the background, and a client cannot see when that has finished.
+    eventually(attempt, "a third publisher does not fence the second", every_s=1)
 
 
 def test_a_user_who_may_only_read_fences_no_publisher(connect, user, stream):

@@ -86,7 +86,7 @@ ACCEPTED = [
     ),
     Accepted(
         "Dead letters",
-        "The copy that `reject-publish-dlx` makes is sent at most once. A rejected message is redelivered "
+        "The copy that `reject-publish-dlx` makes is sent at most once. A dead letter may be published twice "
         "if the leader failed while its copy was in flight. Expired messages may be dead-lettered twice "
         "if a leader was paused.",
         "The source queue and the target queue may be in different shards.",
