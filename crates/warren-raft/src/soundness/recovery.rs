@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -78,7 +79,8 @@ async fn recover(shared: &Shared) {
 async fn find_floors(shared: &Shared, floors: &mut BTreeMap<GroupId, Floor>) {
     let mut groups = shared.groups.all();
     groups.retain(|group| !floors.contains_key(&group.id));
-    if groups.is_empty() {
+    // A node that has lost all of its data is refused when it joins, and must not store a term meanwhile.
+    if groups.is_empty() || !shared.has_cluster.load(Ordering::Acquire) {
         return;
     }
     let table = shared.peers.table();
