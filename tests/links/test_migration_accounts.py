@@ -14,7 +14,7 @@ def policy(place, name, pattern, definition, priority=0):
     place.put("policies", name, {"pattern": pattern, "definition": definition, "priority": priority})
 
 
-def test_drops_block_the_plan_and_are_counted_across_a_restart(migration):
+def test_drops_block_the_plan_and_are_counted_across_a_restart(migration, request):
     old, new = migration.old, migration.new
     queues = {"limited": {}, "expiring": {}, "roomy": {}, "priority": {"x-max-priority": 2}}
     for queue, arguments in (queues | {"log": {"x-queue-type": "stream"}}).items():
@@ -28,9 +28,13 @@ def test_drops_block_the_plan_and_are_counted_across_a_restart(migration):
         policy(new, "expiring", "expiring", {"message-ttl": 1})
         policy(new, "roomy", "roomy", {"max-length": 100})
         plan, _ = json.JSONDecoder().raw_decode(migration.run("plan", "--output", "json", ok=False))
-        assert [line.split()[0] for line in plan["blocks"]] == ["expiring", "limited"]
+        blocks, options = [line.split()[0] for line in plan["blocks"]], ["--accept-drops"]
+        # Other tests send AMQP 1.0 messages to the same RabbitMQ, which counts them only per node.
+        if request.node.callspec.params["migration"] == "rabbit43" and blocks[-1] == "AMQP":
+            blocks, options = blocks[:-1], [*options, "--accept-conversion"]
+        assert blocks == ["expiring", "limited"]
         assert "max-length is 100 here and not set on the old broker" in str(plan["differs"])
-        migration.run("start", "--accept-drops")
+        migration.run("start", *options)
         assert new.side.http("POST", "/warren/migration", {"mode": "finishing"})[0] == 204
 
         def totals(key):
