@@ -401,13 +401,14 @@ def standby_job(objects):
     return named(objects)["Job/warren-standby"]
 
 
-def test_a_standby_has_the_pods_of_a_primary_and_admits_only_the_other_region(render):
+def test_a_standby_starts_held_and_admits_only_the_other_region(render):
     standby = PEERING | STANDBY | {"primary": STANDBY["primary"] | {"caKey": "ca.crt"}, "maxLag": "30s"}
     values = {"standby": standby, "config": {"http_path_prefix": "/mq"}}
     schema = json.loads((CHART / "values.schema.json").read_text())
     jsonschema.validate(values, schema)
     objects, primary = render(values), render({"config": values["config"]})
     validate(objects)
+    pod_of(objects)["spec"]["containers"][0]["env"].remove({"name": "WARREN_STANDBY", "value": "true"})
     assert pod_of(objects) == pod_of(primary)
     assert set(named(objects)) - set(named(primary)) == {"Service/warren-peer", "Job/warren-standby"}
     service = named(objects)["Service/warren-peer"]["spec"]
@@ -445,7 +446,7 @@ def test_the_standby_job_pairs_once_and_does_nothing_after_a_promotion(render, b
     own_login = ["--default-user", "west", "--default-password", "a b:$c'"]
     with (
         pairs.cluster(binary, tmp_path / "east", size=1, shards=2) as east,
-        pairs.cluster(binary, tmp_path / "west", size=1, shards=2, options=own_login) as west,
+        pairs.cluster(binary, tmp_path / "west", size=1, shards=2, options=[*own_login, "--standby"]) as west,
     ):
         # Not the advertised addresses, so that the status shows whether the options were passed.
         addresses = [[f"localhost:{cluster.nodes[0].cluster_port}"] for cluster in (east, west)]
@@ -481,7 +482,7 @@ def test_the_standby_job_pairs_once_and_does_nothing_after_a_promotion(render, b
             pairs.command(west, "start", secrets["east", "url"], *wrong, *login)
         ) as attempt:
             try:
-                eventually(lambda: west.nodes[0].ask("check", "serving")[0] == 1, "the cluster is a standby")
+                eventually(lambda: west.nodes[0].http("/health/ready")["role"] == "standby", "it is a standby")
             finally:
                 attempt.kill()
         status, output = run_job()

@@ -15,8 +15,8 @@ objects! {
     pub struct StandbyStatus {
         /// `primary` or `standby`. A cluster that was never paired is a primary.
         pub role: String,
-        /// `primary`, `standby`, `yielding` (a primary during a planned promotion) or `fenced` (a former primary that has
-        /// learned of a higher epoch). Only `primary` serves clients.
+        /// `primary`, `standby`, `yielding` (a primary during a planned promotion), `fenced` (a former primary that has
+        /// learned of a higher epoch) or `held` (waiting to be paired or released). Only `primary` serves clients.
         pub state: String,
         /// `unpaired`, `copying`, `following`, `draining`, `promoting` or `awaiting_rejoin`.
         pub stage: String,

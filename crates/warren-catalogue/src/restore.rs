@@ -135,6 +135,7 @@ mod tests {
             replication: 3,
             default_vhost: "/".to_owned(),
             default_permissions: None,
+            is_held: false,
             default_user: UserRecord {
                 name: "ann".to_owned(),
                 password_hash: String::new(),

@@ -22,6 +22,7 @@ pub fn role_refusal(role: Role) -> Option<&'static str> {
         Role::Yielding => Some("this cluster is handing over to its standby"),
         Role::Fenced => Some("this cluster is fenced, because its standby was promoted"),
         Role::Standby => Some("this cluster is a standby"),
+        Role::Held => Some("this cluster is held"),
     }
 }
 
@@ -98,7 +99,7 @@ impl Catalogue {
             // Closing the clients deletes queues. Exclusive ones must also go if the promotion is then aborted.
             Role::Yielding if self.deletes_replicated_auto_delete_queue(command) => false,
             Role::Yielding => !pairing.is_frozen || matches!(command, Command::ReleaseOwner { .. }),
-            Role::Primary | Role::Fenced | Role::Standby => false,
+            Role::Primary | Role::Fenced | Role::Standby | Role::Held => false,
         };
         match role_refusal(pairing.role()).filter(|_| !is_local && !is_allowed) {
             Some(reason) => Err(refusal(format!("cannot change definitions: {reason}"))),
@@ -139,6 +140,11 @@ impl Catalogue {
     pub(crate) fn index_shards(&mut self) {
         let shards = self.source.as_ref().map_or(&self.shards, |source| &source.shards);
         shards.keys().for_each(|shard| self.queue_index.add_shard(*shard));
+    }
+
+    /// Holds a cluster that has just been formed or restored, and so has no peer.
+    pub fn hold(&mut self) {
+        self.pairing.get_or_insert_default().set_role(Role::Held);
     }
 
     /// Makes a restored backup an unpaired primary. The higher epoch opens any shard that was sealed.

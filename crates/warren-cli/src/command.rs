@@ -74,6 +74,8 @@ enum Operator {
     Backup(operator::BackupArguments),
     /// Create the first node of a new cluster from a backup, or from stopped nodes' data directories.
     Restore(operator::RestoreArguments),
+    /// Release a held cluster, so that it serves clients, runs its links and expires messages.
+    Release(Connection),
     /// Replicate to a standby cluster in another region, promote it, and fail back.
     #[command(subcommand)]
     Standby(operator::Standby),
@@ -112,6 +114,7 @@ impl Command {
             Operator::Check(arguments) => operator::check(&arguments),
             Operator::Backup(arguments) => operator::backup(&arguments),
             Operator::Restore(arguments) => operator::restore(&arguments, create_store),
+            Operator::Release(connection) => operator::release(&connection),
             Operator::Standby(command) => operator::standby(&command),
         };
         let Err(failure) = result else { return ExitCode::SUCCESS };

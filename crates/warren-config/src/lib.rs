@@ -344,6 +344,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str, data_dir: &Path) -> (Serve
         expect,
         discovers_seeds: false,
         bootstrap_wait_ms: bootstrap_wait_ms(reader),
+        standby: reader.boolean("standby"),
         shards: reader.number("shards", 1..=1024),
         replication_factor: reader.number("replication_factor", 1..=9),
         default_user: default_user_credentials.0,

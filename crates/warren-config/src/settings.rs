@@ -22,6 +22,8 @@ pub struct Setting {
     pub default: Option<&'static str>,
     /// How many values the setting takes.
     pub arity: Arity,
+    /// Whether the flag may be given without a value, which means `true`.
+    pub is_value_optional: bool,
     /// Whether the value may be shown.
     pub privacy: Privacy,
     /// The equivalent RabbitMQ environment variable, if any.
@@ -52,7 +54,16 @@ pub enum Privacy {
 /// Defines a setting with one value, which is empty by default.
 const fn scalar(key: &'static str, value_name: &'static str) -> Setting {
     let (arity, privacy) = (Arity::One, Privacy::Public);
-    Setting { key, value_name, default: Some(""), arity, privacy, alias: None, help: "" }
+    Setting {
+        key,
+        value_name,
+        default: Some(""),
+        arity,
+        is_value_optional: false,
+        privacy,
+        alias: None,
+        help: "",
+    }
 }
 
 const fn list(key: &'static str, value_name: &'static str) -> Setting {
@@ -122,6 +133,10 @@ impl Setting {
 
     const fn computed_default(self) -> Self {
         Self { default: None, ..self }
+    }
+
+    const fn optional_value(self) -> Self {
+        Self { is_value_optional: true, ..self }
     }
 
     const fn secret(self) -> Self {

@@ -198,6 +198,8 @@ pub struct Form {
     pub default_permissions: Option<AccessPatterns>,
     /// The default virtual host. An empty name, as in the logs of early releases, means `/`.
     pub default_vhost: String,
+    /// Whether the cluster starts held, so that it serves no clients before it becomes a standby.
+    pub is_held: bool,
     /// The proposer's wall-clock time.
     pub time: UnixMillis,
 }

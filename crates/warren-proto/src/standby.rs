@@ -22,6 +22,7 @@ impl Role {
             Self::Yielding => "yielding",
             Self::Fenced => "fenced",
             Self::Standby => "standby",
+            Self::Held => "held",
         }
     }
 }

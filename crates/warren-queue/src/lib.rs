@@ -26,6 +26,7 @@ mod session;
 mod shard;
 mod store;
 mod stored_counts;
+mod stored_queue;
 mod wait_times;
 
 pub use config::{HomeConfig, LeaderConfig};
@@ -47,4 +48,5 @@ pub use shard::{
 };
 pub use store::MemoryStore;
 pub use stored_counts::stored_counts;
+pub use stored_queue::StoredQueue;
 pub use wait_times::WaitTimes;

@@ -56,6 +56,8 @@ pub struct RaftOptions {
     pub default_user_tags: Vec<String>,
     /// The first user's permissions; `None` grants full access.
     pub default_permissions: Option<AccessPatterns>,
+    /// Whether a new cluster starts held.
+    pub forms_held: bool,
     /// The first virtual host of a new cluster.
     pub default_vhost: String,
     /// The name of a new cluster.
@@ -103,6 +105,7 @@ impl Default for RaftOptions {
             default_user: DefaultUser { name: "guest".to_owned(), password: "guest".to_owned() },
             default_user_tags: vec!["administrator".to_owned()],
             default_permissions: None,
+            forms_held: false,
             default_vhost: "/".to_owned(),
             cluster_name: "warren".to_owned(),
             checkpoint_bytes: 16 << 20,

@@ -78,7 +78,7 @@ impl Phase {
         match self.role {
             Role::Primary => Service::Open,
             Role::Yielding if !self.is_frozen => Service::Draining,
-            Role::Yielding | Role::Fenced | Role::Standby => Service::Closed,
+            Role::Yielding | Role::Fenced | Role::Standby | Role::Held => Service::Closed,
         }
     }
 
@@ -88,7 +88,7 @@ impl Phase {
         let own = self.own_seal();
         match self.role {
             _ if seal > own => ShardDuty::Wait,
-            Role::Fenced => ShardDuty::Wait,
+            Role::Fenced | Role::Held => ShardDuty::Wait,
             Role::Standby => ShardDuty::Follow(own),
             Role::Yielding if self.is_frozen => ShardDuty::Seal(own),
             Role::Primary | Role::Yielding if seal == 0 || seal < own => ShardDuty::Host,

@@ -63,9 +63,14 @@ impl Args for Arguments {
                     Arity::One => ArgAction::Set,
                     Arity::Many => ArgAction::Append,
                 };
+                let flag = Arg::new(setting.key);
+                let flag = if setting.is_value_optional {
+                    flag.num_args(0..=1).default_missing_value("true")
+                } else {
+                    flag
+                };
                 command.arg(
-                    Arg::new(setting.key)
-                        .long(setting.flag())
+                    flag.long(setting.flag())
                         .value_name(setting.value_name)
                         .action(action)
                         .help_heading(heading)

@@ -70,7 +70,7 @@ loadDefinition:
 
 # Replication between this cluster and one in another region. See README.md.
 standby:
-  # Runs a Job that makes this new, empty cluster a standby. It does nothing once the first copy is complete, so
+  # Holds a new, empty cluster, and runs a Job that makes it a standby. Neither has an effect after the first copy, so
   # the value can stay after a promotion. Leave it false on the primary.
   enabled: false
   primary:

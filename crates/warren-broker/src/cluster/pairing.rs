@@ -31,6 +31,11 @@ impl Cluster {
         self.is_role_confirmed.send_replace(true);
     }
 
+    /// Whether the cluster keeps its messages unchanged, and operators read them from the replicas.
+    pub(crate) fn is_read_only(&self) -> bool {
+        matches!(self.role(), Role::Held | Role::Fenced)
+    }
+
     pub(crate) fn phase(&self) -> Phase {
         Phase::of(self.catalogue().read().pairing())
     }

@@ -47,9 +47,11 @@ impl Cluster {
     ) -> Result<Reply, AdminError> {
         let (payload, period) = (question.encode(), self.serving_period());
         for _ in 0..ATTEMPTS_MAX {
-            // In the next period, the queue's id may belong to another queue. Unshipped messages are read while
+            // In the next period, the queue's id may belong to another queue. Replicas are read while
             // the cluster does not serve.
-            if period.has_ended() && !matches!(question, OperatorRequest::Unshipped(_)) {
+            let reads_replica = matches!(question, OperatorRequest::Unshipped(_))
+                || (matches!(question, OperatorRequest::Browse(_)) && self.is_read_only());
+            if period.has_ended() && !reads_replica {
                 self.check_admitting()?;
                 break;
             }

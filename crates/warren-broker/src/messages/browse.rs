@@ -9,9 +9,10 @@ use warren_proto::operate::{
 };
 use warren_proto::shard::StoredMessage;
 use warren_queue::{BacklogState, MessageStatus};
-use warren_types::{QueueId, UnixMillis};
+use warren_types::{QueueHost, QueueId, UnixMillis};
 
-use super::scan::{CHUNK_MESSAGES, Inspector, Scan, ScannedMessage, WorkLimit, search};
+use super::scan::{CHUNK_MESSAGES, Inspector, MessageSource, Scan, ScannedMessage, WorkLimit, search};
+use super::stored::ReplicaSource;
 use super::{control, transfer};
 use crate::queues::inspection::{Inspection, Uncommitted};
 use crate::session::Sessions;
@@ -81,9 +82,22 @@ async fn release(
     Some(Released { snapshot, holds, waiting, is_used, ready, unacked, tally })
 }
 
-async fn browse(sessions: &Arc<Sessions>, browse: Browse) -> Option<Browsed> {
-    let Browse { queue, from, from_time, count, search: wanted, body_max, scheduled_only } = browse;
-    let mut scan = Scan::begin(Inspector::new(sessions, queue)?, from, WORK_LIMIT).await?;
+async fn browse(sessions: &Arc<Sessions>, request: Browse) -> Option<Browsed> {
+    let cluster = &sessions.cluster;
+    if !cluster.is_read_only() {
+        return browse_source(Inspector::new(sessions, request.queue)?, request).await;
+    }
+    let spec = Arc::clone(cluster.catalogue().read().queue_by_id(request.queue)?);
+    // Transient queues lose their messages when their host stops.
+    let QueueHost::Shard(shard) = spec.host else { return Some(Browsed::default()) };
+    let source = ReplicaSource::open(cluster, shard, &spec).await?;
+    // A rejoin may have started to replace the data during the read.
+    browse_source(source, request).await.filter(|_| cluster.is_read_only())
+}
+
+async fn browse_source(source: impl MessageSource, browse: Browse) -> Option<Browsed> {
+    let Browse { queue: _, from, from_time, count, search: wanted, body_max, scheduled_only } = browse;
+    let mut scan = Scan::begin(source, from, WORK_LIMIT).await?;
     if scheduled_only {
         scan.skip_unscheduled();
     }
@@ -126,7 +140,7 @@ async fn browse(sessions: &Arc<Sessions>, browse: Browse) -> Option<Browsed> {
 
 /// Returns the due times of the delayed messages among `found`, by message number.
 async fn due_times(
-    inspector: &Inspector,
+    inspector: &impl MessageSource,
     found: &[ScannedMessage],
     statuses: &[Option<MessageStatus>],
 ) -> Option<HashMap<u64, UnixMillis>> {

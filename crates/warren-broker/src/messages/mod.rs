@@ -3,4 +3,5 @@
 pub(crate) mod browse;
 mod control;
 mod scan;
+mod stored;
 mod transfer;

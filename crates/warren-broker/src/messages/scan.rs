@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use warren_message::contains_text;
@@ -19,6 +20,18 @@ use crate::session::Sessions;
 /// The maximum number of messages per read, and the approximate maximum size of a read.
 pub(super) const CHUNK_MESSAGES: u32 = 512;
 const CHUNK_BYTES: u64 = 4 << 20;
+
+/// The messages of one queue. Every method returns `None` if they can no longer be read on this node.
+#[async_trait]
+pub(super) trait MessageSource: Send + Sync {
+    async fn lanes(&self) -> Option<Vec<QueueLane>>;
+    /// Reads from a lane. `limits` has the maximum number of messages and of bytes.
+    async fn read(&self, part: QueueId, from: Position, limits: (u32, u64)) -> Option<Chunk>;
+    /// Returns the status of each message, or `None` for those that have left the queue.
+    async fn statuses(&self, positions: Vec<Position>) -> Option<Vec<Option<MessageStatus>>>;
+    /// Returns when each of the messages becomes ready, or `None` for those that are not delayed.
+    async fn due_times(&self, messages: Vec<StoredMessage>) -> Option<Vec<Option<UnixMillis>>>;
+}
 
 /// A handle to a queue that this node serves.
 #[derive(Clone)]
@@ -55,24 +68,6 @@ impl Inspector {
         self.request(|answer| Inspection::Release { queue: self.queue, snapshot, answer }).await
     }
 
-    pub(super) async fn read(&self, part: QueueId, from: Position, limits: (u32, u64)) -> Option<Chunk> {
-        let after = Position(from.0.saturating_sub(1));
-        let (max_messages, max_bytes) = limits;
-        self.request(|answer| Inspection::Read { part, after, max_messages, max_bytes, answer }).await
-    }
-
-    pub(super) async fn statuses(&self, positions: Vec<Position>) -> Option<Vec<Option<MessageStatus>>> {
-        self.request(|answer| Inspection::Statuses { queue: self.queue, positions, answer }).await
-    }
-
-    /// Returns when each of the messages becomes ready, or `None` for those that are not delayed.
-    pub(super) async fn due_times(&self, messages: Vec<StoredMessage>) -> Option<Vec<Option<UnixMillis>>> {
-        if messages.is_empty() {
-            return Some(Vec::new());
-        }
-        self.request(|answer| Inspection::DueTimes { queue: self.queue, messages, answer }).await
-    }
-
     /// Withholds messages from consumers, skipping any that are not ready. Returns the positions of the
     /// withheld messages.
     pub(super) async fn withdraw(
@@ -101,6 +96,30 @@ impl Inspector {
     }
 }
 
+#[async_trait]
+impl MessageSource for Inspector {
+    async fn lanes(&self) -> Option<Vec<QueueLane>> {
+        Some(self.parts().await?.0)
+    }
+
+    async fn read(&self, part: QueueId, from: Position, limits: (u32, u64)) -> Option<Chunk> {
+        let after = Position(from.0.saturating_sub(1));
+        let (max_messages, max_bytes) = limits;
+        self.request(|answer| Inspection::Read { part, after, max_messages, max_bytes, answer }).await
+    }
+
+    async fn statuses(&self, positions: Vec<Position>) -> Option<Vec<Option<MessageStatus>>> {
+        self.request(|answer| Inspection::Statuses { queue: self.queue, positions, answer }).await
+    }
+
+    async fn due_times(&self, messages: Vec<StoredMessage>) -> Option<Vec<Option<UnixMillis>>> {
+        if messages.is_empty() {
+            return Some(Vec::new());
+        }
+        self.request(|answer| Inspection::DueTimes { queue: self.queue, messages, answer }).await
+    }
+}
+
 /// A message found by a scan.
 pub(super) struct ScannedMessage {
     pub(super) number: u64,
@@ -119,8 +138,8 @@ pub(super) struct WorkLimit {
 }
 
 /// The state of a queue scan within one request.
-pub(super) struct Scan {
-    pub(super) inspector: Inspector,
+pub(super) struct Scan<S = Inspector> {
+    pub(super) inspector: S,
     parts: VecDeque<QueueLane>,
     from: u64,
     limit: WorkLimit,
@@ -129,10 +148,10 @@ pub(super) struct Scan {
     until: Instant,
 }
 
-impl Scan {
+impl<S: MessageSource> Scan<S> {
     /// Starts a scan at the first message whose number is at least `from`.
-    pub(super) async fn begin(inspector: Inspector, from: u64, limit: WorkLimit) -> Option<Self> {
-        let (mut parts, _) = inspector.parts().await?;
+    pub(super) async fn begin(inspector: S, from: u64, limit: WorkLimit) -> Option<Self> {
+        let mut parts = inspector.lanes().await?;
         // A stream's scheduled messages have no offset yet, so they are numbered like those of a queue.
         parts.iter_mut().for_each(|part| part.is_stream &= !part.is_scheduled());
         parts.sort_by_key(QueueLane::start);

@@ -12,7 +12,7 @@ use warren_proto::shard::StoredMessage;
 use warren_queue::MessageStatus;
 use warren_types::{AMQPValue, Message, Position, QueueHost, SessionPublish, ShortStr};
 
-use super::scan::{Inspector, Scan, ScannedMessage, WorkLimit, search};
+use super::scan::{Inspector, MessageSource as _, Scan, ScannedMessage, WorkLimit, search};
 use crate::clock;
 use crate::cluster::Cluster;
 use crate::connections::registry::Outcome;

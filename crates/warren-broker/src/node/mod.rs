@@ -233,6 +233,7 @@ impl Node {
             },
             default_user_tags: config.default_user_tags.clone(),
             default_permissions: config.default_permissions.clone(),
+            forms_held: config.standby,
             cluster_name: config.cluster_name.as_deref().unwrap_or(DEFAULT_CLUSTER_NAME).to_owned(),
             default_vhost: config.default_vhost.clone(),
             checkpoint_bytes: checkpoints.bytes,

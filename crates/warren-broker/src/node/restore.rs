@@ -22,7 +22,7 @@ use self::new_cluster::{Failure, NewCluster};
 const PART_MAX_BYTES: u32 = 16 << 20;
 
 /// Creates a store in `directory` from the shards' backup files and the encoded catalogue. Returns notes for the
-/// operator, one per line.
+/// operator, one per line. With `is_held`, the new cluster is held.
 ///
 /// # Errors
 /// Returns an error message if the directory already contains a node's data, or a file cannot be read or written. The
@@ -31,8 +31,9 @@ pub fn restore(
     directory: &Path,
     shards: &[(ShardId, PathBuf)],
     catalogue: &[u8],
+    is_held: bool,
 ) -> Result<Vec<String>, String> {
-    restore_backup(directory, shards, catalogue).map_err(|error| error.to_string())
+    restore_backup(directory, shards, catalogue, is_held).map_err(|error| error.to_string())
 }
 
 /// Creates a store in `directory` from the data directories of stopped nodes, which it does not change. Returns the
@@ -40,17 +41,22 @@ pub fn restore(
 ///
 /// # Errors
 /// Fails like [`restore`], and if a node is running, the nodes are of different clusters, or none has a catalogue.
-pub fn restore_from_nodes(directory: &Path, sources: &[PathBuf]) -> Result<Vec<String>, String> {
-    survivors::restore(directory, sources).map_err(|error| error.to_string())
+pub fn restore_from_nodes(
+    directory: &Path,
+    sources: &[PathBuf],
+    is_held: bool,
+) -> Result<Vec<String>, String> {
+    survivors::restore(directory, sources, is_held).map_err(|error| error.to_string())
 }
 
 fn restore_backup(
     directory: &Path,
     shards: &[(ShardId, PathBuf)],
     catalogue: &[u8],
+    is_held: bool,
 ) -> Result<Vec<String>, Failure> {
     let catalogue = Catalogue::decode(catalogue).map_err(|error| format!("catalogue: {error}"))?;
-    let cluster = NewCluster::begin(directory)?;
+    let cluster = NewCluster::begin(directory, is_held)?;
     for (shard, path) in shards {
         let name = path.file_name().unwrap_or_default().display();
         let file = File::open(path).map_err(|error| format!("{name}: {error}"))?;

@@ -20,7 +20,9 @@ impl Messages for Operator {
         let spec = self.find(vhost, queue)?;
         check_not_locked(&spec)?;
         check_not_internal(vhost, queue)?;
-        self.broker.check_admitting()?;
+        if !self.broker.is_read_only() {
+            self.broker.check_admitting()?;
+        }
         if look.scheduled_only {
             // An older leader would ignore the flag.
             self.check_all_nodes_upgraded()?;

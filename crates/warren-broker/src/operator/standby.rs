@@ -137,7 +137,7 @@ impl Operator {
         let state = match pairing.role() {
             Role::Standby => return Ok(pairing.epoch),
             Role::Primary => "this cluster is already a primary",
-            role @ (Role::Yielding | Role::Fenced) => role_refusal(role).unwrap_or_default(),
+            role @ (Role::Yielding | Role::Fenced | Role::Held) => role_refusal(role).unwrap_or_default(),
         };
         Err(refusal(format!("only a standby can be {verb}, and {state}")))
     }
@@ -296,7 +296,20 @@ impl Standby for Operator {
                 self.broker.confirm_role();
                 Ok(())
             }
-            Role::Primary | Role::Fenced => Err(refusal("no planned promotion is in progress")),
+            Role::Primary | Role::Fenced | Role::Held => Err(refusal("no planned promotion is in progress")),
+        }
+    }
+
+    async fn standby_release(&self) -> Result<(), AdminError> {
+        let pairing = self.current_pairing().await?;
+        match pairing.role() {
+            Role::Held => Ok(self.broker.change_pairing(pairing.epoch, Change::Release(true)).await?),
+            Role::Primary if self.awaits_confirmation(&pairing) => Err(refusal(UNCONFIRMED)),
+            Role::Primary => Ok(()),
+            role @ (Role::Yielding | Role::Fenced | Role::Standby) => {
+                let state = role_refusal(role).unwrap_or_default();
+                Err(refusal(format!("only a held cluster can be released, and {state}")))
+            }
         }
     }
 

@@ -77,6 +77,9 @@ impl Catalogue {
             write: write.to_owned(),
             read: read.to_owned(),
         })?;
+        if form.is_held {
+            self.hold();
+        }
         effect.created = true;
         Ok(effect)
     }

@@ -4,6 +4,8 @@
 //! Primary --set_attempt (odd)--> Yielding --follow (planned swap)--> Standby --promote--> Primary
 //! Yielding --set_attempt (even)--> Primary --follow (if empty)--> Standby
 //! Primary, Yielding --fence--> Fenced --follow (rejoin)--> Standby
+//! Held --release--> Primary
+//! Held --follow (if empty)--> Standby
 //! ```
 
 use warren_proto::standby::change::Kind;
@@ -46,6 +48,7 @@ impl Catalogue {
             }
             Kind::Update(update) => update_peer(&old, update),
             Kind::Remove(_) => remove(&old)?,
+            Kind::Release(_) => release(&old)?,
             Kind::Grow(count) => return require(&old, Role::Standby).and_then(|()| self.grow(*count)),
             Kind::Apply(items) => {
                 return require(&old, Role::Standby).and_then(|()| self.mirror(&items.items));
@@ -74,12 +77,14 @@ impl Catalogue {
             Role::Standby if primary.epoch == old.epoch => {
                 return Ok(Pairing { peer: Some(peer), max_lag_ms: primary.max_lag_ms, ..old.clone() });
             }
-            Role::Primary if primary.is_acceptance && old.peer.is_none() && primary.epoch >= old.epoch => {
+            Role::Primary | Role::Held
+                if primary.is_acceptance && old.peer.is_none() && primary.epoch >= old.epoch =>
+            {
                 self.check_is_empty()?
             }
             Role::Yielding if swap.is_some() => {}
             Role::Fenced if primary.is_acceptance && primary.epoch > old.epoch => {}
-            Role::Primary | Role::Yielding | Role::Fenced | Role::Standby => {
+            Role::Primary | Role::Yielding | Role::Fenced | Role::Standby | Role::Held => {
                 return Err(refusal(format!(
                     "cannot follow epoch {}: this cluster is {} in epoch {}",
                     primary.epoch,
@@ -199,6 +204,14 @@ fn fence(old: &Pairing, own: u64, primary: &Announcement) -> Result<Pairing, Amq
         divergence: Some(known.or_else(|| old.divergence.clone()).unwrap_or_default()),
         ..old.clone()
     })
+}
+
+fn release(old: &Pairing) -> Result<Pairing, AmqpError> {
+    // A retried command finds a primary.
+    if old.role() != Role::Primary {
+        require(old, Role::Held)?;
+    }
+    Ok(Pairing { role: Role::Primary.into(), ..old.clone() })
 }
 
 fn set_attempt(old: &Pairing, attempt: u64) -> Result<Pairing, AmqpError> {

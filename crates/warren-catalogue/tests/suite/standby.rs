@@ -209,3 +209,26 @@ fn a_restored_backup_is_unpaired() {
     assert!(restored.pairing().is_some_and(|pairing| pairing.peer.is_none() && pairing.identity.is_none()));
     assert!(standby.into_single_node(&node(9), 77).is_err());
 }
+
+#[test]
+fn a_held_cluster_changes_nothing_until_it_is_released_or_follows() {
+    let held = || {
+        let Command::Form(form) = form(1, 4) else { panic!() };
+        let command = Command::Form(Form { cluster_id: 900, is_held: true, ..form });
+        let mut catalogue = Catalogue::new();
+        apply(&mut catalogue, Command::decode(&command.encode()).unwrap());
+        identified(Catalogue::decode(&catalogue.encode()).unwrap())
+    };
+    let (mut primary, mut released, mut standby) = (identified(world()), held(), held());
+    assert!(refused(&mut released, Command::DeclareQueue(queue("new"))).contains("held"));
+    assert!(refusal(&mut released, offer(&primary)).contains("held"));
+    for _ in 0..2 {
+        run(&mut released, Kind::Release(true));
+        assert_eq!(released.role(), Role::Primary);
+    }
+
+    run(&mut primary, offer(&standby));
+    let acceptance = announcement(&primary, &standby, true);
+    run(&mut standby, Kind::Follow(acceptance));
+    assert!(refusal(&mut standby, Kind::Release(true)).contains("standby"));
+}

@@ -57,7 +57,7 @@ pub(crate) use self::settings::{
     Limits, Parameters, TopicPermissions, limits, parameters, topic_permissions,
 };
 pub(crate) use self::shards::{ShardsArguments, shards};
-pub(crate) use self::standby::{Standby, standby};
+pub(crate) use self::standby::{Standby, release, standby};
 pub(crate) use self::status::status;
 pub(crate) use self::top::{TopArguments, top};
 pub(crate) use self::upgrade::{Upgrade, upgrade};

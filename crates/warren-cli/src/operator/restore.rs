@@ -17,13 +17,13 @@ use crate::escape::escaped;
 type Created = Result<Vec<String>, String>;
 type ShardFiles = [(ShardId, PathBuf)];
 
-/// The functions that create a store in a data directory. The binary supplies them.
+/// The functions that create a store in a data directory. The binary supplies them. The last argument is `--hold`.
 #[derive(Clone, Copy, Debug)]
 pub struct CreateStore {
     /// Creates it from the shards' files and the catalogue of a backup.
-    pub from_backup: fn(&Path, &ShardFiles, &[u8]) -> Created,
+    pub from_backup: fn(&Path, &ShardFiles, &[u8], bool) -> Created,
     /// Creates it from the data directories of stopped nodes.
-    pub from_nodes: fn(&Path, &[PathBuf]) -> Created,
+    pub from_nodes: fn(&Path, &[PathBuf], bool) -> Created,
 }
 
 /// The command line of `warren restore`.
@@ -37,6 +37,10 @@ pub(crate) struct RestoreArguments {
     /// configuration file]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Hold the new cluster until `warren release`: operators can read and export its data, but no client, link or
+    /// expiry runs.
+    #[arg(long)]
+    hold: bool,
 }
 
 /// Runs `warren restore`. A failed restore removes the files that it has written.
@@ -51,10 +55,14 @@ pub(crate) fn restore(arguments: &RestoreArguments, create_store: CreateStore) -
     let (created, cluster) = match backup_among(&arguments.sources)? {
         Some(backup) => {
             let backup = verify_backup(backup)?;
-            let created = (create_store.from_backup)(data_dir, &backup.shards, &backup.catalogue);
+            let created =
+                (create_store.from_backup)(data_dir, &backup.shards, &backup.catalogue, arguments.hold);
             (created, format!("cluster {}", escaped(&backup.cluster_name)))
         }
-        None => ((create_store.from_nodes)(data_dir, &arguments.sources), "the cluster".to_owned()),
+        None => (
+            (create_store.from_nodes)(data_dir, &arguments.sources, arguments.hold),
+            "the cluster".to_owned(),
+        ),
     };
     let lines = created.map_err(|reason| Failure::Failed(format!("failed to restore: {reason}")))?;
     // The lines contain names that clients chose.
@@ -67,6 +75,9 @@ pub(crate) fn restore(arguments: &RestoreArguments, create_store: CreateStore) -
          and with this node among their seeds.\n",
         data_dir.display(),
     ));
+    if arguments.hold {
+        print_stdout("The cluster is held: no client, link or expiry runs until you run `warren release`.\n");
+    }
     Ok(())
 }
 

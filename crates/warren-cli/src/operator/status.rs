@@ -38,8 +38,11 @@ pub(super) fn get_standby(api: &Api) -> Result<Option<Value>, Failure> {
     }
 }
 
-/// Describes the cluster's role and the lag. Returns `None` if the cluster is not paired.
+/// Describes the cluster's role and the lag. Returns `None` if the cluster is neither paired nor held.
 pub(super) fn standby_line(status: &StandbyStatus) -> Option<String> {
+    if status.state == "held" {
+        return Some("Role: held; no client, link or expiry runs".to_owned());
+    }
     // The cluster name is replicated, so only the addresses may tell the two clusters apart.
     let peer = status.peer.as_ref().map(|peer| format!("{} ({})", peer.name, peer.addresses.join(", ")))?;
     let mut line = format!("Role: {}, paired with {peer}, epoch {}", status.state, status.epoch);

@@ -41,6 +41,8 @@ pub struct BrokerConfig {
     pub discovers_seeds: bool,
     /// How long a node without data waits to be contacted by an existing cluster before it forms a new one.
     pub bootstrap_wait_ms: u64,
+    /// Whether a new cluster is held until it becomes a standby.
+    pub standby: bool,
     /// The number of shards in a new cluster. Default 16.
     pub shards: u32,
     /// The number of replicas per shard in a new cluster. Default 3.

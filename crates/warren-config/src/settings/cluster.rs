@@ -29,6 +29,10 @@ pub(super) const CLUSTER: &[Setting] = &[
          before it forms a new one; 0 disables the check [default: 2500, or 0 without any cluster \
          setting]",
     ),
+    switch("standby", false).optional_value().help(
+        "Hold a new cluster, so that it refuses clients until `warren standby start` pairs it. It has no \
+         effect once the cluster has formed, so it can stay set after a promotion",
+    ),
     scalar("kubernetes_statefulset", "NAME").help(
         "StatefulSet of this node's pod. The node then discovers its seeds and zone through the \
          Kubernetes API, and leaves the cluster before a scale-down removes its pod",

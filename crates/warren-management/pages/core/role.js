@@ -3,11 +3,14 @@
 
 let role = "primary";
 
-/** Returns `primary`, `standby`, `yielding` or `fenced`. */
+/** Returns `primary`, `standby`, `yielding`, `fenced` or `held`. */
 export const clusterRole = () => role;
 
 /** Whether the cluster refuses clients and changes. */
 export const isReadOnly = () => role !== "primary";
+
+/** Whether messages can be browsed. */
+export const canBrowse = () => ["primary", "held", "fenced"].includes(role);
 
 /** Takes the role from the health summary. The style sheet hides the controls that are marked with `data-write`.
  * @param {any} health */

@@ -5,7 +5,7 @@ import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { send } from "../core/api.js";
 import { ARGUMENTS } from "../core/arguments.js";
 import { bytes, change, count, duration, formatValue, plural, rate } from "../core/format.js";
-import { isReadOnly } from "../core/role.js";
+import { canBrowse, isReadOnly } from "../core/role.js";
 import { exchangeInPath, href, path } from "../core/route.js";
 import { Samples } from "../core/samples.js";
 import { notify, openDialog, reportResult } from "../ui/dialog.js";
@@ -137,11 +137,11 @@ export function queue(context) {
   /** @param {any} queue
    * @param {any[]} responses */
   const content = (queue, responses) => {
+    if (tab() === "messages" && canBrowse()) return messages.view(queue);
     if (isReadOnly() && tab() !== "overview") return empty("Available on the primary", "Queues do not run on a cluster that refuses clients.");
     if (tab() === "scheduled") return scheduled.view(queue);
     scheduled.invalidate();
     if (tab() === "groups") return groups.view(queue, responses[0]);
-    if (tab() === "messages") return messages.view(queue);
     return tab() === "stream" ? streamTab(responses) : overview(queue, responses);
   };
   const tabPaths = () => {

@@ -26,6 +26,8 @@ export function roleBanner() {
   switch (clusterRole()) {
     case "fenced":
       return notice("bad", "Fenced cluster", html`The standby was promoted, so this cluster refuses clients and is read-only. To make it the new standby, run <code>warren standby rejoin</code>.`);
+    case "held":
+      return notice("warn", "Held cluster", html`No client, link or expiry runs, and the data is read-only. To serve clients, run <code>warren release</code>. To make an empty cluster a standby, run <code>warren standby start</code>.`);
     case "yielding":
       return notice("warn", "Promotion in progress", "The standby is taking over. This cluster refuses clients and is read-only.");
     default:

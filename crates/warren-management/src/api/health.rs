@@ -101,10 +101,10 @@ fn ready(admin: &dyn Admin) -> Reply {
     }
 }
 
-/// Returns the cluster's role, unless the cluster has never been paired.
+/// Returns the cluster's role, unless it is a primary that has never been paired.
 pub(crate) fn paired_role(admin: &dyn Admin) -> Option<String> {
     let (role, epoch) = admin.standby_role();
-    (epoch > 0).then(|| role.as_str().to_owned())
+    (epoch > 0 || role == Role::Held).then(|| role.as_str().to_owned())
 }
 
 fn serving(admin: &dyn Admin) -> Reply {
@@ -116,6 +116,7 @@ fn check_serving(admin: &dyn Admin) -> Result<(), String> {
     let reason = match role {
         Role::Primary => return admin.ready(),
         Role::Standby => "this cluster is a standby",
+        Role::Held => "this cluster is held",
         Role::Yielding => "this cluster is yielding to its standby",
         Role::Fenced => "this cluster is fenced, because its standby was promoted",
     };

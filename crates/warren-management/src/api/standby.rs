@@ -34,6 +34,7 @@ pub(crate) fn require_primary(admin: &dyn Admin) -> Result<(), ApiError> {
         Role::Primary => return Ok(()),
         Role::Standby => "this cluster is a standby; send the request to the primary",
         Role::Yielding => "this cluster is yielding to its standby, which is being promoted",
+        Role::Held => "this cluster is held, so it is read-only until `warren release`",
         Role::Fenced => {
             "this cluster is fenced because its standby was promoted; send the request to the new primary"
         }
@@ -96,6 +97,12 @@ impl ApiRequest<'_> {
         if force {
             self.details.add("forced".to_owned());
         }
+        Ok(Reply::NoContent)
+    }
+
+    pub(crate) async fn standby_release(&self) -> Result<Reply, ApiError> {
+        self.admin.standby_release().await.map_err(refusal)?;
+        self.wait_until_serving().await?;
         Ok(Reply::NoContent)
     }
 
@@ -181,7 +188,7 @@ fn token_reply(token: &[u8]) -> Reply {
 fn describe_status(status: StandbyStatus) -> warren_api::StandbyStatus {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let role = match status.role {
-        Role::Primary | Role::Yielding | Role::Fenced => Role::Primary,
+        Role::Primary | Role::Yielding | Role::Fenced | Role::Held => Role::Primary,
         Role::Standby => Role::Standby,
     };
     warren_api::StandbyStatus {

@@ -51,6 +51,11 @@ impl Standby for FakeBroker {
         Ok(())
     }
 
+    async fn standby_release(&self) -> Result<(), AdminError> {
+        self.record_change("release".to_owned());
+        Ok(())
+    }
+
     async fn standby_verify(&self) -> Result<Verification, AdminError> {
         let (cut, differing_shards) = (UnixMillis(5), Vec::new());
         Ok(Verification { cut, shards: 2, messages: 3, definitions_differ: false, differing_shards })

@@ -87,7 +87,7 @@ async fn failed_cluster_checks_report_the_cause() {
 
 #[tokio::test]
 async fn a_cluster_that_refuses_clients_is_ready_but_not_in_service() {
-    for role in [Role::Standby, Role::Yielding, Role::Fenced] {
+    for role in [Role::Standby, Role::Yielding, Role::Fenced, Role::Held] {
         let standby = StandbyStatus { role, epoch: 1, ..StandbyStatus::default() }.into();
         let client = Client::new(FakeBroker { standby, ..FakeBroker::default() });
         assert_eq!(client.get("/health/ready").await.body, json!({ "status": "ok", "role": role.as_str() }));

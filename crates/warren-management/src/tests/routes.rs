@@ -262,10 +262,10 @@ async fn every_route_admits_exactly_its_users_and_audits_as_declared() {
 
 #[tokio::test]
 async fn only_a_serving_primary_accepts_changes_of_replicated_state() {
-    use warren_broker::admin::Role::{Fenced, Standby, Yielding};
+    use warren_broker::admin::Role::{Fenced, Held, Standby, Yielding};
     for Call { table, route, method, path, .. } in calls() {
         for role in
-            [Standby, Yielding, Fenced].into_iter().filter(|_| matches!(route.handler, Handler::Api(_)))
+            [Standby, Yielding, Fenced, Held].into_iter().filter(|_| matches!(route.handler, Handler::Api(_)))
         {
             let (node, context) = (Node::new(ADMINISTRATOR), format!("{method} {path} on {role:?}"));
             node.fake.standby.lock().unwrap().role = role;

@@ -24,6 +24,8 @@ const ADD_SHARDS_VERSION: u32 = 8;
 pub(super) const STANDBY_VERSION: u32 = 9;
 /// The version of the commands and snapshots with a policy or a hash exchange that older releases would misread.
 pub(super) const ROUTING_VERSION: u32 = Feature::RabbitMqRouting.log_format();
+/// The version of a held cluster's first command and snapshots. An older release would take it for a primary.
+pub(super) const HELD_VERSION: u32 = 10;
 
 impl Command {
     /// Returns the format version of this command. Older releases would refuse the event exchange and unknown policy
@@ -41,6 +43,7 @@ impl Command {
                 .max()
                 .unwrap_or(wire::VERSION),
             Self::SetPolicies(_) => Feature::PolicySets.log_format(),
+            Self::Form(form) if form.is_held => HELD_VERSION,
             Self::AddShards(_) => ADD_SHARDS_VERSION,
             Self::Standby(_) => STANDBY_VERSION,
             _ => wire::VERSION,

@@ -4,7 +4,7 @@ use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use warren_types::{NodeId, QueueId, UnixMillis};
 
-use super::command::{ROUTING_VERSION, STANDBY_VERSION};
+use super::command::{HELD_VERSION, ROUTING_VERSION, STANDBY_VERSION};
 use super::topology::{BINDINGS, CONTEXT, EncodedTopology, MESSAGE_NAME, QUEUES, malformed};
 use super::wire;
 use super::{
@@ -14,7 +14,7 @@ use super::{
 use crate::DecodeError;
 use crate::convert::{Codec, Context, OmitDefault, Required, Wire};
 use crate::generated::catalogue as pb;
-use crate::standby::Pairing;
+use crate::standby::{Pairing, Role};
 
 /// The field number of `Snapshot.vhosts`.
 const VHOSTS: u32 = 7;
@@ -146,6 +146,7 @@ impl<'a> Snapshot<'a> {
         pb::Snapshot {
             version: match &self.pairing {
                 _ if self.has_new_routing => ROUTING_VERSION,
+                Some(pairing) if pairing.role() == Role::Held => HELD_VERSION,
                 // An older release would ignore the pairing, and serve as a second primary.
                 Some(_) => STANDBY_VERSION,
                 None => wire::VERSION,

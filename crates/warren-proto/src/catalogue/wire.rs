@@ -48,7 +48,7 @@ wire_structs! {
     NodeUp <=> pb::NodeUp { node, incarnation, address, name, http_address, alive, log_format }
     Form <=> pb::Form {
         cluster_id, name, nodes, shards, replication, default_user via Required, default_permissions,
-        default_vhost, time as time_ms
+        default_vhost, is_held, time as time_ms
     }
     DeclareQueue <=> pb::DeclareQueue {
         vhost, name, durable, exclusive, auto_delete, arguments via Arguments, home, avoid, user

@@ -355,6 +355,7 @@ pub(crate) async fn form(shared: &Shared) {
             tags: options.default_user_tags.clone(),
         },
         default_permissions: options.default_permissions.clone(),
+        is_held: options.forms_held,
         time: UnixMillis(options.incarnation),
     });
     match client::propose(shared, &command, Duration::from_secs(5)).await {

@@ -1,5 +1,5 @@
 {{- include "warren.restoreEmptyMaps" . }}
-{{- /* Pairs a new cluster with its primary. The role is stored in the cluster, so the pods are the same for both roles. */}}
+{{- /* Pairs a new cluster with its primary. The role is stored in the cluster, so a promotion changes no value. */}}
 {{- $standby := .Values.standby }}
 {{- if and $standby.enabled (gt (int .Values.replicaCount) 0) }}
 {{- $name := include "warren.fullname" . }}
@@ -62,9 +62,10 @@ spec:
               until health=$(warren check ready --output json); do sleep 2; done
               export WARREN_USER="$ADMIN_NAME:$ADMIN_PASSWORD"
               skip() { echo "This cluster has been paired before; nothing to do."; exit 0; }
-              has_no_cut() { warren standby status --output json 2>/dev/null | grep -q '"last_cut": null'; }
+              status_has() { warren standby status --output json 2>/dev/null | grep -q "$1"; }
               case $health in
-                *'"role": "standby"'*) [ -n "${PRIMARY_URL:-}" ] && has_no_cut || skip ;;
+                *'"role": "standby"'*) [ -n "${PRIMARY_URL:-}" ] && status_has '"last_cut": null' || skip ;;
+                *'"role": "held"'*) if status_has '"epoch": [1-9]'; then skip; fi ;;
                 *'"role":'*) skip ;;
               esac
               exec warren standby start "${PRIMARY_URL:?is not set: check standby.primary.existingSecret}" "$@"

@@ -92,6 +92,10 @@ spec:
             - name: WARREN_DEFAULT_USER_SYNC
               value: "true"
             {{- end }}
+            {{- if .Values.standby.enabled }}
+            - name: WARREN_STANDBY
+              value: "true"
+            {{- end }}
             {{- if .Values.auth.tls.enabled }}
             {{- if kindIs "invalid" .Values.config.amqps_listen }}
             - name: WARREN_AMQPS_LISTEN

@@ -42,6 +42,7 @@ pub(super) struct NewCluster {
     pub(super) session: RestoreSession,
     node: NodeRecord,
     target: Target,
+    is_held: bool,
 }
 
 /// The content of the new cluster.
@@ -55,13 +56,13 @@ pub(super) struct Restored {
 }
 
 impl NewCluster {
-    pub(super) fn begin(directory: &Path) -> Result<Self, Failure> {
+    pub(super) fn begin(directory: &Path, is_held: bool) -> Result<Self, Failure> {
         let target = Target::create(directory)
             .map_err(|error| format!("cannot use the data directory {}: {error}", directory.display()))?;
         let (id, name) = (identity::generate()?, PLACEHOLDER_NAME.to_owned());
         let node = NodeRecord { id, name, address: String::new(), zone: None };
         let store = Store::open(&target.store(), StoreOptions::default())?;
-        Ok(Self { session: RestoreSession::new(store, node.clone()), node, target })
+        Ok(Self { session: RestoreSession::new(store, node.clone()), node, target, is_held })
     }
 
     /// Completes the restore. `shards` is the highest restored shard, and `outdated` has the groups that may lack
@@ -100,6 +101,9 @@ impl NewCluster {
         }
         let undeclared: Vec<UndeclaredQueue> = undeclared.into_values().collect();
         catalogue.catch_up_with_shards(self.node.id, shards, &undeclared, highest)?;
+        if self.is_held {
+            catalogue.hold();
+        }
         self.session.finish(&catalogue, cluster)?;
         self.target.commit(self.node.id)?;
         Ok(Restored { catalogue, messages, undeclared, cut })

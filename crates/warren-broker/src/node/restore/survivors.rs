@@ -29,12 +29,12 @@ impl Source {
 }
 
 /// Creates a store in `directory` from the best copy of each group, and returns the lines of a report.
-pub(super) fn restore(directory: &Path, sources: &[PathBuf]) -> Result<Vec<String>, Failure> {
+pub(super) fn restore(directory: &Path, sources: &[PathBuf], is_held: bool) -> Result<Vec<String>, Failure> {
     let sources = open_all(directory, sources)?;
     let corrupt_logs = sources.iter().filter(|source| source.survivor.store().is_log_corrupt());
     let (catalogue, origin) = best_catalogue(&sources)?;
     let mut report = Report::new(origin, corrupt_logs.map(|source| source.name.clone()).collect());
-    let cluster = NewCluster::begin(directory)?;
+    let cluster = NewCluster::begin(directory, is_held)?;
     let mut shards: BTreeSet<ShardId> = catalogue.shards().map(|shard| shard.shard).collect();
     shards.extend(sources.iter().flat_map(|source| source.survivor.store().shards()));
     for shard in shards {

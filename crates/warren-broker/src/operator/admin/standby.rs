@@ -110,6 +110,8 @@ pub trait Standby: Send + Sync {
     async fn standby_promote(&self, promotion: Promotion) -> Result<(), AdminError>;
     /// Aborts a planned promotion. On the primary it needs `force`, because the standby may have completed it.
     async fn standby_abort(&self, force: bool) -> Result<(), AdminError>;
+    /// Makes a held cluster a primary. On a primary it does nothing, so that it can be repeated.
+    async fn standby_release(&self) -> Result<(), AdminError>;
     /// Compares this standby with its primary. It reads every stored message on both sides.
     async fn standby_verify(&self) -> Result<Verification, AdminError>;
     /// Makes this primary forget its standby, so that it no longer retains its log or blocks publishers for it.

@@ -45,6 +45,7 @@ pub(crate) fn form(nodes: u64, shards: u32) -> Command {
         replication: 3,
         default_vhost: String::new(),
         default_permissions: None,
+        is_held: false,
         default_user: UserRecord {
             name: "guest".to_owned(),
             password_hash: hash_password([1, 2, 3, 4], b"guest"),

@@ -13,7 +13,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use serde_json::{Value, json};
 
+use super::api::WriteMethod;
 use super::{Connection, Failure};
 
 const PATH: &str = "/api/standby";
@@ -120,4 +122,11 @@ pub(crate) fn standby(command: &Standby) -> Result<(), Failure> {
         Standby::Verify(connection) => verify::verify(connection),
         Standby::Remove(connection) => pairing::remove(connection),
     }
+}
+
+/// Runs `warren release`.
+pub(crate) fn release(connection: &Connection) -> Result<(), Failure> {
+    let api = connection.api()?;
+    api.change(WriteMethod::Post, &format!("{PATH}/release"), &json!({}))?;
+    connection.print(api.get(PATH)?, |_: Value| "This cluster serves clients.\n".to_owned())
 }

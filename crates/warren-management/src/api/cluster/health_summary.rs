@@ -58,6 +58,7 @@ fn standby_issue(status: &StandbyStatus) -> Option<(State, &'static str)> {
     let lags_beyond = |limit| status.lag.is_some_and(|lag| lag > limit);
     Some(match (status.role, status.stage) {
         (Role::Fenced, _) => (State::Failing, "this cluster is fenced"),
+        (Role::Held, _) => (State::Degraded, "this cluster is held"),
         (Role::Yielding, _) | (_, Stage::Draining | Stage::Promoting) => {
             (State::Degraded, "a promotion is in progress")
         }

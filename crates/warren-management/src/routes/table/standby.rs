@@ -29,6 +29,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Abort a planned promotion
     POST "/api/standby/abort" [Administrator] Json(StandbyAbortRequest) Operational -> NoContent
         => call!(|api| api.standby_abort().await);
+    /// Release a held cluster, so that it serves clients and runs its links
+    POST "/api/standby/release" [Administrator] Ignored Operational -> NoContent
+        => call!(|api| api.standby_release().await);
     /// Compare a standby with its primary
     POST "/api/standby/verify" [Administrator] Json(StandbyVerifyRequest) Operational
         -> Object(StandbyVerification) => call!(|api| api.standby_verify().await);
