@@ -11,6 +11,14 @@ use crate::ledger::Distribution;
 use crate::stamp::{SEQUENCE_MAX, STAMP_BYTES};
 use crate::uri::{BrokerUri, Scheme};
 
+/// Parses the size of a message body, which may have a unit.
+pub(crate) fn body_size<N: TryFrom<u64>, const MIN: u64>(text: &str) -> Result<N, String> {
+    match warren_types::size::parse_size(text)? {
+        size if size < MIN => Err(format!("the minimum is {MIN} bytes")),
+        size => N::try_from(size).map_err(|_| format!("{size} bytes is too large")),
+    }
+}
+
 /// Options shared by all benchmarks.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CommonArguments {
@@ -125,7 +133,7 @@ pub(crate) struct RunArguments {
     #[arg(long, value_name = "N", default_value_t = 1)]
     queues: u16,
     /// Message body size, at least 16 bytes.
-    #[arg(long, value_name = "BYTES", default_value_t = 1024)]
+    #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = body_size::<usize, 0>)]
     size: usize,
     /// Give every message a different random body, so that a batch of messages cannot be compressed either.
     #[arg(long)]

@@ -18,7 +18,6 @@ mod reader;
 pub mod reload;
 mod security;
 mod settings;
-mod size;
 mod sources;
 mod stomp;
 mod stream;
@@ -47,7 +46,6 @@ pub use self::rabbitmq::{
 };
 use self::reader::{Reader, default_of};
 pub use self::settings::{Arity, Privacy, SECTIONS, SETTINGS, Section, Setting};
-pub use self::size::parse_size;
 use self::sources::Sources;
 pub use self::sources::{DEFAULT_FILE, Environment, Flags};
 

@@ -7,9 +7,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use warren_types::size::parse_size;
+
 use super::origin::{ConfigError, Origin, RawValue};
 use super::settings::{Privacy, Setting, suggestion};
-use super::size::parse_size;
 use super::sources::Sources;
 use crate::MemoryWatermark;
 
@@ -173,7 +174,7 @@ impl<'a> Reader<'a> {
         self.validated_text(key, default_of(key), parse)
     }
 
-    /// Reads an integer within `bounds`.
+    /// Reads an integer within `bounds`. A number of bytes may have a unit.
     pub(crate) fn number<N: TryFrom<u64> + Default>(
         &mut self,
         key: &'static str,
@@ -189,12 +190,15 @@ impl<'a> Reader<'a> {
         bounds: RangeInclusive<u64>,
         default: u64,
     ) -> N {
+        let is_size = Setting::find(key).is_some_and(|setting| setting.value_name == "BYTES");
         let parse = |text: &str| {
-            let number = text
-                .trim()
-                .replace('_', "")
-                .parse::<u64>()
-                .map_err(|_| format!("{text:?} is not a non-negative integer"))?;
+            let number = text.trim().replace('_', "").parse::<u64>().or_else(|_| {
+                if is_size {
+                    parse_size(text)
+                } else {
+                    Err(format!("{text:?} is not a non-negative integer"))
+                }
+            })?;
             if bounds.contains(&number) {
                 Ok(number)
             } else {

@@ -15,7 +15,7 @@ pub struct Setting {
     /// The TOML key. The flag replaces its underscores with dashes, and the environment variable is the
     /// upper-case key prefixed with `WARREN_`.
     pub key: &'static str,
-    /// The placeholder for the value in `--help`.
+    /// The placeholder for the value in `--help`. With `BYTES`, the value may have a unit.
     pub value_name: &'static str,
     /// The default value, in the syntax of an environment variable. `None` if the default is computed, in
     /// which case the help text ends with `[default: ...]`.

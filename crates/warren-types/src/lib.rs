@@ -20,6 +20,7 @@ pub mod request;
 pub mod sasl;
 pub mod scalar;
 mod settings;
+pub mod size;
 pub mod stream;
 pub mod syntax;
 pub mod table;

@@ -8,6 +8,16 @@ use warren_config::{
     self as config, Arity, DEFAULT_FILE, Environment, Flags, LoadedConfig, SECTIONS, SETTINGS,
 };
 
+/// The settings that `-h` shows, with summaries that keep it within 24 lines of 80 columns.
+const SHORT_HELP: [(&str, &str); 6] = [
+    ("data_dir", "Data directory"),
+    ("amqp_listen", "Listen addresses for AMQP"),
+    ("http_listen", "Listen address for the HTTP API and the UI"),
+    ("cluster_advertise", "This node's address for other nodes"),
+    ("seeds", "Addresses of all initial members"),
+    ("cluster_secret_file", "File that holds the cluster secret"),
+];
+
 /// The arguments of `warren server`: a flag for every setting, and three flags that are not settings.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Arguments {
@@ -36,26 +46,36 @@ impl Args for Arguments {
             .long("config")
             .value_name("FILE")
             .value_parser(clap::value_parser!(PathBuf))
-            .help(format!(
+            .help("Configuration file: TOML or rabbitmq.conf")
+            .long_help(format!(
                 "Configuration file: TOML, or RabbitMQ's format if it is named rabbitmq.conf or rabbitmq.config \
                  [default: {DEFAULT_FILE} if it exists] [env: WARREN_CONFIG]"
             ));
         let check = Arg::new("check-config")
             .long("check-config")
             .action(ArgAction::SetTrue)
-            .help("Validate the configuration, print the effective values, and exit with 0 if it is valid");
+            .help("Validate and print the configuration")
+            .long_help(
+                "Validate the configuration, print the effective values, and exit with 0 if it is valid",
+            );
         let detached = Arg::new("detached")
             .long("detached")
             .action(ArgAction::SetTrue)
+            .hide_short_help(true)
             .help("Run in the background, and append the log to warren.log in the data directory");
         let after = "Every flag is also a TOML key (data_dir = \"...\") and an environment variable \
              (WARREN_DATA_DIR=...). Append _FILE to a variable to read its value from a file. Flags override \
-             variables, and variables override the file.";
+             variables, and variables override the file. Sizes may have a unit, such as 50MB or 2GiB.";
         let settings = SECTIONS
             .iter()
             .flat_map(|section| section.settings.iter().map(|setting| (section.heading, setting)));
         settings.fold(
-            command.arg(config).arg(check).arg(detached).after_help(after),
+            command
+                .arg(config)
+                .arg(check)
+                .arg(detached)
+                .after_help("`warren server --help` lists all settings, with their defaults and variables.")
+                .after_long_help(after),
             |command, (heading, setting)| {
                 let default = setting.default.filter(|default| !default.is_empty());
                 let default = default.map(|default| format!(" [default: {default}]")).unwrap_or_default();
@@ -69,12 +89,15 @@ impl Args for Arguments {
                 } else {
                     flag
                 };
+                let summary = SHORT_HELP.iter().find(|(key, _)| *key == setting.key).map(|(_, text)| *text);
                 command.arg(
                     flag.long(setting.flag())
                         .value_name(setting.value_name)
                         .action(action)
                         .help_heading(heading)
-                        .help(format!("{}{default} [env: {}]", setting.help, setting.variable())),
+                        .hide_short_help(summary.is_none())
+                        .help(summary.unwrap_or(setting.help))
+                        .long_help(format!("{}{default} [env: {}]", setting.help, setting.variable())),
                 )
             },
         )

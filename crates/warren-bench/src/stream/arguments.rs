@@ -36,7 +36,7 @@ pub(crate) struct StreamArguments {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u16).range(0..=1_000))]
     pub(super) consumers: u16,
     /// Message body size, at least 8 bytes. Each body is sent as an AMQP 1.0 data section.
-    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = value_parser!(u32).range(8..))]
+    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = crate::arguments::body_size::<u32, 8>)]
     pub(super) size: u32,
     /// Number of messages per Publish frame. With --rate, a frame holds only the messages that are due.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = value_parser!(u16).range(1..))]

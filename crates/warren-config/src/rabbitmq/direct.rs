@@ -211,7 +211,7 @@ pub(super) fn translate(translation: &mut Translation) {
 fn apply_total_memory(translation: &mut Translation) {
     let entry = translation.keys.take("total_memory_available_override_value");
     let Some(entry) = entry.filter(|entry| entry.value != "undefined") else { return };
-    let total = match crate::size::parse_size(&entry.value) {
+    let total = match warren_types::size::parse_size(&entry.value) {
         Ok(total) => total as f64,
         Err(reason) => return translation.invalid(&entry, &reason),
     };

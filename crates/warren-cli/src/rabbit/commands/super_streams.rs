@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
-use warren_config::parse_size;
+use warren_types::size::parse_size;
 
 use super::lists::{list_in_vhost, text};
 use super::streams::path;
