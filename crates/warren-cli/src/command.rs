@@ -4,7 +4,6 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, FromArgMatches, Subcommand};
 
-use crate::escape::escaped;
 use crate::operator::{self, Connection};
 
 /// A parsed operator command. It wraps the list of commands so that their argument types stay private.
@@ -22,9 +21,12 @@ enum Operator {
     /// Hold or finalize an upgrade, and show whether a downgrade is possible.
     #[command(subcommand)]
     Upgrade(operator::Upgrade),
-    /// List, pause and resume queues.
+    /// List, declare, bind, pause, resume, purge and delete queues.
     #[command(alias = "queue")]
     Queues(operator::QueuesArguments),
+    /// List, declare, bind and delete exchanges.
+    #[command(subcommand, alias = "exchange")]
+    Exchanges(operator::Exchanges),
     /// List, pause, resume, purge and limit a queue's message groups.
     #[command(subcommand)]
     Groups(operator::Groups),
@@ -92,6 +94,7 @@ impl Command {
             Operator::Upgrade(command) => operator::upgrade(&command),
             Operator::Shards(arguments) => operator::shards(&arguments),
             Operator::Queues(arguments) => operator::queues(&arguments),
+            Operator::Exchanges(command) => operator::exchanges(&command),
             Operator::Groups(command) => operator::groups(&command),
             Operator::Scheduled(command) => operator::scheduled(&command),
             Operator::Users(command) => operator::users(&command),
@@ -118,12 +121,7 @@ impl Command {
             Operator::Standby(command) => operator::standby(&command),
         };
         let Err(failure) = result else { return ExitCode::SUCCESS };
-        // Errors can contain names that clients chose.
-        eprintln!("error: {}", failure.to_string().lines().map(escaped).collect::<Vec<_>>().join("\n"));
-        if let Some(hint) = failure.hint().filter(|_| shows_hints) {
-            eprintln!("hint: {hint}");
-        }
-        ExitCode::from(failure.exit_code())
+        if shows_hints { failure.report() } else { failure.without_hint().report() }
     }
 }
 

@@ -39,7 +39,7 @@ impl fmt::Write for EscapingWriter<'_> {
 }
 
 /// Returns the text with its unprintable characters escaped.
-pub(crate) fn escaped(text: &str) -> String {
+pub fn escaped(text: &str) -> String {
     let mut out = String::new();
     // Writing to a string cannot fail.
     let _infallible = fmt::Write::write_str(&mut EscapingWriter(&mut out), text);
@@ -47,7 +47,7 @@ pub(crate) fn escaped(text: &str) -> String {
 }
 
 /// Serializes a value as one line of JSON, with unprintable characters escaped.
-pub(crate) fn json(value: &serde_json::Value) -> String {
+pub fn json(value: &serde_json::Value) -> String {
     escape_json(&value.to_string())
 }
 

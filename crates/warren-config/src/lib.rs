@@ -49,6 +49,9 @@ pub use self::settings::{Arity, Privacy, SECTIONS, SETTINGS, Section, Setting};
 use self::sources::Sources;
 pub use self::sources::{DEFAULT_FILE, Environment, Flags};
 
+/// The highest value of `max_message_size_bytes`.
+pub const MESSAGE_SIZE_MAX_BYTES: u64 = 512 << 20;
+
 /// File name of the admin socket in the data directory.
 pub const ADMIN_SOCKET_NAME: &str = "admin.sock";
 
@@ -363,7 +366,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str, data_dir: &Path) -> (Serve
         anonymous_login: anonymous_login(reader),
         certificate_login: verifies_clients,
         guest_loopback_only: reader.boolean("guest_loopback_only"),
-        max_message_size_bytes: reader.number("max_message_size_bytes", 1..=536_870_912),
+        max_message_size_bytes: reader.number("max_message_size_bytes", 1..=MESSAGE_SIZE_MAX_BYTES),
         consumer_timeout_ms: reader.number("consumer_timeout_ms", 0..=31_536_000_000),
         deduplication_scope: reader.choice(
             "deduplication_scope",

@@ -8,7 +8,7 @@ use warren_types::scalar::double_to_integer;
 use warren_types::table::{FieldArray, LongString, ShortString};
 use warren_types::{AMQPValue, FieldTable};
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ImportError};
 
 /// Maximum nesting depth of a table in JSON. It is well below the limit of the wire format.
 const DEPTH_MAX: usize = 16;
@@ -18,7 +18,16 @@ pub(crate) fn to_map(table: &FieldTable) -> Table {
     table.inner().iter().map(|(key, value)| (key.as_str().to_owned(), value_to_json(value))).collect()
 }
 
-pub(crate) fn to_json(table: &FieldTable) -> Value {
+/// Converts a JSON object to a field table by the rules of the HTTP API.
+///
+/// # Errors
+/// Returns the reason if a field table cannot hold the object.
+pub fn table_from_json(object: &Value) -> Result<FieldTable, String> {
+    from_json(Some(object)).map_err(|error| ImportError::from(error).to_string())
+}
+
+/// Converts a field table to the JSON that the HTTP API shows.
+pub fn to_json(table: &FieldTable) -> Value {
     Value::Object(to_map(table))
 }
 

@@ -49,6 +49,7 @@ use crate::stats::Stats;
 
 pub use crate::api::definitions::startup::{load_definitions, validate_definitions};
 pub use crate::error::ImportError;
+pub use crate::field_table::{table_from_json, to_json as table_to_json};
 pub use crate::server::http::{ListenerKind, serve};
 pub use crate::server::socket::serve_socket;
 

@@ -9,6 +9,7 @@ mod discovery;
 mod file_budget;
 mod kubernetes;
 mod logging;
+mod pipe;
 mod plugin_listeners;
 mod server;
 mod spare_workers;
@@ -41,6 +42,8 @@ struct Cli {
 enum Command {
     /// Run a node until SIGTERM. Without flags, it forms a single-node cluster.
     Server(arguments::Arguments),
+    #[command(flatten)]
+    Pipe(pipe::Command),
     #[command(flatten)]
     Operator(warren_cli::Command),
     /// Benchmark the throughput and latency of an AMQP 0-9-1 or AMQP 1.0 broker.
@@ -100,6 +103,7 @@ fn main() -> ExitCode {
             from_backup: warren_broker::restore,
             from_nodes: warren_broker::restore_from_nodes,
         }),
+        Command::Pipe(command) => command.run(),
         Command::Bench(arguments) => warren_bench::bench(arguments),
         Command::Completions { shell } => manual::completions(Cli::command(), shell),
         Command::Kubernetes(job) => job.run(),

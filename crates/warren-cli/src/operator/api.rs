@@ -72,9 +72,7 @@ impl Api {
             }
             None => format!("http://{node}"),
         };
-        if !user.contains(':') {
-            return Err(Failure::Usage("invalid --user: expected NAME:PASSWORD".to_owned()));
-        }
+        split_user(user)?;
         let transport = Transport::Tcp {
             base: base.trim_end_matches('/').to_owned(),
             authorization: basic_auth_header(user),
@@ -120,6 +118,14 @@ impl Api {
     /// Gets `path` and parses the response.
     pub(crate) fn get_as<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         decode(self.get(path)?)
+    }
+
+    /// Fails only if the node reports that the object at `path` does not exist. It explains another request's result.
+    pub(crate) fn reject_missing(&self, path: &str) -> Result<(), Failure> {
+        match self.get(path) {
+            Err(failure @ Failure::NotFound { .. }) => Err(failure),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// Like [`Self::get`], but also returns the response's `Date` header.
@@ -260,6 +266,11 @@ fn config(timeout_s: u64, tls: TlsConfig) -> ureq::config::Config {
         .proxy(None)
         .tls_config(tls)
         .build()
+}
+
+/// Splits the value of `--user` into the name and the password.
+pub(super) fn split_user(user: &str) -> Result<(&str, &str), Failure> {
+    user.split_once(':').ok_or_else(|| Failure::Usage("invalid --user: expected NAME:PASSWORD".to_owned()))
 }
 
 fn basic_auth_header(user: &str) -> String {

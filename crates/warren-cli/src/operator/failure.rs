@@ -1,8 +1,14 @@
 //! The errors of commands, and their exit codes.
 
+use std::process::ExitCode;
+
+use super::readable::{object_at, without_terms};
+use crate::escape::escaped;
+
 /// The error type of the operator commands.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+#[expect(missing_docs, reason = "each variant's message shows what its fields hold")]
+pub enum Failure {
     /// A check failed, or the command cannot be carried out. The text is the complete message.
     #[error("{0}")]
     Failed(String),
@@ -10,7 +16,7 @@ pub(crate) enum Failure {
     #[error("{0}")]
     Usage(String),
     /// The requested object does not exist.
-    #[error("{path} was not found{}", details(reason))]
+    #[error("{}", not_found(path, reason))]
     NotFound { path: String, reason: String },
     /// The node rejected the credentials, or the user lacks a permission.
     #[error("access denied: {0}")]
@@ -39,6 +45,37 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// Reports that the described object does not exist.
+    pub fn missing(object: String) -> Self {
+        Self::NotFound { path: object, reason: String::new() }
+    }
+
+    /// Creates a failure from a broker's reason, which may contain Erlang terms.
+    pub fn refusal(reason: &str) -> Self {
+        Self::Failed(without_terms(reason))
+    }
+
+    /// Prints the error and its hint for one of Warren's own commands, and returns the exit code.
+    pub fn report(self) -> ExitCode {
+        // Errors can contain names that clients chose.
+        eprintln!("error: {}", self.message().lines().map(escaped).collect::<Vec<_>>().join("\n"));
+        if let Some(hint) = self.hint() {
+            eprintln!("hint: {hint}");
+        }
+        ExitCode::from(self.exit_code())
+    }
+
+    /// Unlike `Display`, which RabbitMQ's tools also use, this message has no Erlang terms.
+    fn message(&self) -> String {
+        if let Self::Annotated { prefix, failure, .. } = self {
+            format!("{prefix}{}", failure.message())
+        } else if let Self::Refused { status: 400, reason } = self {
+            without_terms(reason)
+        } else {
+            self.to_string()
+        }
+    }
+
     /// Returns the process exit code for this failure.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
@@ -57,12 +94,9 @@ impl Failure {
         Self::Annotated { prefix: "", failure: Box::new(self), hint: Some(hint) }
     }
 
-    /// Replaces the request's path in a "not found" error with a description of the object.
-    pub(crate) fn naming(mut self, object: String) -> Self {
-        if let Self::NotFound { path, .. } = &mut self {
-            *path = object;
-        }
-        self
+    /// Removes the hint.
+    pub(crate) fn without_hint(self) -> Self {
+        Self::Annotated { prefix: "", failure: Box::new(self), hint: None }
     }
 
     /// Whether the node's certificate was issued by a CA that the command does not trust.
@@ -85,7 +119,16 @@ impl Failure {
     }
 }
 
-/// Formats the reason for a 404, unless it only repeats the status.
-fn details(reason: &str) -> String {
-    if reason.is_empty() || reason.ends_with("Not Found") { String::new() } else { format!(": {reason}") }
+/// Names the missing object, and adds the node's reason unless it only repeats the status.
+fn not_found(path: &str, reason: &str) -> String {
+    // The node names the object itself if it is one that the request only refers to.
+    if reason.starts_with("no queue '") || reason.starts_with("no exchange '") {
+        return format!("{} was not found", reason.trim_start_matches("no "));
+    }
+    let object = object_at(path, reason).unwrap_or_else(|| path.to_owned());
+    if reason.is_empty() || reason.ends_with("Not Found") || reason.ends_with("not_found") {
+        format!("{object} was not found")
+    } else {
+        format!("{object} was not found: {reason}")
+    }
 }

@@ -13,7 +13,7 @@ use super::api::{Api, Failure, WriteMethod, decode, encode};
 use super::queues::QueueTarget;
 use super::table::{Table, or_dash};
 use super::{Output, pluralize, print_json, print_stdout};
-use crate::escape::is_unprintable;
+use crate::escape::{escaped, is_unprintable};
 
 /// How tables show the group of messages without a key.
 const NO_KEY: &str = "(no key)";
@@ -111,14 +111,13 @@ fn parse_rate(text: &str) -> Result<Limit<f64>, &'static str> {
 
 /// Runs `warren groups`.
 pub(crate) fn groups(command: &Groups) -> Result<(), Failure> {
-    let (queue, result) = match command {
-        Groups::List(arguments) => (&arguments.queue, list(arguments)),
-        Groups::Pause(target) => (&target.queue, set_state(target, "groups/pause")),
-        Groups::Resume(target) => (&target.queue, set_state(target, "groups/resume")),
-        Groups::Purge(target) => (&target.queue, purge(target)),
-        Groups::Limit(arguments) => (&arguments.target.queue, limit(arguments)),
-    };
-    result.map_err(|failure| queue.explain(failure))
+    match command {
+        Groups::List(arguments) => list(arguments),
+        Groups::Pause(target) => pause(target),
+        Groups::Resume(target) => resume(target),
+        Groups::Purge(target) => purge(target),
+        Groups::Limit(arguments) => limit(arguments),
+    }
 }
 
 fn list(arguments: &ListArguments) -> Result<(), Failure> {
@@ -193,6 +192,23 @@ fn is_ambiguous(key: &str) -> bool {
 }
 
 impl GroupTarget {
+    fn description(&self) -> String {
+        format!("group '{}' of {}", self.key, self.queue.description())
+    }
+
+    /// Whether the queue has neither messages nor settings for this key. The node accepts commands for any key.
+    fn is_unknown(&self, api: &Api) -> Result<bool, Failure> {
+        match find(api, &self.queue, &self.key_base64()?) {
+            // A user may control groups without the permission to list them.
+            Err(Failure::AccessDenied(_)) => Ok(false),
+            found => Ok(found?.is_none()),
+        }
+    }
+
+    fn warn_unknown(&self) {
+        eprintln!("warning: {} has no messages yet", escaped(&self.description()));
+    }
+
     fn request(&self) -> Result<GroupRequest, Failure> {
         Ok(GroupRequest { key: None, key_base64: Some(self.key_base64()?) })
     }
@@ -208,15 +224,29 @@ impl GroupTarget {
     }
 }
 
-fn set_state(target: &GroupTarget, resource: &str) -> Result<(), Failure> {
-    let request = target.request()?;
-    target.queue.connection.api()?.put(&target.queue.path(resource), &request)
+fn pause(target: &GroupTarget) -> Result<(), Failure> {
+    let (request, api) = (target.request()?, target.queue.connection.api()?);
+    if target.is_unknown(&api)? {
+        target.warn_unknown();
+    }
+    api.put(&target.queue.path("groups/pause"), &request)
+}
+
+fn resume(target: &GroupTarget) -> Result<(), Failure> {
+    let (request, api) = (target.request()?, target.queue.connection.api()?);
+    if target.is_unknown(&api)? {
+        return Err(Failure::missing(target.description()));
+    }
+    api.put(&target.queue.path("groups/resume"), &request)
 }
 
 fn purge(target: &GroupTarget) -> Result<(), Failure> {
     let (request, connection) = (json!(target.request()?), &target.queue.connection);
-    let response =
-        connection.api()?.request(WriteMethod::Post, &target.queue.path("groups/purge"), &request)?;
+    let api = connection.api()?;
+    let response = api.request(WriteMethod::Post, &target.queue.path("groups/purge"), &request)?;
+    if decode::<GroupPurgeResult>(response.clone())?.purged == 0 && target.is_unknown(&api)? {
+        return Err(Failure::missing(target.description()));
+    }
     connection.print(response, |result: GroupPurgeResult| {
         format!("{} purged\n", pluralize(result.purged, "message"))
     })
@@ -227,6 +257,11 @@ fn limit(arguments: &LimitArguments) -> Result<(), Failure> {
     let (key_base64, api) = (target.key_base64()?, target.queue.connection.api()?);
     // The request replaces all of the group's overrides, so it must repeat those that stay unchanged.
     let group = if *clear { None } else { find(&api, &target.queue, &key_base64)? };
+    if *clear && target.is_unknown(&api)? {
+        return Err(Failure::missing(target.description()));
+    } else if !*clear && group.is_none() {
+        target.warn_unknown();
+    }
     let current = group.unwrap_or_default().overrides;
     let request = GroupLimitsRequest {
         key: None,

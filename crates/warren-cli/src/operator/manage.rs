@@ -25,6 +25,13 @@ pub(crate) struct VhostOption {
     pub(super) vhost: String,
 }
 
+impl VhostOption {
+    /// Returns the API path of an object in this virtual host.
+    pub(super) fn path(&self, collection: &str, name: &str) -> String {
+        format!("/api/{collection}/{}/{}", encode(&self.vhost), encode(name))
+    }
+}
+
 /// The command line of `warren users`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Users {
@@ -48,7 +55,7 @@ pub(crate) enum Users {
         /// The user's name.
         name: String,
         /// The new tags, separated by commas.
-        #[arg(long)]
+        #[arg(long, required_unless_present = "password_file")]
         tags: Option<String>,
         /// Read the new password from the first line of this file; `-` means stdin.
         #[arg(long, value_name = "FILE")]
@@ -252,9 +259,6 @@ pub(crate) fn vhosts(command: &Vhosts) -> Result<(), Failure> {
 
 /// Runs `warren permissions`.
 pub(crate) fn permissions(command: &Permissions) -> Result<(), Failure> {
-    let path = |location: &VhostOption, name: &str| {
-        format!("/api/permissions/{}/{}", encode(&location.vhost), encode(name))
-    };
     match command {
         Permissions::List(connection) => {
             list(connection, "/api/permissions", &["user", "vhost", "configure", "write", "read"])
@@ -262,10 +266,29 @@ pub(crate) fn permissions(command: &Permissions) -> Result<(), Failure> {
         Permissions::Set { name, configure, write, read, location, connection } => {
             let request =
                 PermissionRequest { configure: configure.clone(), write: write.clone(), read: read.clone() };
-            connection.api()?.put(&path(location, name), &request)
+            grant(connection, "permissions", location, name, &request)
         }
-        Permissions::Clear { name, location, connection } => delete(connection, &path(location, name)),
+        Permissions::Clear { name, location, connection } => {
+            delete(connection, &location.path("permissions", name))
+        }
     }
+}
+
+/// Sets permissions or topic permissions. The API does not report whether it is the user or the vhost that is missing.
+pub(super) fn grant(
+    connection: &Connection,
+    collection: &str,
+    location: &VhostOption,
+    user: &str,
+    request: &impl serde::Serialize,
+) -> Result<(), Failure> {
+    let api = connection.api()?;
+    let result = api.put(&location.path(collection, user), request);
+    if let Err(Failure::Refused { .. } | Failure::NotFound { .. }) = result {
+        api.reject_missing(&format!("/api/users/{}", encode(user)))?;
+        api.reject_missing(&format!("/api/vhosts/{}", encode(&location.vhost)))?;
+    }
+    result
 }
 
 /// Runs `warren policies`.

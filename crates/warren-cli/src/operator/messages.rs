@@ -4,10 +4,10 @@ use clap::{ArgGroup, Args};
 use serde_json::json;
 use warren_api::{BrowseResult, BrowsedMessage, MoveRequest, MoveResult, MoveTarget};
 
-use super::api::{Failure, decode, encode};
+use super::api::{Api, Failure, decode, encode};
 use super::manage::VhostOption;
 use super::table::Table;
-use super::{Connection, Output, print_json, print_stdout};
+use super::{Connection, Output, pluralize, print_json, print_stdout};
 
 /// Number of payload characters shown in a table.
 const PAYLOAD_PREVIEW_CHARS: usize = 60;
@@ -73,7 +73,7 @@ pub(crate) struct MoveArguments {
 }
 
 pub(super) fn path(location: &VhostOption, queue: &str) -> String {
-    format!("/api/warren/queues/{}/{}", encode(&location.vhost), encode(queue))
+    location.path("warren/queues", queue)
 }
 
 /// Runs `warren browse`.
@@ -140,24 +140,64 @@ pub(crate) fn move_messages(arguments: &MoveArguments) -> Result<(), Failure> {
         total.refused += batch.refused;
         total.left = batch.left;
         total.delayed_left = batch.delayed_left;
-        if batch.next.is_none() {
+        // Earlier releases keep returning a position that is beyond the end of the queue.
+        if batch.next.is_none() || (request.positions.is_some() && batch.next == request.from) {
             break;
         }
         (request.from, request.until) = (batch.next, Some(batch.until));
     }
     if arguments.connection.output == Output::Json {
         let MoveResult { moved, held, refused, left, delayed_left, .. } = total;
-        return print_json(
+        print_json(
             &json!({ "moved": moved, "held": held, "refused": refused, "left": left, "delayed_left": delayed_left }),
-        );
+        )?;
+    } else {
+        print_stdout(&format!("{}\n", summary(&total, arguments.copy)));
     }
-    print_stdout(&format!("{}\n", summary(&total, arguments.copy)));
+    check_complete(&api, arguments, &total)
+}
+
+/// Fails unless every selected message has reached the target, so that a script does not go on to delete the source.
+fn check_complete(api: &Api, arguments: &MoveArguments, total: &MoveResult) -> Result<(), Failure> {
+    let MoveArguments { queue, location, position, .. } = arguments;
+    let source = format!("queue '{queue}' in vhost '{}'", location.vhost);
+    let (target, target_path) = match (&arguments.to, &arguments.to_exchange) {
+        (Some(name), _) => (format!("queue '{name}'"), Some(location.path("queues", name))),
+        (None, Some(name)) => {
+            (format!("exchange '{name}'"), (!name.is_empty()).then(|| location.path("exchanges", name)))
+        }
+        (None, None) => ("an original queue".to_owned(), None),
+    };
+    if let Some(path) = target_path.filter(|_| total.moved == 0) {
+        api.reject_missing(&path)?;
+    }
+    if total.refused > 0 {
+        let messages = pluralize(total.refused, "message");
+        return Err(Failure::Failed(format!(
+            "failed to send {messages} from {source} to {target}: unroutable or rejected"
+        )));
+    }
+    if total.held > 0 || (total.moved == 0 && !position.is_empty()) {
+        return Err(Failure::Failed(format!(
+            "a selected message of {source} is unacknowledged, delayed or gone"
+        )));
+    }
+    if total.moved > 0 {
+        return Ok(());
+    }
+    if let Some(text) = &arguments.search {
+        return Err(Failure::Failed(format!("no ready message of {source} contains '{text}'")));
+    }
+    let rest: BrowseResult = api.get_as(&format!("{}/messages?count=1&truncate=0", path(location, queue)))?;
+    if total.delayed_left > 0 || rest.messages.iter().any(|message| message.state != "ready") {
+        return Err(Failure::Failed(format!("all messages of {source} are unacknowledged or delayed")));
+    }
     Ok(())
 }
 
 fn summary(total: &MoveResult, copied: bool) -> String {
     let mut text = format!("{} {}", total.moved, if copied { "copied" } else { "moved" });
-    for (count, state) in [(total.held, "held by consumers"), (total.refused, "not accepted by any queue")] {
+    for (count, state) in [(total.held, "not ready or gone"), (total.refused, "not accepted by any queue")] {
         if count > 0 {
             text += &format!(", {count} {state}");
         }

@@ -3,6 +3,7 @@
 //!
 //! Exit codes: 0 success, 1 failure, 2 usage error, 4 not found, 6 access denied, 7 unreachable, 8 timeout.
 
+mod amqp_options;
 pub(crate) mod api;
 mod backup;
 mod doctor;
@@ -15,6 +16,7 @@ mod messages;
 mod migrate;
 mod nodes;
 mod queues;
+mod readable;
 mod restore;
 mod scheduled;
 mod settings;
@@ -24,6 +26,7 @@ pub(crate) mod standby;
 mod status;
 mod table;
 mod top;
+mod topology;
 mod upgrade;
 
 use std::io::Write as _;
@@ -36,11 +39,12 @@ use warren_api::HealthCheck;
 
 use crate::escape::escape_json;
 
-pub(crate) use self::api::Failure;
+pub use self::amqp_options::AmqpOptions;
 use self::api::{Api, decode};
 pub(crate) use self::backup::{BackupArguments, backup};
 pub(crate) use self::doctor::{DoctorArguments, doctor};
 pub(crate) use self::explain_access::{ExplainAccessArguments, explain_access};
+pub use self::failure::Failure;
 pub(crate) use self::groups::{Groups, groups};
 pub(crate) use self::manage::{
     Definitions, Permissions, Policies, Users, Vhosts, definitions, permissions, policies, read_text,
@@ -60,6 +64,8 @@ pub(crate) use self::shards::{ShardsArguments, shards};
 pub(crate) use self::standby::{Standby, release, standby};
 pub(crate) use self::status::status;
 pub(crate) use self::top::{TopArguments, top};
+pub use self::topology::parse_field;
+pub(crate) use self::topology::{Exchanges, exchanges};
 pub(crate) use self::upgrade::{Upgrade, upgrade};
 
 /// The URL to use if no node is given and none is found on this machine.
@@ -97,17 +103,24 @@ impl Connection {
         self.api_with_timeout(self.timeout)
     }
 
+    /// Returns the admin socket of the selected local node, unless the options name a URL.
+    fn local_socket(&self) -> Option<socket::Socket> {
+        if self.node.is_some() {
+            return None;
+        }
+        match local::named(self.data_dir.as_deref()) {
+            Some(named) if self.data_dir.is_some() || named.connect().is_ok() => Some(named),
+            Some(_) => None,
+            // If there are several local nodes, fall back to the default port.
+            None => local::choose(local::sockets()).ok().flatten(),
+        }
+    }
+
     fn api_with_timeout(&self, timeout_s: u64) -> Result<Api, Failure> {
-        if let (None, None) = (&self.node, &self.user) {
-            let socket = match local::named(self.data_dir.as_deref()) {
-                Some(named) if self.data_dir.is_some() || named.connect().is_ok() => Some(named),
-                Some(_) => None,
-                // If there are several local nodes, fall back to the default port.
-                None => local::choose(local::sockets()).ok().flatten(),
-            };
-            if let Some(socket) = socket {
-                return Ok(Api::from_socket(socket, timeout_s));
-            }
+        if self.user.is_none()
+            && let Some(socket) = self.local_socket()
+        {
+            return Ok(Api::from_socket(socket, timeout_s));
         }
         let (node, user) = (self.node.as_deref(), self.user.as_deref());
         Api::new(node.unwrap_or(DEFAULT_NODE), user.unwrap_or(DEFAULT_USER), timeout_s, self.ca.as_deref())

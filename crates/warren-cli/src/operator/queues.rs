@@ -1,4 +1,4 @@
-//! `warren queues`: lists, pauses, resumes and purges queues.
+//! `warren queues`: lists, declares, binds, pauses, resumes, purges and deletes queues.
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -9,6 +9,7 @@ use super::api::{Failure, WriteMethod, encode};
 use super::manage::VhostOption;
 use super::messages::{self, delayed_note};
 use super::table::{Table, or_dash};
+use super::topology::{BindingArguments, Destination, OptionalArguments};
 
 /// The arguments of `warren queues`.
 #[derive(Debug, Args)]
@@ -24,6 +25,31 @@ pub(crate) struct QueuesArguments {
 enum Queues {
     /// List queues with their message counts, consumers and leaders (the default).
     List(ListArguments),
+    /// Create a durable queue, unless an equivalent one exists.
+    Declare {
+        /// The queue's type [default: the virtual host's default queue type]
+        #[arg(long = "type", value_name = "TYPE", value_parser = ["classic", "quorum", "stream"])]
+        kind: Option<String>,
+        #[command(flatten)]
+        arguments: OptionalArguments,
+        #[command(flatten)]
+        target: QueueTarget,
+    },
+    /// Bind a queue to an exchange.
+    Bind(BindingArguments),
+    /// Delete a queue's binding.
+    Unbind(BindingArguments),
+    /// Delete a queue with its messages and bindings.
+    Delete {
+        /// Fail if the queue has messages.
+        #[arg(long)]
+        if_empty: bool,
+        /// Fail if the queue has consumers.
+        #[arg(long)]
+        if_unused: bool,
+        #[command(flatten)]
+        target: QueueTarget,
+    },
     /// Stop a queue's deliveries until it is resumed.
     ///
     /// The queue still accepts messages and acknowledgements, and its consumers stay subscribed. The pause survives
@@ -67,12 +93,11 @@ pub(crate) struct QueueTarget {
 impl QueueTarget {
     /// Returns the path of one of the queue's resources, such as `groups`.
     pub(super) fn path(&self, resource: &str) -> String {
-        format!("/api/queues/{}/{}/{resource}", encode(&self.location.vhost), encode(&self.queue))
+        format!("{}/{resource}", self.own_path())
     }
 
-    /// Names the queue in a "not found" error, instead of the request's path.
-    pub(super) fn explain(&self, failure: Failure) -> Failure {
-        failure.naming(self.description())
+    fn own_path(&self) -> String {
+        self.location.path("queues", &self.queue)
     }
 
     pub(super) fn description(&self) -> String {
@@ -82,24 +107,35 @@ impl QueueTarget {
 
 /// Runs `warren queues`.
 pub(crate) fn queues(arguments: &QueuesArguments) -> Result<(), Failure> {
-    let (target, action) = match &arguments.command {
-        None => return list(&arguments.list),
-        Some(Queues::List(arguments)) => return list(arguments),
-        Some(Queues::Purge { target, include_delayed }) => return purge(target, *include_delayed),
-        Some(Queues::Pause(target)) => (target, "pause"),
-        Some(Queues::Resume(target)) => (target, "resume"),
-    };
-    target.connection.api()?.put(&target.path(action), &json!({})).map_err(|failure| target.explain(failure))
+    let control =
+        |target: &QueueTarget, action| target.connection.api()?.put(&target.path(action), &json!({}));
+    match &arguments.command {
+        None => list(&arguments.list),
+        Some(Queues::List(arguments)) => list(arguments),
+        Some(Queues::Declare { kind, arguments, target }) => {
+            let mut arguments = arguments.table();
+            arguments.extend(kind.as_ref().map(|kind| ("x-queue-type".to_owned(), json!(kind))));
+            target
+                .connection
+                .api()?
+                .put(&target.own_path(), &json!({ "durable": true, "arguments": arguments }))
+        }
+        Some(Queues::Bind(binding)) => binding.bind(Destination::Queue),
+        Some(Queues::Unbind(binding)) => binding.unbind(Destination::Queue),
+        Some(Queues::Delete { if_empty, if_unused, target }) => {
+            let path = format!("{}?if-empty={if_empty}&if-unused={if_unused}", target.own_path());
+            target.connection.api()?.delete(&path)
+        }
+        Some(Queues::Purge { target, include_delayed }) => purge(target, *include_delayed),
+        Some(Queues::Pause(target)) => control(target, "pause"),
+        Some(Queues::Resume(target)) => control(target, "resume"),
+    }
 }
 
 fn purge(target: &QueueTarget, include_delayed: bool) -> Result<(), Failure> {
     let path = format!("{}/purge", messages::path(&target.location, &target.queue));
     let request = PurgeRequest { include_delayed: Some(include_delayed) };
-    let response = target
-        .connection
-        .api()?
-        .request(WriteMethod::Post, &path, &json!(request))
-        .map_err(|failure| target.explain(failure))?;
+    let response = target.connection.api()?.request(WriteMethod::Post, &path, &json!(request))?;
     target.connection.print(response, |result: PurgeResult| {
         format!("{} purged{}\n", result.purged, delayed_note(result.delayed_left.unwrap_or_default()))
     })

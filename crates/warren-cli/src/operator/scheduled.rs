@@ -50,9 +50,7 @@ pub(crate) fn scheduled(command: &Scheduled) -> Result<(), Failure> {
         Scheduled::Deliver(target) => (target, WriteMethod::Post, "/deliver"),
     };
     let path = queue.path(&format!("scheduled/{position}{action}"));
-    let result = queue.connection.api()?.change(method, &path, &json!({}));
-    result
-        .map_err(|failure| failure.naming(format!("scheduled message {position} of {}", queue.description())))
+    queue.connection.api()?.change(method, &path, &json!({}))
 }
 
 fn list(queue: &QueueTarget, from: Option<u64>, count: u64) -> Result<(), Failure> {
@@ -60,7 +58,7 @@ fn list(queue: &QueueTarget, from: Option<u64>, count: u64) -> Result<(), Failur
     if let Some(from) = from {
         path += &format!("&from={from}");
     }
-    let response = queue.connection.api()?.get(&path).map_err(|failure| queue.explain(failure))?;
+    let response = queue.connection.api()?.get(&path)?;
     if queue.connection.output == Output::Json {
         return print_json(&response);
     }

@@ -2,11 +2,11 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::Value;
-use warren_api::{LimitRequest, ParameterRequest, TopicPermissionRequest, VhostRequest};
+use warren_api::{LimitRequest, ParameterRequest, TopicPermission, TopicPermissionRequest, VhostRequest};
 
 use super::Connection;
 use super::api::{Failure, encode};
-use super::manage::{VhostOption, delete, list, split_tags};
+use super::manage::{VhostOption, delete, grant, list, split_tags};
 
 /// The command line of `warren limits`.
 #[derive(Debug, Subcommand)]
@@ -167,7 +167,7 @@ pub(crate) struct VhostSettings {
     /// The virtual host's name.
     name: String,
     /// A description.
-    #[arg(long)]
+    #[arg(long, required_unless_present_any = ["tags", "default_queue_type", "protected"])]
     description: Option<String>,
     /// Comma-separated tags.
     #[arg(long)]
@@ -199,9 +199,7 @@ pub(crate) fn limits(command: &Limits) -> Result<(), Failure> {
 
 /// Runs `warren topic-permissions`.
 pub(crate) fn topic_permissions(command: &TopicPermissions) -> Result<(), Failure> {
-    let path = |location: &VhostOption, name: &str| {
-        format!("/api/topic-permissions/{}/{}", encode(&location.vhost), encode(name))
-    };
+    let path = |location: &VhostOption, name: &str| location.path("topic-permissions", name);
     match command {
         TopicPermissions::List(connection) => {
             list(connection, "/api/topic-permissions", &["user", "vhost", "exchange", "write", "read"])
@@ -212,13 +210,21 @@ pub(crate) fn topic_permissions(command: &TopicPermissions) -> Result<(), Failur
                 write: write.clone(),
                 read: read.clone(),
             };
-            connection.api()?.put(&path(location, name), &request)
+            grant(connection, "topic-permissions", location, name, &request)
         }
         TopicPermissions::Clear { name, exchange: None, location, connection } => {
             delete(connection, &path(location, name))
         }
         TopicPermissions::Clear { name, exchange: Some(exchange), location, connection } => {
-            delete(connection, &format!("{}/{}", path(location, name), encode(exchange)))
+            // The API also reports success for an exchange that has no permissions.
+            let api = connection.api()?;
+            let granted: Vec<TopicPermission> = api.get_as(&path(location, name))?;
+            let path = format!("{}/{}", path(location, name), encode(exchange));
+            if granted.iter().any(|permission| permission.exchange == *exchange) {
+                api.delete(&path)
+            } else {
+                Err(Failure::NotFound { path, reason: String::new() })
+            }
         }
     }
 }

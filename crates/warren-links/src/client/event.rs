@@ -94,7 +94,7 @@ impl Event {
     ///
     /// # Errors
     /// Returns the cause if the event has ended the consumer.
-    pub(crate) fn into_delivery(self) -> Result<Option<Delivery>, ClientError> {
+    pub fn into_delivery(self) -> Result<Option<Delivery>, ClientError> {
         match self {
             Self::Delivered(delivery) => Ok(Some(delivery)),
             Self::ChannelClosed { error, .. } => Err(error),

@@ -1,0 +1,119 @@
+//! Rewrites errors for Warren's own commands. The HTTP API imitates RabbitMQ, so it identifies a missing object only by
+//! the request's path, and its reasons contain Erlang terms.
+
+use warren_types::uri::unescape;
+
+/// Describes the object at an API path. Returns `None` if the path names no object.
+pub(super) fn object_at(path: &str, reason: &str) -> Option<String> {
+    let path = path.split('?').next()?.strip_prefix("/api/")?;
+    let segments = path.strip_prefix("warren/").unwrap_or(path).split('/').map(unescape);
+    let segments: Vec<String> = segments.collect::<Result<_, _>>().ok()?;
+    let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
+    let (vhost, object) = match segments.as_slice() {
+        ["users" | "user-limits", user, ..] => return Some(format!("user '{user}'")),
+        ["global-parameters", name] => return Some(format!("global parameter '{name}'")),
+        ["vhosts" | "vhost-limits", vhost, ..] | ["queues" | "exchanges" | "definitions", vhost] => {
+            return Some(format!("vhost '{vhost}'"));
+        }
+        ["queues", vhost, queue, "messages", position] => {
+            (vhost, format!("message {position} of queue '{queue}'"))
+        }
+        ["queues", vhost, queue, "scheduled", position, ..] => {
+            (vhost, format!("scheduled message {position} of queue '{queue}'"))
+        }
+        ["queues", vhost, queue, ..] => (vhost, format!("queue '{queue}'")),
+        ["exchanges", vhost, exchange, ..] => (vhost, format!("exchange '{exchange}'")),
+        ["bindings", vhost, "e", source, _, destination, ..] => {
+            (vhost, format!("the binding from '{source}' to '{destination}'"))
+        }
+        ["policies", vhost, name] => (vhost, format!("policy '{name}'")),
+        ["operator-policies", vhost, name] => (vhost, format!("operator policy '{name}'")),
+        ["parameters", component, vhost, name] => (vhost, format!("{component} parameter '{name}'")),
+        ["permissions", vhost, user] => (vhost, format!("a permission of user '{user}'")),
+        ["topic-permissions", vhost, user] => (vhost, format!("a topic permission of user '{user}'")),
+        ["topic-permissions", vhost, user, exchange] => {
+            (vhost, format!("a topic permission of user '{user}' for exchange '{exchange}'"))
+        }
+        _ => return None,
+    };
+    Some(if reason == "vhost_not_found" {
+        format!("vhost '{vhost}'")
+    } else {
+        format!("{object} in vhost '{vhost}'")
+    })
+}
+
+/// Replaces the Erlang terms in a reason with plain text. Quoted names stay unchanged.
+pub(super) fn without_terms(reason: &str) -> String {
+    if let Ok((tag, value)) = serde_json::from_str::<(String, String)>(reason) {
+        return format!("{}: {value}", tag.replace('_', " "));
+    }
+    if reason.chars().all(is_atom_character) {
+        return reason.replace('_', " ");
+    }
+    // `open` holds the closing brackets of the enclosing terms.
+    let (mut text, mut rest, mut open) = (String::new(), reason.trim_end(), Vec::new());
+    loop {
+        if let Some((binary, after)) = rest.strip_prefix("<<\"").and_then(|rest| rest.split_once(">>")) {
+            let binary = binary.strip_suffix("/utf8").unwrap_or(binary);
+            text += &format!("'{}'", binary.strip_suffix('"').unwrap_or(binary));
+            rest = after;
+            continue;
+        }
+        let mut characters = rest.chars();
+        let Some(character) = characters.next() else { return text };
+        rest = characters.as_str();
+        match (character, open.last()) {
+            ('\'' | '"', _) if !text.ends_with(char::is_alphanumeric) => {
+                let (quoted, after) = rest.split_at(rest.find(character).map_or(0, |end| end + 1));
+                text.push(character);
+                text += quoted;
+                rest = after;
+            }
+            ('{', outer) if outer.is_some() || starts_term(rest) => open.push('}'),
+            ('[', outer) if outer.is_some() || rest.starts_with(['{', '<']) => open.push(']'),
+            (_, Some(closing)) if *closing == character => open.truncate(open.len() - 1),
+            (',', Some('}')) => text += ": ",
+            (',', Some(_)) => text += ", ",
+            ('_', Some(_)) => text.push(' '),
+            _ => text.push(character),
+        }
+    }
+}
+
+fn is_atom_character(character: char) -> bool {
+    character.is_ascii_lowercase() || character == '_'
+}
+
+/// Whether the text after a brace is an Erlang tuple, as opposed to JSON or a regular expression.
+fn starts_term(text: &str) -> bool {
+    let after_atom = text.trim_start_matches(is_atom_character);
+    text.starts_with(['{', '<']) || (after_atom.len() < text.len() && after_atom.starts_with(','))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn terms_become_plain_text_and_names_are_kept() {
+        for (reason, expected) in [
+            (r#"[{<<"a_b">>,1},{<<"é"/utf8>>,<<"x">>}] are unknown"#, "'a_b': 1, 'é': 'x' are unknown"),
+            ("queue '{a_b,c}': {value_negative,-1}", "queue '{a_b,c}': value negative: -1"),
+            (r#"["not_boolean","maybe"]"#, "not boolean: maybe"),
+            ("tags_not_present", "tags not present"),
+            (r#"the user's [a_z]{1,2} and {"a_b":1}"#, r#"the user's [a_z]{1,2} and {"a_b":1}"#),
+        ] {
+            assert_eq!(without_terms(reason), expected);
+        }
+    }
+
+    #[test]
+    fn no_sequence_of_tokens_loses_its_text() {
+        let tokens = ["<<\"", ">>", "\"", "'", "{", "}", "[", "]", "a,", "é"];
+        for number in 0..100_000 {
+            let reason: String = (0..5).map(|digit| tokens[number / 10_usize.pow(digit) % 10]).collect();
+            assert_eq!(without_terms(&reason).matches('é').count(), reason.matches('é').count(), "{reason}");
+        }
+    }
+}

@@ -1,0 +1,97 @@
+"""`warren publish` and `warren consume` in shell pipelines, and the commands that declare their objects."""
+
+import json
+import os
+import subprocess
+
+import pytest
+from kit.wait import eventually
+
+
+@pytest.fixture
+def sh(binary, node, tmp_path):
+    """Runs a bash script beside a node that has the queue `piped`. Returns stdout, or stderr after a failure."""
+    (tmp_path / "warren").symlink_to(binary)
+    variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "WARREN_DATA_DIR": str(node.data_path)}
+
+    def run(script, stdin=b"", status=0):
+        command = ["bash", "-eo", "pipefail", "-c", script]
+        done = subprocess.run(command, input=stdin, env=variables, capture_output=True, timeout=100, check=False)
+        assert done.returncode == status, (script, done.stderr)
+        return done.stderr if status else done.stdout
+
+    run("warren queues declare piped")
+    yield run
+    run("warren queues delete piped")
+
+
+def redeclare(sh, options):
+    sh(f"warren queues delete piped; warren queues declare piped {options}")
+
+
+def test_bytes_pass_through_unchanged(sh):
+    for body in (bytes(range(256)) * 4096 + b"\n", b""):
+        assert sh("warren publish piped; warren consume piped -n 1", body) == body
+    lines = b"a\r\n\n\xff\x00\nlast"
+    assert sh("warren publish piped --lines; warren consume piped --lines -n 4", lines) == lines + b"\n"
+    assert sh("warren consume piped --wait 1") == b""
+    assert b"0 of 1 messages" in sh("warren consume piped --wait 1 -n 1", status=8)
+
+
+def test_headers_and_properties_are_exact(sh):
+    headers = {"id": 1234567890123456789, "long": "123456789012345678901", "version": "1.10", "text": "a=b"}
+    options = " ".join(f"-H {key}={value}" for key, value in headers.items())
+    sh(f"warren publish piped {options} --property message_id=7 --property priority=3", b"\xff")
+    message = json.loads(sh("warren consume piped -n 1 -o json"))
+    assert (message["payload"], message["payload_encoding"]) == ("/w==", "base64")
+    assert message["properties"] == {"headers": headers, "message_id": "7", "priority": 3, "delivery_mode": 2}
+
+
+@pytest.mark.parametrize("prefetch", [1, 10])
+def test_unread_messages_stay_and_use_up_no_delivery_attempt(sh, prefetch):
+    redeclare(sh, "--type quorum --argument x-delivery-limit=0")
+    sh("seq 6 | warren publish piped --lines")
+    consume = f"warren consume piped --lines --prefetch {prefetch}"
+    assert b"No space left" in sh(f"{consume} >/dev/full", status=1)
+    assert b"Bad file descriptor" in sh(f"{consume} 1</dev/null", status=1)
+    assert b"Broken pipe" in sh(f"{consume} -n 1 | head -c 1", status=1)
+    read = sh(f"{consume} | head -n 2; {consume} -n 1; {consume} -n 3")
+    assert sorted(map(int, read.split())) == [1, 2, 3, 4, 5, 6]
+
+
+def test_publish_stops_at_the_first_rejected_line(sh):
+    redeclare(sh, "--argument x-max-length=2 --argument x-overflow=reject-publish")
+    error = sh("warren publish piped --lines", b"1\n2\n3\n4\n", status=1)
+    assert b"stopped at line 3" in error and b"queue 'piped' in vhost '/' rejected" in error
+    assert b"piped" in sh("warren queues delete piped --if-empty", status=1)
+    assert sh("warren queues purge piped") == b"2 purged\n"
+
+
+def test_bindings_route_until_they_are_deleted(sh):
+    sh("warren exchanges declare outer --type fanout; warren exchanges declare inner --type topic")
+    sh("warren exchanges bind inner -e outer; warren queues bind piped -e inner -k 'a/b.#' --argument n=1")
+    assert b"inner\tpiped\tqueue\ta/b.#" in sh("warren exchanges bindings")
+    assert sh("warren publish -e outer -k a/b.c -b hi; warren consume piped -n 1") == b"hi"
+    sh("warren exchanges delete inner --if-unused", status=1)
+    sh("warren queues unbind piped -e inner -k 'a/b.#'", status=4)
+    sh("warren queues unbind piped -e inner -k 'a/b.#' --argument n=1; warren exchanges unbind inner -e outer")
+    assert b"to no queue" in sh("warren publish -e inner -k a/b.c -b hi", status=1)
+    sh("warren exchanges delete inner --if-unused; warren exchanges delete outer --if-unused")
+    assert b"outer" not in sh("warren exchanges list")
+
+
+def test_a_stream_is_read_from_an_offset_by_url_or_uri(sh, node):
+    redeclare(sh, "--type stream")
+    sh(f"seq 3 | warren publish piped --lines --node 127.0.0.1:{node.http_port}")
+    assert sh(f"warren consume piped --offset first -n 2 --uri amqp://127.0.0.1:{node.amqp_port}") == b"12"
+    assert sh("warren consume piped --offset 2 -n 1") == b"3"
+
+
+def test_consume_fails_when_its_queue_is_deleted(sh, binary, node):
+    sh("warren publish piped -b first")
+    command = [binary, "consume", "piped", "--lines", "--wait", "60", "--data-dir", node.data_path]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as consumer:
+        assert consumer.stdout.readline() == b"first\n"
+        redeclare(sh, "")
+        eventually(lambda: consumer.poll() is not None, "the consumer exits")
+        assert consumer.returncode == 1 and b"queue 'piped'" in consumer.stderr.read()
