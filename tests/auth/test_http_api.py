@@ -136,7 +136,7 @@ def test_the_backend_decides_permissions_and_not_an_internal_namesake(site, node
 def test_an_external_administrator_needs_permissions_for_messages_and_grants_none(site, node):
     token = site.provider.token("tag:administrator", sub="guest")
     queue, vhost = unique("q"), unique("v")
-    assert http(node, "PUT", f"/queues/%2F/{queue}", {"durable": True}, headers=bearer(token))[0] == 201
+    assert http(node, "PUT", f"/queues/%2F/{queue}", {"durable": True})[0] == 201
     assert http(node, "POST", f"/queues/%2F/{queue}/get", GET, headers=bearer(token))[0] == 401
     assert http(node, "POST", "/exchanges/%2F/amq.direct/publish", MESSAGE, headers=bearer(token))[0] == 401
     assert http(node, "PUT", f"/vhosts/{vhost}", {}, headers=bearer(token))[0] == 201
@@ -248,7 +248,7 @@ def test_posting_a_token_needs_idp_initiated_logon(site, node):
     assert (status, headers["set-cookie"], "idp_initiated" in body) == (400, None, True)
 
 
-def test_an_external_users_shovel_needs_credentials_and_gets_their_permissions(site, node):
+def test_an_external_users_shovel_with_credentials_gets_their_permissions(site, node):
     user = f":{site.provider.token('tag:policymaker', 'read:team/*', sub='guest')}"
     source, target, forbidden = unique("own"), unique("own"), unique("other")
     uri = f"amqp://guest:{PASSWORD}@/team"

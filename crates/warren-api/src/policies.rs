@@ -52,8 +52,10 @@ objects! {
         /// The value, whose format depends on the component.
         pub value: Value,
         /// The user whose permissions the shovel or federation link runs with. Present only in definitions, and
-        /// omitted if that user is an administrator.
+        /// omitted if that user is an internal administrator.
         pub owner?: String,
+        /// The permissions that an external owner has passed to the link. Present only in definitions.
+        pub delegation?: Value,
         /// Whether the operator policy still matches the queue types that it matched in an earlier release, and not those that it
         /// would match in RabbitMQ. Setting it again changes that. Omitted if false.
         #[serde(skip_serializing_if = "std::ops::Not::not")]

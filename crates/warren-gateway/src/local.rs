@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::io::DuplexStream;
 use warren_broker::client::Peer;
 use warren_broker::interfaces::{Connect, LocalClients};
-use warren_broker::{Admission, Broker};
+use warren_broker::{Admission, Broker, Principal};
 
 use crate::amqp;
 use crate::mqtt::{self, RetainedImport};
@@ -38,15 +38,19 @@ impl LocalClients for LocalGateway {
         RetainedImport::new(&self.mqtt, self.broker(), vhost).copy(connect, login, filters).await
     }
 
-    fn connect(&self, user: &str, name: &str) -> DuplexStream {
+    fn connect(&self, user: Principal, name: &str) -> DuplexStream {
         let (ours, theirs) = tokio::io::duplex(BUFFER_BYTES);
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let (peer, origin) = (address, address.ip());
         let socket =
             Socket { peer, local: address, origin, tls: None, capacity: Capacity::Available, web: None };
         let (settings, broker) = (Arc::clone(&self.settings), Arc::clone(self.broker()));
-        let peer =
-            Peer { name: name.to_owned(), certified_user: Ok(user.to_owned()), ..settings.describe(&socket) };
+        let peer = Peer {
+            name: name.to_owned(),
+            certified_user: Ok(user.name().to_owned()),
+            local_user: Some(user),
+            ..settings.describe(&socket)
+        };
         if broker.admit_connection(&name) {
             self.admission.spawn(amqp::serve_peer(settings, broker, ours, peer, true));
         }

@@ -51,6 +51,7 @@ impl Socket {
             origin: self.origin,
             tls: self.tls.as_ref().map(listed),
             certified_user: self.certified_user(login_from),
+            local_user: None,
             exceeds_limit: self.capacity == Capacity::Exceeded,
         }
     }

@@ -5,14 +5,15 @@ use std::hash::{BuildHasher as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use warren_broker::admin::{Admin, Pattern, PermissionInfo};
-use warren_broker::audit::{Protocol, Requester};
+use warren_broker::Principal;
+use warren_broker::admin::Admin;
 use warren_broker::interfaces::LocalClients;
-use warren_types::ReplyCode;
+use warren_broker::interfaces::links::Owner;
 
 use crate::amqp10;
 use crate::client::{ClientError, Connection, Login, Stream, dial};
-use crate::uri::{AmqpUri, Endpoint, Mechanism, Secret};
+use crate::login::{local_user, uses_backends};
+use crate::uri::{AmqpUri, Endpoint, Mechanism};
 
 /// The timeout of an in-process login. A node that is starting has to wait for its cluster.
 const LOCAL_LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -26,112 +27,22 @@ pub(crate) struct Cluster {
     pub(crate) local: Arc<dyn LocalClients>,
 }
 
-/// One of a user's three permissions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Permission {
-    /// Declare and delete.
-    Configure,
-    /// Publish.
-    Write,
-    /// Consume.
-    Read,
-}
-
-/// Whether the user has this permission. The broker checks it again when the link uses it.
-pub(crate) fn has_permission(
-    admin: &dyn Admin,
-    user: &str,
-    vhost: &str,
-    permission_kind: Permission,
-    name: &str,
-) -> bool {
-    let covers = |permission: &PermissionInfo| {
-        let pattern = match permission_kind {
-            Permission::Configure => &permission.configure,
-            Permission::Write => &permission.write,
-            Permission::Read => &permission.read,
-        };
-        Pattern::compile(pattern).is_ok_and(|pattern| pattern.matches(name))
-    };
-    admin.permissions().iter().any(|one| one.user == user && one.vhost == vhost && covers(one))
-}
-
-/// Whether the user has any permissions in the virtual host.
-pub(crate) fn has_vhost_access(admin: &dyn Admin, user: &str, vhost: &str) -> bool {
-    admin.permissions().iter().any(|one| one.user == user && one.vhost == vhost)
-}
-
-/// Returns whether a link logs in with its local URI's credentials like any client, so that its permissions are not
-/// known before it runs. With external backends, only the chain can tell whether a password is valid, even an
-/// internal user's.
-pub(crate) fn uses_backends(admin: &dyn Admin, uri: &AmqpUri) -> bool {
-    let has_password = uri.password.as_ref().is_some_and(|password| !password.reveal().is_empty());
-    uri.user.is_some() && has_password && admin.has_external_backends()
-}
-
-/// Returns the internal user that a link logs in as on this cluster. This is the URI's user if the link's owner may
-/// act as that user, or the owner if the URI has no user. A link that the node's operator defined has no
-/// owner, and uses an administrator by default.
-pub(crate) fn local_user(
-    admin: &dyn Admin,
-    uri: &AmqpUri,
-    owner: &str,
-    vhost: &str,
-) -> Result<String, String> {
-    let refused = |user: &str| format!("user \"{user}\" may not connect to vhost \"{vhost}\"");
-    let users = admin.users();
-    let is_administrator = |name: &str| {
-        let is_administrator_tag = |tag: &String| tag == "administrator";
-        users.iter().any(|user| user.name == name && user.tags.iter().any(is_administrator_tag))
-    };
-    let user = match &uri.user {
-        Some(user) if user != owner => {
-            let password = uri.password.as_ref().map(Secret::reveal).unwrap_or_default();
-            let has_password =
-                || !admin.has_external_backends() && admin.login(user, password.as_bytes()).is_some();
-            if !owner.is_empty() && !is_administrator(owner) && !has_password() {
-                let reason = format!("user \"{owner}\" may not log in as \"{user}\"");
-                // Audit the failure. Otherwise setting a parameter would be a way to guess passwords without
-                // leaving a trace.
-                let requester = Requester { protocol: Protocol::Amqp, from: None, user, connection: None };
-                admin.audit().record_login(&requester, false);
-                admin.audit().refused(
-                    &requester,
-                    "login of a link",
-                    ReplyCode::AccessRefused.code(),
-                    &reason,
-                );
-                return Err(reason);
-            }
-            user.clone()
-        }
-        Some(_) | None if owner.is_empty() => {
-            let administrators = users.iter().filter(|user| is_administrator(&user.name));
-            let mut candidates = administrators.filter(|user| has_vhost_access(admin, &user.name, vhost));
-            candidates
-                .next()
-                .map(|user| user.name.clone())
-                .ok_or_else(|| format!("no administrator may connect to vhost \"{vhost}\""))?
-        }
-        Some(_) | None if admin.has_external_backends() && !admin.has_user(owner) => {
-            return Err(format!(
-                "user \"{owner}\" is not an internal user, so a URI for this cluster needs a user name and a password"
-            ));
-        }
-        Some(_) | None => owner.to_owned(),
-    };
-    if has_vhost_access(admin, &user, vhost) { Ok(user) } else { Err(refused(&user)) }
-}
-
 /// A link's owner, and the name of its connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
-    /// The user who set the link's parameter. It is empty if the node's operator set it.
-    pub(crate) owner: String,
+    /// The user who set the link's parameter.
+    pub(crate) owner: Owner,
     /// The connection name that listings show.
     pub(crate) name: String,
     /// The virtual host to use if a URI does not specify one.
     pub(crate) vhost: String,
+}
+
+impl Identity {
+    /// Returns the identity of a migration's link. Only a user with access to all messages can control a migration.
+    pub(crate) fn of_migration(name: String, vhost: &str) -> Self {
+        Self { owner: Owner::Operator, name, vhost: vhost.to_owned() }
+    }
 }
 
 impl Cluster {
@@ -207,12 +118,12 @@ impl Cluster {
         let vhost = uri.vhost.as_deref().unwrap_or(&identity.vhost);
         let user = match uses_backends(self.admin.as_ref(), uri) {
             // The link logs in with PLAIN. No user has the empty name, so EXTERNAL would fail.
-            true => String::new(),
+            true => Principal::internal(""),
             false => {
                 local_user(self.admin.as_ref(), uri, &identity.owner, vhost).map_err(ClientError::Login)?
             }
         };
-        Ok(Box::new(self.local.connect(&user, &identity.name)))
+        Ok(Box::new(self.local.connect(user, &identity.name)))
     }
 }
 

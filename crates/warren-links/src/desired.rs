@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 use warren_broker::admin::{Admin, ParameterRecord};
+use warren_broker::interfaces::links::Owner;
 
 use crate::cluster::{Cluster, Identity};
 use crate::federation::definition::UPSTREAM;
@@ -27,7 +28,7 @@ pub(crate) struct DesiredLink {
     /// A hash of the link's configuration. The link restarts when the hash changes.
     pub(crate) fingerprint: u64,
     /// The user who set the parameter, or `None` if it was set on a release that did not support links.
-    owner: Option<String>,
+    owner: Option<Owner>,
     spec: LinkSpec,
 }
 
@@ -77,10 +78,9 @@ pub(crate) fn desired_links(
     for queue_link in migration::links(parameters) {
         let id = Id::of(&["migration", &queue_link.vhost, &queue_link.queue]);
         let fingerprint = fingerprint((queue_link.restart_key(), records.restarts.get(&id)));
-        // A migration link has no owner.
         links.insert(
             id,
-            DesiredLink { fingerprint, owner: Some(String::new()), spec: LinkSpec::Migration(queue_link) },
+            DesiredLink { fingerprint, owner: Some(Owner::Operator), spec: LinkSpec::Migration(queue_link) },
         );
     }
     for stream_link in migration::stream_links(parameters) {
@@ -88,7 +88,7 @@ pub(crate) fn desired_links(
         let fingerprint = fingerprint((&stream_link, records.restarts.get(&id)));
         links.insert(
             id,
-            DesiredLink { fingerprint, owner: Some(String::new()), spec: LinkSpec::Stream(stream_link) },
+            DesiredLink { fingerprint, owner: Some(Owner::Operator), spec: LinkSpec::Stream(stream_link) },
         );
     }
     for reply_link in migration::reply_links(parameters) {
@@ -96,14 +96,14 @@ pub(crate) fn desired_links(
         let fingerprint = fingerprint(&reply_link);
         links.insert(
             id,
-            DesiredLink { fingerprint, owner: Some(String::new()), spec: LinkSpec::Replies(reply_link) },
+            DesiredLink { fingerprint, owner: Some(Owner::Operator), spec: LinkSpec::Replies(reply_link) },
         );
     }
     for link in migration::retained_links(parameters) {
         let (id, fingerprint) = (Id::of(&["migration retained", &link.vhost]), fingerprint(&link));
         links.insert(
             id,
-            DesiredLink { fingerprint, owner: Some(String::new()), spec: LinkSpec::Retained(link) },
+            DesiredLink { fingerprint, owner: Some(Owner::Operator), spec: LinkSpec::Retained(link) },
         );
     }
     links

@@ -19,6 +19,7 @@ mod headers;
 mod json;
 mod lease;
 mod limits;
+mod login;
 mod migration;
 mod parameters;
 mod pump;

@@ -7,10 +7,11 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 use warren_api::{Migration, QueueCheck};
 use warren_broker::admin::{Admin, AdminError};
-use warren_broker::interfaces::links::{LinkAdmin, MigrationChange, Owners, QueueToMigrate};
+use warren_broker::interfaces::links::{LinkAdmin, MigrationChange, Need, Owner, Owners, QueueToMigrate};
 
 use crate::desired::{DesiredLink, desired_links, parameter_id};
 use crate::federation::{self, definition};
+use crate::login::LocalEnd;
 use crate::migration::control;
 use crate::records::{self, Records};
 use crate::shovel;
@@ -27,24 +28,25 @@ pub struct LinkOperations;
 
 #[async_trait::async_trait]
 impl LinkAdmin for LinkOperations {
-    fn validate(
+    fn refusal(
         &self,
         admin: &dyn Admin,
-        owner: &str,
+        owner: &Owner,
         component: &str,
-        name: &str,
+        vhost: &str,
         value: &Value,
-    ) -> Vec<String> {
-        let errors = self.validate_definition(component, name, value);
-        if !errors.is_empty() {
-            return errors;
-        }
-        let refusal = limit_violation(admin, value).or_else(|| match component {
-            shovel::COMPONENT => shovel::permission_error(admin, owner, value),
-            definition::UPSTREAM => federation::permission_error(admin, owner, value),
-            _ => None,
-        });
-        refusal.into_iter().collect()
+    ) -> Option<String> {
+        let check = |ends: Vec<LocalEnd>| ends.iter().try_for_each(|end| end.check(admin, owner));
+        limit_violation(admin, value)
+            .or_else(|| local_ends(admin, component, vhost, value).and_then(check).err())
+    }
+
+    fn needs(&self, admin: &dyn Admin, component: &str, vhost: &str, value: &Value) -> Vec<Need> {
+        local_ends(admin, component, vhost, value)
+            .unwrap_or_default()
+            .into_iter()
+            .flat_map(|end| end.needs)
+            .collect()
     }
 
     fn validate_definition(&self, component: &str, name: &str, value: &Value) -> Vec<String> {
@@ -83,7 +85,7 @@ impl LinkAdmin for LinkOperations {
     async fn set_owner(
         &self,
         admin: &dyn Admin,
-        owner: &str,
+        owner: &Owner,
         component: &str,
         vhost: &str,
         name: &str,
@@ -102,7 +104,7 @@ impl LinkAdmin for LinkOperations {
         vhost: &str,
         name: &str,
     ) -> Result<(), AdminError> {
-        let record = records::owner(&parameter_id(component, vhost, name), "");
+        let record = records::owner(&parameter_id(component, vhost, name), &Owner::Operator);
         admin.clear_parameter(None, "", &record.name).await
     }
 
@@ -181,6 +183,19 @@ impl LinkAdmin for LinkOperations {
 
     async fn check_queue(&self, admin: &dyn Admin, queue: QueueToMigrate<'_>) -> QueueCheck {
         control::check(queue, &admin.link_limits()).await
+    }
+}
+
+fn local_ends(
+    admin: &dyn Admin,
+    component: &str,
+    vhost: &str,
+    value: &Value,
+) -> Result<Vec<LocalEnd>, String> {
+    match component {
+        shovel::COMPONENT => shovel::local_ends(admin, value),
+        definition::UPSTREAM => Ok(federation::access::local_ends(admin, vhost, value)),
+        _ => Ok(Vec::new()),
     }
 }
 

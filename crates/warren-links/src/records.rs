@@ -3,13 +3,13 @@
 //! such names, even in releases without links.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use warren_broker::admin::ParameterRecord;
+use warren_broker::interfaces::links::{Owner, RECORD_PREFIX};
 use warren_types::NodeId;
-
-const PREFIX: &str = "internal_link_";
 
 /// Identifies a link, or a parameter that defines links, in records.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -62,7 +62,7 @@ pub(crate) struct RunnerState {
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     /// The owner of each parameter.
-    pub(crate) owners: BTreeMap<Id, String>,
+    pub(crate) owners: BTreeMap<Id, Owner>,
     /// The node that runs each link.
     pub(crate) assignments: BTreeMap<Id, Assignment>,
     /// The state that each link's node recorded last.
@@ -89,14 +89,27 @@ fn record(kind: &str, id: &Id, value: &Value) -> ParameterRecord {
     ParameterRecord {
         vhost: None,
         component: String::new(),
-        name: format!("{PREFIX}{kind}_{id}"),
+        name: format!("{RECORD_PREFIX}{kind}_{id}"),
         value: value.to_string(),
     }
 }
 
-/// Builds the record of a parameter's owner. `user` is empty for the node's operator.
-pub(crate) fn owner(parameter: &Id, user: &str) -> ParameterRecord {
-    record(OWNER, parameter, &json!(user))
+/// Builds the record of a parameter's owner.
+pub(crate) fn owner(parameter: &Id, owner: &Owner) -> ParameterRecord {
+    let value = match owner {
+        Owner::Operator | Owner::User(_) => json!(owner.name()),
+        Owner::Delegated(delegation) => json!(**delegation),
+    };
+    record(OWNER, parameter, &value)
+}
+
+/// Returns `None` for a record that this release cannot read, so that the link does not run.
+fn read_owner(value: &Value) -> Option<Owner> {
+    Some(match value.as_str() {
+        Some("") => Owner::Operator,
+        Some(user) => Owner::User(user.to_owned()),
+        None => Owner::Delegated(Arc::new(serde_json::from_value(value.clone()).ok()?)),
+    })
 }
 
 /// Builds the record that assigns a link to a node.
@@ -143,7 +156,7 @@ pub(crate) fn stale(
 }
 
 fn kind_and_id(parameter: &ParameterRecord) -> Option<(&str, Id)> {
-    let (kind, id) = parameter.name.strip_prefix(PREFIX)?.split_once('_')?;
+    let (kind, id) = parameter.name.strip_prefix(RECORD_PREFIX)?.split_once('_')?;
     parameter.vhost.is_none().then(|| (kind, Id(id.to_owned())))
 }
 
@@ -157,7 +170,7 @@ impl Records {
             let text = |key: &str| value.get(key).and_then(Value::as_str).unwrap_or_default().to_owned();
             let string = || value.as_str().unwrap_or_default().to_owned();
             match kind {
-                OWNER => drop(records.owners.insert(id, string())),
+                OWNER => records.owners.extend(read_owner(&value).map(|owner| (id, owner))),
                 RESTART => drop(records.restarts.insert(id, string())),
                 CLUSTER => drop(records.cluster_names.insert(id, string())),
                 GENERATION => drop(records.generations.insert(id, value.as_u64().unwrap_or_default())),
@@ -197,11 +210,15 @@ mod tests {
         let link = Id::of(&["shovel", "/", "move"]);
         let assigned = Assignment { node: NodeId(u64::MAX), token: "t".to_owned(), previous: String::new() };
         let state = RunnerState { token: "t".to_owned(), has_stopped: true };
-        let parameters =
-            [owner(&link, "ann"), assignment(&link, &assigned), runner(&link, &state), restart(&link, "r")];
+        let parameters = [
+            owner(&link, &Owner::User("ann".to_owned())),
+            assignment(&link, &assigned),
+            runner(&link, &state),
+            restart(&link, "r"),
+        ];
         assert!(parameters.iter().all(|one| one.name.starts_with("internal") && one.vhost.is_none()));
         let records = Records::read(&parameters);
-        assert_eq!(records.owners.get(&link).map(String::as_str), Some("ann"));
+        assert_eq!(records.owners.get(&link).map(Owner::name), Some("ann"));
         assert_eq!(records.assignments.get(&link), Some(&assigned));
         assert_eq!(records.runners.get(&link), Some(&state));
         assert_eq!(records.restarts.get(&link).map(String::as_str), Some("r"));

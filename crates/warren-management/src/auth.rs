@@ -10,6 +10,7 @@ use warren_broker::Principal;
 use warren_broker::access::LoginError;
 use warren_broker::admin::{Admin, Pattern, PermissionInfo};
 use warren_broker::auth::{Check, Login, Origin, Permission, ResourceKind};
+use warren_broker::interfaces::links::external_name;
 use warren_types::AMQPValue;
 
 use crate::audit;
@@ -20,6 +21,9 @@ use crate::server::peer::Peer;
 
 /// RabbitMQ's reason for refusing a user without a management tag.
 pub(crate) const NO_TAG: &str = "Not management user";
+
+/// All three permissions.
+pub(crate) const FULL_ACCESS: [Permission; 3] = [Permission::Configure, Permission::Write, Permission::Read];
 
 /// An authenticated user with at least one management tag.
 #[derive(Clone)]
@@ -180,15 +184,13 @@ impl Caller {
     /// Returns the user in the internal database whose permissions apply. There is none for the local operator,
     /// or if an external backend decides the permissions.
     pub(crate) fn internal_user(&self) -> Option<&str> {
-        let is_internal =
-            self.external().is_none_or(|external| external.principal.has_internal_permissions());
-        (is_internal && !self.is_operator).then_some(self.name.as_str())
+        (self.externally_authorized().is_none() && !self.is_operator).then_some(self.name.as_str())
     }
 
     /// Returns a name that distinguishes an external user from the internal user of the same name.
     pub(crate) fn qualified_name(&self) -> Cow<'_, str> {
         match self.internal_user() {
-            None if !self.is_operator => format!("{} (external)", self.name).into(),
+            None if !self.is_operator => external_name(&self.name).into(),
             Some(_) | None => self.name.as_str().into(),
         }
     }
@@ -217,6 +219,16 @@ impl Caller {
 
     pub(crate) fn is_administrator(&self) -> bool {
         self.has_tag("administrator")
+    }
+
+    /// Returns the login of a user whose permissions an external backend decides.
+    pub(crate) fn externally_authorized(&self) -> Option<&External> {
+        self.external().filter(|external| !external.principal.has_internal_permissions())
+    }
+
+    /// Returns whether the user is an administrator who could grant themselves any permission.
+    pub(crate) fn is_unrestricted(&self) -> bool {
+        self.is_administrator() && self.externally_authorized().is_none()
     }
 
     /// Returns whether the user may see nodes and other users' connections.
@@ -341,21 +353,41 @@ impl Caller {
         self.require_access(admin, Permission::Write, Target::exchange(source.vhost, name)).await
     }
 
-    /// Requires a permission on a resource, unless the user is an administrator.
+    /// Requires that an administrator has these permissions throughout every vhost, or could grant them to themselves.
     ///
     /// # Errors
-    /// Returns 401 if a non-administrator lacks the permission.
+    /// Returns 401, and names the first vhost in which a permission is missing.
+    pub(crate) async fn require_all_messages(
+        &self,
+        admin: &dyn Admin,
+        permissions: &[Permission],
+    ) -> Result<(), ApiError> {
+        self.require_administrator()?;
+        let Some(external) = self.externally_authorized() else { return Ok(()) };
+        for vhost in admin.vhosts() {
+            for permission in permissions {
+                if !external.has_whole_vhost(admin, &vhost, *permission).await {
+                    return Err(ApiError::NotAuthorised(format!(
+                        "Access refused: this operation needs {} permission on all of vhost '{vhost}'",
+                        permission.as_str()
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Requires a permission on a resource, unless the user is an internal administrator.
+    ///
+    /// # Errors
+    /// Returns 401 if any other user lacks the permission.
     pub(crate) async fn require_access(
         &self,
         admin: &dyn Admin,
         permission: Permission,
         target: Target<'_>,
     ) -> Result<(), ApiError> {
-        if self.is_administrator() {
-            Ok(())
-        } else {
-            self.require_permission(admin, permission, target).await
-        }
+        if self.is_unrestricted() { Ok(()) } else { self.require_permission(admin, permission, target).await }
     }
 }
 

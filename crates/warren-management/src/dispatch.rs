@@ -13,7 +13,7 @@ use warren_broker::auth::Permission;
 
 use crate::api::{ApiRequest, events, require_primary, tools};
 use crate::audit::{self, Details};
-use crate::auth::{Caller, Target};
+use crate::auth::{Caller, FULL_ACCESS, Target};
 use crate::error::ApiError;
 use crate::request::body::Object;
 use crate::request::{body, query};
@@ -116,6 +116,8 @@ pub(crate) fn requires_login(route: &Route, metrics_login: MetricsLogin) -> bool
         | Role::Monitoring
         | Role::Policymaker
         | Role::Administrator
+        | Role::AdministratorReadingAll
+        | Role::AdministratorOfAll
         | Role::SelfOrMonitoring
         | Role::SelfOrAdministrator => true,
     }
@@ -164,6 +166,8 @@ pub(crate) async fn authorize(
         Role::Monitoring | Role::MetricTotals | Role::MetricObjects => caller.require_monitoring()?,
         Role::Policymaker => caller.require_policymaker()?,
         Role::Administrator | Role::SelfOrAdministrator => caller.require_administrator()?,
+        Role::AdministratorReadingAll => caller.require_all_messages(admin, &[Permission::Read]).await?,
+        Role::AdministratorOfAll => caller.require_all_messages(admin, &FULL_ACCESS).await?,
     }
     if route.may_depend_on_vhosts() {
         caller.check_vhosts(admin, params.get("vhost")).await;

@@ -13,6 +13,7 @@ mod dispatch;
 mod error;
 mod external;
 mod field_table;
+mod grants;
 mod offload;
 mod pages;
 mod prometheus;

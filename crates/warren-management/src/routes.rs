@@ -46,7 +46,7 @@ pub(crate) struct Route {
     pub(crate) description: Description,
 }
 
-/// The users that may call a route. An administrator has every role.
+/// The users that may call a route. An internal administrator has every role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// No login is required.
@@ -56,6 +56,10 @@ pub(crate) enum Role {
     Monitoring,
     Policymaker,
     Administrator,
+    /// An administrator. An external one also needs read permission on every queue of every vhost.
+    AdministratorReadingAll,
+    /// An administrator. An external one also needs all permissions throughout every vhost.
+    AdministratorOfAll,
     /// The user named by `{user}`, or one with the `monitoring` tag.
     SelfOrMonitoring,
     /// The user named by `{user}`, or an administrator.
@@ -73,11 +77,11 @@ pub(crate) enum Requirement {
     Vhost,
     /// Like `Vhost`, but the `monitoring` tag is also sufficient.
     VhostOrMonitoring,
-    /// Configure permission on `{queue}` or `{exchange}`. Administrators are exempt.
+    /// Configure permission on `{queue}` or `{exchange}`. Internal administrators are exempt.
     Configure,
-    /// Read permission on `{queue}`. Administrators are exempt.
+    /// Read permission on `{queue}`. Internal administrators are exempt.
     Purge,
-    /// Read permission on `{source}` and write permission on `{queue}` or `{destination}`. Administrators are
+    /// Read permission on `{source}` and write permission on `{queue}` or `{destination}`. Internal administrators are
     /// exempt.
     Bind,
     /// Read permission on `{queue}`. Administrators need it too.

@@ -27,6 +27,8 @@ pub enum Feature {
     ScheduledPurge,
     /// Replication to or from another cluster.
     Standby,
+    /// Links that store their permissions, which older releases would run as an administrator.
+    LinkGrants,
     /// Recording which user declared a queue.
     QueueDeclarers,
     /// Storing a dead letter's failed deliveries in a header, which older releases would pass to consumers.
@@ -69,7 +71,7 @@ impl Feature {
             Self::Amqp10 => (4, Unannounced::Ignore),
             Self::StreamProtocol => (5, Unannounced::Ignore),
             Self::StreamSegments => (5, Unannounced::Await),
-            Self::StreamOwners => (10, Unannounced::Ignore),
+            Self::StreamOwners | Self::LinkGrants => (10, Unannounced::Ignore),
             Self::EventExchange => (6, Unannounced::Ignore),
             Self::Groups => (7, Unannounced::Ignore),
             Self::ScheduledPurge | Self::PolicySets => (10, Unannounced::Ignore),

@@ -3,6 +3,7 @@
 //! This module does not know which permissions an operation needs; `client::authorize` does.
 
 mod checks;
+mod delegation;
 mod explain;
 mod gate;
 mod grants;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 pub(crate) use self::checks::{resource_check, topic_check};
+pub use self::delegation::{Delegation, Grant, Names};
 pub use self::explain::{CheckExplanation, CheckStep, Explanation};
 pub(crate) use self::gate::{Gate, RemoteDecisions};
 pub use self::login::LoginError;

@@ -13,6 +13,7 @@ use warren_types::{AmqpError, ReplyCode};
 
 use super::Authenticator;
 use super::checks::check_internal;
+use super::delegation::Delegation;
 use super::grants::{Grants, Lookup};
 
 /// Maximum number of concurrent requests to a backend about one connection's messages, and as many in the background.
@@ -35,6 +36,8 @@ enum Source {
         client_id: Arc<str>,
     },
     External(Arc<External>),
+    /// The permissions that a link has stored.
+    Delegated(Arc<Delegation>),
     /// The operation was authorized while its user was connected.
     Authorized,
 }
@@ -81,6 +84,12 @@ impl Principal {
         }
     }
 
+    /// Returns the user of a link that has its own permissions.
+    #[must_use]
+    pub fn delegated(delegation: Arc<Delegation>) -> Self {
+        Self { name: delegation.user.as_str().into(), source: Source::Delegated(delegation) }
+    }
+
     /// Returns a principal that passes every check, for an operation that has been authorized already.
     pub(crate) fn authorized() -> Self {
         Self { name: Arc::default(), source: Source::Authorized }
@@ -115,7 +124,7 @@ impl Principal {
         match &self.source {
             Source::Internal { tags, .. } => tags.to_vec(),
             Source::External(external) => external.identity.read().tags.clone(),
-            Source::Authorized => Vec::new(),
+            Source::Delegated(_) | Source::Authorized => Vec::new(),
         }
     }
 
@@ -149,9 +158,12 @@ impl Principal {
     /// Whether the user may set `user-id` to another user's name.
     pub(crate) fn may_impersonate(&self, catalogue: &Catalogue) -> bool {
         let has_tag = |tags: &[String]| tags.iter().any(|tag| tag == "impersonator");
-        match self.external() {
-            Some(external) => has_tag(&external.identity.read().tags),
-            None => catalogue.user(&self.name).is_some_and(|user| has_tag(&user.tags)),
+        match &self.source {
+            Source::External(external) => has_tag(&external.identity.read().tags),
+            Source::Delegated(delegation) => delegation.may_impersonate,
+            Source::Internal { .. } | Source::Authorized => {
+                catalogue.user(&self.name).is_some_and(|user| has_tag(&user.tags))
+            }
         }
     }
 
@@ -179,7 +191,13 @@ impl Principal {
                 return check_internal(catalogue, &self.name, client_id, check);
             }
             Source::External(external) => external,
-            Source::Authorized => return Ok(()),
+            Source::Delegated(_) if check.target == Target::Vhost && !catalogue.has_vhost(&check.vhost) => {
+                return catalogue.vhost_access(&self.name, &check.vhost);
+            }
+            Source::Delegated(delegation) if !delegation.allows(check) => {
+                return Err(self.refused(check, "; set the link's parameter again to update its permissions"));
+            }
+            Source::Delegated(_) | Source::Authorized => return Ok(()),
         };
         if check.target == Target::Vhost && !catalogue.has_vhost(&check.vhost) {
             return catalogue.vhost_access(&self.name, &check.vhost);
@@ -322,7 +340,7 @@ impl Principal {
     fn external(&self) -> Option<&Arc<External>> {
         match &self.source {
             Source::External(external) => Some(external),
-            Source::Internal { .. } | Source::Authorized => None,
+            Source::Internal { .. } | Source::Delegated(_) | Source::Authorized => None,
         }
     }
 

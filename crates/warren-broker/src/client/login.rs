@@ -57,7 +57,7 @@ impl Client {
         let client_id = (!client_id.is_empty()).then(|| client_id.to_string());
         let origin = Origin { vhost: vhost.map(str::to_owned), client_id, ..self.origin.into() };
         let (broker, certified_user) = (Arc::clone(broker), self.certified_user.clone());
-        let is_vouched_for = self.is_in_process && matches!(credentials, Credentials::Certificate);
+        let local_user = self.local_user.clone().filter(|_| matches!(credentials, Credentials::Certificate));
         async move {
             if !broker.wait_until_announced().await {
                 debug!("no contact with a majority; checking a login against a possibly stale catalogue");
@@ -75,9 +75,10 @@ impl Client {
                 }
             };
             let login = Login { user: &user, password: password.as_deref(), origin: &origin };
-            let result = match is_vouched_for {
-                true => broker.log_in_internally(login),
-                false => broker.authenticator.log_in(Chain::Messaging, login).await,
+            let result = match local_user {
+                Some(principal) if principal.is_internal() => broker.log_in_internally(login),
+                Some(delegated) => Ok(delegated),
+                None => broker.authenticator.log_in(Chain::Messaging, login).await,
             };
             // A token names its user, whatever name the client has claimed.
             let name = result.as_ref().map_or_else(|_| loggable_name(&user), Principal::name).to_owned();

@@ -81,6 +81,8 @@ pub struct Peer {
     pub tls: Option<TlsInfo>,
     /// The user name from the client's certificate, or the reason why there is none.
     pub certified_user: Result<String, LoginError>,
+    /// The user of an in-process client, which the EXTERNAL mechanism logs in without asking a backend.
+    pub local_user: Option<Principal>,
     /// Whether the node has reached its connection limit. If so, the client cannot open a virtual host.
     pub exceeds_limit: bool,
 }
@@ -104,8 +106,7 @@ pub struct Client {
     name: String,
     origin: IpAddr,
     certified_user: Result<String, LoginError>,
-    /// Whether the client runs in this process, and `certified_user` is an internal user that the node vouches for.
-    is_in_process: bool,
+    local_user: Option<Principal>,
     /// Closes the connection when its token expires.
     expiry: Option<AbortOnDropHandle<()>>,
     exceeds_limit: bool,
@@ -149,8 +150,7 @@ impl Client {
     /// Registers a new connection, which appears in listings from now on.
     #[must_use]
     pub fn connect(broker: &Arc<Broker>, peer: Peer) -> Self {
-        let Peer { protocol, mode, name, origin, tls, certified_user, exceeds_limit } = peer;
-        let is_in_process = tls.is_none() && certified_user.is_ok();
+        let Peer { protocol, mode, name, origin, tls, certified_user, local_user, exceeds_limit } = peer;
         let id = broker.clients.next_id();
         let mailbox = Arc::new(Mailbox::new());
         let info = ConnectionInfo {
@@ -171,7 +171,7 @@ impl Client {
             node: broker.node(),
             open: Vec::new(),
             blocked: false,
-            is_direct: is_in_process,
+            is_direct: local_user.is_some(),
             tls,
         };
         let entry = Arc::new(ClientEntry::new(Arc::clone(&mailbox), info));
@@ -204,7 +204,7 @@ impl Client {
             orphaned: Vec::new(),
             mode,
             certified_user,
-            is_in_process,
+            local_user,
             expiry: None,
             exceeds_limit,
             scheduler: Scheduler::default(),

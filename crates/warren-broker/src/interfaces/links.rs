@@ -1,11 +1,15 @@
 //! The interface between the HTTP API and shovels, federation and migration.
 
+use std::sync::Arc;
+
 use serde_json::{Map, Value};
 use warren_api::migrate::Mode;
 use warren_api::{MigratingStream, Migration, MigrationStreamOptions, OldQueue, QueueCheck, RetainedTopics};
+use warren_auth::Permission;
 use warren_types::QueueSettings;
 
-use crate::operator::admin::{Admin, AdminError};
+use crate::access::{Delegation, Grant, Names};
+use crate::operator::admin::{Admin, AdminError, UserInfo};
 
 /// The runtime parameter component for shovels.
 pub const SHOVEL: &str = "shovel";
@@ -15,6 +19,8 @@ pub const UPSTREAM: &str = "federation-upstream";
 pub const UPSTREAM_SET: &str = "federation-upstream-set";
 /// The policy key that selects upstreams by a name pattern.
 pub const UPSTREAM_PATTERN: &str = "federation-upstream-pattern";
+/// The prefix of the global parameters that hold the state of links.
+pub const RECORD_PREFIX: &str = "internal_link_";
 
 /// Returns an error message if a policy has more than one of the federation keys.
 pub fn validate_policy(has: impl Fn(&str) -> bool) -> Option<&'static str> {
@@ -24,25 +30,101 @@ pub fn validate_policy(has: impl Fn(&str) -> bool) -> Option<&'static str> {
     )
 }
 
-/// Maps a parameter's component, virtual host and name to the user with whose permissions its links run. The name is
-/// empty for the node's operator.
-pub type Owners = Box<dyn Fn(&str, &str, &str) -> Option<String> + Send + Sync>;
+/// The source of the permissions of a parameter's links.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Owner {
+    /// The node's operator, who has every permission.
+    Operator,
+    /// The current permissions of an internal user.
+    User(String),
+    /// The permissions that an external user had when they set the parameter.
+    Delegated(Arc<Delegation>),
+}
+
+impl Owner {
+    /// The owner's user name, which is empty for the operator.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Operator => "",
+            Self::User(name) => name,
+            Self::Delegated(delegation) => &delegation.user,
+        }
+    }
+
+    /// Whether the owner is the operator or an internal administrator, who can grant themselves any permission.
+    #[must_use]
+    pub fn is_unrestricted(&self, users: &[UserInfo]) -> bool {
+        match self {
+            Self::Operator => true,
+            Self::User(name) => users
+                .iter()
+                .any(|user| user.name == *name && user.tags.iter().any(|tag| tag == "administrator")),
+            Self::Delegated(_) => false,
+        }
+    }
+}
+
+/// Returns a name that distinguishes an external user from the internal user of the same name.
+#[must_use]
+pub fn external_name(user: &str) -> String {
+    format!("{user} (external)")
+}
+
+/// Maps a parameter's component, virtual host and name to its owner.
+pub type Owners = Box<dyn Fn(&str, &str, &str) -> Option<Owner> + Send + Sync>;
+
+/// A permission that a link uses on this cluster.
+#[derive(Clone, Debug)]
+pub struct Need {
+    /// The permission, on all names that the link may use.
+    pub grant: Grant,
+    /// Whether the link cannot run unless it has the permission on at least one of the names.
+    pub is_required: bool,
+}
+
+impl Need {
+    /// Returns the error message for a user who lacks the permission, in the style of RabbitMQ's.
+    #[must_use]
+    pub fn refusal(&self, user: &str) -> String {
+        let Grant { vhost, permission, kind, names, routing_keys } = &self.grant;
+        let action = match permission {
+            Permission::Configure => "configure",
+            Permission::Write => "write to",
+            Permission::Read => "read from",
+        };
+        let describe = |noun: &str, names: &Names, quantifier: &str| match names {
+            Names::Exact(name) => format!("{noun} \"{name}\""),
+            Names::Prefix(prefix) => format!("{noun} \"{prefix}*\""),
+            Names::AllExcept(_) => format!("{quantifier} {noun}"),
+        };
+        let resource = describe(kind.as_str(), names, "any");
+        let keys =
+            routing_keys.as_ref().map(|keys| format!(" with {}", describe("routing key", keys, "every")));
+        format!(
+            "user \"{user}\" may not {action} {resource}{} in vhost \"{vhost}\"",
+            keys.unwrap_or_default()
+        )
+    }
+}
 
 /// The operations on links. They work on any node, whichever node runs the link.
 #[async_trait::async_trait]
 pub trait LinkAdmin: Send + Sync {
-    /// Validates a parameter that `owner` wants to set, and returns all errors with RabbitMQ's texts. `owner` is
-    /// empty for the node's operator.
-    fn validate(
+    /// Returns an error message if a valid parameter exceeds this node's limits, or if `owner` may not use its URIs.
+    fn refusal(
         &self,
         admin: &dyn Admin,
-        owner: &str,
+        owner: &Owner,
         component: &str,
-        name: &str,
+        vhost: &str,
         value: &Value,
-    ) -> Vec<String>;
+    ) -> Option<String>;
 
-    /// Like [`Self::validate`], but without checking permissions, limits or existing objects.
+    /// Returns the permissions that a valid parameter's links need from their owner.
+    fn needs(&self, admin: &dyn Admin, component: &str, vhost: &str, value: &Value) -> Vec<Need>;
+
+    /// Validates a parameter's value, and returns all errors with RabbitMQ's texts.
     fn validate_definition(&self, component: &str, name: &str, value: &Value) -> Vec<String>;
 
     /// Whether a parameter's value has a URI without a host. Such a link reads or publishes on this cluster with its
@@ -57,7 +139,7 @@ pub trait LinkAdmin: Send + Sync {
     async fn set_owner(
         &self,
         admin: &dyn Admin,
-        owner: &str,
+        owner: &Owner,
         component: &str,
         vhost: &str,
         name: &str,

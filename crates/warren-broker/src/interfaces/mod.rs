@@ -12,6 +12,7 @@ use tokio::io::DuplexStream;
 pub use warren_rpc::network::Wire;
 use warren_tls::server::TlsInfo;
 
+use crate::access::Principal;
 use crate::context::Broker;
 
 /// Opens a connection to another broker.
@@ -24,8 +25,8 @@ pub trait LocalClients: Send + Sync {
     fn broker(&self) -> &Arc<Broker>;
 
     /// Opens a connection that listings show as `name`. The EXTERNAL mechanism logs in as `user` without a
-    /// password, and fails if that user does not exist. If the node refuses clients, the stream is closed.
-    fn connect(&self, user: &str, name: &str) -> DuplexStream;
+    /// password, and fails if an internal user does not exist. If the node refuses clients, the stream is closed.
+    fn connect(&self, user: Principal, name: &str) -> DuplexStream;
 
     /// Copies another broker's retained MQTT messages that match the filters, and returns their number.
     /// `login` has the user name and the password.

@@ -10,6 +10,7 @@ use warren_message::{Properties, Property, with_header, with_property};
 use warren_types::table::{AMQPValue, FieldTable};
 use warren_types::{Message, ShortStr};
 
+use super::access::UPSTREAM_PREFIX;
 use super::bindings::{Bindings, LocalExchange, upstream_bindings};
 use super::hops::{BrokerId, entry, may_forward};
 use super::{
@@ -69,7 +70,7 @@ fn queue_name(link: &FederationLink, uri: &AmqpUri, cluster: &str) -> String {
     } else {
         String::new()
     };
-    format!("federation: {upstream} -> {cluster}{suffix}")
+    format!("{UPSTREAM_PREFIX}{upstream} -> {cluster}{suffix}")
 }
 
 /// Makes the name of a restored cluster differ from that of its original, which may still consume from its queues.

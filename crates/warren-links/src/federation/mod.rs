@@ -1,6 +1,7 @@
 //! Federation: exchanges and queues of this cluster that receive messages from other brokers. This file
 //! derives the links from the policies, and the submodules run them.
 
+pub(crate) mod access;
 mod bindings;
 pub(crate) mod definition;
 mod exchange;
@@ -13,17 +14,18 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 use warren_broker::admin::{Admin, ExchangeInfo, ParameterRecord, Pattern, PolicyInfo};
+use warren_broker::interfaces::links::Owner;
 use warren_types::QueueSpec;
 use warren_types::table::AMQPValue;
 
 use self::definition::{UPSTREAM, UPSTREAM_PATTERN, UPSTREAM_SET, Upstream, UpstreamSelector, Upstreams};
 use crate::client::ClientError;
-use crate::cluster::{Cluster, Identity, local_user, uses_backends};
+use crate::cluster::{Cluster, Identity};
 use crate::pump::{self, AckMode, End, Exit, LinkContext, Rules, Side};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::records::Id;
 use crate::status::Status;
-use crate::uri::{AmqpUri, Endpoint};
+use crate::uri::AmqpUri;
 
 /// The argument that marks an exchange or queue as internal to a link. Such objects are never federated.
 const PURPOSE_ARGUMENT: &str = "x-internal-purpose";
@@ -127,7 +129,7 @@ impl FederationLink {
     }
 
     /// Runs the link until it is stopped.
-    pub(crate) async fn run(self, owner: String, cluster: &Cluster, status: &Status, context: LinkContext) {
+    pub(crate) async fn run(self, owner: Owner, cluster: &Cluster, status: &Status, context: LinkContext) {
         let name = format!("Federation link (upstream: {}, policy: {})", self.upstream.name, self.policy);
         let identity = Identity { owner, name, vhost: self.vhost.clone() };
         match &self.downstream {
@@ -135,23 +137,6 @@ impl FederationLink {
             Downstream::Queue { .. } => queue::run(&self, &identity, cluster, status, context).await,
         }
     }
-}
-
-/// Returns an error message for the first local URI of an upstream that `owner` is not allowed to use, if
-/// any.
-pub(crate) fn permission_error(admin: &dyn Admin, owner: &str, value: &Value) -> Option<String> {
-    let upstream = value.as_object()?;
-    let uris = crate::fields::uris(upstream, "uri");
-    // The downstream end always runs as the owner.
-    if !owner.is_empty() && admin.has_external_backends() && !admin.has_user(owner) {
-        return Some("only internal users and administrators can define federation upstreams".to_owned());
-    }
-    let local = uris.iter().filter(|uri| uri.endpoint == Endpoint::Local && !uses_backends(admin, uri));
-    let mut refusals = local.filter_map(|uri| {
-        // Without a path, the vhost is that of the federated object.
-        local_user(admin, uri, owner, uri.vhost.as_deref()?).err()
-    });
-    refusals.next()
 }
 
 /// The upstreams that a policy selects, if any.

@@ -100,7 +100,7 @@ impl ReplyLink {
     /// Runs the link until it is stopped.
     pub(crate) async fn run(self, cluster: &Cluster, status: &Status, mut context: LinkContext) {
         let name = format!("Migration of replies in {}", self.vhost);
-        let identity = Identity { owner: String::new(), name, vhost: self.vhost.clone() };
+        let identity = Identity::of_migration(name, &self.vhost);
         let mut reconnect = Reconnect::new(RECONNECT_DELAY);
         loop {
             match self.run_once(&identity, cluster, status, &mut context).await {

@@ -41,7 +41,7 @@ pub(super) async fn run(
     status: &Status,
     mut context: LinkContext,
 ) {
-    let identity = Identity { owner: String::new(), name: link.name(), vhost: link.vhost.clone() };
+    let identity = Identity::of_migration(link.name(), &link.vhost);
     let mut reconnect = Reconnect::new(RECONNECT_DELAY);
     loop {
         match run_once(link, uri, &identity, cluster, status, &mut context).await {

@@ -1,129 +1,131 @@
-//! Checks that a shovel's owner has the permissions that the shovel needs on this cluster. The broker checks
-//! them again when the shovel runs.
+//! Lists the permissions that a shovel needs on this cluster. They are checked when the shovel is defined, and the broker
+//! checks them again when it runs.
 
 use warren_amqp10::address::Address;
+use warren_broker::access::{Grant, Names};
 use warren_broker::admin::Admin;
+use warren_broker::auth::Permission::{self, Configure, Read, Write};
+use warren_broker::auth::ResourceKind::{self, Exchange, Queue};
+use warren_broker::interfaces::links::Need;
+use warren_types::{AMQPValue, FieldTable};
 
 use super::definition::{Definition, Destination, Source};
-use crate::cluster::{Permission, has_permission, local_user, uses_backends};
-use crate::uri::{AmqpUri, Endpoint};
+use crate::login::{LocalEnd, runs_as_owner};
+use crate::uri::AmqpUri;
 
-/// The name of the default exchange in permission checks.
-const DEFAULT_EXCHANGE: &str = "amq.default";
+/// The prefix of the names of server-named queues.
+const GENERATED_PREFIX: &str = "amq.gen-";
 
-/// Checks that `owner` has the permissions that the shovel needs on this cluster.
+/// Returns the ends of a shovel that depend on its owner's permissions.
 ///
 /// # Errors
-/// Returns a message for the first missing permission, in the style of RabbitMQ's errors.
-pub(super) fn check(admin: &dyn Admin, owner: &str, definition: &Definition) -> Result<(), String> {
-    let is_local = |uri: &&AmqpUri| uri.endpoint == Endpoint::Local;
-    for uri in definition.source_uris.iter().filter(is_local) {
+/// Returns a message for an address that this cluster does not support.
+pub(super) fn local_ends(admin: &dyn Admin, definition: &Definition) -> Result<Vec<LocalEnd>, String> {
+    let mut ends = Vec::new();
+    for uri in definition.source_uris.iter().filter(|uri| runs_as_owner(admin, uri)) {
+        let mut needs = Needs::new(admin, uri);
+        let declared = (!definition.source_predeclared).then_some(&definition.source_arguments);
         match &definition.source {
-            Source::Queue(queue) => {
-                let declares = !definition.source_predeclared;
-                check_queue(admin, owner, uri, (queue, Permission::Read), declares)?;
-            }
-            Source::Exchange(exchange, _) => {
-                require(admin, owner, uri, Permission::Read, exchange, "exchange")?;
-            }
-            Source::Address(address) => {
-                check_address(
-                    admin,
-                    owner,
-                    uri,
-                    (address, Permission::Read),
-                    !definition.source_predeclared,
-                )?;
-            }
+            Source::Queue(queue) => needs.read_queue(queue, declared),
+            Source::Exchange(exchange, key) => needs.read_exchange(exchange, key),
+            Source::Address(address) => match parse(address)? {
+                Address::Queue(queue) | Address::DeclaredQueue(queue) => needs.read_queue(&queue, declared),
+                Address::Exchange { name, key } => {
+                    needs.read_exchange(&name, key.as_deref().unwrap_or_default())
+                }
+            },
         }
+        ends.push(needs.end);
     }
-    for uri in definition.destination_uris.iter().filter(is_local) {
+    for uri in definition.destination_uris.iter().filter(|uri| runs_as_owner(admin, uri)) {
+        let mut needs = Needs::new(admin, uri);
+        let declared = (!definition.destination_predeclared).then_some(&definition.destination_arguments);
         match &definition.destination {
-            Destination::Queue(queue) => {
-                require(admin, owner, uri, Permission::Write, DEFAULT_EXCHANGE, "exchange")?;
-                let declares = !definition.destination_predeclared;
-                check_queue(admin, owner, uri, (queue, Permission::Write), declares)?;
-            }
-            Destination::Exchange(exchange, _) => {
-                let exchange = if exchange.is_empty() { DEFAULT_EXCHANGE } else { exchange };
-                require(admin, owner, uri, Permission::Write, exchange, "exchange")?;
-            }
-            Destination::Address(address) => {
-                let declares = !definition.destination_predeclared;
-                check_address(admin, owner, uri, (address, Permission::Write), declares)?;
-            }
-            // The exchange depends on the message, so only vhost access is checked.
-            Destination::OriginalExchange(_) if uses_backends(admin, uri) => {}
-            Destination::OriginalExchange(_) => drop(local_user(admin, uri, owner, vhost_of(uri))?),
+            Destination::Queue(queue) => needs.write_queue(queue, declared),
+            Destination::Exchange(name, key) => needs.write_exchanges(exchange(name), key.as_deref()),
+            Destination::OriginalExchange(key) => needs.write_exchanges(Names::ALL, key.as_deref()),
+            Destination::Address(address) => match parse(address)? {
+                Address::Queue(queue) | Address::DeclaredQueue(queue) => needs.write_queue(&queue, declared),
+                Address::Exchange { name, key } => needs.write_exchanges(exchange(&name), key.as_deref()),
+            },
+        }
+        ends.push(needs.end);
+    }
+    Ok(ends)
+}
+
+fn parse(address: &str) -> Result<Address, String> {
+    let parsed = Address::parse(address).or_else(|| Address::parse_v1(address));
+    parsed.ok_or_else(|| format!("\"{address}\" is not the address of a queue or an exchange"))
+}
+
+fn exact(name: &str) -> Names {
+    Names::Exact(name.to_owned())
+}
+
+fn exchange(name: &str) -> Names {
+    exact(if name.is_empty() { "amq.default" } else { name })
+}
+
+/// Collects the needs of one end. `declared` has the arguments with which the shovel declares a missing queue.
+struct Needs<'a> {
+    admin: &'a dyn Admin,
+    end: LocalEnd,
+}
+
+impl<'a> Needs<'a> {
+    fn new(admin: &'a dyn Admin, uri: &AmqpUri) -> Self {
+        Self { admin, end: LocalEnd::new(uri, "/") }
+    }
+
+    fn read_queue(&mut self, queue: &str, declared: Option<&FieldTable>) {
+        self.declare(queue, declared);
+        self.end.require(Read, Queue, exact(queue));
+    }
+
+    fn write_queue(&mut self, queue: &str, declared: Option<&FieldTable>) {
+        self.end.require(Write, Exchange, exchange(""));
+        self.declare(queue, declared);
+        // Checking that the queue exists needs any one permission, and giving it a dead letter exchange needs read.
+        self.end.request(Write, Queue, exact(queue));
+        self.end.request(Read, Queue, exact(queue));
+    }
+
+    fn declare(&mut self, queue: &str, declared: Option<&FieldTable>) {
+        let is_required = declared.is_some() && self.admin.spec(&self.end.vhost, queue).is_none();
+        let grant = self.grant(Configure, Queue, exact(queue));
+        self.end.needs.push(Need { grant, is_required });
+        let dead_letters = declared.and_then(|arguments| arguments.inner().get("x-dead-letter-exchange"));
+        if let Some(AMQPValue::LongString(name)) = dead_letters {
+            self.end.request(Write, Exchange, exchange(&name.to_string()));
         }
     }
-    Ok(())
-}
 
-fn vhost_of(uri: &AmqpUri) -> &str {
-    uri.vhost.as_deref().unwrap_or("/")
-}
-
-fn check_address(
-    admin: &dyn Admin,
-    owner: &str,
-    uri: &AmqpUri,
-    (address, permission): (&str, Permission),
-    declares: bool,
-) -> Result<(), String> {
-    match Address::parse(address).or_else(|| Address::parse_v1(address)) {
-        Some(Address::Queue(queue) | Address::DeclaredQueue(queue)) => {
-            if permission == Permission::Write {
-                require(admin, owner, uri, permission, DEFAULT_EXCHANGE, "exchange")?;
-            }
-            check_queue(admin, owner, uri, (&queue, permission), declares)
+    fn read_exchange(&mut self, name: &str, key: &str) {
+        self.end.require(Read, Exchange, exchange(name));
+        self.use_keys(Read, exchange(name), exact(key));
+        for permission in [Configure, Write, Read] {
+            self.end.require(permission, Queue, Names::Prefix(GENERATED_PREFIX.to_owned()));
         }
-        Some(Address::Exchange { name, .. }) => {
-            let exchange = if name.is_empty() { DEFAULT_EXCHANGE } else { &name };
-            require(admin, owner, uri, permission, exchange, "exchange")
+    }
+
+    fn write_exchanges(&mut self, names: Names, key: Option<&str>) {
+        self.end.require(Write, Exchange, names.clone());
+        self.use_keys(Write, names.clone(), key.map_or(Names::ALL, exact));
+        if key.is_some() {
+            // An AMQP 1.0 message's `x-cc` annotation adds routing keys.
+            self.end.request_all_keys(Write, names);
         }
-        None => Err(format!("\"{address}\" is not the address of a queue or an exchange")),
     }
-}
 
-fn check_queue(
-    admin: &dyn Admin,
-    owner: &str,
-    uri: &AmqpUri,
-    (queue, permission): (&str, Permission),
-    declares: bool,
-) -> Result<(), String> {
-    if declares && admin.spec(vhost_of(uri), queue).is_none() {
-        require(admin, owner, uri, Permission::Configure, queue, "queue")?;
+    fn use_keys(&mut self, permission: Permission, names: Names, keys: Names) {
+        let exchanges = self.admin.exchanges(Some(&self.end.vhost));
+        let is_required = exchanges.iter().any(|one| one.kind == "topic" && exact(&one.name) == names);
+        let grant = self.grant(permission, Exchange, names).for_routing_keys(keys);
+        self.end.needs.push(Need { grant, is_required });
     }
-    // Publishing to the default exchange needs no permission on the queue.
-    if permission == Permission::Read {
-        require(admin, owner, uri, permission, queue, "queue")
-    } else {
-        Ok(())
-    }
-}
 
-fn require(
-    admin: &dyn Admin,
-    owner: &str,
-    uri: &AmqpUri,
-    permission: Permission,
-    name: &str,
-    kind: &str,
-) -> Result<(), String> {
-    if uses_backends(admin, uri) {
-        return Ok(());
+    fn grant(&self, permission: Permission, kind: ResourceKind, names: Names) -> Grant {
+        Grant::new(&self.end.vhost, permission, kind, names)
     }
-    let vhost = vhost_of(uri);
-    let user = local_user(admin, uri, owner, vhost)?;
-    if has_permission(admin, &user, vhost, permission, name) {
-        return Ok(());
-    }
-    let action = match permission {
-        Permission::Configure => "configure",
-        Permission::Write => "write to",
-        Permission::Read => "read from",
-    };
-    Err(format!("user \"{user}\" may not {action} {kind} \"{name}\" in vhost \"{vhost}\""))
 }

@@ -26,6 +26,7 @@ use self::protocol::{Protocol, ShovelEnd};
 use self::rules::{Countdown, ShovelRules, shovelled_entry};
 use crate::client::ClientError;
 use crate::cluster::{Cluster, Identity};
+use crate::login::LocalEnd;
 use crate::pump::{self, Exit, LinkContext, Side};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::records::Id;
@@ -37,9 +38,9 @@ const DELETE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a shovel that disconnects waits for its position to be stored.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns an error message for the first permission that the shovel needs and its owner lacks, if any.
-pub(crate) fn permission_error(admin: &dyn Admin, owner: &str, value: &Value) -> Option<String> {
-    Definition::parse(value).and_then(|definition| access::check(admin, owner, &definition).err())
+/// Returns the ends of a shovel that depend on its owner's permissions, or a message for an unsupported address.
+pub(crate) fn local_ends(admin: &dyn Admin, value: &Value) -> Result<Vec<LocalEnd>, String> {
+    Definition::parse(value).map_or(Ok(Vec::new()), |definition| access::local_ends(admin, &definition))
 }
 
 /// Returns the fields of the status report that describe the shovel's definition.

@@ -118,7 +118,7 @@ impl ApiRequest<'_> {
         source: &str,
         routing_key: &str,
     ) -> Result<(), ApiError> {
-        if !self.caller.is_administrator() {
+        if !self.caller.is_unrestricted() {
             self.admin.may_bind_topic(&self.caller.principal(), vhost, source, routing_key).await?;
         }
         Ok(())

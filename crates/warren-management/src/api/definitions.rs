@@ -27,6 +27,7 @@ use self::round_trip::{Exporter, Occasion, binding_arguments, keep_classic, with
 use super::access::users::{read_password, tags};
 use super::exchanges::read_exchange;
 use super::limits::{read_user_limits, read_vhost_limits};
+use super::links::owners;
 use super::parameters::{Kind, OPERATOR_POLICY, check_global, check_link, is_internal, kind_of, record};
 use super::policies::read_policy;
 use super::vhosts::read_metadata;
@@ -99,6 +100,11 @@ impl ApiRequest<'_> {
         }
         self.check_bindings(&mut steps)?;
         self.skip_unchanged(&mut steps)?;
+        for step in &steps {
+            if let Step::Parameter(record) = step {
+                self.authorize_import(record, vhost).await?;
+            }
+        }
         let mut policies = policies_of(&steps);
         self.admin.check_policies(policies.clone()).await?;
         if self.flag("dry_run") {
@@ -123,7 +129,11 @@ impl ApiRequest<'_> {
                     self.import_vhost(&name, (metadata != before).then_some(metadata), limits).await
                 }
                 Step::TopicPermission(record) => self.admin.set_topic_permissions(record).await,
-                Step::Parameter(record) => self.import_parameter(record, vhost).await,
+                Step::Parameter(record) if record.vhost.is_none() => self.admin.set_parameter(record).await,
+                Step::Parameter(record) => {
+                    let owner = self.imported_owner(&record, vhost).await?;
+                    self.set_link(record, &owner).await
+                }
                 Step::VhostLimits { vhost, limits } => {
                     self.admin.set_vhost_limits(&vhost, limits).await.map(|()| false)
                 }
@@ -344,7 +354,8 @@ fn read(links: &dyn LinkAdmin, document: &Object, vhost: Option<&str>) -> Result
         steps.push(match kind_of(&component, &name)? {
             Kind::VhostLimits => Step::VhostLimits { limits: read_vhost_limits(&value)?, vhost },
             Kind::Link => {
-                parameter.text(crate::api::links::owners::OWNER)?;
+                parameter.text(owners::OWNER)?;
+                parameter.get(owners::DELEGATION).map(owners::read_delegation).transpose()?;
                 check_link(links.validate_definition(&component, &name, &value))?;
                 Step::Parameter(record(Some(&vhost), &component, &name, &value))
             }

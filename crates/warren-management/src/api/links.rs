@@ -40,6 +40,7 @@ impl ApiRequest<'_> {
             name: name.into(),
             value: without_passwords(&definition),
             owner: None,
+            delegation: None,
         }))
     }
 

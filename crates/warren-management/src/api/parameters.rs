@@ -4,11 +4,13 @@
 use serde_json::Value;
 use warren_api::{GlobalParameter, Parameter, PolicyRequest};
 use warren_broker::admin::ParameterRecord;
-use warren_broker::interfaces::links::{SHOVEL, UPSTREAM, UPSTREAM_SET};
+use warren_broker::interfaces::links::{RECORD_PREFIX, SHOVEL, UPSTREAM, UPSTREAM_SET};
+use warren_types::MIGRATION_PARAMETER;
 
 use super::limits::{describe_vhost_limits, read_vhost_limits};
 use super::links::check_deletable;
 use super::{ApiRequest, check_name, created};
+use crate::auth::FULL_ACCESS;
 use crate::error::ApiError;
 use crate::field_table;
 use crate::response::reply::{Reply, to_value};
@@ -77,8 +79,11 @@ impl ApiRequest<'_> {
                 Ok(Reply::NoContent)
             }
             Kind::Link => {
-                let owner = &self.new_link_owner();
-                check_link(self.links.validate(self.admin, owner, component, name, &value))?;
+                check_link(self.links.validate_definition(component, name, &value))?;
+                let owner = &self.new_link_owner(component, vhost, &value).await.map_err(invalid_link)?;
+                if let Some(refusal) = self.links.refusal(self.admin, owner, component, vhost, &value) {
+                    return Err(invalid_link(refusal));
+                }
                 let new = self.set_link(record(Some(vhost), component, name, &value), owner).await;
                 if matches!(new, Ok(false)) {
                     self.links.wait_for_old_shovel(self.admin, component, vhost, name).await;
@@ -113,7 +118,11 @@ impl ApiRequest<'_> {
         Ok(Reply::list(self.all_global_parameters()))
     }
 
-    pub(crate) fn global_parameter(&self, name: &str) -> Result<Reply, ApiError> {
+    pub(crate) async fn global_parameter(&self, name: &str) -> Result<Reply, ApiError> {
+        // These records name objects of every vhost, and a migration's contains the old broker's password.
+        if name.starts_with(MIGRATION_PARAMETER) || name.starts_with(RECORD_PREFIX) {
+            self.caller.require_all_messages(self.admin, &FULL_ACCESS).await?;
+        }
         // Includes internal parameters, which listings and definitions leave out.
         let all = self.admin.parameters();
         let found = all.iter().find(|one| one.vhost.is_none() && one.name == name);
@@ -134,7 +143,7 @@ impl ApiRequest<'_> {
 
     pub(crate) async fn delete_global_parameter(&self, name: &str) -> Result<Reply, ApiError> {
         // Returns 404 if the parameter does not exist.
-        self.global_parameter(name)?;
+        self.global_parameter(name).await?;
         check_not_internal(name)?;
         self.admin.clear_parameter(None, "", name).await?;
         Ok(Reply::NoContent)
@@ -217,7 +226,11 @@ pub(super) fn check_link(errors: Vec<String>) -> Result<(), ApiError> {
     if errors.is_empty() {
         return Ok(());
     }
-    Err(ApiError::BadRequest(format!("Validation failed\n\n{}\n", errors.join("\n"))))
+    Err(invalid_link(errors.join("\n")))
+}
+
+fn invalid_link(reason: String) -> ApiError {
+    ApiError::BadRequest(format!("Validation failed\n\n{reason}\n"))
 }
 
 /// Validates the value of a well-known global parameter.
@@ -260,6 +273,7 @@ fn describe(vhost: &str, component: &str, name: &str, value: Value) -> Parameter
         name: name.into(),
         value,
         owner: None,
+        delegation: None,
         legacy_reach: false,
     }
 }

@@ -66,6 +66,8 @@ impl Route {
             Role::Monitoring => "monitoring",
             Role::Policymaker => "policymaker",
             Role::Administrator => "administrator",
+            Role::AdministratorReadingAll => "administrator, read everywhere",
+            Role::AdministratorOfAll => "administrator, full access",
             Role::SelfOrMonitoring => "self or monitoring",
             Role::SelfOrAdministrator => "self or administrator",
             Role::MetricTotals | Role::MetricObjects => "set by metrics_login",

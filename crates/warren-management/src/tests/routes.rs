@@ -63,7 +63,10 @@ fn is_allowed(user: User, route: &Route) -> bool {
             tag == "monitoring"
         }
         Role::Policymaker => tag == "policymaker",
-        Role::Administrator | Role::SelfOrAdministrator => false,
+        Role::Administrator
+        | Role::AdministratorReadingAll
+        | Role::AdministratorOfAll
+        | Role::SelfOrAdministrator => false,
     };
     let meets = |need: &Requirement| match need {
         Requirement::Messages => read,
@@ -345,7 +348,13 @@ fn the_tables_follow_the_access_policy() {
                 "{context}"
             );
         }
-        if matches!(role, Role::Administrator | Role::Policymaker) {
+        if matches!(
+            role,
+            Role::Administrator
+                | Role::AdministratorReadingAll
+                | Role::AdministratorOfAll
+                | Role::Policymaker
+        ) {
             assert!(!matches!(effect, Effect::Data | Effect::Topology), "{context} must be audited");
         }
         assert!(effect != Effect::Topology || requirements.len() > 1, "{context} needs a permission");

@@ -49,7 +49,7 @@ pub(super) async fn run(
     status: &Status,
     context: LinkContext,
 ) {
-    let identity = Identity { owner: String::new(), name: link.name(), vhost: link.vhost.clone() };
+    let identity = Identity::of_migration(link.name(), &link.vhost);
     let mut reconnect = Reconnect::new(RECONNECT_DELAY);
     let mut failures = 0;
     loop {
@@ -132,7 +132,7 @@ async fn connect_and_follow(
     let reads_both = local.accepts_amqp10()
         && !old_broker.keeps_amqp10()
         && preserves_amqp10(&old_broker.version, &spec.name, spec.auto_delete, settings);
-    let identity = Identity { owner: String::new(), name: link.name(), vhost: link.vhost.clone() };
+    let identity = Identity::of_migration(link.name(), &link.vhost);
     let dual = DualReader::new(
         cluster,
         &link.uri,

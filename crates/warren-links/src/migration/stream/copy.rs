@@ -46,7 +46,7 @@ const COPY_AGAIN: &str = "to copy it again, delete the stream here and run `warr
 impl StreamLink {
     /// Runs the link until it is stopped.
     pub(crate) async fn run(self, cluster: &Cluster, status: &Status, context: LinkContext) {
-        let identity = Identity { owner: String::new(), name: self.name(), vhost: self.vhost.clone() };
+        let identity = Identity::of_migration(self.name(), &self.vhost);
         let mut reconnect = Reconnect::new(RECONNECT_DELAY);
         while let Err(reason) = Box::pin(self.connect_and_copy(cluster, status, &context)).await {
             status.set_failed(&reason);

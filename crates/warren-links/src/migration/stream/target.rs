@@ -14,7 +14,8 @@ use warren_types::stream::{StreamCommand, StreamEvent, StreamRequest};
 use warren_types::{AMQPValue, FieldTable, QueueSpec, ShortStr};
 
 use super::{COPY_REFERENCE, References, StreamLink};
-use crate::cluster::{Cluster, Permission, has_permission};
+use crate::cluster::Cluster;
+use crate::login;
 use crate::status::{Flow, Status};
 
 /// The committed state of the local stream.
@@ -44,27 +45,22 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    /// Logs in as an administrator who may read and write the stream.
+    /// Logs in, and declares the publisher of the copy.
     pub(super) async fn open(
         link: &StreamLink,
         spec: Arc<QueueSpec>,
         cluster: &'a Cluster,
         status: &'a Status,
     ) -> Result<Self, String> {
-        let (admin, broker) = (cluster.admin.as_ref(), cluster.local.broker());
-        let is_permitted = |user: &str, kind| has_permission(admin, user, &link.vhost, kind, &link.stream);
-        let user = admin.users().into_iter().find(|user| {
-            user.tags.iter().any(|tag| tag == "administrator")
-                && is_permitted(&user.name, Permission::Write)
-                && is_permitted(&user.name, Permission::Read)
-        });
+        let (broker, user) = (cluster.local.broker(), login::operator(&link.vhost));
         let peer = Peer {
             protocol: Protocol::Stream,
             mode: Mode::Multiplexed,
             name: link.name(),
             origin: Ipv4Addr::LOCALHOST.into(),
             tls: None,
-            certified_user: Ok(user.ok_or("no administrator may read and write the stream")?.name),
+            certified_user: Ok(user.name().to_owned()),
+            local_user: Some(user),
             exceeds_limit: false,
         };
         let client = StreamClient::connect(broker, peer);

@@ -9,6 +9,7 @@ use warren_config::uri::{parse_migration_source, without_credentials};
 use warren_types::MIGRATION_PARAMETER;
 
 use crate::api::ApiRequest;
+use crate::auth::FULL_ACCESS;
 use crate::error::ApiError;
 use crate::response::reply::{Reply, to_value};
 
@@ -23,7 +24,9 @@ impl ApiRequest<'_> {
         let mut current = current.ok_or(ApiError::ObjectNotFound)?;
         links.retain(|link| link.get("component").and_then(Value::as_str) == Some("migration"));
         // `warren migrate` requests the credentials in order to list the old broker's clients.
-        if !self.flag("credentials") {
+        if self.flag("credentials") {
+            self.caller.require_all_messages(self.admin, &FULL_ACCESS).await?;
+        } else {
             (current.uri, current.http) = (without_credentials(&current.uri), String::new());
         }
         let mut document = to_value(&current);

@@ -1,28 +1,55 @@
 //! Tracks the owners of shovels and federation upstreams. A link runs with its owner's permissions, so
 //! exporting and importing a definition must never transfer it to a more privileged user.
 
+use std::sync::Arc;
+
 use serde_json::Value;
 use warren_api::Parameter;
+use warren_broker::access::{Delegation, Names};
 use warren_broker::admin::{AdminError, ParameterRecord};
+use warren_broker::auth::Permission;
+use warren_broker::interfaces::links::Owner;
+use warren_types::Feature;
 
 use crate::api::ApiRequest;
+use crate::auth::FULL_ACCESS;
+use crate::error::ApiError;
+use crate::response::reply::to_value;
 
 /// The field of an exported parameter that names its owner. RabbitMQ ignores it.
 pub(crate) const OWNER: &str = "owner";
+/// The field of an exported parameter that has an external owner's permissions.
+pub(crate) const DELEGATION: &str = "delegation";
 
 impl ApiRequest<'_> {
-    /// Returns the owner of a link that the caller defines. A link outlives the login, so it cannot use an
-    /// external user's permissions. An external administrator's links are therefore treated like the operator's.
-    /// Any other external user's links get an owner without permissions, and need credentials in their URIs.
-    pub(crate) fn new_link_owner(&self) -> String {
-        if self.caller.internal_user().is_none() && self.caller.is_administrator() {
-            return String::new();
-        }
-        self.caller.qualified_name().into_owned()
+    /// Returns the owner of a link that the caller defines.
+    ///
+    /// # Errors
+    /// Returns a message if an external caller lacks a permission that the link requires.
+    pub(crate) async fn new_link_owner(
+        &self,
+        component: &str,
+        vhost: &str,
+        value: &Value,
+    ) -> Result<Owner, String> {
+        let user = self.caller.qualified_name().into_owned();
+        // An older node runs a delegated link as an administrator, as it does with every external administrator's link.
+        let may_delegate = self.caller.is_administrator() || self.all_nodes_enforce_grants();
+        let Some(external) = self.caller.externally_authorized().filter(|_| may_delegate) else {
+            return Ok(if self.caller.is_operator { Owner::Operator } else { Owner::User(user) });
+        };
+        let grants =
+            external.grant(self.admin, &self.links.needs(self.admin, component, vhost, value)).await?;
+        let may_impersonate = self.caller.tags.iter().any(|tag| tag == "impersonator");
+        Ok(Owner::Delegated(Arc::new(Delegation { user, may_impersonate, grants })))
+    }
+
+    fn all_nodes_enforce_grants(&self) -> bool {
+        !(1..Feature::LinkGrants.log_format()).contains(&self.admin.log_formats().enabled)
     }
 
     /// Stores a link's parameter and its owner. Returns whether the parameter is new.
-    pub(crate) async fn set_link(&self, record: ParameterRecord, owner: &str) -> Result<bool, AdminError> {
+    pub(crate) async fn set_link(&self, record: ParameterRecord, owner: &Owner) -> Result<bool, AdminError> {
         let ParameterRecord { vhost: Some(vhost), component, name, .. } = record.clone() else {
             return self.admin.set_parameter(record).await;
         };
@@ -31,7 +58,7 @@ impl ApiRequest<'_> {
         self.links.start_generation(self.admin, &component, &vhost, &name).await?;
         let previous = self.links.owners(self.admin)(&component, &vhost, &name);
         let set_owner = |owner| self.links.set_owner(self.admin, owner, &component, &vhost, &name);
-        let Some(previous) = previous.as_deref().filter(|previous| *previous != owner) else {
+        let Some(previous) = previous.as_ref().filter(|previous| *previous != owner) else {
             set_owner(owner).await?;
             return self.admin.set_parameter(record).await;
         };
@@ -49,50 +76,106 @@ impl ApiRequest<'_> {
         result
     }
 
-    /// Adds the owner to exported link parameters. The owner is omitted for administrators' links, so that
+    /// Adds the owner to exported link parameters. The owner is omitted for internal administrators' links, so that
     /// they also run on a cluster that has different administrators.
     pub(crate) fn export_link_owners(&self, parameters: &mut [Parameter]) {
         let (owners, users) = (self.links.owners(self.admin), self.admin.users());
-        let is_administrator = |name: &str| {
-            users.iter().any(|user| user.name == name && user.tags.iter().any(|tag| tag == "administrator"))
-        };
         for parameter in parameters {
             let owner = owners(&parameter.component, &parameter.vhost, &parameter.name);
-            parameter.owner = owner.filter(|owner| !owner.is_empty() && !is_administrator(owner));
+            if let Some(Owner::Delegated(delegation)) = &owner {
+                parameter.delegation = Some(to_value(&**delegation));
+            }
+            parameter.owner =
+                owner.filter(|owner| !owner.is_unrestricted(&users)).map(|owner| owner.name().to_owned());
         }
     }
 
-    /// Imports a parameter from the definitions in the request body. A link is owned by the user that the
-    /// document names. If it names none, an unchanged link keeps its owner, and a new or changed link is
-    /// owned by the caller.
+    /// Checks an external caller's permissions for a link, before the import changes anything. Those that depend on
+    /// objects which the import may create are left to [`Self::imported_owner`].
+    pub(crate) async fn authorize_import(
+        &self,
+        record: &ParameterRecord,
+        scope: Option<&str>,
+    ) -> Result<(), ApiError> {
+        let (Some(external), Some(vhost)) = (self.caller.externally_authorized(), &record.vhost) else {
+            return Ok(());
+        };
+        if self.preserved_owner(record, scope).await?.is_some() {
+            return Ok(());
+        }
+        let (value, vhosts) = (parse(record), self.admin.vhosts());
+        let mut needs = self.links.needs(self.admin, &record.component, vhost, &value);
+        needs.retain(|need| vhosts.contains(&need.grant.vhost));
+        for need in &mut needs {
+            need.is_required &=
+                need.grant.permission != Permission::Configure && need.grant.names != Names::ALL;
+        }
+        external.grant(self.admin, &needs).await.map(drop).map_err(|reason| refused(record, &reason))
+    }
+
+    /// Returns the owner of a link from the definitions in the request body. This is the user that the document names. If
+    /// it names none, an unchanged link keeps its owner, and a new or changed link is owned by the caller.
     ///
     /// `scope` is the vhost in the request's path, which overrides the vhosts in the document.
-    pub(crate) async fn import_parameter(
+    pub(crate) async fn imported_owner(
         &self,
-        record: ParameterRecord,
+        record: &ParameterRecord,
         scope: Option<&str>,
-    ) -> Result<bool, AdminError> {
-        let ParameterRecord { vhost: Some(vhost), component, name, .. } = &record else {
-            return self.admin.set_parameter(record).await;
-        };
+    ) -> Result<Owner, ApiError> {
         self.admin.linearize().await?;
-        let listed = self.body.get("parameters").and_then(Value::as_array).into_iter().flatten();
-        let named = listed
-            .filter(|item| text(item, "name") == Some(name) && text(item, "component") == Some(component))
-            .filter(|item| scope.or(text(item, "vhost")) == Some(vhost))
-            .find_map(|item| text(item, OWNER).filter(|owner| !owner.is_empty()));
-        let stored = self.links.owners(self.admin)(component, vhost, name);
-        let is_unchanged = self.stored_parameter(component, vhost, name).as_ref() == Some(&record);
-        let current = stored.as_deref().filter(|_| is_unchanged);
-        let own = self.new_link_owner();
-        let owner = named.or(current).unwrap_or(&own);
-        if named.or(current).is_none() && self.links.has_local_end(&record.value) {
+        if let Some(owner) = self.preserved_owner(record, scope).await? {
+            return Ok(owner);
+        }
+        let (vhost, component, name) =
+            (record.vhost.as_deref().unwrap_or_default(), &record.component, &record.name);
+        if self.links.has_local_end(&record.value) {
             tracing::warn!(
                 %vhost, %component, %name,
                 "imported link has no owner; it runs with the permissions of the importing administrator"
             );
         }
-        self.set_link(record, owner).await
+        self.new_link_owner(component, vhost, &parse(record)).await.map_err(|reason| refused(record, &reason))
+    }
+
+    /// Returns the owner of an imported link, unless the caller becomes its owner.
+    async fn preserved_owner(
+        &self,
+        record: &ParameterRecord,
+        scope: Option<&str>,
+    ) -> Result<Option<Owner>, ApiError> {
+        let (vhost, component, name) =
+            (record.vhost.as_deref().unwrap_or_default(), &record.component, &record.name);
+        let is_unchanged = self.stored_parameter(component, vhost, name).as_ref() == Some(record);
+        let current = self.links.owners(self.admin)(component, vhost, name).filter(|_| is_unchanged);
+        let named = self.named_owner(record, scope)?.filter(|named| Some(named) != current.as_ref());
+        let Some(named) = named else { return Ok(current) };
+        if self.caller.externally_authorized().is_some() && named.name() == self.caller.qualified_name() {
+            return Ok(None);
+        }
+        // The document can name any user and any permissions.
+        self.caller.require_all_messages(self.admin, &FULL_ACCESS).await?;
+        Ok(Some(match named {
+            Owner::Delegated(delegation) if !self.all_nodes_enforce_grants() => {
+                Owner::User(delegation.user.clone())
+            }
+            owner @ (Owner::Operator | Owner::User(_) | Owner::Delegated(_)) => owner,
+        }))
+    }
+
+    fn named_owner(&self, record: &ParameterRecord, scope: Option<&str>) -> Result<Option<Owner>, ApiError> {
+        let ParameterRecord { vhost, component, name, .. } = record;
+        let listed = self.body.get("parameters").and_then(Value::as_array).into_iter().flatten();
+        let named = listed
+            .filter(|item| text(item, "name") == Some(name) && text(item, "component") == Some(component))
+            .filter(|item| scope.or(text(item, "vhost")) == vhost.as_deref())
+            .find_map(|item| {
+                Some((text(item, OWNER).filter(|owner| !owner.is_empty())?, item.get(DELEGATION)))
+            });
+        let Some((user, delegation)) = named else { return Ok(None) };
+        // An operator who edits `owner` expects that user's permissions.
+        let delegation =
+            delegation.map(read_delegation).transpose()?.filter(|delegation| delegation.user == user);
+        Ok(Some(delegation.map(Arc::new).map_or_else(|| Owner::User(user.to_owned()), Owner::Delegated)))
     }
 
     pub(crate) fn stored_parameter(
@@ -104,6 +187,20 @@ impl ApiRequest<'_> {
         let mut all = self.admin.parameters().into_iter();
         all.find(|one| one.vhost.as_deref() == Some(vhost) && one.component == component && one.name == name)
     }
+}
+
+/// Parses the [`DELEGATION`] field of an exported parameter.
+pub(crate) fn read_delegation(value: &Value) -> Result<Delegation, ApiError> {
+    serde_json::from_value(value.clone())
+        .map_err(|error| ApiError::BadRequest(format!("parameters: invalid {DELEGATION}: {error}")))
+}
+
+fn parse(record: &ParameterRecord) -> Value {
+    serde_json::from_str(&record.value).unwrap_or_default()
+}
+
+fn refused(record: &ParameterRecord, reason: &str) -> ApiError {
+    ApiError::BadRequest(format!("{} '{}': {reason}", record.component, record.name))
 }
 
 fn text<'a>(object: &'a Value, key: &str) -> Option<&'a str> {

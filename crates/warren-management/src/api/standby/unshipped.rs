@@ -1,15 +1,19 @@
 //! Downloads the messages that a former primary did not ship, and replays them on the new primary.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize as _;
 use warren_api::{ReplayFailure, ReplayResult, UnshippedMessage, UnshippedPage};
 use warren_broker::admin::{self, ReplayMessage, properties_table};
+use warren_broker::auth::Permission;
 use warren_types::{Message, MessageFormat, ShortStr, UnixMillis};
 
 use super::refusal;
 use crate::api::ApiRequest;
 use crate::api::queues::body_permit;
+use crate::auth::Target;
 use crate::error::ApiError;
 use crate::field_table;
 use crate::response::reply::{Deferred, Reply, to_value};
@@ -23,7 +27,7 @@ impl ApiRequest<'_> {
         let permit = body_permit().await?;
         let page = self.admin.unshipped(cursor).await.map_err(refusal)?;
         if !page.messages.is_empty() {
-            // The caller needs no permission on the messages' queues, so the access is audited.
+            // An internal administrator needs no permission on the messages' queues, so the access is audited.
             self.details.add(format!("{} unshipped messages downloaded", page.messages.len()));
         }
         Ok(Reply::DeferredDocument(Deferred::new(move || {
@@ -49,6 +53,13 @@ impl ApiRequest<'_> {
                 }
                 Err(reason) => failed.push(ReplayFailure { index, reason }),
             }
+        }
+        // Appending to a queue is equivalent to publishing through the default exchange.
+        let vhosts: BTreeSet<String> = messages.iter().map(|message| message.vhost.clone()).collect();
+        for vhost in &vhosts {
+            self.caller
+                .require_access(self.admin, Permission::Write, Target::exchange(vhost, "amq.default"))
+                .await?;
         }
         for (position, reason) in self.admin.replay(messages).await {
             failed.extend(indexes.get(position).map(|index| ReplayFailure { index: *index, reason }));

@@ -55,31 +55,31 @@ pub(super) static ROUTES: &[Route] = routes! {
         [Administrator, Vhost] Definitions(ImportRequest) AuditedUnlessDryRun ?IMPORT
         -> ObjectOrEmpty(DryRunResult) => call!(|api, vhost| api.import(Some(vhost)).await);
     /// Start a backup
-    POST "/api/warren/backups" [Administrator] Json Operational -> Object(Backup)
+    POST "/api/warren/backups" [AdministratorReadingAll] Json Operational -> Object(Backup)
         => call!(|api| api.begin_backup().await);
     /// End a backup
     DELETE "/api/warren/backups/{id}" [Administrator] Ignored Operational -> NoContent
         => call!(|api, id| api.end_backup(id).await);
     /// Download a backup's catalogue
-    GET "/api/warren/backups/{id}/catalogue" [Administrator] Ignored Read -> Object(BackupPart)
+    GET "/api/warren/backups/{id}/catalogue" [AdministratorReadingAll] Ignored Read -> Object(BackupPart)
         => call!(|api, id| api.backup_catalogue(id));
     /// Download a part of a shard; parts are numbered from 1
-    GET "/api/warren/backups/{id}/{shard}/{part}" [Administrator] Ignored Read -> Object(BackupPart)
+    GET "/api/warren/backups/{id}/{shard}/{part}" [AdministratorReadingAll] Ignored Read -> Object(BackupPart)
         => call!(|api, id, shard, part| api.backup_part(id, shard, part).await);
     /// Get the migration in progress
     GET "/api/warren/migration" [Administrator] Ignored Read ?MIGRATION -> Object(Migration)
         => call!(|api| api.migration().await);
     /// Start a migration
-    PUT "/api/warren/migration" [Administrator] Json(StartMigrationRequest) Audited -> Created
+    PUT "/api/warren/migration" [AdministratorOfAll] Json(StartMigrationRequest) Audited -> Created
         => call!(|api| api.begin_migration().await);
     /// Update the migration
-    POST "/api/warren/migration" [Administrator] Json(UpdateMigrationRequest) Audited -> NoContent
+    POST "/api/warren/migration" [AdministratorOfAll] Json(UpdateMigrationRequest) Audited -> NoContent
         => call!(|api| api.update_migration().await);
     /// Compare queues' settings with those on the old broker
     POST "/api/warren/migration/check" [Administrator] Definitions(MigrationCheckRequest) Read -> Object(MigrationCheck)
         => call!(|api| api.check_migration().await);
     /// End the migration
-    DELETE "/api/warren/migration" [Administrator] Ignored Audited -> NoContent
+    DELETE "/api/warren/migration" [AdministratorOfAll] Ignored Audited -> NoContent
         => call!(|api| api.end_migration().await);
 
     // Routes that RabbitMQ's tools expect, and that have no effect in Warren

@@ -170,7 +170,7 @@ pub(super) static ROUTES: &[Route] = routes! {
         => call!(|api| api.global_parameters());
     /// Get a global parameter
     GET "/api/global-parameters/{name}" [Policymaker] Ignored Read -> Object(GlobalParameter)
-        => call!(|api, name| api.global_parameter(name));
+        => call!(|api, name| api.global_parameter(name).await);
     /// Set a global parameter
     PUT "/api/global-parameters/{name}" [Policymaker] Json(ParameterRequest) Audited -> Upserted
         => call!(|api, name| api.put_global_parameter(name).await);

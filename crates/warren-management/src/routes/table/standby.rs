@@ -15,10 +15,10 @@ pub(super) static ROUTES: &[Route] = routes! {
     POST "/api/standby/offer" [Administrator] Json(StandbyOfferRequest) Operational -> Object(StandbyToken)
         => call!(|api| api.standby_offer().await);
     /// Pairing, step 2: accept an offer on the primary
-    POST "/api/standby/accept" [Administrator] Json(StandbyAcceptRequest) Operational -> Object(StandbyToken)
+    POST "/api/standby/accept" [AdministratorReadingAll] Json(StandbyAcceptRequest) Operational -> Object(StandbyToken)
         => call!(|api| api.standby_accept().await);
     /// Pairing, step 3: discard this cluster's data and follow the primary that sent the acceptance
-    POST "/api/standby/follow" [Administrator] Json(StandbyToken) Operational -> NoContent
+    POST "/api/standby/follow" [AdministratorOfAll] Json(StandbyToken) Operational -> NoContent
         => call!(|api| api.standby_follow().await);
     /// Stop a former primary from serving, given the new primary's acceptance
     POST "/api/standby/fence" [Administrator] Json(StandbyToken) Operational -> NoContent
@@ -36,7 +36,7 @@ pub(super) static ROUTES: &[Route] = routes! {
     POST "/api/standby/verify" [Administrator] Json(StandbyVerifyRequest) Operational
         -> Object(StandbyVerification) => call!(|api| api.standby_verify().await);
     /// Download a page of a fenced cluster's unshipped messages
-    GET "/api/standby/unshipped" [Administrator] Ignored Read ?UNSHIPPED -> Object(UnshippedPage)
+    GET "/api/standby/unshipped" [AdministratorReadingAll] Ignored Read ?UNSHIPPED -> Object(UnshippedPage)
         => call!(|api| api.unshipped().await);
     /// Append unshipped messages to their queues
     POST "/api/standby/replay" [Administrator] Replay(ReplayRequest) Audited -> Object(ReplayResult)
