@@ -61,20 +61,26 @@ impl<'a> Target<'a> {
 }
 
 impl Caller {
-    /// Authenticates a request by its headers.
+    /// Authenticates a request by its headers. `vhost` is the virtual host in its path.
     ///
     /// # Errors
     /// Returns 401 if credentials are missing, or any error from [`Self::login`].
     pub(crate) async fn of(
         admin: &dyn Admin,
         headers: &HeaderMap,
+        vhost: Option<&str>,
         peer: Peer,
         audit_name: &mut String,
     ) -> Result<Self, ApiError> {
         match peer {
             Peer::Operator if !headers.contains_key(header::AUTHORIZATION) => Ok(Self::operator()),
             Peer::Operator | Peer::Tcp(_) => {
-                Self::login(admin, &Credentials::read(headers)?, peer, audit_name).await
+                // As in RabbitMQ, backends receive the name only if the virtual host exists.
+                let vhost = vhost
+                    .filter(|_| admin.has_external_backends())
+                    .and_then(|name| admin.vhosts().into_iter().find(|known| known == name));
+                Self::login(admin, &Credentials { vhost, ..Credentials::read(headers)? }, peer, audit_name)
+                    .await
             }
         }
     }
@@ -128,7 +134,8 @@ impl Caller {
         credentials: &Credentials,
         peer: Peer,
     ) -> Result<Principal, LoginError> {
-        let origin = Origin::from(peer.address().unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()));
+        let address = peer.address().unwrap_or_else(|| Ipv4Addr::LOCALHOST.into());
+        let origin = Origin { vhost: credentials.vhost.clone(), ..Origin::from(address) };
         let user = credentials.name.as_deref().unwrap_or_default();
         admin.log_in(Login { user, password: Some(credentials.secret.as_bytes()), origin: &origin }).await
     }

@@ -14,6 +14,8 @@ pub(crate) struct Credentials {
     pub(crate) name: Option<String>,
     /// The password or token.
     pub(crate) secret: String,
+    /// The virtual host in the request's path, which backends receive with the login.
+    pub(crate) vhost: Option<String>,
 }
 
 impl Credentials {
@@ -36,11 +38,11 @@ impl Credentials {
     }
 
     pub(crate) fn password(name: &str, password: &str) -> Self {
-        Self { name: Some(name.to_owned()), secret: password.to_owned() }
+        Self { name: Some(name.to_owned()), secret: password.to_owned(), vhost: None }
     }
 
     pub(crate) fn token(token: &str) -> Self {
-        Self { name: None, secret: token.to_owned() }
+        Self { name: None, secret: token.to_owned(), vhost: None }
     }
 
     /// Enforces `management.disable_basic_auth`.

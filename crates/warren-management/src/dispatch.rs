@@ -66,7 +66,8 @@ async fn dispatch(
     }
     let mut caller = None;
     if requires_login(route, management.metrics_login) {
-        let authenticated = evictable_while(head, authenticate(management, route, peer, head, user)).await?;
+        let login = authenticate(management, route, resource.params.get("vhost"), peer, head, user);
+        let authenticated = evictable_while(head, login).await?;
         let admin = management.running()?.as_ref();
         let authorized = authorize(admin, route, &head.method, &resource.params, &authenticated);
         if let Err(error) = evictable_while(head, authorized).await {
@@ -126,6 +127,7 @@ pub(crate) fn requires_login(route: &Route, metrics_login: MetricsLogin) -> bool
 async fn authenticate(
     management: &Management,
     route: &Route,
+    vhost: Option<&str>,
     peer: Peer,
     head: &Parts,
     user: &mut String,
@@ -133,14 +135,16 @@ async fn authenticate(
     let admin = management.running()?.as_ref();
     if matches!(route.handler, Handler::Metrics(_)) {
         // Browsers send a cookie to every port of a host, but a UI session is valid only for the API.
-        return Caller::of(admin, &head.headers, peer, user).await;
+        return Caller::of(admin, &head.headers, vhost, peer, user).await;
     }
-    management.sessions.caller(admin, head, peer, user).await.map_err(|error| match (error, admin.ready()) {
-        // A starting or partitioned node may not know the session yet, so the UI should retry.
-        (ApiError::NoCredentials, Err(reason)) if session::has_credentials(&head.headers) => {
-            ApiError::Unavailable(reason)
+    management.sessions.caller(admin, head, vhost, peer, user).await.map_err(|error| {
+        match (error, admin.ready()) {
+            // A starting or partitioned node may not know the session yet, so the UI should retry.
+            (ApiError::NoCredentials, Err(reason)) if session::has_credentials(&head.headers) => {
+                ApiError::Unavailable(reason)
+            }
+            (error, _) => error,
         }
-        (error, _) => error,
     })
 }
 

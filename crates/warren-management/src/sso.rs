@@ -54,7 +54,7 @@ pub(crate) async fn handle(
             session::require_ui(&head.headers)?;
             // Without this check, a leaked refresh token would be usable without the client secret.
             if body.text("grant_type")? == Some("refresh_token") {
-                management.sessions.caller(admin, head, peer, &mut String::new()).await?;
+                management.sessions.caller(admin, head, None, peer, &mut String::new()).await?;
             }
             reply::json(StatusCode::OK, &request_tokens(admin, body).await?)
         }

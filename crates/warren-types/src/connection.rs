@@ -47,8 +47,9 @@ pub enum Step<C = Command> {
 /// immediately.
 #[derive(Debug)]
 pub enum Command {
-    /// Log in. The response is [`Event::Authenticated`]. Ordered.
-    Authenticate(Credentials),
+    /// Log in, with the virtual host if the client names it together with its password. The response is
+    /// [`Event::Authenticated`]. Ordered.
+    Authenticate(Credentials, Option<String>),
     /// Open a virtual host. The response is [`Event::VhostOpened`]. Ordered.
     OpenVhost(String),
     /// Publish a message. Publishes are routed in batches. Ordered.

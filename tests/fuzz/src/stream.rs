@@ -129,7 +129,7 @@ fn feed(bytes: &[u8], mut cuts: Vec<usize>) -> (Vec<u8>, bool) {
 /// A minimal replacement for the broker, which delivers every chunk to subscription 1.
 fn execute(command: StreamCommand, published: &mut Vec<u8>) -> Vec<StreamEvent> {
     let event = match command {
-        StreamCommand::Connection(Command::Authenticate(_)) => {
+        StreamCommand::Connection(Command::Authenticate(..)) => {
             Event::Authenticated { user: "u".into(), result: Ok(()) }
         }
         StreamCommand::Connection(Command::OpenVhost(_)) => Event::VhostOpened(Ok(())),

@@ -344,13 +344,16 @@ impl Machine {
 /// Converts an action to the corresponding broker command, if there is one.
 fn command(action: Action) -> Option<Command> {
     Some(match action {
-        Action::Authenticate { mechanism, user, password } => Command::Authenticate(match mechanism {
-            Mechanism::Plain | Mechanism::AmqPlain => {
-                Credentials::Password { mechanism: mechanism.name(), user, password }
-            }
-            Mechanism::External => Credentials::Certificate,
-            Mechanism::Anonymous => Credentials::Anonymous,
-        }),
+        Action::Authenticate { mechanism, user, password } => Command::Authenticate(
+            match mechanism {
+                Mechanism::Plain | Mechanism::AmqPlain => {
+                    Credentials::Password { mechanism: mechanism.name(), user, password }
+                }
+                Mechanism::External => Credentials::Certificate,
+                Mechanism::Anonymous => Credentials::Anonymous,
+            },
+            None,
+        ),
         Action::OpenVhost { vhost } => Command::OpenVhost(vhost),
         Action::Publish(publish) => Command::Publish(publish),
         Action::CheckPublish(publish) => Command::CheckPublish(publish),

@@ -109,7 +109,7 @@ impl Machine {
 
     fn log_in(&mut self, mechanism: &'static str, response: &[u8]) -> Result<Handshake, String> {
         let credentials = Mechanism::from_name(mechanism).and_then(|known| known.credentials(response));
-        self.context.command(Command::Authenticate(credentials.ok_or("malformed SASL response")?));
+        self.context.command(Command::Authenticate(credentials.ok_or("malformed SASL response")?, None));
         Ok(Handshake::Login)
     }
 

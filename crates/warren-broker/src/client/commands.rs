@@ -200,8 +200,8 @@ impl Client {
 
     fn run(&mut self, command: Command, events: &mut Vec<Event>) {
         match command {
-            Command::Authenticate(credentials) => {
-                let attempt = self.authenticate(credentials, None);
+            Command::Authenticate(credentials, vhost) => {
+                let attempt = self.authenticate(credentials, vhost.as_deref());
                 self.suspend(async move { Completion::Login(Box::new(attempt.await)) });
             }
             Command::OpenVhost(vhost) => {
@@ -410,7 +410,7 @@ impl Client {
 fn is_ordered(command: &Command) -> bool {
     matches!(
         command,
-        Command::Authenticate(_)
+        Command::Authenticate(..)
             | Command::OpenVhost(_)
             | Command::Publish(_)
             | Command::CheckPublish(_)

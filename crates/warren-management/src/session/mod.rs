@@ -94,6 +94,7 @@ impl Sessions {
         &self,
         admin: &dyn Admin,
         head: &Parts,
+        vhost: Option<&str>,
         peer: Peer,
         user: &mut String,
     ) -> Result<Caller, ApiError> {
@@ -101,7 +102,7 @@ impl Sessions {
             if let (Peer::Tcp(_), true) = (peer, admin.single_sign_on().disables_basic_auth) {
                 check_bearer(admin, &head.headers)?;
             }
-            return Caller::of(admin, &head.headers, peer, user).await;
+            return Caller::of(admin, &head.headers, vhost, peer, user).await;
         };
         let (caller, _) = self.owner(admin, token, peer, user).await?;
         if !matches!(head.method, Method::GET | Method::HEAD) && !is_from_ui(&head.headers) {
@@ -150,7 +151,7 @@ impl Sessions {
         let bearer = Credentials::read(headers).ok().filter(|credentials| credentials.name.is_none());
         let (caller, cookie) = match (action, token(headers)) {
             (SessionAction::Show, _) => {
-                return match self.caller(admin, head, peer, user).await {
+                return match self.caller(admin, head, None, peer, user).await {
                     Ok(caller) => Ok(describe(&caller)),
                     Err(ApiError::NoCredentials) => Ok(no_session()),
                     Err(error) => Err(error),

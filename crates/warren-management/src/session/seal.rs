@@ -32,7 +32,7 @@ pub(super) fn open(cookie: &str, sealed: &str) -> Option<Credentials> {
     let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
     let plaintext = key(cookie)?.open_in_place(nonce, Aad::empty(), ciphertext).ok()?;
     let (name, secret) = serde_json::from_slice(plaintext).ok()?;
-    Some(Credentials { name, secret })
+    Some(Credentials { name, secret, vhost: None })
 }
 
 /// The key must not be derivable from the cookie's plain digest, which is in the catalogue.

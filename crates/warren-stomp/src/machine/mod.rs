@@ -296,8 +296,10 @@ impl Machine {
                         password: given.password,
                     },
                 );
+                // As in RabbitMQ, backends receive only the user name for a certificate login.
+                let login_vhost = (credentials != Credentials::Certificate).then(|| vhost.clone());
                 self.login = Some(Login { vhost, is_anonymous: credentials == Credentials::Anonymous });
-                Command::Authenticate(credentials)
+                Command::Authenticate(credentials, login_vhost)
             }
             Action::Publish { number, message } => Command::Publish(Publish::independent(number, message)),
             Action::Request(request) => Command::request(0, request),

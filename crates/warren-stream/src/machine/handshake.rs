@@ -119,7 +119,7 @@ impl Machine {
             self.login.presented_user.clone_from(user);
         }
         self.login.mechanism = Some(mechanism);
-        self.submit(Command::Authenticate(credentials));
+        self.submit(Command::Authenticate(credentials, None));
         self.expect(Handshake::Login(to));
     }
 

@@ -28,14 +28,16 @@ fn the_handshake_negotiates_limits_and_advertises_this_node() {
     let Some(StreamCommand::Connection(Command::SetDetails(details))) = rig.commands.pop() else { panic!() };
     assert_eq!((details.frame_max, details.heartbeat_s), (1 << 20, 90));
     assert_eq!(details.client_properties.inner()["connection_name"], AMQPValue::LongString("app".into()));
-    rig.assert_commands(&["Connection(Authenticate(PLAIN { .. }))", "Connection(OpenVhost(\"v\"))"]);
+    rig.assert_commands(&["Connection(Authenticate(PLAIN { .. }, None))", "Connection(OpenVhost(\"v\"))"]);
 }
 
 #[test]
 fn amqplain_credentials_are_parsed() {
     let mut rig = Rig::new(Settings::default());
     rig.send(&[authenticate("AMQPLAIN", b"\x05LOGINS\0\0\0\x05guest\x08PASSWORDS\0\0\0\x01p")]);
-    let Some(StreamCommand::Connection(Command::Authenticate(sent))) = rig.commands.pop() else { panic!() };
+    let Some(StreamCommand::Connection(Command::Authenticate(sent, None))) = rig.commands.pop() else {
+        panic!()
+    };
     assert_eq!(sent, password("AMQPLAIN", "p"));
 }
 

@@ -39,7 +39,7 @@ impl Broker {
 
     pub(super) fn execute(&mut self, command: Command, rng: &mut Rng) {
         let event = match command {
-            Command::Authenticate(_) => Event::Authenticated { user: "guest".to_owned(), result: Ok(()) },
+            Command::Authenticate(..) => Event::Authenticated { user: "guest".to_owned(), result: Ok(()) },
             Command::OpenVhost(_) => Event::VhostOpened(Ok(())),
             Command::Request { channel, tag, request, .. } => {
                 let reply =

@@ -71,7 +71,7 @@ impl<'a> Target<'a> {
         let protocol = Some(("stream".to_owned(), "stream"));
         let details = ConnectionDetails { protocol, client_properties, ..ConnectionDetails::default() };
         target.submit(Command::SetDetails(Box::new(details)));
-        target.submit(Command::Authenticate(Credentials::Certificate));
+        target.submit(Command::Authenticate(Credentials::Certificate, None));
         target.await_reply().await?;
         target.submit(Command::OpenVhost(link.vhost.clone()));
         target.await_reply().await?;
