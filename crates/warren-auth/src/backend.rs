@@ -84,6 +84,12 @@ pub trait LocalRules: Send + Sync {
 pub trait RemoteRules: Send + Sync {
     /// Decides a check within the backend's timeout. `tags` are all of the user's tags. Cancel safe.
     async fn check(&self, check: &Check<'_>, tags: &[String], origin: &Origin) -> Decision<'static>;
+
+    /// Repeats a granted check in the background. The client has not requested it, so a backend avoids sending the
+    /// user's password, which may have changed. Cancel safe.
+    async fn confirm(&self, check: &Check<'_>, tags: &[String], origin: &Origin) -> Decision<'static> {
+        self.check(check, tags, origin).await
+    }
 }
 
 /// An external source of users and permissions.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use ring::hmac;
 use ring::rand::SystemRandom;
@@ -175,10 +176,26 @@ struct CachedRules {
 #[async_trait]
 impl RemoteRules for CachedRules {
     async fn check(&self, check: &Check<'_>, tags: &[String], origin: &Origin) -> Decision<'static> {
+        self.decide(check, tags, origin, self.rules.check(check, tags, origin)).await
+    }
+
+    async fn confirm(&self, check: &Check<'_>, tags: &[String], origin: &Origin) -> Decision<'static> {
+        self.decide(check, tags, origin, self.rules.confirm(check, tags, origin)).await
+    }
+}
+
+impl CachedRules {
+    async fn decide(
+        &self,
+        check: &Check<'_>,
+        tags: &[String],
+        origin: &Origin,
+        request: BoxFuture<'_, Decision<'static>>,
+    ) -> Decision<'static> {
         // Backends see the client's address only in checks of the virtual host.
         let address = (check.target == Target::Vhost).then_some(origin.address);
         let key = self.cache.key((self.backend, &self.user, check, tags, address, &origin.client_id));
-        let request = async { self.rules.check(check, tags, origin).await.map(String::from) };
+        let request = async { request.await.map(String::from) };
         self.cache.get(&self.cache.decisions, key, |_| true, request).await.map(Into::into)
     }
 }

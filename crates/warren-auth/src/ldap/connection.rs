@@ -5,11 +5,11 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, SearchEntry, StdStream};
+use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, Scope, SearchEntry, StdStream};
 use tokio::io::BufReader;
 use tokio::task::JoinHandle;
 
-use super::directory::{Entry, Failure, Search};
+use super::directory::{ANY_ENTRY, Entry, Failure, Search};
 use super::transport::{self, Server};
 
 const NO_SUCH_OBJECT: u32 = 32;
@@ -20,7 +20,7 @@ const UNAVAILABLE: u32 = 52;
 const NO_ATTRIBUTES: &str = "1.1";
 
 /// The name and password of a simple bind. Both are empty for an anonymous bind.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct Credentials {
     pub(super) name: String,
     pub(super) password: String,
@@ -64,14 +64,20 @@ impl Connection {
         self.task.is_finished() || self.error.get().is_some()
     }
 
-    /// Returns the server's answer. After an error, another server may still be able to answer.
+    /// Checks that the server responds, by reading its root entry. A refusal to show the entry is a response too.
+    pub(super) async fn probe(&mut self) -> Result<(), String> {
+        match self.search(&Search { base: "", scope: Scope::Base, filter: ANY_ENTRY, attribute: None }).await
+        {
+            Err(Failure::Unavailable(reason)) => Err(reason),
+            Ok(_) | Err(Failure::Undefined(_) | Failure::Rejected(_) | Failure::BindRefused(_)) => Ok(()),
+        }
+    }
+
+    /// Returns the server's response. After an error, the server may or may not have checked the password.
     pub(super) async fn bind(&mut self, credentials: &Credentials) -> Result<LdapResult, String> {
         self.in_flight = true;
         let result = self.ldap.simple_bind(&credentials.name, &credentials.password).await;
         let result = result.map_err(|error| self.explain(&error))?;
-        if matches!(result.rc, BUSY | UNAVAILABLE) {
-            return Err(describe(&result));
-        }
         self.in_flight = false;
         Ok(result)
     }
@@ -132,6 +138,11 @@ fn entry(found: SearchEntry, attribute: &str) -> Result<Entry, Failure> {
         }
     }
     Ok(Entry { dn: found.dn, values })
+}
+
+/// Returns whether the server has declined a request without processing it.
+pub(super) fn is_busy(result: &LdapResult) -> bool {
+    matches!(result.rc, BUSY | UNAVAILABLE)
 }
 
 /// Formats a result as its code, the code's name and the server's diagnostic.

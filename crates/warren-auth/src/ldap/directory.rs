@@ -8,6 +8,7 @@ use crate::check::Refusal;
 /// The result codes with which servers refuse an account or its password: constraintViolation (locked),
 /// noSuchObject, invalidDNSyntax, inappropriateAuthentication, invalidCredentials and unwillingToPerform (disabled).
 pub(super) const BIND_REFUSALS: [u32; 6] = [19, 32, 34, 48, 49, 53];
+pub(super) const ANY_ENTRY: &str = "(objectClass=*)";
 
 /// Why a search or a query has no result. None of these means "false", so `not` cannot turn one into a grant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,7 +6,7 @@ use fancy_regex::Regex;
 use futures_util::future::BoxFuture;
 use ldap3::Scope;
 
-use super::directory::{Directory, Entry, Failure, Search, equality};
+use super::directory::{ANY_ENTRY, Directory, Entry, Failure, Search, equality};
 use super::query::{self, Branch, Kind, Pattern, Query, Value};
 use super::template::{Variables, normalize_dn};
 
@@ -14,7 +14,6 @@ use super::template::{Variables, normalize_dn};
 const GROUPS_MAX: usize = 10_000;
 /// The number of groups whose parents one search requests. Servers limit the size of filters and results.
 const GROUPS_PER_SEARCH: usize = 16;
-const ANY_ENTRY: &str = "(objectClass=*)";
 
 /// A query's result, and the text of the subquery that decided it.
 pub(super) struct Verdict<'q> {

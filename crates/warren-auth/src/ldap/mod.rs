@@ -7,6 +7,7 @@ mod pool;
 mod query;
 pub mod response;
 mod settings;
+mod stored_login;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -20,8 +21,9 @@ use ldap3::Scope;
 use self::connection::{Credentials, describe};
 use self::directory::{BIND_REFUSALS, Directory, Failure, Search, equality};
 use self::evaluate::{Evaluator, Verdict};
-use self::pool::Session;
+use self::pool::{Searcher, Session};
 use self::settings::{Lookup, RESOURCE_ACCESS, Settings, TOPIC_ACCESS, VHOST_ACCESS};
+use self::stored_login::{StoredLogin, StoredLogins};
 use self::template::Variables;
 use crate::backend::{Account, Backend, Login, Origin, RemoteRules, Rules};
 use crate::check::{Check, Decision, Refusal, Target};
@@ -29,11 +31,13 @@ use crate::keys::Keys;
 
 pub(crate) struct LdapBackend {
     settings: Arc<Settings>,
+    logins: StoredLogins,
 }
 
 impl LdapBackend {
     pub(crate) fn from_keys(keys: &mut Keys) -> Option<Self> {
-        Settings::from_keys(keys).map(|settings| Self { settings: Arc::new(settings) })
+        Settings::from_keys(keys)
+            .map(|settings| Self { settings: Arc::new(settings), logins: StoredLogins::default() })
     }
 
     /// Verifies the password. Returns the user's DN and the credentials that the server accepted.
@@ -51,7 +55,7 @@ impl LdapBackend {
         };
         let settings = &*self.settings;
         if let Some(lookup @ Lookup { bind: Some(account), .. }) = &settings.lookup {
-            session.search_as(account);
+            session.search_as(Searcher::Service(account));
             // RabbitMQ falls back to the pattern too, and Active Directory accepts such names in a bind. A full DN
             // would select an entry outside of the lookup's base.
             let found = self.look_up(session, lookup, variables).await?;
@@ -89,7 +93,7 @@ impl LdapBackend {
         };
         let found = match &self.settings.lookup {
             Some(lookup) => {
-                session.search_as(lookup.bind.as_ref().unwrap_or(account));
+                session.search_as(Searcher::Service(lookup.bind.as_ref().unwrap_or(account)));
                 self.look_up(session, lookup, variables).await?
             }
             None => {
@@ -172,12 +176,12 @@ impl Backend for LdapBackend {
             None => self.find_user(&mut session, &variables).await?,
         };
         if let Some(account) = &settings.other_bind {
-            session.search_as(account);
+            session.search_as(Searcher::Service(account));
         }
         let tags = self.tags(&mut session, Variables { user_dn: Some(&dn), ..variables }).await?;
         let name = login.user.to_owned();
-        let credentials = settings.other_bind.clone().unwrap_or(own);
-        let rules = UserRules { settings: settings.clone(), name: name.clone(), dn, credentials };
+        let login = self.logins.insert(settings.other_bind.clone().unwrap_or(own));
+        let rules = UserRules { settings: settings.clone(), name: name.clone(), dn, login };
         Ok(Account { name, tags, subject: None, expires_at: None, rules: Rules::Remote(Arc::new(rules)) })
     }
 
@@ -194,12 +198,28 @@ struct UserRules {
     name: String,
     dn: String,
     /// The account that runs the queries.
-    credentials: Credentials,
+    login: Arc<StoredLogin>,
 }
 
 #[async_trait]
 impl RemoteRules for UserRules {
     async fn check(&self, check: &Check<'_>, _: &[String], origin: &Origin) -> Decision<'static> {
+        let searcher =
+            self.settings.other_bind.as_ref().map_or(Searcher::User(&self.login), Searcher::Service);
+        self.decide(check, origin, searcher).await
+    }
+
+    async fn confirm(&self, check: &Check<'_>, tags: &[String], origin: &Origin) -> Decision<'static> {
+        if self.settings.other_bind.is_some() {
+            return self.check(check, tags, origin).await;
+        }
+        let _guard = self.login.confirming.lock().await;
+        self.decide(check, origin, Searcher::BoundUser(&self.login)).await
+    }
+}
+
+impl UserRules {
+    async fn decide(&self, check: &Check<'_>, origin: &Origin, searcher: Searcher<'_>) -> Decision<'static> {
         let settings = &*self.settings;
         let (key, query) = match check.target {
             Target::Vhost => (VHOST_ACCESS, &settings.vhost_access),
@@ -207,7 +227,7 @@ impl RemoteRules for UserRules {
             Target::Topic { .. } => (TOPIC_ACCESS, &settings.topic_access),
         };
         let mut session = settings.pool.session(&self.name);
-        session.search_as(&self.credentials);
+        session.search_as(searcher);
         let variables =
             Variables { username: &self.name, user_dn: Some(&self.dn), origin, check: Some(check) };
         let group_base = settings.group_base.as_deref();

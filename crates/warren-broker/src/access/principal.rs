@@ -249,12 +249,9 @@ impl Principal {
             tokio::spawn(async move {
                 let _permit = permit.await;
                 let Some(external) = external.upgrade() else { return };
-                match external.ask(&check).await {
-                    // As in RabbitMQ, an outage of the backend does not interrupt a running publisher.
-                    Ok(()) | Err((_, Refusal::Fault(_))) => {
-                        external.grants.lock().confirm(&check, Instant::now())
-                    }
-                    Err(_) => external.grants.lock().revoke(&check),
+                match external.is_revoked(&check).await {
+                    true => external.grants.lock().revoke(&check),
+                    false => external.grants.lock().confirm(&check, Instant::now()),
                 }
             });
         }
@@ -364,6 +361,20 @@ impl Principal {
 }
 
 impl External {
+    async fn is_revoked(&self, check: &Check<'_>) -> bool {
+        let identity = Arc::clone(&self.identity.read());
+        for (member, rules) in &identity.authorizers {
+            let Rules::Remote(rules) = rules else { continue };
+            match rules.confirm(check, &identity.tags, &self.origin).await {
+                Ok(_) => {}
+                // As in RabbitMQ, an outage of the backend does not interrupt a running publisher.
+                Err(fault @ Refusal::Fault(_)) => member.report(&fault),
+                Err(Refusal::Denied(_) | Refusal::Disclosed(_)) => return true,
+            }
+        }
+        false
+    }
+
     async fn ask(&self, check: &Check<'_>) -> Result<(), (Member, Refusal)> {
         let identity = Arc::clone(&self.identity.read());
         for (member, rules) in &identity.authorizers {

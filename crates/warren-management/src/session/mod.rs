@@ -280,14 +280,21 @@ impl Sessions {
         }
         let credentials = seal::open(token, sealed).ok_or(ApiError::NoCredentials)?;
         credentials.check_allowed(admin).map_err(|_| ApiError::NoCredentials)?;
-        let user =
-            Caller::authenticate(admin, &credentials, peer).await.map_err(|failure| match failure {
-                // The UI retries after a 503, so the session survives an outage.
-                LoginError::BackendFailed(_) => {
-                    ApiError::Unavailable("an authentication backend is unavailable".to_owned())
+        let user = match Caller::authenticate(admin, &credentials, peer).await {
+            Ok(user) => user,
+            // The UI retries after a 503, so the session survives an outage.
+            Err(LoginError::BackendFailed(_)) => {
+                return Err(ApiError::Unavailable("an authentication backend is unavailable".to_owned()));
+            }
+            // Otherwise every request with this cookie would replay the password, and could lock the account.
+            Err(LoginError::Refused(_)) if credentials.name.is_some() => {
+                if self.store.remove(admin, &parameter_name(token)).await.is_err() {
+                    tracing::debug!("failed to remove a session whose password was refused");
                 }
-                _ => ApiError::NoCredentials,
-            })?;
+                return Err(ApiError::NoCredentials);
+            }
+            Err(_) => return Err(ApiError::NoCredentials),
+        };
         let caller = Caller::known(admin, user, peer)?;
         let mut recent = self.recent();
         recent.retain(|_, login| is_fresh(login));
