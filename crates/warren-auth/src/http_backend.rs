@@ -212,10 +212,15 @@ impl Service {
         });
         let response = response.await.unwrap_or(Err(FetchError::Timeout(self.timeout)));
         let response = response.map_err(|error| endpoint.fault(error))?;
-        if ![StatusCode::OK, StatusCode::CREATED].contains(&response.status) {
-            return Err(endpoint.fault(format!("status {}", response.status.as_u16())));
+        match (response.status, parse_verdict(&response.body)) {
+            (StatusCode::OK | StatusCode::CREATED, verdict) => {
+                verdict.ok_or_else(|| endpoint.fault("the response is neither allow nor deny"))
+            }
+            // These are refusals. As faults, they would never revoke a grant that is in use.
+            (status, Some(denial @ Verdict::Deny { .. })) if status.is_client_error() => Ok(denial),
+            (StatusCode::FORBIDDEN, _) => Ok(Verdict::Deny { reason: String::new() }),
+            (status, _) => Err(endpoint.fault(format!("status {}", status.as_u16()))),
         }
-        parse_verdict(&response.body).ok_or_else(|| endpoint.fault("the response is neither allow nor deny"))
     }
 }
 

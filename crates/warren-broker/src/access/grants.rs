@@ -10,7 +10,7 @@ use warren_auth::Check;
 /// How long a grant may go unused. RabbitMQ likewise forgets the permissions of an idle channel.
 const IDLE_MAX: Duration = Duration::from_secs(5);
 /// How long after its last confirmation a grant that is still in use is confirmed again.
-const RECONFIRM_AFTER: Duration = Duration::from_secs(5);
+pub(super) const RECONFIRM_AFTER: Duration = Duration::from_secs(5);
 /// How often the route cache is dropped, so that its routes count as uses. It must be well below `IDLE_MAX`.
 const GENERATION_S: u64 = 2;
 /// Maximum number of grants. It matches the route cache, with room for the exchanges.

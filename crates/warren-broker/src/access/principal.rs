@@ -14,7 +14,7 @@ use warren_types::{AmqpError, ReplyCode};
 use super::Authenticator;
 use super::checks::check_internal;
 use super::delegation::Delegation;
-use super::grants::{Grants, Lookup};
+use super::grants::{Grants, Lookup, RECONFIRM_AFTER};
 
 /// Maximum number of concurrent requests to a backend about one connection's messages, and as many in the background.
 pub(super) const REQUESTS_MAX: usize = 16;
@@ -256,6 +256,21 @@ impl Principal {
             });
         }
         lookup != Lookup::Missing
+    }
+
+    /// Waits until grants are due for confirmation, and returns the keys of those that a backend has revoked. It is
+    /// for operations that do not pass [`Self::is_granted`]. Cancel safe.
+    pub(crate) async fn find_revoked<K>(self, grants: Vec<(K, Check<'static>)>) -> Vec<K> {
+        tokio::time::sleep(RECONFIRM_AFTER).await;
+        let mut revoked = Vec::new();
+        for (key, check) in grants {
+            if let Some(external) = self.external()
+                && external.is_revoked(&check).await
+            {
+                revoked.push(key);
+            }
+        }
+        revoked
     }
 
     /// Keeps a grant even while it is not used.

@@ -245,9 +245,9 @@ pub(super) fn authorize_topic(
     result
 }
 
-/// Checks that a stream publisher or subscription still has its access, and returns the stream. As in RabbitMQ, a
-/// backend's server was asked when it started, and is not asked again: refusing one chunk during an outage would
-/// leave a gap that deduplication hides.
+/// Checks that a stream publisher or subscription still has its access, and returns the stream. It does not ask a
+/// backend's server: refusing one chunk during an outage would leave a gap that deduplication hides. The connection
+/// confirms those grants in the background instead, and ends a revoked publisher.
 ///
 /// # Errors
 /// Returns 403 if the user has lost the permission, or 404 if there is no stream with this name.

@@ -15,12 +15,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tracing::info;
-use warren_catalogue::Access;
+use warren_catalogue::{Access, Resource};
 use warren_proto::stream::{Owner, Publisher};
 use warren_types::connection::{Command, Event};
 use warren_types::request::Publish;
 use warren_types::stream::{StreamCommand, StreamError, StreamEvent, StreamReply, StreamRequest};
-use warren_types::{PublishToken, QueueSpec};
+use warren_types::{PublishToken, QueueId, QueueSpec};
 
 use self::offsets::{HeldOffset, HeldOffsets};
 use self::outcome::{Outcome, Refusal};
@@ -31,6 +31,7 @@ use super::commands::Task;
 use super::events::await_task;
 use super::links::catalogue_change;
 use super::{Client, ClientEntry, Peer};
+use crate::access::resource_check;
 use crate::context::Broker;
 use crate::streams::state::Listing;
 
@@ -52,6 +53,8 @@ pub struct StreamClient {
     listing: Arc<Mutex<Listing>>,
     /// Completes when the connection's streams must be checked again.
     next_check: Option<Task<()>>,
+    /// Returns the streams for which a backend has revoked write access. An idle connection has no such task.
+    revocations: Option<Task<Vec<QueueId>>>,
     held_offsets: HeldOffsets,
     /// The events of `client` that have not been passed on yet.
     client_events: Vec<Event>,
@@ -73,6 +76,7 @@ impl StreamClient {
             publishers: BTreeMap::new(),
             listing,
             next_check: None,
+            revocations: None,
             held_offsets: HeldOffsets::default(),
             client_events: Vec::new(),
         }
@@ -103,6 +107,7 @@ impl StreamClient {
                 self.submit_offset(HeldOffset { stream, reference, offset });
             }
             StreamCommand::CountPublishes(id, counts) => {
+                self.watch_revocations();
                 self.client.count_confirms(counts.confirmed);
                 if let Some(publisher) = self.listing.lock().publishers.get_mut(&id) {
                     publisher.published += counts.published;
@@ -139,10 +144,14 @@ impl StreamClient {
             let has_chunks = accepts_deliveries && self.subscriptions.has_deliverable();
             tokio::select! {
                 biased;
+                revoked = await_task(&mut self.revocations), if !is_deleting => {
+                    self.revocations = None;
+                    self.check_streams(&revoked, events);
+                }
                 () = self.client.wait(&mut self.client_events, accepts_deliveries) => {}
                 result = await_task(&mut self.request), if is_sent => self.finish_request(result, events),
                 decision = await_task(&mut self.held_offsets.request) => self.release_offsets(decision),
-                () = await_task(&mut self.next_check), if !is_deleting => self.check_streams(events),
+                () = await_task(&mut self.next_check), if !is_deleting => self.check_streams(&[], events),
                 update = self.subscriptions.next_update() => self.subscriptions.on_update(update, events),
                 () = std::future::ready(()), if has_chunks => {}
                 // A blocked client does not report when its outbox has drained.
@@ -249,7 +258,7 @@ impl StreamClient {
             }
         };
         events.push(StreamEvent::Reply(reply));
-        self.check_streams(events);
+        self.check_streams(&[], events);
     }
 
     fn apply(&mut self, outcome: Outcome) -> Result<StreamReply, StreamError> {
@@ -293,8 +302,22 @@ impl StreamClient {
         self.listing.lock().publishers.remove(&id);
     }
 
+    fn watch_revocations(&mut self) {
+        let caller = &self.client.caller;
+        if self.revocations.is_some() || !caller.principal.has_remote_rules() {
+            return;
+        }
+        let grant = |Producer { spec, .. }: &Producer| {
+            (spec.id, resource_check(&caller.vhost, Access::Write, Resource::Queue(&spec.name)).to_static())
+        };
+        let grants: BTreeMap<_, _> = self.publishers.values().map(grant).collect();
+        // The search has its own task, because it holds a backend's resources while this connection may be blocked.
+        let search = tokio::spawn(caller.principal.clone().find_revoked(Vec::from_iter(grants)));
+        self.revocations = Some(Box::pin(async move { search.await.unwrap_or_default() }));
+    }
+
     /// Ends the publishers and subscriptions whose stream was deleted, or whose user has lost access to it.
-    fn check_streams(&mut self, events: &mut Vec<StreamEvent>) {
+    fn check_streams(&mut self, revoked: &[QueueId], events: &mut Vec<StreamEvent>) {
         let (caller, mut ended) = (self.client.caller.clone(), BTreeMap::<_, (Vec<u8>, Vec<u8>)>::new());
         let revision = {
             let catalogue = caller.broker.catalogue().read();
@@ -303,8 +326,10 @@ impl StreamClient {
                     authorize_stream(&catalogue, &caller.principal, &caller.vhost, access, &spec.name);
                 !current.is_ok_and(|current| current.id == spec.id)
             };
-            for (id, Producer { spec, .. }) in
-                self.publishers.iter().filter(|(_, one)| is_lost(&one.spec, Access::Write))
+            for (id, Producer { spec, .. }) in self
+                .publishers
+                .iter()
+                .filter(|(_, one)| revoked.contains(&one.spec.id) || is_lost(&one.spec, Access::Write))
             {
                 ended.entry(spec.name.to_string()).or_default().0.push(*id);
             }
