@@ -1,5 +1,5 @@
-//! An HTTP client for authentication servers. It keeps connections open, follows no redirects, and bounds the
-//! time, size and number of requests.
+//! An HTTP client for authentication servers. It keeps connections open, follows redirects within an origin, and
+//! bounds the time, size and number of requests.
 
 use std::error::Error;
 use std::io;
@@ -15,6 +15,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::sync::Semaphore;
 
+use crate::redirect::same_origin_target;
 use crate::tls::ClientTls;
 
 /// Maximum number of requests in flight. Each needs a socket, and further ones wait within their timeout.
@@ -27,12 +28,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const BODY_MAX_BYTES: usize = 1 << 20;
 /// How often a request is repeated if the server has closed the connection, as in RabbitMQ.
 const RETRIES_MAX: usize = 3;
+/// Maximum number of redirects for one request.
+const REDIRECTS_MAX: usize = 5;
 
 /// A server's response.
 #[derive(Debug)]
 pub(crate) struct Response {
     pub(crate) status: StatusCode,
     pub(crate) body: Bytes,
+    location: Option<HeaderValue>,
 }
 
 /// Why a request got no response. The text never contains the URL, which may carry a password.
@@ -46,6 +50,10 @@ pub(crate) enum FetchError {
     Connection(String),
     #[error("the response is larger than {BODY_MAX_BYTES} bytes")]
     TooLarge,
+    #[error("the server redirected to another scheme, host or port; configure the final URL")]
+    ForeignRedirect,
+    #[error("the server redirected more than {REDIRECTS_MAX} times")]
+    TooManyRedirects,
 }
 
 /// A pool of connections. Clones share it.
@@ -102,15 +110,33 @@ impl HttpClient {
         request.headers_mut().insert(header::USER_AGENT, HeaderValue::from_static("Warren"));
         let attempts = async {
             let _permit = self.in_flight.acquire().await;
-            for _ in 0..RETRIES_MAX {
-                match self.attempt(request.clone()).await {
-                    Err(FetchError::Connection(_)) => {}
-                    result => return result,
+            for _ in 0..=REDIRECTS_MAX {
+                let response = self.send_with_retries(&request).await?;
+                let (301..=303 | 307 | 308, Some(location)) = (response.status.as_u16(), &response.location)
+                else {
+                    return Ok(response);
+                };
+                let target = location.to_str().ok().and_then(|text| same_origin_target(request.uri(), text));
+                *request.uri_mut() = target.ok_or(FetchError::ForeignRedirect)?;
+                // Browsers also change to GET after 301 and 302, but the service needs the form.
+                if response.status == StatusCode::SEE_OTHER {
+                    (*request.method_mut(), *request.body_mut()) = (Method::GET, Bytes::new());
+                    request.headers_mut().remove(header::CONTENT_TYPE);
                 }
             }
-            self.attempt(request).await
+            Err(FetchError::TooManyRedirects)
         };
         tokio::time::timeout(self.timeout, attempts).await.unwrap_or(Err(FetchError::Timeout(self.timeout)))
+    }
+
+    async fn send_with_retries(&self, request: &Request<Bytes>) -> Result<Response, FetchError> {
+        for _ in 0..RETRIES_MAX {
+            match self.attempt(request.clone()).await {
+                Err(FetchError::Connection(_)) => {}
+                result => return result,
+            }
+        }
+        self.attempt(request.clone()).await
     }
 
     async fn attempt(&self, request: Request<Bytes>) -> Result<Response, FetchError> {
@@ -119,9 +145,9 @@ impl HttpClient {
                 true => FetchError::Connect(root_cause(&error)),
                 false => FetchError::Connection(root_cause(&error)),
             })?;
-        let status = response.status();
+        let (status, location) = (response.status(), response.headers().get(header::LOCATION).cloned());
         match Limited::new(response.into_body(), BODY_MAX_BYTES).collect().await {
-            Ok(body) => Ok(Response { status, body: body.to_bytes() }),
+            Ok(body) => Ok(Response { status, body: body.to_bytes(), location }),
             Err(error) if error.is::<LengthLimitError>() => Err(FetchError::TooLarge),
             Err(error) => Err(FetchError::Connection(root_cause(&*error))),
         }

@@ -13,6 +13,7 @@ mod http_backend;
 mod keys;
 mod ldap;
 mod oauth2;
+mod redirect;
 mod sso;
 mod tls;
 
