@@ -7,7 +7,7 @@
 //! - `oauth_providers.N.id` names a provider whose name cannot be part of a key, like `resource_servers.N.id`.
 //! - `extra_scopes_source` is another name for `additional_scopes_key`.
 //!
-//! `leeway_s` and `jwks_refresh_interval_s` are Warren's own.
+//! `leeway_s`, `jwks_refresh_interval_s`, `allow_plain_http`, `verify_iss` and `accepted_issuers` are Warren's own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use http::Uri;
 use jsonwebtoken::Algorithm;
 
-use super::discovery::{self, Endpoint, Location};
+use super::discovery::{self, Endpoint, Location, PlainHttp};
 use super::key_cache::KeyCache;
 use super::pattern::Syntax;
 use super::provider::Provider;
@@ -27,6 +27,7 @@ use crate::keys::Keys;
 use crate::tls::ClientTls;
 
 const ROOT: &str = "auth_oauth2";
+const ALLOW_PLAIN_HTTP: &str = "auth_oauth2.allow_plain_http";
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Returns each resource server with its provider.
@@ -58,6 +59,9 @@ pub(super) fn resource_servers(keys: &mut Keys) -> Vec<(ResourceServer, Arc<Prov
             "auth_oauth2.resource_server_id",
             "is required; set it to the audience (aud) of the tokens",
         );
+    }
+    if servers.iter().any(|(_, provider)| provider.issuers.as_ref().is_some_and(Vec::is_empty)) {
+        keys.error("auth_oauth2.verify_iss", "needs the provider's issuer or accepted_issuers.1");
     }
     for (server, _) in
         servers.iter().filter(|(_, provider)| provider.jwks.is_none() && provider.static_keys.is_empty())
@@ -144,6 +148,14 @@ fn aliases(keys: &mut Keys, parent: &str) -> BTreeMap<String, Vec<String>> {
     aliases
 }
 
+/// The top-level settings that apply to every provider.
+struct Shared {
+    refresh_interval: Duration,
+    plain_http: PlainHttp,
+    verify_issuer: bool,
+    accepted_issuers: Vec<String>,
+}
+
 struct Providers {
     /// The provider that the top-level keys describe.
     root: Arc<Provider>,
@@ -152,11 +164,20 @@ struct Providers {
 
 impl Providers {
     fn from_keys(keys: &mut Keys) -> Self {
-        let refresh =
-            seconds(keys, "auth_oauth2.jwks_refresh_interval_s", 1..=86_400).unwrap_or(REFRESH_INTERVAL);
+        let shared = Shared {
+            refresh_interval: seconds(keys, "auth_oauth2.jwks_refresh_interval_s", 1..=86_400)
+                .unwrap_or(REFRESH_INTERVAL),
+            plain_http: if keys.boolean(ALLOW_PLAIN_HTTP) == Some(true) {
+                PlainHttp::AnyHost
+            } else {
+                PlainHttp::Loopback
+            },
+            verify_issuer: keys.boolean("auth_oauth2.verify_iss") == Some(true),
+            accepted_issuers: keys.take_list("auth_oauth2.accepted_issuers"),
+        };
         let sections = sections(keys, "auth_oauth2.oauth_providers");
-        let named = sections.into_iter().map(|(prefix, id)| (id, provider(keys, &prefix, refresh))).collect();
-        Self { root: provider(keys, ROOT, refresh), named }
+        let named = sections.into_iter().map(|(prefix, id)| (id, provider(keys, &prefix, &shared))).collect();
+        Self { root: provider(keys, ROOT, &shared), named }
     }
 
     /// Returns the provider that the value of `key` names.
@@ -170,46 +191,68 @@ impl Providers {
     }
 }
 
-fn provider(keys: &mut Keys, prefix: &str, refresh_interval: Duration) -> Arc<Provider> {
+fn provider(keys: &mut Keys, prefix: &str, shared: &Shared) -> Arc<Provider> {
+    let Shared { refresh_interval, plain_http, .. } = *shared;
     let key = |name| format!("{prefix}.{name}");
     // Only single sign-on in the management UI uses these.
     for name in ["authorization_endpoint", "token_endpoint", "end_session_endpoint"] {
-        https_url(keys, &key(name));
+        url(keys, &key(name), plain_http);
     }
-    let jwks_uri = https_url(keys, &key("jwks_uri")).or(https_url(keys, &key("jwks_url")));
-    let location = jwks_uri.map(Location::Jwks).or(discovery_url(keys, prefix).map(Location::Discovery));
+    let [jwks_uri, jwks_url, issuer] =
+        ["jwks_uri", "jwks_url", "issuer"].map(|name| url(keys, &key(name), plain_http));
+    let discovery = discovery_url(keys, prefix, issuer.as_ref());
+    let location = jwks_uri.or(jwks_url).map(Location::Jwks).or(discovery.map(Location::Discovery));
     keys.rename(&key("https.peer_verification"), &key("https.verify"));
     let tls = ClientTls::from_keys(keys, &key("https"));
     Arc::new(Provider {
+        issuers: accepted_issuers(keys, prefix, issuer.as_ref(), shared),
         algorithms: algorithms(keys, &key("algorithms")),
         default_key: keys.take(&key("default_key")),
         static_keys: static_keys(keys, &key("signing_keys")),
-        jwks: location
-            .map(|location| KeyCache::new(Box::new(Endpoint::new(location, &tls)), refresh_interval)),
+        jwks: location.map(|location| {
+            KeyCache::new(Box::new(Endpoint::new(location, &tls, plain_http)), refresh_interval)
+        }),
     })
 }
 
-fn discovery_url(keys: &mut Keys, prefix: &str) -> Option<Uri> {
+/// The check is opt-in, because some providers sign with another issuer than the URL at which the node reaches them.
+fn accepted_issuers(
+    keys: &mut Keys,
+    prefix: &str,
+    issuer: Option<&Uri>,
+    shared: &Shared,
+) -> Option<Vec<String>> {
+    let verify = keys.boolean(&format!("{prefix}.verify_iss")).unwrap_or(shared.verify_issuer);
+    let lists = [keys.take_list(&format!("{prefix}.accepted_issuers")), shared.accepted_issuers.clone()];
+    let listed = lists.into_iter().find(|list| !list.is_empty());
+    listed.or_else(|| verify.then(|| Vec::from_iter(issuer.map(Uri::to_string))))
+}
+
+fn discovery_url(keys: &mut Keys, prefix: &str, issuer: Option<&Uri>) -> Option<Uri> {
     let path_key = format!("{prefix}.discovery_endpoint_path");
     let path = keys.take(&path_key);
     let path = path.as_deref().unwrap_or(".well-known/openid-configuration").trim_start_matches('/');
     let parameters = keys.take_below(&format!("{prefix}.discovery_endpoint_params"));
-    let issuer = https_url(keys, &format!("{prefix}.issuer"))?;
+    let issuer = issuer?;
     let mut query = form_urlencoded::Serializer::for_suffix(issuer.query().unwrap_or_default().to_owned(), 0);
     let query = query.extend_pairs(parameters).finish();
     let separator = if query.is_empty() { "" } else { "?" };
     let url = format!(
-        "https://{}{}/{path}{separator}{query}",
+        "{}://{}{}/{path}{separator}{query}",
+        issuer.scheme_str()?,
         issuer.authority()?,
         issuer.path().trim_end_matches('/')
     );
     url.parse().map_err(|_| keys.error(&path_key, "is not a valid URL path")).ok()
 }
 
-fn https_url(keys: &mut Keys, key: &str) -> Option<Uri> {
-    let url = discovery::parse_https_url(&keys.take(key)?);
+fn url(keys: &mut Keys, key: &str, plain_http: PlainHttp) -> Option<Uri> {
+    let url = discovery::parse_url(&keys.take(key)?, plain_http);
     if url.is_none() {
-        keys.error(key, "expected an https:// URL");
+        keys.error(
+            key,
+            format!("expected an https:// URL; http:// needs a loopback host or {ALLOW_PLAIN_HTTP} = true"),
+        );
     }
     url
 }

@@ -1,5 +1,7 @@
 //! Downloads a provider's JWKS, from a configured URL or from the one in its discovery document.
 
+use std::net::IpAddr;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::{StatusCode, Uri};
@@ -17,7 +19,16 @@ pub(super) enum Location {
     Discovery(Uri),
 }
 
+/// The hosts that may be reached without TLS, which lets an attacker on the network path supply signing keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PlainHttp {
+    Never,
+    Loopback,
+    AnyHost,
+}
+
 pub(super) struct Endpoint {
+    plain_http: PlainHttp,
     location: Location,
     client: HttpClient,
     /// The discovered URL of the JWKS. It is discarded when a fetch fails, because the JWKS may have moved.
@@ -25,13 +36,24 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(super) fn new(location: Location, tls: &ClientTls) -> Self {
-        Self { location, client: HttpClient::new(tls, FETCH_TIMEOUT), discovered: Mutex::default() }
+    pub(super) fn new(location: Location, tls: &ClientTls, plain_http: PlainHttp) -> Self {
+        Self {
+            plain_http,
+            location,
+            client: HttpClient::new(tls, FETCH_TIMEOUT),
+            discovered: Mutex::default(),
+        }
     }
 
     async fn discover(&self, url: &Uri) -> Result<Uri, String> {
         let document = serde_json::from_slice::<Value>(&self.get(url).await?).ok();
-        let jwks_uri = document.and_then(|document| parse_https_url(document.get("jwks_uri")?.as_str()?));
+        // A remote provider's document must not point at a port on this machine.
+        let plain_http = match self.plain_http {
+            PlainHttp::Loopback if url.scheme_str() == Some("https") => PlainHttp::Never,
+            configured => configured,
+        };
+        let jwks_uri =
+            document.and_then(|document| parse_url(document.get("jwks_uri")?.as_str()?, plain_http));
         jwks_uri
             .ok_or_else(|| describe(url, "the discovery document has no jwks_uri that starts with https://"))
     }
@@ -60,15 +82,27 @@ impl KeySource for Endpoint {
     }
 }
 
-/// Rejects plain HTTP, which would let anyone on the network path supply signing keys.
-pub(super) fn parse_https_url(text: &str) -> Option<Uri> {
+/// Parses a provider's URL. Returns `None` if it is malformed or its scheme is not allowed.
+pub(super) fn parse_url(text: &str, plain_http: PlainHttp) -> Option<Uri> {
     let url: Uri = text.parse().ok()?;
-    (url.scheme_str() == Some("https") && !url.host()?.is_empty()).then_some(url)
+    let host = url.host().filter(|host| !host.is_empty())?;
+    let is_allowed = match (url.scheme_str()?, plain_http) {
+        ("https", _) | ("http", PlainHttp::AnyHost) => true,
+        ("http", PlainHttp::Loopback) => {
+            host.eq_ignore_ascii_case("localhost")
+                || host
+                    .trim_matches(['[', ']'])
+                    .parse::<IpAddr>()
+                    .is_ok_and(|ip| ip.to_canonical().is_loopback())
+        }
+        _ => false,
+    };
+    is_allowed.then_some(url)
 }
 
 /// Names the URL without its credentials and query.
 fn describe(url: &Uri, problem: impl std::fmt::Display) -> String {
     let host =
         url.authority().and_then(|authority| authority.as_str().rsplit('@').next()).unwrap_or_default();
-    format!("https://{host}{}: {problem}", url.path())
+    format!("{}://{host}{}: {problem}", url.scheme_str().unwrap_or_default(), url.path())
 }

@@ -11,6 +11,8 @@ use crate::check::Refusal;
 
 /// An issuer of tokens.
 pub(super) struct Provider {
+    /// The accepted values of `iss`. `None` disables the check.
+    pub(super) issuers: Option<Vec<String>>,
     /// `None` allows every algorithm that fits the key.
     pub(super) algorithms: Option<Vec<Algorithm>>,
     /// The key ID for tokens without one.
@@ -20,8 +22,14 @@ pub(super) struct Provider {
 }
 
 impl Provider {
-    /// Verifies the token's signature. This waits only if the key is unknown. Cancel safe.
+    /// Verifies the token's issuer and signature. This waits only if the key is unknown. Cancel safe.
     pub(super) async fn verify(&self, token: &Token<'_>) -> Result<(), Refusal> {
+        let issuer = token.claims.get("iss").and_then(|issuer| Some(issuer.as_str()?.trim_end_matches('/')));
+        if let Some(accepted) = &self.issuers
+            && !accepted.iter().any(|one| Some(one.trim_end_matches('/')) == issuer)
+        {
+            return Err(InvalidToken::UnknownIssuer.into());
+        }
         if self.algorithms.as_ref().is_some_and(|allowed| !allowed.contains(&token.algorithm)) {
             return Err(InvalidToken::ForbiddenAlgorithm(token.algorithm).into());
         }

@@ -18,6 +18,8 @@ use crate::backend::{Account, Rules};
 const SCOPES_MAX: usize = 2048;
 /// The end of the year 9999. Later expiry times are capped, so that arithmetic on them cannot overflow.
 const EXPIRY_MAX_S: u64 = 253_402_300_799;
+/// The minimum leeway for `nbf`. Providers set it to their current time, so any clock skew would refuse new tokens.
+const NOT_BEFORE_LEEWAY: Duration = Duration::from_secs(30);
 /// Where Keycloak puts the permissions in a requesting party token.
 const KEYCLOAK_PERMISSIONS: &str = "authorization.permissions.scopes";
 
@@ -72,7 +74,7 @@ impl ResourceServer {
         }
     }
 
-    /// Returns when the token expires, including the leeway. Like RabbitMQ, this does not read `nbf` or `iat`.
+    /// Returns when the token expires, including the leeway.
     pub(super) fn expiry(
         &self,
         claims: &Claims,
@@ -83,17 +85,27 @@ impl ResourceServer {
             None if self.require_expiry => return Err(InvalidToken::NoExpiry),
             None => return Ok(None),
         };
-        // The cast drops the fraction and turns a negative number into 0.
-        let expiry = UNIX_EPOCH + Duration::from_secs((seconds as u64).min(EXPIRY_MAX_S));
+        let expiry = timestamp(seconds);
         match now.duration_since(expiry) {
             Ok(elapsed) if elapsed >= self.leeway => Err(InvalidToken::Expired(elapsed.as_secs())),
             Ok(_) | Err(_) => Ok(Some(expiry + self.leeway)),
         }
     }
 
+    fn check_not_before(&self, claims: &Claims, now: SystemTime) -> Result<(), InvalidToken> {
+        let Some(seconds) = claims.get("nbf").filter(|value| !value.is_null()) else { return Ok(()) };
+        match timestamp(seconds.as_f64().ok_or(InvalidToken::InvalidNotBefore)?).duration_since(now) {
+            Ok(early) if early > self.leeway.max(NOT_BEFORE_LEEWAY) => {
+                Err(InvalidToken::NotYetValid(early.as_secs()))
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
     /// Builds the account for a token whose signature has been verified.
     pub(super) fn account(&self, claims: &Claims, now: SystemTime) -> Result<Account, InvalidToken> {
         let expires_at = self.expiry(claims, now)?;
+        self.check_not_before(claims, now)?;
         let scopes = self.scopes(claims);
         if scopes.len() > SCOPES_MAX {
             return Err(InvalidToken::TooManyScopes(SCOPES_MAX));
@@ -159,6 +171,11 @@ impl ResourceServer {
             _ => {}
         }
     }
+}
+
+fn timestamp(seconds: f64) -> SystemTime {
+    // The cast drops the fraction and turns a negative number into 0.
+    UNIX_EPOCH + Duration::from_secs((seconds as u64).min(EXPIRY_MAX_S))
 }
 
 /// Returns the words of a space-separated string, or the strings in a list.

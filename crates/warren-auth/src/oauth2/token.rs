@@ -31,6 +31,12 @@ pub(super) enum InvalidToken {
     InvalidExpiry,
     #[error("the token expired {0} s ago")]
     Expired(u64),
+    #[error("the token's nbf claim is not a number")]
+    InvalidNotBefore,
+    #[error("the token is not valid for another {0} s (nbf)")]
+    NotYetValid(u64),
+    #[error("the token's iss claim is not an accepted issuer")]
+    UnknownIssuer,
     #[error("the token is signed with {0:?}, which is not among the configured algorithms")]
     ForbiddenAlgorithm(Algorithm),
     #[error("the token is signed with {0:?}, which does not fit the type of its signing key")]

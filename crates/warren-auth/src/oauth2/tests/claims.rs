@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 use super::object;
 use crate::oauth2::resource_server::ResourceServer;
 use crate::oauth2::token::InvalidToken::{
-    AmbiguousAudience, Expired, InvalidExpiry, NoExpiry, TooManyScopes, UnknownAudience,
+    AmbiguousAudience, Expired, InvalidExpiry, InvalidNotBefore, NoExpiry, NotYetValid, TooManyScopes,
+    UnknownAudience,
 };
 
 fn at(seconds: u64) -> SystemTime {
@@ -41,11 +42,14 @@ fn the_audience_selects_exactly_one_resource_server() {
 }
 
 #[test]
-fn a_token_is_valid_until_its_expiry() {
+fn a_token_is_valid_from_nbf_until_its_expiry() {
     let strict = ResourceServer::new("mq");
     let lenient = ResourceServer { require_expiry: false, leeway: Duration::from_secs(5), ..strict.clone() };
     let cases = [
-        (&strict, json!({"exp": 101, "nbf": 500, "iat": 500}), Ok(Some(at(101)))),
+        (&strict, json!({"exp": 101, "nbf": 130, "iat": 500}), Ok(Some(at(101)))),
+        (&strict, json!({"exp": 500, "nbf": 131}), Err(NotYetValid(31))),
+        (&lenient, json!({"nbf": 131}), Err(NotYetValid(31))),
+        (&lenient, json!({"nbf": "1"}), Err(InvalidNotBefore)),
         (&strict, json!({"exp": 101.9}), Ok(Some(at(101)))),
         (&strict, json!({"exp": 100}), Err(Expired(0))),
         (&strict, json!({"exp": -1}), Err(Expired(100))),

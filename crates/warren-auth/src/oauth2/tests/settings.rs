@@ -116,7 +116,9 @@ fn all_of_rabbitmqs_provider_keys_are_taken() {
 fn an_invalid_setting_is_reported_by_its_key() {
     let cases = [
         ("resource_server_id =", "resource_server_id"),
-        ("issuer = http://localhost", "issuer"),
+        ("issuer = http://localhost.test", "issuer"),
+        ("jwks_uri = http://localhost@idp.test/keys", "jwks_uri"),
+        ("verify_iss = true", "verify_iss"),
         ("jwks_uri = localhost/keys", "jwks_uri"),
         ("issuer = https://localhost\ndiscovery_endpoint_path = a b", "discovery_endpoint_path"),
         ("verify_aud = no", "verify_aud"),
@@ -137,5 +139,38 @@ fn an_invalid_setting_is_reported_by_its_key() {
             [format!("auth_oauth2.{key}")]
         );
         assert!(!errors[0].problem.contains("secret"), "{line}");
+    }
+}
+
+#[test]
+fn plain_http_needs_a_loopback_host_or_the_opt_in() {
+    for rest in ["localhost:8080", "127.0.0.2", "[::1]:8080", "idp.test\nallow_plain_http = true"] {
+        backend(&format!(
+            "resource_server_id = mq\noauth_providers.p.issuer = http://{rest}\ndefault_oauth_provider = p"
+        ));
+    }
+}
+
+#[tokio::test]
+async fn the_issuer_is_checked_only_on_request() {
+    for (setting, expected) in [
+        ("", [true, true, true]),
+        ("verify_iss = true", [true, false, false]),
+        ("oauth_providers.p.verify_iss = true", [true, false, false]),
+        ("accepted_issuers.1 = other", [false, true, false]),
+        ("oauth_providers.p.accepted_issuers.1 = other", [false, true, false]),
+    ] {
+        let backend = backend(&format!(
+            "resource_server_id = mq
+             default_oauth_provider = p
+             oauth_providers.p.issuer = https://localhost
+             oauth_providers.p.signing_keys.k = KEY_A
+             oauth_providers.p.default_key = k
+             {setting}"
+        ));
+        for (issuer, expected) in [Some("https://localhost"), Some("other"), None].into_iter().zip(expected) {
+            let claims = json!({"aud": "mq", "exp": 1e11, "iss": issuer});
+            assert_eq!(log_in(&backend, SECRET, claims).await.is_ok(), expected, "{setting}: {issuer:?}");
+        }
     }
 }
