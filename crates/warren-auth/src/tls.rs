@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, version};
 use warren_tls::{Options, ServerNameIndication, TlsError};
 
 use crate::keys::Keys;
 
-/// Options that only apply to servers, or that choose between behaviours that Warren does not have.
+/// Options that only apply to servers, to Erlang's logging, or to renegotiation, which Warren always refuses.
 const WITHOUT_EFFECT: &[&str] = &[
     "client_renegotiation",
     "dh",
@@ -17,53 +18,65 @@ const WITHOUT_EFFECT: &[&str] = &[
     "fail_if_no_peer_cert",
     "honor_cipher_order",
     "honor_ecc_order",
-    "hostname_verification",
     "log_alert",
     "log_level",
-    "reuse_sessions",
     "secure_renegotiate",
 ];
 
 /// The TLS configuration for the connections to a backend's servers.
 #[derive(Clone)]
-pub(crate) struct ClientTls(Option<Arc<ClientConfig>>);
+pub(crate) struct ClientTls {
+    config: Option<Arc<ClientConfig>>,
+    /// The name to send and verify instead of the host's.
+    pub(crate) server_name: Option<ServerName<'static>>,
+}
 
 impl ClientTls {
     /// Reads the options below `prefix`. By default the server's certificate is verified against the system's CAs.
     pub(crate) fn from_keys(keys: &mut Keys, prefix: &str) -> Self {
         let key = |name: &str| format!("{prefix}.{name}");
         // `ssl_options = none` selects the defaults.
-        keys.take(prefix);
+        if keys.take(prefix).is_some_and(|value| value != "none") {
+            keys.error(prefix, format!("expected none, or keys such as {prefix}.cacertfile"));
+        }
         WITHOUT_EFFECT.iter().for_each(|name| drop(keys.take(&key(name))));
         if keys.take(&key("crl_check")).is_some_and(|check| check != "false") {
             keys.error(&key("crl_check"), "Warren does not check certificate revocation lists");
         }
-        if !keys.take_list(&key("ciphers")).is_empty() {
-            keys.warn(&key("ciphers"), "has no effect; Warren offers only AES-GCM and ChaCha20-Poly1305");
-        }
         let [cacertfile, certfile, keyfile, password] =
             ["cacertfile", "certfile", "keyfile", "password"].map(|name| keys.take(&key(name)));
+        if keyfile.is_some() && certfile.is_none() {
+            keys.error(&key("keyfile"), "needs certfile");
+        }
+        let (indication, server_name) = server_name(keys, &key("sni"));
+        let reuses_sessions = keys.boolean(&key("reuse_sessions")).unwrap_or(true);
         let options = Options {
             cacertfile: cacertfile.as_deref(),
             certfile: certfile.as_deref(),
             keyfile: keyfile.as_deref(),
             key_password: password.as_deref(),
-            verify: verifies(keys, &key("verify")),
+            verify: is_enabled(keys, &key("verify"), ["verify_peer", "verify_none"]),
+            accepts_wildcards: is_enabled(keys, &key("hostname_verification"), ["wildcard", "none"]),
+            ciphers: &keys.take_list(&key("ciphers")),
             depth: keys.parse(&key("depth"), "a number"),
-            server_name: &server_name(keys, &key("sni")),
+            server_name: &indication,
             versions: &versions(keys, &key("versions")),
         };
         // The backend may not use TLS at all, so a system without CAs is not an error yet.
         if options.verify && cacertfile.is_none() && certfile.is_none() && !warren_tls::has_system_cas() {
-            return Self(None);
+            return Self { config: None, server_name };
         }
         let config = warren_tls::client_config::<TlsError>(options, |file| Ok(PathBuf::from(file)));
-        Self(config.map_err(|error| keys.error(prefix, error.0)).ok().map(Arc::new))
+        let mut config = config.map_err(|error| keys.error(prefix, error.0)).ok();
+        if let Some(config) = config.as_mut().filter(|_| !reuses_sessions) {
+            config.resumption = Resumption::disabled();
+        }
+        Self { config: config.map(Arc::new), server_name }
     }
 
     /// Returns the configuration. Without any CA, it trusts no server.
     pub(crate) fn config(&self) -> Arc<ClientConfig> {
-        self.0.clone().unwrap_or_else(|| {
+        self.config.clone().unwrap_or_else(|| {
             let provider = Arc::new(rustls::crypto::ring::default_provider());
             #[expect(clippy::expect_used, reason = "ring supports the default versions")]
             let builder = ClientConfig::builder_with_provider(provider)
@@ -74,24 +87,26 @@ impl ClientTls {
     }
 }
 
-fn verifies(keys: &mut Keys, key: &str) -> bool {
-    match keys.take(key).as_deref() {
-        Some("verify_none") => return false,
-        None | Some("verify_peer") => {}
-        Some(other) => keys.error(key, format!("expected verify_peer or verify_none, found {other:?}")),
+/// Reads an option with two values, of which `on` is the default.
+fn is_enabled(keys: &mut Keys, key: &str, [on, off]: [&str; 2]) -> bool {
+    let Some(value) = keys.take(key) else { return true };
+    if value != on && value != off {
+        keys.error(key, format!("expected {on} or {off}, found {value:?}"));
     }
-    true
+    value != off
 }
 
-fn server_name(keys: &mut Keys, key: &str) -> ServerNameIndication {
-    match keys.take(key) {
-        None => ServerNameIndication::Host,
-        Some(name) if name == "none" || name == "disable" => ServerNameIndication::Disabled,
+fn server_name(keys: &mut Keys, key: &str) -> (ServerNameIndication, Option<ServerName<'static>>) {
+    match keys.take(key).as_deref() {
+        // In RabbitMQ, `none` leaves the option unset, so the host's name is still verified.
+        None | Some("none") => (ServerNameIndication::Host, None),
+        Some("disable") => (ServerNameIndication::Disabled, None),
         Some(name) => {
-            if ServerName::try_from(name.as_str()).is_err() {
-                keys.error(key, format!("expected a host name or none, found {name:?}"));
+            let parsed = ServerName::try_from(name.to_owned()).ok();
+            if parsed.is_none() {
+                keys.error(key, format!("expected a host name, none or disable, found {name:?}"));
             }
-            ServerNameIndication::Name(name)
+            (ServerNameIndication::Name(name.to_owned()), parsed)
         }
     }
 }

@@ -1,6 +1,7 @@
 //! TLS configurations: [`server`] for listeners, [`cluster`] for connections between nodes, and this module for
 //! connections to other brokers and to authentication servers.
 
+mod ciphers;
 pub mod cluster;
 mod files;
 mod pem;
@@ -12,7 +13,7 @@ mod verifier;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, SupportedProtocolVersion};
 
@@ -58,6 +59,10 @@ pub struct Options<'a> {
     pub server_name: &'a ServerNameIndication,
     /// The protocol versions to offer.
     pub versions: &'a [&'static SupportedProtocolVersion],
+    /// The cipher suites to offer, by their IANA or OpenSSL names. An empty list offers all suites.
+    pub ciphers: &'a [String],
+    /// Whether a subject alternative name such as `*.example.com` can match the server's name.
+    pub accepts_wildcards: bool,
 }
 
 /// The reason why the certificates or the key are unusable.
@@ -74,12 +79,14 @@ pub fn client_config<E: From<TlsError>>(
     options: Options<'_>,
     locate: impl Fn(&str) -> Result<PathBuf, E>,
 ) -> Result<ClientConfig, E> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(ciphers::provider(options.ciphers));
+    let mut versions = options.versions.to_vec();
+    versions.retain(|version| provider.cipher_suites.iter().any(|suite| suite.version() == *version));
     let trust = options.verify.then(|| trust(options, &locate)).transpose()?;
     let verifier = Verifier { trust, algorithms: provider.signature_verification_algorithms };
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(options.versions)
-        .map_err(|error| TlsError(error.to_string()))?
+        .with_protocol_versions(&versions)
+        .map_err(|_| TlsError(server::TlsError::NoCipherSuite.to_string()))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match options.certfile {

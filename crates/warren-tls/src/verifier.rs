@@ -10,6 +10,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, Error, RootCertStore};
 use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
 
 use crate::v1::{self, V1Certificate, check_validity};
 use crate::{Options, ServerNameIndication};
@@ -31,6 +32,7 @@ pub(super) struct Trust {
     /// Maximum number of intermediate certificates.
     depth: usize,
     checks_name: bool,
+    accepts_wildcards: bool,
     /// The name to check instead of the host's.
     name: Option<ServerName<'static>>,
 }
@@ -45,6 +47,7 @@ impl Trust {
             private_cas: if options.cacertfile.is_some() { ca_certificates } else { Vec::new() },
             depth: options.depth.unwrap_or(usize::MAX),
             checks_name: *options.server_name != ServerNameIndication::Disabled,
+            accepts_wildcards: options.accepts_wildcards,
             name: match options.server_name {
                 ServerNameIndication::Name(name) => name.clone().try_into().ok(),
                 ServerNameIndication::Host | ServerNameIndication::Disabled => None,
@@ -94,6 +97,11 @@ impl ServerCertVerifier for Verifier {
             )?;
             verify_server_name(&parsed, name)
         };
+        let name_check =
+            name_check.and_then(|()| match trust.accepts_wildcards || has_exact_name(&leaf, name) {
+                true => Ok(()),
+                false => Err(CertificateError::NotValidForName.into()),
+            });
         let is_exempt =
             || !trust.checks_name || has_common_name(&leaf, name) && trust.accepts_common_name(intermediates);
         match name_check {
@@ -109,6 +117,15 @@ pub(super) fn parse<'a>(
     certificate: &'a CertificateDer<'_>,
 ) -> Result<X509Certificate<'a>, CertificateError> {
     v1::parse(certificate).ok_or(CertificateError::BadEncoding)
+}
+
+/// Whether a certificate that is valid for `name` lists it without a wildcard.
+fn has_exact_name(leaf: &X509Certificate<'_>, name: &ServerName<'_>) -> bool {
+    let ServerName::DnsName(host) = name else { return true };
+    let host = host.as_ref().trim_end_matches('.');
+    let is_host =
+        |one: &GeneralName<'_>| matches!(one, GeneralName::DNSName(one) if one.eq_ignore_ascii_case(host));
+    matches!(leaf.subject_alternative_name(), Ok(Some(names)) if names.value.general_names.iter().any(is_host))
 }
 
 /// Whether the certificate has no subject alternative name, and a common name that matches (RFC 6125, 6.4.4).

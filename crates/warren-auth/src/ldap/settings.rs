@@ -138,19 +138,18 @@ fn servers(keys: &mut Keys) -> Vec<Server> {
     if ldaps && start_tls {
         keys.warn("auth_ldap.use_starttls", "has no effect, because auth_ldap.use_ssl is set");
     }
-    if optional(keys, TLS_OPTIONS).is_some() {
-        keys.error(TLS_OPTIONS, "expected none, or keys such as auth_ldap.ssl_options.cacertfile");
-    }
-    let sni = optional(keys, "auth_ldap.ssl_options.sni");
-    let config = (ldaps || start_tls).then(|| ClientTls::from_keys(keys, TLS_OPTIONS).config());
-    if config.is_none() && !keys.take_below(TLS_OPTIONS).is_empty() {
+    let tls = (ldaps || start_tls).then(|| ClientTls::from_keys(keys, TLS_OPTIONS));
+    if tls.is_none() && (optional(keys, TLS_OPTIONS).is_some() || !keys.take_below(TLS_OPTIONS).is_empty()) {
         keys.warn(TLS_OPTIONS, "has no effect without auth_ldap.use_ssl or auth_ldap.use_starttls");
     }
-    let sni = sni.and_then(|name| server_name(keys, "auth_ldap.ssl_options.sni", &name));
     let server = |host: String| {
         let name = server_name(keys, "auth_ldap.servers", &host)?;
-        let name = sni.clone().unwrap_or(name);
-        Some(Server { host, port, tls: config.clone().map(|config| Tls { config, name, start_tls: !ldaps }) })
+        let tls = tls.as_ref().map(|tls| Tls {
+            config: tls.config(),
+            name: tls.server_name.clone().unwrap_or(name),
+            start_tls: !ldaps,
+        });
+        Some(Server { host, port, tls })
     };
     hosts.into_iter().filter_map(server).collect()
 }

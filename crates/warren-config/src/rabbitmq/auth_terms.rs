@@ -162,7 +162,6 @@ impl Writer<'_> {
                     self.option(&child(path, option), option, value);
                 }
             }
-            ("sni", ..) if term.value == Value::Atom("disable".to_owned()) => self.set(path, "none", term),
             _ => self.values(path, term),
         }
     }

@@ -103,12 +103,10 @@ pub(super) fn configure(files: &TlsFiles, texts: &[Vec<u8>]) -> Result<ServerCon
         files.authority.as_ref().and_then(|path| read_certificates(path, text(2)).ok()).unwrap_or_default();
     complete_chain(&mut chain, &cas);
     let key = private_key(&files.key, text(1), files.key_password.as_ref())?;
-    let mut provider = rustls::crypto::ring::default_provider();
-    let allowed: Vec<String> = files.ciphers.iter().map(|name| suite_key(name)).collect();
+    let mut provider = crate::ciphers::provider(&files.ciphers);
     provider.cipher_suites.retain(|suite| {
         let version = if suite.tls13().is_some() { TlsVersion::V13 } else { TlsVersion::V12 };
-        (files.versions.is_empty() || files.versions.contains(&version))
-            && (allowed.is_empty() || allowed.contains(&suite_key(&format!("{:?}", suite.suite()))))
+        files.versions.is_empty() || files.versions.contains(&version)
     });
     // Disable versions that have no cipher suite. Otherwise a client could negotiate one and fail.
     let mut versions = rustls::ALL_VERSIONS.to_vec();
@@ -138,21 +136,6 @@ pub(super) fn configure(files: &TlsFiles, texts: &[Vec<u8>]) -> Result<ServerCon
     Ok(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
 }
 
-/// Reduces the IANA, OpenSSL, Erlang and rustls names of a cipher suite to one form. The hash is dropped, because
-/// the cipher determines it for every supported suite.
-fn suite_key(name: &str) -> String {
-    let name = name.to_ascii_lowercase();
-    let parts: Vec<&str> = name.split(['-', '_', ':']).collect();
-    // The prefix distinguishes TLS 1.3's `TLS_AES_128_GCM_SHA256` from TLS 1.2's `AES128-GCM-SHA256`.
-    let prefix = if parts.contains(&"with") { "" } else { "tls13" };
-    let part = |part| match part {
-        "tls" | "tls13" | "any" => prefix,
-        "with" | "aead" | "null" | "sha256" | "sha384" => "",
-        part => part,
-    };
-    parts.iter().copied().map(part).collect()
-}
-
 fn private_key(
     path: &Path,
     bytes: &[u8],
@@ -177,28 +160,4 @@ fn private_key(
         .decrypt(&password.0)
         .map_err(|cause| error(format!("failed to decrypt the key ({cause}); check the password")))?;
     Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cipher_suite_aliases_are_unambiguous() {
-        let suites = rustls::crypto::ring::default_provider().cipher_suites;
-        let tls12 = Some("TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384");
-        for (name, expected) in [
-            ("ECDHE-RSA-AES256-GCM-SHA384", tls12),
-            ("TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384", tls12),
-            ("ecdhe_rsa:aes_256_gcm:aead:sha384", tls12),
-            ("ECDHE-ECDSA-CHACHA20-POLY1305", Some("TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256")),
-            ("TLS_AES_128_GCM_SHA256", Some("TLS13_AES_128_GCM_SHA256")),
-            ("AES128-GCM-SHA256", None),
-            ("ECDHE-RSA-AES256-SHA384", None),
-        ] {
-            let names = suites.iter().map(|suite| format!("{:?}", suite.suite()));
-            let selected: Vec<String> = names.filter(|suite| suite_key(suite) == suite_key(name)).collect();
-            assert_eq!(selected, Vec::from_iter(expected), "{name}");
-        }
-    }
 }

@@ -69,7 +69,7 @@ fn ldap_terms_become_keys_and_queries_keep_their_syntax() {
             "auth_ldap.servers.1 = a",
             "auth_ldap.servers.2 = b",
             "auth_ldap.ssl_options.hostname_verification = wildcard",
-            "auth_ldap.ssl_options.sni = none",
+            "auth_ldap.ssl_options.sni = disable",
             "auth_ldap.ssl_options.versions.1 = tlsv1.3",
         ]
     );
@@ -114,14 +114,28 @@ fn a_query_may_span_lines_in_rabbitmq_conf() {
 }
 
 #[test]
-fn tls_options_that_cannot_grant_access_are_accepted() {
-    let options = "auth_ldap.use_ssl = true\nauth_ldap.ssl_options.verify = verify_none\n\
-        auth_ldap.ssl_options.fail_if_no_peer_cert = false\nauth_ldap.ssl_options.ciphers.1 = AES256-SHA";
-    let image = Image::new(&[("rabbitmq.conf", &format!("{LDAP_THEN_INTERNAL}{options}"))]);
-    assert_eq!(chain(&image), ["ldap", "internal"]);
-    assert!(
-        image.load().warnings[0].contains("rabbitmq.conf:7: auth_ldap.ssl_options.ciphers: has no effect")
-    );
+fn a_tls_option_that_cannot_be_honoured_is_refused() {
+    let with = |option: &str| {
+        let tls = "auth_ldap.use_ssl = true\nauth_ldap.ssl_options.verify = verify_none";
+        Image::new(&[(
+            "rabbitmq.conf",
+            &format!("{LDAP_THEN_INTERNAL}{tls}\nauth_ldap.ssl_options.{option}"),
+        )])
+    };
+    for option in ["fail_if_no_peer_cert = false", "ciphers.1 = ECDHE-RSA-AES256-GCM-SHA384"] {
+        assert_eq!(chain(&with(option)), ["ldap", "internal"], "{option}");
+    }
+    for option in [
+        "ciphers.1 = AES256-SHA",
+        "hostname_verification = off",
+        "reuse_sessions = never",
+        "keyfile = key.pem",
+        "crl_check = peer",
+        "psk_identity = a",
+        "versions.1 = tlsv1.1",
+    ] {
+        assert!(with(option).errors()[0].contains("auth_ldap.ssl_options"), "{option}");
+    }
 }
 
 #[test]

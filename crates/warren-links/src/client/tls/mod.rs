@@ -22,6 +22,8 @@ pub(super) fn config(options: &TlsOptions, limits: &LinkLimits) -> Result<Client
         depth: options.depth,
         server_name: &options.server_name,
         versions: rustls::DEFAULT_VERSIONS,
+        ciphers: &[],
+        accepts_wildcards: true,
     };
     warren_tls::client_config(options, |file| allowed_path(limits, file))
 }
