@@ -200,6 +200,13 @@ def test_a_session_follows_the_backend_and_survives_its_outage(site, node):
         assert http(node, "DELETE", "/warren/auth-cache") == (200, {"unreachable_nodes": []})
         assert [whoami(one, session) for one in site.nodes] == [expected, expected]
 
+    def is_not_replayed():
+        before = len(site.service.calls(name))
+        assert [whoami(one, session) for one in site.nodes] == [401, 401]
+        return len(site.service.calls(name)) == before
+
+    eventually(is_not_replayed, "the refused password is no longer sent")
+
 
 def test_a_session_and_its_event_stream_end_when_the_token_expires(site, node):
     expiry = int(time.time()) + 8

@@ -15,7 +15,7 @@ from kit import amqp, amqp10, mqtt, stomp, stream
 from kit.amqp10_codec import message
 from kit.auth_server import DROP, HANG, AuthServer
 from kit.http import http
-from kit.stream_codec import Code
+from kit.stream_codec import Code, Key
 from kit.wait import eventually
 from oauth2_broker import unique, warren
 
@@ -206,7 +206,7 @@ def test_a_running_publisher_survives_an_outage_but_not_a_revocation(node):
         client.publish_confirmed(1, "amq.fanout", "", b"")
         time.sleep(0.02)
     client.publish_confirmed(1, "amq.fanout", "", b"")
-    verdict[0] = "deny"
+    verdict[0] = 403
     eventually(
         lambda: client.publish(1, "amq.fanout", "") or client.recv().name == "channel.close", "refused"
     )
@@ -371,3 +371,57 @@ def test_a_fault_postpones_the_resumption_of_an_mqtt_session(node):
     assert mqtt.Client(address, 5, user).connect(**options).reason == 0x88
     node.service.add_user(user)
     mqtt.Client(address, 5, user).open(**options).disconnect()
+
+
+@warren_only
+def test_a_stream_publisher_survives_an_outage_but_not_a_revocation(node):
+    verdicts = {}
+    user = node.service.add_user(unique(), check=lambda _, sent: verdicts.get(sent.get("name"), "allow"))
+    client = stream.Connection(("127.0.0.1", node.stream_port)).login(user=user, password="secret")
+    names = client.create(unique()), client.create(unique())
+    kept, revoked = map(client.publisher, names)
+    verdicts.update(zip(names, (503, (401, "deny")), strict=True))
+    before = len(node.service.calls(user, "resource"))
+    eventually(
+        lambda: revoked.send(b"a") and revoked.outcomes(1)[0][1] != Code.OK, "the publisher is revoked"
+    )
+    client.expect(Key.METADATA_UPDATE)
+    assert {sent["name"] for sent in node.service.calls(user, "resource")[before:]} == set(names)
+    kept.store(b"b")
+
+
+@warren_only
+@pytest.mark.parametrize("status", [301, 302, 307, 308])
+def test_a_redirect_is_followed_only_within_the_origin(cached, status):
+    def log_in_through(location):
+        user, redirect = unique(), (status, "", ("Location", location))
+        cached.service.users[user] = lambda path, _: "allow" if path == "user/" else redirect
+        return logs_in(cached, user, "secret"), len(cached.service.calls(user))
+
+    assert log_in_through("/user/") == (True, 2)
+    assert log_in_through(f"http://127.0.0.1:{cached.service.port}/user/") == (True, 2)
+    assert log_in_through(f"http://localhost:{cached.service.port}/user/") == (False, 1)
+    assert log_in_through("/user") == (False, 6)
+
+
+@warren_only
+def test_each_protocol_sends_rabbitmqs_login_parameters(cached):
+    def extra_parameters(log_in):
+        log_in(user := cached.service.add_user(unique(), tags="management"))
+        sent = dict(cached.service.calls(user, "user")[0])
+        assert (sent.pop("username"), sent.pop("password")) == (user, "secret")
+        return sent
+
+    streams = ("127.0.0.1", cached.stream_port)
+    for log_in, expected in [
+        (lambda user: amqp10.Connection(cached.address).login(user, "secret"), {}),
+        (lambda user: stream.Connection(streams).login(user=user, password="secret"), {}),
+        (
+            lambda user: stomp.Client.tcp(cached.stomp_port).login(login=user, passcode="secret"),
+            {"vhost": "/"},
+        ),
+        (lambda user: http(cached, "GET", "/exchanges/%2F", user=f"{user}:secret"), {"vhost": "/"}),
+        (lambda user: http(cached, "GET", "/exchanges/missing", user=f"{user}:secret"), {}),
+        (lambda user: http(cached, "GET", "/whoami", user=f"{user}:secret"), {}),
+    ]:
+        assert extra_parameters(log_in) == expected

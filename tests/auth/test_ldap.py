@@ -1,7 +1,8 @@
 """LDAP logins and queries against slapd. The tests share one node, whose chain is `ldap`, then `internal`."""
 
 import pytest
-from kit import amqp, ldap
+from kit import amqp, amqp10, ldap
+from kit.amqp10_codec import message
 from kit.http import http
 from kit.ldap import GROUPS, PEOPLE, log_in, not_on_rabbitmq, password
 from kit.wait import eventually
@@ -22,7 +23,8 @@ auth_ldap.queries.vhost_access = '''
        {vhost, <<"typo">>, {'not', {in_group, "cn=missing,GROUPS"}}}]}
 '''
 auth_ldap.queries.resource_access = '''
-{for, [{resource, exchange, {for, [{permission, configure, {constant, false}},
+{for, [{name, <<"amq.match">>, {exists, "cn=board,GROUPS"}},
+       {resource, exchange, {for, [{permission, configure, {constant, false}},
                                    {permission, write, {constant, true}},
                                    {permission, read, {constant, true}}]}},
        {resource, queue, {'or', [{exists, "cn=${name},GROUPS"},
@@ -125,6 +127,29 @@ def test_a_refused_bind_as_the_user_denies_a_check(node, proxy, code, is_fault):
     client.abort()
     assert proxy.injected
     assert ("returned an error" in closed.reply_text) == is_fault, closed
+
+
+@not_on_rabbitmq("RabbitMQ binds for every check")
+def test_a_changed_password_fails_one_bind_and_running_publishers_follow_the_query(node, proxy):
+    secret = password("carol")
+    session = amqp10.Connection(node.address).login("carol", secret).session()
+    sender = session.sender("/exchanges/amq.match")
+    clients = [amqp.Client(*node.address).login("carol", secret) for _ in range(4)]
+    proxy.faults[secret.encode()] = ldap.result(BIND_RESPONSE, 49)
+    proxy.requests.clear()
+    eventually(lambda: sender.publish(message(b"")) and proxy.saw("cn=board"), "the grant is confirmed")
+    assert not proxy.injected
+    for client in clients:
+        client.send(client.channel(1), "queue.declare", queue="carol-1", exclusive=True)
+    for client in clients:
+        client.expect("channel.close", 1, reply_code=403)
+        client.abort()
+    assert len(proxy.injected) == 1
+    proxy.faults[b"cn=board"] = ldap.result(SEARCH_DONE, 0)
+    eventually(lambda: (sender.send(message(b"")), session.ended(0.5))[1], "the publisher is revoked")
+    assert b"cn=board" in proxy.injected
+    proxy.faults.clear()
+    assert may_declare(node, "carol", "carol-1")
 
 
 def test_a_group_opens_a_vhost(node):

@@ -86,7 +86,18 @@ def test_a_login_fails_over_to_the_server_that_answers(start, slapd):
         node = start(LDAP_FIRST, PATTERN, hosts=("127.0.0.3", "127.0.0.2", "127.0.0.1"), timeout_ms=6000)
         assert log_in(node, "alice") == 200
         assert log_in(node, "bob") == 200
-        assert len(hung.injected) == 1
+        assert hung.injected
+        assert not hung.saw("password-of-")
+
+
+@not_on_rabbitmq("RabbitMQ retries binds")
+def test_a_bind_is_repeated_only_if_the_server_was_busy(start, slapd):
+    with ldap.Proxy(slapd) as first, ldap.Proxy(slapd, "127.0.0.2", first.port) as second:
+        node = start(LDAP_FIRST, PATTERN, hosts=("127.0.0.1", "127.0.0.2"), port=first.port, timeout_ms=5000)
+        assert log_in(node, "alice") == 200
+        first.faults = second.faults = {b"unanswered": None, b"busy": ldap.result(0x61, 51)}
+        assert [log_in(node, "alice", secret) for secret in ("unanswered", "busy")] == [403, 403]
+        assert sorted(first.injected + second.injected) == [b"busy", b"busy", b"unanswered"]
 
 
 def test_internal_authorization_needs_the_user_in_the_database(start):

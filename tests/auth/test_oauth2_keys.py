@@ -35,6 +35,15 @@ SELF_SIGNED = {
     "misnamed": ("other.example", "serverAuth"),
     "client": ("localhost", "clientAuth"),
 }
+CIPHER = "ECDHE-ECDSA-CHACHA20-POLY1305"
+# The TLS options for providers whose certificate names only *.idp.test and exact.test.
+TLS_OPTIONS = {
+    "wildcard": ["sni = a.idp.test", f"ciphers.1 = {CIPHER}", "reuse_sessions = false"],
+    "no_wildcard": ["sni = a.idp.test", "hostname_verification = none"],
+    "exact": ["sni = exact.test", "hostname_verification = none"],
+    "default_sni": ["sni = none"],
+    "no_sni": ["sni = disable"],
+}
 
 
 def self_signed(directory, name):
@@ -61,9 +70,12 @@ def setup(binary, tmp_path_factory):
 
     with contextlib.ExitStack() as stack:
         providers, lines = {}, []
-        for name in (*PROVIDERS, *SELF_SIGNED):
+        for name in (*PROVIDERS, *SELF_SIGNED, *TLS_OPTIONS, "loopback"):
             trusted = self_signed(directory, name) if name in SELF_SIGNED else authority
-            providers[name] = stack.enter_context(Provider(stranger if name.startswith("un") else trusted))
+            signer = {"untrusted": stranger, "unverified": stranger, "loopback": None}.get(name, trusted)
+            certificate = {"san": "DNS:*.idp.test,DNS:exact.test"} if name in TLS_OPTIONS else {}
+            providers[name] = stack.enter_context(Provider(signer, **certificate))
+            lines += [f"oauth_providers.{name}.https.{option}" for option in TLS_OPTIONS.get(name, ())]
             lines += [
                 f"resource_servers.{name}.oauth_provider_id = {name}",
                 f"oauth_providers.{name}.issuer = {providers[name].issuer}/",
@@ -146,6 +158,16 @@ def test_keys_need_https_with_a_trusted_certificate(setup):
     assert login(setup, "plain") == 403
     for reason in "invalid peer certificate", "no jwks_uri that starts with https://":
         eventually(lambda: reason in setup.node.log_path.read_text(), f"the log says {reason!r}")
+
+
+def test_a_provider_on_loopback_needs_no_tls(setup):
+    assert (login(setup, "loopback"), setup.loopback.requests) == (200, [DISCOVERY, "/jwks"])
+
+
+def test_tls_options_take_effect(setup):
+    assert [name for name in TLS_OPTIONS if login(setup, name) == 200] == ["wildcard", "exact", "no_sni"]
+    assert setup.wildcard.handshakes == [("a.idp.test", CIPHER, False)] * 2
+    assert setup.no_sni.handshakes[0][0] is None
 
 
 def test_a_self_signed_certificate_in_cacertfile_needs_the_right_name_and_purpose(setup):

@@ -13,7 +13,8 @@ class AuthServer:
     """Serves the four paths on a loopback port. Use it as a context manager.
 
     `users` maps a user name to a function of the path and the parameters. It returns the body, a status,
-    `HANG` to never respond, or `DROP` to close the connection. Other users are denied."""
+    a tuple of status, body and header pairs, `HANG` to never respond, or `DROP` to close the connection.
+    Other users are denied."""
 
     def __init__(self, port=0):
         self.users, self.requests, self.stopping = {}, [], threading.Event()
@@ -74,9 +75,14 @@ class _Handler(BaseHTTPRequestHandler):
         if result is HANG or result is DROP:
             self.close_connection = True
             return
-        status, body = (result, b"allow") if isinstance(result, int) else (200, result.encode())
+        if not isinstance(result, tuple):
+            result = (result, "allow") if isinstance(result, int) else (200, result)
+        status, text, *headers = result
+        body = text.encode()
         with contextlib.suppress(ConnectionError):
             self.send_response(status)
+            for header in headers:
+                self.send_header(*header)
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()
             self.wfile.write(body)

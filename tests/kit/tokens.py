@@ -67,18 +67,24 @@ class Provider:
     """Serves a discovery document and a JWKS on a loopback port. Use it as a context manager.
 
     `keys` holds the published `Key`s or raw JWKs, and `requests` the paths that were requested. Set `status`
-    to make requests fail, and clear the event `responding` to make them hang."""
+    to make requests fail, and clear the event `responding` to make them hang. Without an `authority`, it
+    serves plain HTTP. `handshakes` has the SNI name, cipher suite and resumption of each connection."""
 
-    def __init__(self, authority, *keys, port=0):
+    def __init__(self, authority, *keys, port=0, **certificate):
         self.authority, self.keys = authority, list(keys) or [Key()]
         self.requests, self.status, self.responding = [], 200, threading.Event()
         self.responding.set()
         self.discovery = {}  # overrides fields of the discovery document
         self._server = _Server(("127.0.0.1", port), functools.partial(_Handler, self))
-        self.issuer = f"https://localhost:{self._server.server_port}"
+        self.issuer = f"{'https' if authority else 'http'}://localhost:{self._server.server_port}"
         self.jwks_uri = f"{self.issuer}/jwks"
-        self._server.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self._server.tls.load_cert_chain(*authority.issue(f"provider-{uuid.uuid4().hex}", "/CN=localhost"))
+        self.handshakes = self._server.handshakes = []
+        self._server.tls = tls = authority and ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        if tls:
+            tls.load_cert_chain(
+                *authority.issue(f"provider-{uuid.uuid4().hex}", "/CN=localhost", **certificate)
+            )
+            tls.sni_callback = lambda connection, name, _: setattr(connection, "sni", name)
 
     def __enter__(self):
         threading.Thread(target=self._server.serve_forever, args=(0.05,), daemon=True).start()
@@ -122,9 +128,14 @@ class Provider:
 
 class _Server(ThreadingHTTPServer):
     def finish_request(self, request, client_address):
+        if not self.tls:
+            super().finish_request(request, client_address)
+            return
         # The handshake runs in the request's thread, so that a slow client does not block others.
         try:
             with self.tls.wrap_socket(request, server_side=True) as secured:
+                sni = getattr(secured, "sni", None)
+                self.handshakes.append((sni, secured.cipher()[0], secured.session_reused))
                 super().finish_request(secured, client_address)
         except OSError:
             pass  # the broker rejected the certificate or gave up waiting
