@@ -152,3 +152,19 @@ def test_where_a_message_would_go_is_told_without_sending_it(nodes, place, enter
     asked["routing_key"] = "sport"
     assert http(nodes[1], "POST", "/warren/route", asked, user=f"{place}:p")[1]["unroutable"]
     assert client.get(1, "q") is None
+
+
+def test_a_move_of_selected_messages_ends_and_repeats_none(nodes, place, enter):
+    client = enter(0)
+    client.confirm_channel(1)
+    make(client, "q", "copies")
+    client.publish_confirmed(1, "", "q", b"first", b"second")
+    first, second = (message["position"] for message in listed(nodes[0], place, "q")["messages"])
+    for selection, expected in (
+        ({"positions": [second + 1]}, (0, 1, None)),
+        ({"positions": [first, second], "from": second}, (1, 0, None)),
+    ):
+        body = {"copy": True, "to": {"routing_key": "copies"}, **selection}
+        _, result = http(nodes[0], "POST", path(place, "q", "move"), body, user=f"{place}:p")
+        assert (result["moved"], result["held"], result["next"]) == expected
+    assert texts(listed(nodes[0], place, "copies")) == ["second"]

@@ -37,6 +37,8 @@ pub(super) async fn run(sessions: Arc<Sessions>, moving: Move) -> Option<Moved> 
     let inspector = Inspector::new(&sessions, moving.queue)?;
     let mut wanted: BTreeSet<u64> = moving.numbers.iter().copied().collect();
     let moves_all = wanted.is_empty();
+    // A request that continues a move repeats the positions that are done.
+    wanted.retain(|number| *number >= moving.from);
     let from = wanted.first().copied().unwrap_or(moving.from);
     let mut scan = Scan::begin(inspector, from, WORK_LIMIT).await?;
     let until = moving.until.unwrap_or_else(clock::now);
@@ -95,6 +97,9 @@ pub(super) async fn run(sessions: Arc<Sessions>, moving: Move) -> Option<Moved> 
         moved.next = scan.next();
         let movable = counts.ready + if moving.include_delayed { counts.delayed } else { 0 };
         moved.left = if moved.next.is_some() { movable.saturating_sub(stayed) } else { 0 };
+    } else if scan.next().is_none() {
+        // The remaining positions are beyond the last message.
+        moved.held += wanted.len() as u64;
     } else {
         moved.next = wanted.first().copied();
         moved.left = wanted.len() as u64;
