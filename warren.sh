@@ -388,6 +388,26 @@ need_slapd() {
     (need_packages "${libraries[@]}") || say "failed to install the libraries of slapd"
 }
 
+# Debian's promtool, which checks the metrics pages. Before Debian 13, it is in the server's package, so that is
+# unpacked instead of installed.
+need_promtool() {
+    local download=$CACHE/promtool.download package
+    if [ -x "$CACHE/promtool" ] || command -v promtool >/dev/null; then return 0; fi
+    command -v apt-get >/dev/null || { say "promtool is not available: this system has no apt-get"; return 0; }
+    say "downloading promtool"
+    # The second attempt follows an update of the package lists, which may be missing or stale.
+    for _ in 1 2; do
+        rm -rf "$download" && mkdir -p "$download"
+        package=$(apt-cache pkgnames promtool | grep -x promtool || echo prometheus)
+        if (cd "$download" && apt-get download -qq -o APT::Sandbox::User=root "$package"); then
+            dpkg-deb -x "$download"/*.deb "$download/root" && mv "$download/root/usr/bin/promtool" "$CACHE/"
+            break
+        fi
+        (as_root apt-get update -qq) || break
+    done
+    rm -rf "$download"
+}
+
 # Formatting, clippy, and the same for Python, shell and the web pages.
 lint() {
     need_packages shellcheck
@@ -447,6 +467,7 @@ run_tests() {
     need_web_tools
     need_rabbitmq
     need_slapd
+    need_promtool
     tests/upgrade/release.sh "$PREVIOUS_RELEASE" || say "failed to build the previous release"
     tests/upgrade/release.sh 9bc9bb5 || say "failed to build 0.1.0"
     CAUSES=$(mktemp)

@@ -17,9 +17,13 @@ def parse(page: str) -> list[tuple[str, dict[str, str], float]]:
     return samples
 
 
+def fetch(node, path):
+    with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics_port}{path}", timeout=60) as response:
+        return response.read().decode()
+
+
 def total(node, metric, path="/metrics", **labels):
     """The sum of the series that have these labels, or None if there is none."""
-    with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics_port}{path}", timeout=60) as response:
-        samples = parse(response.read().decode())
+    samples = parse(fetch(node, path))
     found = [value for name, own, value in samples if name == metric and labels.items() <= own.items()]
     return sum(found) if found else None

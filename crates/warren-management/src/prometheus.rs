@@ -103,7 +103,7 @@ pub(crate) async fn page(admin: &dyn Admin, directory: &Arc<Directory>, view: &V
     let done = admin.local_traffic().total;
     node::churn(&mut page, "rabbitmq", &done);
     global::write_publish_metrics(&mut page, &figures, &done, &stream_clients);
-    global::write_delivery_metrics(&mut page, &figures);
+    global::write_delivery_metrics(&mut page, &figures, &stream_clients);
     queues::write_dead_letters(&mut page, &figures.totals);
     global::commits(&mut page, &figures);
     message_age::write_wait_times(&mut page, &figures.waits);
@@ -312,9 +312,14 @@ impl Page {
     }
 }
 
-/// Returns a metric's type. By Prometheus's convention, only the names of counters end with `_total`.
+/// Returns a metric's type. By Prometheus's convention, only the names of counters end with `_total`. A gauge's name
+/// must not end with `_count`, so RabbitMQ's names that do are untyped.
 fn kind_of(name: &str) -> &'static str {
-    if name.ends_with("_total") { "counter" } else { "gauge" }
+    match name.rsplit('_').next() {
+        Some("total") => "counter",
+        Some("count") => "untyped",
+        Some(_) | None => "gauge",
+    }
 }
 
 fn escape_label(value: &str) -> String {

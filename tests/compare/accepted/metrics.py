@@ -51,11 +51,15 @@ ACCEPTED = [
         metric(r"global_stream_error_\w+"),
     ),
     entry(
-        "The global counts of consumers and deliveries list AMQP 1.0, MQTT and STOMP under "
-        '`protocol="amqp091"`.',
-        "The queue's leader counts them, and does not know the consumer's protocol.",
-        value("global_consumers", "protocol=amqp091", 3, 5),
-        value("global_consumers", "protocol=(amqp10|mqtt50)", 1, ABSENT),
+        "The global counts list STOMP under its own protocol, such as `stomp12`, instead of `amqp091`.",
+        "STOMP does not go through an AMQP 0-9-1 channel.",
+        value("global_consumers", "protocol=amqp091", 3, 2),
+        value("global_consumers", "protocol=stomp12", ABSENT, 1),
+    ),
+    entry(
+        "`rabbitmq_unreachable_cluster_peers_count` is untyped.",
+        "`promtool check metrics` rejects a gauge whose name ends with `_count`.",
+        metric("unreachable_cluster_peers_count", r"\.type", "gauge", "untyped"),
     ),
     entry(
         "A publisher counts from its first routed message, and a transaction's messages and acks from its "

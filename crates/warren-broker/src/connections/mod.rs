@@ -1,6 +1,7 @@
 //! What the rest of a node knows about its connections: their mailboxes, claimed names and counters.
 
 pub(crate) mod claims;
+pub(crate) mod delivery_counts;
 pub(crate) mod exchange_counts;
 pub(crate) mod meters;
 pub(crate) mod protocol_counts;

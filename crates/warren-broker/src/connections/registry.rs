@@ -1,7 +1,7 @@
 //! The registry of this node's connections. It holds each connection's mailbox for confirms and deliveries,
 //! and the details shown in listings.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -12,6 +12,7 @@ use warren_proto::operate::{ChannelCounts, ChannelInfo, ClientCounts, Connection
 use warren_types::connection::{Delivery, UNWRITTEN_MAX_BYTES};
 use warren_types::{AmqpError, ConnectionId, Message, PublishToken, QueueHost, QueueId, SubscriptionId};
 
+use super::delivery_counts::{AMQP_091, ConsumerMetrics, DeliveriesByProtocol};
 use super::exchange_counts::ExchangeCounters;
 use super::meters::Meters;
 use super::protocol_counts::{ProtocolCounters, ProtocolMetrics};
@@ -88,6 +89,7 @@ pub struct ClientEntry {
     pub(crate) vhost: OnceLock<VhostMeter>,
     /// The number of channels that have published.
     publishing: AtomicU32,
+    consumers: AtomicU64,
     /// The protocol's name in metrics. Unset for AMQP 0-9-1.
     protocol: OnceLock<&'static str>,
     /// The deadline for a graceful close. Unset until one is requested.
@@ -108,6 +110,7 @@ impl ClientEntry {
             messages: Mutex::default(),
             vhost: OnceLock::new(),
             publishing: AtomicU32::new(0),
+            consumers: AtomicU64::new(0),
             protocol: OnceLock::new(),
 
             drain_deadline: OnceLock::new(),
@@ -135,6 +138,15 @@ impl ClientEntry {
     /// Records the number of channels that have published.
     pub(crate) fn set_publishing_channels(&self, channels: u32) {
         self.publishing.store(channels, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_consumers(&self, consumers: usize) {
+        self.consumers.store(consumers as u64, Ordering::Relaxed);
+    }
+
+    /// Returns the protocol's name in metrics.
+    pub(crate) fn metrics_protocol(&self) -> &'static str {
+        self.protocol.get().copied().unwrap_or(AMQP_091)
     }
 
     /// Sets the protocol's name in metrics. Only the first call has an effect.
@@ -238,6 +250,7 @@ pub(crate) struct Clients {
     channels: Mutex<HashMap<Arc<str>, u64>>,
     traffic: Arc<Counters>,
     protocols: ProtocolCounters,
+    pub(crate) deliveries: DeliveriesByProtocol,
     exchanges: Arc<Meters<ExchangeCounters>>,
     pub(crate) closed: ClosedUsage,
     /// Whether the node is stopping. If so, new connections are closed immediately.
@@ -320,6 +333,16 @@ impl Clients {
             let speakers = open.values().filter(|client| client.protocol.get() == Some(&protocol));
             speakers.map(|client| u64::from(client.publishing.load(Ordering::Relaxed))).sum()
         })
+    }
+
+    /// The consumers and deliveries of each protocol.
+    pub(crate) fn consumers_by_protocol(&self) -> Vec<ConsumerMetrics> {
+        let mut consumers: BTreeMap<&str, u64> = BTreeMap::new();
+        for client in self.open.read().values() {
+            *consumers.entry(client.metrics_protocol()).or_default() +=
+                client.consumers.load(Ordering::Relaxed);
+        }
+        self.deliveries.snapshot(&consumers)
     }
 
     /// Records that one of the user's connections went from `before` to `now` channels.

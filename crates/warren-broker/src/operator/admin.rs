@@ -36,8 +36,9 @@ pub use self::clients::{
     SocketStats, Traffic,
 };
 pub use self::figures::{
-    COMMIT_BOUNDS_US, ChannelCounts, CommitLatencies, DeathsByReason, ExchangeFlow, Metrics, NodeMetrics,
-    ProtocolMetrics, SIZE_BOUNDS, Sizes, StoreMetrics, Totals, TotalsByType, Usage, VhostFlow, WaitTimes,
+    COMMIT_BOUNDS_US, ChannelCounts, CommitLatencies, ConsumerMetrics, DeathsByReason, ExchangeFlow, Metrics,
+    NodeMetrics, ProtocolMetrics, SIZE_BOUNDS, Sizes, StoreMetrics, Totals, TotalsByType, Usage, VhostFlow,
+    WaitTimes,
 };
 pub use self::groups::Groups;
 pub use self::links::{LinkReporter, Links, PlannedQueue, settings_under_policy};

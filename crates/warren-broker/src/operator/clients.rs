@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use warren_catalogue::QueueKind;
 use warren_message::{from_table, to_table};
-use warren_proto::operate::{ConnectionFilter, Flow, OperatorRequest, Reply, Traffic};
+use warren_proto::operate::{ChannelCounts, ConnectionFilter, Flow, OperatorRequest, Reply, Traffic};
 use warren_proto::session::{SessionRequest, SessionResponse};
 use warren_types::request::{Publish, ReturnReason};
 use warren_types::{
@@ -22,6 +23,7 @@ use crate::client::caller::{Caller, locked};
 use crate::client::publishing::publisher::Publisher;
 use crate::client::publishing::router::Route;
 use crate::cluster::requests::NODE_TIMEOUT;
+use crate::connections::delivery_counts::AMQP_091;
 use crate::connections::registry::Outcome;
 use crate::context::Broker;
 use crate::limits::alarms::STANDBY_LAG_REASON;
@@ -115,6 +117,7 @@ impl Clients for Operator {
         let mut positions = Vec::new();
         let mut bytes = 0;
         let mut failed = None;
+        let mut counts = ChannelCounts::default();
         let traced = is_traced(&self.broker.catalogue().read(), vhost);
         let mut traced_messages = Vec::new();
         let ack_mode = if after == AfterGet::Ack { AckMode::Automatic } else { AckMode::Manual };
@@ -125,6 +128,11 @@ impl Clients for Operator {
                     warren_message::amqp10::to_amqp_091(&mut message);
                     bytes += message.body.len();
                     positions.push(delivery.position);
+                    match ack_mode {
+                        AckMode::Automatic => counts.get_no_ack += 1,
+                        AckMode::Manual => counts.get += 1,
+                    }
+                    counts.redeliver += u64::from(delivery.redelivered);
                     if traced {
                         traced_messages.push((delivery.redelivered, message.clone()));
                     }
@@ -137,7 +145,10 @@ impl Clients for Operator {
                         payload: message.body,
                     });
                 }
-                Some(SessionResponse::Got { delivery: None, .. }) => break,
+                Some(SessionResponse::Got { delivery: None, .. }) => {
+                    counts.get_empty = 1;
+                    break;
+                }
                 Some(SessionResponse::NoQueue) => {
                     failed = Some(AdminError::NotFound);
                     break;
@@ -151,6 +162,8 @@ impl Clients for Operator {
             }
         }
         send_trace(&self.broker, user, vhost, TracedAction::Got(queue, &traced_messages)).await;
+        // RabbitMQ fetches through an AMQP 0-9-1 channel.
+        self.broker.clients.deliveries.of(AMQP_091).add(QueueKind::of(&spec.arguments), counts);
         // Fetched messages must be settled or requeued even if an error occurred.
         self.finish_get(&spec, positions, after).await;
         match failed {

@@ -38,6 +38,7 @@ impl Metrics for Operator {
             published: clients.traffic().published().snapshot(),
             publishers: clients.publishers(),
             protocols: clients.by_protocol(),
+            consumers: clients.consumers_by_protocol(),
             stream_delivered: self.broker.streams.delivered.load(Ordering::Relaxed),
             commits: sum.commits,
             waits: sum.waits,

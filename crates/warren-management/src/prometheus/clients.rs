@@ -82,6 +82,16 @@ pub(super) fn write_totals(page: &mut Page, figures: &NodeMetrics, channels: u64
     page.gauge("rabbitmq_channel_messages_unacked", UNACKED_HELP, queues.unacked);
 }
 
+/// Appends the ID to the names that several connections share, such as both ends of a shovel within this cluster.
+/// Prometheus drops duplicate series.
+pub(super) fn make_names_unique(connections: &mut [ConnectionInfo]) {
+    connections.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    let shared = connections.chunk_by_mut(|one, other| one.name == other.name).filter(|same| same.len() > 1);
+    for connection in shared.flatten() {
+        connection.name = format!("{} #{}", connection.name, connection.id.0);
+    }
+}
+
 pub(super) fn write_per_client(
     page: &mut Page,
     prefix: &str,

@@ -4,10 +4,10 @@
 use std::fmt::Write as _;
 
 use warren_broker::admin::{
-    COMMIT_BOUNDS_US, NodeMetrics, QueueCounters, SIZE_BOUNDS, Sizes, StreamActivity, Traffic,
+    COMMIT_BOUNDS_US, ChannelCounts, NodeMetrics, SIZE_BOUNDS, Sizes, StreamActivity, Traffic,
 };
 
-use super::{CONSUMERS_HELP, Page};
+use super::Page;
 
 const PROTOCOL: &str = "protocol=\"amqp091\"";
 const STREAM_PROTOCOL: &str = "protocol=\"stream\"";
@@ -93,11 +93,6 @@ pub(super) fn write_publish_metrics(
     let publishers = rows(|one| one.publishers);
     let help = "Channels that have published, and stream protocol publishers.";
     page.rows("rabbitmq_global_publishers", help, publishers);
-    let consumers = [
-        (PROTOCOL.to_owned(), figures.totals.all().consumers),
-        (STREAM_PROTOCOL.to_owned(), stream_clients.consumers.len() as u64),
-    ];
-    page.rows("rabbitmq_global_consumers", CONSUMERS_HELP, consumers.into_iter());
     let unroutable = "Unroutable messages that were";
     type Getter = fn(&PublisherStats) -> u64;
     let counters: [(&str, String, Getter); 6] = [
@@ -126,13 +121,26 @@ pub(super) fn write_publish_metrics(
     }
 }
 
-/// Writes the delivery counters of the queues that this node leads or has led, and of its stream protocol
-/// consumers.
-pub(super) fn write_delivery_metrics(page: &mut Page, figures: &NodeMetrics) {
-    let totals = figures.totals;
-    type Getter = fn(QueueCounters) -> u64;
+/// Writes the metrics of the consumers that are connected to this node.
+pub(super) fn write_delivery_metrics(
+    page: &mut Page,
+    figures: &NodeMetrics,
+    stream_clients: &StreamActivity,
+) {
+    let protocols = || {
+        let all = figures.consumers.iter().map(|one| (format!("protocol=\"{}\"", one.protocol), one));
+        all.filter(|(label, _)| label != STREAM_PROTOCOL)
+    };
+    let consumers = protocols().map(|(label, one)| (label, one.consumers));
+    let stream = (STREAM_PROTOCOL.to_owned(), stream_clients.consumers.len() as u64);
+    page.rows(
+        "rabbitmq_global_consumers",
+        "Consumers that are connected to this node.",
+        consumers.chain([stream]),
+    );
+    type Getter = fn(ChannelCounts) -> u64;
     let delivered: Getter = |tally| {
-        let QueueCounters { deliver, deliver_no_ack, get, get_no_ack, .. } = tally;
+        let ChannelCounts { deliver, deliver_no_ack, get, get_no_ack, .. } = tally;
         deliver.saturating_add(deliver_no_ack).saturating_add(get).saturating_add(get_no_ack)
     };
     let counters: [(&str, &str, Getter); 8] = [
@@ -145,10 +153,10 @@ pub(super) fn write_delivery_metrics(page: &mut Page, figures: &NodeMetrics) {
         ("redelivered", "Messages redelivered.", |tally| tally.redeliver),
         ("acknowledged", "Messages acknowledged by consumers.", |tally| tally.ack),
     ];
-    let types = [("classic", totals.classic), ("quorum", totals.quorum), ("stream", totals.stream)];
     for (name, help, of) in counters {
-        let rows = types.iter().map(|(kind, totals)| {
-            (format!("{PROTOCOL},queue_type=\"rabbit_{kind}_queue\""), of(totals.counted))
+        let rows = protocols().flat_map(|(label, one)| {
+            one.by_queue_type
+                .map(|(kind, counts)| (format!("{label},queue_type=\"rabbit_{kind}_queue\""), of(counts)))
         });
         // The stream protocol has no acknowledgements, so RabbitMQ counts its deliveries only in the total.
         let labels = || format!("{STREAM_PROTOCOL},queue_type=\"rabbit_stream_queue\"");

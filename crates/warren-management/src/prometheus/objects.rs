@@ -111,6 +111,7 @@ async fn objects(
         let mut connections = admin.local_connections(selection.has_any(&CHANNEL_FAMILIES)).await;
         let selection = selection.clone();
         page.write_offloaded(move |page| {
+            clients::make_names_unique(&mut connections);
             connections.retain(|one| selection.includes(&one.vhost));
             clients::write_per_client(page, prefix, &selection, &connections);
         })

@@ -2,8 +2,8 @@
 
 use async_trait::async_trait;
 use warren_broker::admin::{
-    CommitLatencies, ExchangeFlow, Metrics, NodeMetrics, ProtocolMetrics, QueueCounters, Sizes, StoreMetrics,
-    Totals, TotalsByType, Traffic, VhostFlow, WaitTimes,
+    ChannelCounts, CommitLatencies, ConsumerMetrics, ExchangeFlow, Metrics, NodeMetrics, ProtocolMetrics,
+    QueueCounters, Sizes, StoreMetrics, Totals, TotalsByType, Traffic, VhostFlow, WaitTimes,
 };
 use warren_types::ShardId;
 
@@ -40,6 +40,11 @@ impl Metrics for FakeBroker {
                 published: Sizes { to_confirm: [1, 0, 0, 0, 0, 0, 0, 0, 0], bytes: 50, ..Sizes::default() },
                 done: Traffic { routed: 1, ..Traffic::default() },
                 publishers: 1,
+            }],
+            consumers: vec![ConsumerMetrics {
+                protocol: "amqp091",
+                consumers: 2,
+                by_queue_type: ["classic", "quorum", "stream"].map(|kind| (kind, ChannelCounts::default())),
             }],
             stream_delivered: 7,
             commits,

@@ -157,7 +157,7 @@ impl Client {
                     timeout_ms,
                     credit: CreditRequests::default(),
                 };
-                self.consumers.registered.insert(subscription, consumer);
+                self.add_consumer(subscription, consumer);
             }
             Effect::ReplyConsumer { subscription, queue } => {
                 let consumer = Consumer {
@@ -171,7 +171,7 @@ impl Client {
                     timeout_ms: None,
                     credit: CreditRequests::default(),
                 };
-                self.consumers.registered.insert(subscription, consumer);
+                self.add_consumer(subscription, consumer);
                 // An AMQP 1.0 client is told the queue's name, and sets `reply-to` itself.
                 if let (Some(publisher), Ok(name)) = (&mut self.publisher, ShortStr::try_from(&*queue.name))
                     && self.protocol != Protocol::Amqp10
@@ -221,6 +221,11 @@ impl Client {
         }
     }
 
+    fn add_consumer(&mut self, subscription: SubscriptionId, consumer: Consumer) {
+        self.consumers.registered.insert(subscription, consumer);
+        self.entry.set_consumers(self.consumers.registered.len());
+    }
+
     /// Removes a consumer whose queue was deleted.
     pub(in crate::client) fn remove_consumer(&mut self, subscription: SubscriptionId) -> Option<Consumer> {
         if let Some(publisher) = &mut self.publisher {
@@ -229,6 +234,7 @@ impl Client {
         self.consumers.listing_info.remove(&subscription);
         self.report_consumer_removed(subscription);
         let consumer = self.consumers.registered.remove(&subscription)?;
+        self.entry.set_consumers(self.consumers.registered.len());
         if consumer.reads_stream {
             self.caller.broker.stream_readers.end(subscription);
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use warren_types::connection::{ConsumerTimeouts, Event};
+use warren_types::connection::{ConsumerTimeouts, Event, SINGLE_CHANNEL};
 use warren_types::request::{ReturnReason, Settlement};
 use warren_types::{AckMode, DeliveryRef};
 
@@ -66,6 +66,7 @@ impl Client {
     /// `false` if the node stops first.
     pub fn settle_durably(&mut self, delivery: DeliveryRef) -> impl Future<Output = bool> + Send + use<> {
         self.unacked.remove(&[delivery]);
+        self.count_settled(SINGLE_CHANNEL, Settlement::Ack, &[delivery]);
         self.settle(Settlement::Ack, &[delivery]);
         let (sender, recorded) = oneshot::channel();
         self.send(delivery.host, SessionInput::Recorded(sender));

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use warren_catalogue::QueueKind;
 use warren_proto::operate::{ChannelCounts, ChannelInfo};
 use warren_raft::CatalogueHandle;
 use warren_types::{ChannelNumber, PublishToken, QueueId};
@@ -11,6 +12,7 @@ use warren_types::{ChannelNumber, PublishToken, QueueId};
 use super::unconfirmed::Unconfirmed;
 use crate::client::caller::Caller;
 use crate::clock;
+use crate::connections::delivery_counts::DeliveryCounters;
 use crate::connections::exchange_counts::ExchangeCounters;
 use crate::connections::meters::{Meter, Meters};
 use crate::connections::window::Window;
@@ -46,6 +48,8 @@ pub(crate) struct ChannelCounters {
     /// Whether the totals have changed since [`Self::take_totals`].
     has_news: bool,
     exchanges: Arc<Meters<ExchangeCounters>>,
+    /// The counters of the connection's protocol.
+    pub(super) deliveries: Option<Arc<DeliveryCounters>>,
     catalogue: CatalogueHandle,
     vhost: Arc<str>,
 }
@@ -59,7 +63,7 @@ struct Row {
 
 enum Object {
     Exchange(Arc<[u8]>, Option<Arc<Meter<ExchangeCounters>>>),
-    Queue(QueueId),
+    Queue(QueueId, QueueKind),
 }
 
 #[derive(Default)]
@@ -82,6 +86,7 @@ impl ChannelCounters {
             total: ChannelCounts::default(),
             has_news: false,
             exchanges: Arc::clone(caller.broker.clients.exchanges()),
+            deliveries: None,
             catalogue: caller.broker.catalogue().clone(),
             vhost: Arc::clone(&caller.vhost),
         }
@@ -149,6 +154,9 @@ impl ChannelCounters {
                     meter.counters.add(&pending);
                 }
             }
+            if let (Object::Queue(_, kind), Some(deliveries)) = (&row.object, &self.deliveries) {
+                deliveries.add(*kind, pending);
+            }
             let channel = self.channels.entry(row.channel).or_default();
             self.published += usize::from(channel.total.publish == 0 && pending.publish > 0);
             channel.active_at = now;
@@ -202,7 +210,7 @@ impl ChannelCounters {
         for row in self.rows.get(self.rows_of(number)).unwrap_or_default() {
             let list = match row.object {
                 Object::Exchange(..) => &mut info.by_exchange,
-                Object::Queue(_) => &mut info.by_queue,
+                Object::Queue(..) => &mut info.by_queue,
             };
             list.extend(row.object.name(&self.catalogue).map(|name| (name, row.total)));
         }
@@ -226,7 +234,11 @@ impl ChannelCounters {
         }
         let object = match subject {
             Subject::Exchange(name) => Object::Exchange(name.into(), None),
-            Subject::Queue(queue) => Object::Queue(queue),
+            Subject::Queue(queue) => {
+                let kind =
+                    self.catalogue.read().queue_by_id(queue).map(|spec| QueueKind::of(&spec.arguments));
+                Object::Queue(queue, kind.unwrap_or(QueueKind::Classic))
+            }
         };
         let index = self.rows.partition_point(|row| row.key() < (channel, subject));
         self.rows
@@ -239,7 +251,7 @@ impl Row {
     fn key(&self) -> (ChannelNumber, Subject<'_>) {
         match &self.object {
             Object::Exchange(name, _) => (self.channel, Subject::Exchange(name)),
-            Object::Queue(queue) => (self.channel, Subject::Queue(*queue)),
+            Object::Queue(queue, _) => (self.channel, Subject::Queue(*queue)),
         }
     }
 }
@@ -251,7 +263,7 @@ impl Object {
             Self::Exchange(name, meter) => {
                 (!meter.as_ref()?.is_deleted()).then(|| String::from_utf8_lossy(name).into_owned())
             }
-            Self::Queue(queue) => Some(catalogue.read().queue_by_id(*queue)?.name.to_string())
+            Self::Queue(queue, _) => Some(catalogue.read().queue_by_id(*queue)?.name.to_string())
                 .filter(|name| !warren_catalogue::is_hidden(name)),
         }
     }

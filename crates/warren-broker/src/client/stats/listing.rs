@@ -14,6 +14,15 @@ impl Client {
         self.protocol_traffic = Some(self.caller.broker.clients.protocols().of(metrics_name));
         self.entry.set_metrics_protocol(metrics_name);
         self.entry.info.lock().protocol = listed;
+        self.select_delivery_counters();
+    }
+
+    /// Counts deliveries under the connection's protocol, which is set either before or after its vhost is opened.
+    pub(in crate::client) fn select_delivery_counters(&mut self) {
+        if let Some(publisher) = &mut self.publisher {
+            let protocol = self.entry.metrics_protocol();
+            publisher.channels.deliveries = Some(self.caller.broker.clients.deliveries.of(protocol));
+        }
     }
 
     /// Updates the connection's entry in listings.

@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use warren_types::{QueueHost, ShardId};
 
+pub use crate::connections::delivery_counts::ConsumerMetrics;
 pub use crate::connections::protocol_counts::ProtocolMetrics;
 pub use crate::connections::sizes::{SIZE_BOUNDS, Sizes};
 pub use crate::connections::vhost_counts::Usage;
@@ -25,6 +26,8 @@ pub struct NodeMetrics {
     pub publishers: u64,
     /// The client traffic of each protocol other than AMQP 0-9-1.
     pub protocols: Vec<ProtocolMetrics>,
+    /// The consumers and deliveries of each protocol. Those of the stream protocol are not counted here.
+    pub consumers: Vec<ConsumerMetrics>,
     /// Number of messages delivered over the stream protocol.
     pub stream_delivered: u64,
     /// The commit latency across all shards that this node has led.
