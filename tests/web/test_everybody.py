@@ -20,6 +20,7 @@ ADDRESSES = {
     "policies": "policies",
     "limits": "limits",
     "links": "links",
+    "upstreams": "federation-upstreams",
     "parameters": "parameters",
 }
 

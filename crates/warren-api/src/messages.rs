@@ -63,6 +63,9 @@ objects! {
         pub next: Option<u64>,
         /// Number of messages examined.
         pub searched: u64,
+        /// Identifies the queue that the positions refer to; a queue that is declared again has another ID. Absent
+        /// if there are no messages.
+        pub queue_id?: u64,
     }
 
     /// A message that is still in its queue.

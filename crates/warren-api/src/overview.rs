@@ -52,6 +52,8 @@ objects! {
         pub churn_rates: ChurnRates,
         /// Messages in the queues that the user can see.
         pub queue_totals: QueueTotals,
+        /// Like `queue_totals`, but without streams and MQTT's internal queues, which keep their messages.
+        pub backlog: QueueTotals,
         /// Counts of the objects that the user can see.
         pub object_totals: ObjectTotals,
         /// The responding node. Requires the `monitoring` tag.

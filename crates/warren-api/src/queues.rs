@@ -185,6 +185,8 @@ objects! {
         pub auto_delete: bool,
         /// Whether the queue is exclusive to the connection that declared it.
         pub exclusive: bool,
+        /// Whether MQTT keeps its own state in the queue.
+        pub internal: bool,
         /// The arguments that the queue was declared with.
         pub arguments: Table,
         /// The name of the policy that applies.

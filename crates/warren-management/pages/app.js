@@ -40,7 +40,7 @@ import { roleBanner } from "./views/standby.js";
 const MENU = /** @type {[group: string, pages: [name: string, label: string, letter: string, tag?: string][]][]} */ ([
   ["Monitor", [["", "Overview", "o"], ["queues", "Queues", "q"], ["exchanges", "Exchanges", "e"], ["cluster", "Cluster", "c", "monitoring"]]],
   ["Clients", [["connections", "Connections", "n"], ["channels", "Channels", "h"], ["consumers", "Consumers", "u"]]],
-  ["Admin", [["users", "Users", "s", "administrator"], ["vhosts", "Virtual hosts", "v"], ["policies", "Policies", "p"], ["limits", "Limits", "l"], ["links", "Shovels and federation", "k", "monitoring"], ["parameters", "Parameters", "a", "policymaker"]]],
+  ["Admin", [["users", "Users", "s", "administrator"], ["vhosts", "Virtual hosts", "v"], ["policies", "Policies", "p"], ["limits", "Limits", "l"], ["links", "Shovels and federation", "k", "monitoring"], ["federation-upstreams", "Federation upstreams", "t", "policymaker"], ["parameters", "Parameters", "a", "policymaker"]]],
 ]);
 
 const HEALTH_PATH = "/warren/verdict";

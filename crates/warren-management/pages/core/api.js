@@ -1,6 +1,8 @@
 // @ts-check
 // Requests to the HTTP API, relative to the path that the UI is served from.
 
+import { parseResponse, stringify } from "./json.js";
+
 /** An error response. It does not extend `Error`, whose `name` would make it look like a queue. */
 export class ApiError {
   /** @param {number} status
@@ -56,28 +58,35 @@ async function apiError(response) {
  * @param {string} path relative to `/api`
  * @param {unknown} [body]
  * @param {Record<string, string>} [headers]
- * @returns {Promise<any>} the response body, or `null` if it is empty
+ * @returns {Promise<string>} the response body
  */
-export async function send(method, path, body, headers = {}) {
+async function request(method, path, body, headers = {}) {
   for (;;) {
     const response = await fetch(`api${path}`, {
       method,
       headers: { ...HEADERS, "content-type": "application/json", ...headers },
       signal: AbortSignal.timeout(method === "GET" ? 15_000 : 120_000),
-      body: body === undefined ? undefined : body instanceof Blob ? body : JSON.stringify(body),
+      body: body === undefined ? undefined : body instanceof Blob ? body : stringify(body),
     }).catch(() => {
       throw new ApiError(0, "failed to reach the node");
     });
-    if (response.ok) {
-      const text = await response.text();
-      return text === "" ? null : JSON.parse(text);
-    }
+    if (response.ok) return response.text();
     const { code, apiError: error } = await apiError(response);
     // `not_authorised` means that the user is logged in but lacks permission.
     if (response.status !== 401 || code === "not_authorised" || path.startsWith("/session")) throw error;
     await waitForLogin();
   }
 }
+
+/** Sends a request, and returns the parsed response, or `null` if it is empty.
+ * @param {Parameters<typeof request>} parts */
+export async function send(...parts) {
+  const text = await request(...parts);
+  return text === "" ? null : parseResponse(text);
+}
+
+/** @param {string} path */
+export const getText = (path) => request("GET", path);
 
 /** @param {string} path */
 export const get = (path) => send("GET", path);

@@ -1,6 +1,8 @@
 // @ts-check
 // Human-readable numbers, times and sizes.
 
+import { stringify } from "./json.js";
+
 const WHOLE = new Intl.NumberFormat("en");
 const SHORT = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 });
 
@@ -10,7 +12,7 @@ export const UNKNOWN = "–";
 /** Formats a count: exact below a million, abbreviated above.
  * @param {number | null | undefined} number */
 export function count(number) {
-  if (number === null || number === undefined || !Number.isFinite(number)) return UNKNOWN;
+  if (number === null || number === undefined || !Number.isFinite(Number(number))) return UNKNOWN;
   return Math.abs(number) < 1_000_000 ? WHOLE.format(Math.round(number)) : SHORT.format(number);
 }
 
@@ -31,7 +33,7 @@ export function change(perSecond) {
 
 /** @param {number | null | undefined} number */
 export function bytes(number) {
-  if (number === null || number === undefined || !Number.isFinite(number)) return UNKNOWN;
+  if (number === null || number === undefined || !Number.isFinite(Number(number))) return UNKNOWN;
   const units = ["B", "KB", "MB", "GB", "TB", "PB"];
   let index = 0;
   let size = number;
@@ -87,4 +89,4 @@ export const plural = (number, item, many = `${item}s`) => `${count(number)} ${n
 
 /** Formats the value of an argument or property on one line.
  * @param {unknown} value */
-export const formatValue = (value) => (typeof value === "string" ? value : JSON.stringify(value));
+export const formatValue = (value) => (typeof value === "string" ? value : stringify(value));

@@ -3,6 +3,7 @@
 // buffers the stream.
 
 import { HEADERS, ApiError, get, waitForLogin, needsLogin } from "./api.js";
+import { parseResponse } from "./json.js";
 
 /** A stream that is silent for this long is assumed to be buffered by a proxy. */
 const STREAM_TIMEOUT_MS = 7_000;
@@ -134,7 +135,7 @@ export class Live {
       await read(response.body, (data) => {
         events += 1;
         lastEventAt = this.lastResponseAt = Date.now();
-        if (generation === this.#generation && data !== null) this.#onEvent(JSON.parse(data));
+        if (generation === this.#generation && data !== null) this.#onEvent(parseResponse(data));
       });
       return 0;
     } catch {

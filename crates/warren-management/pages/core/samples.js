@@ -24,7 +24,7 @@ const POINTS = 120;
 /** Finds the object that contains a field. Queues have their counts at the top level, and the overview nests them.
  * @param {any} document
  * @param {string} name */
-const findContainer = (document, name) => [document?.queue_totals, document?.message_stats, document].find((item) => item && name in item);
+const findContainer = (document, name) => [document?.backlog, document?.message_stats, document].find((item) => item && name in item);
 
 export class Samples {
   /** @type {number[]} */ times = [];

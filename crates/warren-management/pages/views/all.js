@@ -16,6 +16,7 @@ import { parameters } from "./parameters.js";
 import { policies } from "./policies.js";
 import { queue } from "./queue.js";
 import { queues } from "./queues.js";
+import { upstreams } from "./upstreams.js";
 import { users } from "./users.js";
 import { vhosts } from "./vhosts.js";
 
@@ -40,5 +41,6 @@ export const VIEWS = {
   shovels: links,
   "dynamic-shovels": links,
   federation: links,
+  "federation-upstreams": upstreams,
   parameters,
 };

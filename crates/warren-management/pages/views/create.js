@@ -4,6 +4,7 @@
 import { html } from "../vendor/lit-html/lit-html.js";
 import { get, send } from "../core/api.js";
 import { ARGUMENTS } from "../core/arguments.js";
+import { ExactNumber, parseExact, stringify } from "../core/json.js";
 import { href, path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
 
@@ -15,7 +16,7 @@ const EXCHANGE_TYPES = ["direct", "fanout", "topic", "headers", "x-consistent-ha
  * @param {string} text */
 export function parseValue(text) {
   try {
-    return JSON.parse(text);
+    return parseExact(text);
   } catch {
     return text;
   }
@@ -23,10 +24,32 @@ export function parseValue(text) {
 
 /** Parses `name = value` lines.
  * @param {string} text
+ * @param {(name: string) => boolean} [isString] whether a value is a string even if it looks like a number
  * @returns {Record<string, unknown>} */
-export function parseTable(text) {
-  const lines = text.split("\n").map((line) => line.split(/=(.*)/s));
-  return Object.fromEntries(lines.filter(([name]) => name?.trim()).map(([name = "", value = ""]) => [name.trim(), parseValue(value.trim())]));
+export function parseTable(text, isString = () => false) {
+  const lines = text.split("\n").map((line) => line.split(/=(.*)/s).map((part) => part.trim()));
+  return Object.fromEntries(lines.filter(([name]) => name).map(([name = "", typed = ""]) => {
+    const value = parseValue(typed);
+    if (typeof value !== "string" && isString(name)) return [name, typed];
+    checkIntegers(value);
+    return [name, value];
+  }));
+}
+
+/** Throws if a value has an integer that the server would round.
+ * @param {unknown} value */
+export function checkIntegers(value) {
+  if (value instanceof ExactNumber) {
+    const isTooLarge = /^-?\d+$/.test(value.text) && (BigInt(value.text) >= 2n ** 64n || BigInt(value.text) < -(2n ** 63n));
+    if (isTooLarge) throw new Error(`${value} does not fit in 64 bits. Put it in quotes to send it as a string.`);
+  } else if (value && typeof value === "object") Object.values(value).forEach(checkIntegers);
+}
+
+/** The inverse of `parseTable`. It quotes the strings that would be read as something else.
+ * @param {Record<string, unknown>} table */
+export function formatTable(table) {
+  const isPlain = (/** @type {unknown} */ value) => typeof value === "string" && !/[\r\n]/.test(value) && parseValue(value.trim()) === value;
+  return Object.entries(table).map(([name, value]) => `${name} = ${isPlain(value) ? value : stringify(value)}`).join("\n");
 }
 
 /** A field for `name = value` lines, with buttons that insert the common names.

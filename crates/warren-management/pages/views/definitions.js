@@ -2,7 +2,8 @@
 // Export and import of definitions.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { get, send } from "../core/api.js";
+import { get, getText, send } from "../core/api.js";
+import { indent, parseResponse, stringify } from "../core/json.js";
 import { openDialog, reportResult, errorMessage } from "../ui/dialog.js";
 
 /** The object types in a definitions file, and the fields that identify an object. */
@@ -20,17 +21,17 @@ const KINDS = /** @type {[kind: string, key: string[]][]} */ ([
 ]);
 
 /** @param {string} name
- * @param {string} text */
-export function download(name, text) {
+ * @param {BlobPart} content */
+export function download(name, content) {
   const link = document.createElement("a");
-  link.href = URL.createObjectURL(new Blob([text], { type: "application/json" }));
+  link.href = URL.createObjectURL(new Blob([content], { type: "application/octet-stream" }));
   link.download = name;
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), 10_000);
 }
 
 export async function exportDefinitions() {
-  const work = get("/definitions").then((definitions) => download(`definitions-${new Date().toISOString().slice(0, 10)}.json`, JSON.stringify(definitions, null, 2)));
+  const work = getText("/definitions").then((definitions) => download(`definitions-${new Date().toISOString().slice(0, 10)}.json`, indent(definitions)));
   await reportResult(work);
 }
 
@@ -39,12 +40,12 @@ export async function exportDefinitions() {
  * @param {any} requested */
 export function difference(current, requested) {
   return KINDS.map(([kind, key]) => {
-    const id = (/** @type {any} */ item) => JSON.stringify(key.map((part) => item[part] ?? null));
+    const id = (/** @type {any} */ item) => stringify(key.map((part) => item[part] ?? null));
     const known = new Map((current[kind] ?? []).map((/** @type {any} */ item) => [id(item), item]));
     const listed = /** @type {any[]} */ (requested[kind] ?? []);
     const added = listed.filter((item) => !known.has(id(item)));
     // Fields that the file omits are not compared.
-    const differs = (/** @type {any} */ item) => Object.entries(item).some(([field, value]) => JSON.stringify(value) !== JSON.stringify(known.get(id(item))?.[field]));
+    const differs = (/** @type {any} */ item) => Object.entries(item).some(([field, value]) => stringify(value) !== stringify(known.get(id(item))?.[field]));
     const changed = listed.filter((item) => known.has(id(item)) && differs(item));
     return { kind: kind.replaceAll("_", " "), added, changed };
   }).filter(({ added, changed }) => added.length + changed.length > 0);
@@ -63,8 +64,8 @@ export async function importDefinitions(reload) {
     preview = nothing;
     if (file) {
       try {
-        const requested = JSON.parse(await file.text());
-        await send("POST", "/definitions?dry_run=true", requested);
+        const requested = parseResponse(await file.text());
+        await send("POST", "/definitions?dry_run=true", file);
         preview = renderChanges(difference(await get("/definitions"), requested));
       } catch (error) {
         [file, preview] = [null, html`<p class="failed">Invalid definitions file: ${errorMessage(error)}</p>`];

@@ -4,6 +4,7 @@
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { get, send } from "../core/api.js";
 import { count } from "../core/format.js";
+import { parseNumber } from "../core/json.js";
 import { path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
 import { card, empty, head, loaded } from "../ui/parts.js";
@@ -56,7 +57,7 @@ export function limits(context) {
         `;
       },
       action: "Save",
-      run: (values) => send("PUT", path(of, values.owner ?? "", values.limit ?? ""), { value: Number(values.value) }),
+      run: (values) => send("PUT", path(of, values.owner ?? "", values.limit ?? ""), { value: parseNumber(values.value) }),
       done: "Limit saved",
     });
     if (succeeded) context.reload();

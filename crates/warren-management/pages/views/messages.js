@@ -2,28 +2,16 @@
 // The message browser, which shows a queue's messages without consuming them.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { get, send } from "../core/api.js";
+import { send } from "../core/api.js";
+import { actOn, browse, findAgain, goneError, payloadBytes } from "../core/browse.js";
 import { bytes, count, plural, time } from "../core/format.js";
+import { indent } from "../core/json.js";
 import { path } from "../core/route.js";
 import { openDialog, errorMessage, notify, valuesOf } from "../ui/dialog.js";
 import { badge, empty, pairs, state } from "../ui/parts.js";
 import { download } from "./definitions.js";
 
-/**
- * @typedef {object} Message
- * @property {number} position
- * @property {"ready" | "unacked" | "delayed"} state
- * @property {string} exchange
- * @property {string} routing_key
- * @property {boolean} redelivered
- * @property {Record<string, any>} properties
- * @property {string} payload
- * @property {"string" | "base64"} payload_encoding
- * @property {number} payload_bytes
- * @property {boolean} truncated
- * @property {number | null} [due_at] when a delayed message becomes ready
- * @property {string | null} [message_key]
- */
+/** @typedef {import("../core/browse.js").Message} Message */
 
 const PAGE_SIZE = 20;
 /** The maximum number of payload bytes to show. A page of 10 MB payloads would freeze the browser. */
@@ -35,9 +23,9 @@ export const showControlCharacters = (text) => text.replace(/[\u0000-\u0008\u000
 
 /** Decodes an AMQP 1.0 body that is a string value, which is how most clients send text. Returns null for any other body.
  * @param {Message} message */
-function amqpString({ payload, properties }) {
-  if (properties.type !== "amqp-1.0") return null;
-  const section = Uint8Array.from(atob(payload), (character) => character.charCodeAt(0));
+function amqpString(message) {
+  if (message.properties.type !== "amqp-1.0") return null;
+  const section = payloadBytes(message);
   if (section[0] !== 0x00 || section[1] !== 0x53 || section[2] !== 0x77) return null;
   // The constructor is followed by a length of one byte (str8) or four bytes (str32).
   const start = section[3] === 0xa1 ? 5 : section[3] === 0xb1 ? 8 : null;
@@ -53,7 +41,7 @@ export function body(message) {
   if (text === null) return message.payload;
   if (!message.truncated && /^\s*[[{]/.test(text)) {
     try {
-      return JSON.stringify(JSON.parse(text), null, 2);
+      return showControlCharacters(indent(text));
     } catch {
       return showControlCharacters(text);
     }
@@ -63,13 +51,13 @@ export function body(message) {
 
 /** Asks for confirmation, and makes a delayed message ready.
  * @param {string} queuePath the queue's path in the HTTP API
- * @param {number} position */
-export const deliverNow = (queuePath, position) =>
+ * @param {Message} message */
+export const deliverNow = (queuePath, message) =>
   openDialog({
     title: "Deliver this message now?",
     body: html`<p>The message becomes ready before its due time. Pauses and rate limits still apply.</p>`,
     action: "Deliver now",
-    run: () => send("POST", `${queuePath}/scheduled/${position}/deliver`, {}),
+    run: () => actOn(message, () => send("POST", `${queuePath}/scheduled/${message.position}/deliver`, {})),
     done: "Message is ready for delivery",
   });
 
@@ -80,7 +68,7 @@ export class Messages {
   #failed = "";
   #isBusy = false;
   #isLoaded = false;
-  /** @type {Set<number>} */ #selected = new Set();
+  /** @type {Set<Message>} */ #selected = new Set();
   /** @type {Record<string, string>} */ #filter = {};
   /** @type {import("../app.js").Context} */ #here;
   /** @type {string} */ #name;
@@ -107,7 +95,7 @@ export class Messages {
     else if (position) query.set("from", position);
     else if (since) query.set("from_time", String(Math.floor(new Date(since).getTime() / 1000)));
     try {
-      const { messages, next, searched } = await get(`${this.#path}/messages?${query}`);
+      const { messages, next, searched } = await browse(`${this.#path}/messages`, query);
       this.#list = from === null ? messages : [...this.#list, ...messages];
       [this.#next, this.#searched, this.#failed] = [next, (from === null ? 0 : this.#searched) + searched, ""];
       if (from === null) this.#selected.clear();
@@ -122,13 +110,13 @@ export class Messages {
   view(queue) {
     if (!this.#isLoaded && !this.#isBusy) queueMicrotask(() => this.#load());
     const isStream = queue.type === "stream";
-    const browse = (/** @type {SubmitEvent} */ event) => {
+    const submit = (/** @type {SubmitEvent} */ event) => {
       event.preventDefault();
       this.#filter = valuesOf(/** @type {HTMLFormElement} */ (event.target));
       void this.#load();
     };
     return html`
-      <form class="filters" @submit=${browse}>
+      <form class="filters" @submit=${submit}>
         <input class="search" name="search" type="search" data-search placeholder="Search headers and payloads  ( / )" aria-label="Search headers and payloads" />
         <label class="inline">From ${isStream ? "offset" : "position"} <input name="from" type="number" min="0" placeholder="first" /></label>
         ${isStream ? html`<label class="inline">or time <input name="time" type="datetime-local" /></label>` : nothing}
@@ -155,23 +143,24 @@ export class Messages {
     const { position, properties, payload_bytes, truncated, due_at } = message;
     const { headers = {}, ...others } = properties;
     const select = (/** @type {Event} */ event) => {
-      if (/** @type {HTMLInputElement} */ (event.target).checked) this.#selected.add(position);
-      else this.#selected.delete(position);
+      if (/** @type {HTMLInputElement} */ (event.target).checked) this.#selected.add(message);
+      else this.#selected.delete(message);
       this.#here.refresh();
     };
     const severities = /** @type {const} */ ({ ready: "good", unacked: "calm", delayed: "idle" });
     return html`<li>
       <header>
-        ${isStream ? nothing : html`<input type="checkbox" aria-label="select message ${position}" .checked=${this.#selected.has(position)} @change=${select} />`}
+        ${isStream ? nothing : html`<input type="checkbox" aria-label="select message ${position}" .checked=${this.#selected.has(message)} @change=${select} />`}
         <b>#${position}</b>
         ${isStream ? nothing : state(severities[message.state], message.state)}
         ${due_at ? html`<span class="note">until ${time(due_at)}</span>` : nothing}
         ${message.redelivered ? badge("redelivered") : nothing}
+        ${message.payload_encoding === "base64" && amqpString(message) === null ? badge("base64", "The payload is not UTF-8") : nothing}
         <span class="way">${message.exchange || "(AMQP default)"} → <code>${message.routing_key}</code></span>
         <small>${bytes(payload_bytes)}${others.timestamp ? `, ${time(others.timestamp * 1000)}` : ""}</small>
-        ${due_at ? html`<button data-write class="quiet" aria-label="deliver now: message ${position}" @click=${() => this.#deliver(position)}>Deliver now</button>` : nothing}
+        ${due_at ? html`<button data-write class="quiet" aria-label="deliver now: message ${position}" @click=${() => this.#deliver(message)}>Deliver now</button>` : nothing}
         <button class="quiet" @click=${() => this.#save(message)}>Download</button>
-        ${isStream ? nothing : html`<button data-write class="quiet" aria-label="delete message ${position}" @click=${() => this.#delete(position)}>Delete</button>`}
+        ${isStream ? nothing : html`<button data-write class="quiet" aria-label="delete message ${position}" @click=${() => this.#delete(message)}>Delete</button>`}
       </header>
       ${pairs(headers)}${pairs(others)}
       <pre tabindex="0">${body(message)}</pre>
@@ -181,12 +170,12 @@ export class Messages {
 
   /** @param {boolean} isStream */
   #tools(isStream) {
-    const positions = [...this.#selected];
+    const selected = [...this.#selected];
     return html`<div class="selection-bar" role="status">
-      <b>${plural(positions.length, "message")} selected</b>
-      <button data-write @click=${() => this.#move(positions, false)}>Move …</button>
-      <button data-write @click=${() => this.#move(positions, true)}>Copy …</button>
-      <button data-write @click=${() => this.#returnDeadLetters(positions)}>Return to original queue …</button>
+      <b>${plural(selected.length, "message")} selected</b>
+      <button data-write @click=${() => this.#move(selected, false)}>Move …</button>
+      <button data-write @click=${() => this.#move(selected, true)}>Copy …</button>
+      <button data-write @click=${() => this.#returnDeadLetters(selected)}>Return to original queue …</button>
       ${isStream ? nothing : html`<button class="quiet" @click=${() => (this.#selected.clear(), this.#here.refresh())}>Clear selection</button>`}
     </div>`;
   }
@@ -201,32 +190,32 @@ export class Messages {
   }
 
   /** @param {Message} message */
-  async #save({ position, truncated, payload, payload_encoding }) {
+  async #save(message) {
     try {
-      let whole = { payload, payload_encoding };
-      if (truncated) whole = (await get(`${this.#path}/messages?from=${position}&count=1`)).messages[0] ?? whole;
-      download(`${this.#name}-${position}${whole.payload_encoding === "base64" ? ".base64" : ".txt"}`, whole.payload);
+      const whole = message.truncated ? await findAgain(message, { whole: true }) : message;
+      if (!whole) throw goneError(message);
+      download(`${this.#name}-${whole.position}${whole.payload_encoding === "base64" ? ".bin" : ".txt"}`, payloadBytes(whole));
     } catch (error) {
       notify(errorMessage(error), "bad");
     }
   }
 
-  /** @param {number} position */
-  async #delete(position) {
-    const succeeded = await openDialog({ title: `Delete message #${position}?`, action: "Delete", danger: true, run: () => send("DELETE", `${this.#path}/messages/${position}`), done: "Message deleted" });
-    if (succeeded) void this.#load();
+  /** @param {Message} message */
+  async #delete(message) {
+    const run = () => actOn(message, () => send("DELETE", `${this.#path}/messages/${message.position}`));
+    if (await openDialog({ title: `Delete message #${message.position}?`, action: "Delete", danger: true, run, done: "Message deleted" })) void this.#load();
   }
 
-  /** @param {number} position */
-  async #deliver(position) {
-    if (await deliverNow(this.#queuePath, position)) void this.#load();
+  /** @param {Message} message */
+  async #deliver(message) {
+    if (await deliverNow(this.#queuePath, message)) void this.#load();
   }
 
-  /** @param {number[] | undefined} positions
+  /** @param {Message[] | undefined} selected
    * @param {boolean} copy */
-  #move(positions, copy) {
+  #move(selected, copy) {
     const verb = copy ? "Copy" : "Move";
-    return this.#run(`${verb} ${positions ? plural(positions.length, "message") : `all ${this.#filter.search ? "matching" : "ready"} messages`}`, verb, positions, copy, html`
+    return this.#run(`${verb} ${selected ? plural(selected.length, "message") : `all ${this.#filter.search ? "matching" : "ready"} messages`}`, verb, selected, copy, html`
       <label>Destination queue <input name="queue" autocomplete="off" /></label>
       <p class="note">or</p>
       <label>Destination exchange <input name="exchange" autocomplete="off" /></label>
@@ -237,26 +226,30 @@ export class Messages {
     });
   }
 
-  /** @param {number[] | undefined} positions */
-  #returnDeadLetters(positions) {
-    return this.#run("Return dead letters", "Return", positions, false, html`<p>Each message moves to the queue that first dead-lettered it. Other messages stay in this queue.</p>`, () => "to_origin");
+  /** @param {Message[] | undefined} selected */
+  #returnDeadLetters(selected) {
+    return this.#run("Return dead letters", "Return", selected, false, html`<p>Each message moves to the queue that first dead-lettered it. Other messages stay in this queue.</p>`, () => "to_origin");
   }
 
   /** @param {string} title
    * @param {string} action
-   * @param {number[] | undefined} positions
+   * @param {Message[] | undefined} selected
    * @param {boolean} copy
    * @param {object} fields
    * @param {(values: Record<string, string>) => object | "to_origin"} target */
-  async #run(title, action, positions, copy, fields, target) {
+  async #run(title, action, selected, copy, fields, target) {
     const succeeded = await openDialog({
       title,
       body: html`${fields}<label class="check"><input type="checkbox" name="delayed" /> Include delayed messages</label>`,
       action,
       run: async (values) => {
         const to = target(values);
-        const search = positions ? undefined : this.#filter.search || undefined;
-        const body = { positions, search, copy, include_delayed: values.delayed === "on", ...(to === "to_origin" ? { to_origin: true } : { to }) };
+        const search = selected ? undefined : this.#filter.search || undefined;
+        const found = [];
+        for (const message of selected ?? []) if (await findAgain(message)) found.push(message.position);
+        const gone = (selected?.length ?? 0) - found.length;
+        if (selected?.[0] && found.length === 0) throw gone === 1 ? goneError(selected[0]) : new Error("The selected messages are gone.");
+        const body = { positions: selected && found, search, copy, include_delayed: values.delayed === "on", ...(to === "to_origin" ? { to_origin: true } : { to }) };
         const sum = { moved: 0, held: 0, refused: 0, delayed: 0 };
         // The server moves one batch per request, and returns the position to continue from.
         for (let where = {}; ; ) {
@@ -266,8 +259,8 @@ export class Messages {
           if (part.next === null) break;
           where = { from: part.next, until: part.until };
         }
-        const others = [sum.held ? `${count(sum.held)} skipped (held by consumers)` : "", sum.refused ? `${count(sum.refused)} not accepted by any queue` : "", sum.delayed ? `${count(sum.delayed)} delayed left` : ""];
-        notify([`${plural(sum.moved, "message")} ${copy ? "copied" : "moved"}`, ...others].filter(Boolean).join(", "));
+        const others = [gone ? `${count(gone)} gone` : "", sum.held ? `${count(sum.held)} skipped (not ready)` : "", sum.refused ? `${count(sum.refused)} not accepted by any queue` : "", sum.delayed ? `${count(sum.delayed)} delayed left` : ""];
+        notify([`${plural(sum.moved, "message")} ${copy ? "copied" : "moved"}`, ...others].filter(Boolean).join(", "), gone + sum.held + sum.refused > 0 ? "bad" : "good");
       },
     });
     if (succeeded) {

@@ -46,7 +46,7 @@ export function overview(context) {
   return {
     title: "Overview",
     watches: () => ["/overview", GROWING, WAITING, ...(isMonitor ? ["/nodes", "/standby"] : [])],
-    update: ([all]) => all?.queue_totals && samples.add(all),
+    update: ([all]) => all?.backlog && samples.add(all),
     view: ([all, growing, waiting, nodes, standby]) => html`
       ${head("Overview", {
         tools: isAdministrator
@@ -54,14 +54,14 @@ export function overview(context) {
           : nothing,
       })}
       ${standbyCard(standby)}
-      ${loaded(all, ({ object_totals: total, churn_rates: churn }) => html`
+      ${loaded(all, ({ object_totals: total, churn_rates: churn, backlog, queue_totals: stored }) => html`
         <nav class="totals" aria-label="global counts">
           ${[["queues", total.queues], ["exchanges", total.exchanges], ["connections", total.connections], ["channels", total.channels], ["consumers", total.consumers]].map(
             ([name, number]) => html`<a href=${href([name])}><b>${count(number)}</b> ${name}</a>`,
           )}
         </nav>
         <div class="columns">
-          ${card("Queued messages", html`<warren-plot .plot=${samples.plot(DEPTH, count)}></warren-plot>`, { tools: ranges(context, samples) })}
+          ${card("Queued messages", html`<warren-plot .plot=${samples.plot(DEPTH, count)}></warren-plot>${backlogNote(backlog, stored)}`, { tools: ranges(context, samples) })}
           ${card("Message rates", html`<warren-plot .plot=${samples.plot(RATES, rate)}></warren-plot>`)}
         </div>
         ${isReadOnly() ? nothing : html`<div class="columns">
@@ -83,6 +83,17 @@ export function overview(context) {
       `)}
     `,
   };
+}
+
+/** Relates the chart to the total in the sidebar, and to the sum over all queues.
+ * @param {any} backlog absent if a node of an older release responded
+ * @param {any} stored */
+function backlogNote(backlog, stored) {
+  if (!backlog) return nothing;
+  const retrying = backlog.messages - backlog.messages_ready - backlog.messages_unacknowledged;
+  const retained = stored.messages - backlog.messages;
+  return html`${retrying > 0 ? html`<p class="note">Also queued: ${plural(retrying, "message")} waiting for a retry.</p>` : nothing}
+    ${retained > 0 ? html`<p class="note">Not counted: ${plural(retained, "message")} kept in streams and internal queues.</p>` : nothing}`;
 }
 
 /** @param {any} found

@@ -5,11 +5,12 @@ import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { get, send } from "../core/api.js";
 import { ARGUMENTS } from "../core/arguments.js";
 import { formatValue } from "../core/format.js";
+import { parseNumber } from "../core/json.js";
 import { path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
 import { card, empty, head, loaded } from "../ui/parts.js";
 import { sortRows, searchField, table } from "../ui/table.js";
-import { tableField, parseTable, vhostField } from "./create.js";
+import { formatTable, tableField, parseTable, vhostField } from "./create.js";
 import { PatternPreview } from "./users.js";
 
 /** @typedef {{ name: string, vhost: string, pattern: string, "apply-to": string, priority: number, definition: Record<string, unknown> }} Policy */
@@ -48,13 +49,13 @@ export function policies(context) {
             <label>Apply to <select name="apply">${(isOperatorPolicy ? APPLY_TO.filter((item) => item !== "exchanges" && item !== "all") : APPLY_TO).map((item) => html`<option value=${item} ?selected=${policy?.["apply-to"] === item}>${item.replace("_", " ")}</option>`)}</select></label>
             <label>Priority <input name="priority" type="number" value=${String(policy?.priority ?? 0)} /></label>
           </div>
-          ${tableField("Definition", "definition", ARGUMENTS.filter(({ key, operator }) => key && (operator || !isOperatorPolicy)).map(({ key = "", help }) => [key, help]), "", Object.entries(policy?.definition ?? {}).map(([name, value]) => `${name} = ${formatValue(value)}`).join("\n"))}
+          ${tableField("Definition", "definition", ARGUMENTS.filter(({ key, operator }) => key && (operator || !isOperatorPolicy)).map(({ key = "", help }) => [key, help]), "", formatTable(policy?.definition ?? {}))}
           ${others.length ? html`<p class="effect">Only the matching policy with the highest priority applies. ${higher.length ? html`Policies with a higher priority: <b>${higher.map(({ name }) => name).join(", ")}</b>.` : html`This policy takes precedence over ${others.map(({ name }) => name).join(", ")}${others.some((item) => item.priority === draft.priority) ? ", except possibly where priorities are equal" : ""}.`}</p>` : nothing}
         `;
       },
       action: policy ? "Save" : "Add policy",
       run: ({ vhost = "/", name = "", pattern, apply, priority, definition = "" }) =>
-        send("PUT", path(kind, vhost, policy?.name ?? name), { pattern, "apply-to": apply, priority: Number(priority), definition: parseTable(definition) }),
+        send("PUT", path(kind, vhost, policy?.name ?? name), { pattern, "apply-to": apply, priority: parseNumber(priority), definition: parseTable(definition) }),
       done: "Policy saved",
     });
     if (succeeded) context.reload();

@@ -16,6 +16,7 @@ const PROPERTIES = /** @type {[name: string, description: string][]} */ ([
   ["message_id", "Application-defined message ID"],
   ["type", "Application-defined message type"],
 ]);
+const NUMERIC_PROPERTIES = ["delivery_mode", "priority", "timestamp"];
 
 /** @param {import("../app.js").Context} context
  * @param {string} vhost
@@ -27,16 +28,15 @@ export async function publishDialog(context, vhost, exchange, key = "") {
     body: html`
       ${exchange === "" ? html`<input type="hidden" name="key" value=${key} />` : html`<label>Routing key <input name="key" value=${key} /></label>`}
       <label>Payload <textarea name="payload" rows="6" spellcheck="false"></textarea></label>
+      <label>Encoding <select name="encoding"><option value="string">Text (UTF-8)</option><option value="base64">Base64</option></select></label>
       <label class="check"><input type="checkbox" name="persistent" checked /> Persistent</label>
       ${tableField("Headers", "headers", [])}
       ${tableField("Properties", "properties", PROPERTIES)}
     `,
     action: "Publish message",
-    run: async ({ key = "", payload, persistent, headers = "", properties = "" }) => {
-      const all = { ...parseTable(properties), headers: parseTable(headers), delivery_mode: persistent === "on" ? 2 : 1 };
-      // These properties are strings, even if they look like numbers.
-      for (const name of ["expiration", "correlation_id", "message_id", "type", "reply_to", "content_type"]) if (name in all) Object.assign(all, { [name]: String(/** @type {any} */ (all)[name]) });
-      const body = { routing_key: key, payload, payload_encoding: "string", properties: all };
+    run: async ({ key = "", payload = "", encoding, persistent, headers = "", properties = "" }) => {
+      const all = { delivery_mode: persistent === "on" ? 2 : 1, ...parseTable(properties, (name) => !NUMERIC_PROPERTIES.includes(name)), headers: parseTable(headers) };
+      const body = { routing_key: key, payload: encoding === "base64" ? payload.replace(/\s/g, "") : payload, payload_encoding: encoding, properties: all };
       const { routed } = await send("POST", path("exchanges", vhost, exchangeInPath(exchange), "publish"), body);
       if (!routed) throw new Error("Message published, but not routed.");
       notify("Message published");

@@ -5,6 +5,7 @@ import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { send } from "../core/api.js";
 import { ARGUMENTS } from "../core/arguments.js";
 import { bytes, change, count, duration, formatValue, plural, rate } from "../core/format.js";
+import { ExactNumber, stringify } from "../core/json.js";
 import { canBrowse, isReadOnly } from "../core/role.js";
 import { exchangeInPath, href, path } from "../core/route.js";
 import { Samples } from "../core/samples.js";
@@ -41,6 +42,7 @@ const RATES = [
 function overridesArgument(type, name, argument, policy) {
   const rule = ARGUMENTS.find(({ key }) => key === name)?.merge?.[type];
   if (rule === "First" || rule === "Second") return rule === "Second";
+  [argument, policy] = [argument, policy].map((value) => (value instanceof ExactNumber ? Number(value) : value));
   if (typeof argument !== "number" || typeof policy !== "number") return false;
   // The stricter limit applies. A concurrency of 0 means unlimited, and so does any negative limit.
   if (rule === "MinOrZero") return policy > 0 && (argument === 0 || policy < argument);
@@ -64,7 +66,7 @@ export function settings(queue, policies, operatorPolicies) {
     const policy = effective[name];
     const policyWins = policy !== undefined && overridesArgument(queue.type, name, argument, policy);
     if (argument !== undefined && !policyWins) return [name, argument, policy === undefined ? "argument" : html`argument <small>(policy: ${formatValue(policy)})</small>`];
-    const isFromOperatorPolicy = JSON.stringify(operators[name]) === JSON.stringify(policy) && JSON.stringify(ours[name]) !== JSON.stringify(policy);
+    const isFromOperatorPolicy = stringify(operators[name]) === stringify(policy) && stringify(ours[name]) !== stringify(policy);
     const from = isFromOperatorPolicy ? html`operator policy <b>${queue.operator_policy}</b>` : html`policy <a href=${href(["policies"], { name: queue.policy ?? "" })}><b>${queue.policy ?? "?"}</b></a>`;
     return [name, policy, argument === undefined ? from : html`${from} <small>(argument: ${formatValue(argument)})</small>`];
   });

@@ -22,10 +22,10 @@ const FILTERS = /** @type {[name: string, label: string][]} */ ([
   ["unknown", "Unavailable"],
 ]);
 
-/** Whether the backlog is growing. Streams are excluded, because they keep consumed messages.
+/** Whether the backlog is growing. Streams and internal queues keep their messages, so they have no backlog.
  * @param {any} queue */
-const isGrowing = ({ type, messages_ready, messages_details, message_stats }) =>
-  type !== "stream" && messages_ready > 0 && messages_details?.rate > Math.max(0.05, 0.1 * (message_stats?.publish_details.rate ?? 0));
+const isGrowing = ({ type, internal, messages_ready, messages_details, message_stats }) =>
+  type !== "stream" && !internal && messages_ready > 0 && messages_details?.rate > Math.max(0.05, 0.1 * (message_stats?.publish_details.rate ?? 0));
 
 /** @param {any} queue */
 export function queueState(queue) {
@@ -43,6 +43,7 @@ export const features = (queue) => html`
   ${queue.durable ? nothing : badge("transient", "Not durable: lost when its node stops")}
   ${queue.auto_delete ? badge("auto-delete", "Deleted when its last consumer is cancelled") : nothing}
   ${queue.exclusive ? badge("exclusive", "Owned by one connection") : nothing}
+  ${queue.internal ? badge("internal", "Holds MQTT's retained messages, wills or session state") : nothing}
   ${queue.dead_letters ? badge("DLX", "Has a dead letter exchange") : nothing}
   ${queue.group_by ? badge("grouped", `Grouped by ${queue.group_by}`) : nothing}
   ${queue.messages_scheduled ? badge(`${count(queue.messages_scheduled)} scheduled`, "Messages that are not due yet") : nothing}

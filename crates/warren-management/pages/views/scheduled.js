@@ -2,14 +2,15 @@
 // The Scheduled tab of a queue: messages that are not due yet, which an operator can delete or deliver early.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { get, send } from "../core/api.js";
+import { send } from "../core/api.js";
+import { actOn, browse } from "../core/browse.js";
 import { UNKNOWN, count, dueIn, escapeInvisible, plural, time } from "../core/format.js";
 import { errorMessage, openDialog } from "../ui/dialog.js";
 import { empty } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 import { body, deliverNow } from "./messages.js";
 
-/** @typedef {import("./messages.js").Message} Message */
+/** @typedef {import("../core/browse.js").Message} Message */
 
 const PAGE_SIZE = 100;
 /** The number of payload bytes to fetch for the one-line preview. */
@@ -44,8 +45,8 @@ export class Scheduled {
     this.#isBusy = true;
     this.#context.refresh();
     try {
-      const { messages, next } = await get(`${this.#queuePath}/scheduled?count=${PAGE_SIZE}&truncate=${PREVIEW_BYTES}${from === null ? "" : `&from=${from}`}`);
-      this.#list = [...(from === null ? [] : this.#list), ...messages].sort((a, b) => a.due_at - b.due_at);
+      const { messages, next } = await browse(`${this.#queuePath}/scheduled`, `count=${PAGE_SIZE}&truncate=${PREVIEW_BYTES}${from === null ? "" : `&from=${from}`}`);
+      this.#list = [...(from === null ? [] : this.#list), ...messages].sort((a, b) => Number(a.due_at) - Number(b.due_at));
       [this.#next, this.#failed] = [next, ""];
     } catch (error) {
       this.#failed = errorMessage(error);
@@ -87,17 +88,18 @@ export class Scheduled {
   }
 
   /** @param {Message} message */
-  #tools({ position }) {
-    const remove = () => openDialog({ title: "Delete this scheduled message?", body: html`<p>The message is deleted permanently, and is not dead-lettered.</p>`, action: "Delete", danger: true, run: () => send("DELETE", `${this.#queuePath}/scheduled/${position}`), done: "Message deleted" });
+  #tools(message) {
+    const { position } = message;
+    const remove = () => openDialog({ title: "Delete this scheduled message?", body: html`<p>The message is deleted permanently, and is not dead-lettered.</p>`, action: "Delete", danger: true, run: () => actOn(message, () => send("DELETE", `${this.#queuePath}/scheduled/${position}`)), done: "Message deleted" });
     /** @param {() => Promise<boolean>} action */
     const run = (action) => async () => {
       if (!(await action())) return;
-      this.#list = this.#list.filter((message) => message.position !== position);
+      this.#list = this.#list.filter((other) => other !== message);
       this.#context.refresh();
       this.#context.reload();
     };
     return html`<div class="tools">
-      <button data-write class="quiet" aria-label="deliver now: message ${position}" @click=${run(() => deliverNow(this.#queuePath, position))}>Deliver now …</button>
+      <button data-write class="quiet" aria-label="deliver now: message ${position}" @click=${run(() => deliverNow(this.#queuePath, message))}>Deliver now …</button>
       <button data-write class="quiet" aria-label="delete message ${position}" @click=${run(remove)}>Delete …</button>
     </div>`;
   }

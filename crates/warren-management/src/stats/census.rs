@@ -26,6 +26,8 @@ pub(crate) struct Snapshot {
     unresponsive: Vec<QueueHost>,
     /// The totals for each virtual host.
     pub(crate) totals: BTreeMap<Arc<str>, Totals>,
+    /// The part of `totals` that belongs to queues whose messages wait for consumers.
+    backlogs: BTreeMap<Arc<str>, Totals>,
     /// The counters of queues with traffic.
     pub(crate) active_queues: Vec<Counts>,
 }
@@ -166,14 +168,19 @@ impl Snapshot {
         ids.sort_unstable();
         let (mut queue_stats, mut totals, mut active_queues) =
             (IdMap::default(), BTreeMap::new(), Vec::new());
+        let mut backlogs = BTreeMap::new();
         for (vhost, queues) in directory.vhosts() {
             let mut sum = Totals { queues, ..Totals::default() };
+            let mut backlog = Totals::default();
             for entry in directory.candidates(vhost, &ids) {
                 let idle = QueueStats::idle(entry.class.host, &unresponsive);
                 let mut stats = idle;
                 if let Some(counts) = counted.get(&entry.id) {
                     stats = QueueStats::of(counts);
                     sum.add(counts, &stats, &entry);
+                    if entry.has_backlog() {
+                        backlog.add(counts, &stats, &entry);
+                    }
                     if counts.recent != QueueCounters::default() && active_queues.len() < ACTIVE_QUEUES_MAX {
                         active_queues.push(**counts);
                     }
@@ -189,8 +196,15 @@ impl Snapshot {
                 }
             }
             totals.insert(Arc::clone(vhost), sum);
+            backlogs.insert(Arc::clone(vhost), backlog);
         }
-        Self { taken_at, directory, queue_stats, unresponsive, totals, active_queues }
+        Self { taken_at, directory, queue_stats, unresponsive, totals, backlogs, active_queues }
+    }
+
+    /// Sums the queues whose messages wait for consumers, in the selected virtual hosts.
+    pub(crate) fn backlog(&self, is_selected: impl Fn(&str) -> bool) -> Totals {
+        let selected = self.backlogs.iter().filter(|(vhost, _)| is_selected(vhost));
+        selected.fold(Totals::default(), |sum, (_, one)| sum.saturating_add(one))
     }
 
     pub(crate) fn stats(&self, queue: QueueId, host: QueueHost) -> QueueStats {

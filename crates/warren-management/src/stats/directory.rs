@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use warren_broker::admin::{CatalogueReader, QueueChanges, QueueCursor};
+use warren_broker::admin::{CatalogueReader, QueueChanges, QueueCursor, is_internal_queue};
 use warren_types::{QueueHost, QueueId, QueueSpec};
 
 use crate::queue_type::queue_type;
@@ -94,6 +94,13 @@ pub(crate) struct Entry<'a> {
     pub(crate) vhost: &'a Arc<str>,
     pub(crate) name: &'a str,
     pub(crate) class: &'a Class,
+}
+
+impl Entry<'_> {
+    /// Whether the queue's messages wait for consumers. Streams and MQTT's internal queues keep theirs.
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.class.is_stream() && !is_internal_queue(self.name)
+    }
 }
 
 impl Directory {

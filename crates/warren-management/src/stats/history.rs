@@ -42,6 +42,7 @@ const QUEUE_FIELDS: [&str; 10] = [
 ];
 /// The additional fields of the cluster's samples.
 const PUBLISHER_FIELDS: [&str; 3] = ["confirm", "return_unroutable", "drop_unroutable"];
+const BACKLOG_FIELDS: [&str; 2] = ["messages_ready", "messages_unacknowledged"];
 const NODE_FIELDS: [&str; 4] = ["mem_used", "disk_free", "fd_used", "sockets_used"];
 /// Fields that are the sums of other fields.
 const SUM_FIELDS: [(&str, &[&str]); 2] = [
@@ -56,6 +57,7 @@ type NodeSample = [u64; NODE_FIELDS.len()];
 /// The samples that a node keeps.
 pub(crate) struct History {
     cluster: Mutex<Series<{ QUEUE_FIELDS.len() + PUBLISHER_FIELDS.len() }>>,
+    backlog: Mutex<Series<{ BACKLOG_FIELDS.len() }>>,
     nodes: Mutex<BTreeMap<String, Series<{ NODE_FIELDS.len() }>>>,
     /// The last two samples of each node, from which its rates are computed.
     processes: Mutex<BTreeMap<String, [ProcessStats; 2]>>,
@@ -80,6 +82,7 @@ impl Default for History {
     fn default() -> Self {
         Self {
             cluster: Mutex::new(Series::new(&DAY_RESOLUTIONS)),
+            backlog: Mutex::new(Series::new(&DAY_RESOLUTIONS)),
             nodes: Mutex::default(),
             processes: Mutex::default(),
             queues: Mutex::default(),
@@ -151,6 +154,9 @@ impl History {
             Subject::Cluster => {
                 let names: Vec<&str> = QUEUE_FIELDS.into_iter().chain(PUBLISHER_FIELDS).collect();
                 insert_samples(document, &lock(&self.cluster), &names, ranges);
+                if let Some(backlog) = document.get_mut("backlog") {
+                    insert_samples(backlog, &lock(&self.backlog), &BACKLOG_FIELDS, ranges);
+                }
             }
             Subject::Node(name) => {
                 if let Some(series) = lock(&self.nodes).get(*name) {
@@ -172,6 +178,10 @@ impl History {
 
     pub(super) fn add_cluster(&self, at_ms: u64, values: ClusterSample) {
         lock(&self.cluster).push(Sample { at_ms, values });
+    }
+
+    pub(super) fn add_backlog(&self, at_ms: u64, values: [u64; BACKLOG_FIELDS.len()]) {
+        lock(&self.backlog).push(Sample { at_ms, values });
     }
 
     /// Adds a node's sample. The history of a removed node stays until this node restarts.

@@ -100,6 +100,8 @@ impl Recorder {
         let mut values: ClusterSample = [0; 13];
         fill_sample(&mut values, &[all.ready, all.unacked], &counters);
         stats.history.add_cluster(at_ms, values);
+        let backlog = snapshot.backlog(|_| true);
+        stats.history.add_backlog(at_ms, [backlog.ready, backlog.unacked]);
 
         let names: BTreeMap<_, _> = admin.nodes().into_iter().map(|node| (node.id, node.name)).collect();
         for (node, process_stats) in process_stats {

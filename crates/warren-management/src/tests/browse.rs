@@ -22,6 +22,7 @@ async fn browsed_messages_have_a_state_and_truncated_text_stays_text() {
         ],
         "next": 4,
         "searched": 3,
+        "queue_id": 6,
     });
     assert_eq!(reply.body, expected);
     let reply = client.get(&format!("{MESSAGES}?from=3&from_time=10")).await;

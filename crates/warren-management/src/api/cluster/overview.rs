@@ -31,14 +31,12 @@ impl ApiRequest<'_> {
         let can_see = |vhost: &str| self.caller.is_monitor() || self.caller.can_see(vhost);
         let visible = snapshot.totals.iter().filter(|(vhost, _)| can_see(vhost));
         let totals = visible.fold(Totals::default(), |sum, (_, one)| sum.saturating_add(one));
-        let Totals { queues, consumers, ready, unacked, .. } = totals;
+        let Totals { queues, consumers, .. } = totals;
         let exchanges =
             self.admin.exchanges(None).into_iter().filter(|exchange| can_see(&exchange.vhost)).count();
         let connections = self.visible_connections(false).await;
         let channels: u64 = connections.iter().map(|connection| u64::from(connection.channels)).sum();
-        let counters = MessageCounters::from_totals(&totals);
-        let (ready_rate, unacked_rate) = counters.growth();
-        let mut stats = counters.message_stats();
+        let mut stats = MessageCounters::from_totals(&totals).message_stats();
         let flow = self.admin.flow().await;
         if self.caller.is_monitor() {
             add_publisher_counters(&mut stats, &flow);
@@ -70,14 +68,8 @@ impl ApiRequest<'_> {
             is_op_policy_updating_enabled: true,
             message_stats: stats,
             churn_rates: churn(&flow),
-            queue_totals: QueueTotals {
-                messages: totals.messages(),
-                messages_details: Rate::new(ready_rate + unacked_rate),
-                messages_ready: ready,
-                messages_ready_details: Rate::new(ready_rate),
-                messages_unacknowledged: unacked,
-                messages_unacknowledged_details: Rate::new(unacked_rate),
-            },
+            queue_totals: queue_totals(&totals),
+            backlog: queue_totals(&snapshot.backlog(can_see)),
             object_totals: ObjectTotals {
                 channels,
                 connections: connections.len() as u64,
@@ -115,6 +107,18 @@ impl ApiRequest<'_> {
 
     pub(crate) fn cluster_name(&self) -> Reply {
         Reply::document(&ClusterName { name: self.admin.cluster_name() })
+    }
+}
+
+fn queue_totals(totals: &Totals) -> QueueTotals {
+    let (ready_rate, unacked_rate) = MessageCounters::from_totals(totals).growth();
+    QueueTotals {
+        messages: totals.messages(),
+        messages_details: Rate::new(ready_rate + unacked_rate),
+        messages_ready: totals.ready,
+        messages_ready_details: Rate::new(ready_rate),
+        messages_unacknowledged: totals.unacked,
+        messages_unacknowledged_details: Rate::new(unacked_rate),
     }
 }
 

@@ -69,11 +69,13 @@ impl ApiRequest<'_> {
 
     async fn read_messages(&self, vhost: &str, queue: &str, options: Browse) -> Result<Reply, ApiError> {
         let permit = body_permit().await?;
+        let queue_id = self.admin.spec(vhost, queue).map(|spec| spec.id.0);
         let browsed = self.admin.look(vhost, queue, options).await?;
         let build = move || {
             let _permit = permit;
             let messages = browsed.messages.iter().map(describe_message).collect();
-            to_value(&BrowseResult { messages, next: browsed.next, searched: browsed.searched })
+            let queue_id = queue_id.filter(|_| !browsed.messages.is_empty());
+            to_value(&BrowseResult { messages, next: browsed.next, searched: browsed.searched, queue_id })
         };
         Ok(Reply::DeferredDocument(Deferred::new(build)))
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use warren_api::{MessageStats, QueueSearchResult, QueueSummary, Rate};
-use warren_broker::admin::CatalogueReader;
+use warren_broker::admin::{CatalogueReader, is_internal_queue};
 
 use crate::api::{ApiRequest, NodeNames};
 use crate::error::ApiError;
@@ -158,12 +158,11 @@ impl Search {
 
     fn passes(&self, entry: &Entry<'_>, stats: &QueueStats, only: Filter) -> bool {
         match only {
-            // A stream retains consumed messages, so its growth is normal.
-            Filter::Growing => stats.is_growing() && !entry.class.is_stream(),
+            Filter::Growing => stats.is_growing() && entry.has_backlog(),
             Filter::Unconsumed => {
-                stats.is_known && stats.consumers == 0 && stats.ready > 0 && !entry.class.is_stream()
+                stats.is_known && stats.consumers == 0 && stats.ready > 0 && entry.has_backlog()
             }
-            Filter::NoConsumer => stats.is_known && stats.consumers == 0,
+            Filter::NoConsumer => stats.is_known && stats.consumers == 0 && !is_internal_queue(entry.name),
             Filter::DeadLetters => {
                 entry.class.has_dead_letter_argument
                     || (self.has_dead_letter_policy
@@ -185,6 +184,7 @@ impl Search {
             durable: spec.durable,
             auto_delete: spec.auto_delete,
             exclusive: spec.exclusive.is_some(),
+            internal: is_internal_queue(entry.name),
             arguments: field_table::to_map(&spec.arguments),
             policy: info.policy,
             dead_letters: spec.arguments.contains_key("x-dead-letter-exchange")
