@@ -12,6 +12,7 @@ use warren_rpc::Peers;
 use warren_store::Store;
 use warren_types::{Conditions, GroupId, NodeId, Term};
 
+use crate::apply::Machine;
 use crate::backup::shard_copies::BackupSnapshots;
 use crate::backup::write_barrier::WriteBarrier;
 use crate::election::leader_claims::LeaderClaims;
@@ -128,6 +129,18 @@ impl Shared {
             }
             () = self.stop.cancelled() => {}
         }
+    }
+
+    /// Isolates a group that has stopped, if the cause is a record that it cannot apply, and returns whether it did.
+    /// Every replica has that record, so an exit would stop all nodes at every start. Skipping it would lose data.
+    pub(crate) fn halt_on_record_error(&self, group: GroupId, machine: &Machine) -> bool {
+        let Machine::Shard(machine) = machine else { return false };
+        let Some(error) = machine.record_error() else { return false };
+        tracing::error!(%group, %error, "failed to apply a record; halting this shard's replica");
+        // In the other order, the controller could start the shard again.
+        self.soundness.state.send_if_modified(|state| state.halted.insert(group));
+        self.groups.remove(group);
+        true
     }
 
     /// Marks the node as failed. Only the first reason is kept.

@@ -374,10 +374,16 @@ impl RaftNode {
         self.shared.conditions.send_replace(conditions);
     }
 
-    /// Returns the health issues of this node's replicas: whether they are reverted or have diverged.
+    /// Returns the health issues of this node's replicas: whether they are reverted, diverged or halted.
     #[must_use]
     pub fn replica_conditions(&self) -> Conditions {
         self.shared.soundness.conditions()
+    }
+
+    /// Whether this node's replica of a shard has stopped at a record that it cannot apply.
+    #[must_use]
+    pub fn is_halted(&self, shard: ShardId) -> bool {
+        self.shared.soundness.is_halted(GroupId::from(shard))
     }
 
     /// Whether a shard's leader reports that its members match the catalogue, with no change in progress.

@@ -16,9 +16,15 @@ use crate::group::{Group, ReplicationOptions};
 use crate::membership::replica_removal;
 
 impl Shared {
-    /// Recovers and starts a shard that the catalogue places here.
-    pub(crate) async fn start_shard(self: &Arc<Self>, shard: ShardId) -> Result<Arc<Group>, StartError> {
+    /// Recovers and starts a shard that the catalogue places here. Returns `None` if its replica is halted.
+    pub(crate) async fn start_shard(
+        self: &Arc<Self>,
+        shard: ShardId,
+    ) -> Result<Option<Arc<Group>>, StartError> {
         let id = GroupId::from(shard);
+        if self.soundness.is_halted(id) {
+            return Ok(None);
+        }
         let (store, shared) = (self.store.clone(), Arc::clone(self));
         let recovered = blocking(move || {
             replica_removal::load_tombstone(&store, &shared.tombstones, shard)?;
@@ -27,7 +33,11 @@ impl Shared {
         });
         let machine = recovered.await.map_err(|error| error.to_string()).and_then(|machine| machine);
         let machine = machine.map_err(|reason| StartError::Group { group: id, reason })?;
-        self.start_group(id, Machine::Shard(machine)).await
+        let machine = Machine::Shard(machine);
+        match self.start_group(id, machine.clone()).await {
+            Err(_) if self.halt_on_record_error(id, &machine) => Ok(None),
+            started => started.map(Some),
+        }
     }
 
     pub(crate) async fn start_group(

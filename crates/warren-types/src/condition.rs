@@ -31,6 +31,8 @@ pub enum Condition {
     Corrupt = 1 << 10,
     /// The node's clock is far from the clocks of a majority.
     ClockSkew = 1 << 11,
+    /// One of the node's replicas has stopped at a record that it cannot apply.
+    HaltedShard = 1 << 12,
 }
 
 /// The set of a node's conditions.
@@ -39,7 +41,7 @@ pub struct Conditions(u32);
 
 impl Conditions {
     /// The conditions that are health issues rather than protective measures.
-    pub const ISSUES: [Condition; 9] = [
+    pub const ISSUES: [Condition; 10] = [
         Condition::LowDisk,
         Condition::LowMemory,
         Condition::SlowDisk,
@@ -49,6 +51,7 @@ impl Conditions {
         Condition::Diverged,
         Condition::Corrupt,
         Condition::ClockSkew,
+        Condition::HaltedShard,
     ];
 
     /// Decodes the bits that a peer sent. Conditions from later releases are ignored.
@@ -83,13 +86,23 @@ impl Conditions {
     /// Returns whether the node is healthy, and therefore eligible for leadership.
     #[must_use]
     pub fn is_healthy(self) -> bool {
-        self.issues().next().is_none()
+        self.of_running_replicas().issues().next().is_none()
+    }
+
+    /// Returns the conditions that affect the node's running replicas. A shard usually halts on all of its nodes, which
+    /// must keep serving the other shards.
+    #[must_use]
+    pub const fn of_running_replicas(self) -> Self {
+        self.set(Condition::HaltedShard, false)
     }
 
     /// Returns whether the node's replicas count as copies of their groups' data.
     #[must_use]
     pub const fn is_sound(self) -> bool {
-        !(self.has(Condition::Reverted) || self.has(Condition::Diverged) || self.has(Condition::Corrupt))
+        !(self.has(Condition::Reverted)
+            || self.has(Condition::Diverged)
+            || self.has(Condition::Corrupt)
+            || self.has(Condition::HaltedShard))
     }
 }
 

@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthReport {
     /// The kind: `low_disk`, `low_memory`, `slow_disk`, `slow_node`, `cut_off`, `reverted_disk`, `diverged`,
-    /// `corrupt_store`, `clock_skew`, `split_cluster` or `missing_members`.
+    /// `corrupt_store`, `halted_shard`, `clock_skew`, `split_cluster` or `missing_members`.
     pub kind: &'static str,
     /// When the issue was detected, in Unix milliseconds.
     pub since: u64,
@@ -59,6 +59,7 @@ fn kind(condition: Condition) -> &'static str {
         Condition::Diverged => "diverged",
         Condition::Corrupt => "corrupt_store",
         Condition::ClockSkew => "clock_skew",
+        Condition::HaltedShard => "halted_shard",
     }
 }
 
@@ -70,7 +71,7 @@ pub(crate) fn cleared_text(condition: Condition) -> &'static str {
         Condition::SlowDisk => "disk latency has recovered; this node may lead again",
         Condition::SlowNode => "response times have recovered; this node may lead again",
         Condition::Partitioned => "reconnected to the cluster; accepting clients again",
-        Condition::Reverted | Condition::Diverged | Condition::Corrupt => {
+        Condition::Reverted | Condition::Diverged | Condition::Corrupt | Condition::HaltedShard => {
             "this node's replicas are sound again"
         }
         Condition::ClockSkew => "the clock is no longer far from the majority's; this node may lead again",
@@ -146,6 +147,10 @@ impl IssueContext {
                 "running on a corrupt store",
                 "start the nodes that are down, or see \"Unsound replicas\" in docs/operating.md if none is",
             ),
+            Condition::HaltedShard => (
+                "unable to apply a record of a shard",
+                "upgrade it to the newest release, or see \"Unsound replicas\" in docs/operating.md",
+            ),
             Condition::ClockSkew => (
                 "running with a clock that is far from the majority's",
                 "correct its clock, for example with NTP",
@@ -161,6 +166,7 @@ impl IssueContext {
                 "it is rebuilt as soon as every shard has a sound majority without it".to_owned()
             }
             Condition::ClockSkew => "it leads no durable queues".to_owned(),
+            Condition::HaltedShard => "that replica is halted, and the other shards keep running".to_owned(),
             _ => self.reaction(),
         };
         format!("{} {}: {reaction}; {remedy}", self.name, with_duration(what, self.duration))

@@ -63,7 +63,7 @@ impl Readiness {
         if broker.catalogue().read().predecessor(broker.node()).is_some() {
             return Err(String::from("this node has lost its data and is still being rebuilt"));
         }
-        if !broker.raft().replica_conditions().is_sound() {
+        if !broker.raft().replica_conditions().of_running_replicas().is_sound() {
             return Err(String::from(
                 "this node's replicas are reverted or have diverged; run `warren doctor`",
             ));
@@ -111,6 +111,7 @@ impl Readiness {
         let is_led = |shard: &ShardInfo| {
             let is_heard = |leader| broker.is_reachable(leader) && is_caught_up(shard).is_some();
             shard.leader.is_some_and(|leader| was_ready || is_heard(leader))
+                || shard.shard.is_some_and(|shard| broker.raft().is_halted(shard))
         };
         // A shard that was added later starts without a leader, which must not take every node out of service.
         let counted = if was_ready { self.groups_when_ready.load(Ordering::Relaxed) } else { shards.len() };

@@ -56,6 +56,8 @@ struct Inner {
     /// Whether openraft has finished starting. Until then, it must not see a snapshot that is newer than the
     /// applied entries.
     started: bool,
+    /// The error of a record that failed to apply.
+    record_error: Option<StoreError>,
 }
 
 impl ShardMachine {
@@ -73,12 +75,17 @@ impl ShardMachine {
             opening: None,
             feed: None,
             started: false,
+            record_error: None,
         };
         Ok(Arc::new(Self { replica, inner: Mutex::new(inner) }))
     }
 
     pub(crate) fn started(&self) {
         self.inner.lock().started = true;
+    }
+
+    pub(crate) fn record_error(&self) -> Option<StoreError> {
+        self.inner.lock().record_error.clone()
     }
 
     pub(crate) fn replica(&self) -> &Replica {
@@ -214,7 +221,10 @@ impl ShardMachine {
             }
             Kind::Record => {
                 let record = entry.payload.data().clone();
-                applied = Some(self.replica.apply(index, stored_term, record).map_err(fatal)?);
+                let result = self.replica.apply(index, stored_term, record);
+                applied = Some(
+                    result.inspect_err(|error| inner.record_error = Some(error.clone())).map_err(fatal)?,
+                );
             }
             Kind::Command | Kind::Commands => return Err(fatal(Malformed("a command in a shard"))),
         }

@@ -89,7 +89,7 @@ pub(crate) async fn track(shared: Arc<Shared>, group: Arc<Group>) {
         }
     }
     tracker.end().await;
-    if tracker.group.is_retired() {
+    if tracker.group.is_retired() || shared.halt_on_record_error(tracker.group.id, &tracker.group.machine) {
         leader_gossip::restore_claim(&shared, tracker.group.id);
         return;
     }

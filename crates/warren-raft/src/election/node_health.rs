@@ -115,7 +115,7 @@ async fn transfer_to_healthy(shared: &Shared, conditions: Conditions) -> bool {
 
 /// Whether a node with these conditions can serve a shard, even if it is degraded.
 pub(crate) fn can_serve(conditions: Conditions) -> bool {
-    conditions.is_sound() && !conditions.has(Condition::ClockSkew)
+    conditions.of_running_replicas().is_sound() && !conditions.has(Condition::ClockSkew)
 }
 
 /// Returns the healthy members that have caught up and respond in time. Response times are ignored if this

@@ -204,7 +204,8 @@ impl Controller {
                 return;
             }
             None => match shared.start_shard(shard).await {
-                Ok(group) => {
+                Ok(None) => return,
+                Ok(Some(group)) => {
                     self.retired.remove(&shard);
                     group
                 }

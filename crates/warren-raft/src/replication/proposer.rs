@@ -73,7 +73,7 @@ impl Proposer {
         self.propose_encoded(record.encode())
     }
 
-    /// Like [`Self::propose`], for a record that is already encoded. An invalid record stops every replica.
+    /// Like [`Self::propose`], for a record that is already encoded. An invalid record halts every replica.
     ///
     /// # Errors
     /// Returns [`NotLeader`] in the same cases.

@@ -31,6 +31,8 @@ pub(crate) struct State {
     pub(crate) confirmed_by: Option<BTreeSet<NodeId>>,
     /// The fences of a reverted node. A group without an entry is closed.
     pub(crate) fences: BTreeMap<GroupId, Fence>,
+    /// The shards that have stopped at a record that they cannot apply. The next start tries again.
+    pub(crate) halted: BTreeSet<GroupId>,
 }
 
 impl State {
@@ -95,11 +97,16 @@ impl Soundness {
         self.state.borrow().stored.diverged.contains(&group)
     }
 
+    pub(crate) fn is_halted(&self, group: GroupId) -> bool {
+        self.state.borrow().halted.contains(&group)
+    }
+
     /// Returns the health issues that follow from this state.
     pub(crate) fn conditions(&self) -> Conditions {
         let state = self.state.borrow();
         Conditions::default()
             .set(Condition::Reverted, state.stored.is_reverted)
             .set(Condition::Diverged, !state.stored.diverged.is_empty())
+            .set(Condition::HaltedShard, !state.halted.is_empty())
     }
 }
