@@ -1,6 +1,6 @@
 //! Appends frames to a stream's segments.
 
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::{self, IoSlice, Seek as _, SeekFrom, Write as _};
 use std::path::Path;
 
@@ -116,11 +116,9 @@ impl Appender {
         self.segments.len() > usize::from(self.continues)
     }
 
-    /// Makes the written frames durable.
-    pub(crate) fn sync(&self) -> Result<(), StoreError> {
-        let files = self.segments.iter().flat_map(|segment| [&segment.files.data, &segment.files.index]);
-        let synced = files.filter(|_| !simulated::is_on()).try_for_each(|path| File::open(path)?.sync_data());
-        synced.map_err(StoreError::io("sync a stream's segment"))
+    /// Returns the segments that must be synced.
+    pub(crate) fn segments(&self) -> &[Segment] {
+        &self.segments
     }
 
     /// Returns the segments that received frames, which must be durable by now.

@@ -1,7 +1,5 @@
 //! Moves the messages of streams from the log to their segments.
 
-use std::collections::BTreeSet;
-
 use warren_proto::shard::EnqueuedMessage;
 use warren_types::{Position, QueueId};
 
@@ -16,8 +14,6 @@ const BUFFERED_MAX_BYTES: u64 = 8 << 20;
 const FLUSH_MAX_BYTES: u64 = 256 << 20;
 /// The disk space that a flush leaves free for the rest of its checkpoint.
 const FREE_MIN_BYTES: u64 = 8 << 20;
-/// The number of streams up to which each file is synced by itself. Beyond it, one sync of the file system is faster.
-const SEPARATE_SYNCS_MAX: usize = 8;
 /// The typical size of a frame without its body.
 const FRAME_OVERHEAD_BYTES: u64 = 128;
 
@@ -119,14 +115,10 @@ impl Flush {
         }
         // If everything is written first, the file system can commit the metadata of all files at once.
         self.streams.iter_mut().try_for_each(|(_, appender)| appender.write())?;
-        if self.runs.iter().map(|planned| planned.stream).collect::<BTreeSet<_>>().len() > SEPARATE_SYNCS_MAX
-        {
-            directory.sync_file_system()?;
-        } else {
-            self.streams.iter().try_for_each(|(_, appender)| appender.sync())?;
-            if self.streams.iter().any(|(_, appender)| appender.has_new_files()) {
-                directory.sync()?;
-            }
+        let written: Vec<_> = self.streams.iter().flat_map(|(_, appender)| appender.segments()).collect();
+        directory.sync_segments(&written)?;
+        if self.streams.iter().any(|(_, appender)| appender.has_new_files()) {
+            directory.sync()?;
         }
         Ok(self
             .streams

@@ -122,7 +122,8 @@ impl SnapshotWriter {
         let segments = SegmentStore::load(&replica.rocks, self.space, &replica.directory, &mut state)?;
         if !state.streams.is_empty() {
             replica.rocks.mark_streams()?;
-            replica.directory.sync_file_system()?;
+            replica.directory.sync_segments(&segments.all().collect::<Vec<_>>())?;
+            replica.directory.sync()?;
         }
         let _one_at_a_time = replica.checkpoint.lock();
         let switched = self.switch(&progress).and_then(|()| replica.rocks.flush_state());

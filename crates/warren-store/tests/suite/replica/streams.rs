@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use proptest::prelude::*;
 use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, Record, StoredMessage};
 use warren_types::chunk::{Chunk, ChunkBuilder, Entry, Origin, StoredOffset, chunk_message};
-use warren_types::{Message, Position, SessionId, ShortStr, UnixMillis};
+use warren_types::{LogIndex, Message, Position, QueueId, SessionId, ShortStr, UnixMillis};
 
 use super::{SHARD, TestReplica};
-use crate::kit::{Q1, Q2, message, open, settle};
+use crate::kit::{Q1, Q2, enqueue, message, open, settle};
 
 fn chunk(id: u64, records: u64, size: usize, offset: u64) -> Message {
     let mut builder = ChunkBuilder::new(b"producer");
@@ -252,4 +252,21 @@ fn a_damaged_segment_is_reported_and_never_read_as_data() {
         std::fs::remove_file(&path).unwrap();
         assert!(open(dir.path()).replica(SHARD).unwrap_err().is_corruption());
     }
+}
+
+#[test]
+fn a_checkpoint_of_many_streams_fails_if_one_file_cannot_be_synced() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut world = TestReplica::open(dir.path());
+    let streams: Vec<_> = (1..=20).map(QueueId).collect();
+    streams.iter().for_each(|queue| world.ops([Op::OpenStream { queue: *queue }]));
+    world.ops([enqueue(1, 1, &[(&streams[..], "first")])]);
+    world.checkpoint(0);
+    // This device accepts writes but no sync, and `syncfs` does not report that.
+    let segment = files(dir.path()).pop().unwrap();
+    std::fs::remove_file(&segment).unwrap();
+    std::os::unix::fs::symlink("/dev/null", &segment).unwrap();
+    world.ops([enqueue(1, 2, &[(&streams[..], "second")])]);
+    let error = world.replica.checkpoint_part(LogIndex(0), &mut { usize::MAX }).map(drop).unwrap_err();
+    assert!(error.to_string().contains("failed to sync"), "{error}");
 }
