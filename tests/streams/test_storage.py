@@ -136,6 +136,24 @@ def test_a_single_node_starts_without_an_index_file_and_can_delete_the_stream(ow
     eventually(lambda: segment_bytes(node) < MB, "the disk space is freed")
 
 
+@pytest.mark.limit(300)
+def test_the_scrub_finds_a_corrupt_segment_that_no_client_reads(own_cluster, connect):
+    good, _, corrupt = own_cluster(3).start().nodes
+    client = connect(good)
+    count = fill(client.publisher(client.create("unread")), 18)
+    client.close()
+    eventually(lambda: segment_bytes(corrupt) > 16 * MB, "the messages are in segment files", 120)
+    corrupt.stop()
+    with open(min(corrupt.data_path.glob("**/streams/*/*.segment")), "r+b") as segment:
+        segment.seek(MB // 2)
+        segment.write(b"bit rot")
+    corrupt.start()
+    eventually(lambda: "node rebuilt" in corrupt.log_path.read_text(), "the node is rebuilt", 180, 0.5)
+    assert "the scrub found corruption" in corrupt.log_path.read_text()
+    corrupt.wait_ready()
+    assert_filled(connect(corrupt), "unread", 0, count)
+
+
 class Sample:
     """A stream with every kind of content, partly in segment files and partly in the log."""
 

@@ -34,4 +34,5 @@ pub use replica::snapshot::{LostMessages, SnapshotMeta, SnapshotReader, Snapshot
 pub use replica::streams::{StreamBounds, StreamWatch};
 pub use segments::LocatedChunk;
 pub use store::large_blob::BlobWriter;
+pub use store::scrub::Scrub;
 pub use store::{GroupProgress, Store, StoreMetrics};

@@ -3,6 +3,7 @@
 
 mod delete_replica;
 pub(crate) mod large_blob;
+pub(crate) mod scrub;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -12,6 +12,7 @@ mod quiet_log;
 pub mod renewal;
 pub(crate) mod resource_watch;
 mod restore;
+mod scrub;
 mod store_rebuild;
 
 use std::sync::Arc;
@@ -153,7 +154,7 @@ impl Node {
             })?;
             let (broker, running) = (Arc::clone(&started.broker), started.running.clone());
             tokio::spawn(renewal::follow(vec![Renewable::cluster(renewing)], running.clone()));
-            let rebuild = store_rebuild::resume_when_possible(Arc::clone(&broker), started.store.clone());
+            let rebuild = store_rebuild::rebuild_when_corrupt(Arc::clone(&broker), started.store.clone());
             tokio::spawn(started.accepting.clone().run_until_cancelled_owned(rebuild));
             let peers = broker.peers().clone();
             let max_connections = broker.config().cluster_connections_max;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 use warren_config::BrokerConfig;
 use warren_proto::catalogue::NodeRecord;
 use warren_raft::blocking;
@@ -20,6 +20,7 @@ use warren_store::{Store, StoreError};
 use warren_types::NodeId;
 
 use super::identity::{self, store_directory};
+use super::scrub;
 use crate::context::Broker;
 
 /// The name of the file that holds the ID of the cluster that the data belongs to.
@@ -47,10 +48,22 @@ pub fn is_rebuild_request(reason: &str) -> bool {
     reason.contains(REBUILD_REQUEST)
 }
 
-/// Restarts a node that runs on a corrupt store, as soon as the other nodes can rebuild it.
-pub(crate) async fn resume_when_possible(broker: Arc<Broker>, store: Store) {
+/// Scrubs the store until it is known to be corrupt, and then restarts the node as soon as the other nodes can rebuild it.
+pub(crate) async fn rebuild_when_corrupt(broker: Arc<Broker>, store: Store) {
     let directory = &broker.config().data_dir;
-    if !store.failed().is_corrupt() || rebuild_blocker(broker.config()).is_some() {
+    let has_other_copies = rebuild_blocker(broker.config()).is_none();
+    if !store.failed().is_corrupt() {
+        let error = scrub::find_corruption(&store).await;
+        error!(%error, "the scrub found corruption");
+        // The node keeps voting until the others can spare it.
+        store.failed().tolerate_corruption();
+        store.failed().mark_corrupt();
+        if has_other_copies {
+            let directory = directory.clone();
+            drop(blocking(move || record_corruption(&directory, &error.to_string())).await);
+        }
+    }
+    if !has_other_copies {
         return;
     }
     if recorded_corruption(directory).is_some_and(|reason| is_rebuild_request(&reason)) {

@@ -127,6 +127,16 @@ pub(crate) fn first_number(key: &[u8]) -> Option<u64> {
     key.get(9..).and_then(|rest| rest.first_chunk::<8>()).map(|number| u64::from_be_bytes(*number))
 }
 
+/// Returns an upper bound of the sequence that a key is part of, such as the messages of one queue. New keys are added
+/// at the end of such a sequence.
+pub(crate) fn sequence_end(key: &[u8]) -> Vec<u8> {
+    let prefix = match key.get(8) {
+        Some(b'M' | b'R') => 17,
+        Some(_) | None => 9,
+    };
+    key.iter().copied().take(prefix).chain([0xff; 32]).collect()
+}
+
 fn fill(key: &mut [u8], parts: &[&[u8]]) {
     let bytes = parts.iter().flat_map(|part| part.iter());
     for (to, from) in key.iter_mut().zip(bytes) {

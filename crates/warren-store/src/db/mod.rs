@@ -4,4 +4,5 @@ pub(crate) mod checksum;
 pub(crate) mod keys;
 pub(crate) mod reclaim;
 pub(crate) mod rocks;
+pub(crate) mod scrub;
 pub(crate) mod values;

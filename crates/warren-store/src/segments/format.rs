@@ -13,7 +13,7 @@ use warren_types::{Message, Position, UnixMillis};
 use crate::db::checksum;
 use crate::db::values::{self, Reader};
 
-pub(super) const HEADER_BYTES: usize = 48;
+pub(crate) const HEADER_BYTES: usize = 48;
 pub(super) const INDEX_ENTRY_BYTES: usize = 44;
 
 /// The numbers by which a frame is found. None of them decreases along a stream.

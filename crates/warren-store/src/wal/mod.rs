@@ -20,6 +20,7 @@ mod groups;
 mod open;
 mod recover;
 mod salvage;
+mod scrub;
 mod segment;
 mod spares;
 #[cfg(test)]

@@ -1,0 +1,83 @@
+//! Verifies the checksums of everything that the store holds. A follower never reads its messages, so their corruption
+//! would otherwise show only once the other copies are gone.
+//!
+//! Each step finds its data through the store's own indexes, as any reader does, so it never sees a partial write or a
+//! deleted file. Nothing stays open between steps.
+
+use std::ops::Range;
+
+use warren_types::{GroupId, Position, QueueId, ShardId};
+
+use super::Store;
+use crate::StoreError;
+use crate::db::scrub::KeyCursor;
+use crate::segments::format::HEADER_BYTES;
+use crate::segments::{Frame, Seek};
+
+/// The approximate amount that one step reads.
+const STEP_BYTES: usize = 1 << 20;
+
+/// The remaining work of one pass over a store.
+#[derive(Debug)]
+pub struct Scrub {
+    logs: Vec<(GroupId, Range<u64>)>,
+    streams: Vec<(ShardId, QueueId, Range<Position>)>,
+    keys: KeyCursor,
+}
+
+impl Store {
+    /// Plans a pass over the data that the store has now. Blocks.
+    #[must_use]
+    pub fn begin_scrub(&self) -> Scrub {
+        let replicas = self.0.replicas.lock().clone();
+        let mut streams = Vec::new();
+        for (shard, replica) in replicas {
+            let locked = replica.locked.lock();
+            let all = locked.state.streams.iter();
+            streams.extend(
+                all.map(|(queue, stream)| (shard, *queue, stream.first()..stream.meta.tail.position)),
+            );
+        }
+        Scrub { logs: self.0.core.wal.extents(), streams, keys: KeyCursor::default() }
+    }
+
+    /// Verifies the next part of a pass. Returns about how many bytes it has read, or `None` at the end. Blocks.
+    ///
+    /// # Errors
+    /// Returns the corruption or the read error, without failing the store. The next call retries the same data.
+    pub fn scrub(&self, pass: &mut Scrub) -> Result<Option<usize>, StoreError> {
+        let bytes = if let Some((group, indexes)) = pass.logs.last_mut() {
+            self.0.core.wal.scrub(*group, indexes, STEP_BYTES)?
+        } else if let Some((shard, queue, positions)) = pass.streams.last_mut() {
+            self.scrub_stream(*shard, *queue, positions)?
+        } else if !pass.keys.is_done {
+            pass.keys.scrub(&self.0.core.rocks, STEP_BYTES)?
+        } else {
+            return Ok(None);
+        };
+        pass.logs.pop_if(|(_, indexes)| indexes.start >= indexes.end);
+        pass.streams.pop_if(|(_, _, positions)| positions.start >= positions.end);
+        Ok(Some(bytes))
+    }
+
+    fn scrub_stream(
+        &self,
+        shard: ShardId,
+        queue: QueueId,
+        positions: &mut Range<Position>,
+    ) -> Result<usize, StoreError> {
+        let replica = self.0.replicas.lock().get(&shard).cloned();
+        let segment = replica.and_then(|replica| {
+            let locked = replica.locked.lock();
+            let segments = locked.segments.of(queue);
+            segments.get(segments.partition_point(|segment| segment.end <= positions.start)).cloned()
+        });
+        let Some(segment) = segment else {
+            positions.start = positions.end;
+            return Ok(0);
+        };
+        let frames = segment.read(Seek::Position(positions.start), usize::MAX, STEP_BYTES)?;
+        positions.start = frames.last().map_or(segment.end, Frame::end);
+        Ok(frames.iter().map(|frame| HEADER_BYTES + frame.message.size()).sum())
+    }
+}

@@ -1,0 +1,52 @@
+//! Verifies the log's entries in small steps.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use warren_types::{GroupId, LogIndex};
+
+use super::Wal;
+use super::format::RECORD_HEADER_BYTES;
+use super::segment::read_entry;
+use crate::StoreError;
+
+/// The minimum cost of an entry, because the disk reads whole pages.
+const READ_MIN_BYTES: usize = 4096;
+
+impl Wal {
+    /// Returns the indexes that each group has on disk.
+    pub(crate) fn extents(&self) -> Vec<(GroupId, Range<u64>)> {
+        self.shared.lock().groups.groups.iter().map(|(id, group)| (*id, group.first..group.next)).collect()
+    }
+
+    /// Verifies about `max_bytes` of the entries that still exist, and removes them from `indexes`. Returns their cost
+    /// in bytes.
+    pub(crate) fn scrub(
+        &self,
+        group: GroupId,
+        indexes: &mut Range<u64>,
+        max_bytes: usize,
+    ) -> Result<usize, StoreError> {
+        let mut bytes = 0;
+        while bytes < max_bytes && !indexes.is_empty() {
+            // The reference to the file keeps it from being reused, even if the entry is purged now.
+            let next = {
+                let shared = self.shared.lock();
+                shared.groups.groups.get(&group).and_then(|found| {
+                    let (index, location) = found.locations.range(indexes.clone()).next()?;
+                    Some((*index, *location, Arc::clone(shared.segments.get(&location.segment)?)))
+                })
+            };
+            let Some((index, location, file)) = next else {
+                indexes.start = indexes.end;
+                break;
+            };
+            // The file is open already, so any error means that the entry is unreadable.
+            let entry = read_entry(group, index, location, &*file)
+                .map_err(|_| StoreError::CorruptEntry { group, index: LogIndex(index) })?;
+            bytes += READ_MIN_BYTES.max(RECORD_HEADER_BYTES + entry.payload.len());
+            indexes.start = index + 1;
+        }
+        Ok(bytes)
+    }
+}
