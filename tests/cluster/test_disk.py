@@ -209,6 +209,40 @@ def test_a_corrupt_node_is_reported_leads_nothing_and_is_rebuilt_once_that_is_sa
     assert contents(sick) == [*BODIES, b"last"]
 
 
+def swap(one, other):
+    aside = one.rename(one.with_name("swapping"))
+    other.rename(one)
+    aside.rename(other)
+
+
+@pytest.mark.limit(300)
+def test_swapped_volumes_stay_members_and_swapped_stores_are_refused(cluster):
+    unmoved, first, second = cluster.nodes
+    fill(cluster)
+
+    def members():
+        return {node["name"]: node["node_id"] for node in unmoved.http("/api/nodes")}
+
+    before = members()
+    first.stop()
+    second.stop()
+    swap(store(first), store(second))
+    assert f"it belongs to node {before[second.name]}" in refuses(first)
+    swap(store(first), store(second))
+
+    swap(first.data_path, second.data_path)
+    first.start()
+    first.wait_ready()
+    # The member whose machine was taken is only down, and must not count as replaced.
+    assert {node["name"] for node in first.http("/api/nodes")} == set(before)
+    second.start()
+    second.wait_ready()
+    after = before | {first.name: before[second.name], second.name: before[first.name]}
+    eventually(lambda: members() == after, "each member has its new machine's name", 60)
+    unmoved.stop()
+    assert contents(second) == [*BODIES, b"last"]
+
+
 @pytest.mark.limit(240)
 def test_a_write_that_the_power_cut_short_is_dropped_and_nothing_else(single):
     (node,) = single.nodes

@@ -4,7 +4,7 @@ use tracing::{error, warn};
 use warren_config::BrokerConfig;
 use warren_raft::blocking;
 use warren_rpc::tls::Security;
-use warren_store::{Store, StoreOptions};
+use warren_store::{Store, StoreError, StoreOptions};
 use warren_types::NodeId;
 
 use super::error::StartError;
@@ -13,8 +13,11 @@ use super::{identity, store_rebuild};
 /// The log may use at most the disk size divided by this value, but no less than `LOG_BYTES_MIN`.
 const LOG_SHARE_OF_DISK: u64 = 16;
 const LOG_BYTES_MIN: u64 = 256 << 20;
+/// The name of the blob that holds the id of the store's node.
+const OWNER_BLOB: &str = "owner";
 
 /// The node's identity in the cluster.
+#[derive(Clone, Copy)]
 pub(crate) struct Identity {
     pub(crate) node: NodeId,
     pub(crate) incarnation: u64,
@@ -44,7 +47,7 @@ pub(crate) async fn open_or_rebuild(
     let recorded = store_rebuild::recorded_corruption(&config.data_dir);
     if let Some(corruption) = &recorded {
         match rebuild(corruption.trim_end()).await {
-            Ok(identity) => return Ok((identity, open_store(config).await?)),
+            Ok(identity) => return Ok((identity, open_store(config, identity.node).await?)),
             Err(reason) => {
                 warn!(
                     reason,
@@ -54,7 +57,7 @@ pub(crate) async fn open_or_rebuild(
             }
         }
     }
-    match open_store(config).await {
+    match open_store(config, node).await {
         Ok(store) => {
             if tolerates_corruption {
                 store.failed().tolerate_corruption();
@@ -66,7 +69,7 @@ pub(crate) async fn open_or_rebuild(
         }
         Err(StartError::Store { error, directory }) if error.is_corruption() => {
             match rebuild(&error.to_string()).await {
-                Ok(identity) => Ok((identity, open_store(config).await?)),
+                Ok(identity) => Ok((identity, open_store(config, identity.node).await?)),
                 Err(reason) => {
                     error!(reason, "failed to rebuild the corrupt store");
                     Err(StartError::Store { error, directory })
@@ -77,15 +80,33 @@ pub(crate) async fn open_or_rebuild(
     }
 }
 
-async fn open_store(config: &BrokerConfig) -> Result<Store, StartError> {
+async fn open_store(config: &BrokerConfig, node: NodeId) -> Result<Store, StartError> {
     let directory = identity::store_directory(&config.data_dir);
     let options = store_options(config);
     let opening = directory.clone();
-    match blocking(move || Store::open(&opening, options)).await {
+    match blocking(move || Store::open(&opening, options).and_then(|store| claim(store, node))).await {
         Ok(Ok(store)) => Ok(store),
         Ok(Err(error)) => Err(StartError::Store { directory: directory.display().to_string(), error }),
         Err(_) => Err(StartError::Random(getrandom::Error::UNSUPPORTED)),
     }
+}
+
+/// Binds a store to the first node that opens it. Any other node would take over its votes and lose its own.
+fn claim(store: Store, node: NodeId) -> Result<Store, StoreError> {
+    let id = format!("{:016x}", node.0);
+    match store.get_blob(OWNER_BLOB)? {
+        None => store.put_blob(OWNER_BLOB, id.as_bytes())?,
+        Some(owner) if owner == id => {}
+        Some(owner) => {
+            let (owner, file) = (String::from_utf8_lossy(&owner), identity::FILE);
+            let reason = format!(
+                "it belongs to node {owner}, but the file {file} names {id}; put this node's own store back, or write \
+                 {owner} to that file if the file was lost"
+            );
+            return Err(StoreError::Disk { what: "verify its owner", reason });
+        }
+    }
+    Ok(store)
 }
 
 /// Returns the default store options, with a smaller log if the disk is small.

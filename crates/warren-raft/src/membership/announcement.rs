@@ -19,23 +19,35 @@ const PEER_WAIT: Duration = Duration::from_secs(2);
 /// Interval between checks for an upgrade hold that was set or released.
 const HOLD_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Announces this node's start, and then every change of its log format, until the node stops.
+/// Announces this node's start, and then every change of its log format or name, until the node stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     announce_start(&shared).await;
     while shared.stop.run_until_cancelled(tokio::time::sleep(HOLD_INTERVAL)).await.is_some() {
-        if is_format_outdated(&shared) {
+        if is_record_outdated(&shared) {
             // The incarnation is the same, so the catalogue does not treat this as a restart.
             shared.stop.run_until_cancelled(record_start(&shared, &BTreeMap::new())).await;
         }
     }
 }
 
-fn is_format_outdated(shared: &Shared) -> bool {
+fn is_record_outdated(shared: &Shared) -> bool {
+    let name = name_to_announce(shared);
     let catalogue = shared.catalogue.read();
     catalogue.node(shared.options.node).is_some_and(|node| {
         node.incarnation == shared.options.incarnation
-            && node.log_format != catalogue.log_format_to_announce().min(max_log_format())
+            && (node.name != name
+                || node.log_format != catalogue.log_format_to_announce().min(max_log_format()))
     })
+}
+
+/// Returns the configured name, unless this node's volume was attached to another member's machine and that member has
+/// not started elsewhere yet. The cluster would remove a member whose name and address are both taken.
+fn name_to_announce(shared: &Shared) -> String {
+    let (catalogue, options) = (shared.catalogue.read(), &shared.options);
+    let is_taken = catalogue.nodes().any(|other| {
+        other.id != options.node && other.name == options.name && other.address == options.advertise
+    });
+    catalogue.node(options.node).filter(|_| is_taken).map_or(&options.name, |own| &own.name).clone()
 }
 
 async fn announce_start(shared: &Shared) {
@@ -91,7 +103,7 @@ async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> 
         node: me,
         incarnation: shared.options.incarnation,
         address: shared.options.advertise.clone(),
-        name: shared.options.name.clone(),
+        name: name_to_announce(shared),
         http_address: shared.options.http_address.clone(),
         alive: alive.map(|(node, peer)| (*node, peer.incarnation)).collect(),
         log_format: shared.catalogue.read().log_format_to_announce().min(max_log_format()),

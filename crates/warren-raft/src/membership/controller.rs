@@ -61,8 +61,12 @@ pub(crate) fn sync_peers(shared: &Shared) {
         catalogue.nodes().map(|node| (node.id, node.address.clone(), node.name.clone())).collect()
     };
     let named: BTreeSet<NodeId> = known.iter().map(|(node, ..)| *node).collect();
+    let table = shared.peers.table();
     for (node, address, name) in known {
-        shared.peers.set(node, &address);
+        // A member that has moved needs its connections in order to record its new address.
+        if !table.get(&node).is_some_and(|peer| peer.is_connected() && peer.relay.is_none()) {
+            shared.peers.set(node, &address);
+        }
         shared.peers.set_name(node, &name);
     }
     if let Some(metadata) = shared.groups.get(GroupId::METADATA) {
