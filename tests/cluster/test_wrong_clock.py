@@ -9,6 +9,7 @@ from kit.wait import eventually
 
 QUEUES = [f"clock-{n}" for n in range(3)]
 DAY_S = 86_400
+LIMITS = {"x-message-ttl": DAY_S * 1000, "x-expires": DAY_S * 1000}
 
 
 def set_clock(node, offset_s):
@@ -43,11 +44,15 @@ def test_a_leader_whose_clock_jumps_ahead_expires_nothing_and_is_reported(faked)
     client = amqp.Client(*faked.nodes[0].address).login()
     client.confirm_channel(1)
     for queue in QUEUES:
-        client.declare(1, queue, durable=True, arguments={"x-message-ttl": DAY_S * 1000})
+        client.declare(1, queue, durable=True, arguments=LIMITS)
         client.publish_confirmed(1, "", queue, b"kept", delivery_mode=2)
     client.close()
     wrong = faked.leader_of(QUEUES[0])
     good = next(node for node in faked.nodes if node is not wrong)
+    local = amqp.Client(*wrong.address).login()
+    local.confirm_channel(1)
+    local.declare(1, "transient", exclusive=True, arguments=LIMITS)
+    local.publish_confirmed(1, "", "transient", b"kept")
 
     def skewed():
         nodes = good.http("/api/nodes")
@@ -64,5 +69,6 @@ def test_a_leader_whose_clock_jumps_ahead_expires_nothing_and_is_reported(faked)
     client = amqp.Client(*good.address).login()
     client.channel(1)
     assert [client.get_all(1, queue) for queue in QUEUES] == [[b"kept"]] * 3
+    assert local.get_all(1, "transient") == [b"kept"]
     set_clock(wrong, 0)
     eventually(lambda: not skewed(), "the issue clears", 60)

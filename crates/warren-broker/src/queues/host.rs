@@ -8,6 +8,7 @@ mod inspect;
 mod liveness;
 mod locality;
 mod reads;
+mod time;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,17 +19,19 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, error};
+use tracing::{debug, error, warn};
 use warren_proto::session::LeaderFrame;
 use warren_proto::shard::{AppliedRecord, OpeningState, Record};
 use warren_queue::{DeadLetter, HostLeader, Input, LeaderConfig, MemoryStore, Output, SessionKey};
 use warren_raft::{CatalogueHandle, Deadline, Proposer, ShardLeadership, ShardPlacement};
+use warren_rpc::ClockVerdict;
 use warren_store::Replica;
 use warren_store::simulation::{self, InjectedBug};
 use warren_types::{NodeId, Position, QueueHost, QueueId, Term, UnixMillis};
 
 use self::directory::Directory;
 use self::locality::{Locality, Next};
+use self::time::HostClock;
 use super::batching::BatchingHeuristic;
 use super::commits::CommitLatencyTracker;
 use super::consumer_groups::GroupCoordinator;
@@ -39,7 +42,6 @@ use super::inspection::{HostTotals, Removals};
 use super::load::MessageLoader;
 use super::losses::{DropReason, DropReporter};
 use super::pacing::HostPaces;
-use crate::clock;
 use crate::mailbox::Mailbox;
 
 /// The capacity of a host's input channel. Senders wait when it is full.
@@ -148,7 +150,8 @@ fn start(
     let (loads, loaded) = mpsc::channel(64);
     let is_first_leader = term <= Term(1) && opening.streams.is_empty();
     let consumer_groups = Arc::new(GroupCoordinator::new(is_first_leader));
-    let mut machine = HostLeader::open(config, opening, nodes, clock::now());
+    let clock = HostClock::new();
+    let mut machine = HostLeader::open(config, opening, nodes, clock.now());
     if let Some(locality) = &locality {
         machine.inherit_counters(&locality.take_counters());
     }
@@ -170,7 +173,8 @@ fn start(
         consumer_groups: Arc::clone(&consumer_groups),
         removals: Removals::default(),
         heads: HeadTimestamps::default(),
-        started_at: clock::now(),
+        clock,
+        started_at: clock.now(),
         watch: CommitLatencyTracker::default(),
         woken: Instant::now(),
         outputs: Vec::new(),
@@ -224,7 +228,8 @@ struct HostTask {
     consumer_groups: Arc<GroupCoordinator>,
     removals: Removals,
     heads: HeadTimestamps,
-    started_at: warren_types::UnixMillis,
+    clock: HostClock,
+    started_at: UnixMillis,
     watch: CommitLatencyTracker,
     /// When the task last woke up.
     woken: Instant,
@@ -250,15 +255,6 @@ enum Wakeup {
     Tick,
 }
 
-/// Waits until the node's clock has reached `at`.
-async fn until(at: Option<UnixMillis>) {
-    tokio::time::sleep(at.map_or(Duration::from_millis(1), duration_until)).await;
-}
-
-fn duration_until(at: UnixMillis) -> Duration {
-    Duration::from_millis(at.0.saturating_sub(clock::now().0).max(1))
-}
-
 impl HostTask {
     /// Runs the host, and returns its final totals.
     async fn run(mut self) -> HostTotals {
@@ -273,7 +269,7 @@ impl HostTask {
                 lazy_at = self.machine.batch_deadline();
                 lazy.clear();
                 if let Some(at) = lazy_at {
-                    lazy.set(Instant::now() + duration_until(at));
+                    lazy.set(Instant::now() + self.clock.duration_until(at));
                 }
             }
             let takes_inputs = !self.machine.is_full();
@@ -292,13 +288,13 @@ impl HostTask {
                     if count == 0 { Wakeup::Stop } else { Wakeup::Inputs }
                 }
                 _ = dead_letter_completions.recv_many(&mut safe, COMPLETIONS_PER_TURN) => Wakeup::DeadLettersCompleted(safe),
-                () = until(timer), if timer.is_some() => Wakeup::Timer,
+                () = self.clock.until(timer), if timer.is_some() => Wakeup::Timer,
                 () = locality::until(handover), if handover.is_some() => Wakeup::Timer,
                 () = lazy.expired() => {
                     lazy_at = None;
                     Wakeup::Timer
                 }
-                () = until(next_tick), if next_tick.is_some() => Wakeup::Tick,
+                () = self.clock.until(next_tick), if next_tick.is_some() => Wakeup::Tick,
                 Ok(()) = revisions.changed(), if waits_for_catalogue => Wakeup::Tick,
                 () = tick.as_mut() => {
                     tick.set(warren_raft::pause(TICK_INTERVAL));
@@ -316,6 +312,16 @@ impl HostTask {
                 break;
             }
             self.woken = Instant::now();
+            if self.clock.detect_step(self.woken) {
+                if replicated {
+                    warn!(host = %self.host, "the wall clock has stepped; reopening the shard's queues");
+                    break;
+                }
+                // Transient queues can neither reopen nor move, so they ignore a clock that the majority contradicts.
+                if self.peers.clock_verdict() == ClockVerdict::Plausible {
+                    self.clock = HostClock::new();
+                }
+            }
             match wakeup {
                 Wakeup::Stop => break,
                 Wakeup::Applied(mut records) => {
@@ -360,7 +366,7 @@ impl HostTask {
                 }
             }
             // Under steady load, an input always wakes the task before the timer does.
-            if self.machine.next_tick().is_some_and(|at| at <= clock::now()) {
+            if self.machine.next_tick().is_some_and(|at| at <= self.clock.now()) {
                 self.tick();
             }
             self.finish_turn();
@@ -417,14 +423,14 @@ impl HostTask {
 
     fn step(&mut self, input: Input) {
         let catalogue = self.catalogue.read();
-        self.machine.step(clock::now(), &Directory(&catalogue, self.host), input, &mut self.outputs);
+        self.machine.step(self.clock.now(), &Directory(&catalogue, self.host), input, &mut self.outputs);
     }
 
     /// Finishes a loop iteration by flushing the state machine and executing its outputs. A memory store
     /// responds immediately, which may produce further outputs. A replicated store responds through
     /// `applied`.
     fn finish_turn(&mut self) {
-        self.machine.flush(clock::now(), &mut self.outputs);
+        self.machine.flush(self.clock.now(), &mut self.outputs);
         while !self.outputs.is_empty() {
             let mut responses = Vec::new();
             for output in std::mem::take(&mut self.outputs) {
@@ -436,7 +442,7 @@ impl HostTask {
             for answer in responses {
                 self.step(answer);
             }
-            self.machine.flush(clock::now(), &mut self.outputs);
+            self.machine.flush(self.clock.now(), &mut self.outputs);
         }
     }
 

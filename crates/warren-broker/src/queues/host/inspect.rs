@@ -6,7 +6,6 @@ use warren_raft::blocking;
 use warren_types::{Position, QueueId};
 
 use super::{Backend, Directory, HostTask};
-use crate::clock;
 use crate::queues::inspection::{Chunk, HostTotals, Inspection, Uncommitted};
 
 impl HostTask {
@@ -24,9 +23,9 @@ impl HostTask {
             }
             Inspection::Withdraw { queue, include_delayed, messages, answer } => {
                 let withdrawn = if include_delayed {
-                    self.machine.withdraw_delayed(clock::now(), queue, messages)
+                    self.machine.withdraw_delayed(self.clock.now(), queue, messages)
                 } else {
-                    self.machine.withdraw(clock::now(), queue, messages)
+                    self.machine.withdraw(self.clock.now(), queue, messages)
                 };
                 if let Err(unwanted) = answer.send(withdrawn) {
                     self.machine.restore(queue, &unwanted);
@@ -38,14 +37,14 @@ impl HostTask {
                 self.machine.remove(queue, &positions, ticket);
             }
             Inspection::Release { queue, snapshot, answer } => {
-                let state = self.machine.release_held(clock::now(), queue, snapshot);
+                let state = self.machine.release_held(self.clock.now(), queue, snapshot);
                 let _gone = answer.send(state.unwrap_or_default());
             }
             Inspection::Tally { queue, migration, taken, answer } => {
                 let (ticket, committed) = self.commit_ticket();
                 let catalogue = self.catalogue.read();
                 let result =
-                    self.machine.tally(clock::now(), &Directory(&catalogue, self.host), queue, migration);
+                    self.machine.tally(self.clock.now(), &Directory(&catalogue, self.host), queue, migration);
                 match result.and(taken) {
                     Some(taken) => self.machine.record_taken(queue, migration, taken, ticket),
                     None => self.removals.done(ticket),
@@ -56,7 +55,7 @@ impl HostTask {
                 let (ticket, committed) = self.commit_ticket();
                 let catalogue = self.catalogue.read();
                 let directory = Directory(&catalogue, self.host);
-                let result = self.machine.control(clock::now(), &directory, queue, control, ticket);
+                let result = self.machine.control(self.clock.now(), &directory, queue, control, ticket);
                 if result.is_err() {
                     self.removals.done(ticket);
                 }
@@ -71,7 +70,7 @@ impl HostTask {
             }
             Inspection::ActOnScheduled { queue, message, action, answer } => {
                 let (ticket, committed) = self.commit_ticket();
-                let result = self.machine.act_on_scheduled(clock::now(), queue, message, action, ticket);
+                let result = self.machine.act_on_scheduled(self.clock.now(), queue, message, action, ticket);
                 if !result {
                     self.removals.done(ticket);
                 }
@@ -85,7 +84,7 @@ impl HostTask {
 
     pub(super) fn totals(&self) -> HostTotals {
         HostTotals {
-            queues: self.machine.totals(clock::now()),
+            queues: self.machine.totals(self.clock.now()),
             commits: self.watch.commits,
             waits: self.machine.wait_times(),
         }
