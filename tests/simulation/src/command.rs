@@ -29,6 +29,7 @@ Faults (at most one; --dense if a workload is given):
     --slow-network    every link has a long delay with jitter
     --narrow-link     every link carries 1 Mbit/s and is saturated
     --moving-leaders  leaders follow the clients from node to node, without faults
+    --careless        an operator removes nodes, reverts and swaps disks, and sets clocks wrong
 Workloads (any number):
     --amqp            AMQP 0-9-1 clients of queues with random arguments and policies
     --amqp10          AMQP 1.0 clients of the same queues

@@ -88,6 +88,18 @@ impl Disk {
         state.unlinked.clear();
     }
 
+    /// Returns another disk with this one's durable contents.
+    pub(crate) fn snapshot(&self) -> Self {
+        let mut state = self.0.lock();
+        let copy = Self::new(state.rng.fork());
+        for (number, Contents { durable, .. }) in &state.files {
+            let contents =
+                Contents { current: durable.clone(), durable: durable.clone(), unsynced: Vec::new() };
+            copy.0.lock().files.insert(*number, contents);
+        }
+        copy
+    }
+
     /// Cuts the power. Only some of the unsynced sectors survive.
     pub(crate) fn power_cut(&self) {
         let mut state = self.0.lock();

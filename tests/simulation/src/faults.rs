@@ -63,10 +63,12 @@ pub(crate) enum Theme {
     /// Clients favour one node after another, and leaders follow them. No node fails, so no acked message may be
     /// redelivered.
     MovingLeaders,
+    /// An operator removes nodes, reverts and swaps disks, and sets clocks wrong. No seed draws this theme.
+    Careless,
 }
 
 impl Theme {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Dense,
         Self::Long,
         Self::MembershipChurn,
@@ -74,6 +76,7 @@ impl Theme {
         Self::SlowNetwork,
         Self::NarrowLink,
         Self::MovingLeaders,
+        Self::Careless,
     ];
 
     /// Returns the command-line option that selects this theme.
@@ -86,6 +89,7 @@ impl Theme {
             Self::SlowNetwork => "--slow-network",
             Self::NarrowLink => "--narrow-link",
             Self::MovingLeaders => "--moving-leaders",
+            Self::Careless => "--careless",
         }
     }
 
@@ -119,6 +123,7 @@ impl MembershipChanges {
     pub(crate) fn random(rng: &mut Rng, theme: Theme) -> Self {
         match theme {
             Theme::MembershipChurn => Self::Many,
+            Theme::Careless => Self::Some,
             Theme::Long if rng.chance_permille(400) => Self::Some,
             // Replicas take longer to move than the rest of a short run takes.
             Theme::Dense if rng.chance_permille(100) => Self::Some,

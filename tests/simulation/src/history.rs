@@ -413,6 +413,13 @@ impl History {
         inner.violations.iter().cloned().chain(suspected_violations).take(VIOLATIONS_MAX).collect()
     }
 
+    /// Discards the violations so far, because the cluster has reported an accident that voids its guarantees.
+    pub(crate) fn excuse_violations(&self) {
+        let mut inner = self.0.lock();
+        inner.violations.clear();
+        inner.suspected_violations.clear();
+    }
+
     pub(crate) fn counts(&self) -> (u64, u64) {
         let inner = self.0.lock();
         (inner.confirmed, inner.deliveries)

@@ -1,5 +1,7 @@
 //! A simulated machine in the cluster. Its disk and data directory persist across process restarts.
 
+pub(crate) mod volume;
+
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -19,7 +21,7 @@ use crate::disk::Disk;
 use crate::mix::{Mix, Workload};
 use crate::network::{Host, Net, NodeNet, Port};
 use crate::rng::Rng;
-use crate::runtime::NodeRuntime;
+use crate::runtime::{NodeRuntime, with_clock_skew};
 use crate::trace::Trace;
 
 /// The log's default segment size. It is small, so that segments are recycled within a run.
@@ -120,6 +122,10 @@ pub(crate) struct Machine {
     pub(crate) sync_ms: u64,
     /// Whether the node's memory use is above its limit.
     low_memory: bool,
+    /// How far the wall clock is ahead, in seconds.
+    pub(crate) clock_skew_s: i64,
+    /// The kind of health issue that the current accident may cause on this node.
+    pub(crate) expected_issue: Option<&'static str>,
     process: Option<Process>,
     /// Number of processes started so far.
     pub(crate) starts: u64,
@@ -203,6 +209,8 @@ impl Machine {
             segment_bytes: SEGMENT_BYTES,
             sync_ms: 3,
             low_memory: false,
+            clock_skew_s: 0,
+            expected_issue: None,
             process: None,
             starts: 0,
         }
@@ -358,11 +366,20 @@ impl Machine {
         self.node()?.admin().nodes().iter().find(|node| node.this).map(|node| node.id)
     }
 
-    /// Returns a health issue of the node that no simulated fault can cause, if it reports one.
+    /// Whether the node reports this kind of health issue, of itself or of a peer.
+    pub(crate) fn reports(&self, kind: &str) -> bool {
+        let nodes = self.node().map(|node| node.admin().nodes()).unwrap_or_default();
+        nodes.iter().flat_map(|node| &node.troubles).any(|issue| issue.kind == kind)
+    }
+
+    /// Returns a health issue of the node that no injected fault explains, if it reports one.
     pub(crate) fn false_diagnosis(&self) -> Option<String> {
         let own = self.node()?.admin().nodes().into_iter().find(|node| node.this)?;
         let impossible = ["reverted_disk", "diverged", "clock_skew"];
-        own.troubles.into_iter().find(|issue| impossible.contains(&issue.kind)).map(|issue| issue.text)
+        own.troubles
+            .into_iter()
+            .find(|issue| impossible.contains(&issue.kind) && self.expected_issue != Some(issue.kind))
+            .map(|issue| issue.text)
     }
 
     /// Returns whether, in this node's view, every shard has a leader and is on its target replicas. Returns
@@ -406,7 +423,7 @@ impl Machine {
             return Turn::Nothing;
         }
         warren_store::simulation::set_memory_used(if self.low_memory { MEMORY_LIMIT + 1 } else { 0 });
-        process.runtime.run_until_idle(now);
+        with_clock_skew(self.clock_skew_s, || process.runtime.run_until_idle(now));
         if process.busy_until.is_none() && process.writer.take() {
             process.busy_until = Some(now + self.rng.range(1, self.sync_ms + 1));
         }

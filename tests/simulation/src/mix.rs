@@ -64,7 +64,10 @@ impl Selection {
         let has_hold = rng.chance_permille(250) || self.has_hold;
         let mut workloads = self.workloads.clone();
         if workloads.is_empty() {
-            workloads = random_workloads(theme, &mut rng);
+            workloads = match theme {
+                Theme::Careless => BTreeSet::from([Workload::Amqp]),
+                _ => random_workloads(theme, &mut rng),
+            };
         }
         // These themes need clients that can saturate a link, or that favour one node.
         if theme == Theme::MovingLeaders

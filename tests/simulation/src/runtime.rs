@@ -27,7 +27,15 @@ mod c {
         pub(super) safe fn simulation_forget_wanted();
         /// Sets how long the monotonic clock has been suspended.
         pub(super) safe fn simulation_set_suspended_ns(ns: u64);
+        pub(super) safe fn simulation_set_skew_s(seconds: i64);
     }
+}
+
+/// Runs `act` with a wall clock that is `skew_s` seconds ahead.
+pub(crate) fn with_clock_skew(skew_s: i64, act: impl FnOnce()) {
+    c::simulation_set_skew_s(skew_s);
+    act();
+    c::simulation_set_skew_s(0);
 }
 
 #[derive(Default)]

@@ -19,6 +19,8 @@ static uint64_t state;
 static uint64_t elapsed_ns;
 /* How long the machine whose turn it is has been suspended: its monotonic clock does not count that. */
 static uint64_t suspended_ns;
+/* How far the wall clock of the machine whose turn it is is ahead. */
+static int64_t skew_s;
 /* How long the main thread wanted to wait; 0: it did not. */
 static uint64_t wanted_ns;
 
@@ -71,7 +73,7 @@ int clock_gettime(clockid_t clock, struct timespec *now)
 {
     if (!simulated())
         return (int)syscall(SYS_clock_gettime, clock, now);
-    uint64_t start_s = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE ? DAY_ZERO_S : UP_S;
+    uint64_t start_s = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE ? DAY_ZERO_S + skew_s : UP_S;
     int stands_still =
         clock == CLOCK_MONOTONIC || clock == CLOCK_MONOTONIC_RAW || clock == CLOCK_MONOTONIC_COARSE;
     uint64_t since_ns = elapsed_ns - (stands_still ? suspended_ns : 0);
@@ -83,6 +85,11 @@ int clock_gettime(clockid_t clock, struct timespec *now)
 void simulation_set_suspended_ns(uint64_t ns)
 {
     suspended_ns = ns;
+}
+
+void simulation_set_skew_s(int64_t seconds)
+{
+    skew_s = seconds;
 }
 
 int clock_nanosleep(clockid_t clock, int flags, const struct timespec *request, struct timespec *remain)

@@ -1,5 +1,6 @@
 //! One run: a cluster with its workloads, the faults, and the checks at the end.
 
+mod careless;
 mod degraded_network;
 mod faults;
 mod groups;
@@ -152,6 +153,7 @@ impl World {
             | Theme::Long
             | Theme::MembershipChurn
             | Theme::NarrowLink
+            | Theme::Careless
             | Theme::MovingLeaders => u64::MAX,
         };
         let history =
@@ -242,6 +244,11 @@ impl World {
             self.degrade_network();
         } else if self.mix.theme == Theme::MovingLeaders {
             self.move_clients();
+        } else if self.mix.theme == Theme::Careless {
+            self.start_clients();
+            if self.operate_carelessly().is_break() {
+                return;
+            }
         } else {
             self.start_clients();
             self.inject_faults();
@@ -284,6 +291,12 @@ impl World {
                 }
                 Turn::Stopped => {
                     self.trace.record(format_args!("node {host}: stopped"));
+                    self.kill_node(host, Crash::Process);
+                }
+                Turn::Fatal(reason)
+                    if machine.expected_issue.is_some() && machine.correct_last_start(&reason) =>
+                {
+                    self.count("CorrectedStarts", 1);
                     self.kill_node(host, Crash::Process);
                 }
                 Turn::Fatal(reason) if self.was_removed(host, &reason) => self.retire(host),

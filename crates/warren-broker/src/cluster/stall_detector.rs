@@ -25,7 +25,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 /// the machine was suspended.
 fn uptime() -> Duration {
     if simulation::is_on() {
-        // The simulated wall clock never jumps.
+        // The simulation does not intercept the call below. A jump of its wall clock looks like a stall.
         return Duration::from_millis(clock::now().0);
     }
     let uptime = clock_gettime(ClockId::Boottime);

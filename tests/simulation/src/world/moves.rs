@@ -69,6 +69,7 @@ impl World {
             machine.wipe();
         }
         self.leaving.remove(&host);
+        self.count("RemovedNodes", 1);
         self.spare.insert(host);
     }
 
@@ -137,7 +138,7 @@ impl World {
     }
 
     /// Formats the cluster's nodes as seen by the first running node.
-    fn nodes(&self) -> String {
+    pub(super) fn nodes(&self) -> String {
         let Some(node) = self.members().find_map(Machine::node) else { return String::new() };
         let nodes = node.admin().nodes();
         let descriptions = nodes.iter().map(|node| {
