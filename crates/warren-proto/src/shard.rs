@@ -13,8 +13,8 @@ use warren_types::{LogIndex, Message, Position, PositionRange, QueueId, SessionI
 
 pub use self::encode::RecordBuilder;
 pub use self::import::{
-    Import, ImportedFrame, ImportedMessage, ImportedPlace, ImportedReference, ImportedStream, STANDBY_CURSOR,
-    STANDBY_SEAL, is_staging_queue, is_standby_session, staging_queue,
+    Import, ImportedFrame, ImportedMessage, ImportedPlace, ImportedReference, ImportedResume, ImportedStream,
+    STANDBY_CURSOR, STANDBY_SEAL, is_staging_queue, is_standby_session, staging_queue,
 };
 pub use self::stream::{REFERENCES_MAX, References, StreamPoint, StreamState};
 

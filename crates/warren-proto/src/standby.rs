@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use warren_types::{LogIndex, ShardId};
+use warren_types::{LogIndex, Position, QueueId, ShardId};
 
 pub use self::generated::*;
 pub use prost::Message as Encoding;
@@ -47,6 +47,54 @@ impl Divergence {
     #[must_use]
     pub fn index_of(&self, shard: ShardId) -> LogIndex {
         LogIndex(self.indexes.get(shard.0 as usize).copied().unwrap_or(0))
+    }
+}
+
+impl StreamEnds {
+    /// Returns the position after a stream's last message.
+    #[must_use]
+    pub fn of(&self, queue: QueueId) -> Option<Position> {
+        let found = self.ends.binary_search_by_key(&queue.0, |end| end.queue).ok()?;
+        self.ends.get(found).map(|end| Position(end.position))
+    }
+}
+
+impl Predecessor {
+    /// Returns the cluster's id.
+    #[must_use]
+    pub fn cluster(&self) -> u64 {
+        self.peer.as_ref().map_or(0, |peer| peer.cluster)
+    }
+
+    /// Returns the epoch in which the cluster was the primary.
+    #[must_use]
+    pub fn epoch(&self) -> u64 {
+        self.divergence.as_ref().map_or(0, |divergence| divergence.epoch)
+    }
+
+    /// Returns whether an offer is this cluster's request to rejoin.
+    #[must_use]
+    pub fn has_made(&self, offer: &Offer) -> bool {
+        let is_sender = offer.standby.as_ref().is_some_and(|standby| standby.cluster == self.cluster());
+        offer.is_rejoin && is_sender && offer.epoch == self.epoch()
+    }
+
+    /// Returns its succession. That counts as forced, because the log is no longer retained for the cluster.
+    #[must_use]
+    pub fn succession(&self) -> Succession {
+        Succession { divergence: self.divergence.clone(), ..Succession::default() }
+    }
+
+    /// Returns the announcement that fences the cluster. It has no effect once the cluster has left that epoch.
+    #[must_use]
+    pub fn announcement(&self, sender: Peer) -> Announcement {
+        Announcement {
+            sender: Some(sender),
+            receiver: self.cluster(),
+            epoch: self.epoch().saturating_add(1),
+            succession: Some(self.succession()),
+            ..Announcement::default()
+        }
     }
 }
 

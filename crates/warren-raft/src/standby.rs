@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use warren_catalogue::FrozenCatalogue;
+use warren_proto::standby::Probed;
 use warren_rpc::{CallError, RpcError};
-use warren_store::StoreError;
+use warren_store::{LogEntry, StoreError};
 use warren_types::{GroupId, LogIndex, NodeId};
 
 use crate::apply::Machine;
@@ -22,6 +23,8 @@ use crate::types::{Kind, raft_index};
 pub struct LogChunk {
     /// The last entry that was read.
     pub last: LogIndex,
+    /// That entry's checksum, or 0 if none was read.
+    pub checksum: u64,
     /// The entries' records or commands. Blank and membership entries have none.
     pub payloads: Vec<Bytes>,
 }
@@ -93,7 +96,7 @@ impl StandbyAccess {
     ) -> Result<Option<LogChunk>, String> {
         let group =
             self.0.groups.get(group).ok_or_else(|| format!("this node has no replica of group {group}"))?;
-        let mut chunk = LogChunk { last: after, payloads: Vec::new() };
+        let mut chunk = LogChunk { last: after, ..LogChunk::default() };
         let Some(last) =
             raft_index(up_to.min(group.machine.progress().index())).filter(|last| *last >= after.0)
         else {
@@ -104,6 +107,7 @@ impl StandbyAccess {
             Err(StoreError::NoEntry { .. }) => return Ok(None),
             Err(error) => return Err(error.to_string()),
         };
+        chunk.checksum = entries.last().map_or(0, checksum);
         for entry in entries {
             chunk.last = entry.index;
             match Kind::from_number(entry.kind) {
@@ -122,10 +126,40 @@ impl StandbyAccess {
         Ok(Some(chunk))
     }
 
+    /// Returns the end of this node's log of a group, and the checksum of one entry.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`Self::read_log`].
+    pub async fn probe(&self, group: GroupId, index: LogIndex) -> Result<Probed, String> {
+        let group =
+            self.0.groups.get(group).ok_or_else(|| format!("this node has no replica of group {group}"))?;
+        let mut probed = Probed { last_index: group.log.last_index().0, checksum: 0 };
+        if let Some(at) = raft_index(index).filter(|_| index.0 <= probed.last_index) {
+            match group.log.read(at, at + 1, usize::MAX).await {
+                Ok(entries) => probed.checksum = entries.first().map_or(0, checksum),
+                Err(StoreError::NoEntry { .. }) => {}
+                Err(error) => return Err(error.to_string()),
+            }
+        }
+        Ok(probed)
+    }
+
     /// Records the last entry of each group that the standby has. Later ones are retained while the log has space.
     pub fn set_shipped(&self, epoch: u64, indexes: Vec<u64>) {
         *self.0.standby.shipped.lock() = (epoch, indexes);
     }
+}
+
+/// Distinguishes an entry from another one at the same index. The term is not enough, because a reverted leader reuses it.
+/// Both ends of the payload are, because a record includes its time. Standbys store the result, so it must not change.
+fn checksum(entry: &LogEntry) -> u64 {
+    const SAMPLE_BYTES: usize = 256;
+    const FNV_PRIME: u64 = 0x100_0000_01b3;
+    let bytes = entry.payload.iter();
+    let sample = bytes.clone().take(SAMPLE_BYTES).chain(bytes.rev().take(SAMPLE_BYTES));
+    let words =
+        [entry.term.0, entry.payload.len() as u64].into_iter().chain(sample.map(|byte| u64::from(*byte)));
+    words.fold(0_u64, |hash, word| (hash ^ word).wrapping_mul(FNV_PRIME)).max(1)
 }
 
 /// Responds to [`kind::STANDBY`].

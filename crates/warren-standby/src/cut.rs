@@ -4,7 +4,7 @@
 //! in the metadata, can only have been caused by a publish that was confirmed earlier. That publish is therefore in the
 //! second sample, and nothing has to pause.
 
-use warren_proto::standby::{Cursor, Cut, Item, Read, Reads, Sampled};
+use warren_proto::standby::{Cursor, Cut, Item, Probed, Read, Reads, Sampled};
 
 /// Returns the samples of groups `first..=last`, in order. If two nodes have reported a group, the later sample counts.
 ///
@@ -46,7 +46,7 @@ pub fn plan(cursors: &[Cursor], target: Option<&Cut>) -> Vec<Read> {
             None => (u64::MAX, 0),
         };
         let is_done = cursor.is_complete && cursor.index >= up_to.max(late);
-        (!is_done).then_some(Read { group, cursor: Some(*cursor), up_to, late })
+        (!is_done).then_some(Read { group, cursor: Some(cursor.clone()), up_to, late })
     });
     reads.collect()
 }
@@ -68,20 +68,62 @@ pub fn merge(cursors: &mut [Cursor], target: &mut Option<Cut>, responses: Vec<Re
         |cut: &Cut| cursors.iter().zip(&cut.indexes).all(|(cursor, index)| cursor.index >= *index);
     let is_complete = target.as_ref().is_some_and(is_reached);
     items.retain(|item| is_complete || !item.is_late);
+    if is_complete {
+        cursors.iter_mut().for_each(|cursor| cursor.bookmark = None);
+    }
     (items, is_complete)
+}
+
+/// Returns the cursor of a group whose next entry has been purged. A copy that the log has not outlasted is resumed.
+#[must_use]
+pub fn after_purge(mut cursor: Cursor) -> Cursor {
+    let Some(bookmark) = &mut cursor.bookmark else { return Cursor::default() };
+    bookmark.entry = cursor.index;
+    Cursor { is_complete: false, ..cursor }
+}
+
+/// Returns whether a leader's log has lost the entry at `cursor`. If the entry cannot be compared, the last result stands.
+#[must_use]
+pub fn is_reverted(cursor: &Cursor, log: &Probed, was_reverted: bool) -> bool {
+    let is_comparable = cursor.checksum != 0 && log.checksum != 0;
+    log.last_index < cursor.index
+        || if is_comparable { cursor.checksum != log.checksum } else { was_reverted }
 }
 
 #[cfg(test)]
 mod tests {
+    use warren_proto::standby::Bookmark;
+
     use super::*;
 
     fn at(index: u64) -> Cursor {
-        Cursor { is_complete: true, index, transfer: None }
+        Cursor { is_complete: true, index, ..Cursor::default() }
     }
 
     fn response(group: u32, cursor: Cursor) -> Reads {
         let items = [false, true].map(|is_late| Item { group, is_late, ..Item::default() }).to_vec();
         Reads { reads: vec![Read { group, cursor: Some(cursor), ..Read::default() }], items, budget_bytes: 0 }
+    }
+
+    #[test]
+    fn a_purge_resumes_a_copy_until_a_cut_is_complete() {
+        let bookmark = |entry| Some(Bookmark { entry, streams: Vec::new() });
+        let mut cursors = [Cursor { bookmark: bookmark(3), ..at(5) }];
+        let resumed = Cursor { index: 5, bookmark: bookmark(5), ..Cursor::default() };
+        assert_eq!(after_purge(cursors[0].clone()), resumed);
+        merge(&mut cursors, &mut Some(Cut { indexes: vec![5], ..Cut::default() }), Vec::new());
+        assert_eq!(after_purge(cursors[0].clone()), Cursor::default());
+    }
+
+    #[test]
+    fn a_log_is_reverted_if_it_is_shorter_or_has_another_entry() {
+        let cursor = Cursor { checksum: 7, ..at(5) };
+        for (last_index, checksum, expected) in
+            [(4, 0, [true, true]), (9, 8, [true, true]), (5, 7, [false, false]), (9, 0, [false, true])]
+        {
+            let log = Probed { last_index, checksum };
+            assert_eq!([false, true].map(|was| is_reverted(&cursor, &log, was)), expected, "{log:?}");
+        }
     }
 
     #[test]

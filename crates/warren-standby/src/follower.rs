@@ -5,7 +5,8 @@
 //! coordinator completes it.
 
 use warren_proto::standby::{
-    Cursor, Cut, Divergence, Fetch, Fetched, Outcome, Pairing, Progress, Report, Stage, Succession,
+    Cursor, Cut, Divergence, Fetch, Fetched, Outcome, Pairing, Progress, Report, Stage, StreamEnds,
+    Succession,
 };
 use warren_types::UnixMillis;
 
@@ -19,6 +20,14 @@ const DRAIN_MAX_MS: u64 = 20_000;
 const CONNECTED_MS: u64 = 3_000;
 /// The difference between the clusters' clocks that is reported. Expiry after a promotion is off by as much.
 const CLOCK_SKEW_MAX_MS: u64 = 10_000;
+/// The size of a response before compression, and the size to which a slow link reduces it. One large entry may exceed it.
+pub const RESPONSE_BYTES: u64 = 8 << 20;
+const RESPONSE_MIN_BYTES: u64 = 256 << 10;
+/// The duration of a request above which responses shrink, so that they arrive well within their timeout.
+const SLOW_REQUEST_MS: u64 = 30_000;
+
+const REVERTED: &str = "replication is stopped, because the primary's log has gone backwards, as after a revert to a \
+     disk snapshot; to keep the standby's data, run `warren standby promote --force` on it, or else rebuild it";
 
 /// What the coordinator must do about a promotion.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +53,9 @@ pub struct Follower {
     error: String,
     /// The least difference between the clusters' clocks that explains the time of the newest cut.
     clock_skew_ms: u64,
+    /// Why the primary has refused to yield.
+    refusal: Option<String>,
+    budget_bytes: u64,
 }
 
 impl Follower {
@@ -60,6 +72,8 @@ impl Follower {
             last_response: None,
             error: String::new(),
             clock_skew_ms: 0,
+            refusal: None,
+            budget_bytes: RESPONSE_BYTES,
         }
     }
 
@@ -90,17 +104,32 @@ impl Follower {
             target: self.progress.target.clone(),
             attempt: self.progress.attempt,
             report: Some(self.report(now)),
+            // A log cannot go backwards without interrupting replication.
+            checks_history: !self.error.is_empty() || !self.is_connected(now),
+            reverted: self.progress.reverted.clone(),
+            budget_bytes: self.budget_bytes,
             ..Fetch::default()
+        }
+    }
+
+    /// Adapts the size of responses to the duration of a request, whether it has succeeded or not.
+    pub fn on_request_ended(&mut self, duration_ms: u64) {
+        if duration_ms > SLOW_REQUEST_MS {
+            self.budget_bytes = RESPONSE_MIN_BYTES.max(self.budget_bytes / 4);
+        } else if duration_ms < SLOW_REQUEST_MS / 4 && self.error.is_empty() {
+            self.budget_bytes = RESPONSE_BYTES.min(self.budget_bytes * 2);
         }
     }
 
     /// Advances by a response with `items` items, whose request was sent at `requested`.
     pub fn on_fetched(&mut self, fetched: &Fetched, items: usize, requested: UnixMillis, now: UnixMillis) {
         (self.last_response, self.primary_attempt) = (Some(now.0), fetched.attempt.min(u32::MAX.into()));
-        self.error.clear();
+        self.error = if fetched.reverted.is_empty() { String::new() } else { REVERTED.to_owned() };
+        self.refusal = Some(fetched.refusal.clone()).filter(|refusal| !refusal.is_empty());
         let progress = &mut self.progress;
+        progress.reverted.clone_from(&fetched.reverted);
         let is_new_copy = |(group, new): &(usize, &Cursor)| {
-            let old = progress.cursors.get(*group).copied().unwrap_or_default();
+            let old = progress.cursors.get(*group).cloned().unwrap_or_default();
             let id = |cursor: &Cursor| cursor.transfer.map(|transfer| transfer.id);
             let has_begun = if new.is_complete {
                 old.transfer.is_none()
@@ -175,6 +204,11 @@ impl Follower {
             self.deadline = None;
             return Decision::Abort("the promotion was aborted on the primary".to_owned());
         }
+        if let Some(refusal) = self.refusal.take().filter(|_| is_odd(attempt)) {
+            self.deadline = None;
+            self.mark(attempt + 1, Outcome::Undecided);
+            return Decision::Abort(format!("the promotion was aborted: {refusal}"));
+        }
         let Some(deadline) = self.deadline else { return Decision::Continue };
         let is_sealed = self.progress.last_cut.as_ref().is_some_and(|cut| cut.sealed == attempt);
         if is_applied && is_odd(attempt) && is_sealed {
@@ -203,9 +237,22 @@ impl Follower {
 
     /// Returns what the new primary must remember. `resume` has this cluster's own log indexes.
     #[must_use]
-    pub fn succession(&self, last_queue: u64, resume: Vec<u64>) -> Succession {
+    pub fn succession(&self, last_queue: u64, resume: Vec<u64>, streams: Option<StreamEnds>) -> Succession {
         let cut = self.progress.last_cut.clone().unwrap_or_default();
-        let divergence = Some(Divergence { indexes: cut.late, last_queue, cut_ms: cut.time_ms });
+        // A reverted log has reused its indexes, so any of its messages may be unshipped.
+        let is_reverted = |group| [0, group].iter().any(|group| self.progress.reverted.contains(group));
+        let indexes = cut
+            .late
+            .into_iter()
+            .zip(0_u32..)
+            .map(|(index, group)| if is_reverted(group) { 0 } else { index });
+        let divergence = Some(Divergence {
+            indexes: indexes.collect(),
+            last_queue,
+            cut_ms: cut.time_ms,
+            streams,
+            epoch: self.epoch,
+        });
         match self.progress.outcome() {
             Outcome::Planned => Succession { divergence, attempt: self.progress.attempt, resume },
             Outcome::Forced | Outcome::Undecided => Succession { divergence, ..Succession::default() },
@@ -275,7 +322,7 @@ fn initial_progress(swap: Option<&Succession>, now: UnixMillis) -> Progress {
     let empty = Progress { first_item: 1, next_item: 1, ..Progress::default() };
     let Some(swap) = swap else { return empty };
     let cursor =
-        |(group, index): (usize, &u64)| Cursor { is_complete: group > 0, index: *index, transfer: None };
+        |(group, index): (usize, &u64)| Cursor { is_complete: group > 0, index: *index, ..Cursor::default() };
     let time_ms = swap.divergence.as_ref().map_or(0, |divergence| divergence.cut_ms);
     Progress {
         cursors: swap.resume.iter().enumerate().map(cursor).collect(),

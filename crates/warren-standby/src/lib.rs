@@ -15,7 +15,7 @@ mod salvage;
 mod staging;
 
 pub use contact::{may_be_superseded, react};
-pub use follower::{Decision, Follower};
+pub use follower::{Decision, Follower, RESPONSE_BYTES};
 pub use phase::{Phase, Service, ShardDuty};
 pub use salvage::{flag_redelivered, salvage};
 pub use staging::Staging;

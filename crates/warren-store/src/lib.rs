@@ -26,7 +26,7 @@ pub use log::{GroupLog, LogEntry, WriteCallback};
 pub use options::StoreOptions;
 pub use replica::Replica;
 pub use replica::checkpoint::CheckpointPart;
-pub use replica::export::Export;
+pub use replica::export::{Export, ExportBase};
 pub use replica::salvage::shard::SalvagedShard;
 pub use replica::salvage::store::StoppedStore;
 pub use replica::segment_store::HeldRange;

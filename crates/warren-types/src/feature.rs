@@ -27,6 +27,8 @@ pub enum Feature {
     ScheduledPurge,
     /// Replication to or from another cluster.
     Standby,
+    /// Resuming a standby's copy, checking its primary's logs, and keeping the cuts of promotions.
+    StandbyHistory,
     /// Links that store their permissions, which older releases would run as an administrator.
     LinkGrants,
     /// Recording which user declared a queue.
@@ -77,6 +79,7 @@ impl Feature {
             Self::ScheduledPurge | Self::PolicySets => (10, Unannounced::Ignore),
             Self::AddShards => (8, Unannounced::Await),
             Self::Standby => (9, Unannounced::Await),
+            Self::StandbyHistory => (10, Unannounced::Ignore),
             Self::QueueDeclarers | Self::DeadLetterFailures | Self::RabbitMqRouting | Self::Takeover => {
                 (10, Unannounced::Ignore)
             }

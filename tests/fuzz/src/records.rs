@@ -6,8 +6,8 @@ use warren_catalogue::Catalogue;
 use warren_proto::catalogue::Command;
 use warren_proto::session::{Counts, HomeFrame, LeaderFrame};
 use warren_proto::shard::{
-    Import, ImportedFrame, ImportedMessage, ImportedPlace, ImportedReference, ImportedStream, Op, Record,
-    StreamPoint,
+    Import, ImportedFrame, ImportedMessage, ImportedPlace, ImportedReference, ImportedResume, ImportedStream,
+    Op, Record, StreamPoint,
 };
 use warren_store::shard::ShardState;
 use warren_types::table::AMQPValue;
@@ -125,6 +125,8 @@ pub fn import_seeds() -> Vec<Vec<u8>> {
     let steps = [
         Import::Reset,
         stored(vec![place(1, 2), place(2, 1)]),
+        Import::Resume(Box::new(ImportedResume { kept: [QueueId(1)].into(), emptied: [QueueId(2)].into() })),
+        Import::Counts(vec![place(1, 2)]),
         stored(vec![place(1, 4)]),
         Import::Queue { queue: QueueId(1), next: Position(6), mark: Position(2), used: true },
         Import::Frame(Box::new(ImportedFrame { queue, start, time, message: message.clone() })),

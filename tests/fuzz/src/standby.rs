@@ -14,12 +14,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let response = |(group, payloads): (u32, Vec<Vec<u8>>)| {
         let item = |payload: Vec<u8>| Item { group, payload: payload.into(), ..Item::default() };
         let fetched = Fetched {
-            cursors: vec![Cursor { is_complete: true, index: 3, transfer: None }; 2],
+            cursors: vec![Cursor { is_complete: true, index: 3, ..Cursor::default() }; 2],
             target: Some(Cut { time_ms: 1, indexes: vec![3, 3], late: vec![3, 4], ..Cut::default() }),
             is_complete: true,
             items: items::compress(payloads.into_iter().take(4).map(item).collect()),
             attempt: 2,
-            addresses: Vec::new(),
+            ..Fetched::default()
         };
         fetched.encode_to_vec()
     };

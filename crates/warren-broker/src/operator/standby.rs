@@ -213,11 +213,11 @@ impl Standby for Operator {
                     return Err(refusal(format!("this cluster is already the standby of '{name}'")));
                 }
             }
-            (_, None) if rejoin => {
+            (_, None) if rejoin && (pairing.epoch == 0 || pairing.identity.is_none()) => {
                 return Err(refusal("this cluster is not a former primary; use `warren standby start`"));
             }
+            _ if rejoin => {}
             (_, None) => self.broker.catalogue().read().check_is_empty()?,
-            (_, Some(_)) if rejoin => {}
             (_, Some(peer)) => {
                 return Err(refusal(format!(
                     "this cluster is or was the primary of '{}'; if that was promoted, use `warren standby rejoin`",
@@ -242,23 +242,33 @@ impl Standby for Operator {
         check_options(&options)?;
         let offer: Offer = decode(offer)?;
         self.current_pairing().await?;
-        let sender = Some(self.identify(options).await?);
-        self.broker.change_pairing(0, Change::Accept(offer)).await?;
-        Ok(Announcement { sender, is_acceptance: true, ..self.broker.announcement() }.encode_to_vec().into())
+        let sender = self.identify(options).await?;
+        self.broker.change_pairing(0, Change::Accept(offer.clone())).await?;
+        // Another standby has taken its place, so this token only fences it.
+        if let Some(former) = self.broker.pairing().predecessors.iter().find(|former| former.has_made(&offer))
+        {
+            return Ok(former.announcement(sender).encode_to_vec().into());
+        }
+        Ok(Announcement { sender: Some(sender), is_acceptance: true, ..self.broker.announcement() }
+            .encode_to_vec()
+            .into())
     }
 
     async fn standby_fence(&self, acceptance: Bytes) -> Result<(), AdminError> {
         let primary = decode(acceptance)?;
         match self.current_pairing().await? {
-            pairing if pairing.peer.is_none() => Err(refusal("this cluster is not a former primary")),
+            pairing if pairing.identity.is_none() => Err(refusal("this cluster is not a former primary")),
             _ => Ok(self.broker.change_pairing(0, Change::Fence(primary)).await?),
         }
     }
 
     async fn standby_follow(&self, acceptance: Bytes) -> Result<(), AdminError> {
-        let primary = decode(acceptance)?;
+        let primary: Announcement = decode(acceptance)?;
         match self.current_pairing().await? {
             pairing if pairing.identity.is_none() => Err(refusal("this cluster has made no offer")),
+            pairing if pairing.role() == Role::Fenced && !primary.is_acceptance => Err(refusal(
+                "the primary already has a standby; to replace it, run `warren standby remove` on the primary first",
+            )),
             _ => Ok(self.broker.change_pairing(0, Change::Follow(primary)).await?),
         }
     }

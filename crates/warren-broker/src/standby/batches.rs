@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use warren_proto::shard::{StoredMessage, staging_queue};
 use warren_proto::standby::change::Kind as Change;
 use warren_proto::standby::node_request::Kind;
-use warren_proto::standby::{Encoding as _, Item, Items, Outcome, Progress, Sampled, Write};
+use warren_proto::standby::{Encoding as _, Item, Items, Outcome, Progress, Write, Written};
 use warren_raft::blocking;
 use warren_standby::{Staging, items};
 use warren_types::{GroupId, Message, Position};
@@ -138,17 +138,17 @@ impl Batches {
         groups
     }
 
-    /// Sends each shard its items, and returns the shards' last applied entries in order.
+    /// Sends each shard its items, and returns their responses in order.
     pub(super) async fn write(
         &self,
         shards: BTreeMap<u32, Vec<Item>>,
         close: Outcome,
-    ) -> Result<Vec<u64>, String> {
+    ) -> Result<Vec<Written>, String> {
         let write = async |(shard, items): (u32, Vec<Item>)| {
             let request = Kind::Write(Write { epoch: self.epoch, shard, items, close: close.into() });
             let deadline = Instant::now() + RETRY_TIMEOUT;
             loop {
-                match calls::call_leader::<Sampled>(
+                match calls::call_leader::<Written>(
                     &self.standby,
                     GroupId(shard),
                     request.clone(),
@@ -156,7 +156,7 @@ impl Batches {
                 )
                 .await
                 {
-                    Ok(written) => return Ok(written.index),
+                    Ok(written) => return Ok(written),
                     Err(error) if Instant::now() >= deadline => {
                         return Err(format!("failed to write to the standby's shard {shard}: {error}"));
                     }

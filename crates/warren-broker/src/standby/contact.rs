@@ -1,5 +1,6 @@
 //! Exchanges epochs with the other cluster while it is not replicating, and enforces the maximum lag.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,8 +41,17 @@ pub(super) async fn exchange(
     pairing: &Pairing,
     timeout: Duration,
 ) -> Option<Announcement> {
+    send(standby, pairing, standby.broker.announcement(), timeout).await
+}
+
+async fn send(
+    standby: &StandbyNode,
+    pairing: &Pairing,
+    own: Announcement,
+    timeout: Duration,
+) -> Option<Announcement> {
     let (keys, peer) = (keys(pairing)?, pairing.peer.as_ref()?);
-    let request = RemoteRequest { kind: Some(Kind::Announce(standby.broker.announcement())) }.encode_to_vec();
+    let request = RemoteRequest { kind: Some(Kind::Announce(own)) }.encode_to_vec();
     let call = async |address: &String| {
         let response = RemoteClient::new(standby.broker.peers())
             .call(address, &keys, request.clone().into(), timeout)
@@ -108,13 +118,44 @@ pub(super) async fn announce(standby: Arc<StandbyNode>) {
     }
 }
 
+/// On the metadata leader, announces this cluster's promotions to the former primaries that are no longer its peer, until
+/// they respond. They cannot ask, because this cluster no longer accepts their connections.
+pub(super) async fn fence_predecessors(standby: Arc<StandbyNode>) {
+    let (broker, mut informed) = (&standby.broker, BTreeSet::new());
+    let mut revisions = broker.catalogue().revision();
+    loop {
+        // The broker owns the sender, so this cannot fail.
+        while broker.catalogue().read().pairing().is_none_or(|pairing| pairing.predecessors.is_empty()) {
+            let _changed = revisions.changed().await;
+        }
+        let (pairing, own) = (broker.pairing(), broker.as_peer());
+        let is_leader = broker.leader_of(GroupId::METADATA) == Some(broker.node());
+        for former in &pairing.predecessors {
+            let notice = former.announcement(own.clone());
+            let key = (notice.receiver, notice.epoch);
+            if is_leader && former.successor == own.cluster && !informed.contains(&key) {
+                let link = Pairing {
+                    identity: pairing.identity.clone(),
+                    peer: former.peer.clone(),
+                    ..Pairing::default()
+                };
+                informed.extend(send(&standby, &link, notice, 2 * ANNOUNCE_TIMEOUT).await.map(|_| key));
+            }
+        }
+        tokio::time::sleep(ANNOUNCE_INTERVAL).await;
+    }
+}
+
 /// Blocks publishers while the standby's lag exceeds its limit. The first copy does not count.
 pub(super) async fn enforce_max_lag(standby: Arc<StandbyNode>) {
     let mut revisions = standby.broker.catalogue().revision();
     let (mut unlimited, mut was_exceeded) = (Instant::now(), false);
     loop {
         let limit = standby.broker.catalogue().read().pairing().and_then(|pairing| {
-            let applies = pairing.role() == Role::Primary && pairing.has_cut && pairing.max_lag_ms > 0;
+            // After a planned promotion, the other cluster has the final cut.
+            let has_cut =
+                pairing.has_cut || pairing.succession.as_ref().is_some_and(|swap| swap.attempt != 0);
+            let applies = pairing.role() == Role::Primary && has_cut && pairing.max_lag_ms > 0;
             applies.then_some((pairing.epoch, Duration::from_millis(pairing.max_lag_ms)))
         });
         let is_exceeded = limit.is_some_and(|(epoch, limit)| {

@@ -278,6 +278,7 @@ impl Coordinator {
     }
 
     async fn on_response(&mut self, requested: UnixMillis, response: Response) -> Result<(), String> {
+        self.follower.on_request_ended(clock::now().0.saturating_sub(requested.0));
         let (fetched, items) = match response {
             Ok(response) => response,
             Err(error) => {
@@ -288,6 +289,7 @@ impl Coordinator {
         };
         let now = clock::now();
         let interval = match (fetched.is_complete && !self.follower.is_urgent(), items.is_empty()) {
+            _ if !fetched.reverted.is_empty() => DECISION_INTERVAL,
             (true, true) => IDLE_CUT_INTERVAL,
             (true, false) => CUT_INTERVAL,
             (false, true) => RETRY_DELAY / 10,
@@ -298,6 +300,9 @@ impl Coordinator {
         self.follower.on_fetched(&fetched, items.len(), requested, now);
         self.batches.store(self.follower.progress(), fetched.items.clone(), items).await?;
         self.publish_report();
+        if !fetched.reverted.is_empty() {
+            self.on_error(self.follower.report(now).error);
+        }
         self.start_verification(&fetched).await;
         self.update_addresses(fetched.addresses).await;
         Ok(())

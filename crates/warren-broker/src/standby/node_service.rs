@@ -4,7 +4,8 @@ use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
 use warren_proto::standby::node_request::Kind;
 use warren_proto::standby::{
-    Digest, Digests, Encoding, Notice, Order, OrderResult, Role, Sample, Sampled, Samples, Write, order,
+    Digest, Digests, Encoding, Notice, Order, OrderResult, Outcome, Probe, Probed, Role, Sample, Sampled,
+    Samples, StreamEnd, StreamEnds, Write, Written, order,
 };
 use warren_raft::blocking;
 use warren_types::{GroupId, LogIndex, ShardId};
@@ -19,6 +20,7 @@ pub(super) async fn respond(standby: &StandbyNode, request: Kind) -> Result<Byte
     let encoded = match request {
         Kind::Sample(request) => sample(standby, request)?.encode_to_vec(),
         Kind::Read(request) => reads::respond(standby, request).await?.encode_to_vec(),
+        Kind::Probe(request) => probe(standby, request).await?.encode_to_vec(),
         Kind::Digests(id) => digests(standby, id)?.encode_to_vec(),
         Kind::Write(request) => write(standby, request).await?.encode_to_vec(),
         Kind::Order(request) => pass_order(standby, request).await?.encode_to_vec(),
@@ -116,7 +118,16 @@ fn digests(standby: &StandbyNode, id: u64) -> Result<Digests, String> {
     Ok(Digests { is_done: true, digests })
 }
 
-async fn write(standby: &StandbyNode, request: Write) -> Result<Sampled, String> {
+/// Only a leader with a valid lease is sure to have every committed entry.
+async fn probe(standby: &StandbyNode, request: Probe) -> Result<Probed, String> {
+    let (logs, group) = (standby.broker.raft().standby(), GroupId(request.group));
+    if logs.led_groups().iter().all(|(led, _)| *led != group) {
+        return Err(format!("group {group} has no leader"));
+    }
+    logs.probe(group, LogIndex(request.index)).await
+}
+
+async fn write(standby: &StandbyNode, request: Write) -> Result<Written, String> {
     let writer = standby
         .state
         .writers
@@ -126,7 +137,16 @@ async fn write(standby: &StandbyNode, request: Write) -> Result<Sampled, String>
     let (epoch, writer) = writer.filter(|(epoch, _)| *epoch == request.epoch).ok_or(NOT_LEADER)?;
     let close = request.close();
     let index = writer.write(epoch, request.items, close).await?;
-    Ok(Sampled { group: request.shard, index: index.0, seal: 0 })
+    let streams = (close != Outcome::Undecided).then(|| {
+        let streams = writer.replica().opening_state().streams.into_iter();
+        let ends = streams.map(|stream| StreamEnd {
+            queue: stream.queue.0,
+            position: stream.tail.position.0,
+            opened_at: 0,
+        });
+        StreamEnds { ends: ends.collect() }
+    });
+    Ok(Written { index: index.0, streams })
 }
 
 async fn pass_order(standby: &StandbyNode, request: Order) -> Result<OrderResult, String> {

@@ -7,6 +7,7 @@ use warren_proto::catalogue::Command;
 use warren_proto::standby::change::Kind as Change;
 use warren_proto::standby::{Cursor, Item, Read, Reads};
 use warren_raft::blocking;
+use warren_standby::cut;
 use warren_types::{GroupId, LogIndex};
 
 use super::state::StandbyNode;
@@ -18,16 +19,26 @@ const READ_BYTES: usize = 1 << 20;
 pub(super) async fn respond(standby: &StandbyNode, request: Reads) -> Result<Reads, String> {
     let budget = usize::try_from(request.budget_bytes).unwrap_or(usize::MAX);
     let mut reader = Reader { standby, budget, items: Vec::new() };
-    let (mut logs, mut snapshots): (Vec<Read>, Vec<Read>) =
-        request.reads.into_iter().partition(|read| read.cursor.is_some_and(|cursor| cursor.is_complete));
+    let (mut logs, mut snapshots): (Vec<Read>, Vec<Read>) = request
+        .reads
+        .into_iter()
+        .partition(|read| read.cursor.as_ref().is_some_and(|cursor| cursor.is_complete));
     for read in &mut logs {
         read.cursor = Some(reader.read_log(read).await?);
     }
     reader.budget = reader.budget.max(budget / 2);
-    snapshots.sort_by_key(|read| read.cursor.and_then(|cursor| cursor.transfer).is_none());
+    snapshots.sort_by_key(|read| read.cursor.as_ref().and_then(|cursor| cursor.transfer).is_none());
     for read in &mut snapshots {
         if reader.budget > 0 {
-            read.cursor = Some(reader.read_snapshot(read).await?);
+            let mut cursor = reader.read_snapshot(read).await?;
+            cursor.checksum = match read.cursor.as_ref().filter(|before| before.index == cursor.index) {
+                Some(before) => before.checksum,
+                None => {
+                    let logs = standby.broker.raft().standby();
+                    logs.probe(GroupId(read.group), LogIndex(cursor.index)).await?.checksum
+                }
+            };
+            read.cursor = Some(cursor);
         }
     }
     logs.extend(snapshots);
@@ -49,7 +60,7 @@ impl Reader<'_> {
     async fn read_log(&mut self, read: &Read) -> Result<Cursor, String> {
         let (logs, group) = (self.standby.broker.raft().standby(), GroupId(read.group));
         group.shard().into_iter().for_each(|shard| self.standby.state.transfers.release(shard));
-        let mut cursor = read.cursor.unwrap_or_default();
+        let mut cursor = read.cursor.clone().unwrap_or_default();
         let mut after = LogIndex(cursor.index);
         loop {
             // The late entries are few, and a cut is not complete without them.
@@ -60,7 +71,7 @@ impl Reader<'_> {
             }
             let Some(chunk) = logs.read_log(group, after, up_to, READ_BYTES).await? else {
                 tracing::warn!(%group, "the standby needs log entries that were purged; it will copy a snapshot");
-                return Ok(Cursor::default());
+                return Ok(cut::after_purge(cursor));
             };
             if chunk.last == after {
                 return if is_late {
@@ -70,7 +81,9 @@ impl Reader<'_> {
                 };
             }
             after = chunk.last;
-            cursor.index = if is_late { cursor.index } else { after.0 };
+            if !is_late {
+                (cursor.index, cursor.checksum) = (after.0, chunk.checksum);
+            }
             let is_shipped = |payload: &Bytes| read.group != 0 || !has_private_key(payload);
             for payload in chunk.payloads.into_iter().filter(is_shipped) {
                 self.push(Item { group: read.group, payload, is_late, ..Item::default() });
@@ -94,14 +107,14 @@ impl Reader<'_> {
                     ..Item::default()
                 });
             }
-            return Ok(Cursor { is_complete: true, index: index.0, transfer: None });
+            return Ok(Cursor { is_complete: true, index: index.0, ..Cursor::default() });
         };
         let replica = self.standby.broker.raft().replica(shard);
-        let Some(replica) = replica else { return Ok(Cursor::default()) };
+        let cursor = read.cursor.clone().unwrap_or_default();
+        let Some(replica) = replica else { return Ok(Cursor { transfer: None, ..cursor }) };
         let (transfers, node, budget) =
             (Arc::clone(&self.standby.state.transfers), self.standby.broker.node(), self.budget);
-        let wanted = read.cursor.and_then(|cursor| cursor.transfer);
-        let next = blocking(move || transfers.next(node, &replica, wanted, budget)).await;
+        let next = blocking(move || transfers.next(node, &replica, cursor, budget)).await;
         let (records, cursor) = next.map_err(|error| error.to_string())??;
         for payload in records {
             self.push(Item { group: read.group, payload, ..Item::default() });

@@ -7,23 +7,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::Instant;
+use warren_catalogue::Feature;
 use warren_proto::standby::change::Kind as Change;
 use warren_proto::standby::node_request::Kind;
 use warren_proto::standby::{
-    Cursor, Cut, Encoding, Fetch, Fetched, Notice, Pairing, PeerUpdate, Read, Reads, RemoteRequest, Report,
-    Role, remote_request,
+    Cursor, Cut, Encoding, Fetch, Fetched, Notice, Pairing, PeerUpdate, Probe, Probed, Read, Reads,
+    RemoteRequest, Report, Role, remote_request,
 };
 use warren_raft::blocking;
-use warren_standby::{Phase, cut, items};
+use warren_standby::{Phase, RESPONSE_BYTES, cut, items};
 use warren_types::{GroupId, NodeId};
 
 use super::calls::{self, QUICK_TIMEOUT};
 use super::state::StandbyNode;
 use super::{contact, sampling};
 
-/// The size of a response before compression. One large entry may exceed it.
-const RESPONSE_BYTES: u64 = 8 << 20;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a planned promotion waits for the primary to reach its standby.
+const CALLBACK_TIMEOUT: Duration = Duration::from_secs(6);
 /// How long a planned promotion waits for the nodes to close their clients.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one request waits for all shards to be sealed, and the interval between its checks.
@@ -49,8 +50,27 @@ pub(super) async fn respond(standby: &Arc<StandbyNode>, request: Bytes) -> Resul
 async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, String> {
     admit(standby, &fetch).await?;
     send_notice(standby, &fetch);
-    let is_yielding = follow_attempt(standby, &fetch).await?;
+    let refusal = check_callback(standby, &fetch).await.err().unwrap_or_default();
+    let is_yielding = refusal.is_empty() && follow_attempt(standby, &fetch).await?;
+    let has_history = standby.broker.catalogue().read().supports(Feature::StandbyHistory);
+    let reverted = match has_history && fetch.checks_history {
+        true => find_reverted(standby, &fetch).await?,
+        false => fetch.reverted.clone(),
+    };
+    let response = |cursors| Fetched {
+        cursors,
+        attempt: standby.broker.pairing().attempt,
+        addresses: standby.broker.as_peer().addresses,
+        refusal,
+        ..Fetched::default()
+    };
     let Fetch { mut cursors, mut target, .. } = fetch;
+    if !reverted.is_empty() {
+        return Ok(Fetched { reverted, ..response(cursors) });
+    }
+    if !has_history {
+        cursors.iter_mut().for_each(|cursor| cursor.bookmark = None);
+    }
     let groups = standby.broker.catalogue().read().shard_count() as usize + 1;
     cursors.resize(groups.max(cursors.len()), Cursor::default());
     if target.is_none() && cursors.iter().all(|cursor| cursor.is_complete) {
@@ -61,17 +81,42 @@ async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, Stri
         // This node's catalogue may have lacked a shard, or gained one since the cursors were extended.
         target = (cut.indexes.len() == cursors.len()).then_some(cut);
     }
-    let responses = read(standby, cut::plan(&cursors, target.as_ref())).await?;
+    let budget_bytes =
+        if fetch.budget_bytes == 0 { RESPONSE_BYTES } else { fetch.budget_bytes.min(RESPONSE_BYTES) };
+    let responses = read(standby, cut::plan(&cursors, target.as_ref()), budget_bytes).await?;
     let (items, is_complete) = cut::merge(&mut cursors, &mut target, responses);
     let items = blocking(move || items::compress(items)).await.map_err(|error| error.to_string())?;
-    Ok(Fetched {
-        cursors,
-        target,
-        is_complete,
-        items,
-        attempt: standby.broker.pairing().attempt,
-        addresses: standby.broker.as_peer().addresses,
-    })
+    Ok(Fetched { target, is_complete, items, ..response(cursors) })
+}
+
+/// Before this cluster yields, checks that it can connect to the standby, as it must to follow it afterwards.
+async fn check_callback(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
+    let pairing = standby.broker.pairing();
+    let would_yield =
+        fetch.attempt > pairing.attempt && fetch.attempt % 2 == 1 && pairing.role() == Role::Primary;
+    if !would_yield || contact::exchange(standby, &pairing, CALLBACK_TIMEOUT).await.is_some() {
+        return Ok(());
+    }
+    Err(format!(
+        "the primary cannot connect to the standby at {}, so it could not follow it; allow that traffic, or repeat \
+         `warren standby start` with --standby-address",
+        pairing.peer.unwrap_or_default().addresses.join(", ")
+    ))
+}
+
+/// Returns the groups whose logs no longer contain what the standby has received from them.
+async fn find_reverted(standby: &StandbyNode, fetch: &Fetch) -> Result<Vec<u32>, String> {
+    let mut reverted = Vec::new();
+    for (cursor, group) in fetch.cursors.iter().zip(0..) {
+        // A reverted catalogue may lack the later shards.
+        if cursor.index == 0 || reverted.contains(&0) {
+            continue;
+        }
+        let request = Kind::Probe(Probe { group, index: cursor.index });
+        let log: Probed = calls::call_leader(standby, GroupId(group), request, 2 * QUICK_TIMEOUT).await?;
+        reverted.extend(cut::is_reverted(cursor, &log, fetch.reverted.contains(&group)).then_some(group));
+    }
+    Ok(reverted)
 }
 
 /// Checks that this cluster is the standby's primary, and records what the request shows about the standby.
@@ -121,7 +166,8 @@ fn send_notice(standby: &Arc<StandbyNode>, fetch: &Fetch) {
         }
         *last = Some((Instant::now(), stage));
     }
-    let needed_after = fetch.cursors.iter().map(|cursor| cursor.index).collect();
+    // The last shipped entry is retained too, for `find_reverted`.
+    let needed_after = fetch.cursors.iter().map(|cursor| cursor.index.saturating_sub(1)).collect();
     let report = fetch.report.clone().map(|report| Report { is_connected: true, ..report });
     let (standby, notice) =
         (Arc::clone(standby), Kind::Notice(Notice { epoch: fetch.epoch, needed_after, report }));
@@ -168,10 +214,11 @@ async fn sample_sealed(standby: &StandbyNode, epoch: u64, attempt: u64) -> Resul
 }
 
 /// Sends each read to its group's leader, or to the node that holds its snapshot.
-async fn read(standby: &StandbyNode, reads: Vec<Read>) -> Result<Vec<Reads>, String> {
+async fn read(standby: &StandbyNode, reads: Vec<Read>, budget_bytes: u64) -> Result<Vec<Reads>, String> {
     let mut by_node: BTreeMap<NodeId, Vec<Read>> = BTreeMap::new();
     for read in reads {
-        let holder = read.cursor.and_then(|cursor| cursor.transfer).map(|transfer| NodeId(transfer.node));
+        let holder =
+            read.cursor.as_ref().and_then(|cursor| cursor.transfer).map(|transfer| NodeId(transfer.node));
         let node = holder
             .filter(|node| standby.broker.is_reachable(*node))
             .or_else(|| standby.broker.leader_of(GroupId(read.group)));
@@ -180,7 +227,7 @@ async fn read(standby: &StandbyNode, reads: Vec<Read>) -> Result<Vec<Reads>, Str
             .or_default()
             .push(read);
     }
-    let budget_bytes = RESPONSE_BYTES / by_node.len().max(1) as u64;
+    let budget_bytes = budget_bytes / by_node.len().max(1) as u64;
     let requests = by_node.into_iter().map(|(node, reads)| {
         calls::call(standby, node, Kind::Read(Reads { reads, budget_bytes, items: Vec::new() }), READ_TIMEOUT)
     });

@@ -37,6 +37,9 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Arc<StandbyNode> {
         running.clone().run_until_cancelled_owned(supervisor::run(Arc::clone(&standby), leaderships)),
     );
     tokio::spawn(running.clone().run_until_cancelled_owned(contact::announce(Arc::clone(&standby))));
+    tokio::spawn(
+        running.clone().run_until_cancelled_owned(contact::fence_predecessors(Arc::clone(&standby))),
+    );
     tokio::spawn(running.clone().run_until_cancelled_owned(contact::enforce_max_lag(Arc::clone(&standby))));
     tokio::spawn(running.clone().run_until_cancelled_owned(confirmation::run(Arc::clone(&standby))));
     standby

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use warren_proto::standby::{Cursor, Transfer};
-use warren_store::{Export, Replica};
-use warren_types::{NodeId, ShardId};
+use warren_store::{Export, ExportBase, Replica};
+use warren_types::{LogIndex, NodeId, ShardId};
 
 use crate::random::random_u64;
 
@@ -29,16 +29,16 @@ struct OpenTransfer {
 }
 
 impl Transfers {
-    /// Returns the next records of a shard's snapshot, and the cursor after them. Starts a new snapshot if `wanted` is
-    /// not open. Blocks the calling thread.
+    /// Returns the next records of a shard's snapshot, and the cursor after them. If the cursor's snapshot is not
+    /// open, a new one continues from its bookmark. Blocks the calling thread.
     pub(super) fn next(
         &self,
         node: NodeId,
         replica: &Replica,
-        wanted: Option<Transfer>,
+        cursor: Cursor,
         budget: usize,
     ) -> Result<(Vec<Bytes>, Cursor), String> {
-        let shard = replica.shard();
+        let (shard, wanted) = (replica.shard(), cursor.transfer);
         let open = self.0.lock().remove(&shard);
         let continues = |open: &OpenTransfer| {
             wanted.is_some_and(|wanted| {
@@ -50,8 +50,14 @@ impl Transfers {
                 let is_repeated = wanted.is_some_and(|wanted| wanted.part < open.part);
                 (open, is_repeated)
             }
+            // The next request goes to the leader.
+            None if cursor.bookmark.is_some() && replica.applied().0.0 < cursor.index => {
+                return Ok((Vec::new(), Cursor { transfer: None, ..cursor }));
+            }
             None => {
-                let export = replica.export().map_err(|error| error.to_string())?;
+                let base =
+                    cursor.bookmark.map(|bookmark| ExportBase { applied: LogIndex(cursor.index), bookmark });
+                let export = replica.export_from(base).map_err(|error| error.to_string())?;
                 let last = Default::default();
                 (OpenTransfer { id: random_u64(), export, part: 0, last, used: Instant::now() }, false)
             }
@@ -99,7 +105,8 @@ impl OpenTransfer {
         };
         self.part += 1;
         let transfer = (!is_complete).then_some(Transfer { node: node.0, id: self.id, part: self.part });
-        self.last = (records, Cursor { is_complete, index: self.export.applied().0, transfer });
+        let (index, bookmark) = (self.export.applied().0, Some(self.export.bookmark()));
+        self.last = (records, Cursor { is_complete, index, transfer, bookmark, checksum: 0 });
         Ok(())
     }
 }

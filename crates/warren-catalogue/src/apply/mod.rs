@@ -11,6 +11,7 @@ mod pairing;
 mod parameter;
 mod policy;
 mod policy_order;
+mod predecessors;
 mod queue;
 mod user;
 mod vhost;

@@ -9,7 +9,9 @@
 //! ```
 
 use warren_proto::standby::change::Kind;
-use warren_proto::standby::{Announcement, Change, Offer, Pairing, Peer, PeerUpdate, Role, Succession};
+use warren_proto::standby::{
+    Announcement, Change, Offer, Pairing, Peer, PeerUpdate, Predecessor, Role, Succession,
+};
 use warren_types::AmqpError;
 
 use super::Effect;
@@ -38,8 +40,11 @@ impl Catalogue {
             Kind::Identify(identity) => {
                 Pairing { identity: old.identity.clone().or_else(|| Some(identity.clone())), ..old.clone() }
             }
-            Kind::Accept(offer) => accept(&old, own, offer)?,
-            Kind::Fence(primary) => fence(&old, own, primary)?,
+            Kind::Accept(offer) => accept(&old, own, offer, self.rejoining(&old, own, offer))?,
+            Kind::Fence(primary) => match self.keeps_cuts() && replaces_peer(&old, primary) {
+                true => fence(&Pairing { peer: primary.sender.clone(), ..old.clone() }, own, primary)?,
+                false => fence(&old, own, primary)?,
+            },
             Kind::Follow(primary) => self.follow(&old, own, primary)?,
             Kind::SetAttempt(attempt) => set_attempt(&old, *attempt)?,
             Kind::Freeze(attempt) => {
@@ -59,10 +64,12 @@ impl Catalogue {
                 if self.supports(Feature::RabbitMqRouting) {
                     new.peer_log_format = self.peer_log_format();
                 }
+                new.predecessors = self.inherited_predecessors();
                 effect = self.take_over_definitions();
                 new
             }
         };
+        let new = self.keep_cuts(&old, new, own, kind);
         effect.changed |= new != old;
         self.pairing = Some(new);
         Ok(effect)
@@ -133,7 +140,7 @@ fn sender(old: &Pairing, own: u64, primary: &Announcement) -> Result<Peer, AmqpE
     }
 }
 
-fn accept(old: &Pairing, own: u64, offer: &Offer) -> Result<Pairing, AmqpError> {
+fn accept(old: &Pairing, own: u64, offer: &Offer, former: Option<Predecessor>) -> Result<Pairing, AmqpError> {
     let standby = offer.standby.clone().filter(|_| old.identity.is_some() && offer.epoch < COUNTER_MAX);
     let mut standby = standby.ok_or_else(|| refusal("the offer is invalid"))?;
     if standby.cluster == own {
@@ -142,7 +149,7 @@ fn accept(old: &Pairing, own: u64, offer: &Offer) -> Result<Pairing, AmqpError> 
     if let Some(reason) = role_refusal(old.role()) {
         return Err(refusal(format!("the given primary cannot take a standby: {reason}")));
     }
-    if (offer.is_rejoin || offer.peer != 0) && offer.peer != own {
+    if (offer.is_rejoin || offer.peer != 0) && offer.peer != own && former.is_none() {
         return Err(refusal(format!(
             "cluster '{}' is paired with another cluster than this primary",
             standby.name
@@ -160,33 +167,42 @@ fn accept(old: &Pairing, own: u64, offer: &Offer) -> Result<Pairing, AmqpError> 
             standby.name
         )));
     }
-    match &old.peer {
-        // A former primary that is lost permanently never rejoins, so a new standby may take its place.
-        Some(peer) if peer.cluster != standby.cluster && old.succession.is_none() => {
-            return Err(refusal(format!(
+    let is_same_peer = old.peer.as_ref().is_some_and(|peer| peer.cluster == standby.cluster);
+    // A former primary that is lost permanently never rejoins, so a new standby may take its place.
+    if let Some(peer) = old.peer.as_ref().filter(|_| !is_same_peer && old.succession.is_none()) {
+        // A former primary still gets its cut, so that it can save its messages.
+        return former.map(|_| old.clone()).ok_or_else(|| {
+            refusal(format!(
                 "the primary already has a standby, '{}'; run `warren standby remove` on the primary first",
                 peer.name
-            )));
-        }
-        Some(peer)
-            if peer.cluster == standby.cluster
-                && peer.has_fixed_addresses
-                && !standby.has_fixed_addresses =>
-        {
-            standby = Peer { certificate: standby.certificate, ..peer.clone() };
-        }
-        Some(_) | None => {}
+            ))
+        });
     }
-    let is_same_peer = old.peer.as_ref().is_some_and(|peer| peer.cluster == standby.cluster);
+    let (known, succession) = match former {
+        _ if is_same_peer => (old.peer.clone(), old.succession.clone().filter(|_| offer.is_rejoin)),
+        Some(former) => (former.peer.clone(), Some(former.succession())),
+        None => (None, None),
+    };
+    if let Some(peer) = known.filter(|peer| peer.has_fixed_addresses && !standby.has_fixed_addresses) {
+        standby = Peer { certificate: standby.certificate, ..peer };
+    }
     Ok(Pairing {
         epoch: old.epoch.max(offer.epoch).max(1),
         peer: Some(standby),
         max_lag_ms: if is_same_peer && offer.max_lag_ms == 0 { old.max_lag_ms } else { offer.max_lag_ms },
-        succession: old.succession.clone().filter(|_| offer.is_rejoin && is_same_peer),
+        succession,
         has_cut: old.has_cut && is_same_peer,
         peer_log_format: 0,
         ..old.clone()
     })
+}
+
+/// Returns whether the sender has the cut of this cluster's epoch, although it is not the peer. It has then been removed,
+/// or it has succeeded the peer.
+fn replaces_peer(old: &Pairing, primary: &Announcement) -> bool {
+    let cut = primary.succession.as_ref().and_then(|succession| succession.divergence.as_ref());
+    let [peer, sender] = [&old.peer, &primary.sender].map(|peer| peer.as_ref().map(|peer| peer.cluster));
+    peer != sender && cut.is_some_and(|cut| cut.epoch != 0 && cut.epoch == old.epoch)
 }
 
 fn fence(old: &Pairing, own: u64, primary: &Announcement) -> Result<Pairing, AmqpError> {

@@ -3,6 +3,8 @@
 //! An export carries no log indexes, so a cluster can apply it through its own log. It restores sessions with the
 //! ordinary `Enqueue` and `Refuse` operations.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use warren_types::chunk::REFERENCE_MAX_BYTES;
 use warren_types::{Message, Position, QueueId, SessionId, ShortStr, UnixMillis};
@@ -48,6 +50,10 @@ pub enum Import {
     Reset,
     /// Forget which queues have had a consumer, so that auto-delete queues wait for a new one. Needs log format 10.
     ResetUsage,
+    /// Like [`Self::Reset`], but keep what an interrupted import has stored. Needs log format 10.
+    Resume(Box<ImportedResume>),
+    /// Set the delivery counts of live messages. Needs log format 10.
+    Counts(Vec<ImportedPlace>),
     /// Store a message at given positions.
     Message(Box<ImportedMessage>),
     /// Create a queue if necessary, and raise its metadata to these values.
@@ -67,6 +73,15 @@ pub enum Import {
     Stream(Box<ImportedStream>),
     /// Set a stream's producer or stored offset, and make it the most recently written one.
     Reference(Box<ImportedReference>),
+}
+
+/// The queues and streams that remain when an import is resumed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ImportedResume {
+    /// The queues and streams that keep their messages.
+    pub kept: BTreeSet<QueueId>,
+    /// The queues that are replaced with empty ones.
+    pub emptied: BTreeSet<QueueId>,
 }
 
 /// A message and its places in queues.
@@ -137,6 +152,13 @@ impl Import {
         let step = match self {
             Self::Reset => wire::import::Step::Reset(wire::ImportReset {}),
             Self::ResetUsage => wire::import::Step::ResetUsage(wire::ImportReset {}),
+            Self::Resume(resume) => wire::import::Step::Resume(wire::ImportResume {
+                kept: resume.kept.iter().map(|queue| queue.0).collect(),
+                emptied: resume.emptied.iter().map(|queue| queue.0).collect(),
+            }),
+            Self::Counts(places) => wire::import::Step::Counts(wire::ImportCounts {
+                places: places.iter().map(place_to_wire).collect(),
+            }),
             Self::Message(imported) => wire::import::Step::Message(wire::ImportMessage {
                 places: imported.places.iter().map(place_to_wire).collect(),
                 time_ms: imported.time.0,
@@ -175,6 +197,11 @@ impl Import {
         Ok(match import.step.ok_or(DecodeError::Unknown { what: "import" })? {
             wire::import::Step::Reset(wire::ImportReset {}) => Self::Reset,
             wire::import::Step::ResetUsage(wire::ImportReset {}) => Self::ResetUsage,
+            wire::import::Step::Resume(resume) => Self::Resume(Box::new(ImportedResume {
+                kept: resume.kept.into_iter().map(QueueId).collect(),
+                emptied: resume.emptied.into_iter().map(QueueId).collect(),
+            })),
+            wire::import::Step::Counts(counts) => Self::Counts(decode_all(counts.places, place)?),
             wire::import::Step::Message(imported) => {
                 if !imported.places.is_sorted_by(|a, b| a.queue < b.queue) {
                     return Err(invalid("places"));

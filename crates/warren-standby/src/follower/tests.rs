@@ -34,7 +34,7 @@ fn a_planned_promotion_needs_the_sealed_cut_of_its_own_attempt_applied() {
     assert_eq!(follower.decide(false, UnixMillis(40)), Decision::Continue);
     let mut next = Follower::new(&Pairing::default(), Some(follower.progress().clone()), UnixMillis(50));
     assert_eq!(next.decide(true, UnixMillis(50)), Decision::Store);
-    assert_eq!((next.progress().outcome(), next.succession(0, vec![7]).attempt), (Outcome::Planned, 1));
+    assert_eq!((next.progress().outcome(), next.succession(0, vec![7], None).attempt), (Outcome::Planned, 1));
 }
 
 #[test]
@@ -87,4 +87,14 @@ fn a_large_difference_between_the_clocks_is_reported() {
     let behind = Fetched { target: Some(Cut { time_ms: 40_000, ..Cut::default() }), ..Fetched::default() };
     follower.on_fetched(&behind, 0, UnixMillis(100_000), UnixMillis(100_050));
     assert!(follower.report(UnixMillis(100_050)).error.contains("differ by 60 s"));
+}
+
+#[test]
+fn responses_shrink_on_a_slow_link_and_grow_again() {
+    let mut follower = follower();
+    let sizes = [120_000, 40_000, 40_000, 20_000, 100].map(|duration_ms| {
+        follower.on_request_ended(duration_ms);
+        follower.fetch(UnixMillis(0)).budget_bytes >> 10
+    });
+    assert_eq!(sizes, [2048, 512, 256, 256, 512]);
 }

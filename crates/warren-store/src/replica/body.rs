@@ -53,6 +53,8 @@ fn imported_message(import: Import) -> Option<EnqueuedMessage> {
         Import::Frame(frame) => (vec![frame.queue], frame.message),
         Import::Reset
         | Import::ResetUsage
+        | Import::Resume(_)
+        | Import::Counts(_)
         | Import::Queue { .. }
         | Import::Stream(_)
         | Import::Reference(_) => return None,

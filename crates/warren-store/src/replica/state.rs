@@ -198,7 +198,9 @@ impl LockedState {
             if let Op::TrimStream { queue, .. } | Op::DropQueue { queue } = op {
                 self.segments.release(*queue, self.state.streams.get(queue));
             } else if matches!(op, Op::Import(Import::Reset)) {
-                self.segments.reset();
+                self.segments.reset(|_| false);
+            } else if let Op::Import(Import::Resume(resume)) = op {
+                self.segments.reset(|queue| resume.kept.contains(queue));
             }
         }
     }

@@ -1,6 +1,9 @@
 //! The `Import` operation, which rebuilds the state of another cluster's shard.
 
-use warren_proto::shard::{Import, ImportedMessage, is_side_lane, is_staging_queue, is_standby_session};
+use warren_proto::shard::{
+    Import, ImportedMessage, ImportedPlace, ImportedResume, is_side_lane, is_staging_queue,
+    is_standby_session,
+};
 use warren_types::{QueueId, SessionId};
 
 use super::apply::ShardState;
@@ -18,6 +21,8 @@ impl ShardState {
         match import {
             Import::Reset => self.reset(),
             Import::ResetUsage => self.reset_usage(),
+            Import::Resume(resume) => self.resume(resume),
+            Import::Counts(places) => places.iter().for_each(|place| self.set_count(place)),
             Import::Message(imported) => self.import_message(imported, open_runs),
             Import::Queue { queue, next, mark, used } => {
                 let meta = &mut self.queue_mut(*queue).meta;
@@ -55,6 +60,36 @@ impl ShardState {
         // One change deletes them all, because RocksDB slows down with a range tombstone for each queue.
         self.dropped_queues.retain(|id| is_staging_queue(*id));
         self.is_reset = true;
+        self.close_imported_sessions();
+    }
+
+    fn resume(&mut self, resume: &ImportedResume) {
+        let is_replaced = |id: &QueueId| !is_staging_queue(*id) && !resume.kept.contains(id);
+        // Only the metadata of these queues is on disk. Overwriting it saves a range tombstone for each.
+        self.empty_queues.retain(|id, _| !(is_replaced(id) && resume.emptied.contains(id)));
+        let all = self.queues.keys().chain(self.empty_queues.keys()).chain(self.streams.keys()).copied();
+        for id in all.filter(is_replaced).collect::<Vec<QueueId>>() {
+            self.drop_queue(id);
+        }
+        for id in &resume.emptied {
+            self.queue_mut(*id);
+        }
+        self.close_imported_sessions();
+    }
+
+    fn set_count(&mut self, place: &ImportedPlace) {
+        let position = place.position.0;
+        let holder = self.queues.get(&place.queue).filter(|queue| queue.entry_of(position).is_some());
+        if let Some(run) = holder.and_then(|queue| queue.runs.next_from(position))
+            && place.delivery_count > 0
+        {
+            let queue = self.queue_mut(place.queue);
+            queue.touch(&run);
+            queue.counts.insert(position, place.delivery_count);
+        }
+    }
+
+    fn close_imported_sessions(&mut self) {
         let sessions = self.sessions.keys().copied().filter(|session| !is_standby_session(*session));
         for session in sessions.collect::<Vec<SessionId>>() {
             self.close_session(session);

@@ -19,6 +19,9 @@ use crate::operator::{Connection, DEFAULT_NODE, pluralize, read_text};
 const PASSWORD_VARIABLE: &str = "WARREN_PRIMARY_PASSWORD";
 /// How long to wait for the primary to report the first cut, which the standby's next request carries.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const ACCEPTED_HINT: &str = "the primary has accepted this cluster; repeat the command, or run `warren standby remove` on the primary";
+const SAVED_HINT: &str = "the file is complete, so you can replay it with `warren standby replay`. Repeating the rejoin \
+     saves the same messages to a new file";
 
 /// Clients of both clusters.
 struct Clusters<'a> {
@@ -31,7 +34,7 @@ struct Clusters<'a> {
 
 pub(super) fn start(arguments: &Pairing) -> Result<(), Failure> {
     let clusters = Clusters::connect(arguments)?;
-    clusters.send("follow", &clusters.exchange_tokens(false)?)?;
+    clusters.send("follow", &clusters.exchange_tokens(false)?, ACCEPTED_HINT)?;
     arguments.connection.print(clusters.wait_for_copy()?, |status| describe_standby(&status))
 }
 
@@ -44,7 +47,7 @@ pub(super) fn rejoin(Rejoin { file, pairing }: &Rejoin) -> Result<(), Failure> {
     let file = (!is_resumed).then(create).transpose()?;
     let acceptance = clusters.exchange_tokens(true)?;
     let saved = file.map(|file| clusters.save_unshipped(&acceptance, file)).transpose()?;
-    clusters.send("follow", &acceptance)?;
+    clusters.send("follow", &acceptance, if is_resumed { ACCEPTED_HINT } else { SAVED_HINT })?;
     let mut response = clusters.wait_for_copy()?;
     if let Some(fields) = response.as_object_mut() {
         fields.insert("file".to_owned(), json!(saved.as_ref().map(|(path, _)| path.to_string_lossy())));
@@ -112,12 +115,9 @@ impl<'a> Clusters<'a> {
         self.primary.post(&format!("{PATH}/accept"), &accept).map_err(on_primary)
     }
 
-    fn send(&self, step: &str, acceptance: &StandbyToken) -> Result<(), Failure> {
-        self.standby.change(WriteMethod::Post, &format!("{PATH}/{step}"), &json!(acceptance)).map_err(|failure| {
-            failure.with_hint(
-                "the primary has accepted this cluster; repeat the command, or run `warren standby remove` on the primary",
-            )
-        })
+    fn send(&self, step: &str, acceptance: &StandbyToken, hint: &'static str) -> Result<(), Failure> {
+        let sent = self.standby.change(WriteMethod::Post, &format!("{PATH}/{step}"), &json!(acceptance));
+        sent.map_err(|failure| failure.with_hint(hint))
     }
 
     /// Fences the former primary and saves its unshipped messages. Returns the file's path and their number.
@@ -126,7 +126,14 @@ impl<'a> Clusters<'a> {
         acceptance: &StandbyToken,
         mut file: MessageFile,
     ) -> Result<(PathBuf, u64), Failure> {
-        self.send("fence", acceptance)?;
+        self.send("fence", acceptance, "this cluster still has all of its data; repeat the command")?;
+        let status: StandbyStatus = decode(retry(|| self.standby.get(PATH))?)?;
+        if status.state == "fenced" && status.last_cut.is_none() {
+            eprintln!(
+                "warning: the primary has no record of its cut, so all messages are saved; a replay duplicates those \
+                 that were shipped"
+            );
+        }
         let saved = unshipped::download(&self.standby, &mut file).and_then(|()| file.finish());
         let hint = "this cluster is fenced and still has all of its data; repeat the command";
         let (path, count) = saved.map_err(|failure| failure.with_hint(hint))?;

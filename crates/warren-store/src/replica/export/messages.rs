@@ -44,15 +44,17 @@ struct Pending {
     ordinal: Option<usize>,
 }
 
+/// Exports the messages of the entries after `after`.
 pub(super) fn export(
     frozen: &FrozenReplica<'_>,
+    after: Option<u64>,
     entries: &mut EntryCache<'_>,
     output: &mut Output<'_>,
 ) -> Result<(), StopReason> {
     // Each queue is listed under the entry of its next run, with that run's first position.
     let mut upcoming: BTreeMap<u64, Vec<(QueueId, &Queue, u64)>> = BTreeMap::new();
     for (id, queue) in frozen.state.full_queues().filter(|(id, _)| !is_staging_queue(*id)) {
-        if let Some(run) = queue.runs.iter().next() {
+        if let Some(run) = queue.runs.iter().find(|run| Some(run.entry) > after) {
             upcoming.entry(run.entry).or_default().push((id, queue, run.first));
         }
     }
@@ -71,7 +73,9 @@ pub(super) fn export(
             merge.advance(pending, output)?;
         }
         merge.finish(output)?;
+        output.reach_entry(entry);
     }
+    output.reach_entry(frozen.state.applied().0);
     Ok(())
 }
 

@@ -7,18 +7,22 @@
 mod digest;
 mod messages;
 mod output;
+mod resume;
 mod walk;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use bytes::Bytes;
 use warren_proto::shard::Record;
+use warren_proto::standby::{Bookmark, StreamEnd};
 use warren_types::{GroupId, LogIndex};
 
 use self::digest::Digest;
 use self::output::Output;
+pub use self::resume::ExportBase;
 use crate::replica::snapshot::{StopReason, freeze};
 use crate::replica::state::Inner;
 use crate::{Replica, StoreError, simulated};
@@ -32,13 +36,16 @@ const EXITED_EARLY: StoreError = StoreError::Snapshot("the export thread exited 
 
 /// A record, an error, or `Ok(None)` after the last record. The explicit end keeps a thread that has died from looking
 /// like a complete export.
-type Item = Result<Option<Bytes>, StoreError>;
+type Item = Result<Option<(Bytes, Bookmark)>, StoreError>;
 
 /// The encoded records that rebuild a replica, read on demand. Until it is dropped, the store keeps the files that it
 /// needs.
 pub struct Export {
     group: GroupId,
     applied: LogIndex,
+    /// The bookmark after the records that have been read.
+    entry: u64,
+    streams: BTreeMap<u64, StreamEnd>,
     /// `None` once the export has ended.
     source: Option<Source>,
 }
@@ -56,10 +63,18 @@ impl Replica {
     /// # Errors
     /// Returns [`StoreError::Disk`] if the thread cannot be started or the log cannot be read.
     pub fn export(&self) -> Result<Export, StoreError> {
+        self.export_from(None)
+    }
+
+    /// Like [`Self::export`], but leaves out the messages of `base`. The replica must have applied `base.applied`.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`Self::export`].
+    pub fn export_from(&self, base: Option<ExportBase>) -> Result<Export, StoreError> {
         let (started, applied) = sync_channel(1);
         let source = if simulated::is_on() {
             let mut items = Vec::new();
-            produce(&self.0, SIMULATED_RECORD_BYTES, &started, &mut |item| {
+            produce(&self.0, base.as_ref(), SIMULATED_RECORD_BYTES, &started, &mut |item| {
                 items.push(item);
                 true
             });
@@ -69,12 +84,22 @@ impl Replica {
             // A RocksDB snapshot borrows its database, so it must live on a thread's stack.
             std::thread::Builder::new()
                 .name(format!("export-{}", replica.shard))
-                .spawn(move || produce(&replica, RECORD_BYTES, &started, &mut |item| out.send(item).is_ok()))
+                .spawn(move || {
+                    produce(&replica, base.as_ref(), RECORD_BYTES, &started, &mut |item| {
+                        out.send(item).is_ok()
+                    })
+                })
                 .map_err(StoreError::io("start a thread"))?;
             Source::Thread(items)
         };
         let applied = applied.recv().map_err(|_| EXITED_EARLY)??;
-        Ok(Export { group: GroupId::from(self.0.shard), applied, source: Some(source) })
+        Ok(Export {
+            group: GroupId::from(self.0.shard),
+            applied,
+            entry: 0,
+            streams: BTreeMap::new(),
+            source: Some(source),
+        })
     }
 }
 
@@ -83,6 +108,12 @@ impl Export {
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         self.applied
+    }
+
+    /// Returns the bookmark of a receiver that has the records that have been read, of which there must be at least one.
+    #[must_use]
+    pub fn bookmark(&self) -> Bookmark {
+        Bookmark { entry: self.entry, streams: self.streams.values().copied().collect() }
     }
 
     /// Returns a hash of the exported state and the number of clients' messages in it. Both are equal on replicas with
@@ -116,7 +147,11 @@ impl Iterator for Export {
         if !matches!(item, Some(Ok(_))) {
             self.source = None;
         }
-        item
+        Some(item?.map(|(record, reached)| {
+            self.entry = reached.entry;
+            self.streams.extend(reached.streams.into_iter().map(|end| (end.queue, end)));
+            record
+        }))
     }
 }
 
@@ -132,6 +167,7 @@ impl fmt::Debug for Export {
 /// Freezes the replica and passes its records to `send`, which returns false once the export has been dropped.
 fn produce(
     replica: &Inner,
+    base: Option<&ExportBase>,
     record_bytes: usize,
     started: &SyncSender<Result<LogIndex, StoreError>>,
     send: &mut dyn FnMut(Item) -> bool,
@@ -140,9 +176,9 @@ fn produce(
     let frozen = failure.record_read_result(freeze(replica));
     let applied = frozen.as_ref().map(|(_, meta)| meta.applied).map_err(Clone::clone);
     let (Ok(()), Ok((frozen, _))) = (started.send(applied), frozen) else { return };
-    let mut send_record = |record| send(Ok(Some(record)));
+    let mut send_record = |record, reached| send(Ok(Some((record, reached))));
     let mut output = Output::new(record_bytes, &mut send_record);
-    let end = match walk::export(&frozen, &mut output).and_then(|()| output.flush()) {
+    let end = match walk::export(&frozen, base, &mut output).and_then(|()| output.flush()) {
         Ok(()) => Ok(None),
         Err(StopReason::Error(error)) => failure.record_read_result(Err(error)),
         Err(StopReason::Dropped) => return,

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use warren_proto::shard::{Import, Op, RecordBuilder};
+use warren_proto::standby::{Bookmark, StreamEnd};
 
 use crate::replica::snapshot::StopReason;
 
@@ -9,13 +10,26 @@ use crate::replica::snapshot::StopReason;
 pub(super) struct Output<'a> {
     record: RecordBuilder,
     record_bytes: usize,
+    /// The bookmark after this record, with only the streams that have advanced in it.
+    bookmark: Bookmark,
     /// Returns false once the export has been dropped.
-    send: &'a mut dyn FnMut(Bytes) -> bool,
+    send: &'a mut dyn FnMut(Bytes, Bookmark) -> bool,
 }
 
 impl<'a> Output<'a> {
-    pub(super) fn new(record_bytes: usize, send: &'a mut dyn FnMut(Bytes) -> bool) -> Self {
-        Self { record: RecordBuilder::default(), record_bytes, send }
+    pub(super) fn new(record_bytes: usize, send: &'a mut dyn FnMut(Bytes, Bookmark) -> bool) -> Self {
+        Self { record: RecordBuilder::default(), record_bytes, bookmark: Bookmark::default(), send }
+    }
+
+    /// Records that the queues' messages are complete up to a log entry.
+    pub(super) fn reach_entry(&mut self, entry: u64) {
+        self.bookmark.entry = entry;
+    }
+
+    /// Records how far a stream's frames are complete.
+    pub(super) fn reach_frame(&mut self, end: StreamEnd) {
+        self.bookmark.streams.pop_if(|last| last.queue == end.queue);
+        self.bookmark.streams.push(end);
     }
 
     pub(super) fn import(&mut self, import: Import) -> Result<(), StopReason> {
@@ -33,6 +47,8 @@ impl<'a> Output<'a> {
 
     pub(super) fn flush(&mut self) -> Result<(), StopReason> {
         let record = std::mem::take(&mut self.record).finish();
-        if (self.send)(record) { Ok(()) } else { Err(StopReason::Dropped) }
+        let bookmark =
+            Bookmark { entry: self.bookmark.entry, streams: std::mem::take(&mut self.bookmark.streams) };
+        if (self.send)(record, bookmark) { Ok(()) } else { Err(StopReason::Dropped) }
     }
 }

@@ -1,14 +1,18 @@
 //! Turns a frozen replica into the operations of an export.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use warren_proto::shard::{
     Enqueue, Import, ImportedFrame, ImportedReference, ImportedStream, Op, is_staging_queue,
     is_standby_session,
 };
+use warren_proto::standby::StreamEnd;
 use warren_types::{Position, QueueId};
 
 use super::messages::{self, EntryCache};
 use super::output::Output;
+use super::resume::{self, ExportBase};
 use crate::replica::segment_store::frames_of;
 use crate::replica::snapshot::{FrozenReplica, StopReason};
 use crate::segments::{Frame, Seek};
@@ -17,16 +21,34 @@ use crate::shard::{QueueMeta, Stream, StreamMeta};
 /// The size of one read from a segment.
 const READ_BYTES: usize = 1 << 20;
 
-pub(super) fn export(frozen: &FrozenReplica<'_>, output: &mut Output<'_>) -> Result<(), StopReason> {
+pub(super) fn export(
+    frozen: &FrozenReplica<'_>,
+    base: Option<&ExportBase>,
+    output: &mut Output<'_>,
+) -> Result<(), StopReason> {
     let mut entries = EntryCache::new(frozen);
-    output.import(Import::Reset)?;
-    messages::export(frozen, &mut entries, output)?;
+    let mut received = BTreeMap::new();
+    if let Some(base) = base {
+        output.reach_entry(base.bookmark.entry);
+        for end in &base.bookmark.streams {
+            let queue = QueueId(end.queue);
+            if frozen.state.streams.get(&queue).is_some_and(|stream| stream.meta.opened_at == end.opened_at) {
+                received.insert(queue, Position(end.position));
+                output.reach_frame(*end);
+            }
+        }
+        resume::reconcile(&frozen.state, base, output)?;
+    } else {
+        output.import(Import::Reset)?;
+    }
+    messages::export(frozen, base.map(|base| base.bookmark.entry), &mut entries, output)?;
     for (queue, held) in frozen.state.all_queues().filter(|(queue, _)| !is_staging_queue(*queue)) {
         let QueueMeta { next, mark, used } = held.meta;
         output.import(Import::Queue { queue, next: Position(next), mark: Position(mark), used })?;
     }
     for (queue, stream) in frozen.state.streams.iter().filter(|(queue, _)| !is_staging_queue(**queue)) {
-        export_frames(frozen, (*queue, stream), &mut entries, output)?;
+        let first = stream.first().max(received.get(queue).copied().unwrap_or_default());
+        export_frames(frozen, (*queue, stream), first, &mut entries, output)?;
         export_stream(*queue, stream, output)?;
     }
     for (session, last_seq) in frozen.state.sessions().filter(|(session, _)| !is_standby_session(*session)) {
@@ -42,14 +64,16 @@ pub(super) fn export(frozen: &FrozenReplica<'_>, output: &mut Output<'_>) -> Res
 fn export_frames(
     frozen: &FrozenReplica<'_>,
     (queue, stream): (QueueId, &Stream),
+    mut next: Position,
     entries: &mut EntryCache<'_>,
     output: &mut Output<'_>,
 ) -> Result<(), StopReason> {
-    let mut put = |Frame { key, message }| {
+    let mut put = |frame: Frame| {
+        let end = StreamEnd { queue: queue.0, position: frame.end().0, opened_at: stream.meta.opened_at };
+        let Frame { key, message } = frame;
         let frame = ImportedFrame { queue, start: key.start, time: key.time, message };
-        output.import(Import::Frame(Box::new(frame)))
+        output.import(Import::Frame(Box::new(frame))).map(|()| output.reach_frame(end))
     };
-    let mut next = stream.first();
     for segment in frozen.segments.of(queue) {
         while next < segment.end {
             let frames = segment.read(Seek::Position(next), usize::MAX, READ_BYTES)?;

@@ -130,8 +130,8 @@ impl SegmentStore {
     }
 
     /// Gives up the segments of the streams that a reset has dropped, even if the same record has opened them again.
-    pub(crate) fn reset(&mut self) {
-        let dropped = self.by_stream.extract_if(.., |queue, _| !is_staging_queue(*queue));
+    pub(crate) fn reset(&mut self, is_kept: impl Fn(&QueueId) -> bool) {
+        let dropped = self.by_stream.extract_if(.., |queue, _| !is_staging_queue(*queue) && !is_kept(queue));
         self.unneeded.extend(dropped.flat_map(|(_, segments)| segments));
     }
 

@@ -7,6 +7,7 @@ use proptest::test_runner::RngSeed;
 use warren_proto::shard::{
     Enqueue, EnqueuedMessage, Import, Op, Record, STANDBY_CURSOR, STANDBY_SEAL, StoredMessage, staging_queue,
 };
+use warren_store::ExportBase;
 use warren_types::chunk::{ChunkBuilder, Entry, Origin, StoredOffset, chunk_message};
 use warren_types::{LogIndex, Message, Position, QueueId, SessionId, ShortStr, UnixMillis};
 
@@ -30,6 +31,16 @@ impl TestReplica {
         for record in from.exported() {
             self.record(&record);
         }
+    }
+
+    /// Imports the first `records` of an export. Returns the base for the next one, and the records' size.
+    fn resume(&mut self, from: &Self, base: Option<ExportBase>, records: usize) -> (ExportBase, usize) {
+        let (mut export, mut bytes) = (from.replica.export_from(base).unwrap(), 0);
+        for encoded in export.by_ref().take(records).map(Result::unwrap) {
+            bytes += encoded.len();
+            self.record(&Record::decode(encoded).unwrap());
+        }
+        (ExportBase { applied: export.applied(), bookmark: export.bookmark() }, bytes)
     }
 
     fn checkpoint_all(&self) {
@@ -260,6 +271,41 @@ proptest! {
         b.get().checkpoint_all();
         assert_eq!(b.get().stored(), (0, 0));
     }
+
+    #[test]
+    fn an_import_that_is_resumed_from_later_states_equals_its_source(
+        unrelated in steps(10),
+        rounds in proptest::collection::vec((steps(30), 1..3_usize, steps(6)), 1..4),
+        last in steps(20),
+    ) {
+        let (mut a, mut b, mut base) = (Node::new(), Node::new(), None);
+        b.run(&unrelated);
+        for (changes, records, interruptions) in rounds.into_iter().chain([(last, usize::MAX, Vec::new())]) {
+            a.run(&changes);
+            base = Some(b.get().resume(a.get(), base, records).0);
+            for (step, _) in &interruptions {
+                b.maintain(step);
+            }
+        }
+        assert_same(a.get(), b.get());
+        b.get().checkpoint_all();
+        b.restart();
+        assert_same(a.get(), b.get());
+    }
+}
+
+#[test]
+fn an_export_that_is_interrupted_after_every_record_sends_each_body_once() {
+    let (mut a, mut b, mut base, mut sent) = (Node::new(), Node::new(), None, 0);
+    a.run(&vec![(Step::Publish(vec![(vec![Q1], 600_000), (vec![STREAM], 600_000)]), 1); 4]);
+    for _ in 0..5 {
+        let (next, bytes) = b.get().resume(a.get(), base, 1);
+        (base, sent) = (Some(next), sent + bytes);
+        a.get().checkpoint_all();
+        a.restart();
+    }
+    assert_same(a.get(), b.get());
+    assert_eq!(sent / 600_000, 8);
 }
 
 #[test]

@@ -1,0 +1,62 @@
+//! Keeps the cut of a promotion until the former primary has rejoined, whatever happens to the pairing meanwhile. The cut
+//! is in the succession while that cluster is the peer, and in the list of predecessors otherwise.
+
+use warren_proto::standby::change::Kind;
+use warren_proto::standby::{Divergence, Offer, Pairing, Predecessor, Role};
+
+use crate::feature::Feature;
+use crate::state::Catalogue;
+
+impl Catalogue {
+    /// The peer's format does not matter, because its definitions do not depend on the cuts.
+    pub(super) fn keeps_cuts(&self) -> bool {
+        self.common_log_format() >= Feature::StandbyHistory.log_format()
+    }
+
+    /// Returns `new` with the predecessors that remain after a change.
+    pub(super) fn keep_cuts(&self, old: &Pairing, mut new: Pairing, own: u64, kind: &Kind) -> Pairing {
+        if !self.keeps_cuts() {
+            // Older nodes drop these fields, and all replicas must store the same.
+            let announced = new.succession.as_mut().and_then(|succession| succession.divergence.as_mut());
+            for divergence in announced.into_iter().chain(new.divergence.as_mut()) {
+                (divergence.streams, divergence.epoch) = (None, 0);
+            }
+            return new;
+        }
+        // A cluster that discards its data no longer has what its own cuts describe. It inherits its primary's.
+        if !matches!(kind, Kind::Follow(_)) || new.succession.is_some() {
+            let inherited = std::mem::replace(&mut new.predecessors, old.predecessors.clone());
+            for former in inherited.into_iter().chain(awaited(old, own)) {
+                new.predecessors.retain(|other| other.cluster() != former.cluster());
+                new.predecessors.push(former);
+            }
+        }
+        let peer = new.peer.as_ref().map(|peer| peer.cluster);
+        new.predecessors.retain(|former| former.cluster() != own && Some(former.cluster()) != peer);
+        new
+    }
+
+    /// Returns the predecessors of this standby's primary. The standby has their cuts too.
+    pub(super) fn inherited_predecessors(&self) -> Vec<Predecessor> {
+        let primary = self.source.as_ref().and_then(|source| source.pairing.as_ref());
+        primary.filter(|_| self.keeps_cuts()).map(|pairing| pairing.predecessors.clone()).unwrap_or_default()
+    }
+
+    /// Returns the former primary that has made an offer to rejoin, if its cut is known.
+    pub(super) fn rejoining(&self, old: &Pairing, own: u64, offer: &Offer) -> Option<Predecessor> {
+        let mut all = awaited(old, own).into_iter().chain(old.predecessors.iter().cloned());
+        all.find(|former| former.has_made(offer)).filter(|_| self.keeps_cuts())
+    }
+}
+
+/// Returns the peer if it is a former primary that does not follow yet.
+fn awaited(pairing: &Pairing, own: u64) -> Option<Predecessor> {
+    let cut = pairing.succession.as_ref().filter(|_| pairing.role() == Role::Primary)?.divergence.clone()?;
+    // A promotion before log format 10 did not record the epoch.
+    let epoch = if cut.epoch == 0 { pairing.epoch.saturating_sub(1) } else { cut.epoch };
+    Some(Predecessor {
+        peer: Some(pairing.peer.clone()?),
+        divergence: Some(Divergence { epoch, ..cut }),
+        successor: own,
+    })
+}
