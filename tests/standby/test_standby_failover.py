@@ -165,7 +165,7 @@ def test_a_primary_that_restarts_after_a_failover_never_serves(binary, tmp_path)
             east.nodes[0].kill()
         with running(west, "promote") as planned:
             eventually(lambda: standby.succeed(west.nodes[1], "promote", "--abort"), "the abort is accepted")
-            assert (planned.wait(30), "error: the promotion was aborted (" in planned.stderr.read()) == (
+            assert (planned.wait(30), "error: the promotion was aborted\n" in planned.stderr.read()) == (
                 1,
                 True,
             )

@@ -51,10 +51,8 @@ def test_only_the_clients_messages_after_the_cut_are_unshipped(binary, tmp_path)
     due = int(time.time() + 3600) * 1000
     with east, standby.cluster(binary, tmp_path / "west", 1) as west, Link(east) as there, Link(west) as back:
         publish_everything(east, "shipped", due)
-        # The messages of streams are selected from one second before the cut.
-        published = time.time()
         standby.pair(east, west, "--primary-address", there.address, "--standby-address", back.address)
-        standby.wait_for_cut(west, published + 1.1)
+        standby.wait_for_cut(west)
         assert_equal(west)
         for cluster in (east, west):
             code, response = http(cluster.nodes[0], "GET", PATH)

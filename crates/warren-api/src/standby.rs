@@ -156,6 +156,23 @@ pub struct UnshippedMessage {
     pub payload_encoding: String,
     /// When a delayed message becomes ready, as Unix time in milliseconds. Null for other messages.
     pub due_at: Option<u64>,
+    /// The stored form of a message that was not published in AMQP 0-9-1 form. A replay uses it instead of the properties
+    /// and the payload.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub original: Option<OriginalMessage>,
+}
+
+/// A message exactly as it was stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OriginalMessage {
+    /// The encoding of the body: 1 for AMQP 1.0, 2 for a stream client's entry, or 4 for an MQTT request or response.
+    pub format: u8,
+    /// The properties, in base64.
+    pub properties_base64: String,
+    /// The body, in base64. In a sub-entry batch, the first message has the whole batch, and the others have no body.
+    pub body_base64: String,
+    /// The offset from which a replay searches a stream for entries that their producer has resent.
+    pub cut_offset: u64,
 }
 
 /// A request to append saved messages to their queues.

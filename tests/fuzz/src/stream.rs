@@ -189,6 +189,7 @@ pub fn chunk_seeds() -> Vec<Vec<u8>> {
 /// Parses a chunk and reads all of it.
 pub fn chunk(bytes: &[u8], _: &mut Rng) {
     let Some(chunk) = Chunk::parse(bytes) else { return };
+    assert!(chunk.split(chunk.producer).all(|body| Chunk::parse(&body).is_some_and(|one| one.entries == 1)));
     assert!(chunk.entries > 0 && chunk.records >= u32::from(chunk.entries));
     let mut encoded = Vec::new();
     chunk.iter().for_each(|entry| entry.encode(&mut encoded));

@@ -16,6 +16,7 @@ pub(crate) mod node_requests;
 mod reader;
 pub(crate) mod readiness;
 mod replay;
+mod replay_producers;
 mod replica_counts;
 mod service;
 mod settings;

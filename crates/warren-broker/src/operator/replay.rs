@@ -1,14 +1,21 @@
 //! Implements [`Replay`]. Messages bypass routing, so that they keep their exchange and routing key and reach no
 //! queue that already has them.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use warren_types::{QueueHost, SessionPublish};
+use futures_util::future::join_all;
+use warren_catalogue::{Feature, is_stream};
+use warren_message::amqp10::Sections;
+use warren_types::chunk::{Chunk, chunk_message};
+use warren_types::{Message, MessageFormat, QueueSpec, SessionPublish, ShortStr};
 
 use super::Operator;
 use super::admin::{Replay, ReplayMessage};
 use super::clients::{check_not_locked, checked_size};
+use super::replay_producers::{SavedRange, StoredEntries};
 use crate::clock;
 use crate::connections::registry::Outcome;
 use crate::publishing::publisher::InternalPublisher;
@@ -18,18 +25,47 @@ use crate::queues::internal::check_not_internal;
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(20);
 const UNCONFIRMED: &str = "timed out waiting for a confirm; the message may still be stored";
 const QUEUE_MISSING: &str = "the queue does not exist";
+/// A position has 48 bits, and the store counts on from it.
+const OFFSET_MAX: u64 = 1 << 48;
+const MALFORMED: &str = "the original message is malformed";
 
 #[async_trait]
 impl Replay for Operator {
     async fn replay(&self, messages: Vec<ReplayMessage>) -> Vec<(usize, String)> {
         let (mut failed, mut indexes, mut publishes) = (Vec::new(), Vec::new(), Vec::new());
-        for (index, message) in messages.into_iter().enumerate() {
-            match self.prepare_replay(message) {
-                Ok(publish) => {
-                    indexes.push(index);
-                    publishes.push(vec![publish]);
+        let (mut prepared, mut ranges) = (Vec::new(), BTreeMap::new());
+        for (index, saved) in messages.into_iter().enumerate() {
+            let cut_offset = saved.cut_offset.min(OFFSET_MAX);
+            match self.prepare_replay(saved) {
+                Ok((_, publish)) if is_rest_of_batch(&publish.message) => {}
+                Ok((spec, publish)) => {
+                    let producer = producer_of(&publish.message).map(|(name, id)| {
+                        let first =
+                            SavedRange { spec: Arc::clone(&spec), cut_offset, first_id: id, last_id: id };
+                        let range = ranges.entry((spec.id, name.clone())).or_insert(first);
+                        (range.first_id, range.last_id) = (range.first_id.min(id), range.last_id.max(id));
+                        (spec.id, name)
+                    });
+                    prepared.push((index, spec.host, publish, producer));
                 }
                 Err(reason) => failed.push((index, reason)),
+            }
+        }
+        let mut queries = Vec::new();
+        for ((_, name), range) in &ranges {
+            queries.push(StoredEntries::query(&self.broker.streams, name, range));
+        }
+        let stored = join_all(queries).await;
+        let stored: BTreeMap<_, _> = ranges.into_keys().zip(stored).collect();
+        for (index, host, mut publish, producer) in prepared {
+            let stored = producer.and_then(|producer| stored.get(&producer));
+            match stored.map(|stored| stored.as_ref().map(|stored| stored.admit(&mut publish.message))) {
+                Some(Err(error)) => failed.push((index, error.text.clone())),
+                Some(Ok(false)) => {}
+                Some(Ok(true)) | None => {
+                    indexes.push(index);
+                    publishes.push(vec![(host, publish)]);
+                }
             }
         }
         let outcomes =
@@ -50,22 +86,66 @@ impl Replay for Operator {
 
 impl Operator {
     /// Checks a saved message and its queue, and builds the publish.
-    fn prepare_replay(&self, saved: ReplayMessage) -> Result<(QueueHost, SessionPublish), String> {
-        let ReplayMessage { vhost, queue, mut message, due_at } = saved;
+    fn prepare_replay(&self, saved: ReplayMessage) -> Result<(Arc<QueueSpec>, SessionPublish), String> {
+        let ReplayMessage { vhost, queue, mut message, due_at, .. } = saved;
         self.broker.check_admitting().map_err(|error| error.text)?;
         let spec = self.find(&vhost, &queue).map_err(|_| QUEUE_MISSING)?;
         check_not_locked(&spec).map_err(|error| error.to_string())?;
         check_not_internal(&vhost, &queue).map_err(|error| error.to_string())?;
         warren_message::check(&message.properties).map_err(|_| "the message's properties are malformed")?;
         message.body = checked_size(&self.broker, message.body).map_err(|error| error.to_string())?;
+        let message = self.check_format(&spec, message)?;
         if self.broker.alarms.blocks(spec.host) {
             return Err("publishers are blocked by an alarm".to_owned());
         }
         let delay_ms = due_at.map_or(0, |due| due.0.saturating_sub(clock::now().0));
         let delay_ms = u32::try_from(delay_ms).unwrap_or(u32::MAX);
-        Ok((
-            spec.host,
-            SessionPublish { queues: vec![spec.id], message, delay_ms, ..SessionPublish::default() },
-        ))
+        let publish =
+            SessionPublish { queues: vec![spec.id], message, delay_ms, ..SessionPublish::default() };
+        Ok((spec, publish))
     }
+
+    /// Validates a message's body, because the file may have been edited.
+    fn check_format(&self, spec: &QueueSpec, message: Message) -> Result<Message, String> {
+        let require = |feature| {
+            let catalogue = self.broker.catalogue().read();
+            catalogue
+                .require(feature)
+                .map_err(|awaiting| format!("cannot store the message until {awaiting}"))
+        };
+        match message.format {
+            MessageFormat::AMQP_091 | MessageFormat::MQTT_RPC => Ok(message),
+            MessageFormat::AMQP_10 => {
+                require(Feature::Amqp10)?;
+                Sections::parse(&message.body).map_err(|_| MALFORMED)?;
+                Ok(message)
+            }
+            MessageFormat::CHUNK if !is_stream(&spec.arguments) => {
+                Err("the queue is not a stream".to_owned())
+            }
+            MessageFormat::CHUNK if is_rest_of_batch(&message) => Ok(message),
+            MessageFormat::CHUNK => {
+                require(Feature::StreamProtocol)?;
+                let chunk = Chunk::of(&message).filter(|chunk| chunk.entries == 1).ok_or(MALFORMED)?;
+                // Names that are not UTF-8 are reserved for the broker. Rebuilding the chunk recomputes its trailer.
+                let producer = str::from_utf8(chunk.producer).unwrap_or_default();
+                let body = chunk.split(producer.as_bytes()).next();
+                let body =
+                    body.filter(|body| Chunk::parse(body).is_some_and(|rebuilt| rebuilt.crc == chunk.crc));
+                Ok(chunk_message(ShortStr::try_from(&*spec.name).unwrap_or_default(), body.ok_or(MALFORMED)?))
+            }
+            MessageFormat(format) => Err(format!("unknown message format {format}")),
+        }
+    }
+}
+
+/// Returns whether the message is in a batch that is replayed whole with its first message.
+fn is_rest_of_batch(message: &Message) -> bool {
+    message.format == MessageFormat::CHUNK && message.body.is_empty()
+}
+
+/// Returns the name and the publishing id of a named producer's entry.
+fn producer_of(message: &Message) -> Option<(String, u64)> {
+    let chunk = Chunk::of(message)?;
+    Some((str::from_utf8(chunk.producer).ok()?.to_owned(), chunk.id_range()?.0))
 }

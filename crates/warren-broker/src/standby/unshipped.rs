@@ -3,7 +3,9 @@
 //!
 //! When in doubt, a message is included: replaying a duplicate is better than losing it.
 
+use bytes::Bytes;
 use warren_catalogue::is_internal;
+use warren_message::chunk::split_chunk;
 use warren_proto::operate::{
     BrowsedMessage, MessageState, OperatorRequest, Reply, UnshippedBatch, UnshippedCursor, UnshippedMessage,
 };
@@ -12,11 +14,13 @@ use warren_proto::standby::{Divergence, Role};
 use warren_queue::QueueLane;
 use warren_raft::blocking;
 use warren_store::{Replica, StoreError};
-use warren_types::{AmqpError, GroupId, Position, QueueHost, QueueId, ReplyCode, ShardId, UnixMillis};
+use warren_types::chunk::Chunk;
+use warren_types::{
+    AmqpError, GroupId, Message, MessageFormat, Position, QueueHost, QueueId, ReplyCode, ShardId, UnixMillis,
+};
 
 use crate::cluster::Cluster;
 use crate::cluster::requests::AdminError;
-use crate::queues::load::MessageLoader;
 
 /// The size at which a page ends.
 const PAGE_BYTES: usize = 4 << 20;
@@ -25,7 +29,7 @@ const MESSAGE_OVERHEAD_BYTES: usize = 256;
 /// The maximum number of reads and skipped lanes for one page, which keeps a request well within its timeout.
 const PAGE_STEPS_MAX: usize = 20_000;
 const READ_MESSAGES_MAX: usize = 2048;
-/// A stream's messages are selected by time, and a message gets its time before it is committed.
+/// A cut from before log format 10 has only a time for streams, and a message gets its time before it is committed.
 const STREAM_MARGIN_MS: u64 = 1000;
 
 /// One page of unshipped messages.
@@ -76,11 +80,7 @@ pub(crate) async fn handle_request(cluster: &Cluster, cursor: UnshippedCursor) -
 async fn read_as_leader(cluster: &Cluster, cursor: UnshippedCursor) -> Option<UnshippedBatch> {
     let group = GroupId::from(cursor.shard);
     cluster.raft().standby().led_groups().iter().find(|(led, _)| *led == group)?;
-    let reader = Reader {
-        replica: cluster.raft().replica(cursor.shard)?,
-        divergence: divergence(cluster)?,
-        loader: MessageLoader::default(),
-    };
+    let reader = Reader { replica: cluster.raft().replica(cursor.shard)?, divergence: divergence(cluster)? };
     let shared = cluster.catalogue().clone();
     let names = move |queue| {
         let catalogue = shared.read();
@@ -103,7 +103,6 @@ fn divergence(cluster: &Cluster) -> Option<Divergence> {
 struct Reader {
     replica: Replica,
     divergence: Divergence,
-    loader: MessageLoader,
 }
 
 impl Reader {
@@ -124,16 +123,35 @@ impl Reader {
             let mut unfinished = None;
             if holds_messages(stored)
                 && let Some((vhost, queue)) = names(lane.queue())
-                && let Some(after) = self.resume_after(lane, after)?
+                && let Some(shipped) = self.last_shipped(lane)?
             {
+                let mut after = after.max(shipped);
                 let (loaded, is_end) =
-                    self.loader.load(&self.replica, stored, after, READ_MESSAGES_MAX, PAGE_BYTES - bytes)?;
-                unfinished = loaded.last().filter(|_| !is_end).map(|last| last.position);
-                for found in loaded {
-                    bytes += found.message.size() + vhost.len() + queue.len() + MESSAGE_OVERHEAD_BYTES;
-                    let (vhost, queue) = (vhost.clone(), queue.clone());
-                    messages.push(UnshippedMessage { vhost, queue, message: to_browsed(lane, found) });
+                    self.replica.load(stored, after, READ_MESSAGES_MAX, PAGE_BYTES - bytes)?;
+                let mut is_end = is_end || loaded.is_empty();
+                for entry in loaded.into_iter().flat_map(split_entries) {
+                    if bytes >= PAGE_BYTES {
+                        is_end = false;
+                        break;
+                    }
+                    if entry.position <= after {
+                        continue;
+                    }
+                    after = Position(entry.position.0 + u64::from(entry.message.records()) - 1);
+                    for (message, original) in describe(lane, entry) {
+                        bytes += message.message.size() + vhost.len() + queue.len() + MESSAGE_OVERHEAD_BYTES;
+                        bytes += original.as_ref().map_or(0, |original| original.message.size());
+                        let (vhost, queue) = (vhost.clone(), queue.clone());
+                        messages.push(UnshippedMessage {
+                            vhost,
+                            queue,
+                            message,
+                            original,
+                            cut_offset: shipped.0,
+                        });
+                    }
                 }
+                unfinished = (!is_end).then_some(after);
             }
             (cursor.lane, cursor.after) = match (unfinished, stored.0.checked_add(1)) {
                 (Some(last), _) => (stored, last),
@@ -147,34 +165,62 @@ impl Reader {
         Ok(UnshippedBatch { messages, next: Some(cursor) })
     }
 
-    /// Returns the position after which the lane's unread unshipped messages start, if it has any.
-    fn resume_after(&self, lane: QueueLane, read: Position) -> Result<Option<Position>, StoreError> {
-        if read > Position(0) || lane.queue().0 > self.divergence.last_queue {
-            return Ok(Some(read));
-        }
+    /// Returns the position after which the lane's unshipped messages start, if it has any.
+    fn last_shipped(&self, lane: QueueLane) -> Result<Option<Position>, StoreError> {
         let shipped = self.divergence.index_of(self.replica.shard());
+        if shipped.0 == 0 || lane.queue().0 > self.divergence.last_queue {
+            return Ok(Some(Position(0)));
+        }
         let mut first = self.replica.first_position_after(lane.stored, shipped);
         if first.is_none() && lane.is_stream {
             let since = UnixMillis(self.divergence.cut_ms.saturating_sub(STREAM_MARGIN_MS));
-            first = self.replica.seek_stream(lane.stored, since)?;
+            first = match &self.divergence.streams {
+                Some(ends) => ends.of(lane.stored).or_else(|| self.replica.stream_head(lane.stored)),
+                None => self.replica.seek_stream(lane.stored, since)?,
+            };
         }
         Ok(first.map(|first| Position(first.0.saturating_sub(1))))
     }
 }
 
-fn to_browsed(lane: QueueLane, stored: StoredMessage) -> BrowsedMessage {
+/// Splits a chunk into chunks of one entry each. Any other message stays as it is.
+fn split_entries(stored: StoredMessage) -> Vec<StoredMessage> {
+    let Some(chunk) = Chunk::of(&stored.message) else { return vec![stored] };
+    let mut next = stored.position;
+    let entries = chunk.split(chunk.producer).map(|body| {
+        let (position, message) = (next, Message { body, ..stored.message.clone() });
+        next.0 += u64::from(message.records());
+        StoredMessage { position, delivery_count: 0, time: stored.time, message }
+    });
+    entries.collect()
+}
+
+/// Returns the readable and the original form of each message in an entry.
+fn describe(lane: QueueLane, mut stored: StoredMessage) -> Vec<(BrowsedMessage, Option<BrowsedMessage>)> {
     let due_at = lane.due_time(&stored);
-    let mut message = stored.message;
-    warren_message::take_earlier_failures(&mut message.properties);
-    warren_message::amqp10::to_amqp_091(&mut message);
-    BrowsedMessage {
-        number: lane.number(stored.position),
+    warren_message::take_earlier_failures(&mut stored.message.properties);
+    let browsed = |index: u32, message: Message| BrowsedMessage {
+        number: lane.number(Position(stored.position.0 + u64::from(index))),
         state: if due_at.is_some() { MessageState::Delayed } else { MessageState::Ready },
         redelivered: stored.delivery_count > 0,
         body_bytes: message.body.len() as u64,
         message,
         due_at,
+    };
+    let mut records = split_chunk(&stored.message, 0, usize::MAX);
+    // A batch that cannot be unpacked is saved too.
+    if records.is_empty() {
+        records.push((0, stored.message.clone()));
     }
+    let described = records.into_iter().map(|(index, mut message)| {
+        warren_message::amqp10::to_amqp_091(&mut message);
+        let original = (stored.message.format != MessageFormat::AMQP_091).then(|| {
+            let body = if index == 0 { stored.message.body.clone() } else { Bytes::new() };
+            browsed(index, Message { body, ..stored.message.clone() })
+        });
+        (browsed(index, message), original)
+    });
+    described.collect()
 }
 
 fn start_of(shard: u32) -> UnshippedCursor {

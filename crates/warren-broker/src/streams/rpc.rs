@@ -47,7 +47,7 @@ pub(super) async fn call(
 }
 
 /// Sends a request to the stream's leader once. If there is no response, returns `None` when it is time to try again.
-pub(super) async fn call_leader(
+pub(crate) async fn call_leader(
     streams: &Streams,
     spec: &QueueSpec,
     kind: request::Kind,

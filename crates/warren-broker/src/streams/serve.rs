@@ -6,12 +6,13 @@ use bytes::Bytes;
 use warren_proto::shard::References;
 use warren_proto::stream::status_request::Extra;
 use warren_proto::stream::{
-    ReadRequest, ReadResponse, Reference, Request, Response, Status, StatusRequest, StreamId,
+    ReadRequest, ReadResponse, Reference, Request, Response, SearchRequest, SearchResponse, Status,
+    StatusRequest, StreamId,
 };
 use warren_proto::stream::{request, response};
 use warren_raft::blocking;
 use warren_store::Replica;
-use warren_types::chunk::OwnerKind;
+use warren_types::chunk::{Chunk, OwnerKind};
 use warren_types::stream::ChunkFilter;
 use warren_types::{Position, QueueHost, QueueId, ShardId, UnixMillis};
 
@@ -22,12 +23,16 @@ use super::state::Streams;
 pub(super) const READ_WAIT: Duration = Duration::from_secs(1);
 /// The size of a read for another node.
 const REMOTE_READ_BYTES: usize = 512 << 10;
+/// The limits of one step of a search.
+const SEARCH_BYTES: usize = 4 << 20;
+const SEARCH_CHUNKS: usize = 16_384;
 
 /// Handles a request. The response has no kind if this node cannot answer it.
 pub(crate) async fn respond(streams: &Streams, request: Request) -> Response {
     let kind = match request.kind {
         Some(request::Kind::Read(request)) => read(streams, request).await.map(response::Kind::Read),
         Some(request::Kind::Status(request)) => status(streams, request).await.map(response::Kind::Status),
+        Some(request::Kind::Search(request)) => search(streams, request).await.map(response::Kind::Search),
         Some(request::Kind::Group(request)) => {
             match request.stream.and_then(|id| streams.sessions.hosts.get(host(id))) {
                 Some(host) => Some(response::Kind::Group(host.consumer_groups.respond(&request).await)),
@@ -60,6 +65,35 @@ async fn read(streams: &Streams, request: ReadRequest) -> Option<ReadResponse> {
         request.filter.map(|filter| ChunkFilter { values: filter.values, unfiltered: filter.unfiltered });
     let options = chunks::ReadOptions { filter, accepts_files: false };
     chunks::read(&replica, queue, request.offset, REMOTE_READ_BYTES, &options).await.ok()?.into_response()
+}
+
+async fn search(streams: &Streams, request: SearchRequest) -> Option<SearchResponse> {
+    let (replica, queue) = led_replica(streams, request.stream)?;
+    let step = move || {
+        let (loaded, is_end) =
+            replica.load(queue, Position(request.offset), SEARCH_CHUNKS, SEARCH_BYTES).ok()?;
+        let last = loaded.last().filter(|_| !is_end);
+        let next = last.map(|last| last.position.0 - 1 + u64::from(last.message.records()));
+        let mut found = SearchResponse { next, ..SearchResponse::default() };
+        for chunk in loaded.iter().filter_map(|stored| Chunk::of(&stored.message)) {
+            let Some((_, last_id)) = chunk.id_range().filter(|_| request.producer == chunk.producer) else {
+                continue;
+            };
+            if last_id < request.first_id {
+                continue;
+            }
+            for body in chunk.split(chunk.producer) {
+                let entry = Chunk::parse(&body)?;
+                found.ids.push(entry.id_range()?.0);
+                found.crcs.push(entry.crc);
+            }
+            if last_id >= request.last_id {
+                return Some(SearchResponse { next: None, ..found });
+            }
+        }
+        Some(found)
+    };
+    blocking(step).await.ok()?
 }
 
 async fn status(streams: &Streams, request: StatusRequest) -> Option<Status> {

@@ -26,6 +26,11 @@ pub struct UnshippedMessage {
     pub queue: String,
     /// The message in AMQP 0-9-1 form, with its whole body.
     pub message: BrowsedMessage,
+    /// The message as it was stored, if that is another form. A stream client's entry is a chunk of its own. If the entry
+    /// is a batch, its first message has the chunk, and the others have an empty body.
+    pub original: Option<BrowsedMessage>,
+    /// The first offset of the stream that the new primary did not have.
+    pub cut_offset: u64,
 }
 
 /// Some unshipped messages of one shard.
@@ -39,7 +44,7 @@ pub struct UnshippedBatch {
 
 wire_structs! {
     UnshippedCursor <=> wire::UnshippedCursor { shard, lane, after }
-    UnshippedMessage <=> wire::UnshippedMessage { vhost, queue, message via Required }
+    UnshippedMessage <=> wire::UnshippedMessage { vhost, queue, message via Required, original, cut_offset }
     UnshippedBatch <=> wire::UnshippedBatch { messages, next }
 }
 
@@ -64,7 +69,13 @@ mod tests {
             body_bytes: 4,
             due_at: None,
         };
-        let messages = vec![UnshippedMessage { vhost: "/".into(), queue: "orders".into(), message }];
+        let messages = vec![UnshippedMessage {
+            vhost: "/".into(),
+            queue: "orders".into(),
+            original: Some(message.clone()),
+            message,
+            cut_offset: 3,
+        }];
         let reply = Reply::Unshipped(UnshippedBatch { messages, next: Some(cursor) });
         assert_eq!(Reply::decode(&reply.encode()), Ok(reply));
     }

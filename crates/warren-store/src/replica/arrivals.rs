@@ -18,6 +18,12 @@ impl Replica {
         self.locked().state.first_run_after(queue, index.0)
     }
 
+    /// Returns the first position in a stream's own storage.
+    #[must_use]
+    pub fn stream_head(&self, queue: QueueId) -> Option<Position> {
+        self.locked().state.streams.get(&queue).map(|stream| stream.meta.head.position)
+    }
+
     /// Returns whether the queue is stored as a stream.
     #[must_use]
     pub fn is_stream(&self, queue: QueueId) -> bool {

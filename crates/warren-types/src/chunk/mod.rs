@@ -133,6 +133,19 @@ impl<'a> Chunk<'a> {
         builder.finish()
     }
 
+    /// Returns the body of a chunk for each entry, with its publishing id and filter value, under the name `producer`.
+    pub fn split(&self, producer: &'a [u8]) -> impl Iterator<Item = Bytes> + use<'a> {
+        let ids = self.id_runs.iter().flat_map(id_run).chain(std::iter::repeat(0));
+        let entries = self.iter().zip(self.entry_filter_values()).zip(ids);
+        entries.filter(|((entry, _), _)| entry.records() > 0).filter_map(
+            move |((entry, filter_value), id)| {
+                let mut builder = ChunkBuilder::new(producer);
+                builder.push(id, filter_value, entry);
+                builder.finish()
+            },
+        )
+    }
+
     fn distinct_filter_values(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let mut rest = self.filter_values;
         std::iter::from_fn(move || {

@@ -24,6 +24,7 @@ use warren_types::{PublishToken, QueueId, QueueSpec};
 
 use self::offsets::{HeldOffset, HeldOffsets};
 use self::outcome::{Outcome, Refusal};
+pub(crate) use self::producers::fence_publishers;
 use self::producers::{Producer, Sequence};
 use self::subscriptions::Subscriptions;
 use super::authorize::authorize_stream;

@@ -78,6 +78,18 @@ struct Owners {
     outdated: [StreamOwner; 2],
 }
 
+/// Fences all publishers with this name, as a new publisher does, and returns the new epoch.
+pub(crate) async fn fence_publishers(
+    streams: &Arc<Streams>,
+    spec: &Arc<QueueSpec>,
+    name: &str,
+) -> Result<u64, AmqpError> {
+    let owners = Owners::new(streams, spec, name);
+    owners.start_epoch().await?;
+    owners.fence_earlier().await?;
+    Ok(owners.newest.epoch())
+}
+
 impl Owners {
     fn new(streams: &Arc<Streams>, spec: &Arc<QueueSpec>, reference: &str) -> Self {
         let owner = |name: &[u8]| StreamOwner::new(streams, spec, OwnerKind::Producer, name);

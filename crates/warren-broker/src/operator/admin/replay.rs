@@ -10,10 +10,12 @@ pub struct ReplayMessage {
     pub vhost: String,
     /// The name of the queue or stream.
     pub queue: String,
-    /// The message in AMQP 0-9-1 form. Its properties need not be valid.
+    /// The message as it was stored. It need not be valid.
     pub message: Message,
     /// When a delayed message becomes ready.
     pub due_at: Option<UnixMillis>,
+    /// The first offset of the stream at which a producer can have resent the message.
+    pub cut_offset: u64,
 }
 
 /// Appends saved messages to their queues. The caller must have checked that the user is an administrator.

@@ -105,9 +105,7 @@ impl Replayer {
         if self.stopped_by.is_some() || batch.is_empty() {
             return batch.iter().try_for_each(|message| self.remaining.append(message));
         }
-        let messages =
-            batch.iter().map(|message| UnshippedMessage { properties: Table::new(), ..message.clone() });
-        let request = ReplayRequest { messages: messages.collect() };
+        let request = ReplayRequest { messages: batch.iter().map(without_readable_form).collect() };
         let mut failed: BTreeMap<usize, String> = match self.api.post(&format!("{PATH}/replay"), &request) {
             Ok(ReplayResult { failed }) => failed.into_iter().map(|one| (one.index, one.reason)).collect(),
             // A message that exceeds the size of a request does not stop the others.
@@ -129,6 +127,16 @@ impl Replayer {
         }
         Ok(())
     }
+}
+
+/// Removes what a node ignores, so that a large message fits a request.
+fn without_readable_form(message: &UnshippedMessage) -> UnshippedMessage {
+    let mut message = UnshippedMessage { properties: Table::new(), ..message.clone() };
+    if message.original.is_some() && message.payload.len() > BATCH_MAX_BYTES {
+        // An older node needs the payload, and refuses this encoding.
+        (message.payload, message.payload_encoding) = (String::new(), "omitted".to_owned());
+    }
+    message
 }
 
 /// Returns an unused path beside `source`.

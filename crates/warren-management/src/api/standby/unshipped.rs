@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize as _;
-use warren_api::{ReplayFailure, ReplayResult, UnshippedMessage, UnshippedPage};
+use warren_api::{OriginalMessage, ReplayFailure, ReplayResult, UnshippedMessage, UnshippedPage};
 use warren_broker::admin::{self, ReplayMessage, properties_table};
 use warren_broker::auth::Permission;
 use warren_types::{Message, MessageFormat, ShortStr, UnixMillis};
@@ -86,6 +86,12 @@ fn describe_message(unshipped: admin::UnshippedMessage) -> UnshippedMessage {
         payload,
         payload_encoding: encoding.to_owned(),
         due_at: unshipped.message.due_at.map(|time| time.0),
+        original: unshipped.original.map(|original| OriginalMessage {
+            format: original.message.format.0,
+            properties_base64: STANDARD.encode(&original.message.properties),
+            body_base64: STANDARD.encode(&original.message.body),
+            cut_offset: unshipped.cut_offset,
+        }),
     }
 }
 
@@ -95,22 +101,26 @@ fn read_message(saved: UnshippedMessage) -> Result<ReplayMessage, String> {
     };
     let decode =
         |field: &str, text: &str| STANDARD.decode(text).map_err(|_| format!("{field} is not base64"));
-    let body = match saved.payload_encoding.as_str() {
-        "string" => saved.payload.into_bytes(),
-        "base64" => decode("payload", &saved.payload)?,
+    let original = saved.original.as_ref();
+    let properties = original.map_or(&saved.properties_base64, |original| &original.properties_base64);
+    let body = match (original, saved.payload_encoding.as_str()) {
+        (Some(original), _) => decode("body_base64", &original.body_base64)?,
+        (None, "string") => saved.payload.into_bytes(),
+        (None, "base64") => decode("payload", &saved.payload)?,
         _ => return Err("payload_encoding must be string or base64".to_owned()),
     };
     let message = Message {
         exchange: name("exchange", &saved.exchange)?,
         routing_key: name("routing_key", &saved.routing_key)?,
-        properties: decode("properties_base64", &saved.properties_base64)?.into(),
+        properties: decode("properties_base64", properties)?.into(),
         body: body.into(),
-        format: MessageFormat::AMQP_091,
+        format: original.map_or(MessageFormat::AMQP_091, |original| MessageFormat(original.format)),
     };
     Ok(ReplayMessage {
         vhost: saved.vhost,
         queue: saved.queue,
         message,
         due_at: saved.due_at.map(UnixMillis),
+        cut_offset: original.map_or(0, |original| original.cut_offset),
     })
 }
