@@ -1,5 +1,6 @@
 //! Reads the messages that a fenced former primary stored after its standby's last cut. A fenced cluster runs no queue
-//! hosts, so each shard's leader reads its replica directly.
+//! hosts, so each shard's leader reads its replica directly. A held cluster has shipped nothing, so it exports all of its
+//! messages in the same way.
 //!
 //! When in doubt, a message is included: replaying a duplicate is better than losing it.
 
@@ -48,10 +49,11 @@ pub(crate) async fn page(cluster: &Cluster, cursor: Option<&str>) -> Result<Unsh
         let catalogue = cluster.catalogue().read();
         (catalogue.role(), catalogue.shard_count())
     };
-    if role != Role::Fenced {
+    if !cluster.is_read_only() {
         let role = role.as_str();
         return Err(refuse(format!(
-            "only a fenced cluster has unshipped messages; this cluster's role is {role}"
+            "only a fenced cluster has unshipped messages, and only a held one exports all messages; \
+             this cluster's role is {role}"
         )));
     }
     if divergence(cluster).is_none() {
@@ -94,9 +96,12 @@ async fn read_as_leader(cluster: &Cluster, cursor: UnshippedCursor) -> Option<Un
     divergence(cluster).map(|_| batch)
 }
 
-/// Returns what the new primary has of this cluster's data, if this cluster is fenced.
+/// Returns what the new primary has of this cluster's data, if this cluster is fenced or held.
 fn divergence(cluster: &Cluster) -> Option<Divergence> {
     let catalogue = cluster.catalogue().read();
+    if catalogue.role() == Role::Held {
+        return Some(Divergence::default());
+    }
     catalogue.pairing().filter(|_| catalogue.role() == Role::Fenced)?.divergence.clone()
 }
 

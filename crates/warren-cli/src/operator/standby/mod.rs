@@ -40,7 +40,9 @@ pub(crate) enum Standby {
     ///
     /// All other data of this cluster is discarded, and replaced with a copy of the new primary's.
     Rejoin(Rejoin),
-    /// Append the messages that `rejoin` saved to their queues on this primary.
+    /// Save all messages of this held cluster, or the unshipped messages of this fenced one, to a file for `replay`.
+    Export(Export),
+    /// Append the messages that `rejoin` or `export` saved to their queues on this primary.
     ///
     /// Messages that cannot be replayed are written to a new file beside FILE, and the command exits with 1.
     Replay(Replay),
@@ -101,10 +103,19 @@ pub(crate) struct Rejoin {
     pairing: Pairing,
 }
 
+/// The arguments of `warren standby export`.
+#[derive(Debug, Args)]
+pub(crate) struct Export {
+    /// A new file, which gets one JSON object per message.
+    file: PathBuf,
+    #[command(flatten)]
+    connection: Connection,
+}
+
 /// The arguments of `warren standby replay`.
 #[derive(Debug, Args)]
 pub(crate) struct Replay {
-    /// A file written by `warren standby rejoin`. Replaying it twice duplicates its messages.
+    /// A file written by `warren standby rejoin` or `export`. Replaying it twice duplicates its messages.
     file: PathBuf,
     #[command(flatten)]
     connection: Connection,
@@ -118,6 +129,7 @@ pub(crate) fn standby(command: &Standby) -> Result<(), Failure> {
         Standby::Promote(arguments) if arguments.abort => promote::abort(arguments),
         Standby::Promote(arguments) => promote::promote(arguments),
         Standby::Rejoin(arguments) => pairing::rejoin(arguments),
+        Standby::Export(arguments) => unshipped::export(arguments),
         Standby::Replay(arguments) => replay::replay(arguments),
         Standby::Verify(connection) => verify::verify(connection),
         Standby::Remove(connection) => pairing::remove(connection),

@@ -6,11 +6,12 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use serde_json::{Value, json};
 use time::OffsetDateTime;
 use warren_api::{UnshippedMessage, UnshippedPage};
 
 use super::long_call::retry;
-use super::{PATH, PROGRESS_INTERVAL};
+use super::{Export, PATH, PROGRESS_INTERVAL};
 use crate::operator::api::{Api, Failure, encode};
 use crate::operator::pluralize;
 
@@ -68,6 +69,16 @@ impl Drop for MessageFile {
     }
 }
 
+/// Runs `warren standby export`.
+pub(super) fn export(Export { file, connection }: &Export) -> Result<(), Failure> {
+    let (api, mut file) = (connection.api()?, MessageFile::create(file.clone())?);
+    download(&api, &mut file)?;
+    let (path, count) = file.finish()?;
+    connection.print(json!({ "file": path.to_string_lossy(), "messages": count }), |_: Value| {
+        format!("Saved {} to {}.\n", pluralize(count, "message"), path.display())
+    })
+}
+
 /// Returns a file name with the current time.
 pub(super) fn default_path() -> PathBuf {
     let now = OffsetDateTime::now_utc();
@@ -75,7 +86,7 @@ pub(super) fn default_path() -> PathBuf {
     format!("warren-unshipped-{}T{hour:02}{minute:02}{second:02}.{millisecond:03}Z.jsonl", now.date()).into()
 }
 
-/// Writes all unshipped messages of a fenced cluster to `file`.
+/// Writes all unshipped messages of a fenced or held cluster to `file`.
 pub(super) fn download(api: &Api, file: &mut MessageFile) -> Result<(), Failure> {
     let (mut path, mut printed_at) = (format!("{PATH}/unshipped"), Instant::now());
     loop {

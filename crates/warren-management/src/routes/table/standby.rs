@@ -35,7 +35,7 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Compare a standby with its primary
     POST "/api/standby/verify" [Administrator] Json(StandbyVerifyRequest) Operational
         -> Object(StandbyVerification) => call!(|api| api.standby_verify().await);
-    /// Download a page of a fenced cluster's unshipped messages
+    /// Download a page of a fenced cluster's unshipped messages, or of all messages of a held cluster
     GET "/api/standby/unshipped" [AdministratorReadingAll] Ignored Read ?UNSHIPPED -> Object(UnshippedPage)
         => call!(|api| api.unshipped().await);
     /// Append unshipped messages to their queues
