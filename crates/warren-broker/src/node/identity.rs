@@ -12,6 +12,8 @@ use crate::random::random;
 
 /// The name of the store's subdirectory in the data directory.
 const STORE_DIR: &str = "store";
+/// The maximum increase of the incarnation while the clock is behind the last start.
+const INCARNATION_STEP_MAX: u64 = 10_000;
 
 /// The directory of a node's store.
 pub(crate) fn store_directory(directory: &Path) -> PathBuf {
@@ -114,7 +116,9 @@ pub(crate) fn unmark_store(directory: &Path) -> std::io::Result<()> {
 /// Returns [`IdentityError::Directory`] if the incarnation cannot be stored.
 pub(crate) fn begin(directory: &Path, now: u64) -> Result<u64, IdentityError> {
     let failed = |error| IdentityError::Directory { directory: directory.display().to_string(), error };
-    let incarnation = now.max(last_start(directory).unwrap_or(0).saturating_add(1));
+    let last = last_start(directory).unwrap_or(0);
+    // With a fixed step, a reverted disk would repeat an incarnation, and the peers could miss the revert.
+    let incarnation = if now > last { now } else { last.saturating_add(1 + now % INCARNATION_STEP_MAX) };
     write_atomically(directory, LAST_START_FILE, &incarnation.to_string()).map_err(failed)?;
     Ok(incarnation)
 }
@@ -146,7 +150,10 @@ mod tests {
     fn incarnation_increases_when_the_clock_goes_back() {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(begin(directory.path(), 1000).unwrap(), 1000);
-        assert_eq!(begin(directory.path(), 500).unwrap(), 1001);
+        let second = begin(directory.path(), 500).unwrap();
+        assert!(second > 1000);
+        write_atomically(directory.path(), LAST_START_FILE, "1000").unwrap();
+        assert_ne!(begin(directory.path(), 600).unwrap(), second, "a reverted disk repeats no incarnation");
         assert_eq!(begin(directory.path(), 5000).unwrap(), 5000);
     }
 }
