@@ -154,8 +154,10 @@ objects! {
         pub role?: String,
         /// The worst state among `reasons`: `healthy`, `degraded` or `failing`.
         pub state: String,
-        /// The current problems, worst first.
+        /// The problems that make the cluster degraded or failing, worst first.
         pub reasons: Vec<HealthReason>,
+        /// The number of other problems.
+        pub warnings: u64,
         /// Messages that are ready, unacknowledged or waiting for a retry, excluding streams.
         pub messages: u64,
         /// The rate of change of `messages`.

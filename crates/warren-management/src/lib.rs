@@ -94,6 +94,8 @@ impl Management {
 
     /// Sets the broker and its links. Only the first call has an effect.
     pub fn attach(&self, admin: Arc<dyn Admin>, links: &'static dyn LinkAdmin) {
+        self.stats.problems.attach(Arc::clone(&admin), Arc::clone(&self.stats.queues));
+        self.report_findings(&admin);
         if self.links.set(links).is_err() || self.admin.set(admin).is_err() {
             tracing::debug!("the HTTP API is already attached to a broker");
         }
@@ -156,6 +158,19 @@ impl Management {
                 self.listeners().iter().map(|listener| listener.protocol.into()).collect(),
             );
         }
+    }
+
+    /// Lets the broker include this node's findings in its status, where other nodes read them.
+    fn report_findings(&self, admin: &Arc<dyn Admin>) {
+        // The broker owns the callback, so a strong reference would keep it alive.
+        let weak = Arc::downgrade(admin);
+        let (listeners, suspension) = (self.listeners.clone(), Arc::clone(&self.suspension));
+        admin.report_findings(Box::new(move || {
+            let Some(admin) = weak.upgrade() else { return Vec::new() };
+            let is_suspended = suspension.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+            let findings = stats::local_findings(admin.as_ref(), &listeners.all(), is_suspended);
+            findings.iter().filter_map(|finding| serde_json::to_string(finding).ok()).collect()
+        }));
     }
 
     fn stats(&self) -> &Stats {

@@ -9,6 +9,7 @@ mod message_age;
 mod node;
 mod objects;
 mod pages;
+mod problems;
 mod queues;
 mod raft;
 mod selection;
@@ -24,7 +25,7 @@ pub(crate) use self::pages::Pages;
 pub(crate) use self::selection::Selection;
 use crate::MetricsLogin;
 use crate::offload::offload;
-use crate::stats::Directory;
+use crate::stats::{Directory, Problems};
 use warren_broker::RABBITMQ_VERSION;
 
 /// The content type of metrics pages.
@@ -59,7 +60,12 @@ impl View {
 }
 
 /// Renders a metrics page.
-pub(crate) async fn page(admin: &dyn Admin, directory: &Arc<Directory>, view: &View) -> String {
+pub(crate) async fn page(
+    admin: &dyn Admin,
+    directory: &Arc<Directory>,
+    problems: &Problems,
+    view: &View,
+) -> String {
     let mut page = Page::default();
     identity(&mut page, admin, view);
     let (figures, stream_clients) = (admin.figures().await, admin.local_stream_activity());
@@ -86,6 +92,7 @@ pub(crate) async fn page(admin: &dyn Admin, directory: &Arc<Directory>, view: &V
         u64::from(admin.ready().is_ok()),
     );
     cluster_metrics(&mut page, admin);
+    problems::write(&mut page, problems).await;
     standby::write(&mut page, admin).await;
     page.dual_prefix_gauge(
         "queues",

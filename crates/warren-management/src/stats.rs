@@ -1,15 +1,17 @@
-//! Statistics that the management UI polls: a shared snapshot of all queue counts, and their history.
+//! Statistics that the management UI polls: a shared snapshot of all queue counts, their history, and problems.
 
 mod cache;
 mod census;
 mod directory;
 mod history;
 mod id_map;
+mod problems;
 mod queue_table;
 mod recorder;
 mod series;
 mod stream_consumers;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio_util::sync::CancellationToken;
@@ -17,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::census::{QueueStats, SNAPSHOT_MAX_AGE, Snapshot, Totals, per_second};
 pub(crate) use self::directory::{Directory, Entry, Position};
 pub(crate) use self::history::{History, Ranges, Subject};
+pub(crate) use self::problems::{Problems, local_findings};
 pub(crate) use self::queue_table::{QueueResponses, QueueTable};
 pub(crate) use self::stream_consumers::{add_stream_consumers, stream_activity};
 
@@ -26,7 +29,8 @@ use crate::Management;
 /// The statistics that a node keeps in memory.
 #[derive(Default)]
 pub(crate) struct Stats {
-    pub(crate) queues: QueueCache,
+    pub(crate) queues: Arc<QueueCache>,
+    pub(crate) problems: Problems,
     pub(crate) history: History,
     is_recording: AtomicBool,
 }

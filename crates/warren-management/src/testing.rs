@@ -3,6 +3,7 @@
 mod admin;
 mod census;
 mod client;
+mod diagnostics;
 mod figures;
 mod groups;
 mod links;

@@ -5,7 +5,7 @@
 //! monotonic clock, so a jump of its wall clock shows at once.
 
 use std::collections::BTreeMap;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use warren_types::NodeId;
 
@@ -78,6 +78,13 @@ impl Clocks {
     pub(crate) fn record(&mut self, node: NodeId, unix_ms: i64, sent_ms: u64, received_ms: u64) {
         let [low, high] = [received_ms, sent_ms].map(|at| unix_ms.saturating_sub_unsigned(at));
         self.samples.insert(node, if unix_ms == 0 { Sample::UNKNOWN } else { Sample { low, high } });
+    }
+
+    /// Returns a lower bound of how far a peer's wall clock is ahead of this node's.
+    pub(crate) fn lead_of(&self, node: NodeId) -> Duration {
+        let lead_ms =
+            self.samples.get(&node).map_or(0, |sample| sample.low.saturating_sub(self.own_offset()));
+        Duration::from_millis(u64::try_from(lead_ms).unwrap_or_default())
     }
 
     /// Whether the wall clock has jumped since it was last found not to be skewed.

@@ -12,6 +12,7 @@ use futures_util::stream::BoxStream;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tonic::Request;
+use warren_tls::server::Expiries;
 use warren_types::{GroupId, NodeId, QueueHost};
 
 use crate::bulk;
@@ -217,6 +218,18 @@ impl Peers {
         let (table, mut clocks) = (self.table(), self.shared.clocks.lock());
         let offset = clocks.own_offset();
         clocks.judge(offset, &table)
+    }
+
+    /// Returns a lower bound of how far a peer's wall clock is ahead of this node's.
+    #[must_use]
+    pub fn clock_lead(&self, node: NodeId) -> Duration {
+        self.shared.clocks.lock().lead_of(node)
+    }
+
+    /// Returns the expiry times of the certificates that new connections use, if this node has any.
+    #[must_use]
+    pub fn certificate_expiries(&self) -> Option<Expiries> {
+        self.shared.security.keys()?.expiries.clone()
     }
 
     /// Whether this node's wall clock has jumped away from the majority's. Cheap unless the clock has jumped.

@@ -80,7 +80,12 @@ pub struct Broker {
     pub(crate) links: LinkReports,
     /// The protocols of this node's open listeners, which it reports to other nodes.
     pub(crate) listener_protocols: parking_lot::Mutex<Vec<String>>,
+    /// Returns the problems that only this node can detect. The HTTP API sets it.
+    pub(crate) findings: std::sync::OnceLock<FindingReporter>,
 }
+
+/// A callback that returns a node's findings, each as JSON.
+pub type FindingReporter = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
 impl std::ops::Deref for Broker {
     type Target = Cluster;
@@ -122,6 +127,7 @@ impl Broker {
             events: Arc::new(Events::new(Arc::clone(&cluster), Arc::clone(&sessions), Arc::clone(&alarms))),
             links: LinkReports::default(),
             listener_protocols: parking_lot::Mutex::default(),
+            findings: std::sync::OnceLock::new(),
             cluster,
             running,
             hosts,

@@ -5,6 +5,7 @@ mod backups;
 mod census;
 mod check;
 mod clients;
+mod diagnostics;
 mod figures;
 mod groups;
 mod links;
@@ -29,12 +30,15 @@ pub use warren_proto::operate::{Attempt, NodeStatus, ProcessStats, ReplicaLag};
 pub use warren_proto::session::{Detail, QueueCounters};
 
 pub use self::backups::{BackupInfo, Backups};
-pub use self::census::{CatalogueReader, Census, Counts, CountsTimeout, QueueChanges, QueueCursor};
+pub use self::census::{
+    CatalogueReader, Census, Counts, CountsTimeout, DeadLetterTarget, QueueChanges, QueueCursor,
+};
 pub use self::check::{check_exchange, check_policy, check_queue};
 pub use self::clients::{
     AfterGet, ChannelInfo, Clients, ConnectionInfo, ConsumerInfo, FetchedMessageInfo, Flow, PublishInfo,
     SocketStats, Traffic,
 };
+pub use self::diagnostics::{Diagnostics, FindingReporter};
 pub use self::figures::{
     COMMIT_BOUNDS_US, ChannelCounts, CommitLatencies, ConsumerMetrics, DeathsByReason, ExchangeFlow, Metrics,
     NodeMetrics, ProtocolMetrics, SIZE_BOUNDS, Sizes, StoreMetrics, Totals, TotalsByType, Usage, VhostFlow,
@@ -315,6 +319,7 @@ pub trait Admin:
     + Metrics
     + Backups
     + Census
+    + Diagnostics
     + Links
     + Logins
     + Standby

@@ -107,7 +107,7 @@ pub(super) fn shards(broker: &Broker) -> Vec<ShardInfo> {
         .collect()
 }
 
-/// Returns this node's listener protocols, and the replication lag in the groups that it leads.
+/// Returns this node's listener protocols and findings, and the replication lag in the groups that it leads.
 pub(crate) fn local_status(broker: &Broker) -> NodeStatus {
     let mut lags = Vec::new();
     for status in broker.raft().groups_status() {
@@ -119,7 +119,8 @@ pub(crate) fn local_status(broker: &Broker) -> NodeStatus {
         }));
     }
     let refuses_clients = !broker.is_admitting_clients();
-    NodeStatus { protocols: broker.listener_protocols.lock().clone(), lags, refuses_clients }
+    let findings = broker.findings.get().map(|report| report()).unwrap_or_default();
+    NodeStatus { protocols: broker.listener_protocols.lock().clone(), lags, refuses_clients, findings }
 }
 
 /// The status of every node that responds, including this one.

@@ -9,7 +9,9 @@ use warren_catalogue::is_hidden;
 use warren_proto::catalogue::{BindingRecord, Destination};
 use warren_types::{FieldTable, QueueHost, QueueId, QueueSettings, QueueSpec};
 
-use super::admin::{BindingInfo, CatalogueReader, Counts, QueueChanges, QueueCursor, QueueInfo};
+use super::admin::{
+    BindingInfo, CatalogueReader, Counts, DeadLetterTarget, QueueChanges, QueueCursor, QueueInfo,
+};
 use super::groups;
 use crate::context::Broker;
 
@@ -150,6 +152,23 @@ impl CatalogueReader for Reader {
             spec.arguments.contains_key("x-dead-letter-exchange")
                 || catalogue.queue_policy(spec).definition.contains_key("dead-letter-exchange")
         })
+    }
+
+    fn dead_letter_target(&self, queue: QueueId) -> Option<DeadLetterTarget> {
+        // Merging a queue's settings is much slower than this check.
+        if !self.has_dead_letter_exchange(queue) {
+            return None;
+        }
+        let catalogue = self.broker.catalogue().read();
+        let spec = catalogue.queue_by_id(queue)?;
+        let settings = catalogue.queue_settings(spec);
+        let exchange = settings.dead_letter_exchange.as_deref()?;
+        DeadLetterTarget::of(&spec.name, exchange, settings.dead_letter_routing_key.as_deref())
+    }
+
+    fn policy_conflict(&self, queue: QueueId) -> Option<String> {
+        let catalogue = self.broker.catalogue().read();
+        catalogue.policy_conflict(catalogue.queue_by_id(queue)?)
     }
 
     fn queue_specs(&self, vhost: Option<&str>) -> Vec<Arc<QueueSpec>> {

@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use warren_api::problems::format_millis;
 use warren_api::{Node, Overview, Shard, StandbyStatus};
 
 use super::api::{Api, Failure};
@@ -54,14 +55,6 @@ pub(super) fn standby_line(status: &StandbyStatus) -> Option<String> {
         line += &format!(", lag {}", status.lag_ms.map_or_else(|| "unknown".to_owned(), format_millis));
     }
     Some(escaped(&line).to_string())
-}
-
-pub(super) fn format_millis(ms: u64) -> String {
-    match ms {
-        ..10_000 => format!("{ms} ms"),
-        10_000..600_000 => format!("{} s", ms / 1000),
-        600_000.. => format!("{} min", ms / 60_000),
-    }
 }
 
 impl Status {

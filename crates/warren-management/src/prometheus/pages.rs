@@ -76,7 +76,7 @@ impl Pages {
         let rendering = tokio::spawn(async move {
             let started = Instant::now();
             let directory = stats.queues.directory(admin.as_ref()).await?;
-            let text = super::page(admin.as_ref(), &directory, &view).await;
+            let text = super::page(admin.as_ref(), &directory, &stats.problems, &view).await;
             let rendered = pages.insert(view, started, text);
             drop(permit);
             let kept = Arc::clone(&rendered);

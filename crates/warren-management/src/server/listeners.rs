@@ -3,8 +3,10 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use time::{Duration, OffsetDateTime};
 use warren_api::{Table, WebContext};
-use warren_tls::server::ServerTls;
+use warren_broker::admin::Admin;
+use warren_tls::server::{Expiries, ServerTls};
 
 /// A listening socket.
 #[derive(Clone, Debug)]
@@ -24,6 +26,14 @@ impl Listener {
             port: self.address.port(),
             tls: self.tls.is_some(),
             socket_opts: Table::new().into(),
+        }
+    }
+
+    /// Returns the expiry times of the listener's certificates, if it has any.
+    pub(crate) fn expiries(&self, admin: &dyn Admin) -> Option<Expiries> {
+        match self.protocol {
+            "clustering" => admin.cluster_certificates(),
+            _ => self.tls.as_ref().map(ServerTls::expiries),
         }
     }
 
@@ -88,4 +98,27 @@ pub(crate) fn canonical_protocol(name: &str) -> String {
         other => other,
     }
     .to_owned()
+}
+
+/// Returns the time `days` days after `now`, formatted like a certificate expiry time and capped at the year
+/// 9999.
+pub(crate) fn deadline(now: OffsetDateTime, days: u64) -> String {
+    let time = now.saturating_add(Duration::days(u32::try_from(days).unwrap_or(u32::MAX).into()));
+    format!("{}T{:02}:{:02}:{:02}Z", time.date(), time.hour(), time.minute(), time.second())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deadline_has_the_format_of_certificate_times() {
+        for (days, text) in [
+            (0, "1970-01-01T00:00:00Z"),
+            (11_016, "2000-02-29T00:00:00Z"),
+            (u64::MAX, "9999-12-31T23:59:59Z"),
+        ] {
+            assert_eq!(deadline(OffsetDateTime::UNIX_EPOCH, days), text, "{days}");
+        }
+    }
 }

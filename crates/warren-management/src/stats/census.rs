@@ -207,6 +207,14 @@ impl Snapshot {
         selected.fold(Totals::default(), |sum, (_, one)| sum.saturating_add(one))
     }
 
+    /// Returns the sorted IDs of the queues that are not idle and whose statistics pass `filter`.
+    pub(super) fn ids_where(&self, filter: impl Fn(&QueueStats) -> bool) -> Vec<QueueId> {
+        let mut ids: Vec<QueueId> =
+            self.queue_stats.iter().filter(|(_, stats)| filter(stats)).map(|(id, _)| *id).collect();
+        ids.sort_unstable();
+        ids
+    }
+
     pub(crate) fn stats(&self, queue: QueueId, host: QueueHost) -> QueueStats {
         self.queue_stats.get(&queue).copied().unwrap_or_else(|| QueueStats::idle(host, &self.unresponsive))
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use warren_broker::admin::{CatalogueReader, QueueChanges, QueueCursor, is_internal_queue};
+use warren_broker::admin::{CatalogueReader, DeadLetterTarget, QueueChanges, QueueCursor, is_internal_queue};
 use warren_types::{QueueHost, QueueId, QueueSpec};
 
 use crate::queue_type::queue_type;
@@ -49,6 +49,15 @@ struct Chunk {
     classes: Vec<(Class, usize)>,
     /// The settings revision for which dead-letter policies were last evaluated, and the result for each row.
     dead_lettering: Mutex<Option<(u64, Vec<bool>)>>,
+    settings: Mutex<Option<Arc<SettingsSummary>>>,
+}
+
+/// What the list of problems needs to know about the settings of a chunk's queues.
+pub(super) struct SettingsSummary {
+    revision: u64,
+    /// The queues that have a policy conflict, ordered by name.
+    pub(super) conflicts: Vec<QueueId>,
+    pub(super) dead_letter_targets: BTreeSet<DeadLetterTarget>,
 }
 
 struct Row {
@@ -179,6 +188,26 @@ impl Directory {
         results.get(position.row as usize).copied().unwrap_or_default()
     }
 
+    /// Summarizes the settings of a virtual host's queues. Only the chunks whose queues or settings have changed are
+    /// evaluated again.
+    pub(super) fn settings(&self, vhost: &str, reader: &dyn CatalogueReader) -> Vec<Arc<SettingsSummary>> {
+        let revision = self.cursor.unwrap_or_default().settings_revision;
+        let summarize = |chunk: &Arc<Chunk>| {
+            let mut cached = chunk.settings.lock().unwrap_or_else(PoisonError::into_inner);
+            cached.take_if(|summary| summary.revision < revision);
+            let ids = || chunk.rows.iter().map(|row| row.id);
+            Arc::clone(cached.get_or_insert_with(|| {
+                Arc::new(SettingsSummary {
+                    revision,
+                    conflicts: ids().filter(|id| reader.policy_conflict(*id).is_some()).collect(),
+                    dead_letter_targets: ids().filter_map(|id| reader.dead_letter_target(id)).collect(),
+                })
+            }))
+        };
+        let range = self.vhosts.get(vhost).map_or(0..0, |queues| queues.chunks.clone());
+        self.chunks.get(range).unwrap_or_default().iter().map(summarize).collect()
+    }
+
     /// Returns a directory with the changes applied.
     pub(super) fn updated(&self, changes: &QueueChanges) -> Self {
         let mut vhosts: BTreeMap<&Arc<str>, VhostUpdate<'_>> = BTreeMap::new();
@@ -294,6 +323,7 @@ impl Chunk {
             by_id: Vec::new(),
             classes: Vec::new(),
             dead_lettering: Mutex::default(),
+            settings: Mutex::default(),
         };
         for row in rows {
             match row.source {

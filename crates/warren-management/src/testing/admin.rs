@@ -130,12 +130,12 @@ impl Admin for FakeBroker {
         let own = NodeStatus {
             protocols: self.protocols.lock().unwrap().clone(),
             lags: vec![lag(1, B, 7)],
-            refuses_clients: false,
+            ..NodeStatus::default()
         };
         let other = NodeStatus {
             protocols: vec!["mqtt/ssl".into()],
             lags: vec![lag(1, A, 99), lag(2, A, 5)],
-            refuses_clients: false,
+            ..NodeStatus::default()
         };
         [(A, own), (B, other)].into_iter().filter(|(node, _)| *node == A || !self.peer_unreachable).collect()
     }

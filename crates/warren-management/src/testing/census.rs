@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use warren_broker::admin::{
-    BindingInfo, CatalogueReader, Census, Counts, CountsTimeout, Detail, QueueChanges, QueueCounters,
-    QueueCursor, QueueInfo,
+    BindingInfo, CatalogueReader, Census, Counts, CountsTimeout, DeadLetterTarget, Detail, QueueChanges,
+    QueueCounters, QueueCursor, QueueInfo,
 };
 use warren_types::groups::GroupBy;
 use warren_types::{FieldTable, NodeId, QueueHost, QueueId, QueueSpec, ShardId};
@@ -133,6 +133,14 @@ impl CatalogueReader for FakeReader {
 
     fn has_dead_letter_exchange(&self, _: QueueId) -> bool {
         false
+    }
+
+    fn dead_letter_target(&self, _: QueueId) -> Option<DeadLetterTarget> {
+        None
+    }
+
+    fn policy_conflict(&self, _: QueueId) -> Option<String> {
+        None
     }
 
     fn queue_specs(&self, vhost: Option<&str>) -> Vec<Arc<QueueSpec>> {

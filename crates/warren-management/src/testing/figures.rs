@@ -9,7 +9,7 @@ use warren_types::ShardId;
 
 use super::FakeBroker;
 use crate::prometheus::{self, View};
-use crate::stats::Stats;
+use crate::stats::{Problems, Stats};
 
 #[async_trait]
 impl Metrics for FakeBroker {
@@ -82,6 +82,6 @@ impl FakeBroker {
     /// Renders a metrics page.
     pub(crate) async fn metrics(&self, view: &View) -> String {
         let directory = Stats::default().queues.directory(self).await.unwrap();
-        prometheus::page(self, &directory, view).await
+        prometheus::page(self, &directory, &Problems::default(), view).await
     }
 }

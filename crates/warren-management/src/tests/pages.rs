@@ -72,7 +72,15 @@ async fn the_worst_problem_decides_the_clusters_state() {
     assert_eq!((&verdict["state"], &verdict["messages"]), (&json!("failing"), &json!(4)));
     let reasons: Vec<&Value> =
         verdict["reasons"].as_array().unwrap().iter().map(|one| &one["text"]).collect();
-    assert_eq!(reasons, ["a shard has no leader: its queues are unavailable", "warren@b is unreachable"]);
+    assert_eq!(
+        reasons,
+        [
+            "the majority is lost",
+            "shards have no leader: their queues are unavailable",
+            "queues are unavailable",
+            "warren@b is unreachable"
+        ]
+    );
     // Node names require the `monitoring` tag.
     let visible = Client::of("ann").get("/api/warren/verdict").await.body.to_string();
     assert!(visible.contains("a node is unreachable") && !visible.contains("warren@b"), "{visible}");

@@ -1,4 +1,4 @@
-//! Node-local status: open listeners and replication lag.
+//! Node-local status: open listeners, replication lag and problems.
 
 use warren_types::{NodeId, ShardId};
 
@@ -13,6 +13,8 @@ pub struct NodeStatus {
     pub lags: Vec<ReplicaLag>,
     /// Whether the node refuses clients because of its cluster's role.
     pub refuses_clients: bool,
+    /// The problems that only this node can detect, each as JSON. Empty from nodes of earlier releases.
+    pub findings: Vec<String>,
 }
 
 /// How far a replica is behind its leader.
@@ -27,6 +29,6 @@ pub struct ReplicaLag {
 }
 
 wire_structs! {
-    NodeStatus <=> wire::NodeStatus { protocols, lags, refuses_clients }
+    NodeStatus <=> wire::NodeStatus { protocols, lags, refuses_clients, findings }
     ReplicaLag <=> wire::ReplicaLag { shard, node, entries }
 }

@@ -15,6 +15,7 @@ use super::secret::{self, Secrets};
 use super::verify::{ClientVerifier, Identities, Identity, Membership, ServerVerifier};
 use super::{Credentials, Encryption, SecurityError};
 use crate::pem::{read_ca_certificates, read_certificates, read_key, read_small_file};
+use crate::server::{Expiries, expiries_in};
 
 /// The ALPN protocol of a connection that stays encrypted.
 const ALPN_ENCRYPTED: &[u8] = b"warren/1";
@@ -28,6 +29,8 @@ pub struct Keys {
     pub server: Arc<ServerConfig>,
     /// The configuration for outgoing connections.
     pub client: Arc<ClientConfig>,
+    /// The expiry times of the configured certificates, or `None` if the node uses a secret.
+    pub expiries: Option<Expiries>,
 }
 
 fn keys_error(error: impl ToString) -> SecurityError {
@@ -74,7 +77,14 @@ impl Keys {
                 };
                 let membership = Membership::new(&roots, &client_cas, read_names(names)?);
                 verify_own_certificate(&identity, &roots, &membership, credentials)?;
-                Self::new(vec![identity], membership, source_digest, encryption).map(Some)
+                let expiries = Some(Expiries {
+                    certificate: expiries_in(certificate, chain_text),
+                    authority: Some(expiries_in(authority, roots_text)),
+                });
+                Ok(Some(Self {
+                    expiries,
+                    ..Self::new(vec![identity], membership, source_digest, encryption)?
+                }))
             }
         }
     }
@@ -138,7 +148,7 @@ impl Keys {
         client.resumption = Resumption::disabled();
         // SNI is useless here, because any member may respond at an address.
         client.enable_sni = false;
-        Ok(Self { source_digest, server: Arc::new(server), client: Arc::new(client) })
+        Ok(Self { source_digest, server: Arc::new(server), client: Arc::new(client), expiries: None })
     }
 }
 

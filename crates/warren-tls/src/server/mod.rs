@@ -7,7 +7,7 @@ mod identity;
 mod options;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -99,11 +99,7 @@ impl ServerTls {
     pub fn expiries(&self) -> Expiries {
         let current = self.0.current.read();
         let of = |path: &PathBuf, number: usize| {
-            let text = current.0.get(number).map(Vec::as_slice).unwrap_or_default();
-            // The files were valid when they were loaded.
-            let certificates = read_certificates(path, text).unwrap_or_default();
-            let parsed = certificates.iter().filter_map(|der| Certificate::parse(der));
-            (path.clone(), parsed.map(|certificate| certificate.expires).collect())
+            expiries_in(path, current.0.get(number).map(Vec::as_slice).unwrap_or_default())
         };
         Expiries {
             certificate: of(&self.0.files.certificate, 0),
@@ -133,6 +129,13 @@ impl ServerTls {
         };
         tokio::time::timeout(timeout, accepting).await.unwrap_or(Err(HandshakeError::TimedOut(timeout)))
     }
+}
+
+/// Returns the path and the expiry times of a PEM file that has been loaded, and is therefore valid.
+pub(crate) fn expiries_in(path: &Path, text: &[u8]) -> (PathBuf, Vec<String>) {
+    let certificates = read_certificates(path, text).unwrap_or_default();
+    let parsed = certificates.iter().filter_map(|der| Certificate::parse(der));
+    (path.to_owned(), parsed.map(|certificate| certificate.expires).collect())
 }
 
 fn read(files: &TlsFiles) -> Result<Vec<Vec<u8>>, FileError> {

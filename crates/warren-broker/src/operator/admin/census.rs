@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+pub use warren_api::problems::DeadLetterTarget;
 pub use warren_proto::session::Counts;
 use warren_types::{QueueHost, QueueId, QueueSpec};
 
@@ -43,6 +44,10 @@ pub trait CatalogueReader: Send + Sync {
     fn is_declared_by(&self, vhost: &str, queue: QueueId, user: &str) -> bool;
     /// Whether the queue has a dead-letter exchange, from its arguments or a policy.
     fn has_dead_letter_exchange(&self, queue: QueueId) -> bool;
+    /// Where the queue sends its dead letters, unless it drops them or routes them by their own keys alone.
+    fn dead_letter_target(&self, queue: QueueId) -> Option<DeadLetterTarget>;
+    /// The reason why one of the queue's policies or arguments is not in effect.
+    fn policy_conflict(&self, queue: QueueId) -> Option<String>;
     /// Lists the queue definitions of one virtual host, or of all. Sorted by virtual host and name.
     fn queue_specs(&self, vhost: Option<&str>) -> Vec<Arc<QueueSpec>>;
     /// Returns the changes to the set of queues after `since`, or all queues if `since` is `None` or too old.

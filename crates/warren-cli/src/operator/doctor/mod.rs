@@ -1,8 +1,7 @@
-//! `warren doctor`: collects the cluster's state, and reports each problem with a remedy.
+//! `warren doctor`: prints the list of problems that the nodes compute. It adds only what a node cannot know: why
+//! the request failed, and how the clocks compare with this machine's.
 
-mod checks;
-mod queues;
-mod standby;
+mod earlier_release;
 #[cfg(test)]
 mod tests;
 
@@ -14,23 +13,25 @@ use clap::Args;
 use serde_json::json;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
-use warren_api::{ExpiringCertificate, Overview, StandbyStatus};
+use warren_api::problems::{Audience, Findings, Severity, kinds, report};
+use warren_api::{Problem, StandbyStatus};
+use warren_config::reload::LISTENERS_SUSPENDED;
 
-use self::checks::{Problem, Snapshot};
 use super::api::{Api, Failure, decode};
 use super::status::{get_standby, standby_line};
 use super::{Connection, DEFAULT_NODE, DEFAULT_USER, Output, pluralize, print_json, print_stdout};
 use crate::escape::escaped;
 
-/// Certificates that expire within this many days are reported.
-const CERTIFICATE_WARNING_DAYS: u64 = 30;
+const PROBLEMS_PATH: &str = "/api/warren/problems";
+/// Stands for the node's name, which a starting node does not report.
+const QUERIED_NODE: &str = "the queried node";
 /// Timeout for checking whether a port is open.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The arguments of `warren doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArguments {
-    /// Also check the clock and the certificates of the node at this URL. Can be repeated.
+    /// Also check the clock and the certificates of a node of an earlier release. Can be repeated.
     #[arg(long, value_name = "URL")]
     also: Vec<String>,
     #[command(flatten)]
@@ -41,13 +42,22 @@ pub(crate) struct DoctorArguments {
 pub(crate) fn doctor(arguments: &DoctorArguments) -> Result<ExitCode, Failure> {
     let connection = &arguments.connection;
     let (problems, pairing) = match connection.api().and_then(|api| collect(&api, arguments)) {
-        Ok(snapshot) => (checks::run_all(&snapshot), standby_line(&snapshot.standby)),
+        Ok((problems, standby)) => (problems, standby_line(&standby)),
         Err(failure @ Failure::Usage(_)) => return Err(failure),
         Err(failure) => (vec![diagnose_failure(connection, &failure)], None),
     };
     match connection.output {
         Output::Json => {
-            let to_json = |problem: &Problem| json!({ "trouble": problem.summary, "cure": problem.remedy });
+            let to_json = |problem: &Problem| {
+                json!({
+                    "kind": problem.kind,
+                    "severity": problem.severity,
+                    "in_progress": problem.in_progress,
+                    "count": problem.count,
+                    "trouble": problem.summary,
+                    "cure": problem.remedy,
+                })
+            };
             print_json(&problems.iter().map(to_json).collect())?;
         }
         Output::Table => {
@@ -62,66 +72,82 @@ fn format_report(problems: &[Problem]) -> String {
     if problems.is_empty() {
         return "No problems found.\n".to_owned();
     }
-    let format = |problem: &Problem| match problem.remedy.as_str() {
-        "" => format!("{}\n\n", escaped(&problem.summary)),
-        remedy => format!("{}\n    {}.\n\n", escaped(&problem.summary), escaped(remedy)),
+    let format = |problem: &Problem| {
+        let prefix = if problem.in_progress { "In progress: " } else { "" };
+        match problem.remedy.as_str() {
+            "" => format!("{prefix}{}\n\n", escaped(&problem.summary)),
+            remedy => format!("{prefix}{}\n    {}.\n\n", escaped(&problem.summary), escaped(remedy)),
+        }
     };
     let report: String = problems.iter().map(format).collect();
     format!("{report}{} found.\n", pluralize(problems.len() as u64, "problem"))
 }
 
-fn collect(api: &Api, arguments: &DoctorArguments) -> Result<Snapshot, Failure> {
-    let not_ready = match api.check("/health/ready") {
-        Ok(_) => None,
-        Err(Failure::Failed(reason)) => Some(reason),
-        Err(failure) => return Err(failure),
-    };
-    let (overview, date) = match api.get_with_date("/api/overview") {
+fn collect(api: &Api, arguments: &DoctorArguments) -> Result<(Vec<Problem>, StandbyStatus), Failure> {
+    let describe = |findings: &Findings| report(findings, Audience { is_monitor: true, can_see: &|_| true });
+    let readiness = check_readiness(api)?;
+    let listed = match listed_problems(api) {
         // A node that is still starting reports nothing else.
-        Err(Failure::Refused { status: 503, .. }) if not_ready.is_some() => {
-            return Ok(Snapshot { not_ready, ..Snapshot::default() });
+        Err(Failure::Refused { status: 503, .. }) if readiness.iter().next().is_some() => {
+            return Ok((describe(&readiness), StandbyStatus::default()));
         }
-        response => response?,
+        listed => listed?,
     };
-    let overview: Overview = decode(overview)?;
-    let mut clocks = Vec::from_iter(clock_offset(overview.node.as_deref().unwrap_or("the node"), date));
-    let mut expiring = expiring_certificates(api)?;
+    let standby: StandbyStatus = get_standby(api)?.map(decode).transpose()?.unwrap_or_default();
+    let mut findings = Findings::default();
+    if listed.is_none() {
+        findings = readiness;
+        earlier_release::check_cluster(api, &standby, &mut findings)?;
+        earlier_release::check_certificates(api, &mut findings)?;
+    }
+    check_clock(api, QUERIED_NODE, &mut findings)?;
     let connection = &arguments.connection;
     for node in &arguments.also {
         let user = connection.user.as_deref().unwrap_or(DEFAULT_USER);
         let api = Api::new(node, user, connection.timeout, connection.ca.as_deref())?;
-        clocks.extend(clock_offset(node, api.get_with_date("/api/whoami")?.1));
-        expiring.extend(expiring_certificates(&api)?);
+        check_clock(&api, node, &mut findings)?;
+        if listed.is_none() || listed_problems(&api)?.is_none() {
+            earlier_release::check_certificates(&api, &mut findings)?;
+        }
     }
-    clocks.push(("this machine".to_owned(), 0));
-    let standby: StandbyStatus = get_standby(api)?.map(decode).transpose()?.unwrap_or_default();
-    // The queues of a cluster that refuses clients do not run. The primary reports their problems.
-    let serves_clients = matches!(standby.state.as_str(), "" | "primary");
-    let (queues, bindings) = if serves_clients { queues::collect(api)? } else { Default::default() };
-    Ok(Snapshot {
-        overview,
-        nodes: api.get_as("/api/nodes")?,
-        shards: api.get_as("/api/warren/shards")?,
-        queues,
-        connections: api.get_as("/api/connections")?,
-        bindings,
-        policies: api.get_as("/api/policies")?,
-        operator_policies: api.get_as("/api/operator-policies")?,
-        not_ready,
-        expiring,
-        clocks,
-        standby,
-    })
+    let mut problems = listed.unwrap_or_default();
+    if problems.iter().any(|problem| problem.kind == kinds::CLOCK_DIFFERENCE.name) {
+        findings.remove(kinds::CLOCK_DIFFERENCE);
+    }
+    problems.extend(describe(&findings));
+    Ok((problems, standby))
 }
 
-fn expiring_certificates(api: &Api) -> Result<Vec<ExpiringCertificate>, Failure> {
-    let path = format!("/api/health/checks/certificate-expiration/{CERTIFICATE_WARNING_DAYS}/days");
-    Ok(api.health(&path)?.expired.unwrap_or_default())
+fn check_readiness(api: &Api) -> Result<Findings, Failure> {
+    let mut findings = Findings::default();
+    match api.check("/health/ready") {
+        Ok(_) => {}
+        Err(Failure::Failed(reason)) if reason == LISTENERS_SUSPENDED => {
+            findings.add(kinds::LISTENERS_SUSPENDED, QUERIED_NODE.to_owned());
+        }
+        Err(Failure::Failed(reason)) => findings.add_not_ready(QUERIED_NODE, &reason),
+        Err(failure) => return Err(failure),
+    }
+    Ok(findings)
 }
 
-/// Compares the `Date` header of a response that has just arrived with the local clock.
-fn clock_offset(node: &str, date: Option<String>) -> Option<(String, i64)> {
-    Some((node.to_owned(), parse_http_date(&date?)? - OffsetDateTime::now_utc().unix_timestamp()))
+/// Returns the node's list, or `None` if its release has none.
+fn listed_problems(api: &Api) -> Result<Option<Vec<Problem>>, Failure> {
+    match api.get_as(PROBLEMS_PATH) {
+        Err(Failure::NotFound { .. }) => Ok(None),
+        response => response.map(Some),
+    }
+}
+
+/// Compares a response's `Date` header with this machine's clock. A slow response is not mistaken for a difference.
+fn check_clock(api: &Api, node: &str, findings: &mut Findings) -> Result<(), Failure> {
+    let now = || OffsetDateTime::now_utc().unix_timestamp();
+    let (sent, (_, date), received) = (now(), api.get_with_date("/api/whoami")?, now());
+    if let Some(date) = date.as_deref().and_then(parse_http_date) {
+        findings.check_clocks(node, "this machine", u64::try_from(sent - date).unwrap_or_default());
+        findings.check_clocks("this machine", node, u64::try_from(date - received).unwrap_or_default());
+    }
+    Ok(())
 }
 
 /// Converts a date such as `Tue, 22 Dec 2026 02:00:00 GMT` to Unix time.
@@ -133,32 +159,32 @@ fn parse_http_date(date: &str) -> Option<i64> {
 fn diagnose_failure(connection: &Connection, failure: &Failure) -> Problem {
     let node = connection.node.as_deref().unwrap_or(DEFAULT_NODE);
     match failure {
-        Failure::AccessDenied(reason) if reason.contains("localhost") => Problem::new(
+        Failure::AccessDenied(reason) if reason.contains("localhost") => query_failed(
             format!("{node} allows this user to log in only from localhost."),
             "On the node's host, run `warren users add NAME --tags administrator`. Then pass that user with --user",
         ),
-        Failure::AccessDenied(reason) if reason == "Login failed" => Problem::new(
+        Failure::AccessDenied(reason) if reason == "Login failed" => query_failed(
             format!("{node} rejected the user name or password."),
             "Pass credentials with --user NAME:PASSWORD. On the node's host, commands need none, and `warren users \
              set NAME --password-file -` resets a password",
         ),
-        Failure::AccessDenied(reason) => Problem::new(
+        Failure::AccessDenied(reason) => query_failed(
             format!("{node} denied access: {reason}."),
             "Log in as a user with the administrator or monitoring tag",
         ),
         Failure::Annotated { failure, .. } => diagnose_failure(connection, failure),
-        Failure::Unreachable { node, .. } if failure.is_unknown_ca() => Problem::new(
+        Failure::Unreachable { node, .. } if failure.is_unknown_ca() => query_failed(
             format!("The certificate of {node} was issued by an unknown CA."),
             "Pass the CA certificate with --ca",
         ),
         Failure::Unreachable { node, .. } | Failure::Timeout { node, .. } if is_port_open(node) => {
-            Problem::new(
+            query_failed(
                 format!("The port is open, but the HTTP API does not respond at {node}: {failure}."),
                 "Check the scheme and the port. The HTTP API usually uses 15672; 5672 is for AMQP, and 25672 for \
              inter-node traffic",
             )
         }
-        Failure::Unreachable { .. } | Failure::Timeout { .. } => Problem::new(
+        Failure::Unreachable { .. } | Failure::Timeout { .. } => query_failed(
             format!("The node is unreachable: {failure}."),
             "Start the node, or select a running one with --node. If it has exited, its log has the reason",
         ),
@@ -169,9 +195,14 @@ fn diagnose_failure(connection: &Connection, failure: &Failure) -> Problem {
         | Failure::Refused { .. }
         | Failure::Disk { .. }
         | Failure::InvalidResponse(_) => {
-            Problem::new(format!("Failed to query {node}: {failure}."), "Check the node's log")
+            query_failed(format!("Failed to query {node}: {failure}."), "Check the node's log")
         }
     }
+}
+
+fn query_failed(summary: String, remedy: &str) -> Problem {
+    let (kind, severity) = ("query_failed".to_owned(), Severity::Failing.as_str().to_owned());
+    Problem { kind, severity, count: 1, summary, remedy: remedy.to_owned(), ..Problem::default() }
 }
 
 /// Whether the host and port of a URL accept TCP connections.

@@ -1,13 +1,14 @@
 //! Health checks for this node's listeners: their ports, protocols and certificates.
 
-use time::{Duration, OffsetDateTime};
+use time::OffsetDateTime;
 use warren_api::{ExpiringCertificate, HealthCheck};
+use warren_broker::admin::Admin;
 
 use super::passed;
 use crate::api::ApiRequest;
 use crate::error::ApiError;
 use crate::response::reply::Reply;
-use crate::server::listeners::{Listener, canonical_protocol};
+use crate::server::listeners::{Listener, canonical_protocol, deadline};
 
 const NO_LISTENER: &str = "No active listener";
 
@@ -60,7 +61,7 @@ impl ApiRequest<'_> {
         let expired: Vec<_> = self
             .listeners
             .iter()
-            .filter_map(|listener| expiring_certificate(listener, &node, &until))
+            .filter_map(|listener| expiring_certificate(self.admin, listener, &node, &until))
             .collect();
         if expired.is_empty() {
             return Ok(passed());
@@ -73,8 +74,13 @@ impl ApiRequest<'_> {
 }
 
 /// Describes the listener if one of its certificates expires before `until`.
-fn expiring_certificate(listener: &Listener, node: &str, until: &str) -> Option<ExpiringCertificate> {
-    let expiries = listener.tls.as_ref()?.expiries();
+fn expiring_certificate(
+    admin: &dyn Admin,
+    listener: &Listener,
+    node: &str,
+    until: &str,
+) -> Option<ExpiringCertificate> {
+    let expiries = listener.expiries(admin)?;
     // In this format, lexical order is chronological order.
     let early = |times: &[String]| -> Vec<String> {
         times
@@ -100,27 +106,4 @@ fn expiring_certificate(listener: &Listener, node: &str, until: &str) -> Option<
         certfile_expires_on: expires,
         cacertfile_expires_on: authority_expires,
     })
-}
-
-/// Returns the time `days` days after `now`, formatted like a certificate expiry time and capped at the year
-/// 9999.
-fn deadline(now: OffsetDateTime, days: u64) -> String {
-    let time = now.saturating_add(Duration::days(u32::try_from(days).unwrap_or(u32::MAX).into()));
-    format!("{}T{:02}:{:02}:{:02}Z", time.date(), time.hour(), time.minute(), time.second())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_deadline_has_the_format_of_certificate_times() {
-        for (days, text) in [
-            (0, "1970-01-01T00:00:00Z"),
-            (11_016, "2000-02-29T00:00:00Z"),
-            (u64::MAX, "9999-12-31T23:59:59Z"),
-        ] {
-            assert_eq!(deadline(OffsetDateTime::UNIX_EPOCH, days), text, "{days}");
-        }
-    }
 }

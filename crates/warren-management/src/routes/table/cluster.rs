@@ -128,6 +128,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/version" [Public] Ignored Read -> Object(String) => Handler::Probe(|_| tools::version());
     /// Get the node's effective configuration as TOML, with secrets masked
     GET "/api/config/effective" [Administrator] Ignored Read -> Text => Handler::Configuration;
+    /// List the cluster's problems and their remedies
+    GET "/api/warren/problems" [Management] Ignored Read -> List(Problem)
+        => call!(|api| Ok(api.problems().await));
     /// Get a summary of the cluster's health
     GET "/api/warren/verdict" [Management] Ignored Read -> Object(ClusterHealth)
         => call!(|api| api.health_summary().await);

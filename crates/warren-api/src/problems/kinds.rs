@@ -1,0 +1,263 @@
+//! The table of all kinds of problems, in the order in which they are reported.
+//!
+//! A remedy must be safe to follow literally. A step that can lose messages comes last, after its condition.
+
+/// How much a problem affects clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// Some clients cannot be served.
+    Failing,
+    /// Redundancy is reduced, or some work has stopped.
+    Degraded,
+    /// The cluster is healthy, but an operator should check.
+    Warning,
+}
+
+impl Severity {
+    /// The severity's name in the API and in metrics.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Failing => "failing",
+            Self::Degraded => "degraded",
+            Self::Warning => "warning",
+        }
+    }
+}
+
+/// A kind of problem.
+#[derive(Clone, Copy, Debug)]
+pub struct Kind {
+    /// The kind's name in the API and in metrics.
+    pub name: &'static str,
+    /// The severity of every problem of this kind.
+    pub severity: Severity,
+    /// A short phrase, in which `{}` stands for a node.
+    pub(super) title: &'static str,
+    /// A sentence, in which `{}` stands for the findings' subjects.
+    pub(super) summary: &'static str,
+    /// The remedy, unless a finding has its own.
+    pub(super) remedy: &'static str,
+    /// Whether the subjects are visible without the `monitoring` tag.
+    pub(super) is_for_vhost_users: bool,
+    pub(super) is_in_progress: bool,
+}
+
+impl Kind {
+    const fn summary(self, summary: &'static str) -> Self {
+        Self { summary, ..self }
+    }
+
+    const fn remedy(self, remedy: &'static str) -> Self {
+        Self { remedy, ..self }
+    }
+
+    const fn for_vhost_users(self) -> Self {
+        Self { is_for_vhost_users: true, ..self }
+    }
+
+    const fn in_progress(self) -> Self {
+        Self { is_in_progress: true, ..self }
+    }
+}
+
+const fn failing(name: &'static str, title: &'static str) -> Kind {
+    Kind { severity: Severity::Failing, ..warning(name, title) }
+}
+
+const fn degraded(name: &'static str, title: &'static str) -> Kind {
+    Kind { severity: Severity::Degraded, ..warning(name, title) }
+}
+
+const fn warning(name: &'static str, title: &'static str) -> Kind {
+    let severity = Severity::Warning;
+    Kind {
+        name,
+        severity,
+        title,
+        summary: "{}",
+        remedy: "",
+        is_for_vhost_users: false,
+        is_in_progress: false,
+    }
+}
+
+/// Looks up a kind. A name that only a newer node knows gives [`OTHER`].
+pub(super) fn named(name: &str) -> &'static Kind {
+    ALL.iter().copied().find(|kind| kind.name == name).unwrap_or(OTHER)
+}
+
+macro_rules! kinds {
+    ($($constant:ident = $kind:expr;)*) => {
+        $(
+            /// A kind of problem, which `docs/problems.md` describes.
+            pub const $constant: &Kind = &$kind;
+        )*
+        /// All kinds, the most severe first.
+        pub const ALL: &[&Kind] = &[$($constant),*];
+    };
+}
+
+// The rows without a remedy are mostly a node's health issues, whose texts the broker writes.
+kinds! {
+    MAJORITY_LOST = failing("majority_lost", "the majority is lost")
+        .summary("A majority of the replicas is down or unreachable in these Raft groups: {}")
+        .remedy("Start the missing nodes with their data directories, or fix the network. Run `warren doctor` on \
+            them too, because they may still have a majority. Only if their disks are permanently lost, \
+            follow \"A lost majority\" in docs/disaster-recovery.md");
+    SPLIT_CLUSTER = failing("split_cluster", "the cluster is split in two");
+    LEADERLESS_SHARDS = failing("leaderless_shards", "shards have no leader: their queues are unavailable")
+        .summary("Shards have no leader and are unavailable: {}")
+        .remedy("An election takes a few seconds. If this lasts longer, start the missing nodes: a majority of \
+            each shard's replicas must be running and sound");
+    UNAVAILABLE_QUEUES = failing("unavailable_queues", "queues are unavailable")
+        .summary("Queues are unavailable: {}")
+        .remedy("They return when their shards have a leader")
+        .for_vhost_users();
+    PUBLISHERS_BLOCKED = failing("publishers_blocked", "publishers are blocked: {} has a resource alarm")
+        .summary("Resource alarms on these nodes block publishers: {}")
+        .remedy("Let consumers drain the queues, or add memory or disk space. Delete no files from a data \
+            directory");
+    FENCED = failing("fenced", "this cluster is fenced")
+        .summary("This cluster is fenced and refuses clients, because {} was promoted")
+        .remedy("Run `warren standby rejoin PRIMARY` on this cluster. It saves the unshipped messages, and makes \
+            the cluster a standby");
+    STANDBY_BLOCKS_PUBLISHERS = failing("standby_blocks_publishers", "publishers are blocked: the standby exceeds the maximum lag")
+        .remedy("Restore the standby or its link. To continue without a standby, run `warren standby remove` on \
+            the primary");
+    NODE_DOWN = degraded("node_down", "{} is unreachable")
+        .summary("Nodes are down or unreachable: {}")
+        .remedy("Start them, or fix their network. If a node is permanently lost, add a new node, and then run \
+            `warren nodes replace NODE`");
+    PARTITION = degraded("partition", "{} cannot reach another node")
+        .summary("The network is partitioned: {}")
+        .remedy("Check that the inter-node port (25672 by default) is reachable in both directions");
+    MISSING_MEMBERS = degraded("missing_members", "the StatefulSet has too few replicas");
+    DIVERGED = degraded("diverged", "{} has diverged from the other nodes");
+    CORRUPT_STORE = degraded("corrupt_store", "{} has a corrupt store");
+    REVERTED_DISK = degraded("reverted_disk", "{} is recovering from a reverted disk")
+        .in_progress();
+    CLOCK_SKEW = degraded("clock_skew", "{} has a wrong clock");
+    CUT_OFF = degraded("cut_off", "{} is partitioned");
+    LOW_DISK = degraded("low_disk", "{} is low on disk space")
+        .summary("Disk alarm: {}");
+    LOW_MEMORY = degraded("low_memory", "{} is low on memory")
+        .summary("Memory alarm: {}");
+    SLOW_DISK = degraded("slow_disk", "{} has a slow disk");
+    SLOW_NODE = degraded("slow_node", "{} is responding slowly");
+    OTHER = degraded("other", "{} is unhealthy");
+    LISTENERS_SUSPENDED = degraded("listeners_suspended", "{} has suspended its listeners")
+        .summary("A node is not serving clients, because its listeners are suspended: {}")
+        .remedy("After the maintenance, run `rabbitmqctl start_app` or `rabbitmq-upgrade revive` on the node's \
+            host");
+    NOT_READY = degraded("not_ready", "{} is not ready")
+        .summary("A node is not serving clients: {}")
+        .remedy("If the node has just started, wait. Otherwise fix the other problems first, and check its log");
+    UNDER_REPLICATED = degraded("under_replicated", "shards have too few sound replicas")
+        .summary("Shards have too few sound replicas: {}")
+        .remedy("Repair the nodes that are down or unsound. Until then, do not stop, wipe or remove another node");
+    REPLICATION_LAG = degraded("replication_lag", "{} is lagging")
+        .summary("Replicas are lagging behind their leaders: {}")
+        .remedy("If the lag does not shrink, check the disk and the network of these nodes");
+    PROMOTION = degraded("promotion", "a promotion is in progress")
+        .in_progress();
+    STANDBY_MISSING = degraded("standby_missing", "the former primary has not rejoined")
+        .summary("This cluster has no standby: {} has not rejoined since the forced promotion")
+        .remedy("Run `warren standby rejoin PRIMARY` on the former primary, which saves its unshipped messages. \
+            Only if its disks are permanently lost, run `warren standby remove` on this cluster");
+    PRIMARY_UNREACHABLE = degraded("primary_unreachable", "the primary is unreachable")
+        .remedy("Check that it is running, and that this cluster can reach its cluster port. Only if it no longer \
+            serves clients and will not return soon, run `warren standby promote --force`, which loses the \
+            messages since the last cut");
+    STANDBY_DISCONNECTED = degraded("standby_disconnected", "the standby is not connected")
+        .remedy("Check that it is running, and that it can reach this cluster's cluster port. Only if it is \
+            permanently lost and was not promoted, run `warren standby remove`");
+    STANDBY_ERROR = degraded("standby_error", "replication to the standby is failing")
+        .remedy("Run `warren doctor` on both clusters, and check the standby's logs");
+    STANDBY_COPYING = degraded("standby_copying", "the standby has no complete copy yet")
+        .summary("The standby has no complete copy yet{}")
+        .remedy("Wait for the copy to finish. `warren standby status` shows its progress")
+        .in_progress();
+    STANDBY_LAG = degraded("standby_lag", "the standby is lagging")
+        .summary("The standby is {} behind. A forced promotion would lose the messages of that period")
+        .remedy("Check the link's bandwidth, the standby's disks, and the clocks of both clusters");
+    BLOCKED_CONNECTIONS = degraded("blocked_connections", "publishing connections are blocked")
+        .summary("Publishing connections are blocked by an alarm or by the standby's lag: {}")
+        .remedy("They resume when that problem is fixed");
+    CERTIFICATE_EXPIRED = degraded("certificate_expired", "{} has an expired certificate")
+        .summary("Certificates have expired, and new connections that depend on them fail: {}")
+        .remedy("Replace the files before you restart any node. The node reloads them automatically, or \
+            immediately on SIGHUP");
+    LINK_FAILING = degraded("link_failing", "a shovel or a federation link is failing")
+        .summary("Links are not forwarding messages: {}")
+        .remedy("Fix the cause, and the link retries automatically. To retry at once, run `rabbitmqctl \
+            restart_shovel NAME` or `rabbitmqctl restart_federation_link ID`");
+    HELD_GROUPS = degraded("held_groups", "message groups are held")
+        .summary("Message groups are held after a failure: {}")
+        .remedy("List them with `warren groups list QUEUE --state held`. After fixing the cause, return any dead \
+            letters with `warren move DEAD_LETTER_QUEUE --to-origin`, and then run `warren groups resume \
+            QUEUE KEY`")
+        .for_vhost_users();
+    CERTIFICATE_EXPIRING = warning("certificate_expiring", "{} has a certificate that expires soon")
+        .summary("Certificates expire soon: {}")
+        .remedy("Replace the files. The node reloads them automatically, or immediately on SIGHUP. Add a new CA \
+            to every CA file before you install certificates from it");
+    TOO_FEW_NODES = warning("too_few_nodes", "the cluster has too few nodes")
+        .summary("The cluster has only {}, so it tolerates no node failure")
+        .remedy("Add nodes until there are three: start each with an empty data directory, and with a member \
+            among its `seeds`");
+    DISK_NEARLY_FULL = warning("disk_nearly_full", "{} is close to a disk alarm")
+        .summary("Free disk space is close to the alarm threshold: {}")
+        .remedy("Let consumers drain the queues, or add disk space. Delete no files from a data directory");
+    CLOCK_DIFFERENCE = warning("clock_difference", "clocks differ")
+        .summary("Clocks differ: {}")
+        .remedy("Synchronize them with NTP. Otherwise messages can expire too early or too late after a leader \
+            change");
+    NODE_LEAVING = warning("node_leaving", "{} is being removed")
+        .summary("Nodes are being removed: {}")
+        .remedy("Keep all nodes running until `warren nodes` no longer lists these. A removal waits while another \
+            node is down or unsound")
+        .in_progress();
+    REPLICAS_MOVING = warning("replicas_moving", "replicas are moving")
+        .summary("Replicas are being moved or rebuilt: {}")
+        .remedy("Wait before you stop a node. `warren nodes` shows the progress")
+        .in_progress();
+    NODE_DRAINED = warning("node_drained", "{} is drained")
+        .summary("Nodes are drained: {}")
+        .remedy("After the maintenance, run `warren nodes undrain NODE`");
+    UPGRADE_HOLD = warning("upgrade_hold", "an upgrade hold is in effect")
+        .summary("An upgrade hold keeps the cluster at log format {}, so newer features stay off")
+        .remedy("Once every node runs the new release and you will not downgrade, run `warren upgrade finalize`. \
+            In a pair of clusters, run it on the primary");
+    PAUSED_QUEUES = warning("paused_queues", "queues are paused")
+        .summary("Queues are paused: {}")
+        .remedy("Their consumers receive no messages until you run `warren queues resume QUEUE`")
+        .for_vhost_users();
+    POLICY_CONFLICT = warning("policy_conflict", "queues have a policy conflict")
+        .summary("Queues have a policy conflict: {}")
+        .remedy("Change the policy's definition, or narrow its pattern so that it does not match these queues")
+        .for_vhost_users();
+    LEGACY_POLICIES = warning("legacy_policies", "policies keep their legacy reach")
+        .summary("Policies keep their legacy reach, and may match other queues than in RabbitMQ: {}")
+        .remedy("First check which limits would apply with RabbitMQ's reach, because they can delete messages; \
+            see \"Legacy reach\" in docs/queues.md. Once the upgrade is complete, set each again with \
+            `warren policies set`")
+        .for_vhost_users();
+    UNREAD_DEAD_LETTERS = warning("unread_dead_letters", "dead letters have no consumers")
+        .summary("Dead-letter queues have messages but no consumers: {}")
+        .remedy("Inspect them with `warren browse QUEUE`. After fixing the cause, return them with `warren move \
+            QUEUE --to-origin`")
+        .for_vhost_users();
+    GROWING_QUEUES = warning("growing_queues", "queues are growing and have no consumers")
+        .summary("Queues are growing and have no consumers: {}")
+        .remedy("Start their consumers, or stop their publishers")
+        .for_vhost_users();
+    UNROUTABLE_MESSAGES = warning("unroutable_messages", "clients are publishing unroutable messages")
+        .summary("Clients are publishing unroutable messages: {} per second")
+        .remedy("Compare their exchanges and routing keys with `rabbitmqctl list_bindings`, or capture the \
+            messages with an alternate exchange");
+    LOW_FILE_LIMIT = warning("low_file_limit", "{} has a low open file limit")
+        .summary("The open file limit is low, which limits connections: {}")
+        .remedy("Raise it with LimitNOFILE=1048576 for systemd, or --ulimit nofile=1048576 for Docker, and \
+            restart one node at a time");
+}

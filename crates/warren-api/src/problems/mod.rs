@@ -1,0 +1,20 @@
+//! The list of a cluster's problems: their kinds, the rules that detect them, and their texts.
+//!
+//! The rules are pure functions from facts to [`Findings`]. Nodes collect the facts. The rules are in this crate because
+//! `warren doctor` applies them itself to a node of an earlier release.
+
+mod cluster;
+mod findings;
+pub mod kinds;
+mod objects;
+mod report;
+mod standby;
+#[cfg(test)]
+mod tests;
+
+pub use self::cluster::ClusterFacts;
+pub use self::findings::{Finding, Findings};
+pub use self::kinds::{Kind, Severity};
+pub use self::objects::{CERTIFICATE_WARNING_DAYS, DeadLetterTarget, QueueFacts};
+pub use self::report::{Audience, Problem, report};
+pub use self::standby::format_millis;

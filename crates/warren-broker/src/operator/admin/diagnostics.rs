@@ -1,0 +1,22 @@
+//! The state of a node that other nodes cannot observe, for the list of problems.
+
+use std::time::Duration;
+
+use warren_tls::server::Expiries;
+use warren_types::NodeId;
+
+pub use crate::context::FindingReporter;
+
+/// Reads this node's state. No method contacts another node.
+pub trait Diagnostics: Send + Sync {
+    /// Sets the callback that supplies the findings in this node's status. Only the first call has an effect.
+    fn report_findings(&self, reporter: FindingReporter);
+    /// The expiry times of the certificates for inter-node connections, if this node has any.
+    fn cluster_certificates(&self) -> Option<Expiries>;
+    /// A lower bound of how far another node's clock is ahead of this node's.
+    fn clock_lead(&self, node: NodeId) -> Duration;
+    /// The name and the user of each blocked connection, sorted.
+    fn blocked_connections(&self) -> Vec<(String, String)>;
+    /// The number of members that this node's settings expect.
+    fn expected_nodes(&self) -> usize;
+}

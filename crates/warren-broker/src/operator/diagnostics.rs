@@ -1,0 +1,43 @@
+//! Implements [`Diagnostics`].
+
+use std::time::Duration;
+
+use warren_tls::server::Expiries;
+use warren_types::NodeId;
+
+use super::Operator;
+use super::admin::{Diagnostics, FindingReporter};
+
+impl Diagnostics for Operator {
+    fn report_findings(&self, reporter: FindingReporter) {
+        self.broker.findings.get_or_init(|| reporter);
+    }
+
+    fn cluster_certificates(&self) -> Option<Expiries> {
+        self.broker.peers().certificate_expiries()
+    }
+
+    fn clock_lead(&self, node: NodeId) -> Duration {
+        self.broker.peers().clock_lead(node)
+    }
+
+    fn blocked_connections(&self) -> Vec<(String, String)> {
+        // A healthy node need not scan its connections.
+        if self.broker.alarms.blocked().is_none() && self.broker.alarms.own().is_healthy() {
+            return Vec::new();
+        }
+        let mut blocked = Vec::new();
+        for connection in self.broker.clients.all() {
+            let info = connection.info.lock();
+            if info.blocked {
+                blocked.push((info.name.clone(), info.user.clone()));
+            }
+        }
+        blocked.sort_unstable();
+        blocked
+    }
+
+    fn expected_nodes(&self) -> usize {
+        self.broker.config().expect
+    }
+}

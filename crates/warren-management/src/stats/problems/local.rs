@@ -1,0 +1,46 @@
+//! The problems that only this node can detect. It reports them in its status, so that every node lists them.
+
+use time::OffsetDateTime;
+use warren_api::problems::{CERTIFICATE_WARNING_DAYS, Findings, kinds};
+use warren_broker::admin::{Admin, HealthReport};
+
+use crate::server::listeners::{Listener, deadline};
+
+pub(crate) fn local_findings(admin: &dyn Admin, listeners: &[Listener], is_suspended: bool) -> Findings {
+    let (mut findings, name, nodes) = (Findings::default(), admin.node_name(), admin.nodes());
+    if let Err(reason) = admin.ready() {
+        findings.add_not_ready(&name, &reason);
+    }
+    if is_suspended {
+        findings.add_on_node(kinds::LISTENERS_SUSPENDED, &name, name.clone());
+    }
+    let own_issues = nodes.iter().filter(|node| node.this).flat_map(|node| &node.troubles);
+    for issue in own_issues.filter(|issue| is_local(issue)) {
+        findings.add_health_issue(&name, issue.kind, &issue.text);
+    }
+    for peer in nodes.iter().filter(|node| node.running && !node.this) {
+        findings.check_clocks(&name, &peer.name, admin.clock_lead(peer.id).as_secs());
+    }
+    for (connection, user) in admin.blocked_connections() {
+        findings.add_blocked_connection(&connection, &user);
+    }
+    check_certificates(admin, listeners, &mut findings);
+    findings
+}
+
+/// Whether a health issue is missing from the heartbeats, from which other nodes learn the rest.
+pub(super) fn is_local(issue: &HealthReport) -> bool {
+    [kinds::SPLIT_CLUSTER.name, kinds::MISSING_MEMBERS.name].contains(&issue.kind)
+}
+
+fn check_certificates(admin: &dyn Admin, listeners: &[Listener], findings: &mut Findings) {
+    // In this format, lexical order is chronological order.
+    let [now, soon] = [0, CERTIFICATE_WARNING_DAYS].map(|days| deadline(OffsetDateTime::now_utc(), days));
+    for expiries in listeners.iter().filter_map(|listener| listener.expiries(admin)) {
+        for (file, times) in std::iter::once(expiries.certificate).chain(expiries.authority) {
+            let Some(first) = times.into_iter().min().filter(|first| *first <= soon) else { continue };
+            let kind = if first < now { kinds::CERTIFICATE_EXPIRED } else { kinds::CERTIFICATE_EXPIRING };
+            findings.add_certificate(kind, &admin.node_name(), &file.to_string_lossy(), &first);
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! The fake broker has no problems that only its own node can detect.
+
+use std::time::Duration;
+
+use warren_broker::admin::{Diagnostics, FindingReporter};
+use warren_tls::server::Expiries;
+use warren_types::NodeId;
+
+use super::FakeBroker;
+
+impl Diagnostics for FakeBroker {
+    fn report_findings(&self, _: FindingReporter) {}
+
+    fn cluster_certificates(&self) -> Option<Expiries> {
+        None
+    }
+
+    fn clock_lead(&self, _: NodeId) -> Duration {
+        Duration::ZERO
+    }
+
+    fn blocked_connections(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
+    fn expected_nodes(&self) -> usize {
+        2
+    }
+}
