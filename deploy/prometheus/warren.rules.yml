@@ -12,6 +12,42 @@ groups:
       - record: job:warren_commit_seconds:p99_5m
         expr: histogram_quantile(0.99, sum by (job, le) (rate(warren_commit_seconds_bucket[5m])))
 
+  # These cover every kind of problem that has no rule of its own below, including those of future releases.
+  - name: warren-problems
+    rules:
+      - alert: WarrenFailing
+        expr: >
+          max by (job, kind) (warren_problems{severity="failing",
+          kind!~"leaderless_shards|unavailable_queues|publishers_blocked|fenced|standby_blocks_publishers"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} has the problem {{ $labels.kind }}: run `warren doctor`"
+      - alert: WarrenDegraded
+        expr: >
+          max by (job, kind) (warren_problems{severity="degraded",
+          kind!~"node_down|not_ready|partition|replication_lag|promotion|primary_unreachable",
+          kind!~"standby_missing|standby_disconnected|standby_copying|standby_lag"}) > 0
+          unless on (job, kind) warren_node_trouble
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has the problem {{ $labels.kind }}: run `warren doctor`"
+      - alert: WarrenNeedsAttention
+        expr: >
+          max by (job, kind) (warren_problems{severity="warning",
+          kind!~"growing_queues|unroutable_messages|upgrade_hold"}) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has the problem {{ $labels.kind }}: run `warren doctor`"
+      - alert: WarrenUpgradeHoldForgotten
+        expr: max by (job) (warren_problems{kind="upgrade_hold"}) > 0
+        for: 7d
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has had an upgrade hold for a week"
+
   - name: warren-cluster
     rules:
       - alert: WarrenNodeDown
@@ -27,23 +63,23 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready: it is starting or cannot reach a majority"
       - alert: WarrenPartition
-        expr: rabbitmq_partitions > 0
+        expr: max by (job) (warren_problems{kind="partition"}) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} is partitioned from {{ $value }} nodes"
+          summary: "{{ $labels.job }}: {{ $value }} nodes cannot reach another node"
       - alert: WarrenQueuesWithoutLeader
-        expr: min by (job) (warren_shards_without_leader) > 0
+        expr: min by (job) (warren_problems{kind="leaderless_shards"}) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }}: {{ $value }} shards have no leader, so their queues are unavailable"
       - alert: WarrenReplicationLag
-        expr: warren_replication_lag_entries > 10000
+        expr: max by (job) (warren_problems{kind="replication_lag"}) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "A follower of {{ $labels.instance }} is {{ $value }} log entries behind"
+          summary: "{{ $labels.job }}: {{ $value }} nodes are lagging behind their leaders"
       - alert: WarrenSlowCommits
         expr: job:warren_commit_seconds:p99_5m > 1
         for: 5m
@@ -51,53 +87,47 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: p99 commit latency is {{ $value }} s"
 
-  # Only paired clusters have these series. Both clusters report the link, so either one's Prometheus detects its loss.
+  # Both clusters report the link, so either one's Prometheus detects its loss.
   - name: warren-standby
     rules:
       - alert: WarrenStandbyLag
-        expr: max by (job) (warren_standby_lag_seconds) > 30
+        expr: max by (job) (warren_problems{kind="standby_lag"}) > 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }}: the standby is {{ $value | humanizeDuration }} behind the primary"
+          summary: "{{ $labels.job }}: the standby is more than 30 s behind the primary"
       - alert: WarrenStandbyBlocksPublishers
-        expr: max by (job) (warren_standby_lag_seconds > warren_standby_max_lag_seconds)
+        expr: max by (job) (warren_problems{kind="standby_blocks_publishers"}) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }}: the standby exceeds the maximum lag, so the primary blocks publishers"
       - alert: WarrenStandbyDisconnected
-        expr: >
-          max by (job) (warren_standby_connected) == 0
-          and max by (job) (warren_standby_stage{stage=~"copying|following"}) == 1
-          unless max by (job) (warren_standby_role{role="fenced"}) == 1
+        expr: max by (job) (warren_problems{kind=~"primary_unreachable|standby_disconnected"}) > 0
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }}: the primary and the standby are not in contact"
       - alert: WarrenStandbyCopyIncomplete
-        expr: max by (job) (warren_standby_stage{stage="copying"}) == 1
+        expr: max by (job) (warren_problems{kind="standby_copying"}) > 0
         for: 30m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }}: the standby has had no complete copy for 30 minutes"
       - alert: WarrenStandbyMissing
-        expr: >
-          max by (job) (warren_standby_stage{stage="awaiting_rejoin"}) == 1
-          and max by (job) (warren_standby_role{role="primary"}) == 1
+        expr: max by (job) (warren_problems{kind="standby_missing"}) > 0
         for: 1h
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has no standby: the former primary has not rejoined"
       - alert: WarrenClusterFenced
-        expr: max by (job) (warren_standby_role{role="fenced"}) == 1
+        expr: max by (job) (warren_problems{kind="fenced"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} is fenced and refuses clients: run `warren standby rejoin`"
       - alert: WarrenPromotionStuck
-        expr: >
-          max by (job) (warren_standby_role{role="yielding"} or warren_standby_stage{stage=~"draining|promoting"}) == 1
+        expr: max by (job) (warren_problems{kind="promotion"}) > 0
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -134,7 +164,7 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.node }} is unhealthy ({{ $labels.kind }}): its leaderships move to other nodes"
+          summary: "{{ $labels.node }} is unhealthy ({{ $labels.kind }}): run `warren doctor`"
       - alert: WarrenDiskFullSoon
         expr: >
           predict_linear(rabbitmq_disk_space_available_bytes[1h], 24 * 3600)
@@ -153,18 +183,13 @@ groups:
   - name: warren-messages
     rules:
       - alert: WarrenNobodyConsumes
-        expr: >
-          sum by (job) (warren_consumers) == 0
-          and delta(job:warren_messages_ready:sum[10m]) > 0
-          unless max by (job) (warren_standby_role{role!="primary"}) == 1
+        expr: max by (job) (max_over_time(warren_problems{kind="growing_queues"}[4m])) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }}: the backlog is growing and there are no consumers"
       - alert: WarrenUnroutableMessages
-        expr: >
-          sum by (job) (rate(rabbitmq_global_messages_unroutable_dropped_total[5m]))
-          + sum by (job) (rate(rabbitmq_global_messages_unroutable_returned_total[5m])) > 0
+        expr: max by (job) (max_over_time(warren_problems{kind="unroutable_messages"}[4m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -6,20 +6,18 @@ tests:
   - name: a healthy cluster is no alert
     interval: 1m
     input_series:
+      - series: 'warren_problems{job="w", kind="growing_queues", severity="warning"}'
+        values: "0x60"
       - series: 'warren_build_info{job="w", instance="a"}'
         values: "1x60"
       - series: 'warren_nodes{job="w", instance="a"}'
         values: "1x60"
       - series: 'warren_ready{job="w", instance="a"}'
         values: "1x60"
-      - series: 'rabbitmq_partitions{job="w", instance="a"}'
+      - series: 'warren_problems{job="w", kind="partition", severity="degraded"}'
         values: "0x60"
-      - series: 'warren_shards_without_leader{job="w", instance="a"}'
+      - series: 'warren_problems{job="w", kind="leaderless_shards", severity="failing"}'
         values: "0x60"
-      - series: 'warren_consumers{job="w", instance="a"}'
-        values: "1x60"
-      - series: 'warren_queue_messages_ready{job="w", instance="a"}'
-        values: "0+5x60"
       - series: 'rabbitmq_disk_space_available_bytes{job="w", instance="a"}'
         values: "9e9x60"
       - series: 'rabbitmq_disk_space_available_limit_bytes{job="w", instance="a"}'
@@ -49,9 +47,9 @@ tests:
         values: "1x5 stale"
       - series: 'warren_nodes{job="w", instance="a"}'
         values: "2x20"
-      - series: 'rabbitmq_partitions{job="w", instance="a"}'
+      - series: 'warren_problems{job="w", kind="partition", severity="degraded"}'
         values: "0x5 1x15"
-      - series: 'warren_shards_without_leader{job="w", instance="a"}'
+      - series: 'warren_problems{job="w", kind="leaderless_shards", severity="failing"}'
         values: "0x5 3x15"
     alert_rule_test:
       - { eval_time: 5m, alertname: WarrenNodeDown }
@@ -63,8 +61,8 @@ tests:
       - eval_time: 15m
         alertname: WarrenPartition
         exp_alerts:
-          - exp_labels: { severity: critical, job: w, instance: a }
-            exp_annotations: { summary: "a is partitioned from 1 nodes" }
+          - exp_labels: { severity: critical, job: w }
+            exp_annotations: { summary: "w: 1 nodes cannot reach another node" }
       - eval_time: 15m
         alertname: WarrenQueuesWithoutLeader
         exp_alerts:
@@ -91,7 +89,7 @@ tests:
         alertname: WarrenNodeNotWell
         exp_alerts:
           - exp_labels: { severity: warning, job: w, node: b, kind: slow_disk }
-            exp_annotations: { summary: "b is unhealthy (slow_disk): its leaderships move to other nodes" }
+            exp_annotations: { summary: "b is unhealthy (slow_disk): run `warren doctor`" }
       - eval_time: 100m
         alertname: WarrenDiskFullSoon
         exp_alerts:
@@ -113,14 +111,10 @@ tests:
   - name: messages that go nowhere, go round, or wait for nobody
     interval: 1m
     input_series:
-      - series: 'warren_consumers{job="w", instance="a"}'
-        values: "0x60"
-      - series: 'warren_queue_messages_ready{job="w", instance="a"}'
-        values: "0+5x60"
-      - series: 'rabbitmq_global_messages_unroutable_dropped_total{job="w", instance="a", protocol="amqp091"}'
-        values: "0+60x60"
-      - series: 'rabbitmq_global_messages_unroutable_returned_total{job="w", instance="a", protocol="amqp091"}'
-        values: "0x60"
+      - series: 'warren_problems{job="w", kind="growing_queues", severity="warning"}'
+        values: "1x60"
+      - series: 'warren_problems{job="w", kind="unroutable_messages", severity="warning"}'
+        values: "1x60"
       - series: 'rabbitmq_global_messages_redelivered_total{job="w", instance="a"}'
         values: "0+540x60"
       - series: 'rabbitmq_global_messages_delivered_total{job="w", instance="a"}'
@@ -154,8 +148,8 @@ tests:
     input_series:
       - series: 'warren_ready{job="w", instance="a"}'
         values: "0x60"
-      - series: 'warren_replication_lag_entries{job="w", instance="a"}'
-        values: "20000x60"
+      - series: 'warren_problems{job="w", kind="replication_lag", severity="degraded"}'
+        values: "2x60"
       - series: 'warren_commit_seconds_bucket{job="w", instance="a", le="1"}'
         values: "0x60"
       - series: 'warren_commit_seconds_bucket{job="w", instance="a", le="5"}'
@@ -178,8 +172,8 @@ tests:
       - eval_time: 50m
         alertname: WarrenReplicationLag
         exp_alerts:
-          - exp_labels: { severity: warning, job: w, instance: a }
-            exp_annotations: { summary: "A follower of a is 20000 log entries behind" }
+          - exp_labels: { severity: warning, job: w }
+            exp_annotations: { summary: "w: 2 nodes are lagging behind their leaders" }
       - eval_time: 50m
         alertname: WarrenSlowCommits
         exp_alerts:
@@ -205,12 +199,20 @@ tests:
   - name: a healthy pair raises no alert, even during a planned promotion
     interval: 1m
     input_series:
+      - series: 'warren_problems{job="east", kind="promotion", severity="degraded"}'
+        values: "0x29 1 0x39"
+      - series: 'warren_problems{job="east", kind="standby_lag", severity="degraded"}'
+        values: "0x70"
+      - series: 'warren_problems{job="east", kind="standby_blocks_publishers", severity="failing"}'
+        values: "0x70"
+      - series: 'warren_problems{job="east", kind="standby_disconnected", severity="degraded"}'
+        values: "0x70"
+      - series: 'warren_problems{job="east", kind="standby_copying", severity="degraded"}'
+        values: "0x70"
+      - series: 'warren_problems{job="east", kind="growing_queues", severity="warning"}'
+        values: "0x70"
       - series: 'warren_standby_role{job="east", instance="e", role="primary"}'
         values: "1x29 0x40"
-      - series: 'warren_standby_role{job="east", instance="e", role="yielding"}'
-        values: "0x29 1 0x39"
-      - series: 'warren_standby_role{job="east", instance="e", role="standby"}'
-        values: "0x30 1x39"
       - series: 'warren_standby_role{job="west", instance="w", role="primary"}'
         values: "0x30 1x39"
       - series: 'warren_standby_epoch{job="east", instance="e", pair="p"}'
@@ -221,20 +223,6 @@ tests:
         values: "1x70"
       - series: 'warren_ready{job="west", instance="w"}'
         values: "1x70"
-      - series: 'warren_standby_stage{job="east", instance="e", stage="following"}'
-        values: "1x70"
-      - series: 'warren_standby_stage{job="east", instance="e", stage="copying"}'
-        values: "0x70"
-      - series: 'warren_standby_connected{job="east", instance="e"}'
-        values: "1x70"
-      - series: 'warren_standby_lag_seconds{job="east", instance="e"}'
-        values: "0.2x70"
-      - series: 'warren_standby_max_lag_seconds{job="east", instance="e"}'
-        values: "10x70"
-      - series: 'warren_consumers{job="east", instance="e"}'
-        values: "1x29 0x40"
-      - series: 'warren_queue_messages_ready{job="east", instance="e"}'
-        values: "0+5x70"
     alert_rule_test:
       - { eval_time: 30m, alertname: WarrenPromotionStuck }
       - { eval_time: 31m, alertname: WarrenTwoPrimaries }
@@ -248,16 +236,14 @@ tests:
   - name: the link fails, and the standby then needs a new copy
     interval: 1m
     input_series:
-      - series: 'warren_standby_connected{job="east", instance="e"}'
-        values: "0x10 1x50"
-      - series: 'warren_standby_stage{job="east", instance="e", stage="following"}'
+      - series: 'warren_problems{job="east", kind="standby_disconnected", severity="degraded"}'
         values: "1x10 0x50"
-      - series: 'warren_standby_stage{job="east", instance="e", stage="copying"}'
+      - series: 'warren_problems{job="east", kind="standby_copying", severity="degraded"}'
         values: "0x10 1x50"
-      - series: 'warren_standby_lag_seconds{job="east", instance="e"}'
-        values: "0+60x60"
-      - series: 'warren_standby_max_lag_seconds{job="east", instance="e"}'
-        values: "300x60"
+      - series: 'warren_problems{job="east", kind="standby_lag", severity="degraded"}'
+        values: "1x5 0x55"
+      - series: 'warren_problems{job="east", kind="standby_blocks_publishers", severity="failing"}'
+        values: "0x5 1x55"
     alert_rule_test:
       - { eval_time: 4m, alertname: WarrenStandbyBlocksPublishers }
       - eval_time: 4m
@@ -265,7 +251,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: east }
             exp_annotations:
-              summary: "east: the standby is 4m 0s behind the primary"
+              summary: "east: the standby is more than 30 s behind the primary"
       - eval_time: 4m
         alertname: WarrenStandbyDisconnected
         exp_alerts:
@@ -288,12 +274,12 @@ tests:
   - name: a forced promotion during a partition, which fences the former primary when it heals
     interval: 1m
     input_series:
+      - series: 'warren_problems{job="east", kind="fenced", severity="failing"}'
+        values: "0x10 1x60"
+      - series: 'warren_problems{job="west", kind="standby_missing", severity="degraded"}'
+        values: "1x70"
       - series: 'warren_standby_role{job="east", instance="e", role="primary"}'
         values: "1x10 0x60"
-      - series: 'warren_standby_role{job="east", instance="e", role="fenced"}'
-        values: "0x10 1x60"
-      - series: 'warren_standby_stage{job="east", instance="e", stage="awaiting_rejoin"}'
-        values: "0x10 1x60"
       - series: 'warren_standby_epoch{job="east", instance="e", pair="p"}'
         values: "1x70"
       - series: 'warren_ready{job="east", instance="e"}'
@@ -304,10 +290,6 @@ tests:
         values: "2x70"
       - series: 'warren_ready{job="west", instance="w"}'
         values: "1x70"
-      - series: 'warren_standby_stage{job="west", instance="w", stage="awaiting_rejoin"}'
-        values: "1x70"
-      - series: 'warren_standby_connected{job="west", instance="w"}'
-        values: "0x70"
     alert_rule_test:
       - eval_time: 5m
         alertname: WarrenTwoPrimaries
@@ -333,10 +315,8 @@ tests:
   - name: a primary keeps yielding
     interval: 1m
     input_series:
-      - series: 'warren_standby_role{job="east", instance="e", role="yielding"}'
+      - series: 'warren_problems{job="east", kind="promotion", severity="degraded"}'
         values: "1x10"
-      - series: 'warren_standby_stage{job="east", instance="e", stage="draining"}'
-        values: "0x10"
     alert_rule_test:
       - eval_time: 5m
         alertname: WarrenPromotionStuck
@@ -344,3 +324,42 @@ tests:
           - exp_labels: { severity: critical, job: east }
             exp_annotations:
               summary: "east: a promotion has not finished, and neither cluster may be serving clients"
+
+  - name: a problem without a rule of its own alerts by its severity
+    interval: 1m
+    input_series:
+      - series: 'warren_problems{job="w", kind="majority_lost", severity="failing"}'
+        values: "1x70"
+      - series: 'warren_problems{job="w", kind="link_failing", severity="degraded"}'
+        values: "1x70"
+      - series: 'warren_problems{job="w", kind="certificate_expiring", severity="warning"}'
+        values: "1x70"
+      - series: 'warren_problems{job="w", kind="node_down", severity="degraded"}'
+        values: "1x70"
+      - series: 'warren_problems{job="w", kind="slow_disk", severity="degraded"}'
+        values: "1x70"
+      - series: 'warren_problems{job="w", kind="upgrade_hold", severity="warning"}'
+        values: "1x10090"
+      - series: 'warren_node_trouble{job="w", node="b", kind="slow_disk"}'
+        values: "1x70"
+    alert_rule_test:
+      - eval_time: 65m
+        alertname: WarrenFailing
+        exp_alerts:
+          - exp_labels: { severity: critical, job: w, kind: majority_lost }
+            exp_annotations: { summary: "w has the problem majority_lost: run `warren doctor`" }
+      - eval_time: 65m
+        alertname: WarrenDegraded
+        exp_alerts:
+          - exp_labels: { severity: warning, job: w, kind: link_failing }
+            exp_annotations: { summary: "w has the problem link_failing: run `warren doctor`" }
+      - eval_time: 65m
+        alertname: WarrenNeedsAttention
+        exp_alerts:
+          - exp_labels: { severity: warning, job: w, kind: certificate_expiring }
+            exp_annotations: { summary: "w has the problem certificate_expiring: run `warren doctor`" }
+      - eval_time: 7d5m
+        alertname: WarrenUpgradeHoldForgotten
+        exp_alerts:
+          - exp_labels: { severity: warning, job: w }
+            exp_annotations: { summary: "w has had an upgrade hold for a week" }

@@ -3,7 +3,7 @@
 
 import { html, nothing, render } from "./vendor/lit-html/lit-html.js";
 import { ApiError, logOut, waitForLogin, needsLogin, send, startSession, watchLogin, whoAmI } from "./core/api.js";
-import { change, count } from "./core/format.js";
+import { change, count, plural } from "./core/format.js";
 import { Live } from "./core/live.js";
 import { updateRole } from "./core/role.js";
 import { href, parse } from "./core/route.js";
@@ -123,7 +123,7 @@ function healthSummary(health) {
   const name = /** @type {keyof typeof severities} */ (health.state);
   return html`<a class="health" href="#/">
     ${state(severities[name], labels[name])}
-    <p class="reason">${health.reasons[0]?.text ?? nothing}</p>
+    <p class="reason">${health.reasons[0]?.text ?? (health.warnings > 0 ? plural(health.warnings, "warning") : nothing)}</p>
     <p class="depth"><b>${count(health.messages)}</b> queued, <span class=${health.messages_details.rate > 0.05 ? "grows" : ""}>${change(health.messages_details.rate)}</span></p>
   </a>`;
 }

@@ -83,6 +83,7 @@ const FILES: &[File] = files! {
     "views/overview.js"
     "views/parameters.js"
     "views/policies.js"
+    "views/problems.js"
     "views/publish.js"
     "views/queue.js"
     "views/queues.js"

@@ -133,6 +133,7 @@ kinds! {
         .summary("The network is partitioned: {}")
         .remedy("Check that the inter-node port (25672 by default) is reachable in both directions");
     MISSING_MEMBERS = degraded("missing_members", "the StatefulSet has too few replicas");
+    HALTED_SHARD = degraded("halted_shard", "{} has halted a shard");
     DIVERGED = degraded("diverged", "{} has diverged from the other nodes");
     CORRUPT_STORE = degraded("corrupt_store", "{} has a corrupt store");
     REVERTED_DISK = degraded("reverted_disk", "{} is recovering from a reverted disk")
@@ -159,6 +160,10 @@ kinds! {
     REPLICATION_LAG = degraded("replication_lag", "{} is lagging")
         .summary("Replicas are lagging behind their leaders: {}")
         .remedy("If the lag does not shrink, check the disk and the network of these nodes");
+    CLUSTER_HELD = degraded("cluster_held", "this cluster is held")
+        .summary("This cluster is held: it refuses clients, and runs no links or expiry")
+        .remedy("If it is to become a standby, run `warren standby start PRIMARY`. If it is a restore drill, \
+            leave it held. Only if it is to serve clients and run its shovels, run `warren release`");
     PROMOTION = degraded("promotion", "a promotion is in progress")
         .in_progress();
     STANDBY_MISSING = degraded("standby_missing", "the former primary has not rejoined")

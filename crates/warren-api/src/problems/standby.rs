@@ -7,6 +7,7 @@ use crate::standby::{NORMAL_STANDBY_LAG_MAX_MS, StandbyStatus};
 pub(super) fn check(status: &StandbyStatus, findings: &mut Findings) {
     let peer = status.peer.as_ref().map_or("the other cluster", |peer| &peer.name);
     match (status.state.as_str(), status.stage.as_str()) {
+        ("held", _) => findings.add(kinds::CLUSTER_HELD, String::new()),
         ("fenced", _) => findings.add(kinds::FENCED, peer.to_owned()),
         ("yielding", _) => findings.add_with_remedy(kinds::PROMOTION, None,
             format!("This cluster refuses clients, because a planned promotion of {peer} is in progress"),

@@ -1,4 +1,4 @@
-//! Tests the rules against facts. `tests/commands/test_doctor.py` causes problems on real nodes.
+//! Tests the rules against facts. `tests/commands/test_problems.py` causes problems on real nodes.
 
 use serde_json::json;
 
@@ -75,6 +75,8 @@ const FAULTS: &[(Fault, &str, &str)] = &[
         "standby_copying", "(2 of 9 groups remain)."),
     (|c| c.standby.lag_ms = Some(45_000), "standby_lag", "is 45 s behind"),
     (|c| c.standby.lag_ms = Some(900_000), "standby_blocks_publishers", "15 min behind"),
+    (|c| c.nodes[0].troubles = parsed!([{ "kind": "halted_shard", "text": "a; b" }]), "halted_shard", "n1 has halted"),
+    (|c| c.standby.state = parsed!("held"), "cluster_held", "warren release"),
     (|c| c.standby.state = parsed!("fenced"), "fenced", "east was promoted"),
     (|c| c.standby.state = parsed!("yielding"), "promotion", "promotion of east"),
     (|c| c.standby.stage = parsed!("draining"), "promotion", "planned promotion of this cluster"),

@@ -7,6 +7,7 @@ import { isReadOnly } from "../core/role.js";
 import { href } from "../core/route.js";
 import { RANGES, Samples } from "../core/samples.js";
 import { exportDefinitions, importDefinitions } from "./definitions.js";
+import { problemsCard } from "./problems.js";
 import { standbyCard } from "./standby.js";
 import { bar, card, empty, facts, head, loaded, state } from "../ui/parts.js";
 
@@ -45,14 +46,15 @@ export function overview(context) {
   const sorted = (nodes) => [...nodes].sort((item, other) => Number(item.running) - Number(other.running) || item.name.localeCompare(other.name));
   return {
     title: "Overview",
-    watches: () => ["/overview", GROWING, WAITING, ...(isMonitor ? ["/nodes", "/standby"] : [])],
+    watches: () => ["/overview", GROWING, WAITING, "/warren/problems", ...(isMonitor ? ["/nodes", "/standby"] : [])],
     update: ([all]) => all?.backlog && samples.add(all),
-    view: ([all, growing, waiting, nodes, standby]) => html`
+    view: ([all, growing, waiting, problems, nodes, standby]) => html`
       ${head("Overview", {
         tools: isAdministrator
           ? html`<button @click=${exportDefinitions}>Export definitions</button><button data-write @click=${() => importDefinitions(context.reload)}>Import definitions …</button>`
           : nothing,
       })}
+      ${problemsCard(problems)}
       ${standbyCard(standby)}
       ${loaded(all, ({ object_totals: total, churn_rates: churn, backlog, queue_totals: stored }) => html`
         <nav class="totals" aria-label="global counts">
@@ -109,7 +111,7 @@ const queueList = (found, describe, none) =>
   );
 
 /** @type {Record<string, string>} */
-const HEALTH_ISSUE_LABELS = { low_disk: "Low disk space", low_memory: "Low memory", slow_disk: "Slow disk", slow_node: "Slow to respond", cut_off: "Partitioned", reverted_disk: "Reverted disk", diverged: "Diverged", corrupt_store: "Corrupt store", clock_skew: "Clock skew", split_cluster: "Split cluster", missing_members: "Members missing" };
+const HEALTH_ISSUE_LABELS = { low_disk: "Low disk space", low_memory: "Low memory", slow_disk: "Slow disk", slow_node: "Slow to respond", cut_off: "Partitioned", halted_shard: "Halted shard", reverted_disk: "Reverted disk", diverged: "Diverged", corrupt_store: "Corrupt store", clock_skew: "Clock skew", split_cluster: "Split cluster", missing_members: "Members missing" };
 
 /** @param {any} node */
 function nodeCard(node) {

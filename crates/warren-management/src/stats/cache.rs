@@ -57,6 +57,17 @@ impl QueueCache {
         if let Some(last) = last.as_ref().filter(|last| last.taken_at + age >= requested) {
             return Ok(Arc::clone(last));
         }
+        let snapshot = self.take_snapshot(admin, CountsTimeout::Short).await?;
+        *last = Some(Arc::clone(&snapshot));
+        Ok(snapshot)
+    }
+
+    /// Takes a snapshot without caching it, and without delaying other callers.
+    pub(super) async fn take_snapshot(
+        &self,
+        admin: &dyn Admin,
+        timeout: CountsTimeout,
+    ) -> Result<Arc<Snapshot>, ApiError> {
         let taken_at = Instant::now();
         let directory = self.directory(admin).await?;
         let stream_activity = async {
@@ -67,11 +78,9 @@ impl QueueCache {
             activity.unwrap_or_else(|_| admin.local_stream_activity())
         };
         let (responses, activity) =
-            join(admin.counts(&directory.hosts(None), CountsTimeout::Short), stream_activity).await;
+            join(admin.counts(&directory.hosts(None), timeout), stream_activity).await;
         let stream_consumers = count_by_stream(admin, &activity);
         let build = move || Arc::new(Snapshot::new(taken_at, directory, &responses, &stream_consumers));
-        let snapshot = spawn_blocking(build).await.map_err(|_| ApiError::stopping())?;
-        *last = Some(Arc::clone(&snapshot));
-        Ok(snapshot)
+        spawn_blocking(build).await.map_err(|_| ApiError::stopping())
     }
 }

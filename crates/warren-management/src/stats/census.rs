@@ -23,7 +23,7 @@ pub(crate) struct Snapshot {
     /// The statistics of the queues that have messages, consumers or traffic, or are paused.
     queue_stats: IdMap<QueueStats>,
     /// The hosts that did not respond.
-    unresponsive: Vec<QueueHost>,
+    pub(super) unresponsive: Vec<QueueHost>,
     /// The totals for each virtual host.
     pub(crate) totals: BTreeMap<Arc<str>, Totals>,
     /// The part of `totals` that belongs to queues whose messages wait for consumers.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use warren_api::problems::{DeadLetterTarget, Findings, QueueFacts, kinds};
-use warren_broker::admin::{Admin, CatalogueReader, Role};
+use warren_broker::admin::{Admin, CatalogueReader, CountsTimeout, Role};
 use warren_types::{QueueHost, QueueId};
 
 use crate::stats::cache::QueueCache;
@@ -18,9 +18,13 @@ pub(super) async fn collect(admin: Arc<dyn Admin>, cache: Arc<QueueCache>, max_a
     if admin.standby_role().0 != Role::Primary {
         return Findings::default();
     }
-    // Both steps fail only while the node is stopping.
-    let Ok(snapshot) = cache.snapshot(admin.as_ref(), max_age).await else { return Findings::default() };
+    // These steps fail only while the node is stopping.
+    let Ok(mut snapshot) = cache.snapshot(admin.as_ref(), max_age).await else { return Findings::default() };
     let (reader, leaderless) = (admin.reader(), leaderless_hosts(admin.as_ref()));
+    // A busy leader can miss the UI's short timeout, and its queues must not look healthy for that reason.
+    if leaderless.is_empty() && snapshot.unresponsive.iter().any(|host| matches!(host, QueueHost::Shard(_))) {
+        snapshot = cache.take_snapshot(admin.as_ref(), CountsTimeout::Long).await.unwrap_or(snapshot);
+    }
     spawn_blocking(move || scan(&snapshot, reader.as_ref(), &leaderless)).await.unwrap_or_default()
 }
 
