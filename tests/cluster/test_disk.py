@@ -10,6 +10,7 @@ import pytest
 from chaos.lab import DISK_MODES
 from chaos.lab import HERE as CHAOS
 from kit import amqp
+from kit import problems
 from kit.wait import eventually
 
 QUEUE = "disk"
@@ -199,13 +200,14 @@ def test_a_corrupt_node_is_reported_leads_nothing_and_is_rebuilt_once_that_is_sa
         return "corrupt_store" in [issue["kind"] for issue in node["troubles"]] and leaders == {good.name}
 
     eventually(is_sidelined, "the corrupt node is reported and leads nothing", 90, 0.5)
-    assert "running on a corrupt store" in good.ask("doctor")[1]
+    assert problems.reported(good, "corrupt_store", sick.name)["cure"].startswith("Start the nodes that are down")
+    problems.reported(good, "under_replicated", "(1 of 3)")
     down.start()
     eventually(
         lambda: len(before - ids(cluster)) == 1 and len(ids(cluster)) == 3, "the node is rebuilt", 180, 0.5
     )
     sick.wait_ready()
-    assert "corrupt store" not in good.ask("doctor")[1]
+    problems.cleared(good, "corrupt_store", "under_replicated")
     assert contents(sick) == [*BODIES, b"last"]
 
 

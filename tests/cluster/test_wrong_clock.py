@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from kit import amqp
 from kit import cluster as clusters
+from kit import problems
 from kit.wait import eventually
 
 QUEUES = [f"clock-{n}" for n in range(3)]
@@ -65,10 +66,14 @@ def test_a_leader_whose_clock_jumps_ahead_expires_nothing_and_is_reported(faked)
         "the other nodes lead",
         60,
     )
-    assert "far from the majority's" in good.ask("doctor")[1]
+    assert problems.reported(good, "clock_skew", wrong.name)["cure"].startswith("Correct its clock")
     client = amqp.Client(*good.address).login()
     client.channel(1)
     assert [client.get_all(1, queue) for queue in QUEUES] == [[b"kept"]] * 3
     assert local.get_all(1, "transient") == [b"kept"]
+    # This difference is too small to affect leadership, and only the node that is behind reports it.
+    set_clock(wrong, -20)
+    problems.cleared(good, "clock_skew")
+    problems.reported(good, "clock_difference", f"s behind {good.name}")
     set_clock(wrong, 0)
-    eventually(lambda: not skewed(), "the issue clears", 60)
+    problems.cleared(good, "clock_difference")

@@ -1,5 +1,5 @@
 """`warren doctor` names troubles that are staged on real nodes. Those that cannot be made here, or not soon,
-are staged in `crates/warren-cli/src/operator/doctor/tests.rs`."""
+are staged in `crates/warren-api/src/problems/tests.rs`."""
 
 from kit import amqp
 from kit import cluster as clusters

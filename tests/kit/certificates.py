@@ -6,7 +6,7 @@ import subprocess
 class Authority:
     """Signs certificates; `path` is its own."""
 
-    def __init__(self, directory, name="tests"):
+    def __init__(self, directory, name="tests", days=30):
         self.directory, self.name = directory, name
         self.path, self._key = directory / f"{name}-ca.pem", directory / f"{name}-ca.key"
         _openssl(
@@ -18,7 +18,7 @@ class Authority:
             "ec_paramgen_curve:prime256v1",
             "-nodes",
             "-days",
-            "30",
+            days,
             "-subj",
             f"/CN={name}",
             "-keyout",
@@ -27,7 +27,7 @@ class Authority:
             self.path,
         )
 
-    def issue(self, file_name, subject, san="DNS:localhost,IP:127.0.0.1", kind="ec"):
+    def issue(self, file_name, subject, san="DNS:localhost,IP:127.0.0.1", kind="ec", days=30):
         """(certificate, key) for a subject as `/O=Example/CN=client`."""
         certificate, key = (self.directory / f"{file_name}.{end}" for end in ("pem", "key"))
         request, extensions = (self.directory / f"{file_name}.{end}" for end in ("csr", "ext"))
@@ -49,7 +49,7 @@ class Authority:
             self._key,
             "-CAcreateserial",
             "-days",
-            "30",
+            days,
             "-extfile",
             extensions,
             "-out",

@@ -9,6 +9,7 @@ import urllib.request
 from kit import standby as pairs
 from kit.cluster import ROOT
 from kit.http import http
+from kit.problems import cleared, commands, reported, run
 from kit.wait import eventually
 
 SERVING = ["/health/serving", "/api/health/checks/ready-to-serve-clients", "/api/health/checks/is-in-service"]
@@ -56,7 +57,9 @@ def epochs(node):
     return {name: value for name, value in metrics(node).items() if name.startswith("standby_epoch")}
 
 
-def test_both_clusters_report_the_lag_a_lost_link_and_a_failover(binary, tmp_path):
+def test_both_clusters_report_the_lag_a_lost_link_and_a_failover(binary, tmp_path, monkeypatch):
+    # A rejoin writes its file to the working directory.
+    monkeypatch.chdir(tmp_path)
     with (
         pairs.cluster(binary, tmp_path / "east", size=1, shards=2) as primary,
         pairs.cluster(binary, tmp_path / "west", size=1, shards=2) as standby,
@@ -92,6 +95,7 @@ def test_both_clusters_report_the_lag_a_lost_link_and_a_failover(binary, tmp_pat
         found = metrics(west)
         assert found["standby_connected"] == 0 and found["standby_lag_seconds"] > 1
         pairs.promote(standby, force=True)
+        cleared(west, "primary_unreachable")
         check_probes(west, serves=True)
         wait_for_problem(west, "has no standby.*rejoin")
         assert "standby_lag_seconds" not in metrics(west)
@@ -102,3 +106,8 @@ def test_both_clusters_report_the_lag_a_lost_link_and_a_failover(binary, tmp_pat
         check_probes(east, serves=False)
         assert metrics(east)['standby_role{role="fenced"}'] == 1
         assert epochs(west) == {name: epoch + 1 for name, epoch in epochs(east).items()}
+
+        (rejoin,) = commands(reported(east, "fenced"), PRIMARY=pairs.url(west, "guest:guest"))
+        run(east, rejoin)
+        cleared(east, "fenced", "standby_copying")
+        cleared(west, "standby_missing", "standby_copying")

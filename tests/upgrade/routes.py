@@ -98,6 +98,7 @@ READ = [
     "/extensions",
     "/warren/shards",
     "/warren/upgrade",
+    "/warren/problems",
     "/warren/verdict",
     "/standby",
     "/warren/queues",

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 from kit import standby
+from kit import problems
 from kit.http import http
 from kit.releases import small_cluster
 from kit.wait import eventually
@@ -95,6 +96,11 @@ def test_without_a_hold_the_last_node_enables_the_new_format(binary, previous_re
         use_features_of_the_new_format(first)
         with connect(last) as connection:
             assert numbers(take(connection.channel(), "jobs")) == [7]
+
+        # The old node has no list of problems, so `doctor` computes one.
+        problems.run(first, ["warren", "queues", "pause", "jobs"])
+        problems.reported(first, "paused_queues", "jobs")
+        problems.fix(last, "paused_queues", "jobs", QUEUE="jobs")
 
         def finalize_names_the_old_node():
             status, output = first.ask("upgrade", "finalize", "--timeout", "2")

@@ -329,6 +329,8 @@ def test_a_failover_is_seen_while_it_happens(desk, cluster, shop):
     expect(page.locator(".health")).to_contain_text("n3 is unreachable")
     # Everything can be looked at and changed meanwhile.
     expect(page.locator("main")).to_contain_text("All shards have a leader")
+    page.locator(".health").click()
+    expect(page.locator(".problems")).to_contain_text("Nodes are down or unreachable: n3.")
     for address, title in [
         ("", "Overview"),
         ("queues", "Queues"),

@@ -1,0 +1,167 @@
+"""Each test causes a problem, sees another node report it, follows the remedy, and sees it clear."""
+
+import re
+import shlex
+import signal
+import urllib.request
+
+import pytest
+from kit import amqp, problems
+from kit import cluster as clusters
+from kit.certificates import Authority
+from kit.http import http
+from kit.wait import eventually
+
+pytestmark = pytest.mark.limit(300)
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory):
+    return Authority(tmp_path_factory.mktemp("ca"), days=365)
+
+
+@pytest.fixture(scope="module")
+def nodes(binary, tmp_path_factory, authority):
+    """Three nodes that authenticate with certificates. The last one's expires in a week."""
+    cluster = clusters.Cluster(binary, tmp_path_factory.mktemp("three"), secured=False)
+    for node, days in zip(cluster.nodes, (365, 365, 7), strict=True):
+        certificate, key = authority.issue(node.name, "/CN=node", days=days)
+        node.options = [
+            *("--shards", "2", "--cluster-tls-ca", str(authority.path)),
+            *("--cluster-tls-cert", str(certificate), "--cluster-tls-key", str(key)),
+        ]
+    with cluster:
+        yield cluster.nodes
+
+
+def wait_for_metric(node, kind, value):
+    def probe():
+        with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics_port}/metrics", timeout=30) as response:
+            return re.search(rf'warren_problems{{kind="{kind}",.*}} {value}\n', response.read().decode())
+
+    eventually(probe, f"the metric of {kind} is {value}", 60, 0.2)
+
+
+def put(node, path, body):
+    eventually(lambda: http(node, "PUT", path, body)[0] in (201, 204), f"PUT {path}")
+
+
+def test_every_node_reports_an_expiring_cluster_certificate(nodes, authority):
+    first, _, last = nodes
+    found = [problems.reported(node, "certificate_expiring", "n3.pem on n3") for node in nodes]
+    assert found == [found[0]] * 3 and found[0]["count"] == 1 and "SIGHUP" in found[0]["cure"]
+    wait_for_metric(first, "certificate_expiring", 1)
+    status, check = http(last, "GET", "/health/checks/certificate-expiration/1/months")
+    assert (status, check["expired"][0]["protocol"]) == (503, "clustering")
+    authority.issue(last.name, "/CN=node", days=365)
+    last.process.send_signal(signal.SIGHUP)
+    problems.cleared(first, "certificate_expiring")
+    wait_for_metric(first, "certificate_expiring", 0)
+
+
+def test_stopped_queues_are_reported_and_the_remedies_lose_nothing(nodes):
+    first, other, _ = nodes
+    client = amqp.Client(*first.address).login()
+    client.confirm_channel(1)
+    arguments = {
+        "x-group-by": "routing-key",
+        "x-group-on-failure": "hold",
+        "x-dead-letter-exchange": "amq.fanout",
+    }
+    client.declare(1, "jobs", durable=True, arguments=arguments)
+    client.declare(1, "failed", durable=True)
+    client.call(1, "queue.bind", queue="failed", exchange="amq.fanout")
+    client.publish_confirmed(1, "", "jobs", b"1", b"2")
+
+    def take(no_ack):
+        return eventually(lambda: client.get(1, "jobs", no_ack), "a message is ready")
+
+    client.send(1, "basic.reject", delivery_tag=take(False).delivery_tag, requeue=False)
+    problems.reported(other, "unread_dead_letters", "failed (1 message)")
+    reason = {"state": "degraded", "text": "message groups are held"}
+    eventually(lambda: reason in http(other, "GET", "/warren/verdict")[1]["reasons"], "the badge shows it")
+    problems.fix(other, "held_groups", "jobs", QUEUE="jobs", DEAD_LETTER_QUEUE="failed", KEY="jobs")
+    problems.cleared(other, "unread_dead_letters")
+    problems.run(first, ["warren", "queues", "pause", "jobs"])
+    problems.fix(other, "paused_queues", "jobs", QUEUE="jobs")
+    assert [take(True).body, take(True).body] == [b"1", b"2"]
+    client.close()
+
+
+def test_a_policy_conflict_of_an_idle_queue_follows_the_policy(nodes):
+    first, other, _ = nodes
+    put(first, "/queues/%2F/ranked", {"durable": True, "arguments": {"x-max-priority": 5}})
+    problems.cleared(other, "policy_conflict")
+    put(first, "/policies/%2F/groups", {"pattern": "^ranked", "definition": {"group-by": "routing-key"}})
+    assert "narrow its pattern" in problems.reported(other, "policy_conflict", "ranked")["cure"]
+    put(first, "/policies/%2F/groups", {"pattern": "^ranked-", "definition": {"group-by": "routing-key"}})
+    problems.cleared(other, "policy_conflict")
+
+
+def test_a_dead_shovel_is_named_only_to_monitors_of_its_vhost(nodes, shell):
+    first, other, _ = nodes
+    source = f"amqp://guest:guest@127.0.0.1:{first.amqp_port}/east"
+    shovel = {"src-uri": source, "src-queue": "a", "dest-uri": "amqp://", "dest-queue": "b"}
+    put(first, "/parameters/shovel/%2F/from-east", {"value": {**shovel, "reconnect-delay": 600}})
+    for node in nodes:
+        problem = problems.reported(node, "link_failing", "shovel from-east")
+    assert "guest:guest" not in problem["trouble"]
+
+    def seen_by(user):
+        status, found = http(other, "GET", "/warren/problems", user=f"{user}:secret")
+        assert status == 200
+        return "link_failing" in str(found), "from-east" in str(found)
+
+    put(other, "/users/outsider", {"password": "secret", "tags": "monitoring"})
+    put(other, "/users/tenant", {"password": "secret", "tags": "management"})
+    put(other, "/permissions/%2F/tenant", {"configure": "", "write": "", "read": ""})
+    eventually(lambda: seen_by("tenant") == (True, False), "a tenant sees no details")
+    assert seen_by("outsider") == (False, False)
+
+    put(first, "/vhosts/east", {})
+    restart = shlex.join(problems.commands(problem, NAME="from-east", ID="")[0])
+    eventually(lambda: shell(restart, other).status == 0, "the shovel is restarted")
+    eventually(lambda: http(other, "GET", "/shovels")[1][0]["state"] == "running", "the shovel runs", 60)
+    problems.cleared(other, "link_failing")
+    http(first, "DELETE", "/parameters/shovel/%2F/from-east")
+
+
+def test_forgotten_maintenance_is_reported(nodes, shell):
+    first, other, _ = nodes
+    problems.run(first, ["warren", "upgrade", "hold"])
+    problems.fix(other, "upgrade_hold")
+    problems.run(first, ["warren", "nodes", "drain", "n1"])
+    problems.fix(other, "node_drained", "n1", NODE="n1")
+    assert shell("rabbitmqctl stop_app", first).status == 0
+    start = problems.commands(problems.reported(other, "listeners_suspended", "n1"))[0]
+    assert shell(shlex.join(start), first).status == 0
+    problems.cleared(other, "listeners_suspended")
+
+
+def test_a_lost_majority_is_restarted_and_a_lost_node_is_replaced(nodes):
+    first, second, third = nodes
+    problems.cleared(first, "replicas_moving", "not_ready")
+    second.kill()
+    third.kill()
+    assert problems.reported(first, "majority_lost")["cure"].startswith("Start the missing nodes")
+    assert "replace" not in problems.reported(first, "node_down", "n2, n3")["cure"]
+    wait_for_metric(first, "node_down", 2)
+    second.start()
+    problems.cleared(first, "majority_lost", "leaderless_shards", "unavailable_queues", "not_ready")
+    problems.reported(second, "under_replicated", "(2 of 3)")
+    down = eventually(
+        lambda: "add a new node" in (one := problems.reported(first, "node_down", "n3"))["cure"] and one,
+        "a replacement is advised",
+    )
+    first.cluster.add_node(options=first.options).wait_ready()
+    problems.run(first, *problems.commands(down, NODE="n3"))
+    problems.cleared(second, "node_down", "under_replicated", "node_leaving", "replicas_moving")
+
+
+def test_a_held_cluster_is_reported_until_it_is_released(binary, tmp_path):
+    cluster = clusters.Cluster(binary, tmp_path, size=1)
+    (node,) = cluster.nodes
+    node.options = ["--standby", "--shards", "1"]
+    with cluster:
+        problems.run(node, problems.commands(problems.reported(node, "cluster_held"), PRIMARY="")[-1])
+        problems.cleared(node, "cluster_held")

@@ -1,0 +1,57 @@
+"""Reads the list of problems with `warren doctor`, and runs the remedies that it prints."""
+
+import json
+import re
+import shlex
+
+from kit.wait import eventually
+
+
+def listed(node):
+    """The problems by kind."""
+    return {problem["kind"]: problem for problem in json.loads(node.ask("doctor", "--output", "json")[1])}
+
+
+def reported(node, kind, text=""):
+    """Waits for a problem whose summary contains `text`, and returns it."""
+
+    def probe():
+        found = listed(node)
+        assert kind in found and text in found[kind]["trouble"], found
+        return found[kind]
+
+    return eventually(probe, f"{node.name} reports {kind} with {text!r}", 60, 0.2)
+
+
+def cleared(node, *kinds):
+    def probe():
+        found = listed(node)
+        assert not found.keys() & {"query_failed", *kinds}, found
+        return True
+
+    eventually(probe, f"{node.name} no longer reports {kinds}", 90, 0.2)
+
+
+def commands(problem, **values):
+    """The commands in a remedy, each as a list of words, with `values` in place of the words in capitals."""
+    lines = re.findall(r"`((?:warren|rabbitmq)[^`]*)`", problem["cure"])
+    assert lines, problem
+    return [[values[word] if word.isupper() else word for word in shlex.split(line)] for line in lines]
+
+
+def run(node, command):
+    """Runs a `warren` command, again if it meets an election."""
+
+    def probe():
+        status, output = node.ask(*command[1:])
+        assert status == 0, output
+        return True
+
+    eventually(probe, f"{command} succeeds", 60, 0.5)
+
+
+def fix(node, kind, text="", **values):
+    """Waits for a problem, runs every command of its remedy, and waits until the problem has cleared."""
+    for command in commands(reported(node, kind, text), **values):
+        run(node, command)
+    cleared(node, kind)
