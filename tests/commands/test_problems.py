@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import shutil
 import signal
 import urllib.request
 
@@ -136,6 +137,26 @@ def test_forgotten_maintenance_is_reported(nodes, shell):
     start = problems.commands(problems.reported(other, "listeners_suspended", "n1"))[0]
     assert shell(shlex.join(start), first).status == 0
     problems.cleared(other, "listeners_suspended")
+
+
+def test_a_reverted_disk_is_reported_as_a_repair_in_progress(nodes, tmp_path):
+    first, second, third = nodes
+    problems.cleared(first, "replicas_moving", "not_ready")
+    third.stop()
+    shutil.copytree(third.data_path, tmp_path / "snapshot", ignore=shutil.ignore_patterns("*.sock"))
+    third.start()
+    third.wait_ready()
+    second.stop()
+    # Only the first and the third node store this change.
+    put(first, "/vhosts/after-the-snapshot", {})
+    third.kill()
+    shutil.rmtree(third.data_path)
+    shutil.move(tmp_path / "snapshot", third.data_path)
+    third.start()
+    problem = problems.reported(first, "reverted_disk", "n3")
+    assert problem["in_progress"] and problem["cure"].startswith("Start the nodes that are down")
+    second.start()
+    problems.cleared(first, "reverted_disk", "under_replicated", "not_ready")
 
 
 def test_a_lost_majority_is_restarted_and_a_lost_node_is_replaced(nodes):
