@@ -109,6 +109,8 @@ def test_a_standby_keeps_its_data_when_the_primary_is_reverted(binary, tmp_path)
                 cluster, lambda status: "gone backwards" in str(status["error"]), "it is reported"
             )
 
+        # The primary can rejoin even after it has given up its standby.
+        standby.succeed(east, "remove")
         standby.promote(west, force=True)
         standby.rejoin(east, west, tmp_path / "saved")
         standby.succeed(west, "replay", tmp_path / "saved")

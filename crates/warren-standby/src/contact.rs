@@ -33,6 +33,14 @@ pub fn may_be_superseded(own: &Pairing) -> bool {
     own.peer.is_some() && own.succession.as_ref().is_none_or(|succession| succession.attempt != 0)
 }
 
+/// Returns the lag above which this cluster blocks publishers. The limit applies once the peer has a cut, which it has
+/// from the start after a planned promotion.
+#[must_use]
+pub fn enforced_max_lag_ms(own: &Pairing) -> Option<u64> {
+    let has_cut = own.has_cut || own.succession.as_ref().is_some_and(|succession| succession.attempt != 0);
+    (own.role() == Role::Primary && has_cut && own.max_lag_ms > 0).then_some(own.max_lag_ms)
+}
+
 #[cfg(test)]
 mod tests {
     use warren_proto::standby::{Peer, Succession};
@@ -42,6 +50,16 @@ mod tests {
     fn successor(epoch: u64, attempt: u64) -> Announcement {
         let succession = Some(Succession { attempt, ..Succession::default() });
         Announcement { epoch, succession, ..Announcement::default() }
+    }
+
+    #[test]
+    fn the_maximum_lag_applies_at_once_after_a_planned_promotion_only() {
+        let promoted = |attempt| Pairing {
+            max_lag_ms: 5,
+            succession: successor(2, attempt).succession,
+            ..Pairing::default()
+        };
+        assert_eq!([1, 0].map(|attempt| enforced_max_lag_ms(&promoted(attempt))), [Some(5), None]);
     }
 
     #[test]

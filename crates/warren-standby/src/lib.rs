@@ -14,7 +14,7 @@ mod phase;
 mod salvage;
 mod staging;
 
-pub use contact::{may_be_superseded, react};
+pub use contact::{enforced_max_lag_ms, may_be_superseded, react};
 pub use follower::{Decision, Follower, RESPONSE_BYTES};
 pub use phase::{Phase, Service, ShardDuty};
 pub use salvage::{flag_redelivered, salvage};

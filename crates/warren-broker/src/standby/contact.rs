@@ -11,7 +11,7 @@ use tracing::{debug, info, warn};
 use warren_proto::standby::remote_request::Kind;
 use warren_proto::standby::{Announcement, Encoding as _, Pairing, RemoteRequest, Role};
 use warren_rpc::remote::RemoteClient;
-use warren_standby::react;
+use warren_standby::{enforced_max_lag_ms, react};
 use warren_types::GroupId;
 
 use super::state::StandbyNode;
@@ -151,13 +151,10 @@ pub(super) async fn enforce_max_lag(standby: Arc<StandbyNode>) {
     let mut revisions = standby.broker.catalogue().revision();
     let (mut unlimited, mut was_exceeded) = (Instant::now(), false);
     loop {
-        let limit = standby.broker.catalogue().read().pairing().and_then(|pairing| {
-            // After a planned promotion, the other cluster has the final cut.
-            let has_cut =
-                pairing.has_cut || pairing.succession.as_ref().is_some_and(|swap| swap.attempt != 0);
-            let applies = pairing.role() == Role::Primary && has_cut && pairing.max_lag_ms > 0;
-            applies.then_some((pairing.epoch, Duration::from_millis(pairing.max_lag_ms)))
-        });
+        let limit =
+            standby.broker.catalogue().read().pairing().and_then(|pairing| {
+                Some((pairing.epoch, Duration::from_millis(enforced_max_lag_ms(pairing)?)))
+            });
         let is_exceeded = limit.is_some_and(|(epoch, limit)| {
             let report = standby.state.report.lock().clone();
             let report = report.filter(|report| report.epoch == epoch && report.report.cut_ms != 0);
