@@ -158,7 +158,7 @@ objects! {
         pub reasons: Vec<HealthReason>,
         /// The number of other problems.
         pub warnings: u64,
-        /// Messages that are ready, unacknowledged or waiting for a retry, excluding streams.
+        /// Messages that are ready, unacknowledged or waiting for a retry, excluding streams and internal queues.
         pub messages: u64,
         /// The rate of change of `messages`.
         pub messages_details: Rate,

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use warren_broker::admin::{Counts, QueueCounters};
 use warren_types::{QueueHost, QueueId};
 
-use super::directory::{Directory, Entry};
+use super::directory::Directory;
 use super::id_map::IdMap;
 
 /// Maximum age of the counts that the UI shows.
@@ -105,9 +105,7 @@ pub(crate) struct Totals {
     pub(crate) ready: u64,
     pub(crate) unacked: u64,
     pub(crate) retrying: u64,
-    /// Messages in streams, which retain consumed messages.
-    pub(crate) in_streams: u64,
-    /// The change in the number of messages per second, excluding streams.
+    /// The change in the number of messages per second.
     pub(crate) growth: f64,
     pub(crate) total: QueueCounters,
     /// The part of `total` that earlier leaders counted.
@@ -121,11 +119,8 @@ impl Totals {
         self.ready + self.unacked + self.retrying
     }
 
-    fn add(&mut self, counts: &Counts, stats: &QueueStats, entry: &Entry<'_>) {
-        match entry.class.is_stream() {
-            true => self.in_streams += stats.messages(),
-            false => self.growth += f64::from(stats.growth()),
-        }
+    fn add(&mut self, counts: &Counts, stats: &QueueStats) {
+        self.growth += f64::from(stats.growth());
         self.consumers += u64::from(counts.consumers);
         self.ready += counts.ready;
         self.unacked += counts.unacked;
@@ -142,7 +137,6 @@ impl Totals {
         self.ready += other.ready;
         self.unacked += other.unacked;
         self.retrying += other.retrying;
-        self.in_streams += other.in_streams;
         self.growth += other.growth;
         self.total = self.total.saturating_add(other.total);
         self.inherited = self.inherited.saturating_add(other.inherited);
@@ -177,9 +171,9 @@ impl Snapshot {
                 let mut stats = idle;
                 if let Some(counts) = counted.get(&entry.id) {
                     stats = QueueStats::of(counts);
-                    sum.add(counts, &stats, &entry);
+                    sum.add(counts, &stats);
                     if entry.has_backlog() {
-                        backlog.add(counts, &stats, &entry);
+                        backlog.add(counts, &stats);
                     }
                     if counts.recent != QueueCounters::default() && active_queues.len() < ACTIVE_QUEUES_MAX {
                         active_queues.push(**counts);

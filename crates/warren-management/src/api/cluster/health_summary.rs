@@ -7,7 +7,6 @@ use crate::api::ApiRequest;
 use crate::api::health::paired_role;
 use crate::error::ApiError;
 use crate::response::reply::Reply;
-use crate::stats::Totals;
 
 impl ApiRequest<'_> {
     pub(crate) async fn problems(&self) -> Reply {
@@ -17,8 +16,7 @@ impl ApiRequest<'_> {
     pub(crate) async fn health_summary(&self) -> Result<Reply, ApiError> {
         let (snapshot, problems) = tokio::join!(self.snapshot(), self.visible_problems());
         let snapshot = snapshot?;
-        let visible = snapshot.totals.iter().filter(|(vhost, _)| self.caller.can_see(vhost));
-        let totals = visible.fold(Totals::default(), |sum, (_, one)| sum.saturating_add(one));
+        let backlog = snapshot.backlog(|vhost| self.caller.is_monitor() || self.caller.can_see(vhost));
         let (warnings, others): (Vec<Problem>, Vec<Problem>) =
             problems.into_iter().partition(|problem| problem.severity == Severity::Warning.as_str());
         Ok(Reply::document(&ClusterHealth {
@@ -30,9 +28,8 @@ impl ApiRequest<'_> {
             warnings: warnings.len() as u64,
             cluster: self.admin.cluster_name(),
             role: paired_role(self.admin),
-            // Streams retain consumed messages, so they are not part of the backlog.
-            messages: totals.messages().saturating_sub(totals.in_streams),
-            messages_details: Rate::new(totals.growth),
+            messages: backlog.messages(),
+            messages_details: Rate::new(backlog.growth),
         }))
     }
 
