@@ -218,9 +218,24 @@ def test_streams_and_internal_queues_are_no_backlog(desk, node, channel, queue):
         internal, *_ = eventually(unconsumed_internal_queues, "MQTT has stored its state")
         page = desk.open("queues", "Queues")
         expect(row(page, internal)).to_contain_text("internal")
+        # The legend shows the values under the pointer.
+        page.mouse.move(0, 0)
         desk.open("", "Overview")
         backlogs = page.locator(".card").filter(has_text="Backlogs without consumers")
         expect(backlogs.locator("li a")).to_have_text([queue])
         expect(page.locator("main")).to_contain_text(re.compile(r"Not counted: \d+ messages"))
         expect(page.locator(".line-ready b")).to_have_text("3")
         expect(page.locator(".health .depth b")).to_have_text("3")
+
+
+def test_a_chart_keeps_its_live_value_when_the_history_arrives_later(desk):
+    last = desk.page.evaluate("""async () => {
+        const { Samples } = await import("./core/samples.js");
+        const fields = [{ name: "messages_ready" }];
+        const samples = new Samples("/overview", fields, [], () => {});
+        const loading = samples.show(60);
+        samples.add({ messages_ready: 4711 });
+        await loading;
+        return samples.plot(fields).values[0].at(-1);
+    }""")
+    assert last == 4711

@@ -62,7 +62,7 @@ export async function findAgain(listed, { whole = false } = {}) {
 }
 
 /** @param {Message} message */
-export const goneError = ({ position }) => new Error(`Message #${position} is gone. It was consumed, deleted or moved after it was listed.`);
+export const goneError = ({ position, due_at }) => new Error(`Message #${position} is gone. It ${due_at ? "became due, or was deleted" : "was consumed, deleted"} or moved after it was listed.`);
 
 /** Sends a request that names a listed message by its position, or throws if the message is gone.
  * @param {Message} listed

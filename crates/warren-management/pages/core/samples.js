@@ -29,6 +29,7 @@ const findContainer = (document, name) => [document?.backlog, document?.message_
 export class Samples {
   /** @type {number[]} */ times = [];
   /** @type {Map<string, (number | null)[]>} */ #values = new Map();
+  /** @type {unknown} */ #latest;
   #step = 2;
   range = 0;
   #path;
@@ -60,7 +61,6 @@ export class Samples {
     const query = ["lengths", "msg_rates"].map((kind) => `${kind}_age=${range}&${kind}_incr=${step}`).join("&");
     const document = await get(`${this.#path}?${query}`).catch(() => null);
     if (loading !== this.#loading || !document) return;
-    // The server's samples include the live updates that arrived in the meantime.
     this.times = [];
     this.#values.clear();
     for (const { name } of this.#fields) {
@@ -75,12 +75,15 @@ export class Samples {
       if (samples.length > this.times.length) this.times = samples.map(({ timestamp }) => timestamp / 1000);
       this.#values.set(name, values);
     }
+    // The newest sample can be seconds old, and no live update follows while nothing changes.
+    this.add(this.#latest ?? document);
     this.#refresh();
   }
 
   /** Adds a live update. It replaces the last point until that point's interval has ended.
    * @param {any} document */
   add(document) {
+    this.#latest = document;
     const now = Date.now() / 1000;
     const last = this.times.length - 1;
     const isNew = last < 1 || now - (this.times[last - 1] ?? 0) >= this.#step * 1.5;
