@@ -13,9 +13,6 @@ use super::format::Key;
 use super::open::DirectAccess;
 use crate::{StoreError, simulated};
 
-/// The number of segments above which the file system is synced first, so that it writes all of them at once.
-const SEPARATE_SYNCS_MAX: usize = 8;
-
 /// One segment of a stream. A clone keeps the files from being deleted, so readers and snapshots need no lock.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
@@ -52,7 +49,7 @@ impl Segment {
         StoreError::CorruptState { group: GroupId::from(self.files.shard), what: "a stream's segment file" }
     }
 
-    fn sync(&self) -> io::Result<()> {
+    pub(super) fn sync(&self) -> io::Result<()> {
         self.paths().into_iter().try_for_each(|(path, _)| File::open(path)?.sync_data())
     }
 
@@ -135,22 +132,6 @@ impl SegmentDirectory {
         directories
             .try_for_each(|path| File::open(path)?.sync_all())
             .map_err(StoreError::io("sync the streams' directory"))
-    }
-
-    /// Makes the contents of segments durable.
-    pub(crate) fn sync_segments(&self, segments: &[&Segment]) -> Result<(), StoreError> {
-        if simulated::is_on() {
-            return Ok(());
-        }
-        let failed = StoreError::io("sync the streams' segments");
-        if segments.len() > SEPARATE_SYNCS_MAX {
-            File::open(&self.path)
-                .and_then(|directory| Ok(rustix::fs::syncfs(directory)?))
-                .map_err(&failed)?;
-        }
-        // `syncfs` alone proves nothing. It reports no failed write before Linux 5.8, and later none that another
-        // caller has already seen.
-        segments.iter().try_for_each(|segment| segment.sync()).map_err(failed)
     }
 
     /// Deletes the files that are not listed, which a crash has left behind. Returns an error if a listed one is missing

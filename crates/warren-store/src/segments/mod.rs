@@ -10,9 +10,11 @@ mod locate;
 mod open;
 mod read;
 mod salvage;
+mod sync;
 mod write;
 
 pub(crate) use self::files::{Segment, SegmentDirectory};
 pub(crate) use self::format::{Frame, Seek};
 pub use self::locate::LocatedChunk;
+pub(crate) use self::sync::SegmentSync;
 pub(crate) use self::write::Appender;

@@ -5,7 +5,7 @@ use warren_types::{Position, QueueId};
 
 use crate::StoreError;
 use crate::segments::format::Key;
-use crate::segments::{Appender, Frame, Segment, SegmentDirectory};
+use crate::segments::{Appender, Frame, Segment, SegmentDirectory, SegmentSync};
 use crate::shard::{LoggedRun, Stream};
 
 /// The memory that buffered frames may hold before they are written.
@@ -97,6 +97,10 @@ impl Flush {
         directory: &SegmentDirectory,
         read_entry: impl Fn(u64) -> Result<Vec<EnqueuedMessage>, StoreError>,
     ) -> Result<Vec<Flushed>, StoreError> {
+        if self.streams.is_empty() {
+            return Ok(Vec::new());
+        }
+        let sync = SegmentSync::begin(directory);
         let mut buffered = 0;
         for runs in self.runs.chunk_by(|a, b| a.run.entry == b.run.entry) {
             let Some(first) = runs.first() else { continue };
@@ -116,7 +120,7 @@ impl Flush {
         // If everything is written first, the file system can commit the metadata of all files at once.
         self.streams.iter_mut().try_for_each(|(_, appender)| appender.write())?;
         let written: Vec<_> = self.streams.iter().flat_map(|(_, appender)| appender.segments()).collect();
-        directory.sync_segments(&written)?;
+        sync.finish(&written)?;
         if self.streams.iter().any(|(_, appender)| appender.has_new_files()) {
             directory.sync()?;
         }

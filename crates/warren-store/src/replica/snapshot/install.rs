@@ -16,7 +16,7 @@ use crate::replica::checkpoint::{BatchBuilder, put_progress};
 use crate::replica::segment_store::SegmentStore;
 use crate::replica::segment_store::values::{decode_meta, encode_stream};
 use crate::replica::state::{Inner, LockedState, read_state};
-use crate::segments::{Appender, Frame, Segment};
+use crate::segments::{Appender, Frame, Segment, SegmentSync};
 use crate::shard::StreamMeta;
 
 /// Maximum size of an item that a receiver accepts, well above the largest message.
@@ -39,6 +39,7 @@ pub struct SnapshotWriter {
     pending_bytes: usize,
     /// The stream whose frames are arriving.
     stream: Option<(QueueId, StreamMeta, Appender)>,
+    sync: SegmentSync,
     /// That stream's segments which were taken over from the replica's old state.
     kept: Vec<Segment>,
     /// The segments of the earlier streams.
@@ -64,6 +65,7 @@ impl SnapshotWriter {
             pending: Vec::new(),
             pending_bytes: 0,
             stream: None,
+            sync: SegmentSync::begin(&replica.directory),
             kept: Vec::new(),
             segments: Vec::new(),
             finished: false,
@@ -122,7 +124,7 @@ impl SnapshotWriter {
         let segments = SegmentStore::load(&replica.rocks, self.space, &replica.directory, &mut state)?;
         if !state.streams.is_empty() {
             replica.rocks.mark_streams()?;
-            replica.directory.sync_segments(&segments.all().collect::<Vec<_>>())?;
+            self.sync.finish(&segments.all().collect::<Vec<_>>())?;
             replica.directory.sync()?;
         }
         let _one_at_a_time = replica.checkpoint.lock();

@@ -255,7 +255,7 @@ fn a_damaged_segment_is_reported_and_never_read_as_data() {
 }
 
 #[test]
-fn a_checkpoint_of_many_streams_fails_if_one_file_cannot_be_synced() {
+fn a_checkpoint_of_many_streams_fails_if_their_files_cannot_be_synced() {
     let dir = tempfile::tempdir().unwrap();
     let mut world = TestReplica::open(dir.path());
     let streams: Vec<_> = (1..=20).map(QueueId).collect();
@@ -263,9 +263,10 @@ fn a_checkpoint_of_many_streams_fails_if_one_file_cannot_be_synced() {
     world.ops([enqueue(1, 1, &[(&streams[..], "first")])]);
     world.checkpoint(0);
     // This device accepts writes but no sync, and `syncfs` does not report that.
-    let segment = files(dir.path()).pop().unwrap();
-    std::fs::remove_file(&segment).unwrap();
-    std::os::unix::fs::symlink("/dev/null", &segment).unwrap();
+    for file in files(dir.path()) {
+        std::fs::remove_file(&file).unwrap();
+        std::os::unix::fs::symlink("/dev/null", &file).unwrap();
+    }
     world.ops([enqueue(1, 2, &[(&streams[..], "second")])]);
     let error = world.replica.checkpoint_part(LogIndex(0), &mut { usize::MAX }).map(drop).unwrap_err();
     assert!(error.to_string().contains("failed to sync"), "{error}");
