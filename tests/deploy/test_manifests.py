@@ -482,7 +482,9 @@ def test_the_standby_job_pairs_once_and_does_nothing_after_a_promotion(render, b
             pairs.command(west, "start", secrets["east", "url"], *wrong, *login)
         ) as attempt:
             try:
-                eventually(lambda: west.nodes[0].http("/health/ready")["role"] == "standby", "it is a standby")
+                eventually(
+                    lambda: west.nodes[0].http("/health/ready")["role"] == "standby", "it is a standby"
+                )
             finally:
                 attempt.kill()
         status, output = run_job()

@@ -77,10 +77,16 @@ def test_a_held_restore_is_read_and_exported_and_runs_nothing_until_it_is_releas
             consumer.consume(1, "outbox")
             consumer.consume(1, "expiring")
             for queue, arguments in queues.items():
-                fill(live, queue, bodies, arguments, priority=3, expiration="3000" if queue == "expiring" else None)
-            expired_at = time.time() + 3
+                ttl = {"expiration": "5000"} if queue == "expiring" else {}
+                fill(live, queue, bodies, arguments, priority=3, **ttl)
+            expired_at = time.time() + 5
             consumer.deliveries(6)
-            shovel = {"src-uri": "amqp://", "src-queue": "outbox", "dest-uri": "amqp://", "dest-queue": "plain"}
+            shovel = {
+                "src-uri": "amqp://",
+                "src-queue": "outbox",
+                "dest-uri": "amqp://",
+                "dest-queue": "plain",
+            }
             assert http(node, "PUT", "/parameters/shovel/%2F/out", {"value": shovel})[0] < 300
             assert node.ask("backup", str(tmp_path / "backup"))[0] == 0
         command = [binary, "restore", tmp_path / "backup", "--hold", "--data-dir", drill.nodes[0].data_path]
@@ -91,7 +97,9 @@ def test_a_held_restore_is_read_and_exported_and_runs_nothing_until_it_is_releas
             drill.add_node().wait_ready()
             assert_held(drill)
             for reader in drill.nodes:
-                assert {queue: payloads(browse(reader, queue)) for queue in queues} == dict.fromkeys(queues, bodies)
+                assert {queue: payloads(browse(reader, queue)) for queue in queues} == dict.fromkeys(
+                    queues, bodies
+                )
             assert payloads(browse(reader, "log", "from=1&count=1")) == bodies[1:2]
             assert payloads(browse(reader, "log", "from_time=1")) == bodies
             assert payloads(browse(reader, "plain", "search=message-2")) == bodies[2:]
