@@ -10,13 +10,15 @@ from kit.wait import eventually
 
 @pytest.fixture
 def sh(binary, node, tmp_path):
-    """Runs a bash script beside a node that has the queue `piped`. Returns stdout, or stderr after a failure."""
+    """Runs bash beside a node that has the queue `piped`. Returns stdout, or stderr after a failure."""
     (tmp_path / "warren").symlink_to(binary)
     variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "WARREN_DATA_DIR": str(node.data_path)}
 
     def run(script, stdin=b"", status=0):
         command = ["bash", "-eo", "pipefail", "-c", script]
-        done = subprocess.run(command, input=stdin, env=variables, capture_output=True, timeout=100, check=False)
+        done = subprocess.run(
+            command, input=stdin, env=variables, capture_output=True, timeout=100, check=False
+        )
         assert done.returncode == status, (script, done.stderr)
         return done.stderr if status else done.stdout
 
@@ -74,7 +76,8 @@ def test_bindings_route_until_they_are_deleted(sh):
     assert sh("warren publish -e outer -k a/b.c -b hi; warren consume piped -n 1") == b"hi"
     sh("warren exchanges delete inner --if-unused", status=1)
     sh("warren queues unbind piped -e inner -k 'a/b.#'", status=4)
-    sh("warren queues unbind piped -e inner -k 'a/b.#' --argument n=1; warren exchanges unbind inner -e outer")
+    sh("warren queues unbind piped -e inner -k 'a/b.#' --argument n=1")
+    sh("warren exchanges unbind inner -e outer")
     assert b"to no queue" in sh("warren publish -e inner -k a/b.c -b hi", status=1)
     sh("warren exchanges delete inner --if-unused; warren exchanges delete outer --if-unused")
     assert b"outer" not in sh("warren exchanges list")
