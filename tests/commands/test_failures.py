@@ -5,6 +5,7 @@ import re
 
 import pytest
 from kit import amqp
+from kit.wait import eventually
 
 QUEUE, EXCHANGE = "queue 'typo' in vhost '/' was not found", "exchange 'typo' in vhost '/' was not found"
 USER, VHOST = "user 'typo' was not found", "vhost 'typo' was not found"
@@ -40,6 +41,7 @@ FAILURES = [
     ("queues delete typo", 4, QUEUE),
     ("exchanges declare new --type typo", 1, "typo"),
     ("exchanges delete typo", 4, EXCHANGE),
+    ("exchanges delete amq.direct", 6, "exchange 'amq.direct'"),
     ("users delete typo", 4, USER),
     ("users set typo --tags monitoring", 4, USER),
     ("users set guest", 2, "--tags"),
@@ -88,6 +90,15 @@ def test_a_failure_has_an_exit_code_and_names_the_object(run, queues):
     assert not wrong, "\n".join(wrong)
 
 
+def test_an_import_without_a_known_section_fails(run):
+    done = run("warren definitions import -", stdin='{"queus": [{"name": "new", "vhost": "/"}]}')
+    assert done.status == 2 and "no definitions found" in done.err
+
+
+def test_a_port_without_the_api_gets_a_hint(run, node):
+    assert "hint: check that --node" in run(f"warren status --node 127.0.0.1:{node.metrics_port}").err
+
+
 def test_a_group_without_messages_is_paused_with_a_warning_and_resumed(run, queues):
     assert "group 'later'" in run("warren groups pause full later").err
     assert run("warren groups resume full later").status == 0
@@ -95,9 +106,10 @@ def test_a_group_without_messages_is_paused_with_a_warning_and_resumed(run, queu
 
 def test_a_move_of_nothing_succeeds_only_for_an_empty_queue(run, node, queues):
     assert run("warren move spare --to full").status == 0
+    assert run("warren move full --to typo").out == "0 moved, 1 not accepted by any queue, 1 left\n"
     client = amqp.Client(*node.address).login()
     client.channel(1)
-    assert client.get(1, "full").body == b"text"
+    assert eventually(lambda: client.get(1, "full"), "the message").body == b"text"
     done = run("warren move full --to spare")
     assert done.status == 1 and "unacknowledged" in done.err
     client.close()

@@ -56,7 +56,7 @@ def test_unread_messages_stay_and_use_up_no_delivery_attempt(sh, prefetch):
     consume = f"warren consume piped --lines --prefetch {prefetch}"
     assert b"No space left" in sh(f"{consume} >/dev/full", status=1)
     assert b"Bad file descriptor" in sh(f"{consume} 1</dev/null", status=1)
-    assert b"Broken pipe" in sh(f"{consume} -n 1 | head -c 1", status=1)
+    assert b"broken pipe" in sh(f"{consume} -n 1 | head -c 1", status=1)
     read = sh(f"{consume} | head -n 2; {consume} -n 1; {consume} -n 3")
     assert sorted(map(int, read.split())) == [1, 2, 3, 4, 5, 6]
 

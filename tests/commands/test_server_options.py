@@ -8,7 +8,7 @@ def test_the_short_help_fits_on_a_screen_and_the_long_help_has_every_setting(she
     assert len(short.splitlines()) <= 24 and max(map(len, short.splitlines())) <= 80, short
     assert "--seeds" in short
     keys = re.findall(r"^(\w+) = ", shell("warren server --check-config").out, re.MULTILINE)
-    flags = re.findall(r"--([\w-]+) <", shell("warren server --help").out)
+    flags = re.findall(r"--([\w-]+) \[?<", shell("warren server --help").out)
     assert keys and {key.replace("_", "-") for key in keys} <= set(flags)
 
 

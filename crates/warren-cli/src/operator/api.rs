@@ -16,6 +16,7 @@ use warren_api::HealthCheck;
 pub(crate) use warren_types::uri::escape as encode;
 
 pub(crate) use super::failure::Failure;
+use super::readable::object_at;
 use super::socket::Socket;
 
 /// Maximum size of a response, enough for a list of several hundred thousand queues.
@@ -312,6 +313,11 @@ impl Response {
         let reason = |default| reason(&self.body, default);
         match self.status {
             200..=299 => Ok(self.body),
+            401 if reason("") == "Access refused." => {
+                let object =
+                    object_at(path, "").map(|object| format!("the operation is not allowed on {object}"));
+                Err(Failure::AccessDenied(object.unwrap_or_else(|| reason(""))))
+            }
             401 | 403 => Err(Failure::AccessDenied(reason("login failed"))),
             404 => Err(Failure::NotFound { path: path.to_owned(), reason: reason("") }),
             status => Err(Failure::Refused { status, reason: reason("the request failed") }),

@@ -111,6 +111,11 @@ impl Failure {
             *hint
         } else if self.is_unknown_ca() {
             Some("pass the CA certificate that issued the node's certificate with --ca")
+        } else if matches!(self, Self::NotFound { path, .. } if path.starts_with('/') && object_at(path, "").is_none())
+        {
+            Some(
+                "check that --node is the URL of Warren's HTTP API, and that the node's release has this command",
+            )
         } else if let Self::Unreachable { .. } = self {
             Some("check that the node is running, or select another one with --node or --data-dir")
         } else {

@@ -17,6 +17,21 @@ use super::{Connection, Output, print_json, print_stdout};
 /// Maximum size of an input file.
 const INPUT_MAX_BYTES: u64 = 20 * 1024 * 1024;
 
+/// The sections of a definitions file.
+const SECTIONS: &[&str] = &[
+    "users",
+    "vhosts",
+    "permissions",
+    "topic_permissions",
+    "parameters",
+    "global_parameters",
+    "policies",
+    "queues",
+    "exchanges",
+    "bindings",
+    "limits",
+];
+
 /// The `--vhost` option.
 #[derive(Debug, Args)]
 pub(crate) struct VhostOption {
@@ -339,6 +354,14 @@ pub(crate) fn definitions(command: &Definitions) -> Result<(), Failure> {
         Definitions::Import { file, vhost, connection } => {
             let document: Value = serde_json::from_str(&read_text(file)?)
                 .map_err(|error| Failure::Usage(format!("{} is not valid JSON: {error}", file.display())))?;
+            // As in RabbitMQ, the API ignores unknown sections, so it accepts any JSON object.
+            let is_empty = document.as_object().is_some_and(serde_json::Map::is_empty);
+            if !is_empty && SECTIONS.iter().all(|section| document.get(section).is_none()) {
+                return Err(file_error(
+                    file,
+                    &format!("no definitions found; expected one of {}", SECTIONS.join(", ")),
+                ));
+            }
             connection.api()?.change(WriteMethod::Post, &path(vhost), &document)
         }
     }

@@ -202,7 +202,11 @@ fn summary(total: &MoveResult, copied: bool) -> String {
             text += &format!(", {count} {state}");
         }
     }
-    format!("{text}, {} left{}", total.left, delayed_note(if copied { 0 } else { total.delayed_left }))
+    format!(
+        "{text}, {} left{}",
+        total.left + total.refused,
+        delayed_note(if copied { 0 } else { total.delayed_left })
+    )
 }
 
 /// Returns the end of a summary, which mentions the delayed messages that a move or purge has left behind.
