@@ -9,8 +9,7 @@ import time
 import pytest
 from chaos.lab import DISK_MODES
 from chaos.lab import HERE as CHAOS
-from kit import amqp
-from kit import problems
+from kit import amqp, problems
 from kit.wait import eventually
 
 QUEUE = "disk"
@@ -200,7 +199,9 @@ def test_a_corrupt_node_is_reported_leads_nothing_and_is_rebuilt_once_that_is_sa
         return "corrupt_store" in [issue["kind"] for issue in node["troubles"]] and leaders == {good.name}
 
     eventually(is_sidelined, "the corrupt node is reported and leads nothing", 90, 0.5)
-    assert problems.reported(good, "corrupt_store", sick.name)["cure"].startswith("Start the nodes that are down")
+    assert problems.reported(good, "corrupt_store", sick.name)["cure"].startswith(
+        "Start the nodes that are down"
+    )
     problems.reported(good, "under_replicated", "(1 of 3)")
     down.start()
     eventually(

@@ -3,9 +3,8 @@
 from pathlib import Path
 
 import pytest
-from kit import amqp
+from kit import amqp, problems
 from kit import cluster as clusters
-from kit import problems
 from kit.wait import eventually
 
 QUEUES = [f"clock-{n}" for n in range(3)]

@@ -4,8 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
-from kit import standby
-from kit import problems
+from kit import problems, standby
 from kit.http import http
 from kit.releases import small_cluster
 from kit.wait import eventually
