@@ -74,7 +74,8 @@ impl ClusterFacts {
         if !voters.is_empty() && running.len() * 2 <= voters.len() {
             findings.add(kinds::MAJORITY_LOST, group.name.clone());
         } else if group.shard.is_some() && sound < voters.len() {
-            findings.add(kinds::UNDER_REPLICATED, format!("{} ({sound} of {})", group.name, voters.len()));
+            findings
+                .add(kinds::UNDER_REPLICATED, format!("shard {} ({sound} of {})", group.name, voters.len()));
         }
         if !self.has_leader(group) {
             findings.add(kinds::LEADERLESS_SHARDS, group.name.clone());

@@ -18,8 +18,8 @@ pub struct QueueFacts<'a> {
     pub vhost: &'a str,
     /// The queue's name.
     pub name: &'a str,
-    /// Whether the queue is a stream.
-    pub is_stream: bool,
+    /// Whether the queue is a stream or holds the broker's own state, so that its messages are not a backlog.
+    pub retains_messages: bool,
     /// Whether an operator has paused the queue.
     pub is_paused: bool,
     /// Whether a message group is held after a failure.
@@ -68,8 +68,7 @@ impl Findings {
         if queue.has_held_groups {
             self.add_queue(kinds::HELD_GROUPS, vhost, name);
         }
-        // A stream keeps its messages whether or not they have been read.
-        if queue.has_consumers || queue.is_stream || ready == 0 {
+        if queue.has_consumers || queue.retains_messages || ready == 0 {
             return;
         }
         let subject =

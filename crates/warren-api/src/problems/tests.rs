@@ -119,7 +119,7 @@ fn a_backlog_is_a_problem_only_without_consumers() {
         (idle, true, "unread_dead_letters"),
         (growing, false, "growing_queues"),
         (QueueFacts { has_consumers: true, ..growing }, true, ""),
-        (QueueFacts { is_stream: true, ..growing }, true, ""),
+        (QueueFacts { retains_messages: true, ..growing }, true, ""),
     ] {
         let mut findings = Findings::default();
         findings.check_queue(queue, || receives_dead_letters);

@@ -87,7 +87,7 @@ fn check_queues(api: &Api, findings: &mut Findings) -> Result<(), Failure> {
         let facts = QueueFacts {
             vhost,
             name,
-            is_stream: queue.kind == "stream",
+            retains_messages: queue.kind == "stream" || queue.internal,
             is_paused: queue.state == "paused",
             has_held_groups: queue.groups_held > Some(0),
             has_consumers: queue.consumers != Some(0),

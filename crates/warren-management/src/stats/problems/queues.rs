@@ -71,7 +71,7 @@ fn scan_vhost(
         let queue = QueueFacts {
             vhost,
             name: entry.name,
-            is_stream: entry.class.is_stream(),
+            retains_messages: !entry.has_backlog(),
             is_paused: stats.is_paused,
             has_held_groups: stats.has_held_groups,
             has_consumers: stats.consumers > 0,
