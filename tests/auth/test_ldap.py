@@ -1,5 +1,7 @@
 """LDAP logins and queries against slapd. The tests share one node, whose chain is `ldap`, then `internal`."""
 
+import time
+
 import pytest
 from kit import amqp, amqp10, ldap
 from kit.amqp10_codec import message
@@ -150,6 +152,22 @@ def test_a_changed_password_fails_one_bind_and_running_publishers_follow_the_que
     assert b"cn=board" in proxy.injected
     proxy.faults.clear()
     assert may_declare(node, "carol", "carol-1")
+
+
+@not_on_rabbitmq("RabbitMQ binds for every check")
+def test_an_idle_publisher_survives_a_password_change_but_not_the_accounts_deletion(node, proxy):
+    secret = password("erin")
+    client = amqp.Client(*node.address).login("erin", secret)
+    client.publish_confirmed(client.confirm_channel(1), "amq.match", "", b"")
+    proxy.faults[secret.encode()] = ldap.result(BIND_RESPONSE, 49)
+    time.sleep(5.5)  # An unused grant lapses after 5 s.
+    client.publish_confirmed(1, "amq.match", "", b"")
+    assert proxy.injected == [secret.encode()]
+    proxy.faults[b"uid=erin"] = ldap.result(SEARCH_DONE, 32)
+    eventually(lambda: client.publish(1, "amq.match", "") or client.recv().name == "channel.close", "refused")
+    client.abort()
+    assert b"uid=erin" in proxy.injected
+    assert proxy.injected.count(secret.encode()) == 1
 
 
 def test_a_group_opens_a_vhost(node):

@@ -1,5 +1,6 @@
 //! The LDAP backend. A login is a simple bind, and queries decide the user's tags and permissions.
 
+mod account_status;
 mod connection;
 mod directory;
 mod evaluate;
@@ -203,35 +204,58 @@ struct UserRules {
 
 #[async_trait]
 impl RemoteRules for UserRules {
-    async fn check(&self, check: &Check<'_>, _: &[String], origin: &Origin) -> Decision<'static> {
-        let searcher =
-            self.settings.other_bind.as_ref().map_or(Searcher::User(&self.login), Searcher::Service);
-        self.decide(check, origin, searcher).await
+    async fn check(&self, check: &Check<'_>, tags: &[String], origin: &Origin) -> Decision<'static> {
+        let mut session = self.settings.pool.session(&self.name);
+        session.search_as(
+            self.settings.other_bind.as_ref().map_or(Searcher::User(&self.login), Searcher::Service),
+        );
+        let decision = self.decide(check, origin, &mut session).await;
+        if decision.is_ok() && session.is_bound_as_user() {
+            self.login.record_grant(check, &mut session, &self.dn).await;
+        }
+        drop(session);
+        // The password has changed while a publisher was idle.
+        if decision.is_err() && self.login.is_refused() && self.login.has_published(check) {
+            return self.confirm(check, tags, origin).await;
+        }
+        decision
     }
 
     async fn confirm(&self, check: &Check<'_>, tags: &[String], origin: &Origin) -> Decision<'static> {
         if self.settings.other_bind.is_some() {
             return self.check(check, tags, origin).await;
         }
-        let _guard = self.login.confirming.lock().await;
-        self.decide(check, origin, Searcher::BoundUser(&self.login)).await
+        let pool = &self.settings.pool;
+        let _guard = tokio::time::timeout(pool.timeout(), self.login.confirming.lock())
+            .await
+            .map_err(|_| Refusal::Fault("timed out waiting for the user's LDAP connection".into()))?;
+        let mut session = pool.session(&self.name);
+        session.search_as(Searcher::BoundUser(&self.login));
+        let rule = self.decide(check, origin, &mut session).await?;
+        if session.is_bound_as_user() && self.login.is_disabled(&mut session, &self.dn).await {
+            return Err(Refusal::Denied(format!("the account {:?} has been disabled or deleted", self.dn)));
+        }
+        Ok(rule)
     }
 }
 
 impl UserRules {
-    async fn decide(&self, check: &Check<'_>, origin: &Origin, searcher: Searcher<'_>) -> Decision<'static> {
+    async fn decide(
+        &self,
+        check: &Check<'_>,
+        origin: &Origin,
+        session: &mut Session<'_>,
+    ) -> Decision<'static> {
         let settings = &*self.settings;
         let (key, query) = match check.target {
             Target::Vhost => (VHOST_ACCESS, &settings.vhost_access),
             Target::Resource { .. } => (RESOURCE_ACCESS, &settings.resource_access),
             Target::Topic { .. } => (TOPIC_ACCESS, &settings.topic_access),
         };
-        let mut session = settings.pool.session(&self.name);
-        session.search_as(searcher);
         let variables =
             Variables { username: &self.name, user_dn: Some(&self.dn), origin, check: Some(check) };
         let group_base = settings.group_base.as_deref();
-        let mut evaluator = Evaluator { directory: &mut session, variables, group_base };
+        let mut evaluator = Evaluator { directory: session, variables, group_base };
         let Verdict { result, query } = evaluator.evaluate(query).await;
         match result {
             Ok(true) => Ok(format!("{key}: {query}").into()),

@@ -73,6 +73,10 @@ impl Pool {
         Self { servers, slots: Semaphore::new(limits.size), limits, state: Mutex::default() }
     }
 
+    pub(super) fn timeout(&self) -> Duration {
+        self.limits.timeout
+    }
+
     /// Starts the clock for one login or check. The session takes a connection when it first needs one.
     pub(super) fn session<'a>(&'a self, user: &'a str) -> Session<'a> {
         let deadline = Instant::now() + self.limits.timeout;
@@ -194,6 +198,11 @@ impl<'a> Session<'a> {
     /// Makes the following searches run as this account. The bind is postponed until the first of them.
     pub(super) fn search_as(&mut self, searcher: Searcher<'a>) {
         self.next_bind = Some(searcher);
+    }
+
+    /// Returns whether a search has run with a stored login.
+    pub(super) fn is_bound_as_user(&self) -> bool {
+        self.owner.strong_count() > 0
     }
 
     /// Binds, and returns the server's answer.
