@@ -208,6 +208,30 @@ def test_a_session_follows_the_backend_and_survives_its_outage(site, node):
     eventually(is_not_replayed, "the refused password is no longer sent")
 
 
+def test_a_session_sends_the_vhost_and_survives_its_refusal(site, node):
+    name = unique("dev")
+
+    def respond(path, sent):
+        if path != "user":
+            return "allow"
+        return "deny" if sent.get("vhost") == "/" else "allow management"
+
+    site.service.users[name] = respond
+    session = start_session(node, {"name": name, "password": PASSWORD})
+    statuses = [send(node, "GET", f"/api/exchanges/{vhost}", session)[0] for vhost in ("team", "%2F", "team")]
+    assert statuses == [200, 401, 200]
+
+
+def test_a_local_shovel_sends_the_vhost_with_its_password(site, node):
+    name = site.service.add_user(unique("dev"), PASSWORD, check=lambda *_: "deny")
+    uri = f"amqp://{name}:{PASSWORD}@/team"
+    value = {"src-uri": uri, "src-queue": "a", "dest-uri": uri, "dest-queue": "b"}
+    assert http(node, "PUT", f"/parameters/shovel/team/{name}", {"value": value})[0] == 201
+    eventually(lambda: site.service.calls(name, "user"), "the shovel logs in")
+    assert http(node, "DELETE", f"/parameters/shovel/team/{name}")[0] == 204
+    assert site.service.calls(name, "user")[0]["vhost"] == "team"
+
+
 def test_a_session_and_its_event_stream_end_when_the_token_expires(site, node):
     expiry = int(time.time()) + 8
     session = start_session(node, headers=bearer(site.provider.token("tag:management", exp=expiry)))

@@ -38,7 +38,7 @@ impl LocalClients for LocalGateway {
         RetainedImport::new(&self.mqtt, self.broker(), vhost).copy(connect, login, filters).await
     }
 
-    fn connect(&self, user: Principal, name: &str) -> DuplexStream {
+    fn connect(&self, user: Principal, vhost: &str, name: &str) -> DuplexStream {
         let (ours, theirs) = tokio::io::duplex(BUFFER_BYTES);
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let (peer, origin) = (address, address.ip());
@@ -49,6 +49,7 @@ impl LocalClients for LocalGateway {
             name: name.to_owned(),
             certified_user: Ok(user.name().to_owned()),
             local_user: Some(user),
+            local_vhost: Some(vhost.to_owned()),
             ..settings.describe(&socket)
         };
         if broker.admit_connection(&name) {

@@ -123,7 +123,7 @@ impl Cluster {
                 local_user(self.admin.as_ref(), uri, &identity.owner, vhost).map_err(ClientError::Login)?
             }
         };
-        Ok(Box::new(self.local.connect(user, &identity.name)))
+        Ok(Box::new(self.local.connect(user, vhost, &identity.name)))
     }
 }
 

@@ -60,6 +60,12 @@ impl<'a> Target<'a> {
     }
 }
 
+/// Returns the virtual host that backends receive with a login. As in RabbitMQ, it must exist.
+pub(crate) fn login_vhost(admin: &dyn Admin, requested: Option<&str>) -> Option<String> {
+    let name = requested.filter(|_| admin.has_external_backends())?;
+    admin.vhosts().into_iter().find(|known| known == name)
+}
+
 impl Caller {
     /// Authenticates a request by its headers. `vhost` is the virtual host in its path.
     ///
@@ -75,10 +81,7 @@ impl Caller {
         match peer {
             Peer::Operator if !headers.contains_key(header::AUTHORIZATION) => Ok(Self::operator()),
             Peer::Operator | Peer::Tcp(_) => {
-                // As in RabbitMQ, backends receive the name only if the virtual host exists.
-                let vhost = vhost
-                    .filter(|_| admin.has_external_backends())
-                    .and_then(|name| admin.vhosts().into_iter().find(|known| known == name));
+                let vhost = login_vhost(admin, vhost);
                 Self::login(admin, &Credentials { vhost, ..Credentials::read(headers)? }, peer, audit_name)
                     .await
             }

@@ -83,6 +83,8 @@ pub struct Peer {
     pub certified_user: Result<String, LoginError>,
     /// The user of an in-process client, which the EXTERNAL mechanism logs in without asking a backend.
     pub local_user: Option<Principal>,
+    /// The virtual host of an in-process client, which backends receive with its password.
+    pub local_vhost: Option<String>,
     /// Whether the node has reached its connection limit. If so, the client cannot open a virtual host.
     pub exceeds_limit: bool,
 }
@@ -107,6 +109,7 @@ pub struct Client {
     origin: IpAddr,
     certified_user: Result<String, LoginError>,
     local_user: Option<Principal>,
+    local_vhost: Option<String>,
     /// Closes the connection when its token expires.
     expiry: Option<AbortOnDropHandle<()>>,
     exceeds_limit: bool,
@@ -150,7 +153,17 @@ impl Client {
     /// Registers a new connection, which appears in listings from now on.
     #[must_use]
     pub fn connect(broker: &Arc<Broker>, peer: Peer) -> Self {
-        let Peer { protocol, mode, name, origin, tls, certified_user, local_user, exceeds_limit } = peer;
+        let Peer {
+            protocol,
+            mode,
+            name,
+            origin,
+            tls,
+            certified_user,
+            local_user,
+            local_vhost,
+            exceeds_limit,
+        } = peer;
         let id = broker.clients.next_id();
         let mailbox = Arc::new(Mailbox::new());
         let info = ConnectionInfo {
@@ -205,6 +218,7 @@ impl Client {
             mode,
             certified_user,
             local_user,
+            local_vhost,
             expiry: None,
             exceeds_limit,
             scheduler: Scheduler::default(),

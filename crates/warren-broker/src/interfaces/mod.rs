@@ -26,7 +26,7 @@ pub trait LocalClients: Send + Sync {
 
     /// Opens a connection that listings show as `name`. The EXTERNAL mechanism logs in as `user` without a
     /// password, and fails if an internal user does not exist. If the node refuses clients, the stream is closed.
-    fn connect(&self, user: Principal, name: &str) -> DuplexStream;
+    fn connect(&self, user: Principal, vhost: &str, name: &str) -> DuplexStream;
 
     /// Copies another broker's retained MQTT messages that match the filters, and returns their number.
     /// `login` has the user name and the password.

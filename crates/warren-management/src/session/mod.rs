@@ -19,7 +19,7 @@ use warren_broker::admin::{AUTH_CACHE_PARAMETER, Admin};
 
 pub(crate) use self::store::PARAMETER_PREFIX;
 use self::store::{LIFETIME_S, Proof, Session, Store, evict_from_catalogue, latest_end_s, now_s};
-use crate::auth::Caller;
+use crate::auth::{Caller, login_vhost};
 use crate::credentials::Credentials;
 use crate::error::ApiError;
 use crate::external::RECHECK_INTERVAL;
@@ -50,9 +50,12 @@ pub(crate) enum SessionAction {
 #[derive(Default)]
 pub(crate) struct Sessions {
     store: Store,
-    /// The recent logins of external users' sessions, keyed by their sealed credentials.
-    recent: Mutex<HashMap<String, RecentLogin>>,
+    /// The recent logins of external users' sessions.
+    recent: Mutex<HashMap<LoginKey, RecentLogin>>,
 }
+
+/// A session's sealed credentials, and the virtual host that the backends received with them.
+type LoginKey = (String, Option<String>);
 
 struct RecentLogin {
     caller: Caller,
@@ -104,7 +107,7 @@ impl Sessions {
             }
             return Caller::of(admin, &head.headers, vhost, peer, user).await;
         };
-        let (caller, _) = self.owner(admin, token, peer, user).await?;
+        let (caller, _) = self.owner(admin, token, vhost, peer, user).await?;
         if !matches!(head.method, Method::GET | Method::HEAD) && !is_from_ui(&head.headers) {
             return Err(ApiError::NotAuthorised(format!(
                 "Cookie-authenticated changes require the header {UI_HEADER}"
@@ -170,7 +173,7 @@ impl Sessions {
             // over any cookie.
             (SessionAction::Renew, Some(token)) => {
                 let (mut caller, Session { mut proof, started_s, .. }) =
-                    self.owner(admin, token, peer, user).await?;
+                    self.owner(admin, token, None, peer, user).await?;
                 if let (Some(credentials), Proof::Sealed(_)) = (bearer, &proof) {
                     let renewed = Caller::login(admin, &credentials, peer, user).await?;
                     if renewed.qualified_name() != caller.qualified_name() {
@@ -238,6 +241,7 @@ impl Sessions {
         &self,
         admin: &dyn Admin,
         token: &str,
+        vhost: Option<&str>,
         peer: Peer,
         user: &mut String,
     ) -> Result<(Caller, Session), ApiError> {
@@ -252,7 +256,14 @@ impl Sessions {
                 return Err(ApiError::NoCredentials);
             }
             Proof::PasswordDigest(digest) => caller_with_password(admin, &session.user, digest, peer)?,
-            Proof::Sealed(sealed) => self.external_owner(admin, token, sealed, peer).await?,
+            Proof::Sealed(sealed) => {
+                // Only the login without a vhost can end the session, because a backend may refuse a single vhost.
+                let caller = self.external_owner(admin, token, sealed, None, peer).await?;
+                match login_vhost(admin, vhost) {
+                    None => caller,
+                    vhost @ Some(_) => self.external_owner(admin, token, sealed, vhost, peer).await?,
+                }
+            }
         };
         if caller.qualified_name() != session.user {
             return Err(ApiError::NoCredentials);
@@ -267,6 +278,7 @@ impl Sessions {
         admin: &dyn Admin,
         token: &str,
         sealed: &str,
+        vhost: Option<String>,
         peer: Peer,
     ) -> Result<Caller, ApiError> {
         let cache_generation = admin.global_parameter(AUTH_CACHE_PARAMETER);
@@ -275,16 +287,22 @@ impl Sessions {
                 && login.cache_generation == cache_generation
                 && login.caller.external().is_some_and(|external| !external.is_expired())
         };
-        if let Some(login) = self.recent().get(sealed).filter(|login| login.peer == peer && is_fresh(login)) {
+        let key = (sealed.to_owned(), vhost.clone());
+        if let Some(login) = self.recent().get(&key).filter(|login| login.peer == peer && is_fresh(login)) {
             return Ok(login.caller.clone());
         }
-        let credentials = seal::open(token, sealed).ok_or(ApiError::NoCredentials)?;
+        let credentials = Credentials { vhost, ..seal::open(token, sealed).ok_or(ApiError::NoCredentials)? };
         credentials.check_allowed(admin).map_err(|_| ApiError::NoCredentials)?;
         let user = match Caller::authenticate(admin, &credentials, peer).await {
             Ok(user) => user,
             // The UI retries after a 503, so the session survives an outage.
             Err(LoginError::BackendFailed(_)) => {
                 return Err(ApiError::Unavailable("an authentication backend is unavailable".to_owned()));
+            }
+            Err(LoginError::Refused(_)) if credentials.vhost.is_some() => {
+                // The password may have changed, so the next request verifies it.
+                self.recent().remove(&(sealed.to_owned(), None));
+                return Err(ApiError::NotAuthorised("User not authorised to access virtual host".to_owned()));
             }
             // Otherwise every request with this cookie would replay the password, and could lock the account.
             Err(LoginError::Refused(_)) if credentials.name.is_some() => {
@@ -299,11 +317,11 @@ impl Sessions {
         let mut recent = self.recent();
         recent.retain(|_, login| is_fresh(login));
         let login = RecentLogin { caller: caller.clone(), peer, at: Instant::now(), cache_generation };
-        recent.insert(sealed.to_owned(), login);
+        recent.insert(key, login);
         Ok(caller)
     }
 
-    fn recent(&self) -> MutexGuard<'_, HashMap<String, RecentLogin>> {
+    fn recent(&self) -> MutexGuard<'_, HashMap<LoginKey, RecentLogin>> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
