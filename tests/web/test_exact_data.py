@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pika
 import pytest
+from conftest import Window
 from kit import mqtt
 from kit.cluster import Cluster
 from kit.http import http
@@ -22,9 +23,12 @@ def node(binary, tmp_path_factory):
         yield cluster.nodes[0]
 
 
-@pytest.fixture
-def desk(window, node):
-    return window(node).login()
+@pytest.fixture(scope="module")
+def desk(chromium, node):
+    window = Window(chromium, node).login()
+    yield window
+    window.context.close()
+    assert window.wrong == []
 
 
 @pytest.fixture
@@ -142,6 +146,7 @@ def test_an_action_on_a_message_that_is_gone_affects_no_other(desk, node, channe
         channel.queue_declare(queue, durable=True)
     channel.basic_publish("", queue, body)
     before = stored(node, queue)
+    page.locator(".messages").evaluate("notifications => notifications.replaceChildren()")
     press(page, "Download")
     expect(page.locator(".messages")).to_contain_text("is gone")
     press(page, "delete message")
@@ -226,6 +231,7 @@ def test_streams_and_internal_queues_are_no_backlog(desk, node, channel, queue):
         expect(page.locator("main")).to_contain_text(re.compile(r"Not counted: \d+ messages"))
         expect(page.locator(".line-ready b")).to_have_text("3")
         expect(page.locator(".health .depth b")).to_have_text("3")
+        assert "mqtt-" not in page.inner_text("main")
 
 
 def test_a_chart_keeps_its_live_value_when_the_history_arrives_later(desk):
