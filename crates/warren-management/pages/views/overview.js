@@ -111,7 +111,7 @@ const queueList = (found, describe, none) =>
   );
 
 /** @type {Record<string, string>} */
-const HEALTH_ISSUE_LABELS = { low_disk: "Low disk space", low_memory: "Low memory", slow_disk: "Slow disk", slow_node: "Slow to respond", cut_off: "Partitioned", halted_shard: "Halted shard", reverted_disk: "Reverted disk", diverged: "Diverged", corrupt_store: "Corrupt store", halted_shard: "Halted shard", clock_skew: "Clock skew", split_cluster: "Split cluster", missing_members: "Members missing" };
+const HEALTH_ISSUE_LABELS = { low_disk: "Low disk space", low_memory: "Low memory", slow_disk: "Slow disk", slow_node: "Slow to respond", cut_off: "Partitioned", halted_shard: "Halted shard", reverted_disk: "Reverted disk", diverged: "Diverged", corrupt_store: "Corrupt store", clock_skew: "Clock skew", split_cluster: "Split cluster", missing_members: "Members missing" };
 
 /** @param {any} node */
 function nodeCard(node) {
