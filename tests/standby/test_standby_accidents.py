@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 from kit import amqp10, standby, stream
@@ -18,15 +19,13 @@ MIB = 1 << 20
 class MeteredLink(Link):
     """Cuts itself once a connection has carried `limit` bytes."""
 
-    carried, limit = 0, float("inf")
-
-    def _forward(self, client, ports):
-        self.carried = 0
-        super()._forward(client, ports)
+    def __init__(self, cluster):
+        super().__init__(cluster)
+        self.carried, self.limit = Counter(), float("inf")
 
     def _send(self, target, data):
-        self.carried += len(data)
-        if self.carried > self.limit:
+        self.carried[target] += len(data)
+        if self.carried[target] > self.limit:
             self.cut()
         super()._send(target, data)
 
