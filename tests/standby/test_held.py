@@ -56,6 +56,23 @@ def test_a_new_standby_never_serves_before_its_promotion_and_always_after_it(bin
         assert bodies_of(added, "orders") == [b"kept"]
 
 
+@pytest.mark.parametrize(("password", "status"), [("configured", 200), ("guest", 401)])
+def test_a_new_standby_with_definitions_has_a_login_only_if_one_is_configured(
+    binary, tmp_path, password, status
+):
+    definitions = tmp_path / "definitions.json"
+    definitions.write_text("{}")
+    options = ["--standby", "--load-definitions", str(definitions), "--default-password", password]
+    west = standby.cluster(binary, tmp_path / "west", size=1, shards=1, options=options)
+    node = west.nodes[0]
+    try:
+        node.start()
+        eventually(lambda: node.ask("check", "ready")[0] == 0, "the node is ready", 60)
+        assert http(node, "GET", "/standby", user=f"guest:{password}")[0] == status
+    finally:
+        west.destroy()
+
+
 @pytest.mark.limit(300)
 def test_a_held_restore_is_read_and_exported_and_runs_nothing_until_it_is_released(binary, tmp_path):
     queues = {

@@ -65,6 +65,10 @@ impl RequiredDefinitions {
                 files.push((file, document));
             }
         }
+        // A held cluster imports no users, so the operator needs this one to pair it.
+        if broker.standby && broker.default_password != BrokerConfig::default().default_password {
+            return Ok(Some(Self { files, skip_if_unchanged }));
+        }
         if broker.default_user != BrokerConfig::default().default_user {
             tracing::warn!(
                 "default_user is not created, because load_definitions is set; add it to the definitions"
