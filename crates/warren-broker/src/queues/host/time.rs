@@ -18,25 +18,35 @@ const STEP_MIN_MS: u64 = 1000;
 pub(super) struct HostClock {
     /// Simultaneous readings of this clock and of the monotonic one.
     origin: (UnixMillis, Instant),
-    /// Whether the wall clock has stepped, so that the time is extrapolated from `origin`.
-    is_detached: bool,
+    /// The wall clock at the last check, unless it had stepped.
+    checked: Option<UnixMillis>,
 }
 
 impl HostClock {
     pub(super) fn new() -> Self {
-        Self { origin: (clock::now(), Instant::now()), is_detached: false }
+        let wall = clock::now();
+        Self { origin: (wall, Instant::now()), checked: Some(wall) }
     }
 
     pub(super) fn now(self) -> UnixMillis {
-        if self.is_detached { self.extrapolate(Instant::now()) } else { clock::now() }
+        self.without_step(clock::now())
+    }
+
+    /// A step can also happen between two checks, which is where a busy host spends its time.
+    fn without_step(self, wall: UnixMillis) -> UnixMillis {
+        if self.checked.is_some_and(|checked| is_near(checked, wall)) {
+            return wall;
+        }
+        let expected = self.extrapolate(Instant::now());
+        if is_near(expected, wall) { wall } else { expected }
     }
 
     /// Returns whether the wall clock has stepped away from this one, which then ignores it.
     pub(super) fn detect_step(&mut self, now: Instant) -> bool {
-        let differs = |at| self.extrapolate(at).0.abs_diff(clock::now().0) >= STEP_MIN_MS;
+        let check = |at| Some(clock::now()).filter(|wall| is_near(self.extrapolate(at), *wall));
         // The thread may have stalled between the first two readings.
-        self.is_detached = differs(now) && differs(Instant::now());
-        self.is_detached
+        self.checked = check(now).or_else(|| check(Instant::now()));
+        self.checked.is_none()
     }
 
     pub(super) fn duration_until(self, at: UnixMillis) -> Duration {
@@ -52,5 +62,26 @@ impl HostClock {
         let (time, since) = self.origin;
         let elapsed_ms = u64::try_from(at.duration_since(since).as_millis()).unwrap_or(u64::MAX);
         UnixMillis(time.0.saturating_add(elapsed_ms))
+    }
+}
+
+fn is_near(one: UnixMillis, other: UnixMillis) -> bool {
+    one.0.abs_diff(other.0) < STEP_MIN_MS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    #[test]
+    fn a_step_is_ignored_before_it_is_detected() {
+        let clock = HostClock::new();
+        let UnixMillis(start) = clock.origin.0;
+        assert_eq!(clock.without_step(UnixMillis(start + 5)), UnixMillis(start + 5));
+        for stepped in [start + DAY_MS, start - DAY_MS] {
+            assert!((start..start + DAY_MS).contains(&clock.without_step(UnixMillis(stepped)).0));
+        }
     }
 }
