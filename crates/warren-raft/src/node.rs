@@ -386,6 +386,12 @@ impl RaftNode {
         self.shared.soundness.is_halted(GroupId::from(shard))
     }
 
+    /// Whether [`RaftNode::leader_of`] names a node that no longer leads the shard, while replicas are halted.
+    #[must_use]
+    pub fn has_halted_leader(&self, shard: ShardId) -> bool {
+        leader_gossip::has_halted_leader(&self.shared, GroupId::from(shard))
+    }
+
     /// Whether a shard's leader reports that its members match the catalogue, with no change in progress.
     #[must_use]
     pub fn is_settled(&self, shard: ShardId) -> bool {

@@ -90,9 +90,10 @@ pub(super) fn shards(broker: &Broker) -> Vec<ShardInfo> {
         .map(|(group, members, preferred)| {
             let status = local.get(&group);
             let shard: Option<ShardId> = group.shard();
+            let is_halted = shard.is_some_and(|shard| broker.raft().has_halted_leader(shard));
             ShardInfo {
                 shard,
-                leader: broker.leader_of(group),
+                leader: broker.leader_of(group).filter(|_| !is_halted),
                 members,
                 preferred,
                 term: status.map(|status| status.term.0).unwrap_or_default(),

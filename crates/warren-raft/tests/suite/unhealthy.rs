@@ -109,6 +109,15 @@ fn a_record_that_fails_to_apply_halts_only_its_shard() {
         }
         is_halted(&world)
     });
+    wait_for("only the halted shard has no leader", || {
+        for node in world.running() {
+            node.peers.set_alarms(node.raft.replica_conditions().bits());
+        }
+        world.running().all(|node| {
+            (node.raft.leader_of(GROUP).is_none() || node.raft.has_halted_leader(SHARD))
+                && !node.raft.has_halted_leader(ShardId(2))
+        })
+    });
     world.publish(ShardId(2), 3, 1..=10, 100);
     (0..3).for_each(|node| world.stop(node));
     (0..3).for_each(|node| world.start(node));
