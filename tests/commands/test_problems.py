@@ -122,7 +122,9 @@ def test_a_dead_shovel_is_named_only_to_monitors_of_its_vhost(nodes, shell):
     put(first, "/vhosts/east", {})
     restart = shlex.join(problems.commands(problem, NAME="from-east", ID="")[0])
     eventually(lambda: shell(restart, other).status == 0, "the shovel is restarted")
-    eventually(lambda: http(other, "GET", "/shovels")[1][0]["state"] == "running", "the shovel runs", 60)
+    eventually(
+        lambda: [one["state"] for one in http(other, "GET", "/shovels")[1]] == ["running"], "it runs", 60
+    )
     problems.cleared(other, "link_failing")
     http(first, "DELETE", "/parameters/shovel/%2F/from-east")
 
