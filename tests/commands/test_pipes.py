@@ -61,6 +61,22 @@ def test_unread_messages_stay_and_use_up_no_delivery_attempt(sh, prefetch):
     assert sorted(map(int, read.split())) == [1, 2, 3, 4, 5, 6]
 
 
+def test_head_takes_only_its_lines_and_ends_an_idle_consumer(sh):
+    sh("warren publish piped -b -1; warren publish piped -b -2")
+    assert {sh("warren consume piped | head -n 1") for _ in range(2)} == {b"-1\n", b"-2\n"}
+    assert b"broken pipe" in sh("warren consume piped -n 1 | true", status=1)
+
+
+def test_an_empty_message_stays_if_the_pipe_has_no_reader(sh, binary, node):
+    sh("warren publish piped")
+    reader, writer = os.pipe()
+    os.close(reader)
+    command = [binary, "consume", "piped", "-n", "1", "--data-dir", node.data_path]
+    with open(writer, "wb") as pipe:
+        assert subprocess.run(command, stdout=pipe, timeout=100, check=False).returncode == 1
+    assert json.loads(sh("warren consume piped -n 1 -o json"))["payload"] == ""
+
+
 def test_publish_stops_at_the_first_rejected_line(sh):
     redeclare(sh, "--argument x-max-length=2 --argument x-overflow=reject-publish")
     error = sh("warren publish piped --lines", b"1\n2\n3\n4\n", status=1)

@@ -97,6 +97,11 @@ fn main() -> ExitCode {
     if let Some((tool, arguments)) = rabbitmq_tool(arguments(), Tool::named) {
         return warren_cli::run_rabbitmq_tool(tool, &arguments);
     }
+    // clap would suggest commands with a similar spelling, such as `upgrade` for `purge`.
+    if let Some(verb @ ("declare" | "bind" | "unbind" | "purge" | "delete")) = arguments().nth(1).as_deref() {
+        let text = format!("name the kind of object first, as in `warren queues {verb}`");
+        return warren_cli::Failure::Usage(text).report();
+    }
     match Cli::parse_from(rewrite_rabbitmq_server(std::env::args_os())).command {
         Command::Server(arguments) => server::run(&arguments),
         Command::Operator(command) => command.run(warren_cli::CreateStore {

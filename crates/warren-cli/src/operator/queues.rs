@@ -83,6 +83,7 @@ struct ListArguments {
 #[derive(Debug, Args)]
 pub(crate) struct QueueTarget {
     /// The queue's name.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     queue: String,
     #[command(flatten)]
     location: VhostOption,

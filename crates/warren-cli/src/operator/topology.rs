@@ -43,6 +43,7 @@ pub(crate) enum Exchanges {
 #[derive(Debug, Args)]
 pub(crate) struct ExchangeTarget {
     /// The exchange's name.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     exchange: String,
     #[command(flatten)]
     location: VhostOption,
@@ -82,6 +83,7 @@ pub fn parse_field(text: &str) -> Result<(String, Value), &'static str> {
 #[derive(Debug, Args)]
 pub(crate) struct BindingArguments {
     /// The name of the destination, which receives the messages.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,
     /// The source exchange.
     #[arg(long, short, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]

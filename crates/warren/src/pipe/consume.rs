@@ -16,6 +16,7 @@ use super::session::{Session, failure};
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The queue or stream.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     queue: String,
     /// Exit after this many messages [default: run until interrupted]
     #[arg(long, short = 'n', value_name = "NUMBER", value_parser = value_parser!(u64).range(1..))]
@@ -23,7 +24,7 @@ pub(crate) struct Arguments {
     /// Exit when no message arrives for this long. The exit code is 8 if --count has not been reached.
     #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(1..))]
     wait: Option<u64>,
-    /// Write a newline after each body.
+    /// Write a newline after each body. This is the default without --count.
     #[arg(long, short)]
     lines: bool,
     /// Maximum number of unacknowledged messages. A higher number increases throughput.
@@ -37,7 +38,8 @@ pub(crate) struct Arguments {
 }
 
 pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let format = match (arguments.options.is_json(), arguments.lines) {
+    // Without a delimiter or a count, `| head -n 1` would drain the whole queue.
+    let format = match (arguments.options.is_json(), arguments.lines || arguments.count.is_none()) {
         (true, _) => Format::Json,
         (false, true) => Format::Lines,
         (false, false) => Format::Raw,
@@ -54,8 +56,17 @@ async fn consume(session: &mut Session, arguments: &Arguments, output: &Arc<Outp
     let queue = format!("queue '{}' in vhost '{}'", arguments.queue, session.vhost);
     let wait = arguments.wait.map_or(Duration::MAX, Duration::from_secs);
     let (mut written, mut last_tag) = (0, None);
+    let stopped = |error: io::Error| {
+        let is_expected = error.kind() == ErrorKind::BrokenPipe && arguments.count.is_none();
+        if is_expected { Ok(()) } else { Err(write_failure(error)) }
+    };
     let result = loop {
-        let Ok(delivery) = tokio::time::timeout(wait, next_delivery(session, &queue)).await else {
+        let next = tokio::select! {
+            biased;
+            next = tokio::time::timeout(wait, next_delivery(session, &queue)) => next,
+            () = output.closed() => break stopped(ErrorKind::BrokenPipe.into()),
+        };
+        let Ok(delivery) = next else {
             break arguments.count.map_or(Ok(()), |count| {
                 Err(Failure::Unfinished(format!(
                     "timed out after {written} of {count} messages from {queue}"
@@ -66,8 +77,7 @@ async fn consume(session: &mut Session, arguments: &Arguments, output: &Arc<Outp
         let tag = delivery.tag;
         match session.blocking(move || output.write(&delivery)).await? {
             Ok(()) => written += 1,
-            Err(error) if error.kind() == ErrorKind::BrokenPipe && arguments.count.is_none() => break Ok(()),
-            Err(error) => break Err(write_failure(error)),
+            Err(error) => break stopped(error),
         }
         if arguments.count == Some(written) {
             last_tag = Some(tag);

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::FileTypeExt as _;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -16,6 +17,8 @@ use warren_links::client::Delivery;
 /// The first and the longest interval between checks of a pipe. The kernel has no event for a pipe that becomes empty.
 const POLL_FIRST: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000 };
 const POLL_MAX: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
+/// The interval between checks for a closed pipe while no message arrives.
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How a message is written.
 #[derive(Clone, Copy)]
@@ -49,6 +52,10 @@ impl Output {
 
     /// Writes a message. On a pipe, it also waits for the reader, because a reader that exits discards the pipe's buffer.
     pub(super) fn write(&self, delivery: &Delivery) -> io::Result<()> {
+        // Writing an empty body would succeed without a reader.
+        if self.is_closed() {
+            return Err(ErrorKind::BrokenPipe.into());
+        }
         let (mut file, body): (&File, &[u8]) = (&self.file, &delivery.message.body);
         match self.format {
             Format::Json => file.write_all((escaped_json(&describe(delivery)) + "\n").as_bytes())?,
@@ -63,14 +70,29 @@ impl Output {
         if self.is_pipe { self.wait_until_read() } else { Ok(()) }
     }
 
+    /// Completes when stdout is a pipe whose reader has exited.
+    pub(super) async fn closed(&self) {
+        while !self.is_closed() {
+            tokio::time::sleep(IDLE_INTERVAL).await;
+        }
+    }
+
+    fn is_closed(&self) -> bool {
+        self.is_pipe && self.closes_within(Timespec { tv_sec: 0, tv_nsec: 0 }).unwrap_or(false)
+    }
+
+    fn closes_within(&self, timeout: Timespec) -> io::Result<bool> {
+        let mut pipe = [PollFd::new(&self.file, PollFlags::empty())];
+        Ok(retry_on_intr(|| poll(&mut pipe, Some(&timeout)))? > 0)
+    }
+
     fn wait_until_read(&self) -> io::Result<()> {
         let (mut interval, mut is_closed) = (POLL_FIRST, false);
         while ioctl_fionread(&self.file)? > 0 {
             if is_closed {
                 return Err(ErrorKind::BrokenPipe.into());
             }
-            let mut pipe = [PollFd::new(&self.file, PollFlags::empty())];
-            is_closed = retry_on_intr(|| poll(&mut pipe, Some(&interval)))? > 0;
+            is_closed = self.closes_within(interval)?;
             interval.tv_nsec = (interval.tv_nsec * 2).min(POLL_MAX.tv_nsec);
         }
         Ok(())

@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
     #[arg(long, short = 'k', value_name = "KEY", conflicts_with = "queue")]
     routing_key: Option<String>,
     /// The message body [default: all of stdin]
-    #[arg(long, short, value_name = "TEXT")]
+    #[arg(long, short, value_name = "TEXT", allow_negative_numbers = true)]
     body: Option<OsString>,
     /// Publish each line of stdin as a message, without its newline.
     #[arg(long, short, conflicts_with = "body")]
