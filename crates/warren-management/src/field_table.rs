@@ -50,7 +50,8 @@ fn value_to_json(value: &AMQPValue) -> Value {
         AMQPValue::Float(number) => float((*number).into()),
         AMQPValue::Double(number) => float(*number),
         AMQPValue::DecimalValue(decimal) => {
-            float(f64::from(decimal.value) / 10_f64.powi(decimal.scale.into()))
+            // Clients such as pika encode the value as a signed integer.
+            float(f64::from(decimal.value.cast_signed()) / 10_f64.powi(decimal.scale.into()))
         }
         AMQPValue::ShortString(string) => Value::String(string.as_str().to_owned()),
         AMQPValue::LongString(string) => text(string.as_bytes()),
@@ -136,6 +137,15 @@ fn value_from_json(value: &Value, depth: usize) -> Result<AMQPValue, ApiError> {
 mod tests {
     use super::*;
     use serde_json::json;
+    use warren_types::table::DecimalValue;
+
+    #[test]
+    fn a_decimal_keeps_its_sign() {
+        for (value, expected) in [(125_i32, 1.25), (-125, -1.25)] {
+            let decimal = AMQPValue::DecimalValue(DecimalValue { scale: 2, value: value.cast_unsigned() });
+            assert_eq!(value_to_json(&decimal), json!(expected));
+        }
+    }
 
     #[test]
     fn json_round_trips_through_a_field_table() {
