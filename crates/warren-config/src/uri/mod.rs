@@ -170,8 +170,10 @@ pub fn without_credentials(uri: &str) -> String {
     // A password may contain an unescaped slash, so everything before the last @ is removed.
     let location = rest.rsplit_once('@').map_or(rest, |(_, location)| location);
     // A password may also contain an unescaped ? or #, which makes its first part look like the host or port.
-    // In a real query, an @ follows a `key=`.
-    let is_ambiguous = query.split_once('@').is_some_and(|(before, _)| !before.contains('='));
+    // In a real query, an @ follows a `key=`, and a real port is a number.
+    let is_address = Components::split(location)
+        .is_some_and(|parts| parts.port.is_none_or(|port| port.parse::<u16>().is_ok()));
+    let is_ambiguous = query.split_once('@').is_some_and(|(before, _)| !is_address || !before.contains('='));
     format!("{scheme}://{}", if is_ambiguous { "" } else { location })
 }
 

@@ -81,6 +81,9 @@ fn no_password_is_shown() {
         ("amqp://user:sec#ret@h/v", "amqp://"),
         ("amqp://user:s@ec?ret@h/v", "amqp://"),
         ("amqps://h/v?password=sec@ret", "amqps://h/v"),
+        ("amqp://user:sec?r=et@h", "amqp://"),
+        ("amqp://user:sec#ret=@h", "amqp://"),
+        ("amqps://[::1]:5671/v?password=sec@ret", "amqps://[::1]:5671/v"),
         ("secret", ""),
         ("amqp:/user:secret@h?next=http://h", ""),
     ] {
