@@ -1,5 +1,7 @@
 """Messages that operators look at, delete and move over HTTP, while clients use the queue."""
 
+import random
+
 from kit.http import http
 from kit.wait import eventually
 
@@ -168,3 +170,16 @@ def test_a_move_of_selected_messages_ends_and_repeats_none(nodes, place, enter):
         _, result = http(nodes[0], "POST", path(place, "q", "move"), body, user=f"{place}:p")
         assert (result["moved"], result["held"], result["next"]) == expected
     assert texts(listed(nodes[0], place, "copies")) == ["second"]
+
+
+def test_doubles_in_published_headers_keep_every_digit(nodes, place, enter):
+    client = enter(0)
+    client.channel(1)
+    make(client, "q")
+    seeded = random.Random(1)
+    headers = {"doubles": [924.2100000000029, *(seeded.uniform(0, 1000) for _ in range(200))]}
+    message = {"routing_key": "q", "payload": "", "payload_encoding": "string"}
+    message["properties"] = {"headers": headers}
+    route = f"/exchanges/{place}/amq.default/publish"
+    assert http(nodes[0], "POST", route, message, user=f"{place}:p") == (200, {"routed": True})
+    assert listed(nodes[0], place, "q")["messages"][0]["properties"]["headers"] == headers
