@@ -425,3 +425,23 @@ def test_each_protocol_sends_rabbitmqs_login_parameters(cached):
         (lambda user: http(cached, "GET", "/whoami", user=f"{user}:secret"), {}),
     ]:
         assert extra_parameters(log_in) == expected
+
+
+@warren_only
+def test_a_backend_fault_is_not_stored_as_a_denial_of_a_link(node):
+    source, target, path = unique(), unique(), f"/parameters/shovel/%2F/{unique()}"
+    shovel = {"src-uri": "amqp://", "src-queue": source, "dest-uri": "amqp://", "dest-queue": target}
+
+    def define(response):
+        def check(_, parameters):
+            # The shovel can run without this permission.
+            return response if {target, "read"} <= set(parameters.values()) else "allow"
+
+        user = node.service.add_user(unique(), tags="administrator", check=check)
+        return http(node, "PUT", path, {"value": shovel}, user=f"{user}:secret")
+
+    status, body = define(500)
+    assert status == 400 and "failed to check" in body["reason"], body
+    assert http(node, "GET", path)[0] == 404
+    assert define("deny")[0] == 201
+    assert http(node, "DELETE", path)[0] == 204

@@ -3,8 +3,8 @@
 //! A backend decides one name at a time. A set is therefore checked with the names that exist, and with sample names that
 //! stand for future ones.
 
-use warren_broker::access::{Grant, Names};
-use warren_broker::admin::{Admin, is_internal_queue};
+use warren_broker::access::{Grant, Names, is_backend_fault};
+use warren_broker::admin::{Admin, AdminError, is_internal_queue};
 use warren_broker::auth::{Check, Permission, ResourceKind};
 use warren_broker::interfaces::links::Need;
 
@@ -17,15 +17,15 @@ impl External {
     /// Returns the part of a link's needs that the user has.
     ///
     /// # Errors
-    /// Returns a message for the first vhost or required permission that the backend refuses.
+    /// Returns a message for the first vhost or required permission that the backend refuses, or if the backend fails.
     pub(crate) async fn grant(&self, admin: &dyn Admin, needs: &[Need]) -> Result<Vec<Grant>, String> {
         let (user, mut grants) = (self.principal.name(), Vec::new());
         for need in needs {
             let vhost = &need.grant.vhost;
-            if !self.enters(admin, vhost).await {
+            if !self.decide(admin, &Check::vhost(vhost)).await? {
                 return Err(format!("user \"{user}\" may not connect to vhost \"{vhost}\""));
             }
-            let allowed = self.allowed_part(admin, &need.grant).await;
+            let allowed = self.allowed_part(admin, &need.grant).await?;
             if need.is_required && allowed.is_empty() {
                 return Err(need.refusal(user));
             }
@@ -46,27 +46,28 @@ impl External {
             Permission::Configure | Permission::Read => ResourceKind::Queue,
         };
         let wanted = Grant::new(vhost, permission, kind, Names::ALL);
-        self.enters(admin, vhost).await && self.allowed_part(admin, &wanted).await == [Names::ALL]
+        self.enters(admin, vhost).await
+            && self.allowed_part(admin, &wanted).await.is_ok_and(|part| part == [Names::ALL])
     }
 
-    async fn allowed_part(&self, admin: &dyn Admin, wanted: &Grant) -> Vec<Names> {
-        let allows_samples = self.allows(admin, wanted, &samples(&wanted.names)).await;
+    async fn allowed_part(&self, admin: &dyn Admin, wanted: &Grant) -> Result<Vec<Names>, String> {
+        let allows_samples = self.allows(admin, wanted, &samples(&wanted.names)).await?;
         let Names::AllExcept(excluded) = &wanted.names else {
-            return if allows_samples { vec![wanted.names.clone()] } else { Vec::new() };
+            return Ok(if allows_samples { vec![wanted.names.clone()] } else { Vec::new() });
         };
         let (mut allowed, mut refused) = (Vec::new(), excluded.clone());
         for name in existing_names(admin, wanted) {
-            if !excluded.contains(&name) && self.allows(admin, wanted, std::slice::from_ref(&name)).await {
+            if !excluded.contains(&name) && self.allows(admin, wanted, std::slice::from_ref(&name)).await? {
                 allowed.push(Names::Exact(name));
             } else {
                 refused.push(name);
             }
         }
-        if allows_samples { vec![Names::AllExcept(refused)] } else { allowed }
+        Ok(if allows_samples { vec![Names::AllExcept(refused)] } else { allowed })
     }
 
     /// Returns whether the user has the permission of `wanted` on all of these names.
-    async fn allows(&self, admin: &dyn Admin, wanted: &Grant, names: &[String]) -> bool {
+    async fn allows(&self, admin: &dyn Admin, wanted: &Grant, names: &[String]) -> Result<bool, String> {
         let Grant { vhost, permission, kind, routing_keys, .. } = wanted;
         let (keys, mut checks) = (routing_keys.as_ref().map(samples), Vec::new());
         for name in names {
@@ -78,11 +79,20 @@ impl External {
             }
         }
         for check in &checks {
-            if admin.authorize(&self.principal, check).await.is_err() {
-                return false;
+            if !self.decide(admin, check).await? {
+                return Ok(false);
             }
         }
-        true
+        Ok(true)
+    }
+
+    /// A backend's failure is an error, because a link would store a denial permanently.
+    async fn decide(&self, admin: &dyn Admin, check: &Check<'_>) -> Result<bool, String> {
+        match admin.authorize(&self.principal, check).await {
+            Ok(()) => Ok(true),
+            Err(AdminError::Refused(error)) if !is_backend_fault(&error) => Ok(false),
+            Err(error) => Err(format!("failed to check the link's permissions: {error}")),
+        }
     }
 }
 
