@@ -37,10 +37,31 @@ fn check_certificates(admin: &dyn Admin, listeners: &[Listener], findings: &mut 
     // In this format, lexical order is chronological order.
     let [now, soon] = [0, CERTIFICATE_WARNING_DAYS].map(|days| deadline(OffsetDateTime::now_utc(), days));
     for expiries in listeners.iter().filter_map(|listener| listener.expiries(admin)) {
-        for (file, times) in std::iter::once(expiries.certificate).chain(expiries.authority) {
+        let bundle = expiries.authority.map(|(file, times)| (file, without_retired(times, &now)));
+        for (file, times) in std::iter::once(expiries.certificate).chain(bundle) {
             let Some(first) = times.into_iter().min().filter(|first| *first <= soon) else { continue };
             let kind = if first < now { kinds::CERTIFICATE_EXPIRED } else { kinds::CERTIFICATE_EXPIRING };
             findings.add_certificate(kind, &admin.node_name(), &file.to_string_lossy(), &first);
         }
+    }
+}
+
+/// Drops the expired CAs of a bundle that also has a valid one, because bundles often keep retired CAs.
+fn without_retired(mut times: Vec<String>, now: &str) -> Vec<String> {
+    if times.iter().any(|time| time.as_str() >= now) {
+        times.retain(|time| time.as_str() >= now);
+    }
+    times
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bundle_is_expired_only_if_all_of_its_cas_are() {
+        let times = || vec!["2020".to_owned(), "2030".to_owned()];
+        assert_eq!(without_retired(times(), "2025"), ["2030"]);
+        assert_eq!(without_retired(times(), "2035"), times());
     }
 }
