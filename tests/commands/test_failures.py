@@ -30,6 +30,9 @@ FAILURES = [
     ("publish full -p typo", 4, "typo"),
     ("publish full --user guest:typo", 6, "login failed"),
     ("publish full --property typo=1", 2, "unknown property 'typo'"),
+    ("publish full --property expiration=soon", 1, "expected an integer"),
+    ("queues declare new --argument x-max-length=many", 1, "string"),
+    ("queues declare new --argument x-max-length-bytes=1XB", 2, "not a size"),
     ("consume typo", 4, QUEUE),
     ("consume ''", 2, "<QUEUE>"),
     ("queues delete ''", 2, "<QUEUE>"),
@@ -98,6 +101,13 @@ def test_a_failure_has_an_exit_code_and_names_the_object(run, queues):
 def test_an_import_without_a_known_section_fails(run):
     done = run("warren definitions import -", stdin='{"queus": [{"name": "new", "vhost": "/"}]}')
     assert done.status == 2 and "no definitions found" in done.err
+
+
+def test_an_import_reports_only_a_conflicting_queue(run, queues):
+    document = {"queues": [{"name": name, "vhost": "/", "durable": True} for name in ("full", "spare")]}
+    for scope in ("", " -p /"):
+        done = run(f"warren definitions import -{scope}", stdin=json.dumps(document))
+        assert done.status == 0 and "queue 'full'" in done.err and "spare" not in done.err, done
 
 
 def test_a_port_without_the_api_gets_a_hint(run, node):

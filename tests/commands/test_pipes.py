@@ -40,6 +40,17 @@ def test_bytes_pass_through_unchanged(sh):
     assert b"0 of 1 messages" in sh("warren consume piped --wait 1 -n 1", status=8)
 
 
+def test_empty_input_needs_an_existing_target(sh):
+    sh("warren publish piped --lines; warren publish -e amq.direct --lines")
+    assert b"queue 'typo'" in sh("warren publish typo --lines", status=4)
+    assert b"exchange 'typo'" in sh("warren publish -e typo --lines", status=4)
+
+
+def test_a_size_argument_takes_a_unit(sh):
+    redeclare(sh, "--argument x-max-length-bytes=1GB")
+    sh("warren queues declare piped --argument x-max-length-bytes=1000000000")
+
+
 def test_headers_and_properties_are_exact(sh):
     headers = {"id": 1234567890123456789, "long": "123456789012345678901", "version": "1.10", "text": "a=b"}
     options = " ".join(f"-H {key}={value}" for key, value in headers.items())

@@ -362,7 +362,10 @@ pub(crate) fn definitions(command: &Definitions) -> Result<(), Failure> {
                     &format!("no definitions found; expected one of {}", SECTIONS.join(", ")),
                 ));
             }
-            connection.api()?.change(WriteMethod::Post, &path(vhost), &document)
+            let api = connection.api()?;
+            api.change(WriteMethod::Post, &path(vhost), &document)?;
+            super::conflicts::warn(&api, &path(vhost), vhost.as_deref(), &document);
+            Ok(())
         }
     }
 }

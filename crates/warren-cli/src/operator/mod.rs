@@ -6,6 +6,7 @@
 mod amqp_options;
 pub(crate) mod api;
 mod backup;
+mod conflicts;
 mod doctor;
 pub(crate) mod explain_access;
 mod failure;

@@ -3,6 +3,16 @@
 
 use warren_types::uri::unescape;
 
+/// Terms that need a translation. Each includes enough context not to match a name.
+const PHRASES: &[(&str, &str)] = &[
+    ("<<>>", "''"),
+    (": no_integer", ": expected an integer"),
+    ("unacceptable_type,longstr", "unacceptable type: string"),
+    ("of type 'longstr'", "of type 'string'"),
+    ("expected longstr", "expected string"),
+    ("\"expected integer, got longstr\"", "expected integer, got string"),
+];
+
 /// Describes the object at an API path. Returns `None` if the path names no object.
 pub(super) fn object_at(path: &str, reason: &str) -> Option<String> {
     let path = path.split('?').next()?.strip_prefix("/api/")?;
@@ -54,6 +64,13 @@ pub(super) fn without_terms(reason: &str) -> String {
     // `open` holds the closing brackets of the enclosing terms.
     let (mut text, mut rest, mut open) = (String::new(), reason.trim_end(), Vec::new());
     loop {
+        if let Some((plain, after)) =
+            PHRASES.iter().find_map(|(term, plain)| Some((*plain, rest.strip_prefix(*term)?)))
+        {
+            text += plain;
+            rest = after;
+            continue;
+        }
         if let Some((binary, after)) = rest.strip_prefix("<<\"").and_then(|rest| rest.split_once(">>")) {
             let binary = binary.strip_suffix("/utf8").unwrap_or(binary);
             text += &format!("'{}'", binary.strip_suffix('"').unwrap_or(binary));
@@ -101,6 +118,10 @@ mod tests {
             (r#"[{<<"a_b">>,1},{<<"é"/utf8>>,<<"x">>}] are unknown"#, "'a_b': 1, 'é': 'x' are unknown"),
             ("queue '{a_b,c}': {value_negative,-1}", "queue '{a_b,c}': value negative: -1"),
             (r#"["not_boolean","maybe"]"#, "not boolean: maybe"),
+            ("invalid expiration 'x': no_integer", "invalid expiration 'x': expected an integer"),
+            ("queue 'longstr': {unacceptable_type,longstr}", "queue 'longstr': unacceptable type: string"),
+            ("the value '<<>>' of type 'longstr'", "the value '<<>>' of type 'string'"),
+            ("<<>> is invalid", "'' is invalid"),
             ("tags_not_present", "tags not present"),
             (r#"the user's [a_z]{1,2} and {"a_b":1}"#, r#"the user's [a_z]{1,2} and {"a_b":1}"#),
         ] {

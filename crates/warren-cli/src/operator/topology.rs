@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use warren_api::{Binding, Table};
+use warren_types::size::parse_size;
 
 use super::Connection;
 use super::api::{Failure, WriteMethod, encode};
@@ -55,7 +56,7 @@ pub(crate) struct ExchangeTarget {
 #[derive(Debug, Args)]
 pub(crate) struct OptionalArguments {
     /// An optional argument. The value is JSON, or else a string. Can be repeated.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_field)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_argument)]
     argument: Vec<(String, Value)>,
 }
 
@@ -63,6 +64,20 @@ impl OptionalArguments {
     pub(super) fn table(&self) -> Table {
         self.argument.iter().cloned().collect()
     }
+}
+
+/// The queue arguments that are sizes. The broker accepts only integers for them.
+const SIZES: [&str; 4] = [
+    "x-max-length-bytes",
+    "x-max-in-memory-bytes",
+    "x-stream-filter-size-bytes",
+    "x-stream-max-segment-size-bytes",
+];
+
+fn parse_argument(text: &str) -> Result<(String, Value), String> {
+    let (key, value) = parse_field(text)?;
+    let size = value.as_str().filter(|_| SIZES.contains(&key.as_str())).map(parse_size).transpose()?;
+    Ok((key, size.map_or(value, Value::from)))
 }
 
 /// Parses `KEY=VALUE`. A value that is not JSON is a string, and so is a number that a field table would alter.

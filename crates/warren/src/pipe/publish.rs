@@ -97,6 +97,9 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
             publish(&mut session, arguments, &Message { body: body.into(), ..template.clone() }).await?;
             published += 1;
         }
+        if published == 0 {
+            check_target(&mut session, arguments).await?;
+        }
         Ok(())
     };
     let result: Result<(), Failure> = publishing.await;
@@ -107,6 +110,21 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
         eprintln!("stopped at line {}; all earlier lines are published", published + 1);
     }
     result
+}
+
+/// Fails if the target does not exist. Without any input, no publish detects that.
+async fn check_target(session: &mut Session, arguments: &Arguments) -> Result<(), Failure> {
+    let result = if let Some(exchange) = arguments.exchange.as_deref().filter(|name| !name.is_empty()) {
+        session.broker.check_exchange(session.channel, exchange).await
+    } else {
+        let queue = arguments.queue.as_deref().or(arguments.routing_key.as_deref()).unwrap_or_default();
+        session.broker.declare_passive(session.channel, queue).await.map(drop)
+    };
+    match result {
+        // A user can publish to a queue without a permission on it, and to another connection's exclusive queue.
+        Err(ClientError::Channel { code: 403 | 405, .. }) => Ok(()),
+        result => result.map_err(failure),
+    }
 }
 
 /// Reads all of stdin, or one line. Returns `None` after the last line.
