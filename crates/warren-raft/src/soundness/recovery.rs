@@ -16,7 +16,6 @@ use warren_rpc::{CallError, RpcError};
 use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_types::{GroupId, NodeId};
 
-use crate::blocking::blocking;
 use crate::context::Shared;
 use crate::election::failover::NO_NODE;
 use crate::group::Group;
@@ -61,8 +60,9 @@ async fn recover(shared: &Shared) {
         runtime::pause(POLL_INTERVAL).await;
     }
     // A follower may apply an entry before it has synced it.
-    let store = shared.store.clone();
-    if !matches!(blocking(move || store.sync()).await, Ok(Ok(()))) {
+    let (sender, written) = tokio::sync::oneshot::channel();
+    shared.store.when_written(Box::new(move |outcome| drop(sender.send(outcome))));
+    if !matches!(written.await, Ok(Ok(()))) {
         return std::future::pending().await;
     }
     let latest = witness::current_history(shared).latest();
