@@ -41,8 +41,8 @@ pub(crate) struct ClientContext {
     pub(crate) trace: Trace,
     /// The queues that the AMQP 0-9-1 and AMQP 1.0 workloads share.
     pub(crate) queues: Arc<[QueueSettings]>,
-    /// Whether the run lasts only a few seconds.
-    pub(crate) is_short: bool,
+    /// Whether publishers send only a few messages per second.
+    pub(crate) is_light: bool,
     pub(crate) controls: Arc<Controls>,
 }
 

@@ -159,7 +159,9 @@ impl World {
         let history =
             History::new(trace.clone(), queues.iter().map(|queue| queue.kind).collect(), max_confirm_ms);
         let controls = Arc::new(Controls { is_upgrading: mix.has_hold.into(), ..Controls::default() });
-        let context = ClientContext { net, history, trace, queues, is_short, controls };
+        // An accident takes long, and a few messages are enough to show a loss.
+        let is_light = is_short || (mix.theme == Theme::Careless && rng.chance_permille(850));
+        let context = ClientContext { net, history, trace, queues, is_light, controls };
         Ok(Self {
             trace: context.trace.clone(),
             net: context.net.clone(),

@@ -69,6 +69,14 @@ fn long_runs_pass() {
 }
 
 #[test]
+fn a_careless_operator_loses_nothing() {
+    pass_until_counted(
+        "--careless",
+        &["Drains", "RevertedDisks", "SwappedDisks", "ClocksAhead", "ClocksBehind"],
+    );
+}
+
+#[test]
 fn degraded_network_causes_no_elections_or_redeliveries() {
     pass(1, "--slow-network --amqp");
     pass(1, "--narrow-link --amqp");

@@ -64,7 +64,7 @@ impl Publisher {
         open: &mut BTreeMap<u64, MessageId>,
     ) -> io::Result<()> {
         client.call(Method::new(85, 10).octet(0), 85, 11).await?;
-        let pauses_ms = if self.context.is_short { [80, 200, 400] } else { [6, 30, 90] };
+        let pauses_ms = if self.context.is_light { [80, 200, 400] } else { [6, 30, 90] };
         let (window, pause_ms) =
             if self.is_saturating() { (120, 30) } else { (1 + self.rng.index(24), self.rng.of(pauses_ms)) };
         let life = 20 + self.rng.range(0, 400);
@@ -77,8 +77,8 @@ impl Publisher {
             }
             let wait = if stop || open.len() >= window {
                 HEARTBEAT_INTERVAL
-            } else if self.context.is_short && Instant::now() < due {
-                // In a long run each confirm triggers a publish too, which is several times as expensive.
+            } else if self.context.is_light && Instant::now() < due {
+                // Under full load each confirm triggers a publish too, which is several times as expensive.
                 due - Instant::now()
             } else {
                 number += 1;
@@ -86,7 +86,7 @@ impl Publisher {
                 open.insert(u64::from(number), id);
                 self.send(client, id, PublishState::Open).await?;
                 // Some messages share a log entry.
-                let is_burst = self.context.is_short && self.rng.chance_permille(500);
+                let is_burst = self.context.is_light && self.rng.chance_permille(500);
                 let pause = Duration::from_millis(if is_burst { 0 } else { self.rng.range(0, pause_ms) });
                 due = Instant::now() + pause;
                 pause
@@ -127,7 +127,7 @@ impl Publisher {
             (0..targets).collect()
         } else {
             if self.rng.chance_permille(60) {
-                let delay_ms = self.rng.of([30, 300, 1500, if self.context.is_short { 30 } else { 4000 }]);
+                let delay_ms = self.rng.of([30, 300, 1500, if self.context.is_light { 30 } else { 4000 }]);
                 due_ms = self.context.trace.now_ms() + delay_ms;
                 headers.push(("x-delay", Value::Number(delay_ms)));
             }
@@ -198,7 +198,7 @@ impl Publisher {
                 self.commit(client).await?;
                 std::mem::take(open).into_values().for_each(|id| self.context.history.confirmed(id));
             }
-            let max_pause_ms = if self.context.is_short { 400 } else { 100 };
+            let max_pause_ms = if self.context.is_light { 400 } else { 100 };
             sleep(Duration::from_millis(self.rng.range(0, max_pause_ms))).await;
         }
         Ok(())
