@@ -123,6 +123,7 @@ impl Queue {
             expires,
             redelivered,
             auto_ack,
+            is_claimed: false,
         };
         self.meter.total_mut().redeliver += u64::from(redelivered);
         self.inventory.leave_ready(position, body);

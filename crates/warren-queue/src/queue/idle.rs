@@ -92,6 +92,7 @@ impl Queue {
         let state_next = self.stored.as_ref().map_or(Some(Position(0)), |stored| stored.next_if_empty())?;
         let is_unused = self.consumers.is_empty()
             && !self.consumers.has_gets()
+            && self.inventory.ungranted().is_empty()
             && !self.hosting.has_deferred()
             && self.usage.deleting().is_none()
             && self.usage.refuse_until() <= now;

@@ -57,6 +57,10 @@ pub(crate) fn check_queue(queue: &Queue) -> Result<(), String> {
             *held.entry((holder.session, subscription)).or_default() += 1;
         }
     }
+    for (key, messages) in queue.inventory.ungranted().counts() {
+        let count = held.entry(key).or_default();
+        *count = count.saturating_add(messages);
+    }
     if queue.schedule.is_stream() {
         // Several readers of a stream may hold the same position.
         return Ok(());

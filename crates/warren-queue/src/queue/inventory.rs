@@ -6,6 +6,7 @@ use warren_types::{Position, PositionRange, SessionId, SubscriptionId, UnixMilli
 
 use super::dead_letters::DeadLetters;
 use super::delayed::Amount;
+use super::ungranted::UngrantedClaims;
 use super::{Delayed, DelayedRetries, Holder, Ready, Withdrawn, body_size};
 use crate::held::Held;
 use crate::lane::LaneId;
@@ -83,6 +84,7 @@ pub(crate) struct Inventory {
     retries: DelayedRetries,
     withheld: PositionSet,
     unacked: Held<Holder>,
+    ungranted: UngrantedClaims,
     withdrawn: Withdrawn,
     dead_letters: DeadLetters,
     /// Messages that were dropped, and whose removal must still be recorded.
@@ -189,6 +191,14 @@ impl Inventory {
 
     pub(crate) fn unacked(&self) -> &Held<Holder> {
         &self.unacked
+    }
+
+    pub(super) fn ungranted(&self) -> &UngrantedClaims {
+        &self.ungranted
+    }
+
+    pub(super) fn ungranted_mut(&mut self) -> &mut UngrantedClaims {
+        &mut self.ungranted
     }
 
     pub(super) fn withdrawn(&self) -> &Withdrawn {

@@ -59,6 +59,7 @@ mod stream_filter;
 mod stream_log;
 mod tally;
 mod throttle;
+mod ungranted;
 mod usage;
 mod withdrawn;
 
@@ -116,6 +117,8 @@ pub(crate) struct Holder {
     pub(crate) redelivered: bool,
     /// Whether the home node settles the delivery at once, since the client does not acknowledge.
     pub(crate) auto_ack: bool,
+    /// Whether the session holds the message through a claim, which may be stale.
+    pub(crate) is_claimed: bool,
 }
 
 impl Holder {

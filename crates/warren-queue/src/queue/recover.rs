@@ -6,6 +6,7 @@ use warren_types::{Position, PositionRange, SessionId, SubscriptionId, UnixMilli
 use super::cache::enqueued_at;
 use super::policy::NO_EXPIRY;
 use super::settings::TtlMark;
+use super::ungranted::Claimant;
 use super::{Cache, EVERYTHING, Holder, Lane, Queue, ReturnMode, before, size_of, stored_size};
 use crate::held::RETURNING_SUBSCRIPTION;
 use crate::lane::LaneId;
@@ -63,10 +64,52 @@ impl Queue {
         is_new
     }
 
+    /// Replaces a session's deliveries with those that its home node claims, by consumer.
+    pub(crate) fn apply_claims(
+        &mut self,
+        session: SessionId,
+        claims: Vec<(Option<SubscriptionId>, PositionSet)>,
+        cache: &mut Cache,
+    ) {
+        self.inventory.ungranted_mut().take(session, &[EVERYTHING]);
+        self.reconcile(session, &claims);
+        for (subscription, positions) in &claims {
+            self.claim(session, *subscription, &Vec::from_iter(positions.ranges()), cache);
+        }
+        // A transient queue's positions restart with its host, so a claim may name another message.
+        if !claims.is_empty() && self.lanes.uses_delivered_marks() {
+            self.keep_ungranted(session, claims);
+        }
+    }
+
+    fn keep_ungranted(&mut self, session: SessionId, claims: Vec<(Option<SubscriptionId>, PositionSet)>) {
+        let unacked = self.inventory.unacked();
+        let mut granted = PositionSet::from_iter(unacked.ranges(|holder| holder.session == session));
+        let mut of_others = PositionSet::from_iter(unacked.ranges(|holder| holder.session != session));
+        let ungranted = self.inventory.ungranted_mut();
+        for (subscription, mut rest) in
+            claims.into_iter().filter(|(of, _)| *of != Some(RETURNING_SUBSCRIPTION))
+        {
+            for range in Vec::from_iter(rest.ranges()) {
+                for found in granted.take_range(range) {
+                    rest.take_range(found);
+                }
+                for found in of_others.take_range(range) {
+                    rest.take_range(found);
+                    ungranted.add(Claimant { session, subscription, is_contender: true }, found);
+                }
+            }
+            if subscription.is_some() {
+                let claimant = Claimant { session, subscription, is_contender: false };
+                rest.ranges().for_each(|range| ungranted.add(claimant, range));
+            }
+        }
+    }
+
     /// Assigns deliveries to a session that claims them. Claims are granted for withheld messages, and for
     /// returned ones that have not been redelivered, including those whose return is still in flight. Other positions
-    /// are ignored, because they are settled or held by another session.
-    pub(crate) fn claim(
+    /// are settled or held by another session.
+    fn claim(
         &mut self,
         session: SessionId,
         subscription: Option<SubscriptionId>,
@@ -124,7 +167,7 @@ impl Queue {
     /// Reconciles a reattached session's deliveries with those that it reports in `held`. Reported deliveries
     /// are assigned to the consumer that the session names. The others were lost in transit and never reached
     /// a client, so they are requeued.
-    pub(crate) fn reconcile(&mut self, session: SessionId, held: &[(Option<SubscriptionId>, PositionSet)]) {
+    fn reconcile(&mut self, session: SessionId, held: &[(Option<SubscriptionId>, PositionSet)]) {
         let mode = ReturnMode { delay_ms: None, failed: false, seen: false, maybe_redelivered: false };
         let mut lost = Vec::new();
         for (position, holder) in self.inventory.take_unacked(EVERYTHING, |of, _| of == session) {
@@ -150,9 +193,10 @@ impl Queue {
         if counts.is_empty() {
             return;
         }
-        for (_, holder) in self.inventory.unacked().iter() {
-            if let Some(count) = holder.consumer().and_then(|key| counts.get_mut(&key)) {
-                *count = count.saturating_add(1);
+        let granted = self.inventory.unacked().values().filter_map(|holder| Some((holder.consumer()?, 1)));
+        for (key, messages) in granted.chain(self.inventory.ungranted().counts()) {
+            if let Some(count) = counts.get_mut(&key) {
+                *count = count.saturating_add(messages);
             }
         }
         for (key, count) in counts {
@@ -209,6 +253,7 @@ impl Queue {
                     expires: NO_EXPIRY,
                     redelivered: true,
                     auto_ack: false,
+                    is_claimed: true,
                 },
             );
         }

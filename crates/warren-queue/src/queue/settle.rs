@@ -3,6 +3,7 @@
 use warren_proto::shard::Op;
 use warren_types::{Position, PositionRange, SessionId};
 
+use super::ungranted::Claimant;
 use super::{Cache, EVERYTHING, Holder, Queue};
 use crate::DeathReason;
 use crate::lane::{stored, stored_range};
@@ -41,6 +42,9 @@ impl Queue {
         ranges: &[PositionRange],
         acked: bool,
     ) -> Vec<PositionRange> {
+        if !self.inventory.ungranted().is_empty() {
+            self.settle_ungranted(session, ranges);
+        }
         let mut settled = Vec::new();
         // A dead letter takes its count along.
         let keeps_counts = !acked && self.has_dead_letter_exchange();
@@ -70,6 +74,46 @@ impl Queue {
         PositionRange::collect(settled)
     }
 
+    /// Ends the ungranted claims that a session settles. It takes a message over if the holder's claim may be the stale
+    /// one. A delivery by this leader is always the latest.
+    fn settle_ungranted(&mut self, session: SessionId, ranges: &[PositionRange]) {
+        for (claimant, range) in self.inventory.ungranted_mut().take(session, ranges) {
+            if !claimant.is_contender {
+                self.release_claim(claimant, range);
+                continue;
+            }
+            for position in range.iter() {
+                let one = PositionRange::one(position);
+                match self.inventory.unacked().get(position).copied() {
+                    Some(holder @ Holder { session: other, subscription, is_claimed: true, .. })
+                        if other != session =>
+                    {
+                        let displaced = Claimant { session: other, subscription, is_contender: false };
+                        self.inventory.ungranted_mut().add(displaced, one);
+                        self.transfer(position, holder, claimant);
+                    }
+                    Some(_) | None => self.release_claim(claimant, one),
+                }
+            }
+        }
+    }
+
+    fn release_claim(&mut self, claimant: Claimant, range: PositionRange) {
+        self.consumers.release((claimant.consumer(), u32::try_from(range.count()).unwrap_or(u32::MAX)));
+    }
+
+    /// Grants a competing claim. The message already counts towards the claimant's prefetch.
+    fn transfer(
+        &mut self,
+        position: Position,
+        from: Holder,
+        Claimant { session, subscription, .. }: Claimant,
+    ) {
+        let holder =
+            Holder { session, subscription, redelivered: true, auto_ack: false, is_claimed: true, ..from };
+        self.inventory.hold(position, holder);
+    }
+
     /// Requeues the session's deliveries in these ranges, and returns their positions in ascending
     /// order.
     pub(crate) fn return_deliveries(
@@ -78,6 +122,9 @@ impl Queue {
         ranges: &[PositionRange],
         mode: ReturnMode,
     ) -> Vec<PositionRange> {
+        for (claimant, range) in self.inventory.ungranted_mut().take(session, ranges) {
+            self.release_claim(claimant, range);
+        }
         let mut given = Vec::new();
         for range in ranges {
             for (position, holder) in self.inventory.take_unacked(*range, |of, _| of == session) {
@@ -147,7 +194,7 @@ impl Queue {
     }
 
     /// Makes a delivered message ready again, ahead of all undelivered ones. Removes it instead if it has
-    /// reached the delivery limit.
+    /// reached the delivery limit. It stays unacknowledged if another client holds it too.
     pub(crate) fn requeue(&mut self, position: Position, holder: Holder, mode: ReturnMode) {
         if mode.failed {
             let count = self.redeliveries.failures(position).saturating_add(1);
@@ -160,6 +207,9 @@ impl Queue {
         }
         if let Some(stored) = &mut self.stored {
             stored.recheck_if_replaced(position);
+        }
+        if let Some(contender) = self.inventory.ungranted_mut().take_contender(position) {
+            return self.transfer(position, holder, contender);
         }
         if mode.maybe_redelivered {
             self.inventory.withhold(position);

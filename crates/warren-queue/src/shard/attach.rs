@@ -56,7 +56,7 @@ impl HostLeader {
         }
         outputs.push(Output::Send(key, LeaderFrame::Attached { epoch: attach.epoch, last_seq }));
 
-        self.apply_claims(id, &attach);
+        self.apply_claims(now, directory, id, &attach);
         self.sync_subscriptions(now, directory, id, &attach, outputs);
         self.stop_waiting_for(attach.node);
         self.finish_takeover(now, directory, outputs);
@@ -179,9 +179,19 @@ impl HostLeader {
         }
     }
 
-    fn apply_claims(&mut self, id: SessionId, attach: &Attach) {
+    fn apply_claims(
+        &mut self,
+        now: UnixMillis,
+        directory: &dyn QueueDirectory,
+        id: SessionId,
+        attach: &Attach,
+    ) {
         let mut claims: BTreeMap<QueueId, Claims> = BTreeMap::new();
         for held in &attach.held {
+            if held.subscription.is_some() && self.idle.contains(held.queue) {
+                // The messages are settled, but they still count towards the consumer's prefetch.
+                self.queue(now, held.queue, directory);
+            }
             let positions = held.ranges.iter().copied().collect();
             claims.entry(held.queue).or_default().push((held.subscription, positions));
         }
@@ -191,11 +201,7 @@ impl HostLeader {
                 queue.claim_for_readers(id, &claims);
                 continue;
             }
-            queue.reconcile(id, &claims);
-            for (subscription, positions) in claims {
-                let ranges: Vec<_> = positions.ranges().collect();
-                queue.claim(id, subscription, &ranges, &mut self.cache);
-            }
+            queue.apply_claims(id, claims, &mut self.cache);
             self.worklist.touch(queue);
         }
     }
