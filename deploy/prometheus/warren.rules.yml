@@ -62,12 +62,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} is not ready: it is starting or cannot reach a majority"
+      # `warren_problems` names no nodes, so this rule and WarrenReplicationLag take `instance` from a per-node metric.
       - alert: WarrenPartition
-        expr: max by (job) (warren_problems{kind="partition"}) > 0
+        expr: rabbitmq_partitions > 0 unless on (job) max by (job) (warren_problems{kind="partition"}) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.job }}: {{ $value }} nodes cannot reach another node"
+          summary: "{{ $labels.instance }} is partitioned from {{ $value }} nodes"
       - alert: WarrenQueuesWithoutLeader
         expr: min by (job) (warren_problems{kind="leaderless_shards"}) > 0
         for: 1m
@@ -75,11 +76,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: {{ $value }} shards have no leader, so their queues are unavailable"
       - alert: WarrenReplicationLag
-        expr: max by (job) (warren_problems{kind="replication_lag"}) > 0
+        expr: >
+          warren_replication_lag_entries > 10000
+          unless on (job) max by (job) (warren_problems{kind="replication_lag"}) == 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }}: {{ $value }} nodes are lagging behind their leaders"
+          summary: "A follower of {{ $labels.instance }} is {{ $value }} log entries behind"
       - alert: WarrenSlowCommits
         expr: job:warren_commit_seconds:p99_5m > 1
         for: 5m

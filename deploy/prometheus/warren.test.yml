@@ -49,6 +49,8 @@ tests:
         values: "2x20"
       - series: 'warren_problems{job="w", kind="partition", severity="degraded"}'
         values: "0x5 1x15"
+      - series: 'rabbitmq_partitions{job="w", instance="a"}'
+        values: "0x5 1x15"
       - series: 'warren_problems{job="w", kind="leaderless_shards", severity="failing"}'
         values: "0x5 3x15"
     alert_rule_test:
@@ -61,8 +63,8 @@ tests:
       - eval_time: 15m
         alertname: WarrenPartition
         exp_alerts:
-          - exp_labels: { severity: critical, job: w }
-            exp_annotations: { summary: "w: 1 nodes cannot reach another node" }
+          - exp_labels: { severity: critical, job: w, instance: a }
+            exp_annotations: { summary: "a is partitioned from 1 nodes" }
       - eval_time: 15m
         alertname: WarrenQueuesWithoutLeader
         exp_alerts:
@@ -150,6 +152,13 @@ tests:
         values: "0x60"
       - series: 'warren_problems{job="w", kind="replication_lag", severity="degraded"}'
         values: "2x60"
+      - series: 'warren_replication_lag_entries{job="w", instance="a"}'
+        values: "20000x60"
+      # The lag of a new replica is not a problem.
+      - series: 'warren_problems{job="moving", kind="replication_lag", severity="degraded"}'
+        values: "0x60"
+      - series: 'warren_replication_lag_entries{job="moving", instance="m"}'
+        values: "20000x60"
       - series: 'warren_commit_seconds_bucket{job="w", instance="a", le="1"}'
         values: "0x60"
       - series: 'warren_commit_seconds_bucket{job="w", instance="a", le="5"}'
@@ -172,8 +181,8 @@ tests:
       - eval_time: 50m
         alertname: WarrenReplicationLag
         exp_alerts:
-          - exp_labels: { severity: warning, job: w }
-            exp_annotations: { summary: "w: 2 nodes are lagging behind their leaders" }
+          - exp_labels: { severity: warning, job: w, instance: a }
+            exp_annotations: { summary: "A follower of a is 20000 log entries behind" }
       - eval_time: 50m
         alertname: WarrenSlowCommits
         exp_alerts:

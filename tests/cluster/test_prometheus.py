@@ -10,7 +10,7 @@ import pika
 import pytest
 from compare.metrics import FAMILIES, OTHER_FAMILIES
 from kit import amqp10, metrics, mqtt, stomp, stream
-from kit.cluster import Cluster, free_port
+from kit.cluster import ROOT, Cluster, free_port
 from kit.http import http
 from kit.wait import eventually
 
@@ -107,14 +107,20 @@ def await_global(node, name, value, **labels):
     ["/metrics", "/metrics/per-object", "/metrics/memory-breakdown", pytest.param(DETAILED, id="detailed")],
 )
 def test_a_page_passes_promtool_and_has_no_duplicate_series(node, path):
-    promtool = shutil.which("promtool") or CACHE / "promtool"
-    assert Path(promtool).exists(), "promtool is missing: ./warren.sh test downloads it"
     page = metrics.fetch(node, path)
     # promtool does not detect duplicates.
     assert metrics.parse(page)
-    checked = subprocess.run(
-        [promtool, "check", "metrics"], input=page, capture_output=True, text=True, check=False
-    )
+    promtool("check", "metrics", stdin=page)
+
+
+def test_the_alert_rules_pass_their_unit_tests():
+    promtool("test", "rules", ROOT / "deploy/prometheus/warren.test.yml")
+
+
+def promtool(*arguments, stdin=""):
+    program = shutil.which("promtool") or CACHE / "promtool"
+    assert Path(program).exists(), "promtool is missing: ./warren.sh test downloads it"
+    checked = subprocess.run([program, *arguments], input=stdin, capture_output=True, text=True, check=False)
     assert checked.returncode == 0, checked.stdout + checked.stderr
 
 
