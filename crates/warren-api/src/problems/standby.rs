@@ -43,7 +43,12 @@ fn check_link(status: &StandbyStatus, peer: &str, findings: &mut Findings) {
         (false, _) => (kinds::STANDBY_DISCONNECTED, format!("The standby {peer} is not connected")),
     };
     let cause = status.error.as_deref().map(|error| format!(": {}", error.trim_end_matches('.')));
-    findings.add(kind, text + &cause.unwrap_or_default());
+    let text = text + &cause.unwrap_or_default();
+    // An error that needs an operator's decision ends with its own remedy.
+    match text.rsplit_once("; ").filter(|(_, remedy)| status.connected && remedy.contains("`warren ")) {
+        Some((description, remedy)) => findings.add_with_remedy(kind, None, description.to_owned(), remedy),
+        None => findings.add(kind, text),
+    }
 }
 
 fn check_progress(status: &StandbyStatus, findings: &mut Findings) {

@@ -132,8 +132,14 @@ impl IssueContext {
                 "low on disk",
                 "free space on the disk of its data directory, or let consumers drain the queues",
             ),
-            Condition::SlowDisk => ("degraded by a slow disk", "check the volume of its data directory"),
-            Condition::SlowNode => ("slow to respond", "check its CPU load and its network"),
+            Condition::SlowDisk => (
+                "degraded by a slow disk",
+                "check the volume of its data directory. This clears a minute after the fix, or later if it has recurred",
+            ),
+            Condition::SlowNode => (
+                "slow to respond",
+                "check its CPU load and its network. This clears a minute after the fix, or later if it has recurred",
+            ),
             Condition::Partitioned => ("partitioned from its cluster", "check its network"),
             Condition::Reverted => (
                 "recovering from a reverted disk",
@@ -141,15 +147,16 @@ impl IssueContext {
             ),
             Condition::Diverged => (
                 "holding committed data that the other nodes have lost",
-                "stop it, move its data directory to a safe place, and start it with an empty one",
+                "stop it, move its data directory to a safe place, and start it with an empty one. To recover \
+                 its messages, follow \"A diverged node\" in docs/runbook.md",
             ),
             Condition::Corrupt => (
                 "running on a corrupt store",
-                "start the nodes that are down, or see \"Unsound replicas\" in docs/operating.md if none is",
+                "start the nodes that are down, or follow \"A corrupt store\" in docs/runbook.md if none is",
             ),
             Condition::HaltedShard => (
                 "unable to apply a record of a shard",
-                "upgrade it to the newest release, or see \"Unsound replicas\" in docs/operating.md",
+                "upgrade it to the newest release, or follow \"A halted shard\" in docs/runbook.md",
             ),
             Condition::ClockSkew => (
                 "running with a clock that is far from the majority's",
