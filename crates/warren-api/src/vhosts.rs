@@ -96,5 +96,6 @@ objects! {
     }
 }
 
-/// Limits by name: `max-connections`, and `max-queues` for a virtual host or `max-channels` for a user.
+/// Limits by name: `max-connections`, and `max-queues`, `max-bytes` and `max-publish-rate` for a virtual host
+/// or `max-channels` for a user.
 pub type Limits = BTreeMap<String, i64>;

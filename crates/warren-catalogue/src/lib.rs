@@ -34,6 +34,7 @@ mod policy;
 mod policy_keys;
 mod policy_reach;
 mod queue_names;
+pub mod quota;
 mod reads;
 mod restore;
 mod role;

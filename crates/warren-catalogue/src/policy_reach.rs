@@ -32,11 +32,16 @@ impl Catalogue {
             || self.stores_new_routing()
     }
 
-    /// Returns the log format that a node needs to read the policies and exchanges, if it is newer than `format`.
+    /// Returns the log format that a node needs to read the definitions, if it is newer than `format`.
     #[must_use]
     pub fn stored_format_above(&self, format: u32) -> Option<u32> {
         let needed = Feature::RabbitMqRouting.log_format();
-        (format < needed && self.stores_new_routing()).then_some(needed)
+        (format < needed && self.stores_new_definitions()).then_some(needed)
+    }
+
+    /// Whether releases before log format 10 would misread a policy, an exchange or a limit.
+    pub(crate) fn stores_new_definitions(&self) -> bool {
+        self.stores_new_routing() || self.publish_limits().next().is_some()
     }
 
     pub(crate) fn stores_new_routing(&self) -> bool {

@@ -120,6 +120,12 @@ impl Catalogue {
         self.vhosts.get(vhost).map(|vhost| vhost.limits).unwrap_or_default()
     }
 
+    /// Returns the virtual hosts that limit their publishers, with their limits.
+    pub fn publish_limits(&self) -> impl Iterator<Item = (&str, VhostLimits)> {
+        let limits = self.vhosts.iter().map(|(name, vhost)| (&**name, vhost.limits));
+        limits.filter(|(_, limits)| limits.limits_publishers())
+    }
+
     /// A user's limits.
     #[must_use]
     pub fn user_limits(&self, user: &str) -> UserLimits {

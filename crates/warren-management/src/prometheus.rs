@@ -119,6 +119,7 @@ pub(crate) async fn page(
     loss_metrics(&mut page, &done);
     let process_stats = admin.local_process_stats();
     alarm_metrics(&mut page, admin);
+    quota_metrics(&mut page, admin);
     node::links(&mut page, admin);
     links::links(&mut page, admin, view);
     node::coarse(&mut page, "rabbitmq", &process_stats);
@@ -236,6 +237,17 @@ fn loss_metrics(page: &mut Page, done: &Traffic) {
     ] {
         page.single(&format!("warren_{name}_total"), help, count);
     }
+}
+
+fn quota_metrics(page: &mut Page, admin: &dyn Admin) {
+    let quotas = admin.quotas();
+    let label = |vhost: &str| format!("vhost=\"{}\"", escape_label(vhost));
+    let blocked = quotas.iter().map(|one| (label(&one.vhost), u64::from(one.blocking_limit.is_some())));
+    page.rows("warren_vhost_blocked", "1 while a limit blocks the virtual host's publishers.", blocked);
+    let used = quotas.iter().filter_map(|one| one.max_bytes.map(|_| (label(&one.vhost), one.used_bytes)));
+    page.rows("warren_vhost_used_bytes", "Bytes that count towards max-bytes, across the cluster.", used);
+    let limits = quotas.iter().filter_map(|one| Some((label(&one.vhost), one.max_bytes?)));
+    page.rows("warren_vhost_limit_bytes", "The virtual host's max-bytes limit.", limits);
 }
 
 fn alarm_metrics(page: &mut Page, admin: &dyn Admin) {

@@ -211,7 +211,7 @@ impl Settings for FakeBroker {
     }
 
     fn vhost_limits(&self, vhost: &str) -> VhostLimits {
-        VhostLimits { max_connections: None, max_queues: (vhost == "other").then_some(3) }
+        VhostLimits { max_queues: (vhost == "other").then_some(3), ..VhostLimits::default() }
     }
 
     fn user_limits(&self, user: &str) -> UserLimits {
@@ -264,7 +264,7 @@ impl Settings for FakeBroker {
     }
 
     async fn set_vhost_limits(&self, vhost: &str, limits: VhostLimits) -> Result<(), AdminError> {
-        let VhostLimits { max_connections, max_queues } = limits;
+        let VhostLimits { max_connections, max_queues, .. } = limits;
         self.record_change(format!(
             "limit vhost {vhost} connections={max_connections:?} queues={max_queues:?}"
         ));

@@ -39,7 +39,7 @@ pub use self::traffic::{Flow, Traffic};
 pub use self::unshipped::{UnshippedBatch, UnshippedCursor, UnshippedMessage};
 pub use self::vhosts::VhostFlow;
 pub use crate::generated::operate::{
-    Attempt, ClientCounts, ExchangeFlow, PeerCertificate, SocketStats, TlsInfo,
+    Attempt, ClientCounts, ExchangeFlow, HostBytes, PeerCertificate, QuotaUsage, SocketStats, TlsInfo,
 };
 
 /// Maximum number of connections, channels or consumers decoded from one response.
@@ -104,6 +104,8 @@ pub enum OperatorRequest {
     Exchanges,
     /// Get the per-vhost counters of the node's clients.
     Vhosts,
+    /// Get the node's usage of the virtual hosts that limit their publishers.
+    Quotas,
     /// Disconnect the connections that previously held these names, which connections on the requesting node
     /// have now claimed.
     Claims(Vec<Claim>),
@@ -187,6 +189,8 @@ pub enum Reply {
     Exchanges(Vec<ExchangeFlow>),
     /// The response to [`OperatorRequest::Vhosts`].
     Vhosts(Vec<VhostFlow>),
+    /// Response to `Quotas`.
+    Quotas(Vec<QuotaUsage>),
     /// Response to `Release`.
     Released(Released),
     /// Response to `Links`: one JSON document per link, in the format of `warren-links`.
@@ -277,6 +281,7 @@ wire_oneof! {
         Remove { queue, number } <=> Remove(wire::Remove { queue, number }),
         Move(request) <=> Move(request),
         Vhosts <=> Vhosts(_),
+        Quotas <=> Quotas(_),
         Exchanges <=> Exchanges(_),
         Claims(claims) <=> Claims(wire::Claims { claims }),
         Release { queue, snapshot, migration, taken }
@@ -322,6 +327,7 @@ wire_oneof! {
         Moved(moved) <=> Moved(moved),
         NotServed <=> NotServed(_),
         Vhosts(vhosts) <=> Vhosts(wire::Vhosts { vhosts }),
+        Quotas(vhosts) <=> Quotas(wire::Quotas { vhosts }),
         Exchanges(exchanges) <=> Exchanges(wire::Exchanges { exchanges }),
         Released(released) <=> Released(released),
         NodeStatus(status) <=> NodeStatus(status),
@@ -334,4 +340,4 @@ wire_oneof! {
 }
 
 wire_structs! { Released <=> wire::Released { snapshot, holds, waiting, is_used, ready, unacked, tally } }
-wire_identity!(Attempt, ClientCounts, ExchangeFlow, SocketStats, TlsInfo);
+wire_identity!(Attempt, ClientCounts, ExchangeFlow, QuotaUsage, SocketStats, TlsInfo);

@@ -41,6 +41,8 @@ pub enum Feature {
     Takeover,
     /// Setting several policies atomically.
     PolicySets,
+    /// The virtual host limits `max-bytes` and `max-publish-rate`.
+    PublishLimits,
 }
 
 /// How a feature treats a member that has not announced its format yet.
@@ -77,6 +79,7 @@ impl Feature {
             Self::EventExchange => (6, Unannounced::Ignore),
             Self::Groups => (7, Unannounced::Ignore),
             Self::ScheduledPurge | Self::PolicySets => (10, Unannounced::Ignore),
+            Self::PublishLimits => (10, Unannounced::Ignore),
             Self::AddShards => (8, Unannounced::Await),
             Self::Standby => (9, Unannounced::Await),
             Self::StandbyHistory => (10, Unannounced::Ignore),

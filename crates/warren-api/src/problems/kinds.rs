@@ -189,6 +189,11 @@ kinds! {
     BLOCKED_CONNECTIONS = degraded("blocked_connections", "publishing connections are blocked")
         .summary("Publishing connections are blocked by an alarm or by the standby's lag: {}")
         .remedy("They resume when that problem is fixed");
+    VHOST_BLOCKED = degraded("vhost_blocked", "a virtual host's limit blocks its publishers")
+        .summary("Publishers are blocked in virtual hosts that have reached a limit: {}")
+        .remedy("Consume or purge messages, shorten the retention of streams, or raise the limit with `warren \
+            limits set LIMIT VALUE -p VHOST`")
+        .for_vhost_users();
     CERTIFICATE_EXPIRED = degraded("certificate_expired", "{} has an expired certificate")
         .summary("Certificates have expired, and new connections that depend on them fail: {}")
         .remedy("Replace the files before you restart any node. The node reloads them automatically, or \

@@ -59,6 +59,11 @@ impl DeadLetterTarget {
 }
 
 impl Findings {
+    /// Adds a virtual host whose publishers are blocked by one of its limits.
+    pub fn add_blocked_vhost(&mut self, vhost: &str, limit: &str, value: u64) {
+        self.add_in_vhost(kinds::VHOST_BLOCKED, vhost, || format!("{vhost} ({limit} is {value})"));
+    }
+
     /// Checks a queue. `receives_dead_letters` is called only for a backlog without consumers.
     pub fn check_queue(&mut self, queue: QueueFacts<'_>, receives_dead_letters: impl FnOnce() -> bool) {
         let QueueFacts { vhost, name, ready, .. } = queue;

@@ -112,6 +112,8 @@ impl Client {
         self.abort();
         for work in std::mem::take(&mut self.scheduler.backlog) {
             if let Work::Command(Command::Publish(publish)) = work {
+                // No client is left to slow down, so the virtual host's next publishes wait instead.
+                drop(self.quota.admit(&publish.message));
                 self.push(Publish { mandatory: false, ..publish });
             }
         }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use tracing::{debug, info, warn};
 use warren_types::connection::{Backpressure, ClosedChannel, Command, Event, SINGLE_CHANNEL, Severity};
 use warren_types::request::{Publish, Reply, Request, ReturnReason, Settlement};
@@ -86,6 +87,10 @@ impl Client {
     pub fn submit(&mut self, command: Command, events: &mut Vec<Event>) {
         let must_wait = match &command {
             Command::Publish(_) => !self.scheduler.backlog.is_empty() || !self.admits_publish(events),
+            // A throttled publish may wait for long, and an ack that overtook it could leave it as the only copy.
+            Command::Settle { .. } if self.protocol == Protocol::Stomp => {
+                self.quota.get().is_some() && !self.scheduler.backlog.is_empty()
+            }
             command if is_ordered(command) => !self.scheduler.backlog.is_empty() || !self.flush(events),
             _ => false,
         };
@@ -148,7 +153,11 @@ impl Client {
 
     /// Like [`Self::may_publish`], but first blocks the connection if all publishers are blocked.
     fn admits_publish(&mut self, events: &mut Vec<Event>) -> bool {
-        (self.has_independent_links() || !self.blocks_publish(events)) && self.may_publish()
+        // MQTT has already called `blocks_publish` for this message.
+        if self.protocol != Protocol::Mqtt {
+            self.quota.refresh(&self.caller);
+        }
+        (self.has_independent_links() || !self.blocks_before_routing(events)) && self.may_publish()
     }
 
     /// Whether requests may overtake blocked publishes. An AMQP 1.0 client can attach a receiver during an alarm.
@@ -210,7 +219,13 @@ impl Client {
             }
             Command::Publish(publish) => self.publish(publish, events),
             command @ (Command::CheckPublish(_) | Command::Request { .. }) => {
-                self.run_with_view(command, View::MaybeStale, events);
+                match self.admit_commit(&command) {
+                    Some(admitted) => {
+                        self.scheduler.retry = Some(Box::new(command));
+                        self.suspend(admitted.map(|()| Completion::Retry(View::MaybeStale)));
+                    }
+                    None => self.run_with_view(command, View::MaybeStale, events),
+                }
             }
             Command::Rollback(channel) => self.discard_transaction(channel),
             Command::Barrier(tag) => {
@@ -234,7 +249,7 @@ impl Client {
             }
             Command::SettleDespiteAlarm(outcome, deliveries) => {
                 self.unacked.remove(&deliveries);
-                if self.caller.broker.alarms.blocked().is_some() {
+                if self.caller.broker.alarms.blocked().is_some() || self.quota.is_blocked() {
                     self.count_settled(SINGLE_CHANNEL, outcome, &deliveries);
                     self.settle(outcome, &deliveries);
                 } else {
@@ -354,9 +369,19 @@ impl Client {
     }
 
     fn publish(&mut self, publish: Publish, events: &mut Vec<Event>) {
-        if self.push(publish) {
+        if let Some(admitted) = self.quota.admit(&publish.message) {
+            self.push(publish);
+            self.suspend(admitted.map(|()| Completion::Route(View::MaybeStale)));
+        } else if self.push(publish) {
             self.route_batch(&View::MaybeStale, events);
         }
+    }
+
+    /// Returns the wait for the virtual host's limits, if the command commits publishes that must wait.
+    fn admit_commit(&mut self, command: &Command) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let Command::Request { request: Request::TxCommit(commit), .. } = command else { return None };
+        self.quota.refresh(&self.caller);
+        self.quota.get().filter(|_| !commit.publishes.is_empty())?.admit(commit.publishes.len() as u64)
     }
 
     fn route_batch(&mut self, view: &View, events: &mut Vec<Event>) {

@@ -135,7 +135,10 @@ impl Client {
                 }
                 ClientEvent::Link(event) => self.on_link_event(event, events),
                 ClientEvent::Moved(subscription) => self.repeat_credit_requests(subscription),
-                ClientEvent::AlarmRaised => self.check_alarms(events),
+                ClientEvent::AlarmRaised => {
+                    self.quota.refresh(&self.caller);
+                    self.check_alarms(events);
+                }
                 ClientEvent::Cancelled(subscription) => self.on_cancelled(subscription, events),
                 ClientEvent::Describe(reply) => self.on_describe(reply, events),
                 ClientEvent::AlarmsCleared => events.extend(self.unblock().then_some(Event::Unblocked)),

@@ -141,6 +141,7 @@ impl Client {
         self.audit_access_error("connection.open", result.as_ref().err());
         self.user_channels.open(result?);
         self.publisher = Some(Publisher::new(&self.caller, self.protocol));
+        self.quota = super::quota::CachedQuota::new(&self.caller);
         self.select_delivery_counters();
         if let Some(meter) = self.caller.vhost_meter() {
             self.entry.vhost.get_or_init(|| meter);

@@ -18,6 +18,7 @@ use crate::connections::registry::ClientEvent;
 use crate::context::Broker;
 use crate::limits::alarms::POLL_INTERVAL;
 use crate::limits::publish_memory::{BLOCKED_BUFFER_TIMEOUT, EXEMPT_BYTES, MemoryPermit, PROGRESS_BYTES};
+use crate::limits::quota::Quota;
 use crate::limits::troubles::conditions_of;
 use crate::session::handle::SessionInput;
 
@@ -65,7 +66,15 @@ impl Client {
     /// Blocks the connection if all publishers are blocked, and returns whether it is blocked. Call this before a
     /// publish has any effect. The alarms of single hosts are checked after routing.
     pub fn blocks_publish(&mut self, events: &mut Vec<Event>) -> bool {
-        if self.caller.broker.alarms.blocked().is_some_and(|blocked| blocked.all_publishers.is_some()) {
+        self.quota.refresh(&self.caller);
+        self.blocks_before_routing(events)
+    }
+
+    /// Like [`Self::blocks_publish`], for a caller that has refreshed the quota.
+    pub(super) fn blocks_before_routing(&mut self, events: &mut Vec<Event>) -> bool {
+        if self.caller.broker.alarms.blocked().is_some_and(|blocked| blocked.all_publishers.is_some())
+            || self.quota.is_blocked()
+        {
             self.check_alarms(events);
         }
         self.is_blocked()
@@ -94,6 +103,9 @@ impl Client {
 
     /// Returns the reason why the client's publishes must be blocked, if any.
     fn blocking_reason(&mut self, buffered: u64) -> Option<Arc<str>> {
+        if let Some(reason) = self.quota.get().and_then(|quota| quota.blocking_reason()) {
+            return Some(reason);
+        }
         let alarms = &self.caller.broker.alarms;
         let Some(blocked) = alarms.blocked() else {
             self.memory.blocked_hosts.clear();
@@ -113,11 +125,12 @@ impl Client {
     /// Sends routed publishes to their hosts. If an alarm applies to one host, all batches are withheld, because they
     /// may form a transaction. The caller must then call [`Self::check_alarms`].
     pub(super) fn send_publishes(&mut self, batches: Vec<HostBatch>) {
-        if self.meets_alarm(&batches) || self.has_withheld_publishes() {
+        if self.meets_alarm(&batches) || self.quota.is_blocked() || self.has_withheld_publishes() {
             let publishes = batches.iter().flat_map(|(_, batch)| batch);
             self.memory.withheld_bytes += publishes.map(|(_, publish)| publish.message.size()).sum::<usize>();
             return self.memory.withheld.extend(batches);
         }
+        self.quota.record_sent(&batches);
         for (host, batch) in batches {
             if !self.published_to.contains(&host) {
                 self.published_to.push(host);
@@ -187,11 +200,13 @@ impl Client {
             if count == 0 {
                 continue;
             }
-            match period.abandoned.push(host, batch) {
+            let abandoned = self.quota.get().map_or(&period.abandoned, |quota| &quota.abandoned);
+            match abandoned.push(host, batch) {
                 Some(true) => {
                     period.spawn(send_abandoned(
                         Arc::clone(&self.caller.broker),
-                        Arc::clone(&period.abandoned),
+                        Arc::clone(abandoned),
+                        self.quota.get().cloned(),
                         host,
                     ));
                 }
@@ -307,9 +322,14 @@ impl Client {
     }
 }
 
-async fn send_abandoned(broker: Arc<Broker>, abandoned: Arc<AbandonedPublishes>, host: QueueHost) {
+async fn send_abandoned(
+    broker: Arc<Broker>,
+    abandoned: Arc<AbandonedPublishes>,
+    quota: Option<Arc<Quota>>,
+    host: QueueHost,
+) {
     while let Some((batch, _permit)) = abandoned.pop(host) {
-        while broker.alarms.blocks(host) {
+        while broker.alarms.blocks(host) || quota.as_ref().is_some_and(|quota| quota.is_blocked()) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let _stopping = broker.session(host).inputs().send(SessionInput::publish(batch)).await;

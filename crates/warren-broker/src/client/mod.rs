@@ -19,6 +19,7 @@ pub mod login;
 mod memory;
 mod outbox;
 pub(crate) mod publishing;
+mod quota;
 pub(crate) mod requests;
 pub(crate) mod stats;
 pub(crate) mod streams;
@@ -50,6 +51,7 @@ use self::outbox::Outbox;
 use self::publishing::confirms::Confirms;
 use self::publishing::publisher::Publisher;
 use self::publishing::transactions::Transactions;
+use self::quota::CachedQuota;
 use self::requests::dead_letter_barrier::DeadLetterBarrier;
 use self::requests::in_flight::Requests;
 use self::requests::performed::{Effect, RequestResult};
@@ -132,6 +134,7 @@ pub struct Client {
     timeouts: TimeoutTimer,
     watch: links::QueueWatch,
     memory: MemoryShare,
+    quota: CachedQuota,
     user_channels: UserChannels,
     /// Semaphores that limit concurrent `basic.get` requests, by host. Empty for most connections.
     gets: HashMap<Option<QueueHost>, Arc<Semaphore>>,
@@ -233,6 +236,7 @@ impl Client {
             transactions: Transactions::default(),
             watch: links::QueueWatch::default(),
             memory: MemoryShare::default(),
+            quota: CachedQuota::default(),
             user_channels: UserChannels::default(),
             gets: HashMap::new(),
             owns_queues: false,

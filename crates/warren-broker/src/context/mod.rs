@@ -4,6 +4,7 @@ pub(crate) mod background;
 mod drain;
 mod generated_names;
 mod queue_waits;
+mod quota_rounds;
 mod serving;
 
 use std::sync::Arc;
@@ -32,6 +33,7 @@ use crate::events::state::Events;
 use crate::limits::alarms::Alarms;
 use crate::limits::blocking;
 use crate::limits::publish_memory::PublishMemory;
+use crate::limits::quota::Quotas;
 use crate::link_reports::LinkReports;
 use crate::mailbox::Mailbox;
 use crate::messages::browse;
@@ -69,6 +71,7 @@ pub struct Broker {
     pub(crate) authenticator: Authenticator,
     pub(crate) internal_queues: InternalQueues,
     pub(crate) alarms: Arc<Alarms>,
+    pub(crate) quotas: Arc<Quotas>,
     pub(crate) publish_memory: PublishMemory,
     next_subscription: AtomicU64,
     pub(crate) stream_readers: StreamReaders,
@@ -117,6 +120,7 @@ impl Broker {
             claims: Claims::default(),
             authenticator: Authenticator::new(Arc::clone(&cluster)),
             internal_queues: InternalQueues::default(),
+            quotas: Arc::default(),
             publish_memory: PublishMemory::new(alarms.resources().memory_limit),
             next_subscription: AtomicU64::new(0),
             stream_readers: StreamReaders::default(),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use warren_types::{ConnectionId, ExclusiveOwner, QueueHost, QueueId};
 
 use super::Broker;
-use super::background;
+use super::{background, quota_rounds};
 use crate::publishing::dead_letter;
 use crate::queues::host;
 
@@ -22,6 +22,7 @@ impl Broker {
         self.sessions.clear();
         self.hosts.stop_all().await;
         self.hosts.paces().clear();
+        self.quotas.clear();
         self.stream_readers.clear();
         self.clients.discard_internal_publishes();
         self.events.discard_events();
@@ -57,6 +58,9 @@ impl Broker {
         host::host_transient(context, self.node());
         period.spawn(background::delete_queues(Arc::clone(self), running.clone()));
         period.spawn(background::attach_to_all_shards(Arc::clone(self), running.clone()));
+        let (cluster, hosts) = (Arc::clone(&self.cluster), Arc::clone(&self.hosts));
+        let rounds = quota_rounds::run(cluster, hosts, Arc::clone(&self.clients), Arc::clone(&self.quotas));
+        period.spawn(running.clone().run_until_cancelled_owned(rounds));
     }
 
     /// Deletes the exclusive queues that drained or aborted connections have left behind. A promotion deletes them

@@ -323,7 +323,12 @@ fn vhost_limits_events(vhost: &str, limits: VhostLimits) -> Vec<Event> {
         let cleared = Event::new("vhost.limits.cleared").about(vhost, "limits");
         return parameter("parameter.cleared").into_iter().chain([cleared]).collect();
     }
-    let limits = [("max-connections", limits.max_connections), ("max-queues", limits.max_queues)];
+    let limits = [
+        ("max-connections", limits.max_connections),
+        ("max-queues", limits.max_queues),
+        ("max-bytes", limits.max_bytes),
+        ("max-publish-rate", limits.max_publish_rate),
+    ];
     let value = limits.iter().filter_map(|(name, limit)| Some(((*name).to_owned(), json!((*limit)?))));
     let parameter =
         parameter("parameter.set").map(|event| event.json("value", &Value::Object(value.collect())));
@@ -339,7 +344,7 @@ fn user_limits_event(user: &str, limits: UserLimits) -> Event {
     with_limits(Event::new(key).text("name", "limits").text("username", user), limits)
 }
 
-fn with_limits(event: Event, limits: [(&str, Option<u64>); 2]) -> Event {
+fn with_limits<const N: usize>(event: Event, limits: [(&str, Option<u64>); N]) -> Event {
     limits
         .into_iter()
         .fold(event, |event, (name, limit)| event.optional(limit, |event, limit| event.number(name, limit)))

@@ -1,10 +1,11 @@
 //! Limits that keep clients from exhausting a node or its cluster: resource alarms, publish memory, slow
-//! consumers and connection limits.
+//! consumers, connection limits and the publish limits of virtual hosts.
 
 pub(crate) mod alarms;
 pub(crate) mod blocked;
 pub(crate) mod blocking;
 pub(crate) mod connection_limits;
 pub(crate) mod publish_memory;
+pub(crate) mod quota;
 pub(crate) mod slow_consumers;
 pub(crate) mod troubles;

@@ -53,6 +53,7 @@ pub(crate) async fn handle_request(sessions: &Arc<Sessions>, question: OperatorR
         | OperatorRequest::Flow
         | OperatorRequest::ProcessStats
         | OperatorRequest::Vhosts
+        | OperatorRequest::Quotas
         | OperatorRequest::Exchanges
         | OperatorRequest::Claims(_)
         | OperatorRequest::Links

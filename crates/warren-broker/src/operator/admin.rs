@@ -41,8 +41,8 @@ pub use self::clients::{
 pub use self::diagnostics::{Diagnostics, FindingReporter};
 pub use self::figures::{
     COMMIT_BOUNDS_US, ChannelCounts, CommitLatencies, ConsumerMetrics, DeathsByReason, ExchangeFlow, Metrics,
-    NodeMetrics, ProtocolMetrics, SIZE_BOUNDS, Sizes, StoreMetrics, Totals, TotalsByType, Usage, VhostFlow,
-    WaitTimes,
+    NodeMetrics, ProtocolMetrics, QuotaStatus, SIZE_BOUNDS, Sizes, StoreMetrics, Totals, TotalsByType, Usage,
+    VhostFlow, WaitTimes,
 };
 pub use self::groups::Groups;
 pub use self::links::{LinkReporter, Links, PlannedQueue, settings_under_policy};

@@ -84,6 +84,7 @@ impl Clients for Operator {
             | Reply::Refused(_)
             | Reply::Unshipped(_)
             | Reply::Vhosts(_)
+            | Reply::Quotas(_)
             | Reply::Exchanges(_) => None,
         });
         others.fold(own, |sum, one| Flow {
@@ -284,6 +285,8 @@ async fn publish_as(
         route = route_authorized(publisher, caller, &mut publish).await;
     }
     let route = route?;
+    let copies: usize = route.targets.iter().map(|(_, queues)| queues.len()).sum();
+    await_quota(caller, (publish.message.body.len() * copies) as u64).await?;
     caller.broker.check_admitting()?;
     if route.targets.iter().any(|(host, _)| caller.broker.alarms.blocks(*host)) {
         let reason = caller.broker.alarms.blocked().and_then(|blocked| blocked.all_publishers.clone());
@@ -322,6 +325,26 @@ async fn publish_as(
             Err(AdminError::Unavailable(String::from("timed out waiting for the message to be confirmed")))
         }
     }
+}
+
+/// Waits until the limits of the virtual host admit a message that adds `bytes` to its queues.
+async fn await_quota(caller: &Caller, bytes: u64) -> Result<(), AdminError> {
+    /// A waiting request occupies one of the HTTP connections that all virtual hosts share.
+    const BACKLOG_MAX: std::time::Duration = std::time::Duration::from_secs(5);
+    let Some(quota) = caller.broker.quotas.get(&caller.vhost) else { return Ok(()) };
+    if quota.backlog() > BACKLOG_MAX {
+        return Err(AdminError::Unavailable("vhost limit max-publish-rate is reached".to_owned()));
+    }
+    if !quota.is_blocked()
+        && let Some(admitted) = quota.admit(1)
+    {
+        admitted.await;
+    }
+    if let Some(reason) = quota.blocking_reason() {
+        return Err(AdminError::Unavailable(format!("publishers are blocked: {reason}")));
+    }
+    quota.with(|machine, _| machine.record_sent(bytes));
+    Ok(())
 }
 
 /// Routes a message, and waits for a backend wherever a permission check needs one.

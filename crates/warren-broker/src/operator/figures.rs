@@ -9,7 +9,7 @@ use warren_queue::MoveReason;
 use warren_types::QueueHost;
 
 use super::Operator;
-use super::admin::{ExchangeFlow, Metrics, NodeMetrics, VhostFlow};
+use super::admin::{ExchangeFlow, Metrics, NodeMetrics, QuotaStatus, VhostFlow};
 use super::node_requests::{exchanges, vhosts};
 use crate::cluster::requests::NODE_TIMEOUT;
 
@@ -84,6 +84,10 @@ impl Metrics for Operator {
             }
         }
         flows
+    }
+
+    fn quotas(&self) -> Vec<QuotaStatus> {
+        self.broker.quotas.all().iter().map(|quota| quota.status()).collect()
     }
 
     fn local_exchange_traffic(&self) -> Vec<ExchangeFlow> {

@@ -49,6 +49,10 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
         }
         OperatorRequest::Exchanges => Reply::Exchanges(exchanges(broker)),
         OperatorRequest::Vhosts => Reply::Vhosts(vhosts(broker)),
+        OperatorRequest::Quotas => {
+            broker.quotas.sync(broker, &broker.clients);
+            Reply::Quotas(broker.quotas.all().iter().map(|quota| quota.usage()).collect())
+        }
         OperatorRequest::Claims(claims) => Reply::Closed(broker.claims.on_claims(claims)),
         OperatorRequest::NodeStatus => Reply::NodeStatus(super::cluster::local_status(broker)),
         OperatorRequest::Unshipped(cursor) => crate::standby::unshipped::handle_request(broker, cursor).await,
@@ -113,6 +117,7 @@ pub(crate) async fn process_stats(broker: &Broker) -> Vec<(NodeId, ProcessStats)
         | Reply::Refused(_)
         | Reply::Unshipped(_)
         | Reply::Vhosts(_)
+        | Reply::Quotas(_)
         | Reply::Exchanges(_) => None,
     }));
     all

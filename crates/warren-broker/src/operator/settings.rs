@@ -3,12 +3,14 @@
 use async_trait::async_trait;
 use warren_catalogue::hash_password;
 use warren_proto::catalogue::Command;
+use warren_proto::operate::OperatorRequest;
 
 use super::Operator;
 use super::admin::{
     AdminError, LogFormats, ParameterRecord, Settings, TopicPermissionRecord, UserLimits, VhostLimits,
     VhostMetadata,
 };
+use crate::cluster::requests::CATALOGUE_SYNC_TIMEOUT;
 use crate::random::random;
 
 #[async_trait]
@@ -53,7 +55,16 @@ impl Settings for Operator {
     }
 
     async fn set_vhost_limits(&self, vhost: &str, limits: VhostLimits) -> Result<(), AdminError> {
-        self.change(Command::SetVhostLimits { vhost: vhost.to_owned(), limits }).await.map(drop)
+        self.change(Command::SetVhostLimits { vhost: vhost.to_owned(), limits }).await?;
+        let broker = &self.broker;
+        let affects_publishers = limits.limits_publishers() || broker.quotas.get(vhost).is_some();
+        if affects_publishers {
+            // A node applies the limits before it responds, so that they hold for the operator's next publish.
+            broker.quotas.sync(broker, &broker.clients);
+            broker.wait_for_catalogue_sync().await;
+            broker.broadcast_request(&OperatorRequest::Quotas, CATALOGUE_SYNC_TIMEOUT).await;
+        }
+        Ok(())
     }
 
     async fn set_user_limits(&self, user: &str, limits: UserLimits) -> Result<(), AdminError> {

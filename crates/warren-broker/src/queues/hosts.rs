@@ -96,7 +96,7 @@ impl Hosts {
     }
 
     /// Returns the ID and handle of every running host.
-    pub(super) fn entries(&self) -> Vec<(QueueHost, HostHandle)> {
+    pub(crate) fn entries(&self) -> Vec<(QueueHost, HostHandle)> {
         self.running.read().iter().map(|(host, handle)| (*host, handle.clone())).collect()
     }
 

@@ -71,6 +71,8 @@ pub(crate) enum Inspection {
         action: ScheduledAction,
         answer: oneshot::Sender<Uncommitted<bool>>,
     },
+    /// Returns the total body size of the messages in these queues.
+    StoredBytes { queues: Vec<QueueId>, answer: oneshot::Sender<u64> },
     /// Returns the totals over all of the host's queues.
     Totals(oneshot::Sender<HostTotals>),
 }

@@ -17,6 +17,11 @@ impl Catalogue {
     /// Returns a 406 error that names the setting and a node that must be upgraded.
     pub fn check_nodes_support(&self, command: &Command) -> Result<(), AmqpError> {
         command.policies().iter().try_for_each(|policy| self.check_nodes_support_policy(policy))?;
+        if let Command::SetVhostLimits { limits, .. } = command
+            && limits.limits_publishers()
+        {
+            return self.check_nodes_support_publish_limits();
+        }
         let Command::DeclareQueue(declare) = command else { return Ok(()) };
         let (vhost, name) = (&declare.vhost, &declare.name);
         if self.queue(vhost, name).is_some() {
@@ -28,6 +33,17 @@ impl Catalogue {
         let resource = queue_resource(vhost, name);
         let text = format!("invalid arg '{key}' for {resource}: it cannot be used until {awaiting}");
         Err(amqp_error(ReplyCode::PreconditionFailed, text))
+    }
+
+    fn check_nodes_support_publish_limits(&self) -> Result<(), AmqpError> {
+        match self.require(Feature::PublishLimits) {
+            // A new cluster may import its definitions before any node's start is recorded.
+            Ok(()) | Err(Awaiting::ClusterStart) => Ok(()),
+            Err(awaiting) => {
+                let text = format!("max-bytes and max-publish-rate cannot be used until {awaiting}");
+                Err(amqp_error(ReplyCode::PreconditionFailed, text))
+            }
+        }
     }
 
     /// Older releases refuse unknown keys when they apply the command. This release must do the same while

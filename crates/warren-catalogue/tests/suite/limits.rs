@@ -4,13 +4,13 @@
 
 use crate::world::*;
 use warren_catalogue::{
-    Access, Catalogue, ParameterRecord, TopicPermissionRecord, UserLimits, UserRecord, VhostLimits,
+    Access, Catalogue, Feature, ParameterRecord, TopicPermissionRecord, UserLimits, UserRecord, VhostLimits,
     VhostMetadata,
 };
-use warren_proto::catalogue::Command;
+use warren_proto::catalogue::{Command, NodeUp};
 
 fn limit(max_queues: Option<u64>) -> Command {
-    let limits = VhostLimits { max_queues, max_connections: None };
+    let limits = VhostLimits { max_queues, ..VhostLimits::default() };
     Command::SetVhostLimits { vhost: "/".to_owned(), limits }
 }
 
@@ -173,4 +173,32 @@ fn parameters_are_keyed_by_vhost_component_and_name_and_deleted_with_the_vhost()
     let clear = Command::ClearParameter { vhost: None, component: String::new(), name: "one".to_owned() };
     apply(&mut catalogue, clear);
     assert_eq!(catalogue.parameters().count(), 0);
+}
+
+fn start(catalogue: &mut Catalogue, node: u64, log_format: u32) {
+    let Command::NodeUp(up) = node_up(node, log_format.into(), &[]) else { panic!() };
+    apply(catalogue, Command::NodeUp(NodeUp { log_format, ..up }));
+}
+
+#[test]
+fn publish_limits_wait_for_all_nodes_and_then_need_their_format() {
+    let format = Feature::PublishLimits.log_format();
+    let unlimited = VhostLimits::default();
+    for limits in [
+        VhostLimits { max_bytes: Some(1), ..unlimited },
+        VhostLimits { max_publish_rate: Some(1), ..unlimited },
+    ] {
+        let mut catalogue = world();
+        let command = Command::SetVhostLimits { vhost: "/".to_owned(), limits };
+        (1..=3).for_each(|node| start(&mut catalogue, node, format - 1));
+        for node in 1..=3 {
+            assert!(catalogue.check_nodes_support(&command).unwrap_err().text.ends_with("is upgraded"));
+            catalogue.check_nodes_support(&limit(Some(1))).unwrap();
+            start(&mut catalogue, node, format);
+        }
+        catalogue.check_nodes_support(&command).unwrap();
+        apply(&mut catalogue, Command::decode(&command.encode()).unwrap());
+        assert_eq!(catalogue.vhost_limits("/"), limits);
+        assert_eq!(catalogue.stored_format_above(format - 1), Some(format));
+    }
 }

@@ -179,7 +179,7 @@ fn limit_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         (vhost(), few(), few()).prop_map(|(vhost, max_connections, max_queues)| Command::SetVhostLimits {
             vhost,
-            limits: VhostLimits { max_connections, max_queues },
+            limits: VhostLimits { max_connections, max_queues, ..VhostLimits::default() },
         }),
         (user(), few(), few()).prop_map(|(user, max_connections, max_channels)| Command::SetUserLimits {
             user,

@@ -21,9 +21,11 @@ pub(crate) enum Limits {
     },
     /// Set a limit on a virtual host or a user, for example: warren limits set max-queues 100 -p orders
     Set {
-        /// max-connections or max-queues for a virtual host; max-connections or max-channels for a user.
+        /// max-connections, max-queues, max-bytes or max-publish-rate (messages per second) for a virtual host;
+        /// max-connections or max-channels for a user.
         limit: String,
-        /// The maximum number; 0 allows none.
+        /// The maximum number, or a size such as 10GB for max-bytes; 0 allows none.
+        #[arg(value_parser = warren_types::size::parse_size)]
         value: u64,
         #[command(flatten)]
         subject: Subject,

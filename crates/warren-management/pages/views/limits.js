@@ -11,9 +11,16 @@ import { card, empty, head, loaded } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 
 const KINDS = /** @type {const} */ ({
-  vhost: { title: "virtual host limits", list: "/vhosts?columns=name", of: "vhost-limits", limits: ["max-queues", "max-connections"] },
+  vhost: { title: "virtual host limits", list: "/vhosts?columns=name", of: "vhost-limits", limits: ["max-queues", "max-connections", "max-bytes", "max-publish-rate"] },
   user: { title: "user limits", list: "/users?columns=name", of: "user-limits", limits: ["max-connections", "max-channels"] },
 });
+
+/** The effects of the limits that apply to publishers.
+ * @type {Record<string, string>} */
+const EFFECTS = {
+  "max-bytes": "Publishers are blocked while the queues and streams hold this many bytes. No messages are dropped.",
+  "max-publish-rate": "Publishers are slowed to this many messages per second across the cluster.",
+};
 
 /** Returns the current usage of a limited resource.
  * @param {"vhost" | "user"} kind
@@ -44,7 +51,8 @@ export function limits(context) {
       body: (values, refresh) => {
         const [of, what] = [values.owner, values.limit];
         const key = JSON.stringify([of, what]);
-        if (of !== undefined && what !== undefined && !usages.has(key)) {
+        const effect = EFFECTS[what ?? ""];
+        if (of !== undefined && what !== undefined && !effect && !usages.has(key)) {
           usages.set(key, null);
           usage(kind, of, what).then((number) => (usages.set(key, number), refresh()), () => {});
         }
@@ -53,6 +61,7 @@ export function limits(context) {
           <label>${kind === "vhost" ? "Virtual host" : "User"} <select name="owner">${owners.map((/** @type {string} */ name) => html`<option ?selected=${name === owner}>${name}</option>`)}</select></label>
           <label>Limit <select name="limit">${limitNames.map((name) => html`<option ?selected=${name === limit}>${name}</option>`)}</select></label>
           <label>Value <input name="value" type="number" min="0" required value=${value ?? nothing} /></label>
+          ${effect ? html`<p class="effect">${effect}</p>` : nothing}
           ${typeof current === "number" ? html`<p class="effect">Current usage: ${current}. ${values.value && Number(values.value) <= current ? "Existing ones are kept, but new ones will be refused." : ""}</p>` : nothing}
         `;
       },

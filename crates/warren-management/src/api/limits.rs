@@ -11,6 +11,8 @@ use crate::response::reply::Reply;
 
 const MAX_CONNECTIONS: &str = "max-connections";
 const MAX_QUEUES: &str = "max-queues";
+const MAX_BYTES: &str = "max-bytes";
+const MAX_PUBLISH_RATE: &str = "max-publish-rate";
 const MAX_CHANNELS: &str = "max-channels";
 
 impl ApiRequest<'_> {
@@ -48,11 +50,7 @@ impl ApiRequest<'_> {
         self.require_parent_vhost(vhost)?;
         let mut limits = self.admin.vhost_limits(vhost);
         let value = if set { self.limit_value()? } else { None };
-        match name {
-            MAX_CONNECTIONS => limits.max_connections = value,
-            MAX_QUEUES => limits.max_queues = value,
-            other => return Err(unknown_limit_error(other)),
-        }
+        *vhost_limit(&mut limits, name)? = value;
         self.admin.set_vhost_limits(vhost, limits).await?;
         Ok(Reply::NoContent)
     }
@@ -94,6 +92,16 @@ impl ApiRequest<'_> {
     }
 }
 
+fn vhost_limit<'a>(limits: &'a mut VhostLimits, name: &str) -> Result<&'a mut Option<u64>, ApiError> {
+    match name {
+        MAX_CONNECTIONS => Ok(&mut limits.max_connections),
+        MAX_QUEUES => Ok(&mut limits.max_queues),
+        MAX_BYTES => Ok(&mut limits.max_bytes),
+        MAX_PUBLISH_RATE => Ok(&mut limits.max_publish_rate),
+        other => Err(unknown_limit_error(other)),
+    }
+}
+
 fn unknown_limit_error(name: &str) -> ApiError {
     ApiError::BadRequest(format!("Unrecognised limit: {name}"))
 }
@@ -126,11 +134,7 @@ fn read_limits(
 pub(super) fn read_vhost_limits(value: &Value) -> Result<VhostLimits, ApiError> {
     let mut limits = VhostLimits::default();
     read_limits(value, |name, value| {
-        match name {
-            MAX_CONNECTIONS => limits.max_connections = value,
-            MAX_QUEUES => limits.max_queues = value,
-            other => return Err(unknown_limit_error(other)),
-        }
+        *vhost_limit(&mut limits, name)? = value;
         Ok(())
     })?;
     Ok(limits)
@@ -153,13 +157,18 @@ pub(super) fn read_user_limits(value: &Value) -> Result<UserLimits, ApiError> {
     Ok(limits)
 }
 
-fn describe(limits: [(&str, Option<u64>); 2]) -> Limits {
+fn describe<const N: usize>(limits: [(&str, Option<u64>); N]) -> Limits {
     let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     limits.into_iter().filter_map(|(name, value)| Some((name.to_owned(), signed(value?)))).collect()
 }
 
 pub(super) fn describe_vhost_limits(limits: VhostLimits) -> Limits {
-    describe([(MAX_CONNECTIONS, limits.max_connections), (MAX_QUEUES, limits.max_queues)])
+    describe([
+        (MAX_CONNECTIONS, limits.max_connections),
+        (MAX_QUEUES, limits.max_queues),
+        (MAX_BYTES, limits.max_bytes),
+        (MAX_PUBLISH_RATE, limits.max_publish_rate),
+    ])
 }
 
 pub(super) fn describe_user_limits(limits: UserLimits) -> Limits {

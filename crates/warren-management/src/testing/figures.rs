@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use warren_broker::admin::{
     ChannelCounts, CommitLatencies, ConsumerMetrics, ExchangeFlow, Metrics, NodeMetrics, ProtocolMetrics,
-    QueueCounters, Sizes, StoreMetrics, Totals, TotalsByType, Traffic, VhostFlow, WaitTimes,
+    QueueCounters, QuotaStatus, Sizes, StoreMetrics, Totals, TotalsByType, Traffic, VhostFlow, WaitTimes,
 };
 use warren_types::ShardId;
 
@@ -62,6 +62,15 @@ impl Metrics for FakeBroker {
 
     async fn vhost_flows(&self) -> Vec<VhostFlow> {
         Vec::new()
+    }
+
+    fn quotas(&self) -> Vec<QuotaStatus> {
+        vec![QuotaStatus {
+            vhost: "other".to_owned(),
+            max_bytes: Some(100),
+            used_bytes: 7,
+            blocking_limit: None,
+        }]
     }
 
     fn local_exchange_traffic(&self) -> Vec<ExchangeFlow> {

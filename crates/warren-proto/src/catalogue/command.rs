@@ -43,6 +43,9 @@ impl Command {
                 .max()
                 .unwrap_or(wire::VERSION),
             Self::SetPolicies(_) => Feature::PolicySets.log_format(),
+            Self::SetVhostLimits { limits, .. } if limits.limits_publishers() => {
+                Feature::PublishLimits.log_format()
+            }
             Self::Form(form) if form.is_held => HELD_VERSION,
             Self::AddShards(_) => ADD_SHARDS_VERSION,
             Self::Standby(_) => STANDBY_VERSION,

@@ -118,8 +118,8 @@ pub struct Snapshot<'a> {
     pub parameters: Vec<ParameterRecord>,
     /// The pairing with another cluster.
     pub pairing: Option<Pairing>,
-    /// Whether a policy or a hash exchange needs log format 10.
-    pub has_new_routing: bool,
+    /// Whether a policy, a hash exchange or a limit needs log format 10.
+    pub has_new_definitions: bool,
 }
 
 impl<'a> Snapshot<'a> {
@@ -145,7 +145,7 @@ impl<'a> Snapshot<'a> {
     pub fn encode_head(&self) -> Vec<u8> {
         pb::Snapshot {
             version: match &self.pairing {
-                _ if self.has_new_routing => ROUTING_VERSION,
+                _ if self.has_new_definitions => ROUTING_VERSION,
                 Some(pairing) if pairing.role() == Role::Held => HELD_VERSION,
                 // An older release would ignore the pairing, and serve as a second primary.
                 Some(_) => STANDBY_VERSION,
@@ -190,12 +190,12 @@ impl<'a> Snapshot<'a> {
                 _ => message.merge(field.encoded).map_err(malformed)?,
             }
         }
-        let has_new_routing = message.version == ROUTING_VERSION;
-        if !has_new_routing && (message.pairing.is_none() || message.version != STANDBY_VERSION) {
+        let has_new_definitions = message.version == ROUTING_VERSION;
+        if !has_new_definitions && (message.pairing.is_none() || message.version != STANDBY_VERSION) {
             wire::check_version(MESSAGE_NAME, message.version)?;
         }
         Ok(Self {
-            has_new_routing,
+            has_new_definitions,
             revision: message.revision,
             next_queue: message.next_queue,
             cluster: Wire::from_wire(message.cluster, CONTEXT)?,

@@ -42,6 +42,14 @@ impl Codec<FieldTable, Bytes> for Arguments {
 wire_identity!(AccessPatterns, ParameterRecord, PermissionRecord, TopicPermissionRecord, UserRecord);
 wire_identity!(VhostLimits, VhostMetadata);
 
+impl VhostLimits {
+    /// Returns whether `max-bytes` or `max-publish-rate` is set.
+    #[must_use]
+    pub fn limits_publishers(&self) -> bool {
+        self.max_bytes.is_some() || self.max_publish_rate.is_some()
+    }
+}
+
 wire_structs! {
     ExclusiveOwner <=> pb::Owner { node, incarnation, connection }
     NodeRecord <=> pb::Node { id, name, address, zone }

@@ -90,6 +90,7 @@ fn requests_and_responses_round_trip_and_corruption_is_rejected() {
             ..ExchangeFlow::default()
         }]),
         Reply::Flow(flow),
+        Reply::Quotas(vec![super::QuotaUsage { credit: 1.5, ..Default::default() }]),
         Reply::Vhosts(vec![VhostFlow { vhost: "/".to_owned(), ..VhostFlow::default() }]),
         Reply::Links(vec!["{}".to_owned()]),
         Reply::ProcessStats(process_stats),
@@ -110,6 +111,7 @@ fn requests_and_responses_round_trip_and_corruption_is_rejected() {
         OperatorRequest::Revision(u64::MAX),
         OperatorRequest::Flow,
         OperatorRequest::Vhosts,
+        OperatorRequest::Quotas,
         OperatorRequest::Exchanges,
         OperatorRequest::Links,
         OperatorRequest::ProcessStats,

@@ -150,6 +150,16 @@ impl Inventory {
         delayed
     }
 
+    /// Returns the body size of the messages that count towards a virtual host's `max-bytes`.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        // A size of 0 means that it is unknown.
+        let size =
+            |holder: &Holder| if holder.size == 0 { self.unknown_size_mean } else { u64::from(holder.size) };
+        let withheld = self.estimate_bytes(self.withheld.count());
+        let waiting = [self.admitted_bytes, self.estimated_ready_bytes(), self.delayed().bytes, withheld];
+        self.unacked.values().map(size).chain(waiting).fold(0, u64::saturating_add)
+    }
+
     /// Estimates the body size of messages that an earlier leader delivered.
     pub(super) fn estimate_bytes(&self, messages: u64) -> u64 {
         messages.saturating_mul(self.unknown_size_mean)

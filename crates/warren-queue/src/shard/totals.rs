@@ -1,7 +1,7 @@
 //! Totals over a host's queues, for metrics.
 
 use warren_proto::session::QueueCounters;
-use warren_types::{QueueSettings, UnixMillis};
+use warren_types::{QueueId, QueueSettings, UnixMillis};
 
 use super::HostLeader;
 use super::inherited::InheritedCounters;
@@ -149,6 +149,13 @@ impl HostLeader {
     #[must_use]
     pub fn wait_times(&self) -> WaitTimes {
         self.metrics.wait_times
+    }
+
+    /// Returns the total body size of the messages in these queues, including delayed and unacknowledged ones.
+    #[must_use]
+    pub fn stored_bytes(&self, queues: &[QueueId]) -> u64 {
+        let in_use = queues.iter().filter_map(|id| self.queues.get(id));
+        in_use.map(|queue| queue.inventory.stored_bytes()).fold(0, u64::saturating_add)
     }
 
     /// Returns the totals over all queues. The cost is linear in the number of queues that are not idle

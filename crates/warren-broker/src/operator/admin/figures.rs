@@ -7,6 +7,7 @@ pub use crate::connections::delivery_counts::ConsumerMetrics;
 pub use crate::connections::protocol_counts::ProtocolMetrics;
 pub use crate::connections::sizes::{SIZE_BOUNDS, Sizes};
 pub use crate::connections::vhost_counts::Usage;
+pub use crate::limits::quota::QuotaStatus;
 pub use crate::queues::commits::{COMMIT_BOUNDS_US, CommitLatencies};
 pub use warren_proto::operate::{ChannelCounts, ExchangeFlow, VhostFlow};
 pub use warren_queue::{DeathsByReason, Totals, TotalsByType, WaitTimes};
@@ -56,6 +57,8 @@ pub trait Metrics: Send + Sync {
     async fn exchange_flows(&self) -> Vec<ExchangeFlow>;
     /// The traffic of each virtual host that has had clients, with one item for each node that responds.
     async fn vhost_flows(&self) -> Vec<VhostFlow>;
+    /// The virtual hosts that limit their publishers, sorted by name.
+    fn quotas(&self) -> Vec<QuotaStatus>;
     /// The publish counts of each exchange on this node.
     fn local_exchange_traffic(&self) -> Vec<ExchangeFlow>;
 }

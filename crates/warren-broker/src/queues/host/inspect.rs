@@ -76,6 +76,9 @@ impl HostTask {
                 }
                 let _gone = answer.send(Uncommitted { result, committed });
             }
+            Inspection::StoredBytes { queues, answer } => {
+                let _gone = answer.send(self.machine.stored_bytes(&queues));
+            }
             Inspection::Totals(answer) => {
                 let _gone = answer.send(self.totals());
             }

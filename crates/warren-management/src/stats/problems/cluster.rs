@@ -42,6 +42,11 @@ pub(super) async fn collect(admin: Arc<dyn Admin>) -> Findings {
     let mut findings = Findings::default();
     facts.check(&mut findings);
     check_links(links, &mut findings);
+    for quota in admin.quotas() {
+        if let Some((limit, value)) = quota.blocking_limit {
+            findings.add_blocked_vhost(&quota.vhost, limit, value);
+        }
+    }
     for policy in [false, true].into_iter().flat_map(|operator| admin.policies(None, operator)) {
         if policy.has_legacy_reach {
             findings.add_legacy_policy(&policy.vhost, &policy.name, policy.operator);

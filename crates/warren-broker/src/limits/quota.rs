@@ -1,0 +1,193 @@
+//! The virtual hosts that have `max-bytes` or `max-publish-rate`. This module adds the clock and the locks to
+//! [`QuotaMachine`], and `context/quota_rounds.rs` runs the rounds.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tracing::debug;
+use warren_catalogue::quota::{QuotaMachine, ROUND};
+use warren_proto::catalogue::VhostLimits;
+use warren_proto::operate::{HostBytes, QuotaUsage};
+use warren_types::NodeId;
+
+use crate::cluster::Cluster;
+use crate::cluster::abandoned::AbandonedPublishes;
+use crate::connections::registry::{ClientEvent, Clients};
+
+/// A node's view of a virtual host that limits its publishers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QuotaStatus {
+    /// The virtual host.
+    pub vhost: String,
+    /// The value of `max-bytes`.
+    pub max_bytes: Option<u64>,
+    /// The bytes that count towards `max-bytes`, across the cluster.
+    pub used_bytes: u64,
+    /// The name and value of the limit that blocks the publishers, if there is one.
+    pub blocking_limit: Option<(&'static str, u64)>,
+}
+
+/// The publish limits of one virtual host, which its connections on this node share.
+pub(crate) struct Quota {
+    pub(crate) vhost: String,
+    created: Instant,
+    machine: Mutex<QuotaMachine>,
+    /// The last measurement of this node's hosts.
+    pub(crate) measured: Mutex<Vec<HostBytes>>,
+    /// Separate from the node's, so that a blocked virtual host cannot delay or displace the publishes of others.
+    pub(crate) abandoned: Arc<AbandonedPublishes>,
+}
+
+impl Quota {
+    fn new(node: NodeId, vhost: String) -> Self {
+        let machine = Mutex::new(QuotaMachine::new(node));
+        Self {
+            vhost,
+            created: Instant::now(),
+            machine,
+            measured: Mutex::default(),
+            abandoned: Arc::default(),
+        }
+    }
+
+    /// Calls `step` with the state machine and the time.
+    pub(crate) fn with<T>(&self, step: impl FnOnce(&mut QuotaMachine, Duration) -> T) -> T {
+        let mut machine = self.machine.lock();
+        step(&mut machine, self.created.elapsed())
+    }
+
+    /// Like [`Self::with`], for a step that may block or unblock the publishers. Notifies their connections.
+    pub(crate) fn update(&self, clients: &Clients, step: impl FnOnce(&mut QuotaMachine, Duration)) {
+        let (was_blocked, is_blocked) = self.with(|machine, now| {
+            let was_blocked = machine.blocking_limit().is_some();
+            step(machine, now);
+            (was_blocked, machine.blocking_limit().is_some())
+        });
+        if was_blocked == is_blocked {
+            return;
+        }
+        // With slow consumers, this happens several times per second.
+        debug!(vhost = self.vhost, is_blocked, "vhost crossed a publish limit");
+        for connection in clients.all().into_iter().filter(|one| one.info.lock().vhost == self.vhost) {
+            if !is_blocked {
+                let _gone = connection.mailbox.push(ClientEvent::AlarmsCleared);
+            } else if connection.uses_links() {
+                let _gone = connection.mailbox.push(ClientEvent::AlarmRaised);
+            }
+        }
+    }
+
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.machine.lock().blocking_limit().is_some()
+    }
+
+    /// Returns the reason for blocked clients. It omits the virtual host's name, because it must fit in 255 bytes.
+    pub(crate) fn blocking_reason(&self) -> Option<Arc<str>> {
+        let (limit, value) = self.machine.lock().blocking_limit()?;
+        Some(format!("vhost limit {limit} ({value}) is reached").into())
+    }
+
+    /// Reserves credit for messages. If they must wait, returns a future that completes when they may be routed.
+    pub(crate) fn admit(self: &Arc<Self>, messages: u64) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let ticket = self.with(|machine, now| {
+            let ticket = machine.reserve(now, messages);
+            machine.delay(now, ticket).map(|_| ticket)
+        })?;
+        let quota = Arc::clone(self);
+        Some(async move {
+            while let Some(delay) = quota.with(|machine, now| machine.delay(now, ticket)) {
+                // The node's share or the limit may change during a long delay.
+                tokio::time::sleep(delay.clamp(Duration::from_millis(1), ROUND)).await;
+            }
+        })
+    }
+
+    /// Returns the estimated time until all waiting publishes are admitted.
+    pub(crate) fn backlog(&self) -> Duration {
+        self.with(|machine, now| {
+            let last = machine.reserve(now, 0);
+            machine.delay(now, last).unwrap_or_default()
+        })
+    }
+
+    /// Returns this node's report for a round.
+    pub(crate) fn usage(&self) -> QuotaUsage {
+        let credit = self.with(QuotaMachine::earn);
+        QuotaUsage { vhost: self.vhost.clone(), credit, hosts: self.measured.lock().clone() }
+    }
+
+    pub(crate) fn status(&self) -> QuotaStatus {
+        self.with(|machine, _| QuotaStatus {
+            vhost: self.vhost.clone(),
+            max_bytes: machine.limits().max_bytes,
+            used_bytes: machine.used_bytes(),
+            blocking_limit: machine.blocking_limit(),
+        })
+    }
+}
+
+/// The quotas of a node. A virtual host without publish limits has none.
+#[derive(Default)]
+pub(crate) struct Quotas {
+    by_vhost: Mutex<BTreeMap<String, Arc<Quota>>>,
+    /// Increases when a quota is added or removed, so that connections can cache their lookup.
+    generation: AtomicU64,
+    /// The catalogue revision of the last sync. Its lock serializes the syncs.
+    revision: Mutex<Option<u64>>,
+}
+
+impl Quotas {
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn get(&self, vhost: &str) -> Option<Arc<Quota>> {
+        self.by_vhost.lock().get(vhost).cloned()
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Quota>> {
+        self.by_vhost.lock().values().cloned().collect()
+    }
+
+    /// Discards all quotas, which is necessary before the queue data is replaced.
+    pub(crate) fn clear(&self) {
+        let mut revision = self.revision.lock();
+        self.by_vhost.lock().clear();
+        *revision = None;
+    }
+
+    /// Applies the limits in the catalogue.
+    pub(crate) fn sync(&self, cluster: &Cluster, clients: &Clients) {
+        let mut revision = self.revision.lock();
+        let limited: BTreeMap<String, VhostLimits> = {
+            let catalogue = cluster.catalogue().read();
+            if revision.replace(catalogue.revision()) == Some(catalogue.revision()) {
+                return;
+            }
+            catalogue.publish_limits().map(|(vhost, limits)| (vhost.to_owned(), limits)).collect()
+        };
+        let quotas: Vec<Arc<Quota>> = {
+            let mut by_vhost = self.by_vhost.lock();
+            if !by_vhost.keys().eq(limited.keys()) {
+                self.generation.fetch_add(1, Ordering::Relaxed);
+            }
+            for vhost in limited.keys() {
+                by_vhost
+                    .entry(vhost.clone())
+                    .or_insert_with(|| Arc::new(Quota::new(cluster.node(), vhost.clone())));
+            }
+            // A removed quota is updated once more, to release the publishers that wait for it.
+            let quotas = by_vhost.values().cloned().collect();
+            by_vhost.retain(|vhost, _| limited.contains_key(vhost));
+            quotas
+        };
+        for quota in quotas {
+            let limits = limited.get(&quota.vhost).copied().unwrap_or_default();
+            quota.update(clients, |machine, now| machine.set_limits(now, limits));
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! The rules of `max-bytes` and `max-publish-rate`, for one virtual host on one node. Time is an input.
+//!
+//! There is no coordinator. In each round, a node collects the reports of all nodes and computes its own share.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use warren_proto::catalogue::VhostLimits;
+use warren_proto::operate::QuotaUsage;
+use warren_types::{NodeId, QueueHost, ShardId};
+
+/// The pause between two rounds.
+pub const ROUND: Duration = Duration::from_millis(100);
+/// A node saves unused credit for this many seconds, so that a late timer does not reduce throughput.
+const BURST_S: f64 = 0.1;
+/// The number of rounds until the reports include a publish: one each to reach the host, to be measured and to be sent.
+const REPORT_LAG_ROUNDS: usize = 3;
+/// The unmeasured bytes that a node may always have, so that publishers do not stall just below the limit.
+const UNMEASURED_MIN_BYTES: u64 = 1 << 20;
+
+/// A publish's place in the line for credit. Publishes are admitted in the order of their tickets.
+#[derive(Clone, Copy, Debug)]
+pub struct Ticket(f64);
+
+/// A node's use of credit, as of its last report.
+#[derive(Clone, Copy, Debug)]
+struct CreditUse {
+    at: Duration,
+    total: f64,
+    per_second: f64,
+}
+
+/// Decides when this node admits the publishes of a virtual host.
+#[derive(Debug)]
+pub struct QuotaMachine {
+    node: NodeId,
+    limits: VhostLimits,
+    /// The last measurement of each host. A shard keeps it while it has no leader.
+    stored: BTreeMap<QueueHost, u64>,
+    used_bytes: u64,
+    /// The bytes that this node has sent to hosts in the last rounds, the current one first.
+    unmeasured: [u64; REPORT_LAG_ROUNDS],
+    node_count: u64,
+    /// The total number of messages that have a ticket.
+    reserved: f64,
+    /// The total credit, in messages. It stops growing one burst ahead of `reserved`, so its growth shows the demand.
+    credit: f64,
+    /// The credit that this node has earned at its share, which excludes grants at a change of the limit.
+    earned: f64,
+    credit_at: Duration,
+    /// This node's share of the rate, in messages per second.
+    share: f64,
+    uses: BTreeMap<NodeId, CreditUse>,
+    /// The messages by which the cluster has exceeded the rate while shares were out of date.
+    excess: f64,
+    round_at: Duration,
+}
+
+impl QuotaMachine {
+    /// Creates the state of `node`, without limits.
+    #[must_use]
+    pub fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            limits: VhostLimits::default(),
+            stored: BTreeMap::new(),
+            used_bytes: 0,
+            unmeasured: [0; REPORT_LAG_ROUNDS],
+            node_count: 1,
+            reserved: 0.0,
+            credit: 0.0,
+            earned: 0.0,
+            credit_at: Duration::ZERO,
+            share: 0.0,
+            uses: BTreeMap::new(),
+            excess: 0.0,
+            round_at: Duration::ZERO,
+        }
+    }
+
+    /// The current limits.
+    #[must_use]
+    pub fn limits(&self) -> VhostLimits {
+        self.limits
+    }
+
+    /// The bytes that count towards `max-bytes` across the cluster, as of the last round.
+    #[must_use]
+    pub fn used_bytes(&self) -> u64 {
+        self.used_bytes
+    }
+
+    /// Applies the limits. A new rate admits the publishes that are waiting for credit.
+    pub fn set_limits(&mut self, now: Duration, limits: VhostLimits) {
+        if std::mem::replace(&mut self.limits, limits).max_publish_rate != limits.max_publish_rate {
+            (self.credit, self.credit_at) = (self.reserved + self.burst(), now);
+            (self.share, self.excess) = (self.rate(), 0.0);
+            self.uses.clear();
+        }
+        if limits.max_bytes.is_none() {
+            self.stored.clear();
+            self.used_bytes = 0;
+        }
+    }
+
+    /// Returns the name and value of the limit that blocks all publishers, if there is one.
+    pub fn blocking_limit(&self) -> Option<(&'static str, u64)> {
+        match (self.limits.max_bytes, self.limits.max_publish_rate) {
+            (Some(max), _) if self.used_bytes >= max => Some(("max-bytes", max)),
+            (_, Some(0)) => Some(("max-publish-rate", 0)),
+            _ => None,
+        }
+    }
+
+    /// Reserves credit for messages.
+    pub fn reserve(&mut self, now: Duration, messages: u64) -> Ticket {
+        self.earn(now);
+        if self.rate() > 0.0 {
+            self.reserved += messages as f64;
+        }
+        Ticket(self.reserved)
+    }
+
+    /// Returns the estimated time until a ticket is admitted, or `None` if its publish may be routed now. A blocked
+    /// publish is routed too, so that its client learns the reason.
+    pub fn delay(&mut self, now: Duration, ticket: Ticket) -> Option<Duration> {
+        self.earn(now);
+        if ticket.0 > self.credit {
+            return Some(Duration::try_from_secs_f64((ticket.0 - self.credit) / self.share).unwrap_or(ROUND));
+        }
+        let free = self.limits.max_bytes?.saturating_sub(self.used_bytes);
+        let unmeasured = self.unmeasured.into_iter().fold(0, u64::saturating_add);
+        (free > 0 && unmeasured >= (free / self.node_count).max(UNMEASURED_MIN_BYTES)).then_some(ROUND / 4)
+    }
+
+    /// Records the body bytes that this node has sent to hosts, counted once for each queue.
+    pub fn record_sent(&mut self, bytes: u64) {
+        let [current, ..] = &mut self.unmeasured;
+        *current = current.saturating_add(bytes);
+    }
+
+    /// Adds the credit for the time since the last call, and returns the total for this node's report.
+    pub fn earn(&mut self, now: Duration) -> f64 {
+        let elapsed = now.saturating_sub(std::mem::replace(&mut self.credit_at, now)).as_secs_f64();
+        let gain = (self.share * elapsed).min(self.reserved + self.burst() - self.credit).max(0.0);
+        self.credit += gain;
+        self.earned += gain;
+        self.earned
+    }
+
+    /// Ends a round. Both lists include this node. A reachable node that has not responded keeps its last report.
+    pub fn end_round(&mut self, now: Duration, reachable: &[NodeId], reports: &[(NodeId, QuotaUsage)]) {
+        self.node_count = reachable.len().max(1) as u64;
+        self.update_bytes(reachable, reports);
+        self.update_share(now, reachable, reports);
+    }
+
+    fn update_bytes(&mut self, reachable: &[NodeId], reports: &[(NodeId, QuotaUsage)]) {
+        let mut measured = BTreeMap::<QueueHost, u64>::new();
+        for (node, report) in reports {
+            for stored in &report.hosts {
+                let host =
+                    stored.shard.map_or(QueueHost::Node(*node), |shard| QueueHost::Shard(ShardId(shard)));
+                // The old and the new leader may both report a shard.
+                let bytes = measured.entry(host).or_default();
+                *bytes = stored.bytes.max(*bytes);
+            }
+        }
+        self.stored.extend(measured);
+        self.stored.retain(|host, _| match host {
+            QueueHost::Shard(_) => true,
+            QueueHost::Node(node) => reachable.contains(node),
+        });
+        self.used_bytes = self.stored.values().copied().fold(0, u64::saturating_add);
+        let [current, previous, _] = self.unmeasured;
+        self.unmeasured = [0, current, previous];
+    }
+
+    fn update_share(&mut self, now: Duration, reachable: &[NodeId], reports: &[(NodeId, QuotaUsage)]) {
+        self.earn(now);
+        self.uses.retain(|node, _| reachable.contains(node));
+        let elapsed = now.saturating_sub(std::mem::replace(&mut self.round_at, now)).as_secs_f64();
+        for (node, report) in reports {
+            // The total starts at 0 again when a node restarts.
+            let per_second = self.uses.get(node).filter(|last| last.at < now).map_or(0.0, |last| {
+                (report.credit - last.total).max(0.0) / now.saturating_sub(last.at).as_secs_f64()
+            });
+            let per_second = per_second.min(2.0 * self.rate());
+            self.uses.insert(*node, CreditUse { at: now, total: report.credit, per_second });
+        }
+        let total: f64 = self.uses.values().map(|used| used.per_second).sum();
+        self.excess = (self.excess + (total - self.rate()) * elapsed).max(0.0);
+        // The excess is repaid over several rounds, because a faster correction would oscillate.
+        let rate = (self.rate() - self.excess / (4.0 * elapsed).max(1.0)).max(self.rate() / 10.0);
+        let others = self.uses.iter().filter(|(node, _)| **node != self.node);
+        self.share = fair_share(rate, others.map(|(_, used)| used.per_second).collect());
+    }
+
+    fn rate(&self) -> f64 {
+        self.limits.max_publish_rate.unwrap_or(0) as f64
+    }
+
+    fn burst(&self) -> f64 {
+        (self.rate() * BURST_S).max(1.0)
+    }
+}
+
+/// Returns a node's max-min fair share of `rate`: an equal part, plus a part of the shares that the others leave unused.
+fn fair_share(rate: f64, mut others: Vec<f64>) -> f64 {
+    others.sort_by(f64::total_cmp);
+    let (mut left, mut nodes) = (rate, others.len() as f64 + 1.0);
+    for used in others {
+        left -= used.min(left / nodes);
+        nodes -= 1.0;
+    }
+    left
+}

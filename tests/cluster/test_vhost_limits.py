@@ -1,0 +1,156 @@
+"""`max-bytes` and `max-publish-rate` on every protocol. `crates/warren-catalogue/src/quota/tests.rs` tests
+their accuracy."""
+
+import time
+import urllib.request
+
+import pytest
+from kit import amqp, amqp10, mqtt, stream
+from kit.cluster import Cluster, free_port
+from kit.http import http
+from kit.publishers import QUEUE, assert_unconfirmed, with_amqp, with_amqp10, with_mqtt, with_stomp
+from kit.stream_codec import Code
+from kit.wait import eventually
+
+pytestmark = pytest.mark.limit(240)
+
+
+@pytest.fixture(scope="module")
+def nodes(binary, tmp_path_factory):
+    cluster = stream.speak_streams(mqtt.speak_mqtt(Cluster(binary, tmp_path_factory.mktemp("vhost-limits"))))
+    home = cluster.nodes[0]
+    home.stomp_port = free_port()
+    home.options += ["--stomp-listen", f"127.0.0.1:{home.stomp_port}"]
+    with cluster:
+        yield cluster.nodes
+
+
+@pytest.fixture
+def consumer(nodes):
+    """A client of the first node, with an empty queue. The limits are cleared after the test."""
+    client = connect(nodes[0])
+    client.call(1, "queue.delete", queue=QUEUE)
+    client.declare(1, QUEUE, durable=True)
+    client.call(1, "queue.bind", queue=QUEUE, exchange="amq.topic", routing_key=QUEUE)
+    yield client
+    for limit in ("max-bytes", "max-publish-rate"):
+        set_limit(nodes[0], limit, -1)
+
+
+def connect(node, vhost="/"):
+    client = amqp.Client(*node.address).login(vhost=vhost)
+    client.confirm_channel(1)
+    return client
+
+
+def set_limit(node, limit, value, vhost="%2F"):
+    assert http(node, "PUT", f"/vhost-limits/{vhost}/{limit}", {"value": value})[0] == 204
+
+
+def add_vhost(node, vhost):
+    assert http(node, "PUT", f"/vhosts/{vhost}", {})[0] == 201
+    everything = dict.fromkeys(("configure", "write", "read"), ".*")
+    assert http(node, "PUT", f"/permissions/{vhost}/guest", everything)[0] in (201, 204)
+
+
+def with_http(node):
+    message = {"routing_key": QUEUE, "properties": {}, "payload": "http", "payload_encoding": "string"}
+    return http(node, "POST", "/exchanges/%2F/amq.default/publish", message)
+
+
+def wait_for_metric(nodes, line):
+    def has_line(node):
+        with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics_port}/metrics", timeout=30) as page:
+            return line in page.read().decode().splitlines()
+
+    eventually(lambda: all(map(has_line, nodes)), line, 60)
+
+
+def test_max_bytes_counts_all_queues_and_consumers_unblock_it(nodes, consumer):
+    add_vhost(nodes[0], "full")
+    filler = connect(nodes[2], "full")
+    filler.declare(1, "transient")
+    filler.declare(1, "durable", durable=True)
+    filler.declare(1, "stream", durable=True, arguments={"x-queue-type": "stream"})
+    for queue in ("transient", "durable", "stream"):
+        filler.publish_confirmed(1, "", queue, bytes(1000))
+    unacked = filler.get(1, "durable")
+    set_limit(nodes[0], "max-bytes", 3000, "full")
+    wait_for_metric(nodes, 'warren_vhost_blocked{vhost="full"} 1')
+    eventually(lambda: "vhost_blocked" in str(http(nodes[1], "GET", "/warren/problems")), "it is listed")
+    exported = [parameter["value"] for parameter in nodes[0].http("/api/definitions")["parameters"]]
+    assert {"max-bytes": 3000} in exported
+
+    publisher = connect(nodes[2], "full")
+    publisher.publish(1, "", "durable", b"waits")
+    assert publisher.expect("connection.blocked", 0).reason == "vhost limit max-bytes (3000) is reached"
+    connect(nodes[2]).publish_confirmed(1, "", QUEUE, b"another vhost")
+    assert filler.get_all(1, "durable") == []
+
+    filler.send(1, "basic.ack", delivery_tag=unacked.delivery_tag)
+    publisher.expect("connection.unblocked", 0, 60)
+    publisher.expect("basic.ack", 1, 60)
+    assert (filler.get_all(1, "durable"), filler.get_all(1, "transient")) == ([b"waits"], [bytes(1000)])
+
+
+def test_max_bytes_blocks_every_protocol(nodes, consumer):
+    home = nodes[0]
+    streaming = stream.Connection(("127.0.0.1", home.stream_port)).login()
+    producer = streaming.publisher(streaming.create("blocked"))
+    consumer.declare(1, "source", durable=True)
+    consumer.publish_confirmed(1, "", "source", b"shovel")
+    set_limit(home, "max-bytes", 0)
+    wait_for_metric(nodes, 'warren_vhost_blocked{vhost="/"} 1')
+
+    status, response = with_http(home)
+    assert status == 503 and "max-bytes" in response["reason"]
+    shovel = {"src-uri": "amqp://", "src-queue": "source", "dest-uri": "amqp://", "dest-queue": QUEUE}
+    assert http(home, "PUT", "/parameters/shovel/%2F/in", {"value": shovel})[0] == 201
+    eventually(lambda: "max-bytes" in str(http(home, "GET", "/shovels")), "the shovel is blocked", 60)
+    device = mqtt.Client(("127.0.0.1", home.mqtt_port), client_id="gone").open()
+    device.publish(QUEUE, "gone", 0)
+    device.disconnect()
+    producer.send(b"stream")
+    confirms = [
+        with_amqp(home, b"amqp"),
+        with_amqp(home, b"tx", is_transaction=True),
+        with_mqtt(home, b"mqtt"),
+        with_stomp(home, b"stomp"),
+    ]
+    assert_unconfirmed([*confirms, lambda timeout_s: producer.outcomes(1, timeout_s)])
+    with amqp10.Connection(home.address).login() as connection:
+        session = connection.session()
+        session.sender(f"/queues/{QUEUE}")
+        assert session.remote_window == 0
+    assert consumer.get_all(1, QUEUE) == []
+
+    set_limit(home, "max-bytes", -1)
+    for confirm in confirms:
+        confirm(60)
+    assert producer.outcomes(1) == [(1, Code.OK)]
+    expected = [b"amqp", b"gone", b"mqtt", b"shovel", b"stomp", b"tx"]
+    eventually(lambda: consumer.ready(1, QUEUE) >= len(expected), "all messages are enqueued")
+    assert sorted(consumer.get_all(1, QUEUE)) == expected
+
+
+def test_max_publish_rate_slows_every_protocol(nodes, consumer):
+    home, rate, count = nodes[0], 10, 5
+    streaming = stream.Connection(("127.0.0.1", home.stream_port)).login()
+    producer = streaming.publisher(streaming.create("slowed"))
+    set_limit(home, "max-publish-rate", rate)
+    publishers = {
+        "amqp": lambda: with_amqp(home, b"x")(60),
+        "tx": lambda: with_amqp(home, b"x", is_transaction=True)(60),
+        "amqp10": lambda: with_amqp10(home, b"x")(60),
+        "mqtt": lambda: with_mqtt(home, b"x")(60),
+        "stomp": lambda: with_stomp(home, b"x")(60),
+        "http": lambda: with_http(home),
+        "stream": lambda: producer.store(b"x"),
+    }
+    for protocol, publish in publishers.items():
+        started = time.monotonic()
+        for _ in range(count):
+            publish()
+        # This is a lower bound, which a slow machine cannot break. The burst is one message.
+        assert time.monotonic() - started > (count - 2) / rate, protocol
+    assert len(consumer.get_all(1, QUEUE)) == count * (len(publishers) - 1)
