@@ -6,6 +6,7 @@ import shutil
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from kit import amqp10, standby, stream
 from kit.amqp10_codec import message
 from kit.link import Link
@@ -38,6 +39,28 @@ def streaming(cluster):
     connection = stream.Connection(("127.0.0.1", cluster.nodes[0].stream_port))
     connection.login()
     return connection
+
+
+def name_of(cluster):
+    return cluster.ask("/api/overview")["cluster_name"]
+
+
+def shard_log(cluster):
+    (member,) = cluster.ask("/api/queues/quorum/%2F/orders/status")
+    return {name.lower().replace(" ", "_"): value for name, value in member.items()}
+
+
+def purge_log(cluster):
+    """Writes more than a primary without a standby retains, and has the shutdown's checkpoint purge it."""
+    standby.succeed(cluster, "remove")
+    with connected(cluster) as client:
+        client.declare(1, "filler", durable=True)
+        for size in [1] * 100 + [MIB] * 6:
+            client.publish_confirmed(1, "", "filler", os.urandom(size))
+        client.call(1, "queue.purge", queue="filler")
+    cluster.nodes[0].stop()
+    cluster.nodes[0].start()
+    cluster.nodes[0].wait_ready()
 
 
 def test_a_copy_resumes_and_a_promotion_needs_both_directions(binary, tmp_path):
@@ -114,6 +137,51 @@ def test_a_standby_keeps_its_data_when_the_primary_is_reverted(binary, tmp_path)
         standby.rejoin(east, west, tmp_path / "saved")
         standby.succeed(west, "replay", tmp_path / "saved")
         assert bodies_of(west, "orders") == numbered("lost", 3) + numbered("new", 20)
+
+
+@pytest.mark.parametrize(("is_purged", "is_noticed"), [(False, False), (True, False), (True, True)])
+def test_a_revert_loses_nothing_after_a_purge_or_an_early_promotion(binary, tmp_path, is_purged, is_noticed):
+    with (
+        region(binary, tmp_path / "east") as east,
+        region(binary, tmp_path / "west") as west,
+        Link(east) as link,
+    ):
+        node = east.nodes[0]
+
+        def publish(*bodies):
+            fill(east, "orders", bodies, {"x-queue-type": "quorum"})
+            fill(east, "log", bodies, {"x-queue-type": "stream"})
+
+        publish()
+        standby.pair(east, west, "--primary-address", link.address)
+        eventually(lambda: name_of(west) == name_of(east), "the standby has the last change of the catalogue")
+        # Without a restart, only the shard's log grows after the snapshot.
+        node.pause()
+        shutil.copytree(node.data_path, tmp_path / "snapshot", ignore=shutil.ignore_patterns("*.sock"))
+        node.resume()
+        for body in numbered("lost", 10):
+            publish(body)
+        standby.wait_for_cut(west)
+        link.cut()
+        shipped = shard_log(east)["last_log_index"]
+        node.kill()
+        shutil.rmtree(node.data_path)
+        shutil.move(tmp_path / "snapshot", node.data_path)
+        node.start()
+        node.wait_ready()
+        assert bodies_of(east, "orders") == []
+        if is_purged:
+            purge_log(east)
+            eventually(lambda: shard_log(east)["snapshot_index"] > shipped, "the compared entry is purged")
+        publish(b"new")
+        if is_noticed:
+            link.heal()
+            standby.pair(east, west, "--primary-address", link.address)
+            standby.wait_for(west, lambda status: "gone backwards" in str(status["error"]), "it is reported")
+        standby.promote(west, force=True)
+        assert standby.rejoin(east, west, tmp_path / "saved")["unshipped"] == 2
+        standby.succeed(west, "replay", tmp_path / "saved")
+        assert bodies_of(west, "orders") == [*numbered("lost", 10), b"new"]
 
 
 def test_a_replaced_former_primary_is_fenced_and_its_messages_are_replayed_unchanged(binary, tmp_path):

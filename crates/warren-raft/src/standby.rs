@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use warren_catalogue::FrozenCatalogue;
-use warren_proto::standby::Probed;
+use warren_proto::standby::{DiskMark, Probed};
 use warren_rpc::{CallError, RpcError};
 use warren_store::{LogEntry, StoreError};
 use warren_types::{GroupId, LogIndex, NodeId};
@@ -15,6 +15,8 @@ use crate::context::Shared;
 use crate::group::LEASE;
 use crate::kind;
 use crate::metadata::pending_commands;
+use crate::soundness::history::Mark;
+use crate::soundness::witness::current_history;
 use crate::standby_state::StandbyHandler;
 use crate::types::{Kind, raft_index};
 
@@ -133,7 +135,7 @@ impl StandbyAccess {
     pub async fn probe(&self, group: GroupId, index: LogIndex) -> Result<Probed, String> {
         let group =
             self.0.groups.get(group).ok_or_else(|| format!("this node has no replica of group {group}"))?;
-        let mut probed = Probed { last_index: group.log.last_index().0, checksum: 0 };
+        let mut probed = Probed { last_index: group.log.last_index().0, ..Probed::default() };
         if let Some(at) = raft_index(index).filter(|_| index.0 <= probed.last_index) {
             match group.log.read(at, at + 1, usize::MAX).await {
                 Ok(entries) => probed.checksum = entries.first().map_or(0, checksum),
@@ -142,6 +144,28 @@ impl StandbyAccess {
             }
         }
         Ok(probed)
+    }
+
+    /// Returns how much this node has durably written, and what its peers have last reported of themselves.
+    #[must_use]
+    pub fn disk_marks(&self) -> Vec<DiskMark> {
+        let mut marks = self.0.soundness.state.borrow().stored.witnessed.clone();
+        marks.insert(self.0.options.node, current_history(&self.0).latest());
+        let convert = |(node, mark): (NodeId, Mark)| DiskMark {
+            node: node.0,
+            incarnation: mark.incarnation,
+            batches: mark.batches,
+        };
+        marks.into_iter().map(convert).collect()
+    }
+
+    /// Returns whether this node's disk was reverted to before its mark, although its peers have not noticed that.
+    #[must_use]
+    pub fn has_lost_mark(&self, marks: &[DiskMark]) -> bool {
+        marks.iter().find(|mark| mark.node == self.0.options.node.0).is_some_and(|own| {
+            current_history(&self.0)
+                .has_lost_unnoticed(Mark { incarnation: own.incarnation, batches: own.batches })
+        })
     }
 
     /// Records the last entry of each group that the standby has. Later ones are retained while the log has space.

@@ -82,12 +82,19 @@ pub fn after_purge(mut cursor: Cursor) -> Cursor {
     Cursor { is_complete: false, ..cursor }
 }
 
-/// Returns whether a leader's log has lost the entry at `cursor`. If the entry cannot be compared, the last result stands.
+/// Returns the groups whose logs have lost the entries at their cursors. A group whose entry cannot be compared is
+/// reverted if it is among the `known` ones, or if any leader's disk is.
 #[must_use]
-pub fn is_reverted(cursor: &Cursor, log: &Probed, was_reverted: bool) -> bool {
-    let is_comparable = cursor.checksum != 0 && log.checksum != 0;
-    log.last_index < cursor.index
-        || if is_comparable { cursor.checksum != log.checksum } else { was_reverted }
+pub fn reverted_groups(cursors: &[Cursor], logs: &[Probed], known: &[u32]) -> Vec<u32> {
+    let has_lost_mark = logs.iter().any(|log| log.has_lost_mark);
+    let reverted = cursors.iter().zip(logs).zip(0_u32..).filter(|((cursor, log), group)| {
+        let is_replaced = match cursor.checksum != 0 && log.checksum != 0 {
+            true => cursor.checksum != log.checksum,
+            false => has_lost_mark || known.contains(group),
+        };
+        is_replaced || log.last_index < cursor.index
+    });
+    reverted.map(|(_, group)| group).collect()
 }
 
 #[cfg(test)]
@@ -117,13 +124,22 @@ mod tests {
 
     #[test]
     fn a_log_is_reverted_if_it_is_shorter_or_has_another_entry() {
-        let cursor = Cursor { checksum: 7, ..at(5) };
+        let cursors = [Cursor { checksum: 7, ..at(5) }];
         for (last_index, checksum, expected) in
             [(4, 0, [true, true]), (9, 8, [true, true]), (5, 7, [false, false]), (9, 0, [false, true])]
         {
-            let log = Probed { last_index, checksum };
-            assert_eq!([false, true].map(|was| is_reverted(&cursor, &log, was)), expected, "{log:?}");
+            let log = Probed { last_index, checksum, has_lost_mark: false };
+            let found = [1, 0].map(|known| reverted_groups(&cursors, &[log], &[known]) == [0]);
+            assert_eq!(found, expected, "{log:?}");
         }
+    }
+
+    #[test]
+    fn a_purged_log_is_reverted_if_any_leaders_disk_is() {
+        let cursors = [Cursor { checksum: 7, ..at(5) }, Cursor { checksum: 7, ..at(5) }, Cursor::default()];
+        let purged = Probed { last_index: 9, ..Probed::default() };
+        let intact = Probed { checksum: 7, has_lost_mark: true, ..purged };
+        assert_eq!(reverted_groups(&cursors, &[intact, purged, purged], &[]), [1, 2]);
     }
 
     #[test]

@@ -107,6 +107,7 @@ impl Follower {
             // A log cannot go backwards without interrupting replication.
             checks_history: !self.error.is_empty() || !self.is_connected(now),
             reverted: self.progress.reverted.clone(),
+            marks: self.progress.marks.clone(),
             budget_bytes: self.budget_bytes,
             ..Fetch::default()
         }
@@ -128,6 +129,9 @@ impl Follower {
         self.refusal = Some(fetched.refusal.clone()).filter(|refusal| !refusal.is_empty());
         let progress = &mut self.progress;
         progress.reverted.clone_from(&fetched.reverted);
+        if !fetched.marks.is_empty() {
+            progress.marks.clone_from(&fetched.marks);
+        }
         let is_new_copy = |(group, new): &(usize, &Cursor)| {
             let old = progress.cursors.get(*group).cloned().unwrap_or_default();
             let id = |cursor: &Cursor| cursor.transfer.map(|transfer| transfer.id);
@@ -240,14 +244,13 @@ impl Follower {
     pub fn succession(&self, last_queue: u64, resume: Vec<u64>, streams: Option<StreamEnds>) -> Succession {
         let cut = self.progress.last_cut.clone().unwrap_or_default();
         // A reverted log has reused its indexes, so any of its messages may be unshipped.
-        let is_reverted = |group| [0, group].iter().any(|group| self.progress.reverted.contains(group));
-        let indexes = cut
-            .late
-            .into_iter()
-            .zip(0_u32..)
-            .map(|(index, group)| if is_reverted(group) { 0 } else { index });
+        let indexes = if self.progress.reverted.is_empty() { cut.late } else { Vec::new() };
+        let last_entry =
+            |cursor: &Cursor| Cursor { index: cursor.index, checksum: cursor.checksum, ..Cursor::default() };
         let divergence = Some(Divergence {
-            indexes: indexes.collect(),
+            indexes,
+            cursors: self.progress.cursors.iter().map(last_entry).collect(),
+            marks: self.progress.marks.clone(),
             last_queue,
             cut_ms: cut.time_ms,
             streams,

@@ -8,6 +8,6 @@ use super::admin::{AdminError, Unshipped, UnshippedPage};
 #[async_trait]
 impl Unshipped for Operator {
     async fn unshipped(&self, cursor: Option<&str>) -> Result<UnshippedPage, AdminError> {
-        crate::standby::unshipped::page(&self.broker, cursor).await
+        crate::standby::unshipped::page(&self.standby, cursor).await
     }
 }

@@ -118,13 +118,14 @@ fn digests(standby: &StandbyNode, id: u64) -> Result<Digests, String> {
     Ok(Digests { is_done: true, digests })
 }
 
-/// Only a leader with a valid lease is sure to have every committed entry.
+/// Only a leader with a valid lease is sure to have every committed entry, and to have been checked by its peers.
 async fn probe(standby: &StandbyNode, request: Probe) -> Result<Probed, String> {
     let (logs, group) = (standby.broker.raft().standby(), GroupId(request.group));
     if logs.led_groups().iter().all(|(led, _)| *led != group) {
         return Err(format!("group {group} has no leader"));
     }
-    logs.probe(group, LogIndex(request.index)).await
+    let log = logs.probe(group, LogIndex(request.index)).await?;
+    Ok(Probed { has_lost_mark: logs.has_lost_mark(&request.marks), ..log })
 }
 
 async fn write(standby: &StandbyNode, request: Write) -> Result<Written, String> {

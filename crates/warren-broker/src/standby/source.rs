@@ -11,8 +11,8 @@ use warren_catalogue::Feature;
 use warren_proto::standby::change::Kind as Change;
 use warren_proto::standby::node_request::Kind;
 use warren_proto::standby::{
-    Cursor, Cut, Encoding, Fetch, Fetched, Notice, Pairing, PeerUpdate, Probe, Probed, Read, Reads,
-    RemoteRequest, Report, Role, remote_request,
+    Cursor, Cut, Encoding, Fetch, Fetched, Notice, Pairing, PeerUpdate, Read, Reads, RemoteRequest, Report,
+    Role, remote_request,
 };
 use warren_raft::blocking;
 use warren_standby::{Phase, RESPONSE_BYTES, cut, items};
@@ -20,7 +20,7 @@ use warren_types::{GroupId, NodeId};
 
 use super::calls::{self, QUICK_TIMEOUT};
 use super::state::StandbyNode;
-use super::{contact, sampling};
+use super::{contact, history, sampling};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a planned promotion waits for the primary to reach its standby.
@@ -54,7 +54,7 @@ async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, Stri
     let is_yielding = refusal.is_empty() && follow_attempt(standby, &fetch).await?;
     let has_history = standby.broker.catalogue().read().supports(Feature::StandbyHistory);
     let reverted = match has_history && fetch.checks_history {
-        true => find_reverted(standby, &fetch).await?,
+        true => history::find_reverted(standby, &fetch).await?,
         false => fetch.reverted.clone(),
     };
     let response = |cursors| Fetched {
@@ -86,7 +86,8 @@ async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, Stri
     let responses = read(standby, cut::plan(&cursors, target.as_ref()), budget_bytes).await?;
     let (items, is_complete) = cut::merge(&mut cursors, &mut target, responses);
     let items = blocking(move || items::compress(items)).await.map_err(|error| error.to_string())?;
-    Ok(Fetched { target, is_complete, items, ..response(cursors) })
+    let marks = if has_history { standby.broker.raft().standby().disk_marks() } else { Vec::new() };
+    Ok(Fetched { target, is_complete, items, marks, ..response(cursors) })
 }
 
 /// Before this cluster yields, checks that it can connect to the standby, as it must to follow it afterwards.
@@ -102,21 +103,6 @@ async fn check_callback(standby: &StandbyNode, fetch: &Fetch) -> Result<(), Stri
          `warren standby start` with --standby-address",
         pairing.peer.unwrap_or_default().addresses.join(", ")
     ))
-}
-
-/// Returns the groups whose logs no longer contain what the standby has received from them.
-async fn find_reverted(standby: &StandbyNode, fetch: &Fetch) -> Result<Vec<u32>, String> {
-    let mut reverted = Vec::new();
-    for (cursor, group) in fetch.cursors.iter().zip(0..) {
-        // A reverted catalogue may lack the later shards.
-        if cursor.index == 0 || reverted.contains(&0) {
-            continue;
-        }
-        let request = Kind::Probe(Probe { group, index: cursor.index });
-        let log: Probed = calls::call_leader(standby, GroupId(group), request, 2 * QUICK_TIMEOUT).await?;
-        reverted.extend(cut::is_reverted(cursor, &log, fetch.reverted.contains(&group)).then_some(group));
-    }
-    Ok(reverted)
 }
 
 /// Checks that this cluster is the standby's primary, and records what the request shows about the standby.

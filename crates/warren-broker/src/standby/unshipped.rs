@@ -20,6 +20,8 @@ use warren_types::{
     AmqpError, GroupId, Message, MessageFormat, Position, QueueHost, QueueId, ReplyCode, ShardId, UnixMillis,
 };
 
+use super::history;
+use super::state::StandbyNode;
 use crate::cluster::Cluster;
 use crate::cluster::requests::AdminError;
 
@@ -32,6 +34,8 @@ const PAGE_STEPS_MAX: usize = 20_000;
 const READ_MESSAGES_MAX: usize = 2048;
 /// A cut from before log format 10 has only a time for streams, and a message gets its time before it is committed.
 const STREAM_MARGIN_MS: u64 = 1000;
+/// The suffix of a cursor that selects all messages.
+const IGNORES_CUT: &str = "-all";
 
 /// One page of unshipped messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,7 +47,8 @@ pub struct UnshippedPage {
 }
 
 /// Returns the page at `cursor`, or the first page.
-pub(crate) async fn page(cluster: &Cluster, cursor: Option<&str>) -> Result<UnshippedPage, AdminError> {
+pub(crate) async fn page(standby: &StandbyNode, cursor: Option<&str>) -> Result<UnshippedPage, AdminError> {
+    let cluster: &Cluster = &standby.broker;
     let refuse = |text: String| AdminError::from(AmqpError::new(ReplyCode::PreconditionFailed, text));
     let (role, shards) = {
         let catalogue = cluster.catalogue().read();
@@ -56,10 +61,22 @@ pub(crate) async fn page(cluster: &Cluster, cursor: Option<&str>) -> Result<Unsh
              this cluster's role is {role}"
         )));
     }
-    if divergence(cluster).is_none() {
+    let Some(cut) = divergence(cluster) else {
         return Err(refuse("this cluster does not know yet which messages the new primary has".to_owned()));
-    }
-    let cursor = cursor.map_or(Some(start_of(1)), parse_cursor);
+    };
+    let cursor = match cursor {
+        Some(text) => parse_cursor(text),
+        // The cursor carries the result, so that all pages make the same selection.
+        None => {
+            let is_reverted = history::is_reverted(standby, &cut).await.map_err(AdminError::Unavailable)?;
+            if is_reverted {
+                tracing::warn!(
+                    "this cluster's disks were reverted to before the cut; all of its messages count as unshipped"
+                );
+            }
+            Some(start_of(1, is_reverted))
+        }
+    };
     let cursor = cursor.filter(|cursor| (1..=shards).contains(&cursor.shard.0));
     let cursor = cursor.ok_or_else(|| refuse("invalid cursor for unshipped messages".to_owned()))?;
     let (host, request) = (QueueHost::Shard(cursor.shard), OperatorRequest::Unshipped(cursor));
@@ -70,7 +87,8 @@ pub(crate) async fn page(cluster: &Cluster, cursor: Option<&str>) -> Result<Unsh
             cursor.shard
         )));
     };
-    let next = next.or_else(|| (cursor.shard.0 < shards).then(|| start_of(cursor.shard.0 + 1)));
+    let next =
+        next.or_else(|| (cursor.shard.0 < shards).then(|| start_of(cursor.shard.0 + 1, cursor.ignores_cut)));
     Ok(UnshippedPage { messages, next: next.map(format_cursor) })
 }
 
@@ -82,7 +100,8 @@ pub(crate) async fn handle_request(cluster: &Cluster, cursor: UnshippedCursor) -
 async fn read_as_leader(cluster: &Cluster, cursor: UnshippedCursor) -> Option<UnshippedBatch> {
     let group = GroupId::from(cursor.shard);
     cluster.raft().standby().led_groups().iter().find(|(led, _)| *led == group)?;
-    let reader = Reader { replica: cluster.raft().replica(cursor.shard)?, divergence: divergence(cluster)? };
+    let cut = divergence(cluster).map(|cut| if cursor.ignores_cut { Divergence::default() } else { cut })?;
+    let reader = Reader { replica: cluster.raft().replica(cursor.shard)?, divergence: cut };
     let shared = cluster.catalogue().clone();
     let names = move |queue| {
         let catalogue = shared.read();
@@ -228,16 +247,18 @@ fn describe(lane: QueueLane, mut stored: StoredMessage) -> Vec<(BrowsedMessage, 
     described.collect()
 }
 
-fn start_of(shard: u32) -> UnshippedCursor {
-    UnshippedCursor { shard: ShardId(shard), lane: QueueId(0), after: Position(0) }
+fn start_of(shard: u32, ignores_cut: bool) -> UnshippedCursor {
+    UnshippedCursor { shard: ShardId(shard), lane: QueueId(0), after: Position(0), ignores_cut }
 }
 
 fn format_cursor(cursor: UnshippedCursor) -> String {
-    format!("{}-{}-{}", cursor.shard.0, cursor.lane.0, cursor.after.0)
+    let suffix = if cursor.ignores_cut { IGNORES_CUT } else { "" };
+    format!("{}-{}-{}{suffix}", cursor.shard.0, cursor.lane.0, cursor.after.0)
 }
 
 fn parse_cursor(text: &str) -> Option<UnshippedCursor> {
-    let (shard, rest) = text.split_once('-')?;
+    let stripped = text.strip_suffix(IGNORES_CUT);
+    let (shard, rest) = stripped.unwrap_or(text).split_once('-')?;
     let (lane, after) = rest.split_once('-')?;
     // A position has 48 bits, and the store counts on from it.
     let after = after.parse().ok().filter(|after| *after < 1_u64 << 48)?;
@@ -245,5 +266,6 @@ fn parse_cursor(text: &str) -> Option<UnshippedCursor> {
         shard: ShardId(shard.parse().ok()?),
         lane: QueueId(lane.parse().ok()?),
         after: Position(after),
+        ignores_cut: stripped.is_some(),
     })
 }

@@ -20,6 +20,7 @@ impl Catalogue {
             let announced = new.succession.as_mut().and_then(|succession| succession.divergence.as_mut());
             for divergence in announced.into_iter().chain(new.divergence.as_mut()) {
                 (divergence.streams, divergence.epoch) = (None, 0);
+                (divergence.cursors, divergence.marks) = (Vec::new(), Vec::new());
             }
             return new;
         }

@@ -15,6 +15,8 @@ pub struct UnshippedCursor {
     pub lane: QueueId,
     /// The last position of that lane that has been read, or `Position(0)`.
     pub after: Position,
+    /// Whether all messages count as unshipped, because the cluster's disks were reverted.
+    pub ignores_cut: bool,
 }
 
 /// A message that the new primary may not have.
@@ -43,7 +45,7 @@ pub struct UnshippedBatch {
 }
 
 wire_structs! {
-    UnshippedCursor <=> wire::UnshippedCursor { shard, lane, after }
+    UnshippedCursor <=> wire::UnshippedCursor { shard, lane, after, ignores_cut }
     UnshippedMessage <=> wire::UnshippedMessage { vhost, queue, message via Required, original, cut_offset }
     UnshippedBatch <=> wire::UnshippedBatch { messages, next }
 }
@@ -57,8 +59,12 @@ mod tests {
 
     #[test]
     fn the_request_and_the_response_round_trip() {
-        let cursor =
-            UnshippedCursor { shard: ShardId(3), lane: QueueId(0x8001 << 48 | 7), after: Position(9) };
+        let cursor = UnshippedCursor {
+            shard: ShardId(3),
+            lane: QueueId(0x8001 << 48 | 7),
+            after: Position(9),
+            ignores_cut: true,
+        };
         let request = OperatorRequest::Unshipped(cursor);
         assert_eq!(OperatorRequest::decode(&request.encode()), Ok(request));
         let message = BrowsedMessage {

@@ -72,6 +72,12 @@ impl History {
             || self.runs.iter().any(|run| run.incarnation == mark.incarnation && run.batches >= mark.batches)
     }
 
+    /// Whether the disk has lost `mark`, and no peer has reported a loss in that run. After such a report the node
+    /// recovers from its peers, whose last mark may be slightly older than this one.
+    pub(crate) fn has_lost_unnoticed(&self, mark: Mark) -> bool {
+        mark.incarnation > self.unchecked.incarnation && !self.covers(mark)
+    }
+
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         self.unchecked.put(out);
         wire::put_count(self.runs.len(), out);
@@ -139,6 +145,16 @@ mod tests {
         let mut history = History::default();
         starts.iter().for_each(|(incarnation, batches)| history.begin_run(mark(*incarnation, *batches)));
         history
+    }
+
+    #[test]
+    fn a_loss_is_unnoticed_until_a_peer_reports_one_in_the_same_run() {
+        let (mut history, lost) = (History::default(), Mark { incarnation: 1, batches: 9 });
+        history.begin_run(Mark { incarnation: 1, batches: 0 });
+        history.begin_run(Mark { incarnation: 2, batches: 5 });
+        assert!(history.has_lost_unnoticed(lost) && !history.has_lost_unnoticed(Mark { batches: 5, ..lost }));
+        history.forgive(Mark { batches: 7, ..lost });
+        assert!(!history.has_lost_unnoticed(lost));
     }
 
     #[test]
