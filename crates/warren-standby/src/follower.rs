@@ -8,7 +8,8 @@ use warren_proto::standby::{
     Cursor, Cut, Divergence, Fetch, Fetched, Outcome, Pairing, Progress, Report, Stage, StreamEnds,
     Succession,
 };
-use warren_types::UnixMillis;
+
+use crate::time::Timestamp;
 
 /// How long a planned promotion waits for the standby to catch up, before it affects the primary.
 const CATCH_UP_MAX_MS: u64 = 10_000;
@@ -45,11 +46,14 @@ pub enum Decision {
 pub struct Follower {
     epoch: u64,
     progress: Progress,
-    /// When the current step of a planned promotion times out.
-    deadline: Option<u64>,
+    /// When the current step of a planned promotion times out, in monotonic time.
+    deadline: Option<i64>,
+    /// When the requests were sent that sampled the target and the last cut.
+    target_requested: Timestamp,
+    last_cut_requested: Timestamp,
     /// The last attempt that the primary has reported.
     primary_attempt: u64,
-    last_response: Option<u64>,
+    last_response: Option<Timestamp>,
     error: String,
     /// The least difference between the clusters' clocks that explains the time of the newest cut.
     clock_skew_ms: u64,
@@ -61,11 +65,13 @@ pub struct Follower {
 impl Follower {
     /// Creates the state from the last stored progress, or else from the pairing.
     #[must_use]
-    pub fn new(pairing: &Pairing, stored: Option<Progress>, now: UnixMillis) -> Self {
+    pub fn new(pairing: &Pairing, stored: Option<Progress>, now: Timestamp) -> Self {
         let progress = stored.unwrap_or_else(|| initial_progress(pairing.succession.as_ref(), now));
-        let deadline = is_odd(progress.attempt).then_some(now.0 + DRAIN_MAX_MS);
+        let deadline = is_odd(progress.attempt).then_some(now.deadline(DRAIN_MAX_MS));
         Self {
             epoch: pairing.epoch,
+            target_requested: now.convert_stored(progress.target_requested_ms),
+            last_cut_requested: now.convert_stored(progress.last_cut_requested_ms),
             progress,
             deadline,
             primary_attempt: 0,
@@ -97,7 +103,7 @@ impl Follower {
 
     /// Returns the next request. The caller adds what it knows of its cluster.
     #[must_use]
-    pub fn fetch(&self, now: UnixMillis) -> Fetch {
+    pub fn fetch(&self, now: Timestamp) -> Fetch {
         Fetch {
             epoch: self.epoch,
             cursors: self.progress.cursors.clone(),
@@ -123,8 +129,8 @@ impl Follower {
     }
 
     /// Advances by a response with `items` items, whose request was sent at `requested`.
-    pub fn on_fetched(&mut self, fetched: &Fetched, items: usize, requested: UnixMillis, now: UnixMillis) {
-        (self.last_response, self.primary_attempt) = (Some(now.0), fetched.attempt.min(u32::MAX.into()));
+    pub fn on_fetched(&mut self, fetched: &Fetched, items: usize, requested: Timestamp, now: Timestamp) {
+        (self.last_response, self.primary_attempt) = (Some(now), fetched.attempt.min(u32::MAX.into()));
         self.error = if fetched.reverted.is_empty() { String::new() } else { REVERTED.to_owned() };
         self.refusal = Some(fetched.refusal.clone()).filter(|refusal| !refusal.is_empty());
         let progress = &mut self.progress;
@@ -149,14 +155,16 @@ impl Follower {
         if progress.target != fetched.target {
             if let Some(cut) = &fetched.target {
                 self.clock_skew_ms =
-                    requested.0.saturating_sub(cut.time_ms).max(cut.time_ms.saturating_sub(now.0));
+                    requested.wall.0.saturating_sub(cut.time_ms).max(cut.time_ms.saturating_sub(now.wall.0));
             }
-            (progress.target, progress.target_requested_ms) = (fetched.target.clone(), requested.0);
+            (progress.target, progress.target_requested_ms) = (fetched.target.clone(), requested.wall.0);
+            self.target_requested = requested;
         }
         progress.completes_cut = fetched.is_complete && progress.target.is_some();
         if progress.completes_cut {
             (progress.last_cut, progress.last_cut_requested_ms) =
                 (progress.target.take(), progress.target_requested_ms);
+            self.last_cut_requested = self.target_requested;
         }
         progress.first_item = progress.next_item;
         progress.next_item += items as u64;
@@ -171,9 +179,9 @@ impl Follower {
     ///
     /// # Errors
     /// Returns the reason if the first copy is not complete.
-    pub fn promote(&mut self, now: UnixMillis) -> Result<(), String> {
+    pub fn promote(&mut self, now: Timestamp) -> Result<(), String> {
         self.check_has_cut()?;
-        self.deadline.get_or_insert(now.0 + CATCH_UP_MAX_MS);
+        self.deadline.get_or_insert(now.deadline(CATCH_UP_MAX_MS));
         Ok(())
     }
 
@@ -198,7 +206,7 @@ impl Follower {
     }
 
     /// Advances a planned promotion. `is_applied` is whether the standby has applied its last cut.
-    pub fn decide(&mut self, is_applied: bool, now: UnixMillis) -> Decision {
+    pub fn decide(&mut self, is_applied: bool, now: Timestamp) -> Decision {
         let attempt = self.progress.attempt;
         if self.primary_attempt > attempt {
             self.mark(self.primary_attempt.next_multiple_of(2), Outcome::Undecided);
@@ -223,10 +231,10 @@ impl Follower {
             self.error.is_empty() && self.last_response.is_some() && self.lag_ms(now) < CAUGHT_UP_MS;
         if is_applied && !is_odd(attempt) && is_caught_up {
             self.mark(attempt + 1, Outcome::Undecided);
-            self.deadline = Some(now.0 + DRAIN_MAX_MS);
+            self.deadline = Some(now.deadline(DRAIN_MAX_MS));
             return Decision::Store;
         }
-        if now.0 < deadline {
+        if now.monotonic_ms < deadline {
             return Decision::Continue;
         }
         self.deadline = None;
@@ -264,7 +272,7 @@ impl Follower {
 
     /// Returns the progress for operators.
     #[must_use]
-    pub fn report(&self, now: UnixMillis) -> Report {
+    pub fn report(&self, now: Timestamp) -> Report {
         let progress = &self.progress;
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let copying = count(progress.cursors.iter().filter(|cursor| !cursor.is_complete).count());
@@ -294,12 +302,12 @@ impl Follower {
     }
 
     /// Uses this cluster's clock alone, so that the result is an upper bound even if the primary's clock differs.
-    fn lag_ms(&self, now: UnixMillis) -> u64 {
-        self.progress.last_cut.as_ref().map_or(0, |_| now.0.abs_diff(self.progress.last_cut_requested_ms))
+    fn lag_ms(&self, now: Timestamp) -> u64 {
+        self.progress.last_cut.as_ref().map_or(0, |_| now.ms_since(self.last_cut_requested))
     }
 
-    fn is_connected(&self, now: UnixMillis) -> bool {
-        self.last_response.is_some_and(|at| now.0.abs_diff(at) < CONNECTED_MS)
+    fn is_connected(&self, now: Timestamp) -> bool {
+        self.last_response.is_some_and(|at| now.ms_since(at) < CONNECTED_MS)
     }
 
     fn check_has_cut(&self) -> Result<(), String> {
@@ -321,7 +329,7 @@ fn is_odd(attempt: u64) -> bool {
 }
 
 /// After a planned swap the shards already have their state. The catalogue is copied, since it names other nodes.
-fn initial_progress(swap: Option<&Succession>, now: UnixMillis) -> Progress {
+fn initial_progress(swap: Option<&Succession>, now: Timestamp) -> Progress {
     let empty = Progress { first_item: 1, next_item: 1, ..Progress::default() };
     let Some(swap) = swap else { return empty };
     let cursor =
@@ -335,7 +343,7 @@ fn initial_progress(swap: Option<&Succession>, now: UnixMillis) -> Progress {
             late: swap.resume.clone(),
             ..Cut::default()
         }),
-        last_cut_requested_ms: time_ms.min(now.0),
+        last_cut_requested_ms: time_ms.min(now.wall.0),
         ..empty
     }
 }

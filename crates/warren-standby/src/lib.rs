@@ -13,9 +13,11 @@ pub mod items;
 mod phase;
 mod salvage;
 mod staging;
+mod time;
 
 pub use contact::{enforced_max_lag_ms, may_be_superseded, react};
 pub use follower::{Decision, Follower, RESPONSE_BYTES};
 pub use phase::{Phase, Service, ShardDuty};
 pub use salvage::{flag_redelivered, salvage};
 pub use staging::Staging;
+pub use time::Timestamp;

@@ -2,7 +2,7 @@
 #![allow(clippy::expect_used, reason = "a panic reports a failure")]
 
 use warren_proto::standby::{Cursor, Cut, Encoding as _, Fetched, Item, Pairing};
-use warren_standby::{Follower, cut, items};
+use warren_standby::{Follower, Timestamp, cut, items};
 use warren_types::UnixMillis;
 
 use crate::mutate::Rng;
@@ -34,7 +34,7 @@ pub fn response(bytes: &[u8], _: &mut Rng) {
         let again = items::decompress(&items::compress(decoded.clone()));
         assert_eq!(again.expect("compressed items must decode"), decoded);
     }
-    let now = UnixMillis(1);
+    let now = Timestamp { wall: UnixMillis(1), monotonic_ms: 1 };
     let mut follower = Follower::new(&Pairing::default(), None, now);
     follower.on_fetched(&fetched, 1, now, now);
     let _or_error = follower.promote(now);

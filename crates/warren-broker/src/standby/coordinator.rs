@@ -19,8 +19,8 @@ use warren_proto::standby::{
 use warren_raft::blocking;
 use warren_rpc::Throttle;
 use warren_rpc::remote::{Keys, RemoteClient};
-use warren_standby::{Decision, Follower, items};
-use warren_types::{Condition, UnixMillis};
+use warren_standby::{Decision, Follower, Timestamp, items};
+use warren_types::Condition;
 
 use super::batches::Batches;
 use super::state::{PendingOrder, StandbyNode, TimedReport};
@@ -48,6 +48,8 @@ type Reply = oneshot::Sender<OrderResult>;
 struct Coordinator {
     standby: Arc<StandbyNode>,
     epoch: u64,
+    /// The origin of the follower's monotonic time.
+    started: Instant,
     follower: Follower,
     batches: Batches,
     client: Arc<RemoteClient>,
@@ -77,11 +79,13 @@ pub(super) async fn run(
         return Ok(());
     }
     let (inbox, orders) = mpsc::channel(16);
+    let started = Instant::now();
     let coordinator = Coordinator {
         client: Arc::new(RemoteClient::new(standby.broker.peers())),
         standby,
         epoch,
-        follower: Follower::new(&pairing, stored, clock::now()),
+        started,
+        follower: Follower::new(&pairing, stored, read_clocks(started)),
         batches,
         address: 0,
         next_fetch: Instant::now(),
@@ -92,6 +96,11 @@ pub(super) async fn run(
     coordinator.publish_report();
     *coordinator.standby.state.orders.lock() = Some(inbox);
     coordinator.run(orders).await
+}
+
+fn read_clocks(started: Instant) -> Timestamp {
+    let monotonic_ms = i64::try_from(started.elapsed().as_millis()).unwrap_or(i64::MAX);
+    Timestamp { wall: clock::now(), monotonic_ms }
 }
 
 fn refuse(reply: Reply, refusal: String) {
@@ -200,7 +209,7 @@ impl Coordinator {
                 "the standby has not reached a new cut in time; see `warren standby status`".to_owned(),
             );
         }
-        let decision = self.follower.decide(is_applied, clock::now());
+        let decision = self.follower.decide(is_applied, self.now());
         if decision == Decision::Continue {
             return Ok(false);
         }
@@ -226,7 +235,7 @@ impl Coordinator {
                 Some(node) => {
                     Err(format!("node {node} of the standby is low on disk, so it would block publishers"))
                 }
-                None => self.follower.promote(clock::now()),
+                None => self.follower.promote(self.now()),
             },
             Kind::Force => self.follower.force(),
             Kind::Abort => self.follower.abort(),
@@ -260,25 +269,25 @@ impl Coordinator {
     }
 
     /// Returns a future that sends the next request when it is due.
-    fn fetch(&self) -> impl Future<Output = (UnixMillis, Response)> + use<> {
+    fn fetch(&self) -> impl Future<Output = (Timestamp, Response)> + use<> {
         let (client, primary, due) = (Arc::clone(&self.client), self.primary(), self.next_fetch);
         let mut fetch = Fetch {
             digests: if self.verifying.is_some() { random_u64() | 1 } else { 0 },
             log_format: self.standby.broker.catalogue().read().common_log_format(),
             addresses: self.standby.broker.as_peer().addresses,
-            ..self.follower.fetch(clock::now())
+            ..self.follower.fetch(self.now())
         };
-        let built = clock::now();
+        let (started, built) = (self.started, self.now());
         async move {
             tokio::time::sleep_until(due).await;
-            let requested = clock::now();
-            fetch.report.iter_mut().for_each(|report| report.lag_ms += requested.0.saturating_sub(built.0));
+            let requested = read_clocks(started);
+            fetch.report.iter_mut().for_each(|report| report.lag_ms += requested.ms_since(built));
             (requested, request(&client, primary, fetch).await)
         }
     }
 
-    async fn on_response(&mut self, requested: UnixMillis, response: Response) -> Result<(), String> {
-        self.follower.on_request_ended(clock::now().0.saturating_sub(requested.0));
+    async fn on_response(&mut self, requested: Timestamp, response: Response) -> Result<(), String> {
+        self.follower.on_request_ended(self.now().ms_since(requested));
         let (fetched, items) = match response {
             Ok(response) => response,
             Err(error) => {
@@ -287,7 +296,7 @@ impl Coordinator {
                 return Ok(());
             }
         };
-        let now = clock::now();
+        let now = self.now();
         let interval = match (fetched.is_complete && !self.follower.is_urgent(), items.is_empty()) {
             _ if !fetched.reverted.is_empty() => DECISION_INTERVAL,
             (true, true) => IDLE_CUT_INTERVAL,
@@ -295,8 +304,8 @@ impl Coordinator {
             (false, true) => RETRY_DELAY / 10,
             (false, false) => Duration::ZERO,
         };
-        self.next_fetch = Instant::now()
-            + interval.saturating_sub(Duration::from_millis(now.0.saturating_sub(requested.0)));
+        self.next_fetch =
+            Instant::now() + interval.saturating_sub(Duration::from_millis(now.ms_since(requested)));
         self.follower.on_fetched(&fetched, items.len(), requested, now);
         self.batches.store(self.follower.progress(), fetched.items.clone(), items).await?;
         self.publish_report();
@@ -361,9 +370,13 @@ impl Coordinator {
         self.publish_report();
     }
 
+    fn now(&self) -> Timestamp {
+        read_clocks(self.started)
+    }
+
     fn publish_report(&self) {
         *self.standby.state.report.lock() =
-            Some(TimedReport::new(self.epoch, self.follower.report(clock::now())));
+            Some(TimedReport::new(self.epoch, self.follower.report(self.now())));
     }
 }
 

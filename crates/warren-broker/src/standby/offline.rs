@@ -13,7 +13,7 @@ use warren_proto::shard::{Import, Op, Record, STANDBY_CURSOR, staging_queue};
 use warren_proto::standby::change::Kind;
 use warren_proto::standby::{Change, Encoding as _, Item, Items, Progress, Succession};
 use warren_raft::RestoreSession;
-use warren_standby::{Follower, Staging, items, salvage};
+use warren_standby::{Follower, Staging, Timestamp, items, salvage};
 use warren_types::{GroupId, Position, ShardId, UnixMillis};
 
 use super::writer::stored_number;
@@ -34,7 +34,7 @@ pub(crate) fn promote(
         staging.on_stored(position, &progress);
         (after, stored) = (position, Some(progress));
     }
-    let follower = Follower::new(&pairing, stored, UnixMillis(u64::MAX >> 1));
+    let follower = Follower::new(&pairing, stored, Timestamp::default());
     let last = follower.progress().last_cut.as_ref();
     let last = last.ok_or("the standby had not finished its first copy of the primary")?;
     let mut late = Vec::new();
