@@ -3,16 +3,18 @@
 import subprocess
 import threading
 
+import pytest
 from kit import amqp, standby
+from kit.link import Link
 from kit.wait import eventually
 from standby_steps import bodies_of, connected, fill, numbered
 
 
-def restore(binary, directory, source):
+def restore(binary, directory, source, is_standby=True):
     restored = standby.cluster(binary, directory, size=1)
     command = [binary, "restore", source, "--data-dir", restored.nodes[0].data_path]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (done.returncode, "the data is a standby's" in done.stdout) == (0, True), done
+    assert (done.returncode, "the data is a standby's" in done.stdout) == (0, is_standby), done
     return restored
 
 
@@ -101,3 +103,34 @@ def test_a_standby_is_restored_from_its_backup_and_from_its_data_directory(binar
                 "unpaired",
             )
             assert_holds(restored, bodies)
+
+
+@pytest.mark.parametrize("is_promoted", [False, True])
+def test_a_restore_keeps_the_cut_and_fences_the_former_primary_only_at_a_rejoin(
+    binary, tmp_path, is_promoted
+):
+    with (
+        standby.cluster(binary, tmp_path / "east", size=1, shards=1) as east,
+        standby.cluster(binary, tmp_path / "west", size=1, shards=1) as west,
+        Link(east) as there,
+        Link(west) as back,
+    ):
+
+        def publish(body):
+            fill(east, "orders", [body])
+            fill(east, "log", [body], {"x-queue-type": "stream"})
+
+        publish(b"shipped")
+        standby.pair(east, west, "--primary-address", there.address, "--standby-address", back.address)
+        there.cut()
+        back.cut()
+        publish(b"stranded")
+        if is_promoted:
+            standby.promote(west, force=True)
+        west.nodes[0].stop()
+        there.heal()
+        with restore(binary, tmp_path / "restored", west.nodes[0].data_path, not is_promoted) as restored:
+            assert standby.status(east)["state"] == "primary"
+            assert standby.rejoin(east, restored, tmp_path / "saved")["unshipped"] == 2
+            standby.succeed(restored, "replay", tmp_path / "saved")
+            assert bodies_of(restored, "orders") == [b"shipped", b"stranded"]

@@ -152,8 +152,12 @@ impl Catalogue {
         if self.role() == Role::Standby {
             return Err(refusal("a standby must be promoted before it is restored"));
         }
-        let dissolved =
-            |pairing: Pairing| Pairing { epoch: pairing.epoch.saturating_add(1), ..Pairing::default() };
+        let predecessors = self.restored_predecessors();
+        let dissolved = |pairing: Pairing| Pairing {
+            epoch: pairing.epoch.saturating_add(1),
+            predecessors,
+            ..Pairing::default()
+        };
         self.pairing = self.pairing.take().map(dissolved);
         Ok(())
     }

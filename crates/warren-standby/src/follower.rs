@@ -247,9 +247,20 @@ impl Follower {
         Decision::Abort(format!("the promotion was aborted: {cause}; if the primary is lost, use --force"))
     }
 
-    /// Returns what the new primary must remember. `resume` has this cluster's own log indexes.
+    /// Returns what the new primary must remember. `resume` has this cluster's own log indexes, and `streams` the
+    /// streams of each shard.
     #[must_use]
-    pub fn succession(&self, last_queue: u64, resume: Vec<u64>, streams: Option<StreamEnds>) -> Succession {
+    pub fn succession(
+        &self,
+        last_queue: u64,
+        resume: Vec<u64>,
+        streams: Option<Vec<StreamEnds>>,
+    ) -> Succession {
+        let streams = streams.map(|shards| {
+            let mut ends: Vec<_> = shards.into_iter().flat_map(|shard| shard.ends).collect();
+            ends.sort_unstable_by_key(|end| end.queue);
+            StreamEnds { ends }
+        });
         let cut = self.progress.last_cut.clone().unwrap_or_default();
         // A reverted log has reused its indexes, so any of its messages may be unshipped.
         let indexes = if self.progress.reverted.is_empty() { cut.late } else { Vec::new() };

@@ -5,14 +5,14 @@ use tokio::sync::{oneshot, watch};
 use warren_proto::standby::node_request::Kind;
 use warren_proto::standby::{
     Digest, Digests, Encoding, Notice, Order, OrderResult, Outcome, Probe, Probed, Role, Sample, Sampled,
-    Samples, StreamEnd, StreamEnds, Write, Written, order,
+    Samples, Write, Written, order,
 };
 use warren_raft::blocking;
 use warren_types::{GroupId, LogIndex, ShardId};
 
 use super::reads;
 use super::state::{PendingDigests, StandbyNode, TimedReport};
-use super::writer::NOT_LEADER;
+use super::writer::{NOT_LEADER, stream_ends};
 
 /// Returns the encoded response.
 pub(super) async fn respond(standby: &StandbyNode, request: Kind) -> Result<Bytes, String> {
@@ -138,15 +138,7 @@ async fn write(standby: &StandbyNode, request: Write) -> Result<Written, String>
     let (epoch, writer) = writer.filter(|(epoch, _)| *epoch == request.epoch).ok_or(NOT_LEADER)?;
     let close = request.close();
     let index = writer.write(epoch, request.items, close).await?;
-    let streams = (close != Outcome::Undecided).then(|| {
-        let streams = writer.replica().opening_state().streams.into_iter();
-        let ends = streams.map(|stream| StreamEnd {
-            queue: stream.queue.0,
-            position: stream.tail.position.0,
-            opened_at: 0,
-        });
-        StreamEnds { ends: ends.collect() }
-    });
+    let streams = (close != Outcome::Undecided).then(|| stream_ends(&writer.replica().opening_state()));
     Ok(Written { index: index.0, streams })
 }
 

@@ -9,14 +9,14 @@ use std::error::Error;
 use bytes::Bytes;
 use warren_catalogue::Catalogue;
 use warren_proto::catalogue::Command;
-use warren_proto::shard::{Import, Op, Record, STANDBY_CURSOR, staging_queue};
+use warren_proto::shard::{Import, Op, OpeningState, Record, STANDBY_CURSOR, staging_queue};
 use warren_proto::standby::change::Kind;
-use warren_proto::standby::{Change, Encoding as _, Item, Items, Progress, Succession};
+use warren_proto::standby::{Change, Encoding as _, Item, Items, Progress};
 use warren_raft::RestoreSession;
 use warren_standby::{Follower, Staging, Timestamp, items, salvage};
 use warren_types::{GroupId, Position, ShardId, UnixMillis};
 
-use super::writer::stored_number;
+use super::writer::{stored_number, stream_ends};
 
 type Failure = Box<dyn Error>;
 
@@ -49,8 +49,18 @@ pub(crate) fn promote(
     for shard in (1..=cut.catalogue.shard_count()).filter(|shard| *shard as usize >= last.indexes.len()) {
         session.append(ShardId(shard), vec![reset.clone()])?;
     }
-    cut.change(Kind::Promote(Succession::default()))?;
+    let mut streams = Vec::new();
+    for shard in (1..=cut.catalogue.shard_count()).map(ShardId) {
+        streams.push(stream_ends(&session.replica(shard)?.opening_state()));
+    }
+    let succession = follower.succession(cut.catalogue.highest_queue_id(), Vec::new(), Some(streams));
+    cut.change(Kind::Promote(succession))?;
     Ok(UnixMillis(last.time_ms))
+}
+
+/// Returns whether a shard has applied all of the promotion that ended `epoch`.
+pub(crate) fn is_promoted(shard: &OpeningState, epoch: u64) -> bool {
+    stored_number(shard, STANDBY_CURSOR) >= items::closed(epoch)
 }
 
 struct LastCut<'a> {

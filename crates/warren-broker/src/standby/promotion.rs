@@ -2,7 +2,7 @@
 
 use warren_proto::shard::{Import, Op, Record};
 use warren_proto::standby::change::Kind as Change;
-use warren_proto::standby::{Item, Outcome, StreamEnds};
+use warren_proto::standby::{Item, Outcome};
 use warren_standby::{Follower, salvage};
 
 use super::batches::Batches;
@@ -46,12 +46,7 @@ pub(super) async fn complete(
     }
     let written = batches.write(groups, progress.outcome()).await?;
     let resume = [0].into_iter().chain(written.iter().map(|shard| shard.index)).collect();
-    let streams: Option<Vec<StreamEnds>> = written.into_iter().map(|shard| shard.streams).collect();
-    let streams = streams.map(|shards| {
-        let mut ends: Vec<_> = shards.into_iter().flat_map(|shard| shard.ends).collect();
-        ends.sort_unstable_by_key(|end| end.queue);
-        StreamEnds { ends }
-    });
+    let streams = written.into_iter().map(|shard| shard.streams).collect();
     let succession = follower.succession(last_queue, resume, streams);
     cluster.change_pairing(epoch, Change::Promote(succession)).await.map_err(|error| error.text)
 }

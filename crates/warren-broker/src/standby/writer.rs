@@ -9,7 +9,7 @@ use warren_proto::shard::{
     AppliedRecord, Enqueue, EnqueuedMessage, Op, OpeningState, Record, STANDBY_CURSOR, STANDBY_SEAL,
     SettleReason,
 };
-use warren_proto::standby::{Item, Outcome};
+use warren_proto::standby::{Item, Outcome, StreamEnd, StreamEnds};
 use warren_raft::{Proposer, ShardLeadership};
 use warren_standby::{flag_redelivered, items};
 use warren_store::Replica;
@@ -30,6 +30,17 @@ pub(super) const NOT_LEADER: &str = "this node no longer leads the shard";
 /// Returns the value of a reserved session, or 0 if the shard has none.
 pub(super) fn stored_number(opening: &OpeningState, session: SessionId) -> u64 {
     opening.sessions.iter().find(|(id, _)| *id == session).map_or(0, |(_, number)| *number)
+}
+
+/// Returns the position after each stream's last message.
+pub(super) fn stream_ends(opening: &OpeningState) -> StreamEnds {
+    let streams = opening.streams.iter();
+    let ends = streams.map(|stream| StreamEnd {
+        queue: stream.queue.0,
+        position: stream.tail.position.0,
+        opened_at: 0,
+    });
+    StreamEnds { ends: ends.collect() }
 }
 
 /// Returns the operation that raises a reserved session to `number`.

@@ -3,6 +3,7 @@
 
 use warren_proto::standby::change::Kind;
 use warren_proto::standby::{Divergence, Offer, Pairing, Predecessor, Role};
+use warren_types::ShardId;
 
 use crate::feature::Feature;
 use crate::state::Catalogue;
@@ -41,6 +42,26 @@ impl Catalogue {
     pub(super) fn inherited_predecessors(&self) -> Vec<Predecessor> {
         let primary = self.source.as_ref().and_then(|source| source.pairing.as_ref());
         primary.filter(|_| self.keeps_cuts()).map(|pairing| pairing.predecessors.clone()).unwrap_or_default()
+    }
+
+    /// Returns the cuts that a restored copy of this cluster keeps. The copy has another identity, so it fences a former
+    /// primary only when an operator rejoins that cluster.
+    pub(crate) fn restored_predecessors(&self) -> Vec<Predecessor> {
+        let (Some(pairing), Some(cluster), true) = (&self.pairing, &self.cluster, self.keeps_cuts()) else {
+            return Vec::new();
+        };
+        pairing.predecessors.iter().cloned().chain(awaited(pairing, cluster.id)).collect()
+    }
+
+    /// Makes all of the former primaries' messages in a shard count as unshipped, because its restored copy may be older
+    /// than their cuts.
+    pub fn forget_cuts_of(&mut self, shard: ShardId) {
+        let predecessors = self.pairing.iter_mut().flat_map(|pairing| &mut pairing.predecessors);
+        for cut in predecessors.filter_map(|former| former.divergence.as_mut()) {
+            if let Some(index) = cut.indexes.get_mut(shard.0 as usize) {
+                *index = 0;
+            }
+        }
     }
 
     /// Returns the former primary that has made an offer to rejoin, if its cut is known.

@@ -76,12 +76,19 @@ impl NewCluster {
         let is_standby = catalogue.role() == Role::Standby;
         let cut =
             is_standby.then(|| offline::promote(&self.session, &mut catalogue, outdated)).transpose()?;
+        let last_followed = catalogue.pairing().map_or(0, |pairing| pairing.last_followed);
         let cluster = ClusterId(u64::from_be_bytes(random().map_err(|error| error.to_string())?).max(1));
         let mut catalogue = catalogue.into_single_node(&self.node, cluster.0)?;
         let (shards, declared) = (shards.max(catalogue.shard_count()), QueueId(catalogue.highest_queue_id()));
         let (mut messages, mut undeclared, mut highest) = (BTreeMap::new(), BTreeMap::new(), declared);
         for shard in (1..=shards).map(ShardId) {
             let state = self.session.replica(shard)?.opening_state();
+            // A standby's shard also depends on the staged batches and on the catalogue.
+            let may_be_behind =
+                outdated.contains(&GroupId::from(shard)) || (is_standby && !outdated.is_empty());
+            if may_be_behind && !offline::is_promoted(&state, last_followed) {
+                catalogue.forget_cuts_of(shard);
+            }
             if is_standby || outdated.contains(&GroupId::from(shard)) {
                 let record = Record { ops: flag_redelivered(&state), ..Record::default() };
                 self.session.append(shard, vec![record.encode()])?;
