@@ -1,5 +1,7 @@
 //! Decides how a cluster reacts to its peer's announcement.
 
+use std::time::Duration;
+
 use warren_proto::standby::change::Kind;
 use warren_proto::standby::{Announcement, Pairing, PeerUpdate, Role};
 
@@ -33,6 +35,16 @@ pub fn may_be_superseded(own: &Pairing) -> bool {
     own.peer.is_some() && own.succession.as_ref().is_none_or(|succession| succession.attempt != 0)
 }
 
+/// Returns the delay before the next attempt to fence a former primary, after `failures` attempts in a row. The attempts
+/// never end, because a destroyed cluster cannot be distinguished from one that will return and serve clients. The cap
+/// bounds how long it then does.
+#[must_use]
+pub fn fence_backoff(failures: u64) -> Duration {
+    const FAILURES_PER_STEP: u64 = 20;
+    const DELAY_MAX_S: u64 = 30;
+    Duration::from_secs((failures / FAILURES_PER_STEP).clamp(1, DELAY_MAX_S))
+}
+
 /// Returns the lag above which this cluster blocks publishers. The limit applies once the peer has a cut, which it has
 /// from the start after a planned promotion.
 #[must_use]
@@ -50,6 +62,11 @@ mod tests {
     fn successor(epoch: u64, attempt: u64) -> Announcement {
         let succession = Some(Succession { attempt, ..Succession::default() });
         Announcement { epoch, succession, ..Announcement::default() }
+    }
+
+    #[test]
+    fn fencing_backs_off_but_never_ends() {
+        assert_eq!([0, 30, 200, u64::MAX].map(|failures| fence_backoff(failures).as_secs()), [1, 1, 10, 30]);
     }
 
     #[test]

@@ -15,7 +15,7 @@ mod salvage;
 mod staging;
 mod time;
 
-pub use contact::{enforced_max_lag_ms, may_be_superseded, react};
+pub use contact::{enforced_max_lag_ms, fence_backoff, may_be_superseded, react};
 pub use follower::{Decision, Follower, RESPONSE_BYTES};
 pub use phase::{Phase, Service, ShardDuty};
 pub use salvage::{flag_redelivered, salvage};

@@ -1,6 +1,6 @@
 //! Exchanges epochs with the other cluster while it is not replicating, and enforces the maximum lag.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tracing::{debug, info, warn};
 use warren_proto::standby::remote_request::Kind;
 use warren_proto::standby::{Announcement, Encoding as _, Pairing, RemoteRequest, Role};
 use warren_rpc::remote::RemoteClient;
-use warren_standby::{enforced_max_lag_ms, react};
+use warren_standby::{enforced_max_lag_ms, fence_backoff, react};
 use warren_types::GroupId;
 
 use super::state::StandbyNode;
@@ -122,6 +122,7 @@ pub(super) async fn announce(standby: Arc<StandbyNode>) {
 /// they respond. They cannot ask, because this cluster no longer accepts their connections.
 pub(super) async fn fence_predecessors(standby: Arc<StandbyNode>) {
     let (broker, mut informed) = (&standby.broker, BTreeSet::new());
+    let mut retries = BTreeMap::new();
     let mut revisions = broker.catalogue().revision();
     loop {
         // The broker owns the sender, so this cannot fail.
@@ -133,13 +134,17 @@ pub(super) async fn fence_predecessors(standby: Arc<StandbyNode>) {
         for former in &pairing.predecessors {
             let notice = former.announcement(own.clone());
             let key = (notice.receiver, notice.epoch);
-            if is_leader && former.successor == own.cluster && !informed.contains(&key) {
+            let (failures, due) = retries.entry(key).or_insert_with(|| (0_u64, Instant::now()));
+            let is_due = !informed.contains(&key) && *due <= Instant::now();
+            if is_leader && former.successor == own.cluster && is_due {
                 let link = Pairing {
                     identity: pairing.identity.clone(),
                     peer: former.peer.clone(),
                     ..Pairing::default()
                 };
                 informed.extend(send(&standby, &link, notice, 2 * ANNOUNCE_TIMEOUT).await.map(|_| key));
+                *failures += 1;
+                *due = Instant::now() + fence_backoff(*failures);
             }
         }
         tokio::time::sleep(ANNOUNCE_INTERVAL).await;
