@@ -241,6 +241,17 @@ def test_a_replaced_former_primary_is_fenced_and_its_messages_are_replayed_uncha
                 .payload.endswith(native)
             )
 
+        # A connected producer keeps its connection and its next ids.
+        with streaming(north) as connection:
+            connection.create("live")
+            publisher = connection.publisher("live", "billing")
+            publisher.store(b"before")
+            file.write_text(json.dumps(lines[1] | {"queue": "live"}))
+            standby.succeed(north, "replay", file)
+            publisher.store(b"after")
+            subscription = connection.subscribe("live")
+            assert [subscription.chunk().entries for _ in range(3)] == [[b"before"], [b"resent"], [b"after"]]
+
         standby.succeed(north, "remove")
         assert standby.rejoin(east, north, tmp_path / "again")["unshipped"] == len(lines)
         assert_equal(east)

@@ -51,9 +51,13 @@ impl Replay for Operator {
                 Err(reason) => failed.push((index, reason)),
             }
         }
+        let connected = match ranges.is_empty() {
+            true => Vec::new(),
+            false => self.broker.streams.stream_activity().await.publishers,
+        };
         let mut queries = Vec::new();
         for ((_, name), range) in &ranges {
-            queries.push(StoredEntries::query(&self.broker.streams, name, range));
+            queries.push(StoredEntries::query(&self.broker.streams, name, range, &connected));
         }
         let stored = join_all(queries).await;
         let stored: BTreeMap<_, _> = ranges.into_keys().zip(stored).collect();

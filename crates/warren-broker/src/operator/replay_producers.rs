@@ -2,6 +2,7 @@
 //!
 //! After a failover, a producer may have resent its entries, skipped their ids, or reused the ids for new messages. The
 //! stream's own deduplication would drop a replayed entry in all three cases, which is right only in the first.
+//! A connected publisher owns the ids after the sequence, so a replay uses them only if there is none.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use warren_proto::stream::status_request::Extra;
-use warren_proto::stream::{SearchRequest, request, response};
+use warren_proto::stream::{Publisher, SearchRequest, request, response};
 use warren_types::chunk::Chunk;
 use warren_types::{AmqpError, Message, QueueSpec};
 
@@ -33,25 +34,32 @@ pub(super) struct SavedRange {
 #[derive(Default)]
 pub(super) struct StoredEntries {
     sequence: Option<u64>,
-    epoch: u64,
+    /// The epoch in which the replay may raise the sequence.
+    epoch: Option<u64>,
     /// The publishing id and the checksum of each entry.
     entries: BTreeSet<(u64, u32)>,
 }
 
 impl StoredEntries {
-    /// Queries the stream. If the replay will raise the sequence, this fences the producer's publishers, whose next
-    /// messages would otherwise be dropped as duplicates.
+    /// Queries the stream. If the replay will raise the sequence, this fences any publisher that is missing from
+    /// `connected`, whose next messages would otherwise be dropped as duplicates.
     pub(super) async fn query(
         streams: &Arc<Streams>,
         name: &str,
         saved: &SavedRange,
+        connected: &[Publisher],
     ) -> Result<Self, AmqpError> {
         let (spec, producer) = (&saved.spec, Bytes::copy_from_slice(name.as_bytes()));
         let sequence = Some(Extra::Producer(producer.clone()));
         let mut stored =
             Self { sequence: status(streams, spec, sequence.clone()).await?.found, ..Self::default() };
-        if stored.sequence < Some(saved.last_id) {
-            stored.epoch = fence_publishers(streams, spec, name).await?;
+        let is_connected = connected.iter().any(|publisher| {
+            publisher.reference == name
+                && *publisher.stream == *spec.name
+                && publisher.owner.as_ref().is_some_and(|owner| *owner.vhost == *spec.vhost)
+        });
+        if stored.sequence < Some(saved.last_id) && !is_connected {
+            stored.epoch = Some(fence_publishers(streams, spec, name).await?);
             stored.sequence = status(streams, spec, sequence).await?.found;
         }
         let Some(sequence) = stored.sequence.filter(|sequence| *sequence >= saved.first_id) else {
@@ -89,8 +97,8 @@ impl StoredEntries {
         if self.entries.contains(&(id, chunk.crc)) {
             return false;
         }
-        if Some(id) > self.sequence {
-            message.set_epoch(self.epoch);
+        if let Some(epoch) = self.epoch.filter(|_| Some(id) > self.sequence) {
+            message.set_epoch(epoch);
         } else {
             let unnamed = chunk.split(&[]).next();
             message.body = unnamed.unwrap_or_default();
