@@ -56,6 +56,21 @@ def test_a_new_standby_never_serves_before_its_promotion_and_always_after_it(bin
         assert bodies_of(added, "orders") == [b"kept"]
 
 
+def test_a_default_password_that_changes_during_a_hold_is_applied_after_it(binary, tmp_path):
+    options = ["--standby", "--default-user-sync", "true"]
+    with standby.cluster(binary, tmp_path, size=1, shards=1, options=options) as west:
+        node = west.nodes[0]
+        eventually((node.data_path / "default-user").exists, "the default user is recorded")
+        node.stop()
+        node.variables |= {"WARREN_DEFAULT_PASSWORD": "rotated"}
+        node.start()
+        standby.wait_for_state(node, "held")
+        node.wait_ready()
+        # The command's login may be replaced before it has finished, so its exit code is not checked.
+        node.ask("release")
+        eventually(lambda: http(node, "GET", "/standby", user="guest:rotated")[0] == 200, "it is applied")
+
+
 @pytest.mark.parametrize(("password", "status"), [("configured", 200), ("guest", 401)])
 def test_a_new_standby_with_definitions_has_a_login_only_if_one_is_configured(
     binary, tmp_path, password, status

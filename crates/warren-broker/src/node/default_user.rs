@@ -72,9 +72,10 @@ pub(super) async fn sync(broker: Arc<Broker>, admin: Arc<dyn Admin>, files: Cred
     let (mut wanted, mut previous_read, mut applied) = (configured.clone(), None, None);
     let mut last_error = String::new();
     loop {
-        if applied.as_ref() != Some(&wanted) && broker.is_admitting_clients() && admin.ready().is_ok() {
+        if applied.as_ref() != Some(&wanted) && admin.ready().is_ok() {
             match apply(&broker, admin.as_ref(), &wanted).await {
-                Ok(()) => applied = Some(wanted.clone()),
+                Ok(true) => applied = Some(wanted.clone()),
+                Ok(false) => {}
                 Err(error) if error.to_string() == last_error => {}
                 Err(error) => {
                     warn!(%error, "failed to update the default user; retrying");
@@ -93,7 +94,9 @@ pub(super) async fn sync(broker: Arc<Broker>, admin: Arc<dyn Admin>, files: Cred
     }
 }
 
-async fn apply(broker: &Broker, admin: &dyn Admin, credentials: &Credentials) -> Result<(), SyncError> {
+/// Returns `false` if a change must wait until the cluster serves clients. The first credentials are recorded in any
+/// role, or a change during a hold would be mistaken for them.
+async fn apply(broker: &Broker, admin: &dyn Admin, credentials: &Credentials) -> Result<bool, SyncError> {
     let (directory, node) = (broker.config().data_dir.clone(), broker.node());
     let record = format!("{:016x} {}", node.0, credentials.hash(node));
     let file = directory.join(CREDENTIALS_HASH_FILE);
@@ -105,7 +108,8 @@ async fn apply(broker: &Broker, admin: &dyn Admin, credentials: &Credentials) ->
     };
     let Credentials { user, password } = credentials;
     match last_seen {
-        Some(last_seen) if last_seen.trim_end() == record => return Ok(()),
+        Some(last_seen) if last_seen.trim_end() == record => return Ok(true),
+        Some(_) if !broker.is_admitting_clients() => return Ok(false),
         Some(_) => set_user(broker, admin, credentials).await?,
         None if admin.login(user, password.as_bytes()).is_none() => {
             warn!(
@@ -115,9 +119,10 @@ async fn apply(broker: &Broker, admin: &dyn Admin, credentials: &Credentials) ->
         }
         None => {}
     }
-    Ok(blocking(move || identity::write_atomically(&directory, CREDENTIALS_HASH_FILE, &record))
+    blocking(move || identity::write_atomically(&directory, CREDENTIALS_HASH_FILE, &record))
         .await
-        .map_err(interrupted)??)
+        .map_err(interrupted)??;
+    Ok(true)
 }
 
 fn interrupted(error: impl std::fmt::Display) -> std::io::Error {
