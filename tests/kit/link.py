@@ -13,6 +13,7 @@ class Link(Balancer):
         super().__init__([node.cluster_port for node in cluster.nodes])
         self.address = f"127.0.0.1:{self.port}"
         self.is_cut, self.dropped, self._clients, self._is_one_way = False, 0, [], False
+        self.on_connect = None
 
     def cut(self):
         self.is_cut = True
@@ -37,4 +38,6 @@ class Link(Balancer):
             self.dropped += 1
             client.close()
         else:
+            if on_connect := self.on_connect:
+                on_connect()
             super()._forward(client, ports)

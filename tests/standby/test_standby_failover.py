@@ -64,9 +64,16 @@ def test_a_promotion_that_loses_the_link_can_be_aborted_on_the_primary(binary, t
     with regions(binary, tmp_path) as both:
         east, west = both.east, both.west
         fill(east, "orders", [b"before"])
-        both.links[0].drop_responses()
+
+        def lose_responses():
+            if standby.status(west)["stage"] == "draining":
+                both.links[0].drop_responses()
+
+        # The primary connects to the standby just before it yields.
+        both.links[1].on_connect = lose_responses
         with running(west, "promote"):
             assert standby.wait_for_state(east, "yielding")["role"] == "primary"
+            both.links[1].on_connect = None
             both.partition()
         assert_refuses_clients(east)
         assert_refused(east, "promote", "--abort", cause="--force")

@@ -85,7 +85,7 @@ def test_both_clusters_report_the_lag_a_lost_link_and_a_failover(binary, tmp_pat
             assert started <= found["standby_last_cut_timestamp_seconds"] <= time.time()
             assert 0 <= found["standby_lag_seconds"] <= time.time() - started
             check_probes(node, serves=role == "primary")
-            assert problems(node) == []
+            eventually(lambda node=node: problems(node) == [], "the copy is no longer reported")
             for command in ("status", "doctor"):
                 assert re.search(rf"Role: {role}, .*epoch 1, lag \d+ m?s\n", node.ask(command)[1])
         assert epochs(east) == epochs(west)

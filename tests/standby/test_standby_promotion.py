@@ -33,7 +33,13 @@ def clusters(binary, tmp_path_factory):
 @pytest.fixture
 def pair(clusters):
     """The current primary and its standby."""
-    return sorted(clusters, key=lambda cluster: standby.status(cluster)["role"])
+
+    def probe():
+        states = {standby.status(cluster)["state"]: cluster for cluster in clusters}
+        assert states.keys() == {"primary", "standby"}, states
+        return states["primary"], states["standby"]
+
+    return eventually(probe, "both clusters know their roles")
 
 
 class CommittingConsumer(threading.Thread):
@@ -99,7 +105,8 @@ def test_swapping_twice_under_load_loses_nothing_and_copies_nothing(pair):
                 with connected(node):
                     pass
             assert (promoted["state"], promoted["epoch"]) == ("primary", epoch + 1)
-            assert standby.status(follower)["role"] == "standby"
+            for node in follower.nodes:
+                standby.wait_for_state(node, "standby")
             assert_refuses_clients(follower)
             assert_refused(primary, "promote", cause="already", watched=[follower])
             fill(primary, f"declared-in-{epoch + 1}", [b"new"])
