@@ -454,7 +454,7 @@ run_tests() {
     [[ -d $CARGO_TARGET_DIR/debug && ${CI:-} != true ]] || export CARGO_INCREMENTAL=0
     need_packages curl amqp-tools mosquitto-clients openssl strace iproute2 procps libfaketime
     # What Helm is made of, to render the chart.
-    need_packages golang-go golang-github-masterminds-sprig-dev golang-k8s-sigs-yaml-dev
+    need_packages golang-go golang-github-masterminds-sprig-dev golang-k8s-sigs-yaml-dev golang-github-rabbitmq-amqp091-go-dev
     need_venv venv requirements.txt
     need_venv venv-pika-0.13 requirements-pika-0.13.txt
     need_venv venv-pika-0.10 requirements-pika-0.10.txt
@@ -646,6 +646,8 @@ arm64() {
     need_venv venv-pika-0.10 requirements-pika-0.10.txt
     need_amqp10_clients
     need_stream_clients
+    need_node_client amqplib
+    need_packages golang-go golang-github-rabbitmq-amqp091-go-dev
     directory=$(mktemp -d)
     tar -xzf "$archive" -C "$directory" --strip-components 1
     # Unlike a binfmt handler, a wrapper needs no root and changes nothing on the host.

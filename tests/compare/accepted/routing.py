@@ -30,7 +30,7 @@ ACCEPTED = [
     ),
     Accepted(
         "Exchanges",
-        "A [hash exchange](queues.md#hash-exchanges) from an earlier release keeps its own algorithm.",
+        "A [hash exchange](exchanges.md#hash-exchanges) from an earlier release keeps its own algorithm.",
         "Moving a key to another queue would break the order of its messages.",
     ),
     Accepted(
