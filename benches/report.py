@@ -1,4 +1,4 @@
-"""Runs the comparison behind docs/performance.md, and prints its Markdown tables.
+"""Runs the comparison behind benches/results.md, and prints its Markdown tables.
 
 Every run is saved in the directory given with --results. Loads that are complete there are not run again.
 """
@@ -19,7 +19,7 @@ from report_tables import BROKERS, CASES, Results
 from streams import Figure
 
 ROOT = Path(__file__).resolve().parents[1]
-PAGE, CHART = ROOT / "docs/performance.md", ROOT / "docs/images/performance.svg"
+PAGE, CHART = ROOT / "benches/results.md", ROOT / "benches/results.svg"
 PROTOCOLS = "protocols"
 
 
@@ -118,7 +118,7 @@ def parse_options() -> argparse.Namespace:
     add("--warmup", type=int, default=1, help="warm-up of each queue load, in seconds [default: 1]")
     add("--brokers", nargs="+", choices=BROKERS, default=list(BROKERS), help="[default: all]")
     add("--cases", nargs="*", choices=cases, default=cases, help="loads to run, or none [default: all]")
-    add("--write", action="store_true", help="also rewrite the tables and the chart of docs/performance.md")
+    add("--write", action="store_true", help="also rewrite the tables and the chart of benches/results.md")
     options = parser.parse_args()
     if min(options.runs, options.seconds, options.warmup + 1) < 1:
         parser.error("--runs and --seconds must be positive, and --warmup must not be negative")
