@@ -12,6 +12,7 @@ mod kit;
 mod reference;
 mod regressions;
 mod settings;
+mod stream;
 
 use std::ops::Range;
 

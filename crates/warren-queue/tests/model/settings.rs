@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use warren_types::queue_arguments::{ARGUMENTS, Argument, Origin, QueueKind, Value};
 use warren_types::{AMQPValue, FieldTable, QueueSettings};
 
-use crate::case::Settings;
+use crate::case::{Op, Settings};
 use crate::generate::{Random, generate};
+use crate::stream::{self, Step};
 
 /// Returns the values to try for a row. They are small, so that a short case reaches every limit.
 fn values(row: &Argument) -> &'static [&'static str] {
@@ -16,6 +17,7 @@ fn values(row: &Argument) -> &'static [&'static str] {
         ("x-dead-letter-exchange" | "x-dead-letter-routing-key", _) => &["failed"],
         ("x-max-length", _) => &["0", "1", "3", "5"],
         ("x-max-length-bytes", _) => &["25", "60"],
+        ("x-max-age", _) => &["10s", "42s"],
         ("x-max-priority", _) => &["1", "5"],
         ("x-delivery-limit", _) => &["-1", "0", "1", "2"],
         ("x-single-active-consumer" | "x-message-deduplication" | "x-message-keys", _) => &["true"],
@@ -41,8 +43,8 @@ fn values(row: &Argument) -> &'static [&'static str] {
         ("x-queue-type", _) => &[],
         // Home nodes enforce the timeout, and the leader sees a requeue.
         ("x-consumer-timeout", _) => &[],
-        // These apply to streams and exchanges.
-        ("x-max-age" | "alternate-exchange", _) => &[],
+        // This applies to exchanges.
+        ("alternate-exchange", _) => &[],
         _ if row.is_ignored() || (row.origin == Origin::PolicyOnly && row.effect.is_empty()) => &[],
         (name, _) => {
             panic!("the model does not know {name}: add its rule to reference/, and its values here")
@@ -75,7 +77,9 @@ fn draw(random: &mut Random, kind: QueueKind, arguments: Option<&Settings>) -> S
             drawn.push((row.name, random.pick(values(row))));
         }
     }
-    let all = drawn.clone();
+    // A policy may rely on the queue's arguments, except that its backoff needs a minimum of its own.
+    let inherited = arguments.into_iter().flatten().filter(|(name, _)| *name != "x-delayed-retry-min");
+    let all: Settings = drawn.iter().chain(inherited).copied().collect();
     drawn.retain(|(name, _)| Argument::named(name).unwrap().requires.is_none_or(|other| has(&all, other)));
     drawn
 }
@@ -106,22 +110,57 @@ fn table(settings: &Settings, key: fn(&Argument) -> &'static str) -> FieldTable 
     table
 }
 
+/// Returns the arguments and the policies of a seed's queue and stream.
+fn drawn_for(seed: u64) -> [(Settings, Vec<Settings>); 2] {
+    let (queue, stream) = (generate(seed), stream::generate(seed));
+    let of_queue =
+        queue.ops.into_iter().filter_map(|op| if let Op::Policy(policy) = op { Some(policy) } else { None });
+    let of_stream = stream
+        .steps
+        .into_iter()
+        .filter_map(|step| if let Step::Policy(policy) = step { Some(policy) } else { None });
+    [(queue.arguments, of_queue.collect()), (stream.arguments, of_stream.collect())]
+}
+
 #[test]
 fn every_allowed_pair_of_settings_occurs_in_the_default_seeds() {
-    let mut seen = BTreeSet::new();
-    for arguments in crate::DEFAULT_SEEDS.map(|seed| generate(seed).arguments) {
+    let (mut in_arguments, mut in_policy, mut across) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut policy_values = BTreeSet::new();
+    for (arguments, policies) in crate::DEFAULT_SEEDS.flat_map(drawn_for) {
         warren_catalogue::validate_queue_arguments("/", "q", &table(&arguments, |row| row.name)).unwrap();
+        let kind = arguments[0].1;
         for a in &arguments {
-            seen.extend(arguments.iter().map(|b| (arguments[0].1, *a, b.0)));
+            in_arguments.extend(arguments.iter().map(|b| (kind, *a, b.0)));
+        }
+        for policy in &policies {
+            for a in policy {
+                policy_values.insert((kind, *a));
+                in_policy.extend(policy.iter().map(|b| (kind, a.0, b.0)));
+                across.extend(arguments.iter().map(|b| (kind, a.0, b.0)));
+            }
         }
     }
     let required = |row: &'static Argument| row.requires.and_then(Argument::named).unwrap_or(row);
-    for kind in [QueueKind::Classic, QueueKind::Quorum] {
+    for kind in QueueKind::ALL {
+        assert!(rows(kind).count() >= 2, "{} has no pair", kind.as_str());
         for (a, b) in rows(kind).flat_map(|a| rows(kind).map(move |b| (a, b))) {
-            for value in values(a) {
-                let pair = (kind.as_str(), (a.name, *value), b.name);
-                assert_eq!(seen.contains(&pair), !conflict(required(a), required(b)), "{pair:?}");
+            let (kind, is_allowed) = (kind.as_str(), !conflict(required(a), required(b)));
+            for setting in values(a).iter().map(|value| (a.name, *value)) {
+                let pair = (kind, setting, b.name);
+                assert_eq!(in_arguments.contains(&pair), is_allowed, "two arguments: {pair:?}");
+                assert_eq!(
+                    policy_values.contains(&(kind, setting)),
+                    a.policy.is_some(),
+                    "{kind} policy: {setting:?}"
+                );
             }
+            let (pair, is_allowed) = ((kind, a.name, b.name), is_allowed && a.policy.is_some());
+            assert_eq!(across.contains(&pair), is_allowed, "a policy key and an argument: {pair:?}");
+            assert_eq!(
+                in_policy.contains(&pair),
+                is_allowed && b.policy.is_some(),
+                "two policy keys: {pair:?}"
+            );
         }
     }
 }

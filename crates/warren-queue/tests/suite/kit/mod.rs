@@ -33,6 +33,7 @@ pub struct Directory {
     pub lookups: Cell<usize>,
     /// Whether a node runs release 0.2.0.
     pub has_old_node: bool,
+    pub allows_segments: bool,
 }
 
 impl Directory {
@@ -73,6 +74,10 @@ impl QueueDirectory for Directory {
     fn settings(&self, id: QueueId) -> Option<Arc<QueueSettings>> {
         self.queue(id)?;
         Some(self.settings.get(&id).cloned().unwrap_or_default())
+    }
+
+    fn allows_segments(&self, _: QueueId) -> bool {
+        self.allows_segments
     }
 
     fn supports_takeover(&self) -> bool {
@@ -139,6 +144,8 @@ pub struct Harness {
     /// Whether the results of `Output::Read` wait in `pending_reads`.
     pub hold_reads: bool,
     pub pending_reads: VecDeque<Input>,
+    /// The limits of each `Output::FindHead`, which the test must answer.
+    pub head_searches: VecDeque<(Option<u64>, Option<UnixMillis>)>,
     pub deletes: Vec<QueueId>,
     pub paces: Vec<(QueueId, u32)>,
     /// Dead letters that the leader has emitted for publishing.
@@ -178,6 +185,7 @@ impl Harness {
             messages_read: BTreeMap::new(),
             hold_reads: false,
             pending_reads: VecDeque::new(),
+            head_searches: VecDeque::new(),
             deletes: Vec::new(),
             paces: Vec::new(),
             dead_letters: VecDeque::new(),
@@ -307,7 +315,9 @@ impl Harness {
                 Output::DeliveryLimitDropped { queue, messages } => {
                     self.delivery_limit_drops.push((queue, messages))
                 }
-                Output::FindHead { queue, .. } => panic!("the memory store has no segments for {queue}"),
+                Output::FindHead { max_bytes, oldest, .. } => {
+                    self.head_searches.push_back((max_bytes, oldest))
+                }
                 Output::Purged { queue } => self.purged.push(queue),
                 Output::Removed(ticket) => self.removed.push(ticket),
                 Output::DeleteQueue { queue } => self.deletes.push(queue),
