@@ -72,7 +72,9 @@ impl ShardState {
             self.drop_queue(id);
         }
         for id in &resume.emptied {
-            self.queue_mut(*id);
+            let changed = &mut self.queue_mut(*id).changed;
+            // The old metadata must be deleted if the queue is dropped before it is overwritten.
+            changed.saved_next = changed.saved_next.max(1);
         }
         self.close_imported_sessions();
     }

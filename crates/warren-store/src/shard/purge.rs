@@ -36,6 +36,9 @@ impl ShardState {
             self.journal.release(run.entry, run.live, run.live_bytes());
         }
         self.changed_queues.remove(&id);
-        self.dropped_queues.insert(id);
+        // A deletion writes range tombstones, which RocksDB keeps in memory until a compaction.
+        if queue.changed.saved_next > 0 {
+            self.dropped_queues.insert(id);
+        }
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct Queue {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QueueChanges {
     /// The queue's next position at the last checkpoint. Runs that start at or after it have not been saved
-    /// yet.
+    /// yet. It is 0 if no checkpoint has the queue.
     pub(crate) saved_next: u64,
     /// The first positions of saved runs that have changed.
     pub(crate) dirty: BTreeSet<u64>,

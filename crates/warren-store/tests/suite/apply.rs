@@ -5,7 +5,7 @@
 
 use crate::kit::{NaiveShard, Q1, Q2, any_record, enqueue, ranges, record, settle};
 use proptest::prelude::*;
-use warren_proto::shard::{Op, QueueState, Record};
+use warren_proto::shard::{Import, ImportedResume, Op, QueueState, Record};
 use warren_store::shard::{ApplyError, Change, ShardState};
 use warren_types::{LogIndex, Position, QueueId, SessionId, Term};
 
@@ -238,6 +238,27 @@ fn a_checkpoint_compacts_empty_queues_without_changing_the_state() {
     assert_eq!(dropped.take_changes(), [Change::DropQueue { queue: Q1 }]);
     let given = state.apply(LogIndex(2), Term(1), &record([enqueue(1, 2, &[(&[Q1], "b")])]));
     assert_eq!(given.unwrap(), [Position(2)]);
+}
+
+#[test]
+fn a_checkpoint_deletes_only_queues_that_an_earlier_one_has_written() {
+    let mut state = ShardState::new();
+    state.apply(LogIndex(1), Term(1), &record([Op::MarkUsed { queue: Q1 }])).unwrap();
+    state.take_changes();
+    let resume = ImportedResume { emptied: [Q1].into(), ..ImportedResume::default() };
+    for first in [Op::MarkUsed { queue: Q1 }, Op::Import(Import::Resume(Box::new(resume)))] {
+        let mut state = state.clone();
+        let ops = [
+            first,
+            enqueue(1, 1, &[(&[Q1, Q2], "a")]),
+            Op::DropQueue { queue: Q1 },
+            Op::DropQueue { queue: Q2 },
+        ];
+        state.apply(LogIndex(2), Term(1), &record(ops)).unwrap();
+        let mut changes = state.take_changes();
+        changes.retain(|change| matches!(change, Change::DropQueue { .. }));
+        assert_eq!(changes, [Change::DropQueue { queue: Q1 }]);
+    }
 }
 
 proptest! {
