@@ -190,6 +190,8 @@ impl CatalogueMachine {
                 responder.send(response);
             }
         }
+        let applied = self.inner.lock().progress.index();
+        self.store.log(GroupId::METADATA).map_err(fatal)?.evict_applied(applied);
         Ok(())
     }
 
@@ -244,4 +246,37 @@ fn changes_of(response: &Response) -> usize {
 pub(crate) fn part(progress: &Progress, bytes: Bytes) -> CheckpointPart {
     let raft_meta = wire::encode_stored_membership(&progress.membership);
     CheckpointPart::blob(GroupId::METADATA, progress.index(), progress.term(), raft_meta, BLOB, bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_store::{LogEntry, StoreOptions};
+    use warren_types::{NodeId, Term};
+
+    use super::*;
+    use crate::types::{Entry, Payload, log_id};
+
+    #[tokio::test]
+    async fn applied_entries_leave_the_log_cache() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path(), StoreOptions::default()).unwrap();
+        let machine = CatalogueMachine::recover(&store, CatalogueHandle::new()).unwrap();
+        let (log, kind) = (store.log(GroupId::METADATA).unwrap(), Kind::Blank.number());
+        let entry = |index| LogEntry {
+            index: LogIndex(index),
+            term: Term(1),
+            node: NodeId(0),
+            kind,
+            payload: vec![0; 1024].into(),
+        };
+        let (done, written) = tokio::sync::oneshot::channel();
+        log.append((1..=1024).map(entry).collect(), Box::new(move |result| drop(done.send(result))));
+        written.await.unwrap().unwrap();
+        assert!(log.tail_bytes() > 1 << 20);
+
+        let last =
+            Entry { log_id: log_id(1, 1023), payload: Payload::from_parts(kind, Bytes::new()).unwrap() };
+        machine.apply(futures_util::stream::iter([Ok((last, None))])).await.unwrap();
+        assert!(log.tail_bytes() < 300 << 10, "{} bytes", log.tail_bytes());
+    }
 }

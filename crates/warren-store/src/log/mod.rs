@@ -306,7 +306,7 @@ impl GroupLog {
     }
 
     /// Frees the memory of entries up to `applied`, except for those that readers are likely to need.
-    pub(crate) fn evict_applied(&self, applied: LogIndex) {
+    pub fn evict_applied(&self, applied: LogIndex) {
         let freed = self.0.state.lock().evict_applied(applied.0);
         self.0.core.tail_bytes.fetch_sub(freed, Ordering::Relaxed);
     }
