@@ -2,6 +2,7 @@
 //! the catalogue may affect them.
 
 use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -208,13 +209,10 @@ impl Router {
         }
         let route = Arc::new(route);
         if !set.is_message_dependent() && extra.is_empty() {
-            if self.routes.len() >= CACHE_MAX {
-                self.routes.clear();
-            }
             let pair = (message.exchange.detached(), message.routing_key.detached());
             let cached = (Arc::clone(&route), self.stamp(exchange, &key, &set));
             self.last = Some((pair.0.clone(), pair.1.clone(), cached.clone()));
-            self.routes.insert(pair, cached);
+            insert_bounded(&mut self.routes, pair, cached);
         }
         Ok(route)
     }
@@ -242,7 +240,7 @@ impl Router {
             immediate_count: 1,
         });
         let stamp = self.catalogue.route_versions().stamp(RouteDependency::Queue(&self.vhost, &spec.name));
-        self.stream_routes.insert(name.detached(), (Arc::clone(&route), stamp));
+        insert_bounded(&mut self.stream_routes, name.detached(), (Arc::clone(&route), stamp));
         Ok(route)
     }
 
@@ -298,18 +296,37 @@ impl Router {
         let route = Arc::new(route);
         // A route that depends on more than the key is not cached.
         if self.cached(message).is_some() {
-            if self.dotted_topic_routes.len() >= CACHE_MAX {
-                self.dotted_topic_routes.clear();
-            }
             // The route merges two lookups, which may depend on different exchanges.
             let stamp = self.catalogue.route_versions().stamp(RouteDependency::Any);
-            self.dotted_topic_routes.insert(cache_key, (Arc::clone(&route), stamp));
+            insert_bounded(&mut self.dotted_topic_routes, cache_key, (Arc::clone(&route), stamp));
         }
         Ok(route)
     }
 }
 
+// The routes of deleted queues become invalid, but only this limit removes them.
+fn insert_bounded<K: Eq + Hash, V>(cache: &mut HashMap<K, V>, key: K, route: V) {
+    if cache.len() >= CACHE_MAX {
+        cache.clear();
+    }
+    cache.insert(key, route);
+}
+
 // Copies a cache key, because a slice would keep the whole read buffer alive.
 fn copied(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_route_cache_is_bounded_and_keeps_the_newest_route() {
+        let mut cache = HashMap::new();
+        for key in 0..3 * CACHE_MAX {
+            insert_bounded(&mut cache, key, key);
+            assert!(cache.len() <= CACHE_MAX && cache.contains_key(&key));
+        }
+    }
 }
