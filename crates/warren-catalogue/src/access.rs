@@ -8,7 +8,7 @@ use warren_proto::catalogue::PermissionRecord;
 use warren_types::{AmqpError, ReplyCode};
 
 use crate::names::amqp_error;
-use crate::pcre;
+use crate::{backtracking, pcre};
 
 /// Maximum length of a pattern, in bytes.
 const PATTERN_MAX_BYTES: usize = 4096;
@@ -91,12 +91,15 @@ impl Pattern {
             }
             other => match RegexBuilder::new(other).size_limit(COMPILED_MAX_BYTES).build() {
                 Ok(regex) => Ok(Self::Linear(regex)),
-                Err(error) => fancy_regex::RegexBuilder::new(other)
-                    .delegate_size_limit(COMPILED_MAX_BYTES)
-                    .backtrack_limit(BACKTRACK_LIMIT)
-                    .build()
-                    .map(|regex| Self::Backtracking(Box::new(regex)))
-                    .map_err(|_| refused(&reason(&error))),
+                Err(error) => match backtracking::hazard(other) {
+                    Some(hazard) => Err(refused(&hazard)),
+                    None => fancy_regex::RegexBuilder::new(other)
+                        .delegate_size_limit(COMPILED_MAX_BYTES)
+                        .backtrack_limit(BACKTRACK_LIMIT)
+                        .build()
+                        .map(|regex| Self::Backtracking(Box::new(regex)))
+                        .map_err(|_| refused(&reason(&error))),
+                },
             },
         }
     }
@@ -155,5 +158,22 @@ impl Grant {
             Access::Read => &self.read,
         }
         .matches(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_that_crash_the_backtracking_engine_are_refused() {
+        let cycle: String = (1..=300).map(|group| format!(r"(a\g<{}>?)", group % 300 + 1)).collect();
+        let overflow = "(?=a)(((a{4294967295}){4294967295}){4294967295})";
+        for pattern in [r"(a\g<1>?\g<1>?\g<1>?)", overflow, cycle.as_str()] {
+            assert!(Pattern::compile(pattern).is_err(), "{pattern}");
+        }
+        for pattern in [r"^(?!amq\.).*", r"^(a)\1(b)\2$", r"^(a\g<1>?b)$", r"(\1?a)+"] {
+            assert!(Pattern::compile(pattern).unwrap().matches("aabb"), "{pattern}");
+        }
     }
 }

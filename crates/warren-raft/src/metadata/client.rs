@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use warren_proto::catalogue::{Applied, Command, Outcome};
 use warren_rpc::{CallError, Peers};
-use warren_types::{AmqpError, GroupId, LogIndex, NodeId};
+use warren_types::{AmqpError, GroupId, LogIndex, NodeId, ReplyCode};
 
 use crate::ProposeError;
 use crate::context::Shared;
@@ -57,8 +57,13 @@ pub(crate) async fn propose(
     deadline: Duration,
 ) -> Result<Result<Applied, AmqpError>, ProposeError> {
     let until = Instant::now() + deadline;
-    let request =
-        LeaderRequest::Propose { encoded: shared.catalogue.encode(command), visibility: command.into() };
+    let encoded = shared.catalogue.encode(command);
+    // The decoder has limits that the encoder lacks, and such a command would stop every node at every start.
+    if let Err(error) = Command::decode(&encoded) {
+        let text = format!("failed to store the definition: {error}");
+        return Ok(Err(AmqpError::new(ReplyCode::PreconditionFailed, text)));
+    }
+    let request = LeaderRequest::Propose { encoded, visibility: command.into() };
     match call_leader(shared, &request, until).await? {
         LeaderResponse::Outcome(Ok(applied)) => {
             let seen = shared.catalogue.wait_for(applied.revision);

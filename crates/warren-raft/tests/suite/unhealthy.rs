@@ -3,7 +3,10 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
+use std::time::Duration;
+
 use crate::kit::{TestCluster, wait_for};
+use warren_proto::catalogue::{Command, ShardRecord};
 use warren_types::{Condition, Conditions, GroupId, ShardId};
 
 const SHARD: ShardId = ShardId(1);
@@ -128,4 +131,14 @@ fn a_record_that_fails_to_apply_halts_only_its_shard() {
         assert!(node.raft.replica_conditions().is_healthy());
         assert!(!node.raft.is_halted(SHARD) || !node.raft.replica_conditions().is_sound());
     }
+}
+
+#[test]
+fn the_leader_refuses_its_own_command_if_no_replica_could_decode_it() {
+    let world = TestCluster::formed(1);
+    let (node, id) = (world.node(0), world.ids[0]);
+    let invalid = ShardRecord { shard: ShardId(0), replicas: vec![id], preferred: id };
+    let outcome = node.block(node.raft.propose(Command::SetShardReplicas(invalid), Duration::from_secs(60)));
+    assert!(outcome.unwrap().is_err_and(|error| error.reply_text().contains("failed to store")));
+    node.propose(Command::CreateVhost { name: "next".to_owned() });
 }
