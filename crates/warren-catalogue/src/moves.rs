@@ -36,6 +36,8 @@ pub struct NodeView {
     pub alive: bool,
     /// Whether the node's replicas count as copies: its store is neither reverted, diverged nor corrupt.
     pub sound: bool,
+    /// The shards whose replicas on this node have halted, and so do not count as copies.
+    pub halted: Vec<ShardId>,
 }
 
 /// Plans the next placement changes, most important first. The result is empty if the placement is final or
@@ -149,8 +151,10 @@ impl<'a> Plan<'a> {
         self.node_views.get(&node).is_some_and(|site| site.alive)
     }
 
-    fn is_sound(&self, node: NodeId) -> bool {
-        self.node_views.get(&node).is_some_and(|site| site.alive && site.sound)
+    fn is_sound(&self, shard: ShardId, node: NodeId) -> bool {
+        self.node_views
+            .get(&node)
+            .is_some_and(|site| site.alive && site.sound && !site.halted.contains(&shard))
     }
 
     fn duty(&self, node: NodeId) -> Duty {
@@ -197,8 +201,8 @@ impl<'a> Plan<'a> {
     }
 
     /// Whether a change loses no sound replica, or leaves a sound majority of at least [`COPIES_MIN`] replicas.
-    fn keeps_copies(&self, before: &[NodeId], after: &[NodeId]) -> bool {
-        let sound = |replicas: &[NodeId]| replicas.iter().filter(|node| self.is_sound(**node)).count();
+    fn keeps_copies(&self, shard: ShardId, before: &[NodeId], after: &[NodeId]) -> bool {
+        let sound = |replicas: &[NodeId]| replicas.iter().filter(|node| self.is_sound(shard, **node)).count();
         sound(after) >= sound(before).min(self.copies_min().max(after.len() / 2 + 1))
     }
 
@@ -208,7 +212,7 @@ impl<'a> Plan<'a> {
         if replicas.is_empty() || !self.has_majority(&shard.replicas) || !self.has_majority(&replicas) {
             return None;
         }
-        if !self.keeps_copies(&shard.replicas, &replicas) {
+        if !self.keeps_copies(shard.shard, &shard.replicas, &replicas) {
             return None;
         }
         let mut record = ShardRecord { replicas, ..shard.clone() };
@@ -225,15 +229,20 @@ impl<'a> Plan<'a> {
     }
 
     /// Chooses the best node to add to the replicas in `rest`, excluding the nodes in `taken`.
-    fn candidate(&self, rest: &[NodeId], taken: &[NodeId]) -> Option<NodeId> {
-        self.candidate_with(Duty::Full, rest, taken)
+    fn candidate(&self, shard: ShardId, rest: &[NodeId], taken: &[NodeId]) -> Option<NodeId> {
+        self.candidate_with(shard, Duty::Full, rest, taken)
     }
 
-    fn candidate_with(&self, duty: Duty, rest: &[NodeId], taken: &[NodeId]) -> Option<NodeId> {
-        let free = self
-            .node_views
-            .values()
-            .filter(|site| site.duty == duty && self.is_sound(site.node) && !taken.contains(&site.node));
+    fn candidate_with(
+        &self,
+        shard: ShardId,
+        duty: Duty,
+        rest: &[NodeId],
+        taken: &[NodeId],
+    ) -> Option<NodeId> {
+        let free = self.node_views.values().filter(|site| {
+            site.duty == duty && self.is_sound(shard, site.node) && !taken.contains(&site.node)
+        });
         free.map(|site| site.node).min_by_key(|node| {
             let mut all = rest.to_vec();
             all.push(*node);
@@ -250,7 +259,7 @@ impl<'a> Plan<'a> {
                 .filter(|site| !replicas.contains(&site.node))
                 .min_by_key(|site| (!site.alive, site.duty, self.load_of(site.node)))
                 .map(|site| site.node);
-            replicas.push(self.candidate(&replicas, &replicas).or(fallback)?);
+            replicas.push(self.candidate(shard, &replicas, &replicas).or(fallback)?);
         }
         let record = ShardRecord { shard, preferred: self.best_leader(&replicas)?, replicas };
         self.count(&record, |count| *count += 1);
@@ -261,7 +270,7 @@ impl<'a> Plan<'a> {
     fn evict(&self, shard: &ShardRecord, node: NodeId) -> Option<ShardRecord> {
         let rest: Vec<NodeId> = shard.replicas.iter().copied().filter(|other| *other != node).collect();
         let move_to = |duty| {
-            let target = self.candidate_with(duty, &rest, &shard.replicas)?;
+            let target = self.candidate_with(shard.shard, duty, &rest, &shard.replicas)?;
             self.with_replicas(shard, [rest.as_slice(), &[target]].concat())
         };
         if self.duty(node) != Duty::Leaving {
@@ -287,7 +296,7 @@ impl<'a> Plan<'a> {
             return Some(record);
         }
         if replicas.len() < self.replica_bounds.0
-            && let Some(target) = self.candidate(replicas, replicas)
+            && let Some(target) = self.candidate(shard.shard, replicas, replicas)
         {
             let mut more = replicas.clone();
             more.push(target);
@@ -317,7 +326,7 @@ impl<'a> Plan<'a> {
         }
         let better = replicas.iter().filter_map(|node| {
             let mut moved = without(node);
-            moved.push(self.candidate(&moved, replicas)?);
+            moved.push(self.candidate(shard.shard, &moved, replicas)?);
             let zone_conflicts = self.zone_conflicts(&moved);
             (zone_conflicts < now).then_some((zone_conflicts, moved))
         });

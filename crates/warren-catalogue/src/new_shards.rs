@@ -50,6 +50,7 @@ impl Catalogue {
             duty: node.duty,
             alive: is_alive(node.id),
             sound: true,
+            halted: Vec::new(),
         };
         let nodes: Vec<NodeView> = self.nodes().map(view).collect();
         let shards: Vec<ShardRecord> = self.shards().cloned().collect();

@@ -15,7 +15,7 @@ use warren_types::{Conditions, GroupId, NodeId, Term};
 use crate::apply::Machine;
 use crate::backup::shard_copies::BackupSnapshots;
 use crate::backup::write_barrier::WriteBarrier;
-use crate::election::leader_claims::LeaderClaims;
+use crate::election::leader_claims::{self, LeaderClaims};
 use crate::election::leader_map::LeaderMap;
 use crate::election::leadership_event::Leadership;
 use crate::election::loads::Loads;
@@ -96,6 +96,14 @@ impl Shared {
             return Some(*self.conditions.borrow());
         }
         self.peers.table().get(&node).filter(|peer| peer.is_connected()).map(peer_health::of)
+    }
+
+    /// Returns the groups whose replicas have halted on this node or on a peer.
+    pub(crate) fn halted_on(&self, node: NodeId) -> BTreeSet<GroupId> {
+        if node == self.options.node {
+            return self.soundness.halted();
+        }
+        self.peers.table().get(&node).map(leader_claims::halted_groups).unwrap_or_default()
     }
 
     /// Whether the local replica has every entry that this node has ever acknowledged, and so may lead.

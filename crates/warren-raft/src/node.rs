@@ -380,16 +380,10 @@ impl RaftNode {
         self.shared.soundness.conditions()
     }
 
-    /// Whether this node's replica of a shard has stopped at a record that it cannot apply.
+    /// Returns the shards whose replicas on `node` have stopped at a record that they cannot apply.
     #[must_use]
-    pub fn is_halted(&self, shard: ShardId) -> bool {
-        self.shared.soundness.is_halted(GroupId::from(shard))
-    }
-
-    /// Whether [`RaftNode::leader_of`] names a node that no longer leads the shard, while replicas are halted.
-    #[must_use]
-    pub fn has_halted_leader(&self, shard: ShardId) -> bool {
-        leader_gossip::has_halted_leader(&self.shared, GroupId::from(shard))
+    pub fn halted_shards(&self, node: NodeId) -> Vec<ShardId> {
+        self.shared.halted_on(node).into_iter().filter_map(|group| group.shard()).collect()
     }
 
     /// Whether a shard's leader reports that its members match the catalogue, with no change in progress.

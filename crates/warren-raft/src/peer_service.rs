@@ -13,7 +13,7 @@ use warren_proto::catalogue::{Command, Duty, NodeRecord};
 use warren_rpc::{CallError, Inbound, MemberService, PeerStatus, RpcError};
 use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_store::{Store, StoreError};
-use warren_types::{Condition, GroupId, NodeId};
+use warren_types::{GroupId, NodeId};
 
 use crate::apply::Machine;
 use crate::backup::coordinator;
@@ -108,11 +108,7 @@ impl MemberService for Service {
             }
             kind::REPLICAS => {
                 let shared = self.0.upgrade().ok_or(CallError::Stopping)?;
-                // Without a halted replica's entries, the caller could vote for a log that lacks them.
-                if shared.soundness.conditions().has(Condition::HaltedShard) {
-                    return Err(unsound());
-                }
-                Ok(recovery::report(&shared).await.encode())
+                Ok(recovery::report(&shared).await.ok_or_else(unsound)?.encode())
             }
             kind::IS_REPLICA_NEEDED => {
                 let (_, group) = self.group(from, group)?;

@@ -25,11 +25,13 @@ pub struct HealthReport {
 }
 
 impl HealthReport {
-    /// Whether the issue means that the node's replicas do not count as copies of their groups' data.
+    /// Whether the issue means that none of the node's replicas count as copies of their groups' data.
     #[must_use]
     pub fn is_unsound(&self) -> bool {
         let issue = Conditions::ISSUES.into_iter().find(|condition| kind(*condition) == self.kind);
-        issue.is_some_and(|condition| !Conditions::default().set(condition, true).is_sound())
+        issue.is_some_and(|condition| {
+            !Conditions::default().set(condition, true).of_running_replicas().is_sound()
+        })
     }
 }
 

@@ -193,6 +193,8 @@ pub struct ShardInfo {
     pub leader: Option<NodeId>,
     /// The nodes with a replica.
     pub members: Vec<NodeId>,
+    /// The nodes whose replica has stopped at a record that it cannot apply.
+    pub halted: Vec<NodeId>,
     /// The node that should lead the group.
     pub preferred: Option<NodeId>,
     /// The group's term.

@@ -81,6 +81,12 @@ pub(super) fn shards(broker: &Broker) -> Vec<ShardInfo> {
         broker.raft().groups_status().into_iter().map(|status| (status.group, status)).collect();
     let catalogue = broker.catalogue().read();
     let members: Vec<NodeId> = catalogue.nodes().map(|node| node.id).collect();
+    let mut halted: HashMap<GroupId, Vec<NodeId>> = HashMap::new();
+    for node in &members {
+        for shard in broker.raft().halted_shards(*node) {
+            halted.entry(GroupId::from(shard)).or_default().push(*node);
+        }
+    }
     let groups = std::iter::once((GroupId::METADATA, members, None)).chain(
         catalogue
             .shards()
@@ -90,10 +96,14 @@ pub(super) fn shards(broker: &Broker) -> Vec<ShardInfo> {
         .map(|(group, members, preferred)| {
             let status = local.get(&group);
             let shard: Option<ShardId> = group.shard();
-            let is_halted = shard.is_some_and(|shard| broker.raft().has_halted_leader(shard));
+            let halted = halted.remove(&group).unwrap_or_default();
             ShardInfo {
                 shard,
-                leader: broker.leader_of(group).filter(|_| !is_halted),
+                // Only a successor replaces the last known leader, and a halted shard may have none.
+                leader: broker
+                    .leader_of(group)
+                    .filter(|leader| !halted.contains(leader) && halted.len() * 2 < members.len().max(1)),
+                halted,
                 members,
                 preferred,
                 term: status.map(|status| status.term.0).unwrap_or_default(),

@@ -90,8 +90,10 @@ fn check_replacement_exists(broker: &Broker, node: NodeId) -> Result<(), AdminEr
     let catalogue = broker.catalogue().read();
     let held = catalogue.shards().filter(|shard| shard.replicas.contains(&node));
     let needed = held.map(|shard| shard.replicas.len()).max().unwrap_or_default();
-    let is_sound =
-        |other: NodeId| broker.is_reachable(other) && conditions_of(broker, &broker.alarms, other).is_sound();
+    let is_sound = |other: NodeId| {
+        broker.is_reachable(other)
+            && conditions_of(broker, &broker.alarms, other).of_running_replicas().is_sound()
+    };
     let others = catalogue
         .nodes()
         .filter(|other| other.id != node && other.duty == Duty::Full && is_sound(other.id))

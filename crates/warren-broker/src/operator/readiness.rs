@@ -108,11 +108,11 @@ impl Readiness {
             *self.leaderless.lock() = None;
             return Err(format!("{behind} replicas of this node are not up to date yet"));
         }
-        let is_halted = |shard| broker.raft().is_halted(shard) || broker.raft().has_halted_leader(shard);
         let is_led = |shard: &ShardInfo| {
             let is_heard = |leader| broker.is_reachable(leader) && is_caught_up(shard).is_some();
             shard.leader.is_some_and(|leader| was_ready || is_heard(leader))
-                || shard.shard.is_some_and(is_halted)
+                || shard.halted.contains(&me)
+                || (shard.leader.is_none() && !shard.halted.is_empty())
         };
         // A shard that was added later starts without a leader, which must not take every node out of service.
         let counted = if was_ready { self.groups_when_ready.load(Ordering::Relaxed) } else { shards.len() };

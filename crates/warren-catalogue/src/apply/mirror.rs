@@ -102,6 +102,7 @@ impl Catalogue {
             duty: node.duty,
             alive: true,
             sound: true,
+            halted: Vec::new(),
         };
         let nodes: Vec<NodeView> = self.nodes().map(view).collect();
         let shards: Vec<ShardRecord> = self.shards().cloned().collect();

@@ -20,7 +20,14 @@ use warren_proto::catalogue::Command;
 use warren_types::{NodeId, ShardId};
 
 fn node_view(node: u64, zone: Option<&str>) -> NodeView {
-    NodeView { node: NodeId(node), zone: zone.map(str::to_owned), duty: Duty::Full, alive: true, sound: true }
+    NodeView {
+        node: NodeId(node),
+        zone: zone.map(str::to_owned),
+        duty: Duty::Full,
+        alive: true,
+        sound: true,
+        halted: Vec::new(),
+    }
 }
 
 fn shards(count: u32, replicas: &[u64]) -> Vec<ShardRecord> {
@@ -76,6 +83,13 @@ fn run_moves(sites: &[NodeView], shards: &mut [ShardRecord], replication: u32, a
         assert!(replaced <= at_once);
     }
     panic!("the moves do not terminate: {shards:?}");
+}
+
+#[test]
+fn a_halted_replica_blocks_a_removal_only_in_its_own_shard() {
+    let sites =
+        [node_view(1, None), node_view(2, None), NodeView { halted: vec![ShardId(2)], ..node_view(3, None) }];
+    assert_eq!(blocked_by_removal(&sites, &shards(3, &[1, 2, 3]), 3, NodeId(2)), 1);
 }
 
 #[test]

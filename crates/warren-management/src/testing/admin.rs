@@ -109,6 +109,7 @@ impl Admin for FakeBroker {
             shard: shard.map(ShardId),
             leader,
             members: vec![A, B],
+            halted: Vec::new(),
             preferred: Some(A),
             term: 3,
             last_log: Some(10),

@@ -21,6 +21,11 @@ pub(crate) const STOPPING: Claim = Claim { group: GroupId(u32::MAX), term: Term(
 /// A sentinel claim that accompanies [`STOPPING`] while a node is in maintenance mode.
 pub(crate) const MAINTENANCE: Claim = Claim { group: GroupId(u32::MAX - 1), ..STOPPING };
 
+/// Returns the sentinel claim with which a node announces that its replica of a group has halted.
+pub(crate) const fn halted(group: GroupId) -> Claim {
+    Claim { group: GroupId(u32::MAX - 2), members: group.0, ..STOPPING }
+}
+
 /// A node's announcement that it is the leader of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
@@ -117,6 +122,15 @@ impl LeaderClaims {
 pub(crate) fn leads_metadata(peer: &PeerStatus) -> bool {
     let is_leader = |claims: Vec<Claim>| claims.iter().any(|claim| claim.group == GroupId::METADATA);
     decode(peer.gossip.clone()).is_ok_and(is_leader)
+}
+
+/// Returns the groups whose replicas a peer has announced as halted.
+pub(crate) fn halted_groups(peer: &PeerStatus) -> BTreeSet<GroupId> {
+    let claims = decode(peer.gossip.clone()).unwrap_or_default().into_iter();
+    claims
+        .filter(|claim| *claim == halted(GroupId(claim.members)))
+        .map(|claim| GroupId(claim.members))
+        .collect()
 }
 
 /// Whether a peer has announced that it is in maintenance mode.

@@ -10,11 +10,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use warren_rpc::PeerTable;
-use warren_types::{Condition, GroupId, NodeId, Term};
+use warren_types::{GroupId, NodeId, Term};
 
 use crate::context::Shared;
-use crate::election::leader_claims::{Claim, MAINTENANCE, STOPPING, UNSETTLED, decode, digest, encode};
-use crate::election::{node_health, peer_health};
+use crate::election::leader_claims::{
+    Claim, MAINTENANCE, STOPPING, UNSETTLED, decode, digest, encode, halted,
+};
+use crate::election::node_health;
 use crate::group::Group;
 use crate::runtime;
 
@@ -61,6 +63,7 @@ pub(crate) fn publish_now(shared: &Shared) {
     } else if is_unfit || shared.stopping.load(Ordering::Acquire) {
         claims.push(STOPPING);
     }
+    claims.extend(shared.soundness.halted().into_iter().map(halted));
     shared.peers.set_gossip(encode(&claims));
 }
 
@@ -70,19 +73,6 @@ fn claim(shared: &Shared, group: &Group) -> Option<Claim> {
         return None;
     }
     Some(Claim { group: group.id, term, members: settled_members(group) })
-}
-
-/// Whether a replica has halted somewhere, and the group's last known leader no longer claims it. Only a successor
-/// replaces a claim, and a halted shard has none although its nodes keep running.
-pub(crate) fn has_halted_leader(shared: &Shared, group: GroupId) -> bool {
-    let table = shared.peers.table();
-    let mut conditions = table.values().map(peer_health::of).chain([shared.soundness.conditions()]);
-    let is_claimed_by = |leader: NodeId| match table.get(&leader) {
-        Some(peer) => decode(peer.gossip.clone()).is_ok_and(|all| all.iter().any(|one| one.group == group)),
-        None => shared.groups.get(group).is_some_and(|own| claim(shared, &own).is_some()),
-    };
-    conditions.any(|of_node| of_node.has(Condition::HaltedShard))
-        && shared.leader_of(group).is_some_and(|leader| !is_claimed_by(leader))
 }
 
 /// Collects the peers' claims until the node stops.

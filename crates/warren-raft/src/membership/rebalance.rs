@@ -69,9 +69,10 @@ impl View {
 fn view(shared: &Shared) -> View {
     let catalogue = shared.catalogue.read();
     let sites = catalogue.nodes().map(|node| {
-        let conditions = shared.conditions_of(node.id);
+        let conditions = shared.conditions_of(node.id).map(Conditions::of_running_replicas);
+        let halted = shared.halted_on(node.id).into_iter().filter_map(|group| group.shard()).collect();
         let (alive, sound) = (conditions.is_some(), conditions.is_some_and(Conditions::is_sound));
-        NodeView { node: node.id, zone: node.zone.clone(), duty: node.duty, alive, sound }
+        NodeView { node: node.id, zone: node.zone.clone(), duty: node.duty, alive, sound, halted }
     });
     View {
         sites: sites.collect(),
@@ -408,7 +409,7 @@ mod tests {
     use super::*;
 
     fn site(node: u64, alive: bool, duty: Duty) -> NodeView {
-        NodeView { node: NodeId(node), zone: None, duty, alive, sound: true }
+        NodeView { node: NodeId(node), zone: None, duty, alive, sound: true, halted: Vec::new() }
     }
 
     fn shard(number: u32, replicas: &[u64]) -> ShardRecord {

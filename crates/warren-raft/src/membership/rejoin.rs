@@ -141,7 +141,7 @@ fn can_spare(
     corrupt: CorruptVoters,
 ) -> bool {
     has_majority_without(voters, shared.leader_claims.leader(group), former, corrupt, |node| {
-        shared.conditions_of(node)
+        Some(shared.conditions_of(node)?.set(Condition::HaltedShard, shared.halted_on(node).contains(&group)))
     })
 }
 

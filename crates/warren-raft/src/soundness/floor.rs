@@ -20,7 +20,7 @@ pub(crate) struct Floor {
 pub(crate) struct ReplicaReport {
     pub(crate) term: u64,
     pub(crate) last: Option<LogId>,
-    /// The voters: one set, two during joint consensus, or none before the group is initialized.
+    /// The voters: one set, two during joint consensus, or none if the replica is uninitialized or halted.
     pub(crate) voters: Vec<BTreeSet<u64>>,
 }
 
@@ -96,7 +96,9 @@ pub(crate) fn of(group: GroupId, reports: &BTreeMap<NodeId, NodeReport>, nodes: 
     };
     let has_enough =
         if longest.voters.is_empty() { reports.len() >= nodes } else { longest.voters.iter().all(is_known) };
-    let voters = replicas().filter(|(node, _)| longest.voters.iter().any(|voters| voters.contains(&node.0)));
+    let voters = replicas().filter(|(node, _)| {
+        longest.voters.is_empty() || longest.voters.iter().any(|voters| voters.contains(&node.0))
+    });
     let term = voters.map(|(_, replica)| replica.term).fold(longest.term, u64::max);
     has_enough.then_some(Floor { term, last: longest.last })
 }

@@ -11,11 +11,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use openraft::RaftLogReader;
 use openraft::async_runtime::WatchReceiver;
+use openraft::storage::RaftLogStorage;
 use warren_rpc::{CallError, RpcError};
 use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_types::{GroupId, NodeId};
 
+use crate::blocking::blocking;
 use crate::context::Shared;
 use crate::election::failover::NO_NODE;
 use crate::group::Group;
@@ -23,6 +26,7 @@ use crate::membership::replica_removal;
 use crate::soundness::floor::{self, Floor, NodeReport, ReplicaReport};
 use crate::soundness::state::Fence;
 use crate::soundness::{committed, witness};
+use crate::storage::log_store::LogStore;
 use crate::types::{AppendRequest, Vote, VoteRequest, VoteResponse, store_index};
 use crate::{kind, runtime};
 
@@ -88,7 +92,8 @@ async fn find_floors(shared: &Shared, floors: &mut BTreeMap<GroupId, Floor>) {
         let call = shared.peers.call(*node, GroupId::METADATA, kind::REPLICAS, Bytes::new(), REQUEST_TIMEOUT);
         (*node, call.await)
     });
-    let mut reports = BTreeMap::from([(shared.options.node, report(shared).await)]);
+    let Some(own) = report(shared).await else { return };
+    let mut reports = BTreeMap::from([(shared.options.node, own)]);
     for (node, response) in join_all(requests).await {
         match response.map(NodeReport::decode) {
             Ok(Ok(report)) => drop(reports.insert(node, report)),
@@ -141,8 +146,8 @@ fn has_caught_up(shared: &Shared, floors: &BTreeMap<GroupId, Floor>) -> bool {
         && shared.groups.all().iter().all(|group| is_done(group.id))
 }
 
-/// Describes this node's replicas to a node that is recovering.
-pub(crate) async fn report(shared: &Shared) -> NodeReport {
+/// Describes this node's replicas to a node that is recovering. Returns `None` if a log is unreadable.
+pub(crate) async fn report(shared: &Shared) -> Option<NodeReport> {
     let mut replicas = BTreeMap::new();
     for group in shared.groups.all() {
         let last = replica_removal::last(&group).await.max(shared.tombstones.get(group.id));
@@ -151,10 +156,22 @@ pub(crate) async fn report(shared: &Shared) -> NodeReport {
         let voters = metrics.membership_config.membership().get_joint_config().clone();
         replicas.insert(group.id, ReplicaReport { term: metrics.vote.leader_id.term, last, voters });
     }
+    for group in shared.soundness.halted() {
+        replicas.insert(group, report_halted(shared, group).await?);
+    }
     let table = shared.peers.table();
     let direct = table.iter().filter(|(_, peer)| peer.is_connected() && peer.relay.is_none());
     let addresses = direct.map(|(node, peer)| (*node, peer.address.clone())).collect();
-    NodeReport { is_reverted: shared.soundness.is_reverted(), replicas, addresses }
+    Some(NodeReport { is_reverted: shared.soundness.is_reverted(), replicas, addresses })
+}
+
+/// Describes a halted replica from its log. Without its entries, the caller could vote for a log that lacks them.
+async fn report_halted(shared: &Shared, group: GroupId) -> Option<ReplicaReport> {
+    let store = shared.store.clone();
+    let mut log = LogStore::new(blocking(move || store.log(group)).await.ok()?.ok()?);
+    let last = log.get_log_state().await.ok()?.last_log_id.max(shared.tombstones.get(group));
+    let term = log.read_vote().await.ok()?.map_or(0, |vote| vote.leader_id.term);
+    Some(ReplicaReport { term, last, voters: Vec::new() })
 }
 
 /// Rejects a candidate for which this replica must not vote. `None` leaves the decision to Raft.

@@ -97,6 +97,10 @@ impl Soundness {
         self.state.borrow().stored.diverged.contains(&group)
     }
 
+    pub(crate) fn halted(&self) -> BTreeSet<GroupId> {
+        self.state.borrow().halted.clone()
+    }
+
     pub(crate) fn is_halted(&self, group: GroupId) -> bool {
         self.state.borrow().halted.contains(&group)
     }

@@ -176,3 +176,18 @@ fn a_reverted_node_recovers_after_the_cluster_has_grown() {
     wait_for("it has caught up", || world.node(2).raft.catalogue().read().nodes().count() == 5);
     wait_sound(&world);
 }
+
+#[test]
+fn a_halted_shard_does_not_keep_a_reverted_node_out_of_the_other_shards() {
+    let mut world = TestCluster::formed(3);
+    let snapshot = restart_with_snapshot(&mut world, 2);
+    (0..2).for_each(|witness| wait_witnessed(&world, witness, 2));
+    world.kill(2);
+    world.halt(ShardId(2));
+    world.publish(SHARD, 3, 1..=10, 100);
+    world.revert_disk(2, snapshot);
+    world.start(2);
+    wait_for("the revert is detected", || has(&world, 2, Condition::Reverted));
+    world.publish(SHARD, 3, 11..=20, 100);
+    wait_for("it has every message", || messages(&world, 2) == 20);
+}

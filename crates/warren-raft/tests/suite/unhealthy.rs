@@ -101,35 +101,15 @@ fn a_corrupt_leader_announces_that_it_is_stopping_and_accepts_a_degraded_success
 #[test]
 fn a_record_that_fails_to_apply_halts_only_its_shard() {
     let mut world = TestCluster::formed(3);
-    // The last replica may never learn that the record is committed.
-    let is_halted =
-        |world: &TestCluster| world.running().filter(|node| node.raft.is_halted(SHARD)).count() >= 2;
-    wait_for("the shard halts", || {
-        for node in world.running() {
-            if let Some(host) = node.hosted.lock().now.get(&SHARD) {
-                let _is_accepted = host.proposer.propose_encoded(vec![0xff; 8].into()).is_ok();
-            }
-        }
-        is_halted(&world)
-    });
-    wait_for("only the halted shard has no leader", || {
-        for node in world.running() {
-            node.peers.set_alarms(node.raft.replica_conditions().bits());
-        }
-        world.running().all(|node| {
-            (node.raft.leader_of(GROUP).is_none() || node.raft.has_halted_leader(SHARD))
-                && !node.raft.has_halted_leader(ShardId(2))
-        })
-    });
+    world.halt(SHARD);
     world.publish(ShardId(2), 3, 1..=10, 100);
     (0..3).for_each(|node| world.stop(node));
     (0..3).for_each(|node| world.start(node));
-    wait_for("the shard halts again", || is_halted(&world));
+    wait_for("the shard halts again", || world.is_halted(SHARD));
     world.publish(ShardId(2), 3, 11..=20, 100);
     for node in world.running() {
         assert_eq!(*node.raft.fatal().borrow(), None);
         assert!(node.raft.replica_conditions().is_healthy());
-        assert!(!node.raft.is_halted(SHARD) || !node.raft.replica_conditions().is_sound());
     }
 }
 

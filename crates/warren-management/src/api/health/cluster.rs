@@ -44,7 +44,11 @@ impl ApiRequest<'_> {
             sound.filter(|node| node.running && !node.this).map(|node| node.id).collect();
         let mut critical = self.admin.shards();
         critical.retain(|group| {
-            let left = group.members.iter().filter(|member| others_running.contains(member)).count();
+            let left = group
+                .members
+                .iter()
+                .filter(|member| others_running.contains(member) && !group.halted.contains(member))
+                .count();
             this.is_some_and(|this| group.members.contains(&this)) && left * 2 <= group.members.len()
         });
         fail_if_any(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use warren_api::problems::{ClusterFacts, Findings, kinds};
+use warren_api::problems::{ClusterFacts, Findings};
 use warren_api::{HealthIssue, Node, Shard, StandbyPeer, StandbyStatus};
 use warren_broker::admin::{
     Admin, HealthReport, NodeInfo, NodeStatus, ProcessStats, ShardInfo, UPGRADE_HOLD,
@@ -26,9 +26,7 @@ pub(super) async fn collect(admin: Arc<dyn Admin>) -> Findings {
     let process_stats: HashMap<NodeId, ProcessStats> = process_stats.into_iter().collect();
     let mut nodes = admin.nodes();
     nodes.sort_by(|one, other| one.name.cmp(&other.name));
-    // A node that has halted one shard still has sound replicas of the others.
-    let affects_all = |issue: &HealthReport| issue.is_unsound() && issue.kind != kinds::HALTED_SHARD.name;
-    let unsound = nodes.iter().filter(|node| node.troubles.iter().any(affects_all));
+    let unsound = nodes.iter().filter(|node| node.troubles.iter().any(HealthReport::is_unsound));
     let unroutable = flow.recent.return_unroutable.saturating_add(flow.recent.drop_unroutable);
     let facts = ClusterFacts {
         nodes: nodes.iter().map(|node| node_facts(node, process_stats.get(&node.id))).collect(),

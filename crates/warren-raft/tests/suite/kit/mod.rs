@@ -426,6 +426,24 @@ impl TestCluster {
         }
     }
 
+    /// Commits a record that no replica can apply.
+    pub(crate) fn halt(&self, shard: ShardId) {
+        wait_for("the shard halts", || {
+            for node in self.running() {
+                if let Some(host) = node.hosted.lock().now.get(&shard) {
+                    let _is_accepted = host.proposer.propose_encoded(vec![0xff; 8].into()).is_ok();
+                }
+            }
+            self.is_halted(shard)
+        });
+    }
+
+    /// Whether every node knows of a node that has halted exactly this shard. The other replicas may never learn that
+    /// the record is committed.
+    pub(crate) fn is_halted(&self, shard: ShardId) -> bool {
+        self.running().all(|node| self.ids.iter().any(|id| node.raft.halted_shards(*id) == [shard]))
+    }
+
     /// Waits until every running node has applied the same entries, and checks that their states are equal.
     pub(crate) fn wait_converged(&self, shard: ShardId) {
         let group = GroupId::from(shard);
