@@ -3,6 +3,7 @@
 
 mod delete_replica;
 pub(crate) mod large_blob;
+mod page_cache;
 pub(crate) mod scrub;
 
 use std::collections::BTreeMap;

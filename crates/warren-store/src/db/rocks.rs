@@ -245,7 +245,7 @@ impl Rocks {
         set.map_err(StoreError::disk("set the compaction options"))
     }
 
-    fn number(&self, property: &str) -> Result<u64, StoreError> {
+    pub(super) fn number(&self, property: &str) -> Result<u64, StoreError> {
         let number = self.db.property_int_value_cf(&self.state()?, property);
         Ok(number.map_err(StoreError::disk("query the database size"))?.unwrap_or_default())
     }

@@ -1,5 +1,8 @@
 //! Verifies the database's values in small steps.
 
+use std::io;
+use std::path::Path;
+
 use rocksdb::ReadOptions;
 
 use super::rocks::Rocks;
@@ -48,4 +51,38 @@ impl KeyCursor {
         self.is_done = true;
         Ok(bytes)
     }
+}
+
+/// Checks that the database's directory still has the files that the next start needs.
+pub(crate) fn check_files(rocks: &Rocks) -> Result<(), StoreError> {
+    let version = || rocks.number("rocksdb.current-super-version-number");
+    let before = version()?;
+    let needed =
+        rocks.number("rocksdb.live-sst-files-size")? + rocks.number("rocksdb.live-blob-file-size")?;
+    let is_complete = match has_files(rocks.db().path(), needed) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+        found => found.map_err(StoreError::io("list the database's files"))?,
+    };
+    // A compaction may have replaced files meanwhile.
+    if is_complete || version()? != before {
+        return Ok(());
+    }
+    Err(StoreError::CorruptFiles {
+        what: "read the state",
+        reason: "a file is missing or truncated".to_owned(),
+    })
+}
+
+/// Whether the directory has its manifest, and `needed` bytes of data files. RocksDB's API does not list blob files.
+fn has_files(directory: &Path, needed: u64) -> io::Result<bool> {
+    let current = std::fs::read(directory.join("CURRENT"))?;
+    let manifest = std::fs::metadata(directory.join(String::from_utf8_lossy(&current).trim_end()))?;
+    let mut bytes = 0;
+    for entry in std::fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|kind| kind == "sst" || kind == "blob") {
+            bytes += std::fs::metadata(path).map_or(0, |file| file.len());
+        }
+    }
+    Ok(manifest.is_file() && manifest.len() > 0 && bytes >= needed)
 }

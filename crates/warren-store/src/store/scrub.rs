@@ -9,10 +9,11 @@ use std::ops::Range;
 use warren_types::{GroupId, Position, QueueId, ShardId};
 
 use super::Store;
-use crate::StoreError;
-use crate::db::scrub::KeyCursor;
+use super::page_cache::CacheCheck;
+use crate::db::scrub::{KeyCursor, check_files};
 use crate::segments::format::HEADER_BYTES;
 use crate::segments::{Frame, Seek};
+use crate::{StoreError, simulated};
 
 /// The approximate amount that one step reads.
 const STEP_BYTES: usize = 1 << 20;
@@ -20,6 +21,7 @@ const STEP_BYTES: usize = 1 << 20;
 /// The remaining work of one pass over a store.
 #[derive(Debug)]
 pub struct Scrub {
+    cache: CacheCheck,
     logs: Vec<(GroupId, Range<u64>)>,
     streams: Vec<(ShardId, QueueId, Range<Position>)>,
     keys: KeyCursor,
@@ -38,7 +40,13 @@ impl Store {
                 all.map(|(queue, stream)| (shard, *queue, stream.first()..stream.meta.tail.position)),
             );
         }
-        Scrub { logs: self.0.core.wal.extents(), streams, keys: KeyCursor::default() }
+        // The sizes of RocksDB's files are not deterministic.
+        let cache = if simulated::is_on() {
+            CacheCheck::default()
+        } else {
+            CacheCheck::of(self.0.core.rocks.db().path())
+        };
+        Scrub { cache, logs: self.0.core.wal.extents(), streams, keys: KeyCursor::default() }
     }
 
     /// Verifies the next part of a pass. Returns about how many bytes it has read, or `None` at the end. Blocks.
@@ -46,13 +54,18 @@ impl Store {
     /// # Errors
     /// Returns the corruption or the read error, without failing the store. The next call retries the same data.
     pub fn scrub(&self, pass: &mut Scrub) -> Result<Option<usize>, StoreError> {
-        let bytes = if let Some((group, indexes)) = pass.logs.last_mut() {
+        let bytes = if let Some(bytes) = pass.cache.step(STEP_BYTES) {
+            bytes
+        } else if let Some((group, indexes)) = pass.logs.last_mut() {
             self.0.core.wal.scrub(*group, indexes, STEP_BYTES)?
         } else if let Some((shard, queue, positions)) = pass.streams.last_mut() {
             self.scrub_stream(*shard, *queue, positions)?
         } else if !pass.keys.is_done {
             pass.keys.scrub(&self.0.core.rocks, STEP_BYTES)?
         } else {
+            // An open file stays readable after it is deleted, until the next start.
+            self.0.core.wal.check_files()?;
+            check_files(&self.0.core.rocks)?;
             return Ok(None);
         };
         pass.logs.pop_if(|(_, indexes)| indexes.start >= indexes.end);

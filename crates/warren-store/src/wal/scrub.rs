@@ -1,5 +1,6 @@
 //! Verifies the log's entries in small steps.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -17,6 +18,23 @@ impl Wal {
     /// Returns the indexes that each group has on disk.
     pub(crate) fn extents(&self) -> Vec<(GroupId, Range<u64>)> {
         self.shared.lock().groups.groups.iter().map(|(id, group)| (*id, group.first..group.next)).collect()
+    }
+
+    /// Checks that every segment is still in the log's directory.
+    pub(crate) fn check_files(&self) -> Result<(), StoreError> {
+        let mut missing: Vec<u64> = self.shared.lock().segments.keys().copied().collect();
+        let listed: BTreeSet<u64> = match self.dir.list() {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeSet::new(),
+            listed => listed.map_err(StoreError::io("list the log's segments"))?.into_iter().collect(),
+        };
+        // A segment may have been retired meanwhile.
+        missing.retain(|number| !listed.contains(number) && self.shared.lock().segments.contains_key(number));
+        missing.first().map_or(Ok(()), |number| {
+            Err(StoreError::CorruptFiles {
+                what: "read the log",
+                reason: format!("segment {number:016x} is missing"),
+            })
+        })
     }
 
     /// Verifies about `max_bytes` of the entries that still exist, and removes them from `indexes`. Returns their cost

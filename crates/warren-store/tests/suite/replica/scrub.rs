@@ -80,10 +80,58 @@ fn files_that_are_being_written_reused_or_deleted_are_not_corrupt() {
 fn a_pass_ends_although_the_store_grows_faster() {
     let dir = tempfile::tempdir().unwrap();
     let mut world = TestReplica::open(dir.path());
+    // The steps that an empty store needs come first, except for the last one.
     let mut pass = world.store.begin_scrub();
+    let fixed = std::iter::from_fn(|| world.store.scrub(&mut pass).unwrap()).count();
+    let mut pass = world.store.begin_scrub();
+    (0..fixed - 1).for_each(|_| assert!(world.store.scrub(&mut pass).unwrap().is_some()));
     assert!((0..15).any(|_| {
         (0..8).for_each(|_| publish(&mut world, "filler"));
         world.checkpoint(u64::MAX);
         world.store.scrub(&mut pass).unwrap().is_none()
     }));
+}
+
+#[test]
+fn a_file_that_was_deleted_while_it_is_open_is_found() {
+    for (directory, name) in [("log", ".log"), ("", ".sst"), ("", "MANIFEST"), ("", "CURRENT")] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut world = TestReplica::open(dir.path());
+        publish(&mut world, "moved");
+        world.checkpoint(u64::MAX);
+        assert_eq!(scrub(&world.store), Ok(()));
+        for file in std::fs::read_dir(dir.path().join(directory)).unwrap().flatten() {
+            if file.file_name().to_string_lossy().contains(name) {
+                std::fs::remove_file(file.path()).unwrap();
+            }
+        }
+        assert!(scrub(&world.store).is_err_and(|error| error.is_corruption()), "{name}");
+    }
+}
+
+/// Returns the number of bytes that `work` reads from a block device.
+fn disk_reads(work: impl FnOnce()) -> u64 {
+    let total = || -> u64 {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+        counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok()).unwrap_or(0)
+    };
+    let before = total();
+    work();
+    total() - before
+}
+
+#[test]
+fn cached_data_is_read_from_the_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut world = TestReplica::open(dir.path());
+    (0..5).for_each(|_| publish(&mut world, "logged"));
+    // The control shows what this file system counts for an uncached megabyte.
+    let control = tempfile::tempfile().unwrap();
+    let mut bytes = vec![1; 1 << 20];
+    control.write_all_at(&bytes, 0).unwrap();
+    control.sync_all().unwrap();
+    rustix::fs::fadvise(&control, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    let uncached = disk_reads(|| control.read_exact_at(&mut bytes, 0).unwrap());
+    assert_eq!(scrub(&world.store), Ok(()));
+    assert!(disk_reads(|| scrub(&world.store).unwrap()) >= uncached.min(1 << 20));
 }
