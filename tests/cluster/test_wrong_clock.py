@@ -1,5 +1,7 @@
 """A node whose wall clock is far from the majority's neither leads nor expires messages."""
 
+import time
+from datetime import datetime
 from pathlib import Path
 
 import pytest
@@ -19,11 +21,11 @@ def set_clock(node, offset_s):
 
 
 @pytest.fixture
-def faked(binary, tmp_path):
+def faked(binary, tmp_path, request):
     library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
     if library is None:
         pytest.skip("needs libfaketime")
-    cluster = clusters.Cluster(binary, tmp_path)
+    cluster = clusters.Cluster(binary, tmp_path, getattr(request, "param", 3))
     for node in cluster.nodes:
         set_clock(node, 0)
         node.options = ["--shards", "3"]
@@ -76,3 +78,40 @@ def test_a_leader_whose_clock_jumps_ahead_expires_nothing_and_is_reported(faked)
     problems.reported(good, "clock_difference", f"s behind {good.name}")
     set_clock(wrong, 0)
     problems.cleared(good, "clock_difference")
+
+
+@pytest.mark.parametrize("faked", [1], indirect=True)
+def test_transient_queues_keep_their_intervals_across_clock_steps(faked):
+    (node,) = faked.nodes
+    client = amqp.Client(*node.address).login()
+    client.confirm_channel(1)
+    client.declare(1, "transient", exclusive=True, arguments=LIMITS)
+    client.declare(1, "durable", durable=True)
+
+    def step(offset_s):
+        def has_stepped():
+            lines = [line for line in node.log_path.read_text().splitlines() if "clock has stepped" in line]
+            times = [datetime.fromisoformat(line.split()[0]).timestamp() for line in lines]
+            return any(abs(logged - time.time() - offset_s) < DAY_S for logged in times)
+
+        # A shard logs the step only if its queues are open.
+        client.publish_confirmed(1, "", "durable", b"")
+        set_clock(node, offset_s)
+        eventually(has_stepped, "the node's clock has stepped")
+
+    def schedule(body, offset_s):
+        due = {"x-opt-delivery-time": int((time.time() + offset_s) * 1000)}
+        client.publish_confirmed(1, "", "transient", body, headers=due)
+
+    def delivered():
+        return eventually(lambda: client.get_all(1, "transient"), "a message is ready")
+
+    client.publish_confirmed(1, "", "transient", b"kept")
+    step(30 * DAY_S)
+    assert delivered() == [b"kept"]
+    schedule(b"soon", 30 * DAY_S + 2)
+    assert delivered() == [b"soon"]
+    step(-30 * DAY_S)
+    schedule(b"tomorrow", -29 * DAY_S)
+    schedule(b"soon", -30 * DAY_S + 2)
+    assert delivered() == [b"soon"]

@@ -28,6 +28,7 @@ mod store;
 mod stored_counts;
 mod stored_queue;
 mod wait_times;
+mod wall_offset;
 
 pub use config::{HomeConfig, LeaderConfig};
 pub use consumer_groups::{ConsumerGroups, GROUP_LEASE};
@@ -50,3 +51,4 @@ pub use store::MemoryStore;
 pub use stored_counts::stored_counts;
 pub use stored_queue::StoredQueue;
 pub use wait_times::WaitTimes;
+pub use wall_offset::WallOffset;

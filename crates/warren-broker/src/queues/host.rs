@@ -317,9 +317,10 @@ impl HostTask {
                     warn!(host = %self.host, "the wall clock has stepped; reopening the shard's queues");
                     break;
                 }
-                // Transient queues can neither reopen nor move, so they ignore a clock that the majority contradicts.
+                // Transient queues can neither reopen nor move, so their time continues. Only the delivery times that
+                // clients name, and the times that operators see, follow a clock that the majority does not contradict.
                 if self.peers.clock_verdict() == ClockVerdict::Plausible {
-                    self.clock = HostClock::new();
+                    self.machine.set_wall_offset(self.clock.accept_step());
                 }
             }
             match wakeup {

@@ -19,6 +19,7 @@ use super::{before, body_size};
 use crate::PositionSet;
 use crate::lane::{self, LaneId};
 use crate::read::detached;
+use crate::wall_offset::WallOffset;
 
 /// The base-2 logarithm of a bucket's width in milliseconds, which is about nine minutes. Bucket numbers have
 /// 15 bits, so they wrap around after 198 days. Of these, 50 days (the maximum delay) are in the future and
@@ -96,9 +97,32 @@ pub(crate) struct DelayedRead {
     pub(crate) max_bytes: u64,
 }
 
+/// The wall clock's offsets, each with the time from which it applies. A message keeps the offset that it was recorded
+/// under, because its due time selects its bucket.
+#[derive(Debug, Default)]
+pub(crate) struct OffsetHistory(Vec<(UnixMillis, WallOffset)>);
+
+impl OffsetHistory {
+    fn at(&self, time: UnixMillis) -> WallOffset {
+        self.0.iter().rfind(|(since, _)| *since <= time).map_or(WallOffset(0), |(_, offset)| *offset)
+    }
+
+    /// Like [`Delayed::due_at`], in the host's time.
+    pub(crate) fn due_at(&self, recorded: UnixMillis, message: &Message) -> UnixMillis {
+        let offset = self.at(recorded);
+        offset.to_host(Delayed::due_at(offset.to_wall(recorded), message))
+    }
+
+    /// Returns when a message leaves its bucket.
+    pub(crate) fn wake_at(&self, recorded: UnixMillis, message: &Message) -> UnixMillis {
+        self.due_at(recorded, message).min(UnixMillis(recorded.0.saturating_add(MAX_STAY_MS)))
+    }
+}
+
 /// A queue's messages that are not due yet.
 #[derive(Debug, Default)]
 pub(crate) struct Delayed {
+    pub(crate) offsets: OffsetHistory,
     buckets: BTreeMap<LaneId, Bucket>,
     /// The known due times, in order.
     due: BTreeSet<(UnixMillis, Position)>,
@@ -117,8 +141,11 @@ pub(crate) struct Delayed {
 }
 
 impl Delayed {
-    /// Returns the lane for a message with this due time.
-    pub(crate) fn lane(due: UnixMillis, now: UnixMillis) -> LaneId {
+    /// Returns the lane for a message with this due time, and remembers the offset that it was computed with.
+    pub(crate) fn choose_lane(&mut self, due: UnixMillis, now: UnixMillis, offset: WallOffset) -> LaneId {
+        if self.offsets.at(now) != offset {
+            self.offsets.0.push((now, offset));
+        }
         LaneId::bucket(due.0.min(now.0.saturating_add(MAX_STAY_MS)) >> BUCKET_WIDTH_BITS)
     }
 
@@ -129,11 +156,6 @@ impl Delayed {
             let delay = Properties::new(&message.properties).integer_header("x-delay");
             UnixMillis(recorded.0.saturating_add(delay.map_or(0, i64::unsigned_abs)))
         })
-    }
-
-    /// Returns when a message leaves its bucket.
-    pub(crate) fn wake_at(recorded: UnixMillis, message: &Message) -> UnixMillis {
-        Self::due_at(recorded, message).min(UnixMillis(recorded.0.saturating_add(MAX_STAY_MS)))
     }
 
     /// Returns the position that the bucket's next message gets once all proposed records are applied.
@@ -168,12 +190,13 @@ impl Delayed {
     /// Like [`Self::take`], for a message that was read from the store.
     pub(crate) fn take_stored(&mut self, stored: &StoredMessage) -> bool {
         let StoredMessage { position, time, message, .. } = stored;
-        self.is_applied(*position) && self.take(*position, Self::wake_at(*time, message), body_size(message))
+        self.is_applied(*position)
+            && self.take(*position, self.offsets.wake_at(*time, message), body_size(message))
     }
 
     /// Keeps a message from becoming due while an operator moves it. Returns false if it has left already.
     pub(super) fn withdraw(&mut self, stored: &StoredMessage) -> bool {
-        let entry = (Self::wake_at(stored.time, &stored.message), body_size(&stored.message));
+        let entry = (self.offsets.wake_at(stored.time, &stored.message), body_size(&stored.message));
         self.take_stored(stored) && self.withdrawn.insert(stored.position, entry).is_none()
     }
 
@@ -272,7 +295,7 @@ impl Delayed {
             bucket.times = DueTimes::Unknown;
             self.next_scan = self.next_scan.map(|at| at.min(UnixMillis(reads_at)));
         } else if matches!(bucket.times, DueTimes::Known) && !bucket.gone.contains(position) {
-            self.due.insert((Self::wake_at(recorded, message), position));
+            self.due.insert((self.offsets.wake_at(recorded, message), position));
         }
         self.live += 1;
         if self.has(position) {
@@ -373,9 +396,9 @@ impl Delayed {
             // Messages that were applied after the read have higher positions, and are read next.
             let all = seen.next() >= bucket.next || (end && bucket.scanned_to == bucket.next);
             bucket.times = if all { DueTimes::Known } else { DueTimes::Reading(seen) };
-            let times = messages
-                .iter()
-                .map(|stored| (Self::wake_at(stored.time, &stored.message), lane.position(stored.position)));
+            let times = messages.iter().map(|stored| {
+                (self.offsets.wake_at(stored.time, &stored.message), lane.position(stored.position))
+            });
             self.due.extend(times.filter(|(_, position)| !bucket.gone.contains(*position)));
             return Vec::new();
         }
@@ -383,7 +406,7 @@ impl Delayed {
             self.due.iter().take_while(|(at, _)| *at <= now).take(MAX_MESSAGES_PER_READ).last().copied();
         let mut due = Vec::new();
         for stored in messages {
-            let key = (Self::wake_at(stored.time, &stored.message), lane.position(stored.position));
+            let key = (self.offsets.wake_at(stored.time, &stored.message), lane.position(stored.position));
             if Some(key) <= last && self.due.contains(&key) {
                 let is_next = self.due.first() == Some(&key);
                 self.read_early.insert(key, if is_next { stored.message } else { detached(stored.message) });

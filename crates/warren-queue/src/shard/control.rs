@@ -8,7 +8,7 @@ use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 use super::HostLeader;
 use crate::QueueDirectory;
 use crate::lane::{self, LaneId};
-use crate::queue::{Delayed, stored_size};
+use crate::queue::stored_size;
 
 /// The result of a [`QueueControl`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -177,8 +177,10 @@ impl HostLeader {
     pub fn due_time(&self, id: QueueId, stored: &StoredMessage) -> Option<UnixMillis> {
         let queue = self.queues.get(&id)?;
         if LaneId::at(stored.position).is_bucket() {
-            let is_waiting = queue.inventory.scheduled()?.has(stored.position);
-            return is_waiting.then(|| Delayed::due_at(stored.time, &stored.message));
+            let delayed = queue.inventory.scheduled()?;
+            return delayed
+                .has(stored.position)
+                .then(|| delayed.offsets.due_at(stored.time, &stored.message));
         }
         queue.inventory.retries().until(stored.position)
     }

@@ -7,10 +7,17 @@ use warren_types::{Message, Overflow, Position, PositionRange, QueueId, UnixMill
 use super::HostLeader;
 use super::deduplication::{self, DueCheck};
 use crate::lane::{self, LaneId};
-use crate::queue::{Delayed, KeyOwner};
+use crate::queue::KeyOwner;
+use crate::wall_offset::WallOffset;
 use crate::{DeathReason, Output};
 
 impl HostLeader {
+    /// Sets the offset for the delivery times that arrive from now on. The host's time must advance before the next
+    /// input.
+    pub fn set_wall_offset(&mut self, offset: WallOffset) {
+        self.admission.wall_offset = offset;
+    }
+
     /// Requests reads of the queue's delayed messages that are due or soon will be.
     pub(super) fn load_delayed(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
@@ -53,10 +60,11 @@ impl HostLeader {
         let Some(delayed) = queue.inventory.scheduled_mut() else { return };
         for (position, message) in delayed.loaded(lane, messages, end, now) {
             let Some(queue) = self.queues.get_mut(&id) else { return };
-            match delivery_time(&message).filter(|due| *due > now) {
+            let wall_offset = self.admission.wall_offset;
+            match delivery_time(&message).map(|due| wall_offset.to_host(due)).filter(|due| *due > now) {
                 // The message is due later than any bucket reached when it was published.
                 Some(due) => {
-                    let to = Delayed::lane(due, now);
+                    let to = queue.inventory.scheduled_or_default().choose_lane(due, now, wall_offset);
                     queue.admit(to, &message, now);
                     let from = LaneId::at(position).of(id);
                     self.batcher.move_message(from, lane::stored(position), to.of(id), message, None);

@@ -13,8 +13,9 @@ use super::HostLeader;
 use super::deduplication::{self, KeyLookup};
 use crate::batcher::PublishExtras;
 use crate::lane::LaneId;
-use crate::queue::{Delayed, Queue};
+use crate::queue::Queue;
 use crate::session::leader::Sessions;
+use crate::wall_offset::WallOffset;
 use crate::{DeadLetter, DeathReason, Output, QueueDirectory};
 
 /// Maximum number of refused publishes being dead-lettered at a time; further ones are dropped.
@@ -27,11 +28,12 @@ pub(super) struct Admission {
     refused_in_flight: usize,
     has_message_keys: bool,
     should_retry: bool,
+    pub(super) wall_offset: WallOffset,
 }
 
 impl Admission {
     pub(super) fn new(has_message_keys: bool) -> Self {
-        Self { refused_in_flight: 0, has_message_keys, should_retry: false }
+        Self { refused_in_flight: 0, has_message_keys, should_retry: false, wall_offset: WallOffset(0) }
     }
 
     /// Whether any queue has had message keys. Records of other hosts need not be checked for them.
@@ -167,7 +169,10 @@ impl HostLeader {
         {
             return None;
         }
-        let scheduled_for = delivery_time(message).filter(|due| *due > now && !is_backlog);
+        let wall_offset = self.admission.wall_offset;
+        let scheduled_for = delivery_time(message)
+            .map(|due| wall_offset.to_host(due))
+            .filter(|due| *due > now && !is_backlog);
         // If the time passes before the record is written, `Delayed::due_at` would fall back to a leftover `x-delay`.
         if *delay_ms == 0
             && scheduled_for.is_some_and(|due| due.0 - now.0 < NEARLY_DUE_MS)
@@ -262,7 +267,7 @@ impl HostLeader {
                 return false;
             }
             let lane = match due {
-                Some(due) => Delayed::lane(due, now),
+                Some(due) => queue.inventory.scheduled_or_default().choose_lane(due, now, wall_offset),
                 None if is_backlog => queue.lane_for_backlog(message),
                 None if *is_redrive => queue.lane_for_redrive(message),
                 None => queue.lane_for(message),

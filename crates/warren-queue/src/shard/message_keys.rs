@@ -13,7 +13,7 @@ use super::HostLeader;
 use crate::PositionSet;
 use crate::batcher::INTERNAL_SESSION;
 use crate::lane::{self, LaneId};
-use crate::queue::{Delayed, KeyEntry, MessageStatus, Queue, SideChanges, stored_size};
+use crate::queue::{KeyEntry, MessageStatus, Queue, SideChanges, stored_size};
 
 /// What the publishes of one record have decided so far.
 #[derive(Default)]
@@ -189,7 +189,11 @@ impl HostLeader {
         };
         decisions.last.insert(stored, position);
         if let Some(hash) = hash {
-            let wake_at = if lane.is_bucket() { Delayed::wake_at(now, message) } else { UnixMillis(0) };
+            let wake_at = if lane.is_bucket() {
+                queue.inventory.scheduled_or_default().offsets.wake_at(now, message)
+            } else {
+                UnixMillis(0)
+            };
             let key = KeyEntry { hash, size: stored_size(message), wake_at };
             queue.message_keys.get_or_insert_default().add(position, key);
             decisions.queues.push(id);

@@ -49,6 +49,9 @@ impl HostTask {
                 detail.active_at = self.started_at.0;
             }
         }
+        for counts in queues.iter_mut().filter(|counts| counts.detail.active_at != 0) {
+            counts.detail.active_at = self.clock.offset().to_wall(UnixMillis(counts.detail.active_at)).0;
+        }
         if !reads.is_empty() {
             self.read_heads(reads);
         }
@@ -86,7 +89,9 @@ impl HostTask {
     fn time_at(&self, StoredAt { lane, position }: StoredAt) -> Option<UnixMillis> {
         match &self.backend {
             Backend::Raft { replica, .. } => replica.time_at(lane, position),
-            Backend::Memory(store) => store.time_at(lane, position),
+            Backend::Memory(store) => {
+                store.time_at(lane, position).map(|time| self.clock.offset().to_wall(time))
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use tokio::sync::oneshot;
 use tracing::debug;
+use warren_proto::shard::StoredMessage;
 use warren_raft::blocking;
 use warren_types::{Position, QueueId};
 
@@ -10,6 +11,9 @@ use crate::queues::inspection::{Chunk, HostTotals, Inspection, Uncommitted};
 
 impl HostTask {
     pub(super) fn inspect(&mut self, inspection: Inspection) {
+        // Messages leave the host with the wall clock's times, and return with them.
+        let offset = self.clock.offset();
+        let to_host = |stored: StoredMessage| StoredMessage { time: offset.to_host(stored.time), ..stored };
         match inspection {
             Inspection::Parts { queue, answer } => {
                 let counts = self.machine.counts(queue).unwrap_or_default();
@@ -22,6 +26,7 @@ impl HostTask {
                 let _gone = answer.send(self.machine.statuses(queue, &positions));
             }
             Inspection::Withdraw { queue, include_delayed, messages, answer } => {
+                let messages: Vec<_> = messages.into_iter().map(to_host).collect();
                 let withdrawn = if include_delayed {
                     self.machine.withdraw_delayed(self.clock.now(), queue, messages)
                 } else {
@@ -65,12 +70,15 @@ impl HostTask {
                 let _gone = answer.send(self.list_groups(queue, &query));
             }
             Inspection::DueTimes { queue, messages, answer } => {
-                let times = messages.iter().map(|message| self.machine.due_time(queue, message));
+                let times = messages
+                    .into_iter()
+                    .map(|message| Some(offset.to_wall(self.machine.due_time(queue, &to_host(message))?)));
                 let _gone = answer.send(times.collect());
             }
             Inspection::ActOnScheduled { queue, message, action, answer } => {
                 let (ticket, committed) = self.commit_ticket();
-                let result = self.machine.act_on_scheduled(self.clock.now(), queue, message, action, ticket);
+                let result =
+                    self.machine.act_on_scheduled(self.clock.now(), queue, to_host(message), action, ticket);
                 if !result {
                     self.removals.done(ticket);
                 }
@@ -109,7 +117,11 @@ impl HostTask {
     ) {
         match &self.backend {
             Backend::Memory(store) => {
-                let _gone = answer.send(store.load(part, after, max_messages, max_bytes));
+                let (mut messages, is_end) = store.load(part, after, max_messages, max_bytes);
+                for stored in &mut messages {
+                    stored.time = self.clock.offset().to_wall(stored.time);
+                }
+                let _gone = answer.send((messages, is_end));
             }
             Backend::Raft { replica, .. } => {
                 let (replica, loader) = (replica.clone(), std::sync::Arc::clone(&self.loader));

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use warren_queue::WallOffset;
 use warren_types::UnixMillis;
 
 use crate::clock;
@@ -13,23 +14,37 @@ use crate::clock;
 /// The difference between the two clocks that counts as a step. NTP slews both alike.
 const STEP_MIN_MS: u64 = 1000;
 
-/// The wall clock, without the steps that the host has not accepted.
+/// The wall clock, without its steps.
 #[derive(Clone, Copy)]
 pub(super) struct HostClock {
     /// Simultaneous readings of this clock and of the monotonic one.
     origin: (UnixMillis, Instant),
     /// The wall clock at the last check, unless it had stepped.
     checked: Option<UnixMillis>,
+    /// The sum of the accepted steps. After the first one, this clock is purely monotonic.
+    offset: Option<WallOffset>,
 }
 
 impl HostClock {
     pub(super) fn new() -> Self {
         let wall = clock::now();
-        Self { origin: (wall, Instant::now()), checked: Some(wall) }
+        Self { origin: (wall, Instant::now()), checked: Some(wall), offset: None }
     }
 
     pub(super) fn now(self) -> UnixMillis {
-        self.without_step(clock::now())
+        if self.offset.is_some() { self.extrapolate(Instant::now()) } else { self.without_step(clock::now()) }
+    }
+
+    pub(super) fn offset(self) -> WallOffset {
+        self.offset.unwrap_or_default()
+    }
+
+    /// Adds a detected step to the offset. This clock advances by a millisecond, which separates the times before the
+    /// step from those after it.
+    pub(super) fn accept_step(&mut self) -> WallOffset {
+        self.origin.0 = UnixMillis(self.origin.0.0.saturating_add(1));
+        let ahead_ms = clock::now().0.wrapping_sub(self.extrapolate(Instant::now()).0);
+        *self.offset.insert(WallOffset(ahead_ms.cast_signed()))
     }
 
     /// A step can also happen between two checks, which is where a busy host spends its time.
@@ -43,7 +58,9 @@ impl HostClock {
 
     /// Returns whether the wall clock has stepped away from this one, which then ignores it.
     pub(super) fn detect_step(&mut self, now: Instant) -> bool {
-        let check = |at| Some(clock::now()).filter(|wall| is_near(self.extrapolate(at), *wall));
+        let check = |at| {
+            Some(clock::now()).filter(|wall| is_near(self.offset().to_wall(self.extrapolate(at)), *wall))
+        };
         // The thread may have stalled between the first two readings.
         self.checked = check(now).or_else(|| check(Instant::now()));
         self.checked.is_none()
