@@ -301,3 +301,28 @@ def test_replicas_are_spread_over_zones(binary, tmp_path):
         assert {n["name"]: n["zone"] for n in cluster.ask("/api/nodes")} == zones
         for shard in cluster.shards():
             assert len({zones[member] for member in shard["members"]}) == 3, shard
+
+
+def test_a_node_reverted_to_before_the_cluster_grew_does_not_run_a_second_cluster(binary, tmp_path):
+    cluster = clusters.Cluster(binary, tmp_path, 1)
+    (first,) = cluster.nodes
+    first.options = ["--shards", "1"]
+    with cluster:
+        first.stop()
+        shutil.copytree(first.data_path, tmp_path / "snapshot")
+        first.start()
+        first.wait_ready()
+        cluster.add_node().wait_ready()
+        eventually(
+            lambda: all(len(shard["members"]) == 2 and shard["settled"] for shard in cluster.shards()),
+            "the shard has two voters",
+            60,
+        )
+        # The node reports its run to the peer before they exchange votes.
+        first.restart()
+        first.kill()
+        first.wipe()
+        (tmp_path / "snapshot").rename(first.data_path)
+        first.start()
+        assert first.process.wait(60) != 0
+        assert "it was the cluster's only voter" in first.log_tail()

@@ -22,7 +22,7 @@ use crate::blocking::blocking;
 use crate::context::Shared;
 use crate::election::failover::NO_NODE;
 use crate::group::Group;
-use crate::membership::replica_removal;
+use crate::membership::{change, replica_removal};
 use crate::soundness::floor::{self, Floor, NodeReport, ReplicaReport};
 use crate::soundness::state::Fence;
 use crate::soundness::{committed, witness};
@@ -39,10 +39,24 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut state = shared.soundness.state.subscribe();
     let recoveries = async {
         while state.wait_for(|state| state.stored.is_reverted).await.is_ok() {
+            if is_sole_voter(&shared) {
+                witness::save(&shared).await;
+                return shared.fail(
+                    "this node's disk was reverted to a time when it was the cluster's only voter, so it cannot catch \
+                     up; move its data directory to a safe place, and start it with an empty one",
+                );
+            }
             recover(&shared).await;
         }
     };
     shared.stop.run_until_cancelled(recoveries).await;
+}
+
+/// A sole voter has committed entries since its start, so it is no longer an earlier state of its cluster. It would
+/// keep confirming messages as a second cluster.
+fn is_sole_voter(shared: &Shared) -> bool {
+    let metadata = shared.groups.get(GroupId::METADATA);
+    metadata.is_some_and(|metadata| change::voters(&metadata).into_iter().eq([shared.options.node]))
 }
 
 async fn recover(shared: &Shared) {
