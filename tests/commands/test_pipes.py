@@ -72,6 +72,12 @@ def test_unread_messages_stay_and_use_up_no_delivery_attempt(sh, prefetch):
     assert sorted(map(int, read.split())) == [1, 2, 3, 4, 5, 6]
 
 
+def test_a_closed_stdout_takes_no_message_but_dev_null_does(sh):
+    sh("warren publish piped -b kept")
+    assert b"it is closed" in sh("warren consume piped -n 1 >&-", status=1)
+    sh("warren consume piped -n 1 >/dev/null")
+
+
 def test_head_takes_only_its_lines_and_ends_an_idle_consumer(sh):
     sh("warren publish piped -b -1; warren publish piped -b -2")
     assert {sh("warren consume piped | head -n 1") for _ in range(2)} == {b"-1\n", b"-2\n"}

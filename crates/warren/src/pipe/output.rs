@@ -3,12 +3,13 @@
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::FileTypeExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{OFlags, fcntl_getfl};
 use rustix::io::{ioctl_fionread, retry_on_intr};
 use serde_json::{Value, json};
 use warren_cli::{escaped, escaped_json};
@@ -42,6 +43,9 @@ pub(super) struct Output {
 impl Output {
     pub(super) fn stdout(format: Format) -> io::Result<Self> {
         let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        if replaces_closed_descriptor(&file)? {
+            return Err(io::Error::other("it is closed (to discard messages, redirect it with >/dev/null)"));
+        }
         Ok(Self {
             format,
             is_pipe: file.metadata()?.file_type().is_fifo(),
@@ -97,6 +101,14 @@ impl Output {
         }
         Ok(())
     }
+}
+
+/// Before `main`, Rust reopens a closed stdout as /dev/null in read-write mode. A shell's `>/dev/null` is write-only.
+fn replaces_closed_descriptor(file: &File) -> io::Result<bool> {
+    let own = file.metadata()?;
+    let is_null =
+        std::fs::metadata("/dev/null").is_ok_and(|null| (null.dev(), null.ino()) == (own.dev(), own.ino()));
+    Ok(is_null && fcntl_getfl(file)?.contains(OFlags::RDWR))
 }
 
 fn describe(Delivery { message, redelivered, .. }: &Delivery) -> Value {
