@@ -171,6 +171,30 @@ def test_a_scheduled_message_that_is_gone_is_reported(desk, node, channel, queue
     assert [message["state"] for message in stored(node, queue)] == ["delayed"]
 
 
+@pytest.mark.parametrize("action", ["Delete", "Deliver now", "Move"])
+def test_an_action_in_flight_spares_a_queue_that_is_declared_again(desk, node, channel, queue, action):
+    headers = {"x-opt-delivery-time": 4_000_000_000_000} if action == "Deliver now" else {}
+    properties, replacement = pika.BasicProperties(headers=headers), []
+    channel.basic_publish("", queue, b"listed", properties)
+    page = desk.open(f"queues/%2F/{queue}?tab=messages", queue)
+    page.get_by_label("select message").check()
+
+    def redeclare(route):
+        channel.queue_delete(queue)
+        channel.queue_declare(queue, durable=True)
+        channel.basic_publish("", queue, b"other", properties)
+        replacement.extend(stored(node, queue))
+        route.continue_()
+
+    page.route(re.compile(rf"{queue}/(move|messages/|scheduled/)"), redeclare)
+    press(page, "delete message" if action == "Delete" else action)
+    if action == "Move":
+        page.get_by_label("Destination queue").fill(queue)
+    submit(page, action, error="is gone")
+    page.unroute_all()
+    assert replacement and stored(node, queue) == replacement
+
+
 def test_upstreams_are_added_and_edited_without_showing_passwords(desk, node):
     address = f"127.0.0.1:{node.address[1]}"
     uri = f"amqp://ann:hunter2@{address}?password=hunter3"

@@ -9,12 +9,12 @@ use tokio::time::Instant;
 use warren_catalogue::{Catalogue, is_stream};
 use warren_proto::operate::{OperatorRequest, Refusal, Removal, Reply};
 use warren_types::groups::{GroupBy, GroupList, GroupQuery, GroupState, QueueControl, ScheduledAction};
-use warren_types::{AmqpError, QueueSpec, ReplyCode};
+use warren_types::{AmqpError, QueueId, QueueSpec, ReplyCode};
 
 use super::Operator;
 use super::admin::{AdminError, Groups};
 use super::clients::check_not_locked;
-use super::messages::unexpected;
+use super::messages::{check_id, unexpected};
 use crate::queues::internal::check_not_internal;
 
 /// How long a request is retried while the queue's leader is not ready for it, and the delay between attempts.
@@ -92,10 +92,12 @@ impl Groups for Operator {
         &self,
         vhost: &str,
         queue: &str,
+        id: Option<QueueId>,
         number: u64,
         action: ScheduledAction,
     ) -> Result<(), AdminError> {
         let spec = self.find_accessible(vhost, queue)?;
+        check_id(&spec, id)?;
         self.check_all_nodes_upgraded()?;
         let request = OperatorRequest::ActOnScheduled { queue: spec.id, number, action };
         match self.broker.ask_server(&spec, request).await? {

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use warren_catalogue::{Access, Destination, Resource};
 use warren_proto::operate::{Move, OperatorRequest, Reply};
-use warren_types::FieldTable;
+use warren_types::{FieldTable, QueueId, QueueSpec};
 
 use super::Operator;
 use super::admin::{
@@ -37,8 +37,15 @@ impl Messages for Operator {
         }
     }
 
-    async fn remove_message(&self, vhost: &str, queue: &str, number: u64) -> Result<Removal, AdminError> {
+    async fn remove_message(
+        &self,
+        vhost: &str,
+        queue: &str,
+        id: Option<QueueId>,
+        number: u64,
+    ) -> Result<Removal, AdminError> {
         let spec = self.find(vhost, queue)?;
+        check_id(&spec, id)?;
         check_not_locked(&spec)?;
         check_not_internal(vhost, queue)?;
         self.broker.check_admitting()?;
@@ -54,9 +61,11 @@ impl Messages for Operator {
         user: Option<&Principal>,
         vhost: &str,
         queue: &str,
+        id: Option<QueueId>,
         request: MoveRequest,
     ) -> Result<Moved, AdminError> {
         let spec = self.find(vhost, queue)?;
+        check_id(&spec, id)?;
         check_not_locked(&spec)?;
         check_not_internal(vhost, queue)?;
         self.broker.check_admitting()?;
@@ -125,6 +134,11 @@ impl Operator {
         }
         Ok(())
     }
+}
+
+/// Refuses a queue that was declared again after the caller listed its messages.
+pub(super) fn check_id(spec: &QueueSpec, expected: Option<QueueId>) -> Result<(), AdminError> {
+    if expected.is_none_or(|id| id == spec.id) { Ok(()) } else { Err(AdminError::NotFound) }
 }
 
 pub(super) fn unexpected(reply: &Reply) -> AdminError {

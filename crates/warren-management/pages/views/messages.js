@@ -3,7 +3,7 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { send } from "../core/api.js";
-import { actOn, browse, findAgain, goneError, payloadBytes } from "../core/browse.js";
+import { actOn, browse, findAgain, goneError, payloadBytes, sendToSameQueue } from "../core/browse.js";
 import { bytes, count, plural, time } from "../core/format.js";
 import { indent } from "../core/json.js";
 import { path } from "../core/route.js";
@@ -57,7 +57,7 @@ export const deliverNow = (queuePath, message) =>
     title: "Deliver this message now?",
     body: html`<p>The message becomes ready before its due time. Pauses and rate limits still apply.</p>`,
     action: "Deliver now",
-    run: () => actOn(message, () => send("POST", `${queuePath}/scheduled/${message.position}/deliver`, {})),
+    run: () => actOn(message, "POST", `${queuePath}/scheduled/${message.position}/deliver`),
     done: "Message is ready for delivery",
   });
 
@@ -202,7 +202,7 @@ export class Messages {
 
   /** @param {Message} message */
   async #delete(message) {
-    const run = () => actOn(message, () => send("DELETE", `${this.#path}/messages/${message.position}`));
+    const run = () => actOn(message, "DELETE", `${this.#path}/messages/${message.position}`);
     if (await openDialog({ title: `Delete message #${message.position}?`, action: "Delete", danger: true, run, done: "Message deleted" })) void this.#load();
   }
 
@@ -245,15 +245,17 @@ export class Messages {
       run: async (values) => {
         const to = target(values);
         const search = selected ? undefined : this.#filter.search || undefined;
+        /** @type {Message[]} */
         const found = [];
-        for (const message of selected ?? []) if (await findAgain(message)) found.push(message.position);
+        for (const message of selected ?? []) if (await findAgain(message)) found.push(message);
         const gone = (selected?.length ?? 0) - found.length;
         if (selected?.[0] && found.length === 0) throw gone === 1 ? goneError(selected[0]) : new Error("The selected messages are gone.");
-        const body = { positions: selected && found, search, copy, include_delayed: values.delayed === "on", ...(to === "to_origin" ? { to_origin: true } : { to }) };
+        const body = { positions: selected && found.map(({ position }) => position), search, copy, include_delayed: values.delayed === "on", ...(to === "to_origin" ? { to_origin: true } : { to }) };
         const sum = { moved: 0, held: 0, refused: 0, delayed: 0 };
         // The server moves one batch per request, and returns the position to continue from.
         for (let where = {}; ; ) {
-          const part = await send("POST", `${this.#path}/move`, { ...body, ...where });
+          const [route, batch] = [`${this.#path}/move`, { ...body, ...where }];
+          const part = await (found[0] ? sendToSameQueue(found[0], "POST", route, batch) : send("POST", route, batch));
           for (const key of /** @type {const} */ (["moved", "held", "refused"])) sum[key] += part[key];
           sum.delayed = copy ? 0 : part.delayed_left;
           if (part.next === null) break;

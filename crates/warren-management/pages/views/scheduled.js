@@ -2,7 +2,6 @@
 // The Scheduled tab of a queue: messages that are not due yet, which an operator can delete or deliver early.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { send } from "../core/api.js";
 import { actOn, browse } from "../core/browse.js";
 import { UNKNOWN, count, dueIn, escapeInvisible, plural, time } from "../core/format.js";
 import { errorMessage, openDialog } from "../ui/dialog.js";
@@ -90,7 +89,7 @@ export class Scheduled {
   /** @param {Message} message */
   #tools(message) {
     const { position } = message;
-    const remove = () => openDialog({ title: "Delete this scheduled message?", body: html`<p>The message is deleted permanently, and is not dead-lettered.</p>`, action: "Delete", danger: true, run: () => actOn(message, () => send("DELETE", `${this.#queuePath}/scheduled/${position}`)), done: "Message deleted" });
+    const remove = () => openDialog({ title: "Delete this scheduled message?", body: html`<p>The message is deleted permanently, and is not dead-lettered.</p>`, action: "Delete", danger: true, run: () => actOn(message, "DELETE", `${this.#queuePath}/scheduled/${position}`), done: "Message deleted" });
     /** @param {() => Promise<boolean>} action */
     const run = (action) => async () => {
       if (!(await action())) return;

@@ -86,6 +86,12 @@ pub(super) const SCHEDULED: &[QueryParameter] = &[
     ("truncate", "integer", "Maximum number of bytes to return of each body."),
 ];
 
+pub(super) const LISTED: &[QueryParameter] = &[(
+    "queue_id",
+    "integer",
+    "The `queue_id` of a listing. Fail if the queue has been declared again since.",
+)];
+
 pub(super) const GROUPS: &[QueryParameter] = &[
     ("sort", "string", "`ready` (the default), `unacked` or `age`. The highest value comes first."),
     ("count", "integer", "Maximum number of groups: 100 by default, at most 1,000."),

@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use axum::body::Bytes;
 use warren_broker::admin::{AdminError, Groups};
+use warren_types::QueueId;
 use warren_types::groups::{GroupBy, GroupList, GroupQuery, QueueControl, ScheduledAction};
 
 use super::FakeBroker;
@@ -39,6 +40,7 @@ impl Groups for FakeBroker {
         &self,
         vhost: &str,
         queue: &str,
+        _: Option<QueueId>,
         number: u64,
         action: ScheduledAction,
     ) -> Result<(), AdminError> {

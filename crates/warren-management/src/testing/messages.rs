@@ -6,7 +6,7 @@ use warren_broker::admin::{
     AdminError, BindingInfo, Browse, Browsed, BrowsedMessage, MessageState, Messages, MoveRequest, Moved,
     Removal, RouteInfo,
 };
-use warren_types::{AmqpError, FieldTable, Message, ReplyCode, ShortStr, UnixMillis};
+use warren_types::{AmqpError, FieldTable, Message, QueueId, ReplyCode, ShortStr, UnixMillis};
 
 use super::FakeBroker;
 
@@ -38,7 +38,13 @@ impl Messages for FakeBroker {
         Ok(Browsed { messages, next: Some(4), searched: 3 })
     }
 
-    async fn remove_message(&self, vhost: &str, queue: &str, number: u64) -> Result<Removal, AdminError> {
+    async fn remove_message(
+        &self,
+        vhost: &str,
+        queue: &str,
+        _: Option<QueueId>,
+        number: u64,
+    ) -> Result<Removal, AdminError> {
         self.record_change(format!("remove {vhost} {queue} {number}"));
         Ok(match number {
             1 => Removal::Done,
@@ -52,6 +58,7 @@ impl Messages for FakeBroker {
         user: Option<&Principal>,
         vhost: &str,
         queue: &str,
+        _: Option<QueueId>,
         request: MoveRequest,
     ) -> Result<Moved, AdminError> {
         let user = user.map(Principal::name).unwrap_or_default();

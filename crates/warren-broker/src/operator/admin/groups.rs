@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use warren_types::QueueId;
 use warren_types::groups::{GroupBy, GroupList, GroupQuery, QueueControl, ScheduledAction};
 
 use super::AdminError;
@@ -30,11 +31,12 @@ pub trait Groups: Send + Sync {
     /// Removes a queue's scheduled messages, and returns their number.
     async fn purge_scheduled(&self, vhost: &str, queue: &str) -> Result<u64, AdminError>;
     /// Deletes a delayed message or makes it ready. Fails with [`AdminError::NotFound`] if the message is no
-    /// longer delayed.
+    /// longer delayed, or if `id` is not the queue's.
     async fn act_on_scheduled(
         &self,
         vhost: &str,
         queue: &str,
+        id: Option<QueueId>,
         number: u64,
         action: ScheduledAction,
     ) -> Result<(), AdminError>;

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 pub use warren_proto::operate::{Browse, Browsed, BrowsedMessage, MessageState, MoveTo, Moved, Removal};
-use warren_types::{FieldTable, UnixMillis};
+use warren_types::{FieldTable, QueueId, UnixMillis};
 
 use super::{AdminError, BindingInfo};
 use crate::access::Principal;
@@ -36,19 +36,27 @@ pub struct RouteInfo {
 }
 
 /// The operator interface for individual messages. The caller must have checked the user's read permission on the
-/// queue.
+/// queue. Positions restart in a queue that is declared again, so a method with an `id` fails with
+/// [`AdminError::NotFound`] if the queue has another one.
 #[async_trait]
 pub trait Messages: Send + Sync {
     /// Reads a queue's messages without changing them. The method sets [`Browse::queue`] itself.
     async fn look(&self, vhost: &str, queue: &str, look: Browse) -> Result<Browsed, AdminError>;
     /// Deletes one ready message.
-    async fn remove_message(&self, vhost: &str, queue: &str, number: u64) -> Result<Removal, AdminError>;
+    async fn remove_message(
+        &self,
+        vhost: &str,
+        queue: &str,
+        id: Option<QueueId>,
+        number: u64,
+    ) -> Result<Removal, AdminError>;
     /// Moves messages. The user needs write permission on the destination.
     async fn move_messages(
         &self,
         user: Option<&Principal>,
         vhost: &str,
         queue: &str,
+        id: Option<QueueId>,
         request: MoveRequest,
     ) -> Result<Moved, AdminError>;
     /// Explains how a message with this key and these headers would be routed.

@@ -50,7 +50,7 @@ impl ApiRequest<'_> {
         action: ScheduledAction,
     ) -> Result<Reply, ApiError> {
         let number = number.parse().map_err(|_| ApiError::ObjectNotFound)?;
-        self.admin.act_on_scheduled(vhost, queue, number, action).await?;
+        self.admin.act_on_scheduled(vhost, queue, self.queue_id()?, number, action).await?;
         Ok(Reply::NoContent)
     }
 
@@ -88,7 +88,7 @@ impl ApiRequest<'_> {
     ) -> Result<Reply, ApiError> {
         self.require_declared_queue(vhost, queue)?;
         let number = number.parse().map_err(|_| ApiError::ObjectNotFound)?;
-        match self.admin.remove_message(vhost, queue, number).await? {
+        match self.admin.remove_message(vhost, queue, self.queue_id()?, number).await? {
             Removal::Done => Ok(Reply::NoContent),
             Removal::Held => {
                 Err(ApiError::Conflict(format!("message {number} has been delivered to a consumer")))
@@ -141,7 +141,7 @@ impl ApiRequest<'_> {
             to,
         };
         let user = (!self.caller.is_operator).then(|| self.caller.principal());
-        let moved = self.admin.move_messages(user.as_ref(), vhost, queue, request).await;
+        let moved = self.admin.move_messages(user.as_ref(), vhost, queue, self.queue_id()?, request).await;
         let moved = moved.map_err(|error| ApiError::from_put_error(error, "queue_not_found"))?;
         let Moved { moved, held, refused, left, delayed_left, next, until } = moved;
         Ok(Reply::document(&MoveResult { moved, held, refused, left, delayed_left, next, until: until.0 }))
@@ -161,6 +161,10 @@ impl ApiRequest<'_> {
             path: route.path.iter().map(describe_route).collect(),
             queues: route.queues,
         }))
+    }
+
+    fn queue_id(&self) -> Result<Option<QueueId>, ApiError> {
+        Ok(self.query_number("queue_id")?.map(QueueId))
     }
 
     fn require_declared_queue(&self, vhost: &str, queue: &str) -> Result<(), ApiError> {

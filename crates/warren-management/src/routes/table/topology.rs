@@ -52,9 +52,10 @@ pub(super) static ROUTES: &[Route] = routes! {
         -> Object(BrowseResult) => call!(|api, vhost, queue| api.browse(vhost, queue).await);
     /// Delete a message
     DELETE "/api/warren/queues/{vhost}/{queue}/messages/{position}" [Management, Vhost, Messages] Ignored Data
-        -> NoContent => call!(|api, vhost, queue, position| api.remove_message(vhost, queue, position).await);
+        ?LISTED -> NoContent
+        => call!(|api, vhost, queue, position| api.remove_message(vhost, queue, position).await);
     /// Move or copy messages; requires write permission on the target
-    POST "/api/warren/queues/{vhost}/{queue}/move" [Management, Vhost, Messages] Json(MoveRequest) Data
+    POST "/api/warren/queues/{vhost}/{queue}/move" [Management, Vhost, Messages] Json(MoveRequest) Data ?LISTED
         -> Object(MoveResult) => call!(|api, vhost, queue| api.move_messages(vhost, queue).await);
     /// Purge a queue, optionally with its scheduled messages
     POST "/api/warren/queues/{vhost}/{queue}/purge" [Management, Vhost, Purge] Json(PurgeRequest) Audited
@@ -93,12 +94,12 @@ pub(super) static ROUTES: &[Route] = routes! {
         -> Object(BrowseResult) => call!(|api, vhost, queue| api.scheduled(vhost, queue).await);
     /// Delete a message that is scheduled or waits for a retry
     DELETE "/api/queues/{vhost}/{queue}/scheduled/{position}" [Management, Vhost, Purge] Ignored Audited
-        -> NoContent => call!(|api, vhost, queue, position| {
+        ?LISTED -> NoContent => call!(|api, vhost, queue, position| {
             api.act_on_scheduled(vhost, queue, position, ScheduledAction::Delete).await
         });
     /// Make a message ready that is scheduled or waits for a retry
     POST "/api/queues/{vhost}/{queue}/scheduled/{position}/deliver" [Management, Vhost, Purge] Ignored Audited
-        -> NoContent => call!(|api, vhost, queue, position| {
+        ?LISTED -> NoContent => call!(|api, vhost, queue, position| {
             api.act_on_scheduled(vhost, queue, position, ScheduledAction::DeliverNow).await
         });
 
