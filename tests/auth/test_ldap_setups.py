@@ -6,7 +6,8 @@ import ssl
 
 import pika
 import pytest
-from kit import ldap
+from kit import amqp10, ldap
+from kit.amqp10_codec import message
 from kit.certificates import Authority
 from kit.cluster import free_port
 from kit.http import http
@@ -98,6 +99,34 @@ def test_a_bind_is_repeated_only_if_the_server_was_busy(start, slapd):
         first.faults = second.faults = {b"unanswered": None, b"busy": ldap.result(0x61, 51)}
         assert [log_in(node, "alice", secret) for secret in ("unanswered", "busy")] == [403, 403]
         assert sorted(first.injected + second.injected) == [b"busy", b"busy", b"unanswered"]
+
+
+@not_on_rabbitmq("RabbitMQ does not confirm grants")
+def test_without_a_bound_connection_only_the_publishers_of_disabled_accounts_stop(start, slapd):
+    query = f'auth_ldap.queries.resource_access = {{exists, "cn=board,{GROUPS}"}}\n'
+    diagnostics = {"alice": b"", "bob": b"AcceptSecurityContext error, data 533, v4563", "carol": b""}
+    with ldap.Proxy(slapd) as proxy:
+        node = start(LDAP_FIRST, lookup("uid"), service_account("dn_lookup_bind"), query, port=proxy.port)
+        sessions = [amqp10.Connection(node.address).login(one, password(one)).session() for one in diagnostics]
+        senders = [session.sender("/exchanges/amq.match") for session in sessions]
+        for user, diagnostic in diagnostics.items():
+            proxy.faults[password(user).encode()] = ldap.result(0x61, 49, diagnostic)
+        proxy.faults[b"uid=carol"] = ldap.result(0x65, 32)
+        proxy.disconnect()
+
+        def is_unconfirmed():
+            senders[0].publish(message(b""))
+            return "password is no longer valid" in node.log_path.read_text()
+
+        def await_end(session, sender):
+            eventually(lambda: (sender.send(message(b"")), session.ended(0.5))[1], "the publisher is revoked")
+
+        eventually(is_unconfirmed, "a confirmation fails")
+        await_end(sessions[1], senders[1])
+        await_end(sessions[2], senders[2])
+        assert senders[0].publish(message(b""))
+        assert proxy.injected.count(password("alice").encode()) == 1
+        assert b"uid=carol" in proxy.injected
 
 
 def test_internal_authorization_needs_the_user_in_the_database(start):

@@ -18,6 +18,11 @@ const MARKERS: [Marker; 3] = [
     ("pwdAccountLockedTime", |value| value == PERMANENT_LOCK),
 ];
 
+/// Returns whether Active Directory has refused a bind because the account is missing, disabled or expired.
+pub(super) fn reports_disabled(diagnostic: &str) -> bool {
+    ["data 525,", "data 533,", "data 701,"].iter().any(|code| diagnostic.contains(code))
+}
+
 /// Returns whether the entry is visible, or `None` if the search fails.
 pub(super) async fn has_entry(directory: &mut impl Directory, dn: &str) -> Option<bool> {
     match directory.search(read(dn, None)).await {

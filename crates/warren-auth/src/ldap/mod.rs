@@ -216,7 +216,7 @@ impl RemoteRules for UserRules {
         drop(session);
         // The password has changed while a publisher was idle.
         if decision.is_err() && self.login.is_refused() && self.login.has_published(check) {
-            return self.confirm(check, tags, origin).await;
+            return self.confirm(check, tags, origin).await.or(decision);
         }
         decision
     }
@@ -231,15 +231,40 @@ impl RemoteRules for UserRules {
             .map_err(|_| Refusal::Fault("timed out waiting for the user's LDAP connection".into()))?;
         let mut session = pool.session(&self.name);
         session.search_as(Searcher::BoundUser(&self.login));
-        let rule = self.decide(check, origin, &mut session).await?;
+        let decision = self.decide(check, origin, &mut session).await;
+        if decision.is_err() && !session.is_bound_as_user() && self.login.may_have_changed() {
+            drop(session);
+            return Err(self.without_password().await);
+        }
+        let rule = decision?;
         if session.is_bound_as_user() && self.login.is_disabled(&mut session, &self.dn).await {
-            return Err(Refusal::Denied(format!("the account {:?} has been disabled or deleted", self.dn)));
+            return Err(self.disabled());
         }
         Ok(rule)
     }
 }
 
 impl UserRules {
+    /// Returns the outcome of a confirmation that cannot search as the user. A fault lets running publishers continue.
+    async fn without_password(&self) -> Refusal {
+        if let Some(Lookup { bind: Some(account), .. }) = &self.settings.lookup {
+            let mut session = self.settings.pool.session(&self.name);
+            session.search_as(Searcher::Service(account));
+            if account_status::is_disabled(&mut session, &self.dn).await {
+                return self.disabled();
+            }
+        }
+        Refusal::Fault(format!(
+            "failed to confirm the permissions of {:?}, whose password is no longer valid; \
+             set auth_ldap.other_bind to a service account",
+            self.dn
+        ))
+    }
+
+    fn disabled(&self) -> Refusal {
+        Refusal::Denied(format!("the account {:?} has been disabled or deleted", self.dn))
+    }
+
     async fn decide(
         &self,
         check: &Check<'_>,
@@ -263,7 +288,7 @@ impl UserRules {
             Err(Failure::Undefined(reason)) => {
                 Err(Refusal::Denied(format!("{key}: {query} is undefined: {reason}")))
             }
-            // The user has been deleted or disabled, or has a new password. A fault would keep earlier grants alive.
+            // The user has been deleted or disabled, or has a new password.
             Err(Failure::BindRefused(reason)) if settings.other_bind.is_none() => {
                 Err(Refusal::Denied(reason))
             }

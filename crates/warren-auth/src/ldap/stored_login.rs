@@ -82,6 +82,11 @@ impl StoredLogin {
         self.status.lock().is_err()
     }
 
+    /// Returns whether the server has refused the password without reporting a disabled account.
+    pub(super) fn may_have_changed(&self) -> bool {
+        self.status.lock().as_ref().is_err_and(|refusal| !account_status::reports_disabled(&refusal.text))
+    }
+
     pub(super) fn has_published(&self, check: &Check<'_>) -> bool {
         published_exchange(check).is_some_and(|exchange| self.exchanges.lock().contains(&exchange))
     }
