@@ -5,6 +5,7 @@ Each user may use the vhost `team`, and there the names and routing keys that st
 
 import base64
 import itertools
+import json
 import re
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
@@ -161,9 +162,9 @@ def test_every_route_admits_exactly_its_users(site, kind, tag):
     assert wrong == []
 
 
-def declare(site, vhost, prefix="own"):
+def declare(site, vhost, name=None):
     """Declares a topic exchange, and a queue of the same name that receives all of its messages."""
-    name = unique(prefix)
+    name = name or unique("own")
     must(site, "PUT", f"/exchanges/{vhost}/{name}", {"type": "topic", "durable": True})
     must(site, "PUT", f"/queues/{vhost}/{name}", {"durable": True})
     must(site, "POST", f"/bindings/{vhost}/e/{name}/q/{name}", {"routing_key": "#"})
@@ -254,6 +255,25 @@ def test_a_shovel_needs_and_gets_its_owners_permissions(site, kind, tag):
     must(site, "DELETE", path)
 
 
+def test_an_idle_shovel_stops_when_the_backend_denies_its_source(site):
+    source, target, denied = declare(site, "team"), declare(site, "team"), set()
+
+    def check(_, parameters):
+        return "deny" if (parameters.get("name"), parameters.get("permission")) in denied else "allow"
+
+    def is_refused():
+        return f"read access to queue '{source}'" in json.dumps(must(site, "GET", "/shovels/team"))
+
+    user = f"{site.service.add_user(unique('user'), PASSWORD, 'policymaker', check)}:{PASSWORD}"
+    path = f"/parameters/shovel/team/{source}"
+    must(site, "PUT", path, {"value": shovel(source, target) | {"reconnect-delay": 1}}, user)
+    await_forwarding(site, ("team", source), ("team", target))
+    denied.add((source, "read"))
+    call(site, "DELETE", "/warren/auth-cache")
+    eventually(is_refused, "the shovel stops", 90)
+    must(site, "DELETE", path)
+
+
 def test_an_export_keeps_a_links_permissions_and_an_import_cannot_widen_them(site):
     user, source, target = login(site, "token", "administrator"), declare(site, "team"), declare(site, "team")
     path = f"/parameters/shovel/team/{source}"
@@ -282,10 +302,11 @@ def test_an_export_keeps_a_links_permissions_and_an_import_cannot_widen_them(sit
 def test_federation_needs_no_internal_user_and_stays_within_its_owners_permissions(site):
     vhost = unique("downstream")
     must(site, "PUT", f"/vhosts/{vhost}", {})
-    source, forbidden = declare(site, "foreign"), declare(site, vhost)
+    source, forbidden = declare(site, "foreign"), unique("own")
     upstream = {"value": {"uri": "amqp:///foreign", "exchange": source}}
     must(site, "PUT", f"/parameters/federation-upstream/{vhost}/up", upstream, all_except(site, forbidden))
     later = declare(site, vhost)
+    declare(site, vhost, forbidden)
     policy = {"pattern": "^own", "apply-to": "exchanges", "definition": {"federation-upstream": "up"}}
     must(site, "PUT", f"/policies/{vhost}/federate", policy)
     await_forwarding(site, ("foreign", source), (vhost, later))

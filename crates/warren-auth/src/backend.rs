@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use async_trait::async_trait;
 
-use crate::check::{Check, Decision, Refusal};
+use crate::check::{Check, Decision, Refusal, Wildcards};
 
 /// What is known about a client besides its credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -77,6 +77,9 @@ pub trait LocalRules: Send + Sync {
     /// # Errors
     /// Returns the reason for a refusal.
     fn check(&self, check: &Check<'_>, origin: &Origin) -> Decision<'_>;
+
+    /// Returns whether the rules certainly grant a check for all values of `wildcards`.
+    fn allows_all(&self, check: &Check<'_>, wildcards: Wildcards) -> bool;
 }
 
 /// Permissions that a server decides.
@@ -90,6 +93,19 @@ pub trait RemoteRules: Send + Sync {
     async fn confirm(&self, check: &Check<'_>, tags: &[String], origin: &Origin) -> Decision<'static> {
         self.check(check, tags, origin).await
     }
+
+    /// Returns the argument of [`Backend::resume`], or `None` if checks need the user's password.
+    fn account(&self) -> Option<&str>;
+
+    /// Returns whether the rules certainly grant a check for all values of the wildcards. Cancel safe.
+    async fn allows_all(
+        &self,
+        _check: &Check<'_>,
+        _wildcards: Wildcards,
+        _origin: &Origin,
+    ) -> Result<bool, Refusal> {
+        Ok(false)
+    }
 }
 
 /// An external source of users and permissions.
@@ -101,5 +117,10 @@ pub trait Backend: Send + Sync {
     /// Looks up the tags and permissions of a user that another backend has authenticated.
     async fn authorize(&self, user: &str, login: Login<'_>) -> Result<Account, Refusal> {
         self.authenticate(Login { user, password: None, origin: login.origin }).await
+    }
+
+    /// Returns the rules of a user who has logged in earlier, or `None` if they need the user's password or token.
+    fn resume(&self, _user: &str, _account: &str) -> Option<Arc<dyn RemoteRules>> {
+        None
     }
 }

@@ -143,7 +143,7 @@ impl Backends {
         }
     }
 
-    fn members(&self, chain: Chain) -> impl Iterator<Item = &Member> {
+    pub(crate) fn members(&self, chain: Chain) -> impl Iterator<Item = &Member> {
         let entries = self.entries(chain).iter();
         entries.flat_map(|entry| std::iter::once(&entry.authentication).chain(&entry.authorization))
     }

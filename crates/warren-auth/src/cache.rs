@@ -14,7 +14,7 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use crate::backend::{Account, Backend, Login, Origin, RemoteRules, Rules};
-use crate::check::{Check, Decision, Refusal, Target};
+use crate::check::{Check, Decision, Refusal, Target, Wildcards};
 use crate::keys::Keys;
 
 const DEFAULT_TTL_MS: u64 = 15_000;
@@ -148,10 +148,14 @@ impl Cached {
         let is_kept = |account: &Account| matches!(account.rules, Rules::Remote(_));
         let mut account = self.cache.get(&self.cache.accounts, key, is_kept, request).await?;
         if let Rules::Remote(rules) = account.rules {
-            let (cache, user) = (Arc::clone(&self.cache), account.name.clone());
-            account.rules = Rules::Remote(Arc::new(CachedRules { backend: self.name, user, rules, cache }));
+            account.rules = Rules::Remote(self.wrap(&account.name, rules));
         }
         Ok(account)
+    }
+
+    fn wrap(&self, user: &str, rules: Arc<dyn RemoteRules>) -> Arc<dyn RemoteRules> {
+        let (cache, user) = (Arc::clone(&self.cache), user.to_owned());
+        Arc::new(CachedRules { backend: self.name, user, rules, cache })
     }
 }
 
@@ -163,6 +167,10 @@ impl Backend for Cached {
 
     async fn authorize(&self, user: &str, login: Login<'_>) -> Result<Account, Refusal> {
         self.account(Some(user), login).await
+    }
+
+    fn resume(&self, user: &str, account: &str) -> Option<Arc<dyn RemoteRules>> {
+        self.backend.resume(user, account).map(|rules| self.wrap(user, rules))
     }
 }
 
@@ -182,6 +190,19 @@ impl RemoteRules for CachedRules {
     async fn confirm(&self, check: &Check<'_>, tags: &[String], origin: &Origin) -> Decision<'static> {
         self.decide(check, tags, origin, self.rules.confirm(check, tags, origin)).await
     }
+
+    fn account(&self) -> Option<&str> {
+        self.rules.account()
+    }
+
+    async fn allows_all(
+        &self,
+        check: &Check<'_>,
+        wildcards: Wildcards,
+        origin: &Origin,
+    ) -> Result<bool, Refusal> {
+        self.rules.allows_all(check, wildcards, origin).await
+    }
 }
 
 impl CachedRules {
@@ -194,7 +215,8 @@ impl CachedRules {
     ) -> Decision<'static> {
         // Backends see the client's address only in checks of the virtual host.
         let address = (check.target == Target::Vhost).then_some(origin.address);
-        let key = self.cache.key((self.backend, &self.user, check, tags, address, &origin.client_id));
+        let user = (&self.user, self.rules.account());
+        let key = self.cache.key((self.backend, user, check, tags, address, &origin.client_id));
         let request = async { request.await.map(String::from) };
         self.cache.get(&self.cache.decisions, key, |_| true, request).await.map(Into::into)
     }

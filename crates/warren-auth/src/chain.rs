@@ -115,7 +115,7 @@ pub struct Identity {
     pub is_internal: bool,
     /// Whether the credentials are a token, which the client can renew.
     pub has_token: bool,
-    entry: Arc<Entry>,
+    pub(crate) entry: Arc<Entry>,
 }
 
 /// What one backend has decided about a login.

@@ -142,6 +142,20 @@ impl fmt::Display for Check<'_> {
     }
 }
 
+/// The parts of a check whose values are samples that stand for every value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Wildcards {
+    /// The name of the queue or exchange.
+    pub name: bool,
+    /// The routing key.
+    pub routing_key: bool,
+}
+
+/// Returns whether a regular expression is `.*`, with or without anchors.
+pub(crate) fn is_match_all(regex: &[u8]) -> bool {
+    matches!(regex, b".*" | b"^.*" | b".*$" | b"^.*$")
+}
+
 /// Why a backend did not accept a login or a check. The texts are logged, so they never contain a password, a
 /// token or a URL with a query.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -118,6 +118,10 @@ impl Backend for HttpBackend {
     async fn authorize(&self, user: &str, login: Login<'_>) -> Result<Account, Refusal> {
         Ok(Account { tags: Vec::new(), ..self.authenticate(Login { user, ..login }).await? })
     }
+
+    fn resume(&self, user: &str, _: &str) -> Option<Arc<dyn RemoteRules>> {
+        Some(Arc::new(UserRules { service: Arc::clone(&self.0), user: user.to_owned() }))
+    }
 }
 
 struct UserRules {
@@ -167,6 +171,10 @@ impl RemoteRules for UserRules {
             }
             Verdict::Deny { reason } => Err(endpoint.denial(&reason)),
         }
+    }
+
+    fn account(&self) -> Option<&str> {
+        Some(&self.user)
     }
 }
 

@@ -1,11 +1,11 @@
 //! Asks an external user's backend about sets of names.
 //!
 //! A backend decides one name at a time. A set is therefore checked with the names that exist, and with sample names that
-//! stand for future ones.
+//! stand for future ones. Samples miss the entries of a deny list, so a link also needs `Principal::may_extend`.
 
 use warren_broker::access::{Grant, Names, is_backend_fault};
 use warren_broker::admin::{Admin, AdminError, is_internal_queue};
-use warren_broker::auth::{Check, Permission, ResourceKind};
+use warren_broker::auth::{Check, Permission, ResourceKind, Wildcards};
 use warren_broker::interfaces::links::Need;
 
 use crate::external::External;
@@ -46,18 +46,25 @@ impl External {
             Permission::Configure | Permission::Read => ResourceKind::Queue,
         };
         let wanted = Grant::new(vhost, permission, kind, Names::ALL);
+        let names = [samples(&wanted.names), existing_names(admin, &wanted)].concat();
         self.enters(admin, vhost).await
-            && self.allowed_part(admin, &wanted).await.is_ok_and(|part| part == [Names::ALL])
+            && self.allows(admin, &wanted, &names, Wildcards::default()).await == Ok(true)
     }
 
     async fn allowed_part(&self, admin: &dyn Admin, wanted: &Grant) -> Result<Vec<Names>, String> {
-        let allows_samples = self.allows(admin, wanted, &samples(&wanted.names)).await?;
+        let routing_key = matches!(wanted.routing_keys, Some(Names::AllExcept(_)));
+        // The names with a prefix are generated, and belong to the link itself.
+        let all = Wildcards { name: matches!(wanted.names, Names::AllExcept(_)), routing_key };
+        let keys = Wildcards { name: false, routing_key };
+        let allows_samples = self.allows(admin, wanted, &samples(&wanted.names), all).await?;
         let Names::AllExcept(excluded) = &wanted.names else {
             return Ok(if allows_samples { vec![wanted.names.clone()] } else { Vec::new() });
         };
         let (mut allowed, mut refused) = (Vec::new(), excluded.clone());
         for name in existing_names(admin, wanted) {
-            if !excluded.contains(&name) && self.allows(admin, wanted, std::slice::from_ref(&name)).await? {
+            if !excluded.contains(&name)
+                && self.allows(admin, wanted, std::slice::from_ref(&name), keys).await?
+            {
                 allowed.push(Names::Exact(name));
             } else {
                 refused.push(name);
@@ -67,7 +74,13 @@ impl External {
     }
 
     /// Returns whether the user has the permission of `wanted` on all of these names.
-    async fn allows(&self, admin: &dyn Admin, wanted: &Grant, names: &[String]) -> Result<bool, String> {
+    async fn allows(
+        &self,
+        admin: &dyn Admin,
+        wanted: &Grant,
+        names: &[String],
+        wildcards: Wildcards,
+    ) -> Result<bool, String> {
         let Grant { vhost, permission, kind, routing_keys, .. } = wanted;
         let (keys, mut checks) = (routing_keys.as_ref().map(samples), Vec::new());
         for name in names {
@@ -83,7 +96,10 @@ impl External {
                 return Ok(false);
             }
         }
-        Ok(true)
+        match checks.first().filter(|_| wildcards != Wildcards::default()) {
+            Some(check) => self.principal.may_extend(check, wildcards).await.map_err(failure),
+            None => Ok(true),
+        }
     }
 
     /// A backend's failure is an error, because a link would store a denial permanently.
@@ -91,9 +107,13 @@ impl External {
         match admin.authorize(&self.principal, check).await {
             Ok(()) => Ok(true),
             Err(AdminError::Refused(error)) if !is_backend_fault(&error) => Ok(false),
-            Err(error) => Err(format!("failed to check the link's permissions: {error}")),
+            Err(error) => Err(failure(error)),
         }
     }
+}
+
+fn failure(error: impl std::fmt::Display) -> String {
+    format!("failed to check the link's permissions: {error}")
 }
 
 fn samples(names: &Names) -> Vec<String> {

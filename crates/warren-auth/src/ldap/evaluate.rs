@@ -8,7 +8,8 @@ use ldap3::Scope;
 
 use super::directory::{ANY_ENTRY, Directory, Entry, Failure, Search, equality};
 use super::query::{self, Branch, Kind, Pattern, Query, Value};
-use super::template::{Variables, normalize_dn};
+use super::template::{Template, Variables, normalize_dn};
+use crate::check::{Wildcards, is_match_all};
 
 /// The maximum number of groups that one `in_group_nested` query visits.
 const GROUPS_MAX: usize = 10_000;
@@ -26,11 +27,19 @@ pub(super) struct Evaluator<'a> {
     pub(super) variables: Variables<'a>,
     /// Where `in_group_nested` searches for groups.
     pub(super) group_base: Option<&'a str>,
+    /// A subquery that reads one of these is undefined, so any other result holds for all of their values.
+    pub(super) wildcards: Wildcards,
 }
 
 impl Evaluator<'_> {
     pub(super) fn evaluate<'s, 'q: 's>(&'s mut self, query: &'q Query) -> BoxFuture<'s, Verdict<'q>> {
         Box::pin(async move {
+            if self.reads_wildcard(&query.kind) {
+                return Verdict {
+                    result: Err(Failure::Undefined("it depends on the name".into())),
+                    query: &query.text,
+                };
+            }
             let result = match &query.kind {
                 Kind::Constant(value) => Ok(*value),
                 Kind::Exists(dn) => {
@@ -56,6 +65,34 @@ impl Evaluator<'_> {
         })
     }
 
+    fn is_wildcard(&self, variable: &str) -> bool {
+        (variable == "name" && self.wildcards.name)
+            || (variable == "routing_key" && self.wildcards.routing_key)
+    }
+
+    fn reads_wildcard(&self, kind: &Kind) -> bool {
+        let in_template = |template: &Template| {
+            let mut variables = template.0.split("${").skip(1).filter_map(|rest| rest.split_once('}'));
+            variables.any(|(variable, _)| self.is_wildcard(variable))
+        };
+        let in_value = |value: &Value| match value {
+            Value::Text(template) | Value::Attribute { dn: template, .. } => in_template(template),
+        };
+        match kind {
+            Kind::Exists(group) | Kind::InGroup { group, .. } | Kind::InGroupNested { group, .. } => {
+                in_template(group)
+            }
+            Kind::Match(Value::Text(_), Pattern::Fixed(regex)) if is_match_all(regex.as_str().as_bytes()) => {
+                false
+            }
+            Kind::Match(subject, Pattern::Fixed(_)) => in_value(subject),
+            Kind::Equals(left, right) | Kind::Match(left, Pattern::Computed(right)) => {
+                in_value(left) || in_value(right)
+            }
+            Kind::Constant(_) | Kind::Not(_) | Kind::And(_) | Kind::Or(_) | Kind::For(_) => false,
+        }
+    }
+
     /// Evaluates `and` or `or`. A subquery with the decisive value settles the result regardless of the others.
     /// Without one, any failure is the result.
     async fn first_with<'q>(&mut self, decisive: bool, queries: &'q [Query], whole: &'q str) -> Verdict<'q> {
@@ -75,7 +112,7 @@ impl Evaluator<'_> {
 
     fn select<'q>(&self, branches: &'q [Branch]) -> Result<&'q Query, Failure> {
         for Branch { variable, value, query } in branches {
-            match self.variables.get(variable) {
+            match self.variables.get(variable).filter(|_| !self.is_wildcard(variable)) {
                 Some(actual) if Some(actual) == value.as_deref() => return Ok(query),
                 Some(_) => {}
                 None => return Err(Failure::Undefined(format!("the variable {variable} is not set"))),

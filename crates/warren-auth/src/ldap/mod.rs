@@ -27,7 +27,7 @@ use self::settings::{Lookup, RESOURCE_ACCESS, Settings, TOPIC_ACCESS, VHOST_ACCE
 use self::stored_login::{StoredLogin, StoredLogins};
 use self::template::Variables;
 use crate::backend::{Account, Backend, Login, Origin, RemoteRules, Rules};
-use crate::check::{Check, Decision, Refusal, Target};
+use crate::check::{Check, Decision, Refusal, Target, Wildcards};
 use crate::keys::Keys;
 
 pub(crate) struct LdapBackend {
@@ -129,7 +129,8 @@ impl LdapBackend {
         variables: Variables<'_>,
     ) -> Result<Vec<String>, Refusal> {
         let group_base = self.settings.group_base.as_deref();
-        let mut evaluator = Evaluator { directory: session, variables, group_base };
+        let mut evaluator =
+            Evaluator { directory: session, variables, group_base, wildcards: Wildcards::default() };
         let mut tags = Vec::new();
         for (tag, query) in &self.settings.tags {
             match evaluator.evaluate(query).await.result {
@@ -191,6 +192,12 @@ impl Backend for LdapBackend {
         let password = login.password.filter(|_| self.settings.other_bind.is_none());
         self.authenticate(Login { user, password, origin: login.origin }).await
     }
+
+    fn resume(&self, user: &str, dn: &str) -> Option<Arc<dyn RemoteRules>> {
+        let login = self.logins.insert(self.settings.other_bind.clone()?);
+        let (name, dn) = (user.to_owned(), dn.to_owned());
+        Some(Arc::new(UserRules { settings: self.settings.clone(), name, dn, login }))
+    }
 }
 
 /// Runs the access queries for one logged-in user.
@@ -205,11 +212,8 @@ struct UserRules {
 #[async_trait]
 impl RemoteRules for UserRules {
     async fn check(&self, check: &Check<'_>, tags: &[String], origin: &Origin) -> Decision<'static> {
-        let mut session = self.settings.pool.session(&self.name);
-        session.search_as(
-            self.settings.other_bind.as_ref().map_or(Searcher::User(&self.login), Searcher::Service),
-        );
-        let decision = self.decide(check, origin, &mut session).await;
+        let mut session = self.session();
+        let decision = self.decide(check, Wildcards::default(), origin, &mut session).await;
         if decision.is_ok() && session.is_bound_as_user() {
             self.login.record_grant(check, &mut session, &self.dn).await;
         }
@@ -231,7 +235,7 @@ impl RemoteRules for UserRules {
             .map_err(|_| Refusal::Fault("timed out waiting for the user's LDAP connection".into()))?;
         let mut session = pool.session(&self.name);
         session.search_as(Searcher::BoundUser(&self.login));
-        let decision = self.decide(check, origin, &mut session).await;
+        let decision = self.decide(check, Wildcards::default(), origin, &mut session).await;
         if decision.is_err() && !session.is_bound_as_user() && self.login.may_have_changed() {
             drop(session);
             return Err(self.without_password().await);
@@ -242,9 +246,35 @@ impl RemoteRules for UserRules {
         }
         Ok(rule)
     }
+
+    fn account(&self) -> Option<&str> {
+        self.settings.other_bind.is_some().then_some(self.dn.as_str())
+    }
+
+    async fn allows_all(
+        &self,
+        check: &Check<'_>,
+        wildcards: Wildcards,
+        origin: &Origin,
+    ) -> Result<bool, Refusal> {
+        let mut session = self.session();
+        match self.decide(check, wildcards, origin, &mut session).await {
+            Ok(_) => Ok(true),
+            Err(Refusal::Denied(_) | Refusal::Disclosed(_)) => Ok(false),
+            Err(fault @ Refusal::Fault(_)) => Err(fault),
+        }
+    }
 }
 
 impl UserRules {
+    fn session(&self) -> Session<'_> {
+        let mut session = self.settings.pool.session(&self.name);
+        session.search_as(
+            self.settings.other_bind.as_ref().map_or(Searcher::User(&self.login), Searcher::Service),
+        );
+        session
+    }
+
     /// Returns the outcome of a confirmation that cannot search as the user. A fault lets running publishers continue.
     async fn without_password(&self) -> Refusal {
         if let Some(Lookup { bind: Some(account), .. }) = &self.settings.lookup {
@@ -268,6 +298,7 @@ impl UserRules {
     async fn decide(
         &self,
         check: &Check<'_>,
+        wildcards: Wildcards,
         origin: &Origin,
         session: &mut Session<'_>,
     ) -> Decision<'static> {
@@ -280,7 +311,7 @@ impl UserRules {
         let variables =
             Variables { username: &self.name, user_dn: Some(&self.dn), origin, check: Some(check) };
         let group_base = settings.group_base.as_deref();
-        let mut evaluator = Evaluator { directory: session, variables, group_base };
+        let mut evaluator = Evaluator { directory: session, variables, group_base, wildcards };
         let Verdict { result, query } = evaluator.evaluate(query).await;
         match result {
             Ok(true) => Ok(format!("{key}: {query}").into()),

@@ -26,12 +26,17 @@ impl Directory for Scripted {
 
 /// Returns the result for a read of the queue `ann-q` by the user `ann`, and the query that decided it.
 async fn evaluate(text: &str, user_dn: &str) -> (&'static str, String) {
+    evaluate_with(text, user_dn, Wildcards::default()).await
+}
+
+async fn evaluate_with(text: &str, user_dn: &str, wildcards: Wildcards) -> (&'static str, String) {
     let query = Query::from_term(&query::parse(text).unwrap()).unwrap();
     let origin = Origin::from(IpAddr::from(Ipv4Addr::LOCALHOST));
     let check = Check::resource("/", Permission::Read, ResourceKind::Queue, "ann-q");
     let variables =
         Variables { username: "ann", user_dn: Some(user_dn), origin: &origin, check: Some(&check) };
-    let mut evaluator = Evaluator { directory: &mut Scripted, variables, group_base: Some("error") };
+    let mut evaluator =
+        Evaluator { directory: &mut Scripted, variables, group_base: Some("error"), wildcards };
     let verdict = evaluator.evaluate(&query).await;
     let result = match verdict.result {
         Ok(true) => "true",
@@ -41,6 +46,20 @@ async fn evaluate(text: &str, user_dn: &str) -> (&'static str, String) {
         Err(Failure::Unavailable(_) | Failure::BindRefused(_)) => "unavailable",
     };
     (result, verdict.query.to_owned())
+}
+
+#[tokio::test]
+async fn a_query_holds_for_all_names_only_if_the_name_does_not_decide_it() {
+    for (query, expected) in [
+        (r#"{'not', {match, "${name}", "^secret"}}"#, "undefined"),
+        (r#"{'not', {equals, "secret", "${name}"}}"#, "undefined"),
+        (r#"{for, [{name, <<"x">>, {constant, false}}, {resource, queue, {constant, true}}]}"#, "undefined"),
+        (r#"{'or', [{exists, "cn=${name}"}, {in_group, "yes"}]}"#, "true"),
+        (r#"{match, "${name}", ".*"}"#, "true"),
+    ] {
+        let wildcards = Wildcards { name: true, routing_key: false };
+        assert_eq!(evaluate_with(query, "uid=ann", wildcards).await.0, expected, "{query}");
+    }
 }
 
 #[tokio::test]

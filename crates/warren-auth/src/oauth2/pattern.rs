@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::token::Claims;
+use crate::check::is_match_all;
 
 /// The maximum length of a pattern after claims have been substituted. RabbitMQ has this limit for regexes.
 const PATTERN_MAX_BYTES: usize = 2048;
@@ -41,6 +42,19 @@ impl Pattern {
             Syntax::Regex if has_inline_options(pattern) => None,
             Syntax::Regex => {
                 Some(Self::Regex(LazyRegex { source: template(pattern)?, compiled: Mutex::default() }))
+            }
+        }
+    }
+
+    /// Returns whether the pattern is one of the usual ways to match every name.
+    pub(super) fn matches_all(&self) -> bool {
+        match self {
+            Self::Wildcard(texts) => {
+                texts.len() > 1
+                    && texts.iter().all(|text| text.head.is_empty() && text.after_vhost.is_empty())
+            }
+            Self::Regex(LazyRegex { source, .. }) => {
+                source.after_vhost.is_empty() && is_match_all(&source.head)
             }
         }
     }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::pattern::{Pattern, Syntax};
 use super::token::Claims;
 use crate::backend::{LocalRules, Origin};
-use crate::check::{Check, Decision, Permission, Refusal, Target};
+use crate::check::{Check, Decision, Permission, Refusal, Target, Wildcards};
 
 /// The permission scopes of one token.
 pub(super) struct Scopes(Vec<Scope>);
@@ -43,6 +43,14 @@ impl LocalRules for Scopes {
             Target::Vhost | Target::Resource { .. } => "no scope of the token matches",
         };
         Err(Refusal::Denied(reason.to_owned()))
+    }
+
+    fn allows_all(&self, check: &Check<'_>, wildcards: Wildcards) -> bool {
+        self.0.iter().any(|scope| {
+            (!wildcards.name || scope.name.as_ref().is_some_and(Pattern::matches_all))
+                && (!wildcards.routing_key || scope.routing_key.as_ref().is_some_and(Pattern::matches_all))
+                && scope.grants(check)
+        })
     }
 }
 

@@ -4,7 +4,7 @@
 //! This module does not know which permissions a link needs, or how they are checked against a backend.
 
 use serde::{Deserialize, Serialize};
-use warren_auth::{Check, Permission, ResourceKind, Target};
+use warren_auth::{Check, Permission, ResourceKind, SavedLogin, Target};
 
 /// The user name of the operator's links, as in RabbitMQ.
 const OPERATOR: &str = "none";
@@ -19,6 +19,9 @@ pub struct Delegation {
     pub may_impersonate: bool,
     /// The permissions. Each one includes access to its virtual host.
     pub grants: Vec<Grant>,
+    /// The backends that must also allow each use of a permission.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<SavedLogin>,
 }
 
 /// One permission on queues, on exchanges, or on routing keys of topic exchanges.
@@ -60,7 +63,7 @@ impl Delegation {
             let queues = Grant::new(vhost, permission, ResourceKind::Queue, Names::ALL);
             grants.extend([exchanges.for_routing_keys(Names::ALL), exchanges, queues]);
         }
-        Self { user: OPERATOR.to_owned(), may_impersonate: true, grants }
+        Self { user: OPERATOR.to_owned(), may_impersonate: true, grants, login: None }
     }
 
     pub(super) fn allows(&self, check: &Check<'_>) -> bool {

@@ -94,6 +94,14 @@ impl Grants {
         }
     }
 
+    pub(super) fn kept(&self) -> Vec<Check<'static>> {
+        self.grants
+            .iter()
+            .filter(|(_, grant)| grant.used_at.is_none())
+            .map(|(check, _)| check.clone())
+            .collect()
+    }
+
     pub(super) fn confirm(&mut self, check: &Check<'static>, now: Instant) {
         if let Some(grant) = self.grants.get_mut(check) {
             grant.confirmed_at = Some(now);

@@ -2,12 +2,15 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use warren_auth::{Check, Identity, Login, Member, Origin, Refusal, Rules, Target};
+use warren_auth::{
+    Backends, Check, Identity, Login, Member, Origin, Permission, Refusal, ResourceKind, Rules, SavedLogin,
+    Target, Wildcards,
+};
 use warren_catalogue::Catalogue;
 use warren_types::{AmqpError, ReplyCode};
 
@@ -18,6 +21,8 @@ use super::grants::{Grants, Lookup, RECONFIRM_AFTER};
 
 /// Maximum number of concurrent requests to a backend about one connection's messages, and as many in the background.
 pub(super) const REQUESTS_MAX: usize = 16;
+/// How often a link's permissions are confirmed, even while it is idle.
+const LINK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The part of an error's text that reports a backend's failure, as in RabbitMQ.
 const FAULT_TEXT: &str = " returned an error: ";
 
@@ -36,8 +41,8 @@ enum Source {
         client_id: Arc<str>,
     },
     External(Arc<External>),
-    /// The permissions that a link has stored.
-    Delegated(Arc<Delegation>),
+    /// The permissions that a link has stored, and its owner's backends once the link has logged in.
+    Delegated(Arc<Delegation>, Option<Arc<External>>),
     /// The operation was authorized while its user was connected.
     Authorized,
 }
@@ -65,14 +70,7 @@ impl Principal {
                 .with_client_id(origin.client_id.as_deref());
         }
         let name = identity.name.as_str().into();
-        let external = External {
-            has_remote_rules: identity.authorizers.iter().any(|(_, rules)| matches!(rules, Rules::Remote(_))),
-            identity: RwLock::new(Arc::new(identity)),
-            origin: origin.clone(),
-            grants: Mutex::new(Grants::new(Instant::now())),
-            confirmations: Arc::new(Semaphore::new(REQUESTS_MAX)),
-        };
-        Self { name, source: Source::External(Arc::new(external)) }
+        Self { name, source: Source::External(Arc::new(External::new(identity, origin))) }
     }
 
     /// Returns the internal user of this name, without tags.
@@ -87,7 +85,33 @@ impl Principal {
     /// Returns the user of a link that has its own permissions.
     #[must_use]
     pub fn delegated(delegation: Arc<Delegation>) -> Self {
-        Self { name: delegation.user.as_str().into(), source: Source::Delegated(delegation) }
+        Self { name: delegation.user.as_str().into(), source: Source::Delegated(delegation, None) }
+    }
+
+    /// Connects a link to its owner's backends. Returns `None` if one of them is no longer configured.
+    pub(crate) fn resume(mut self, backends: &Backends) -> Option<Self> {
+        if let Source::Delegated(delegation, owner) = &mut self.source
+            && let Some(login) = &delegation.login
+        {
+            let (identity, origin) = login.resume(backends)?;
+            *owner = Some(Arc::new(External::new(identity, &origin)));
+        }
+        Some(self)
+    }
+
+    /// Returns the part of the login that a link of this user stores.
+    #[must_use]
+    pub fn saved_login(&self) -> Option<SavedLogin> {
+        self.external().and_then(|external| SavedLogin::new(&external.identity.read(), &external.origin))
+    }
+
+    /// Returns whether a link of this user may store a granted check for all values of `wildcards`.
+    ///
+    /// # Errors
+    /// Returns a backend's fault.
+    pub async fn may_extend(&self, check: &Check<'_>, wildcards: Wildcards) -> Result<bool, Refusal> {
+        let Some((external, identity)) = self.external().zip(self.identity()) else { return Ok(false) };
+        SavedLogin::may_extend(&identity, &external.origin, check, wildcards).await
     }
 
     /// Returns a principal that passes every check, for an operation that has been authorized already.
@@ -124,7 +148,7 @@ impl Principal {
         match &self.source {
             Source::Internal { tags, .. } => tags.to_vec(),
             Source::External(external) => external.identity.read().tags.clone(),
-            Source::Delegated(_) | Source::Authorized => Vec::new(),
+            Source::Delegated(..) | Source::Authorized => Vec::new(),
         }
     }
 
@@ -160,7 +184,7 @@ impl Principal {
         let has_tag = |tags: &[String]| tags.iter().any(|tag| tag == "impersonator");
         match &self.source {
             Source::External(external) => has_tag(&external.identity.read().tags),
-            Source::Delegated(delegation) => delegation.may_impersonate,
+            Source::Delegated(delegation, _) => delegation.may_impersonate,
             Source::Internal { .. } | Source::Authorized => {
                 catalogue.user(&self.name).is_some_and(|user| has_tag(&user.tags))
             }
@@ -190,14 +214,14 @@ impl Principal {
             Source::Internal { client_id, .. } => {
                 return check_internal(catalogue, &self.name, client_id, check);
             }
-            Source::External(external) => external,
-            Source::Delegated(_) if check.target == Target::Vhost && !catalogue.has_vhost(&check.vhost) => {
+            Source::Delegated(..) if check.target == Target::Vhost && !catalogue.has_vhost(&check.vhost) => {
                 return catalogue.vhost_access(&self.name, &check.vhost);
             }
-            Source::Delegated(delegation) if !delegation.allows(check) => {
+            Source::Delegated(delegation, _) if !delegation.allows(check) => {
                 return Err(self.refused(check, "; set the link's parameter again to update its permissions"));
             }
-            Source::Delegated(_) | Source::Authorized => return Ok(()),
+            Source::External(external) | Source::Delegated(_, Some(external)) => external,
+            Source::Delegated(_, None) | Source::Authorized => return Ok(()),
         };
         if check.target == Target::Vhost && !catalogue.has_vhost(&check.vhost) {
             return catalogue.vhost_access(&self.name, &check.vhost);
@@ -208,7 +232,7 @@ impl Principal {
         }
         let client_id = external.origin.client_id.as_deref().unwrap_or_default();
         identity.authorizers.iter().try_for_each(|(member, rules)| match rules {
-            Rules::Internal => check_internal(catalogue, &self.name, client_id, check),
+            Rules::Internal => check_internal(catalogue, &identity.name, client_id, check),
             Rules::Local(rules) => match rules.check(check, &external.origin) {
                 Ok(_) => Ok(()),
                 Err(refusal) => Err(self.refused_by(check, member, &refusal)),
@@ -225,6 +249,9 @@ impl Principal {
         match external.ask(check).await {
             Ok(()) => {
                 external.grants.lock().insert(check, Instant::now());
+                if self.is_revocable_link() && is_needed_while_running(check) {
+                    self.keep_grant(check);
+                }
                 Ok(())
             }
             Err((member, refusal)) => {
@@ -271,6 +298,26 @@ impl Principal {
             }
         }
         revoked
+    }
+
+    /// Whether this is a link whose permissions a backend's server can revoke.
+    pub(crate) fn is_revocable_link(&self) -> bool {
+        matches!(self.source, Source::Delegated(..)) && self.has_remote_rules()
+    }
+
+    /// Waits until a backend revokes a grant that is kept, and returns the refusal. Cancel safe.
+    pub(crate) async fn revoked(&self) -> AmqpError {
+        let Some(external) = self.external() else { return std::future::pending().await };
+        loop {
+            tokio::time::sleep(LINK_CHECK_INTERVAL).await;
+            let kept = external.grants.lock().kept();
+            for check in kept {
+                if external.is_revoked(&check).await {
+                    external.grants.lock().revoke(&check);
+                    return self.refused(&check, "");
+                }
+            }
+        }
     }
 
     /// Keeps a grant even while it is not used.
@@ -352,7 +399,8 @@ impl Principal {
     fn external(&self) -> Option<&Arc<External>> {
         match &self.source {
             Source::External(external) => Some(external),
-            Source::Internal { .. } | Source::Delegated(_) | Source::Authorized => None,
+            Source::Delegated(_, owner) => owner.as_ref(),
+            Source::Internal { .. } | Source::Authorized => None,
         }
     }
 
@@ -376,6 +424,16 @@ impl Principal {
 }
 
 impl External {
+    fn new(identity: Identity, origin: &Origin) -> Self {
+        Self {
+            has_remote_rules: identity.authorizers.iter().any(|(_, rules)| matches!(rules, Rules::Remote(_))),
+            identity: RwLock::new(Arc::new(identity)),
+            origin: origin.clone(),
+            grants: Mutex::new(Grants::new(Instant::now())),
+            confirmations: Arc::new(Semaphore::new(REQUESTS_MAX)),
+        }
+    }
+
     async fn is_revoked(&self, check: &Check<'_>) -> bool {
         let identity = Arc::clone(&self.identity.read());
         for (member, rules) in &identity.authorizers {
@@ -402,6 +460,16 @@ impl External {
         }
         Ok(())
     }
+}
+
+/// Returns whether a link needs a permission to move messages, and not only to declare and bind.
+fn is_needed_while_running(check: &Check<'_>) -> bool {
+    matches!(
+        check.target,
+        Target::Vhost
+            | Target::Resource { permission: Permission::Read, .. }
+            | Target::Resource { permission: Permission::Write, kind: ResourceKind::Exchange, .. }
+    )
 }
 
 /// Returns whether access was refused because a backend failed, rather than because it said no.

@@ -1,4 +1,4 @@
-//! Closes a connection when its token expires.
+//! Closes a connection when its token expires, and a link's connection when its owner loses a permission.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -19,7 +19,10 @@ impl Client {
     /// Starts the timer for the user's token, or restarts it after a renewal.
     pub(super) fn watch_expiry(&mut self) {
         let principal = self.caller.principal.clone();
-        let Some(_) = principal.expires_at() else { return self.expiry = None };
+        if principal.expires_at().is_none() && !principal.is_revocable_link() {
+            self.expiry = None;
+            return;
+        }
         // AMQP 1.0 reports this code as `amqp:unauthorized-access`.
         let code = match self.protocol {
             Protocol::Amqp10 => ReplyCode::AccessRefused,
@@ -27,6 +30,11 @@ impl Client {
         };
         let mailbox = Arc::clone(&self.caller.mailbox);
         self.expiry = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            if principal.is_revocable_link() {
+                let error = AmqpError { code, ..principal.revoked().await };
+                mailbox.push_urgent(ClientEvent::Close(error));
+                return;
+            }
             // The time is read again after each sleep, because a renewal may have taken effect meanwhile.
             while let Some(expires_at) = principal.expires_at() {
                 match expires_at.duration_since(SystemTime::now()) {

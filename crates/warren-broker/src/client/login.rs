@@ -78,7 +78,10 @@ impl Client {
             let login = Login { user: &user, password: password.as_deref(), origin: &origin };
             let result = match local_user {
                 Some(principal) if principal.is_internal() => broker.log_in_internally(login),
-                Some(delegated) => Ok(delegated),
+                Some(delegated) => delegated.resume(&broker.config().auth).ok_or_else(|| {
+                    let reason = "the backend of the link's owner is not configured; set its parameter again";
+                    LoginError::Refused(reason.to_owned())
+                }),
                 None => broker.authenticator.log_in(Chain::Messaging, login).await,
             };
             // A token names its user, whatever name the client has claimed.

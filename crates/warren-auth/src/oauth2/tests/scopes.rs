@@ -4,7 +4,7 @@ use serde_json::json;
 use super::{object, origin};
 use crate::backend::LocalRules;
 use crate::check::Permission::{Configure, Read, Write};
-use crate::check::{Check, Permission, ResourceKind};
+use crate::check::{Check, Permission, ResourceKind, Wildcards};
 use crate::oauth2::pattern::Syntax;
 use crate::oauth2::scopes::Scopes;
 
@@ -17,6 +17,21 @@ fn assert_decisions(syntax: Syntax, cases: &[(&str, Check<'_>, bool)]) {
     for (scope, check, expected) in cases {
         let granted = Scopes::parse([*scope], syntax, &claims).check(check, &origin()).is_ok();
         assert_eq!(granted, *expected, "{scope}: {check}");
+    }
+}
+
+#[test]
+fn a_matching_sample_does_not_extend_a_scope_to_all_names() {
+    let (claims, check) = (object(json!({})), Check::topic("/", Write, "x", "k"));
+    let wildcards = [true, false].map(|name| Wildcards { name, routing_key: !name });
+    for (syntax, scope, expected) in [
+        (Syntax::Wildcard, "write:*/*/k*", [true, false]),
+        (Syntax::Wildcard, "write:*/x/*", [false, true]),
+        (Syntax::Wildcard, "read:*/*/*", [false, false]),
+        (Syntax::Regex, "write:.*/(?!secret).*/.*", [false, true]),
+    ] {
+        let scopes = Scopes::parse([scope], syntax, &claims);
+        assert_eq!(wildcards.map(|one| scopes.allows_all(&check, one)), expected, "{scope}");
     }
 }
 

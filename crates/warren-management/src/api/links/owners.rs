@@ -41,7 +41,8 @@ impl ApiRequest<'_> {
         let grants =
             external.grant(self.admin, &self.links.needs(self.admin, component, vhost, value)).await?;
         let may_impersonate = self.caller.tags.iter().any(|tag| tag == "impersonator");
-        Ok(Owner::Delegated(Arc::new(Delegation { user, may_impersonate, grants })))
+        let login = external.principal.saved_login();
+        Ok(Owner::Delegated(Arc::new(Delegation { user, may_impersonate, grants, login })))
     }
 
     fn all_nodes_enforce_grants(&self) -> bool {
