@@ -107,7 +107,9 @@ def test_without_a_bound_connection_only_the_publishers_of_disabled_accounts_sto
     diagnostics = {"alice": b"", "bob": b"AcceptSecurityContext error, data 533, v4563", "carol": b""}
     with ldap.Proxy(slapd) as proxy:
         node = start(LDAP_FIRST, lookup("uid"), service_account("dn_lookup_bind"), query, port=proxy.port)
-        sessions = [amqp10.Connection(node.address).login(one, password(one)).session() for one in diagnostics]
+        sessions = [
+            amqp10.Connection(node.address).login(one, password(one)).session() for one in diagnostics
+        ]
         senders = [session.sender("/exchanges/amq.match") for session in sessions]
         for user, diagnostic in diagnostics.items():
             proxy.faults[password(user).encode()] = ldap.result(0x61, 49, diagnostic)

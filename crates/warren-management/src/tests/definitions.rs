@@ -24,7 +24,8 @@ async fn definitions_omit_system_objects_and_are_imported_in_order() {
         json!([
             { "vhost": "/", "component": "operator_policy", "name": "cap", "value": { "pattern": "^h",
                 "apply-to": "queues", "priority": 3, "definition": { "max-length": 5 } } },
-            { "vhost": "/", "component": "shovel", "name": "move", "value": { "src-queue": "hello" } },
+            { "vhost": "/", "component": "shovel", "name": "move", "value": { "src-queue": "hello" },
+              "owner": "(unknown)" },
             { "vhost": "other", "component": "vhost-limits", "name": "limits", "value": { "max-queues": 3 } },
         ])
     );

@@ -208,6 +208,15 @@ async fn topic_permissions_are_always_returned_as_a_list() {
 }
 
 #[tokio::test]
+async fn a_link_without_an_owner_is_replaced_before_it_gets_one() {
+    let client = Client::of("guest");
+    assert!(client.send("PUT", "/api/parameters/shovel/%2F/move", SHOVEL).await.status.is_success());
+    let changes = client.fake.changes.lock().unwrap().clone();
+    let sets_owner: Vec<bool> = changes.iter().map(|change| change.contains("internal_link_owner")).collect();
+    assert_eq!(sets_owner, [false, true]);
+}
+
+#[tokio::test]
 async fn parameters_are_stored_by_component_and_global_ones_by_name() {
     let client = Client::of("guest");
     let components: Vec<Value> = client.get("/api/parameters").await.body.as_array().unwrap().clone();

@@ -8,7 +8,7 @@ use warren_api::Parameter;
 use warren_broker::access::{Delegation, Names};
 use warren_broker::admin::{AdminError, ParameterRecord};
 use warren_broker::auth::Permission;
-use warren_broker::interfaces::links::Owner;
+use warren_broker::interfaces::links::{Owner, SHOVEL, UPSTREAM};
 use warren_types::Feature;
 
 use crate::api::ApiRequest;
@@ -20,6 +20,8 @@ use crate::response::reply::to_value;
 pub(crate) const OWNER: &str = "owner";
 /// The field of an exported parameter that has an external owner's permissions.
 pub(crate) const DELEGATION: &str = "delegation";
+/// The exported owner of a link that has none, and so does not run. Without it, the link would get the importer's permissions.
+const UNKNOWN_OWNER: &str = "(unknown)";
 
 impl ApiRequest<'_> {
     /// Returns the owner of a link that the caller defines.
@@ -33,6 +35,10 @@ impl ApiRequest<'_> {
         value: &Value,
     ) -> Result<Owner, String> {
         let user = self.caller.qualified_name().into_owned();
+        // The stored record has an empty name for the operator, and an import can create a user with that name.
+        if user.is_empty() && !self.caller.is_operator {
+            return Err("a user without a name cannot own a link".to_owned());
+        }
         // An older node runs a delegated link as an administrator, as it does with every external administrator's link.
         let may_delegate = self.caller.is_administrator() || self.all_nodes_enforce_grants();
         let Some(external) = self.caller.externally_authorized().filter(|_| may_delegate) else {
@@ -59,6 +65,11 @@ impl ApiRequest<'_> {
         self.links.start_generation(self.admin, &component, &vhost, &name).await?;
         let previous = self.links.owners(self.admin)(&component, &vhost, &name);
         let set_owner = |owner| self.links.set_owner(self.admin, owner, &component, &vhost, &name);
+        if previous.is_none() && self.stored_parameter(&component, &vhost, &name).is_some() {
+            // The stored definition may be any user's, so it must not run with this owner's permissions.
+            let is_new = self.admin.set_parameter(record).await?;
+            return set_owner(owner).await.map(|()| is_new);
+        }
         let Some(previous) = previous.as_ref().filter(|previous| *previous != owner) else {
             set_owner(owner).await?;
             return self.admin.set_parameter(record).await;
@@ -82,7 +93,9 @@ impl ApiRequest<'_> {
     pub(crate) fn export_link_owners(&self, parameters: &mut [Parameter]) {
         let (owners, users) = (self.links.owners(self.admin), self.admin.users());
         for parameter in parameters {
-            let owner = owners(&parameter.component, &parameter.vhost, &parameter.name);
+            let is_link = [SHOVEL, UPSTREAM].contains(&parameter.component.as_str());
+            let owner = owners(&parameter.component, &parameter.vhost, &parameter.name)
+                .or_else(|| is_link.then(|| Owner::User(UNKNOWN_OWNER.to_owned())));
             if let Some(Owner::Delegated(delegation)) = &owner {
                 parameter.delegation = Some(to_value(&**delegation));
             }
@@ -170,7 +183,9 @@ impl ApiRequest<'_> {
             .filter(|item| text(item, "name") == Some(name) && text(item, "component") == Some(component))
             .filter(|item| scope.or(text(item, "vhost")) == vhost.as_deref())
             .find_map(|item| {
-                Some((text(item, OWNER).filter(|owner| !owner.is_empty())?, item.get(DELEGATION)))
+                let delegation = item.get(DELEGATION);
+                let users = [text(item, OWNER), delegation.and_then(|delegation| text(delegation, "user"))];
+                Some((users.into_iter().flatten().find(|user| !user.is_empty())?, delegation))
             });
         let Some((user, delegation)) = named else { return Ok(None) };
         // An operator who edits `owner` expects that user's permissions.
