@@ -11,6 +11,8 @@ use crate::standby::StandbyStatus;
 const RECOMMENDED_FILE_LIMIT: u64 = 65_536;
 /// The largest replication lag, in log entries, that is normal under load.
 const LAG_MAX: u64 = 10_000;
+/// The same for a node with a disk alarm. It refuses entries, so load does not explain its lag.
+const LAG_MAX_WITH_DISK_ALARM: u64 = 200;
 
 /// The state of a cluster, which any of its nodes can collect.
 #[derive(Debug, Default)]
@@ -71,13 +73,14 @@ impl ClusterFacts {
         };
         let running: Vec<&Node> = voters.iter().filter_map(|voter| self.running(voter)).collect();
         let sound = running.iter().filter(|node| !self.unsound.contains(&node.node_id)).count();
-        if !voters.is_empty() && running.len() * 2 <= voters.len() {
+        let is_lost = is_majority_lost(running.len(), voters.len());
+        if is_lost {
             findings.add(kinds::MAJORITY_LOST, group.name.clone());
         } else if group.shard.is_some() && sound < voters.len() {
             findings
                 .add(kinds::UNDER_REPLICATED, format!("shard {} ({sound} of {})", group.name, voters.len()));
         }
-        if !self.has_leader(group) {
+        if is_lost || !self.has_leader(group) {
             findings.add(kinds::LEADERLESS_SHARDS, group.name.clone());
         }
     }
@@ -105,7 +108,9 @@ impl ClusterFacts {
         // A new replica starts far behind, which is not a problem of its node.
         for (member, entries) in self.shards.iter().filter(|group| group.settled).flat_map(|group| &group.lag)
         {
-            if let Some(node) = self.running(member).filter(|_| *entries > LAG_MAX) {
+            let Some(node) = self.running(member) else { continue };
+            let max = if node.disk_free_alarm { LAG_MAX_WITH_DISK_ALARM } else { LAG_MAX };
+            if *entries > max {
                 let lag = worst.entry(&node.name).or_default();
                 *lag = (*lag).max(*entries);
             }
@@ -114,6 +119,12 @@ impl ClusterFacts {
             findings.add_on_node(kinds::REPLICATION_LAG, node, format!("{node} by {entries} entries"));
         }
     }
+}
+
+/// Whether a Raft group cannot commit. A node that still considers itself its leader does not count as one then.
+#[must_use]
+pub fn is_majority_lost(running: usize, voters: usize) -> bool {
+    voters > 0 && running * 2 <= voters
 }
 
 fn check_membership(node: &Node, findings: &mut Findings) {

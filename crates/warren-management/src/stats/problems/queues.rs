@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
-use warren_api::problems::{DeadLetterTarget, Findings, QueueFacts, kinds};
+use warren_api::problems::{DeadLetterTarget, Findings, QueueFacts, is_majority_lost, kinds};
 use warren_broker::admin::{Admin, CatalogueReader, CountsTimeout, Role};
-use warren_types::{QueueHost, QueueId};
+use warren_types::{NodeId, QueueHost, QueueId};
 
 use crate::stats::cache::QueueCache;
 use crate::stats::census::Snapshot;
@@ -30,7 +30,11 @@ pub(super) async fn collect(admin: Arc<dyn Admin>, cache: Arc<QueueCache>, max_a
 
 fn leaderless_hosts(admin: &dyn Admin) -> BTreeSet<QueueHost> {
     let (nodes, mut shards) = (admin.nodes(), admin.shards());
-    shards.retain(|shard| !nodes.iter().any(|node| node.running && shard.leader == Some(node.id)));
+    let is_running = |id: NodeId| nodes.iter().any(|node| node.running && node.id == id);
+    shards.retain(|shard| {
+        let running = shard.members.iter().filter(|id| is_running(**id)).count();
+        is_majority_lost(running, shard.members.len()) || !shard.leader.is_some_and(is_running)
+    });
     shards.iter().filter_map(|shard| shard.shard).map(QueueHost::Shard).collect()
 }
 
