@@ -1,5 +1,5 @@
 # Recording and alerting rules for Prometheus. They assume one scrape job per cluster.
-# Tested by warren.test.yml: promtool test rules warren.test.yml
+# To test them: promtool test rules *.test.yml
 groups:
   - name: warren-records
     rules:

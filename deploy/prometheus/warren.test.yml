@@ -348,7 +348,7 @@ tests:
       - series: 'warren_problems{job="w", kind="slow_disk", severity="degraded"}'
         values: "1x70"
       - series: 'warren_problems{job="w", kind="upgrade_hold", severity="warning"}'
-        values: "1x10090"
+        values: "1x70"
       - series: 'warren_node_trouble{job="w", node="b", kind="slow_disk"}'
         values: "1x70"
     alert_rule_test:
@@ -367,8 +367,3 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: w, kind: certificate_expiring }
             exp_annotations: { summary: "w has the problem certificate_expiring: run `warren doctor`" }
-      - eval_time: 7d5m
-        alertname: WarrenUpgradeHoldForgotten
-        exp_alerts:
-          - exp_labels: { severity: warning, job: w }
-            exp_annotations: { summary: "w has had an upgrade hold for a week" }

@@ -114,7 +114,7 @@ def test_a_page_passes_promtool_and_has_no_duplicate_series(node, path):
 
 
 def test_the_alert_rules_pass_their_unit_tests():
-    promtool("test", "rules", ROOT / "deploy/prometheus/warren.test.yml")
+    promtool("test", "rules", *ROOT.glob("deploy/prometheus/*.test.yml"))
 
 
 def promtool(*arguments, stdin=""):
