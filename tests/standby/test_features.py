@@ -32,13 +32,15 @@ class Pair:
         standby.wait_for_state(self.standby, "standby")
 
     @contextlib.contextmanager
-    def lose_primary(self, unshipped=lambda: None):
+    def lose_primary(self, unshipped=None):
         """Freezes the primary and promotes the standby by force. Afterwards the former primary rejoins."""
         standby.wait_for_cut(self.standby)
         for node in self.standby.nodes:
             node.pause()
-        time.sleep(0.5)  # The primary answers the standby's last poll before anything else changes.
-        unshipped()
+        if unshipped:
+            # The response to the standby's last request must not include the changes.
+            standby.wait_for(self.primary, lambda status: not status["connected"], "the standby is silent")
+            unshipped()
         for node in self.primary.nodes:
             node.pause()
         for node in self.standby.nodes:
@@ -182,7 +184,7 @@ def test_queue_features_continue_after_a_promotion_and_a_swap_back(pair):
             client.declare(1, "transient")
             client.publish_confirmed(1, "", "transient", b"lost")
         pair.swap()
-        assert pair.standby.nodes[0].http("/api/shovels")[0]["state"] != "running"
+        eventually(lambda: pair.standby.ask("/api/shovels")[0]["state"] != "running", "the shovel stops")
         fill(pair.primary, "source", [b"after"])
         assert wait_for_bodies(pair, "destination", 1) == [b"after"]
         fill(pair.primary, "once", [b"duplicate"], deduplicated, headers={"x-deduplication-header": key})
@@ -244,7 +246,7 @@ def test_a_rejoined_node_forgets_its_unshipped_state(pair):
         with mqtt_client(pair.node, "writer").open() as writer:
             writer.store("side/new", b"new", retain=1)
     abandoned.gone()
-    assert names(former) == {"replacement"}
+    eventually(lambda: names(former) == {"replacement"}, "the copied catalogue is applied")
     pair.swap()
     assert names(former) == {"replacement"}
     assert bodies_of(former, "replacement") == [b"replacement"]
