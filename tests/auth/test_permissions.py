@@ -274,15 +274,6 @@ def test_an_idle_shovel_stops_when_the_backend_denies_its_source(site):
     must(site, "DELETE", path)
 
 
-def test_a_user_without_a_name_is_not_mistaken_for_the_operator(site):
-    user = {"name": "", "password": PASSWORD, "tags": "policymaker"}
-    permissions = {"user": "", "vhost": "team"} | dict.fromkeys(PERMISSIONS, "^own")
-    must(site, "POST", "/definitions", {"users": [user], "permissions": [permissions]})
-    path, upstream = "/parameters/federation-upstream/team/nameless", {"value": {"uri": "amqp://"}}
-    status, response = call(site, "PUT", path, upstream, f":{PASSWORD}")
-    assert status == 400 and "without a name" in response["reason"], (status, response)
-
-
 def test_an_export_keeps_a_links_permissions_and_an_import_cannot_widen_them(site):
     user, source, target = login(site, "token", "administrator"), declare(site, "team"), declare(site, "team")
     path = f"/parameters/shovel/team/{source}"

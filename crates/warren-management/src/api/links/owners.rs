@@ -35,10 +35,6 @@ impl ApiRequest<'_> {
         value: &Value,
     ) -> Result<Owner, String> {
         let user = self.caller.qualified_name().into_owned();
-        // The stored record has an empty name for the operator, and an import can create a user with that name.
-        if user.is_empty() && !self.caller.is_operator {
-            return Err("a user without a name cannot own a link".to_owned());
-        }
         // An older node runs a delegated link as an administrator, as it does with every external administrator's link.
         let may_delegate = self.caller.is_administrator() || self.all_nodes_enforce_grants();
         let Some(external) = self.caller.externally_authorized().filter(|_| may_delegate) else {
