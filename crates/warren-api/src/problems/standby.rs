@@ -12,7 +12,8 @@ pub(super) fn check(status: &StandbyStatus, findings: &mut Findings) {
         ("yielding", _) => findings.add_with_remedy(kinds::PROMOTION, None,
             format!("This cluster refuses clients, because a planned promotion of {peer} is in progress"),
             "If it does not finish, run `warren standby promote` on the standby to resume it, or `warren standby \
-             promote --abort` there to cancel it",
+             promote --abort` there to cancel it. Only if the standby is unreachable and was not promoted, run \
+             `warren standby promote --abort --force` on this cluster",
         ),
         (_, "draining") => findings.add_with_remedy(kinds::PROMOTION, None,
             "A planned promotion of this cluster is in progress".to_owned(),
