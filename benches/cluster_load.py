@@ -1,4 +1,4 @@
-"""Warren clusters on loopback and `warren bench` runs, for million_queues.py and cluster_sizes.py."""
+"""Warren clusters on loopback and `warren bench` runs."""
 
 import json
 import signal
@@ -24,8 +24,8 @@ Report = dict[str, Any]
 
 
 @contextmanager
-def start_cluster(size: int) -> Iterator[Cluster]:
-    """Starts the binary in WARREN_BIN without encryption, and waits until the leaders are balanced."""
+def start_cluster(size: int, secured: bool = False) -> Iterator[Cluster]:
+    """Starts the binary in WARREN_BIN, and waits until the leaders are balanced."""
     binary = find_binary()
     if binary is None:
         sys.exit("no warren binary: run `cargo build --release -p warren` and set WARREN_BIN")
@@ -33,7 +33,7 @@ def start_cluster(size: int) -> Iterator[Cluster]:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     progress(f"starting {size} nodes of {binary}")
     with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(binary, directory, size=size, secured=False)
+        cluster = Cluster(binary, directory, size=size, secured=secured)
 
         def is_balanced() -> bool:
             return all(
