@@ -12,13 +12,13 @@ IGNORED = ("LOG", "LOCK", "IDENTITY")
 
 def files(data):
     """The store's files that hold something, by kind."""
-    kinds = {"wal": [], "table": [], "blob": [], "manifest": []}
+    kinds = {"wal": [], "table": [], "blob": [], "bodies": [], "manifest": []}
     store = Path(data) / "store"
-    for path in sorted([*store.iterdir(), *(store / "log").iterdir()]):
+    for path in sorted([*store.iterdir(), *(store / "log").iterdir(), *store.glob("bodies/*")]):
         if not path.is_file() or path.stat().st_size == 0 or path.name.startswith(IGNORED):
             continue
         # RocksDB has empty files of the same suffix; the log's are in a directory of their own.
-        kind = {".sst": "table", ".blob": "blob"}.get(path.suffix)
+        kind = {".sst": "table", ".blob": "blob", ".bodies": "bodies"}.get(path.suffix)
         if path.suffix == ".log" and path.parent != store:
             kind = "wal"
         if kind is None and path.name.startswith("MANIFEST"):

@@ -1,11 +1,12 @@
 //! A node's storage: a write-ahead log that all its Raft groups share (including fsyncs), RocksDB for
-//! checkpoints and for message bodies moved out of the log, segment files for streams, and the state machine that
+//! checkpoints, body files for backlogs that outgrow the log, segment files for streams, and the state machine that
 //! applies shard records.
 //!
 //! This crate knows nothing about Raft's rules, queue policy or other nodes. `warren-raft` decides what to
 //! append ([`GroupLog`]) and apply ([`Replica`]), and `warren-broker` decides what to load. Every function
 //! here blocks, so async callers must pick a suitable thread.
 
+mod bodies;
 mod db;
 mod error;
 mod failure;

@@ -12,8 +12,8 @@ pub struct StoreOptions {
     /// Size of a log segment. The log always has a few of them. Default 16 MiB.
     pub log_segment_bytes: u64,
     /// Target size of the log, in bytes. Message bodies that queues still need stay in the log until it
-    /// exceeds this size. The oldest bodies are then moved to the message store, which costs several times as
-    /// much as reading them from the log. The whole log is read at startup. Default 1280 MiB, enough for a
+    /// exceeds this size. The oldest segments then become body files, or their live bodies are
+    /// copied. The whole log is read at startup. Default 1280 MiB, enough for a
     /// million messages of 1 KiB.
     pub log_bytes: u64,
     /// Maximum number of entries kept in the log because their message bodies are still needed. Each one

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::db::rocks::Rocks;
 use crate::log::writer::{Task, Writer};
 pub use crate::simulated::*;
+use crate::store::body_files::NodeBodies;
 use crate::store::{Store, open_wal, writer};
 pub use crate::wal::{LogDir, LogFile};
 use crate::{StoreError, StoreOptions};
@@ -66,8 +67,9 @@ pub fn open(
 ) -> Result<(Store, LogWriter), StoreError> {
     let rocks = Arc::new(Rocks::open(dir, &options)?);
     let wal = open_wal(log, &rocks, &options)?;
+    let bodies = NodeBodies::recover(&rocks, &options)?;
     let writer = Arc::new(writer(rocks, wal, &options));
-    let store = Store::assemble(Arc::clone(&writer), None, &options);
+    let store = Store::assemble(Arc::clone(&writer), None, bodies, &options);
     Ok((store, LogWriter { writer, batch: Vec::new() }))
 }
 

@@ -1,6 +1,7 @@
 //! The node's store: opens the database, starts the log writer, provides logs and replicas, and writes
 //! checkpoints.
 
+pub(crate) mod body_files;
 mod delete_replica;
 pub(crate) mod large_blob;
 mod page_cache;
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 use rocksdb::WriteBatch;
 use warren_types::{GroupId, LogIndex, ShardId, Term};
 
+use self::body_files::NodeBodies;
 use crate::db::reclaim::Reclaimer;
 use crate::db::rocks::Rocks;
 use crate::db::values::Progress;
@@ -46,6 +48,7 @@ pub(crate) struct Inner {
     /// The writer thread.
     thread: Mutex<Option<JoinHandle<()>>>,
     reclaimer: Reclaimer,
+    bodies: NodeBodies,
     /// Size of a log segment.
     log_segment_bytes: u64,
     /// The log's target size, in bytes and in entries.
@@ -93,18 +96,20 @@ impl Store {
         let files = DiskDir::new(&dir.join("log"), options.log_segment_bytes);
         let files = files.map_err(StoreError::io("create the log directory"))?;
         let wal = open_wal(Box::new(files), &rocks, &options)?;
+        let bodies = NodeBodies::recover(&rocks, &options)?;
         let writer = Arc::new(writer(rocks, wal, &options));
         let on_thread = Arc::clone(&writer);
         let thread = std::thread::Builder::new()
             .name("log-writer".to_owned())
             .spawn(move || on_thread.run())
             .map_err(|error| StoreError::Disk { what: "start the log writer", reason: error.to_string() })?;
-        Ok(Self::assemble(writer, Some(thread), &options))
+        Ok(Self::assemble(writer, Some(thread), bodies, &options))
     }
 
     pub(crate) fn assemble(
         writer: Arc<Writer>,
         thread: Option<JoinHandle<()>>,
+        bodies: NodeBodies,
         options: &StoreOptions,
     ) -> Self {
         let core = Arc::clone(&writer.core);
@@ -117,6 +122,7 @@ impl Store {
             writer,
             thread: Mutex::new(thread),
             reclaimer,
+            bodies,
             log_segment_bytes: options.log_segment_bytes,
             log_limits: (options.log_bytes, options.log_entries),
             checkpoint: Arc::new(Mutex::new(())),
@@ -160,7 +166,9 @@ impl Store {
         }
         let checkpoint = Arc::clone(&self.0.checkpoint);
         let rocks = Arc::clone(&self.0.core.rocks);
-        let replica = Arc::new(ReplicaInner::open(shard, rocks, log, checkpoint)?);
+        let replica =
+            Arc::new(ReplicaInner::open(shard, rocks, log, checkpoint, Arc::clone(&self.0.bodies.files))?);
+        self.0.bodies.unopened.lock().remove(&shard);
         replicas.insert(shard, Arc::clone(&replica));
         Ok(Replica(replica))
     }
@@ -213,8 +221,8 @@ impl Store {
     /// failed. Both are fatal. The previous checkpoints stay in effect.
     pub fn checkpoint(&self, parts: Vec<CheckpointPart>) -> Result<(), StoreError> {
         let core = &self.0.core;
-        core.failure.check()?;
         let _one_at_a_time = self.0.checkpoint.lock();
+        core.failure.check()?;
         core.wal.trim();
         let mut finished = Vec::with_capacity(parts.len());
         let mut freed_bytes = 0_u64;
@@ -229,10 +237,10 @@ impl Store {
                     unneeded.iter().for_each(Segment::discard);
                     continue;
                 }
-                Content::Replica { batch, replica, freed, unneeded, .. } => {
+                Content::Replica { batch, replica, freed, unneeded, extents, .. } => {
                     unlisted.extend(unneeded);
                     freed_bytes = freed_bytes.saturating_add(freed);
-                    (batch, Some(replica))
+                    (batch, Some((replica, extents)))
                 }
                 Content::Blob { name, bytes } => {
                     // A snapshot has been stored since the part was made, and the log before it may be gone.
@@ -252,7 +260,7 @@ impl Store {
             finished.push((group, progress, replica));
         }
         if finished.is_empty() {
-            return Ok(());
+            return self.reclaim_body_files();
         }
         core.failure.record_result(core.rocks.flush_state())?;
         if has_whole_blob {
@@ -260,11 +268,12 @@ impl Store {
         }
         unlisted.iter().for_each(Segment::discard);
         for (group, progress, replica) in finished {
-            if let Some(replica) = replica {
-                replica.checkpointed(progress.applied, progress.moved);
+            if let Some((replica, extents)) = replica {
+                freed_bytes += replica.checkpointed(progress.applied, progress.moved, extents);
             }
             self.set_log_floor(group, &progress);
         }
+        self.reclaim_body_files()?;
         self.0.reclaimer.freed(freed_bytes, &core.rocks)
     }
 
@@ -297,7 +306,7 @@ impl Store {
         self.0.core.wal.free_bytes()
     }
 
-    /// Returns, for each group, the index up to which bodies should be moved to the message store to bring
+    /// Returns, for each group, the index up to which bodies should be moved out of the log to bring
     /// the log within [`StoreOptions::log_bytes`] and [`StoreOptions::log_entries`]. Groups with nothing to
     /// move are omitted. If the log exceeds a limit, the cost is linear in its number of entries.
     #[must_use]

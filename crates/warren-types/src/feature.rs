@@ -29,6 +29,8 @@ pub enum Feature {
     Standby,
     /// Resuming a standby's copy, checking its primary's logs, and keeping the cuts of promotions.
     StandbyHistory,
+    /// Body files in the store, and packed entries in snapshots.
+    BodyFiles,
     /// Links that store their permissions, which older releases would run as an administrator.
     LinkGrants,
     /// Recording which user declared a queue.
@@ -82,7 +84,7 @@ impl Feature {
             Self::PublishLimits => (10, Unannounced::Ignore),
             Self::AddShards => (8, Unannounced::Await),
             Self::Standby => (9, Unannounced::Await),
-            Self::StandbyHistory => (10, Unannounced::Ignore),
+            Self::StandbyHistory | Self::BodyFiles => (10, Unannounced::Ignore),
             Self::QueueDeclarers | Self::DeadLetterFailures | Self::RabbitMqRouting | Self::Takeover => {
                 (10, Unannounced::Ignore)
             }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -33,6 +34,8 @@ struct State {
     full: bool,
     /// The free space that the disk reports.
     free_bytes: u64,
+    /// Number of segments that have become body files.
+    links: u64,
     rng: Rng,
 }
 
@@ -56,6 +59,7 @@ impl Disk {
             broken: false,
             full: false,
             free_bytes: u64::MAX,
+            links: 0,
             rng,
         })))
     }
@@ -135,6 +139,10 @@ impl Disk {
     /// Whether the power has failed in the middle of a disk operation.
     pub(crate) fn has_lost_power(&self) -> bool {
         self.0.lock().has_lost_power
+    }
+
+    pub(crate) fn links(&self) -> u64 {
+        self.0.lock().links
     }
 
     pub(crate) fn set_broken(&self, broken: bool) {
@@ -233,6 +241,14 @@ impl LogDir for Directory {
             state.files.insert(number, contents);
         }
         self.open(number)
+    }
+
+    /// Body files are in the real file system, like the database. The copy has only what would survive a power loss.
+    fn link(&self, number: u64, to: &Path) -> io::Result<()> {
+        self.disk.call(self.generation)?;
+        let mut state = self.disk.0.lock();
+        state.links += 1;
+        std::fs::write(to, &state.files.get(&number).ok_or(io::ErrorKind::NotFound)?.durable)
     }
 
     fn retire(&self, number: u64, unread: bool) -> io::Result<()> {

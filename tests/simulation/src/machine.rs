@@ -26,6 +26,8 @@ use crate::trace::Trace;
 
 /// The log's default segment size. It is small, so that segments are recycled within a run.
 const SEGMENT_BYTES: u64 = 256 << 10;
+/// The segment size of a log that overflows during a short outage, so that backlogs move to body files.
+pub(crate) const SMALL_SEGMENT_BYTES: u64 = 32 << 10;
 /// The idle time after which the log's writer seals its last write, as the real writer does.
 const SEAL_MS: u64 = 100;
 /// The nodes' free disk space limit. The few MB that the store itself needs are negligible next to it.

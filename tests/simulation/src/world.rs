@@ -30,7 +30,7 @@ use crate::clients::{ClientContext, Controls};
 use crate::faults::{MembershipChanges, Theme};
 use crate::groups::GroupWorkload;
 use crate::history::History;
-use crate::machine::{Crash, Machine, Plan, Turn};
+use crate::machine::{Crash, Machine, Plan, SMALL_SEGMENT_BYTES, Turn};
 use crate::mix::{Mix, Selection, Workload};
 use crate::network::{Host, Net};
 use crate::protocols::MqttWorkload;
@@ -220,6 +220,9 @@ impl World {
         self.trace
             .record(format_args!("{nodes} nodes and {spare} to come, {shards} shards, {checkpoints:?}"));
         self.machines = (1..=nodes + spare).map(|host| self.new_machine(directory, host, &plan)).collect();
+        if checkpoints.bytes == SMALL_SEGMENT_BYTES && !self.mix.theme.degrades_network() {
+            self.machines.iter_mut().for_each(|machine| machine.segment_bytes = SMALL_SEGMENT_BYTES);
+        }
         self.serving = 1..=nodes + spare;
         self.spare = (nodes + 1..=nodes + spare).collect();
         self.context.controls.nodes.store(nodes, Ordering::Relaxed);
@@ -258,6 +261,8 @@ impl World {
         self.end_faults();
         self.finish_workloads();
         self.check_replicas_converge();
+        let kept = self.machines.iter().map(|machine| machine.disk.links()).sum();
+        self.count("KeptSegments", kept);
     }
 
     /// Advances the simulation by one millisecond.

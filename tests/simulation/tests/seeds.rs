@@ -69,6 +69,11 @@ fn long_runs_pass() {
 }
 
 #[test]
+fn backlogs_move_to_body_files() {
+    pass_until_counted("--dense", &["KeptSegments"]);
+}
+
+#[test]
 fn a_careless_operator_loses_nothing() {
     pass_until_counted(
         "--careless",

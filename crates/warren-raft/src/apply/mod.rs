@@ -68,9 +68,12 @@ impl Machine {
         matches!(self, Self::Shard(machine) if machine.replica().has_unneeded_segments())
     }
 
-    /// Returns whether the catalogue has changed enough to need a checkpoint before the next routine one.
+    /// Returns whether the group needs a checkpoint before the next routine one.
     pub(crate) fn is_checkpoint_due(&self) -> bool {
-        matches!(self, Self::Catalogue(machine) if machine.is_checkpoint_due())
+        match self {
+            Self::Catalogue(machine) => machine.is_checkpoint_due(),
+            Self::Shard(machine) => machine.replica().has_sparse_files(),
+        }
     }
 
     /// Returns the data that a checkpoint must write before the log can be purged up to `purge_up_to`, and

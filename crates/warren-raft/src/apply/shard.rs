@@ -114,6 +114,7 @@ impl ShardMachine {
         if progress.index() == self.durable().index()
             && has_nothing_to_move
             && !self.replica.has_changed_queues()
+            && !self.replica.has_sparse_files()
         {
             return Ok(None);
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use warren_catalogue::Feature;
 use warren_rpc::PeerStatus;
 use warren_store::StoreError;
 use warren_types::{Condition, LogIndex, NodeId};
@@ -33,7 +34,7 @@ const ABSENT_FACTOR: u64 = 16;
 /// Kubernetes.
 const ABSENCE_GRACE: Duration = Duration::from_secs(120);
 
-/// Maximum bytes of message bodies that one checkpoint moves to the message store, across all groups. They
+/// Maximum bytes of message bodies that one checkpoint copies out of the log, across all groups. They
 /// are held in memory up to three times. If more must be moved, another checkpoint follows immediately.
 const MOVE_BYTES: usize = 16 << 20;
 
@@ -46,6 +47,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             () = runtime::pause(POLL_INTERVAL) => {}
             () = shared.stop.cancelled() => return,
         }
+        // Snapshots depend on this too, so it cannot wait for a checkpoint.
+        shared.store.enable_body_files(shared.catalogue.read().supports(Feature::BodyFiles));
         let groups = shared.groups.all();
         let bytes: u64 = groups.iter().map(|group| group.log.appended_bytes()).sum();
         let is_requested = groups.iter().any(|group| group.machine.is_checkpoint_due());
@@ -211,7 +214,7 @@ fn defer(shared: &Arc<Shared>, machine: &Machine, reason: Reason, must_shrink_lo
 
 /// Returns the index of the last entry to purge. This normally covers the entries that no follower, standby or
 /// queue needs. If the node's log is too long, the range extends to `surplus`, and the bodies that queues
-/// still need are moved to the message store.
+/// still need are moved out of it.
 fn purge_target(shared: &Shared, group: &Group, surplus: LogIndex, reason: Reason) -> LogIndex {
     let unneeded = unneeded_by_followers(shared, group, reason).min(group.machine.purgeable_index());
     match reason {

@@ -11,6 +11,7 @@
 //! | shard, generation, `S`, log index, ordinal | a message that was routed to several queues |
 //! | shard, generation, `T`, queue | a stream's bounds, its segments, and where its other messages are in the log |
 //! | shard, generation, `U`, queue | a stream's producers and stored offsets |
+//! | shard, generation, `X`, first log index | an extent: a body file, and the locations of log entries in it |
 //! | `ff ff ff ff`, name | a blob |
 //! | `ff ff ff ff`, name, 0, version, number | a piece of a large blob |
 //! | `ff ff ff ff`, name, 1 | the version, number of pieces and size of a large blob |
@@ -84,6 +85,10 @@ impl KeySpace {
 
     pub(crate) fn references(self, queue: QueueId) -> Vec<u8> {
         self.key_with_number(b'U', queue.0)
+    }
+
+    pub(crate) fn extent(self, first: u64) -> Vec<u8> {
+        self.key_with_number(b'X', first)
     }
 
     pub(crate) fn run(self, queue: QueueId, first: u64) -> Vec<u8> {

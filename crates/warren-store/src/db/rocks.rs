@@ -20,6 +20,8 @@ const STATE: &str = "state";
 const STREAMS_MARKER: &str = "streams_need_log_format_5";
 /// Like [`STREAMS_MARKER`], for a checkpoint that includes a side lane (`warren_proto::shard::is_side_lane`).
 const GROUPS_MARKER: &str = "groups_need_log_format_7";
+/// Like [`STREAMS_MARKER`], once the store has had a body file.
+const BODY_FILES_MARKER: &str = "body_files_need_log_format_10";
 /// Like [`STREAMS_MARKER`], while a blob is stored in pieces. Older releases would find no catalogue.
 const PIECES_MARKER: &str = "catalogue_in_pieces_restart_newer_release_and_stop_it_with_sigterm";
 
@@ -78,7 +80,7 @@ impl Rocks {
             let reason = "it was written by an early build that kept the log in RocksDB".to_owned();
             return Err(StoreError::Disk { what: "open the database", reason });
         }
-        let mut markers = vec![STREAMS_MARKER, GROUPS_MARKER, PIECES_MARKER];
+        let mut markers = vec![STREAMS_MARKER, GROUPS_MARKER, BODY_FILES_MARKER, PIECES_MARKER];
         markers.retain(|marker| known.iter().any(|family| family == marker));
         families
             .extend(markers.iter().map(|marker| ColumnFamilyDescriptor::new(*marker, Options::default())));
@@ -111,6 +113,15 @@ impl Rocks {
     /// Durably marks the database as one that has side lanes; see [`GROUPS_MARKER`].
     pub(crate) fn mark_groups(&self) -> Result<(), StoreError> {
         self.mark(GROUPS_MARKER)
+    }
+
+    /// Durably marks the database as one that has body files; see [`BODY_FILES_MARKER`].
+    pub(crate) fn mark_body_files(&self) -> Result<(), StoreError> {
+        self.mark(BODY_FILES_MARKER)
+    }
+
+    pub(crate) fn is_marked_for_body_files(&self) -> bool {
+        self.markers.lock().contains(&BODY_FILES_MARKER)
     }
 
     /// Durably marks the database as one that has a blob in pieces; see [`PIECES_MARKER`].

@@ -7,7 +7,9 @@ pub(crate) mod tail;
 pub(crate) mod watchdog;
 pub(crate) mod writer;
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -334,6 +336,13 @@ impl GroupLog {
     /// Returns [`StoreError::CorruptEntry`] if one of the entries is missing.
     pub(crate) fn freeze(&self, after: LogIndex) -> Result<FrozenLog, StoreError> {
         self.0.core.wal.freeze(self.0.group, after.0)
+    }
+
+    /// Returns the segment and the bytes of each of these applied entries that is in a closed segment.
+    pub(crate) fn closed_entries(&self, indexes: Range<u64>) -> BTreeMap<u64, (u64, Range<u64>)> {
+        // At later indexes, the disk may still have entries that a new leader has replaced.
+        let end = indexes.end.min(self.0.state.lock().durable_next);
+        self.0.core.wal.closed_entries(self.0.group, indexes.start..end)
     }
 
     /// Applies a change in memory and queues it for the writer. Both happen under one lock, so that changes

@@ -1,13 +1,14 @@
 //! Locates message bodies. A message is first stored in a log entry. Before that part of the log is purged,
-//! the bodies that are still needed are moved to the message store in RocksDB. The message store keys each
+//! the bodies that are still needed move to a body file or to the message store in RocksDB, which keys each
 //! body by queue and position or, if the message was routed to several queues, by log entry and ordinal.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use warren_proto::shard::{EnqueuedMessage, Import, Op, Record};
-use warren_types::{GroupId, Message, QueueId, ShardId};
+use warren_proto::shard::{Enqueue, EnqueuedMessage, Import, Op, Record};
+use warren_types::{GroupId, LogIndex, Message, QueueId, SessionId, ShardId};
 
+use crate::bodies::{BodyReader, FiledEntry};
 use crate::db::checksum;
 use crate::db::keys::KeySpace;
 use crate::db::rocks::Rocks;
@@ -15,14 +16,29 @@ use crate::db::values::{self, StoredBody};
 use crate::shard::{Run, ShardState, UnmovedEntry};
 use crate::{LogEntry, StoreError};
 
+/// An entry is packed only if it then takes at most this multiple of the size of its live messages.
+const PACKED_OVERHEAD_MAX: usize = 4;
+
 /// Decodes the messages of a log entry, in the order that [`Run::ordinal`] counts them.
 pub(crate) fn messages(group: GroupId, entry: LogEntry) -> Result<Vec<EnqueuedMessage>, StoreError> {
     if entry.kind != LogEntry::RECORD {
         return Err(StoreError::CorruptEntry { group, index: entry.index });
     }
-    let index = entry.index;
-    let record =
-        Record::decode(entry.payload).map_err(|reason| StoreError::Record { group, index, reason })?;
+    decode(group, entry.index.0, entry.payload)
+}
+
+/// Reads the messages of an entry in a body file. Those that were settled when it was written may be empty.
+pub(crate) fn read_filed(
+    reader: &mut BodyReader,
+    entry: &FiledEntry,
+) -> Result<Vec<EnqueuedMessage>, StoreError> {
+    messages(reader.group, reader.read(entry)?)
+}
+
+/// Decodes the messages of a record.
+pub(crate) fn decode(group: GroupId, entry: u64, payload: Bytes) -> Result<Vec<EnqueuedMessage>, StoreError> {
+    let index = LogIndex(entry);
+    let record = Record::decode(payload).map_err(|reason| StoreError::Record { group, index, reason })?;
     Ok(record
         .ops
         .into_iter()
@@ -81,12 +97,33 @@ pub(crate) enum Body {
     Shared { entry: u64, ordinal: u32, value: Vec<u8> },
 }
 
+impl Body {
+    pub(crate) fn key(&self, space: KeySpace) -> Vec<u8> {
+        match self {
+            Self::Message { queue, position, .. } => space.message(*queue, *position),
+            Self::Shared { entry, ordinal, .. } => space.shared(*entry, *ordinal),
+        }
+    }
+
+    pub(crate) fn value(&self) -> &[u8] {
+        let (Self::Message { value, .. } | Self::Shared { value, .. }) = self;
+        value
+    }
+}
+
 /// A live message of a log entry: its queue, its position, and its index in the entry.
 #[derive(Clone, Copy)]
 pub(crate) struct LiveMessage {
     queue: QueueId,
     position: u64,
     ordinal: usize,
+}
+
+/// Finds the runs of an entry that has left the log.
+pub(crate) fn runs_of(state: &ShardState, entry: u64, messages: &[EnqueuedMessage]) -> UnmovedEntry {
+    let queues: BTreeSet<QueueId> = messages.iter().flat_map(|message| &message.queues).copied().collect();
+    let runs = |queue| state.runs_of_entry(queue, entry).map(move |run| (queue, run.first));
+    UnmovedEntry { entry, runs: queues.into_iter().flat_map(runs).collect() }
 }
 
 /// Returns the live messages of one log entry. Cheap enough to call while holding the replica's lock.
@@ -116,14 +153,30 @@ pub(crate) fn live(
     found
 }
 
-/// Passes the bodies of one log entry's live messages to `put`, each body once.
-pub(crate) fn bodies<E>(
-    entry: u64,
-    live: &[LiveMessage],
-    messages: &[EnqueuedMessage],
-    mut put: impl FnMut(Body) -> Result<(), E>,
-) -> Result<(), E> {
-    let mut shared = BTreeSet::new();
+/// Encodes an entry as a record in which only the live messages have content. The others keep their queues, so
+/// [`ordinals`] gives the same results as for the original. Returns `None` if they would take most of the space.
+pub(crate) fn pack(live: &[LiveMessage], messages: &[EnqueuedMessage]) -> Option<Bytes> {
+    let last = live.iter().map(|live| live.ordinal).max()?;
+    let empty = |from: &EnqueuedMessage| EnqueuedMessage {
+        seq: 0,
+        queues: from.queues.clone(),
+        message: Message::default(),
+    };
+    let mut packed: Vec<_> = messages.get(..=last)?.iter().map(empty).collect();
+    let mut live_bytes = 0;
+    for LiveMessage { ordinal, .. } in live {
+        let message = &messages.get(*ordinal)?.message;
+        live_bytes += message.size();
+        packed.get_mut(*ordinal)?.message = message.clone();
+    }
+    let ops = vec![Op::Enqueue(Enqueue { session: SessionId(0), last_seq: 0, messages: packed })];
+    Some(Record { ops, ..Record::default() }.encode())
+        .filter(|payload| payload.len() <= live_bytes * PACKED_OVERHEAD_MAX)
+}
+
+/// Returns the message store's values for one log entry's live messages, with each body once.
+pub(crate) fn bodies(entry: u64, live: &[LiveMessage], messages: &[EnqueuedMessage]) -> Vec<Body> {
+    let (mut bodies, mut shared) = (Vec::new(), BTreeSet::new());
     for LiveMessage { queue, position, ordinal } in live.iter().copied() {
         let Some(message) = messages.get(ordinal) else {
             continue;
@@ -131,15 +184,15 @@ pub(crate) fn bodies<E>(
         let value = if message.queues.len() > 1 {
             let ordinal = u32::try_from(ordinal).unwrap_or(u32::MAX);
             if shared.insert(ordinal) {
-                put(Body::Shared { entry, ordinal, value: values::encode_shared(&message.message) })?;
+                bodies.push(Body::Shared { entry, ordinal, value: values::encode_shared(&message.message) });
             }
             values::encode_reference(entry, ordinal)
         } else {
             values::encode_own(&message.message)
         };
-        put(Body::Message { queue, position, value })?;
+        bodies.push(Body::Message { queue, position, value });
     }
-    Ok(())
+    bodies
 }
 
 /// Reads one queue's messages at ascending `positions` from the message store, skipping missing ones.

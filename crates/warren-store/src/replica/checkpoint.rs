@@ -9,6 +9,7 @@ use warren_proto::shard::staging_queue;
 use warren_types::{GroupId, LogIndex, QueueId, Term};
 
 use crate::StoreError;
+use crate::bodies::{Extent, ExtentChanges};
 use crate::db::checksum;
 use crate::db::keys::{self, KeySpace};
 use crate::db::rocks::{Family, Rocks};
@@ -42,6 +43,7 @@ pub(crate) enum Content {
         replica: Arc<Inner>,
         freed: u64,
         unneeded: Vec<Segment>,
+        extents: ExtentChanges,
     },
     Blob {
         name: String,
@@ -56,12 +58,13 @@ impl CheckpointPart {
         replica: Arc<Inner>,
         freed: u64,
         unneeded: Vec<Segment>,
+        extents: ExtentChanges,
     ) -> Self {
         let BatchBuilder { batch, space, .. } = part;
         let group = GroupId::from(space.shard);
         Self {
             group,
-            content: Content::Replica { batch, space, replica, freed, unneeded },
+            content: Content::Replica { batch, space, replica, freed, unneeded, extents },
             progress,
             is_out_of_space: false,
             has_more: false,
@@ -205,13 +208,14 @@ impl<'a> BatchBuilder<'a> {
     }
 
     pub(crate) fn body(&mut self, body: &Body) {
-        match body {
-            Body::Message { queue, position, value } => {
-                self.put(&self.space.message(*queue, *position), value);
-            }
-            Body::Shared { entry, ordinal, value } => {
-                self.put(&self.space.shared(*entry, *ordinal), value);
-            }
+        self.put(&body.key(self.space), body.value());
+    }
+
+    /// Writes or deletes the extent that starts at the log index `first`.
+    pub(crate) fn extent(&mut self, first: u64, extent: Option<&Extent>) {
+        match extent {
+            Some(extent) => self.put(&self.space.extent(first), &extent.encode()),
+            None => self.batch.delete_cf(&self.family, self.space.extent(first)),
         }
     }
 

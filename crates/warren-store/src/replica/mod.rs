@@ -1,12 +1,14 @@
 //! One shard's replica on this node. It applies records to its [`ShardState`] in memory, loads messages from
-//! the log or the message store, and collects the changes for checkpoints. It knows nothing of Raft or
+//! the log, body files or the message store, and collects the changes for checkpoints. It knows nothing of Raft or
 //! leadership.
 
 mod arrivals;
 mod body;
 pub(crate) mod checkpoint;
 pub(crate) mod export;
+mod load;
 mod record_time;
+mod relocate;
 pub(crate) mod salvage;
 pub(crate) mod segment_store;
 pub(crate) mod snapshot;
@@ -19,22 +21,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::MutexGuard;
-use warren_proto::shard::{AppliedRecord, OpeningState, Record, StoredMessage, is_side_lane};
-use warren_types::{GroupId, LogIndex, Message, Position, QueueId, ShardId, Term, UnixMillis};
+use warren_proto::shard::{AppliedRecord, OpeningState, Record, is_side_lane};
+use warren_types::{GroupId, LogIndex, QueueId, ShardId, Term};
 
 use crate::StoreError;
-use crate::db::keys::KeySpace;
 use crate::db::rocks::scan;
 use crate::db::values::Progress;
 use crate::replica::checkpoint::{BatchBuilder, CheckpointPart};
+use crate::replica::relocate::Relocation;
 use crate::replica::segment_store::HeldRange;
 use crate::replica::snapshot::{SnapshotReader, SnapshotWriter};
 use crate::replica::state::{Inner, LockedState};
-use crate::shard::{ApplyError, Change, LiveSet, PlannedRead};
-
-/// Maximum number of times `load` retries when a concurrent checkpoint moves the messages it is about to
-/// read.
-const LOAD_RETRIES_MAX: usize = 5;
+use crate::shard::{ApplyError, Change, LiveSet};
 
 /// A shard's replicated state on this node. Cheap to clone; all clones refer to the same replica.
 #[derive(Clone)]
@@ -111,7 +109,7 @@ impl Replica {
         self.locked().state.releasable_up_to()
     }
 
-    /// Returns the highest index up to which all bodies are in the message store, or will be once the current
+    /// Returns the highest index up to which all bodies have left the log, or will have once the current
     /// checkpoint completes.
     #[must_use]
     pub fn moved(&self) -> LogIndex {
@@ -149,6 +147,12 @@ impl Replica {
         self.locked().segments.has_unneeded()
     }
 
+    /// Returns whether the next checkpoint would compact a body file.
+    #[must_use]
+    pub fn has_sparse_files(&self) -> bool {
+        !self.locked().sparse.is_empty()
+    }
+
     /// Returns the state that a new leader starts from.
     #[must_use]
     pub fn opening_state(&self) -> OpeningState {
@@ -168,131 +172,10 @@ impl Replica {
         (locked.state.runs(), locked.state.memory())
     }
 
-    /// Loads the live messages after position `after`, in order, and returns them with a flag that is true if
-    /// the read reached the end of the queue. Loads at most `max_messages` messages and `max_bytes` bytes,
-    /// but the first message may exceed `max_bytes`. Blocks on disk reads.
-    ///
-    /// A stream's chunk is returned whole and counts as one message. It may therefore start at or before `after`.
-    ///
-    /// # Errors
-    /// Returns [`StoreError::CorruptEntry`], [`StoreError::CorruptState`] or [`StoreError::MissingMessage`]
-    /// if the replica is corrupt, or [`StoreError::Disk`] if a read fails. All of these are fatal for the
-    /// store, unless it tolerates corruption ([`crate::Failure::tolerate_corruption`]).
-    pub fn load(
-        &self,
-        queue: QueueId,
-        after: Position,
-        max_messages: usize,
-        max_bytes: usize,
-    ) -> Result<(Vec<StoredMessage>, bool), StoreError> {
-        let is_missing = |loaded: &Result<_, _>| matches!(loaded, Err(StoreError::MissingMessage { .. }));
-        let load = || self.load_as_planned(queue, after, max_messages, max_bytes);
-        let mut loaded = load();
-        for _ in 0..LOAD_RETRIES_MAX {
-            if !is_missing(&loaded) {
-                break;
-            }
-            loaded = load();
-        }
-        if is_missing(&loaded) {
-            // Block checkpoints for the last attempt, so that a message that is still missing must be lost.
-            let _no_checkpoint = self.0.checkpoint.lock();
-            loaded = load();
-        }
-        self.0.log.failure().record_read_result(loaded)
-    }
-
     /// Returns whether the store has failed, in which case that failure is the cause of any read error.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         self.0.log.failure().reason().is_some()
-    }
-
-    /// Plans a read and executes it. A message can be missing because a checkpoint moved it in between, or
-    /// because a snapshot is being installed.
-    fn load_as_planned(
-        &self,
-        queue: QueueId,
-        after: Position,
-        max_messages: usize,
-        max_bytes: usize,
-    ) -> Result<(Vec<StoredMessage>, bool), StoreError> {
-        let ((reads, mut end), space, is_stream) = {
-            let locked = self.locked();
-            let is_stream = locked.state.streams.contains_key(&queue);
-            (locked.state.plan(queue, after, max_messages, locked.written), locked.space, is_stream)
-        };
-        if is_stream && reads.is_empty() {
-            return self.load_stream(queue, after, max_messages, max_bytes);
-        }
-        let mut loaded = LoadedMessages { messages: Vec::new(), bytes: 0, max_bytes };
-        for read in &reads {
-            let missing = match self.load_run(queue, read, space, &mut loaded) {
-                Ok(missing) => missing,
-                // The entry was moved and purged since the plan was made.
-                Err(StoreError::NoEntry { .. }) => read.messages.first().map(|(position, _)| *position),
-                Err(error) => return Err(error),
-            };
-            if let Some(position) = missing {
-                return Err(StoreError::MissingMessage { shard: self.0.shard, queue, position });
-            }
-            if loaded.is_full() {
-                break;
-            }
-        }
-        let planned = reads.iter().map(|read| read.messages.len()).sum::<usize>();
-        end &= loaded.messages.len() == planned && !is_stream;
-        Ok((loaded.messages, end))
-    }
-
-    /// Loads the planned messages of one run. Returns the position of the first message that is no longer at
-    /// its planned location, if any.
-    fn load_run(
-        &self,
-        queue: QueueId,
-        read: &PlannedRead,
-        space: KeySpace,
-        loaded: &mut LoadedMessages,
-    ) -> Result<Option<u64>, StoreError> {
-        let before = loaded.messages.len();
-        if read.moved {
-            let counts: BTreeMap<u64, u32> = read.messages.iter().copied().collect();
-            let positions = read.messages.iter().map(|(position, _)| *position);
-            body::read_moved(&self.0.rocks, space, queue, positions, |position, message| {
-                loaded.take(
-                    position,
-                    counts.get(&position).copied().unwrap_or_default(),
-                    read.run.time,
-                    message,
-                )
-            })?;
-        } else {
-            let messages = self.0.decoded(read.run.entry)?;
-            let mut wanted = read.messages.iter().peekable();
-            for (position, ordinal) in body::ordinals(&read.run, queue, &messages) {
-                let Some((_, count)) = wanted.next_if(|(wanted, _)| *wanted == position) else {
-                    continue;
-                };
-                let Some(message) = messages.get(ordinal) else {
-                    break;
-                };
-                if !loaded.take(position, *count, read.run.time, message.message.clone()) {
-                    break;
-                }
-            }
-        }
-        let found = loaded.messages.len() - before;
-        if found == read.messages.len() || loaded.is_full() {
-            return Ok(None);
-        }
-        let got = loaded.messages.get(before..).unwrap_or_default();
-        let mut got = got.iter().map(|message| message.position.0).peekable();
-        for (position, _) in &read.messages {
-            if got.next_if_eq(position).is_none() {
-                return Ok(Some(*position));
-            }
-        }
-        Ok(None)
     }
 
     /// Collects the changes since the last checkpoint, and the live bodies in log entries up to `purge_up_to`
@@ -300,7 +183,7 @@ impl Replica {
     /// purged up to that entry. Blocks on reading the log. The cost is linear in the number of changes and
     /// moved bodies.
     ///
-    /// Moves at most about `budget` bytes of bodies, and subtracts the amount from `budget`. If the budget
+    /// Reads about `budget` bytes of the log at most, and subtracts the amount from `budget`. If the budget
     /// runs out, [`CheckpointPart::purge_up_to`] stays below the requested entry. The messages of streams are
     /// appended to their segments whatever entry they are in, within a budget of their own.
     ///
@@ -312,7 +195,7 @@ impl Replica {
         purge_up_to: LogIndex,
         budget: &mut usize,
     ) -> Result<CheckpointPart, StoreError> {
-        let (unmoved, moved, mut up_to, mut flush, planned_space) = {
+        let (mut unmoved, sparse, moved, mut up_to, mut flush, planned_space) = {
             let locked = self.locked();
             if locked.outstanding {
                 return Err(StoreError::CheckpointLost(self.0.shard));
@@ -320,6 +203,7 @@ impl Replica {
             let up_to = purge_up_to.min(locked.state.applied()).0.max(locked.state.moved());
             (
                 locked.state.unmoved(up_to),
+                locked.sparse.clone(),
                 locked.state.moved(),
                 up_to,
                 self.0.plan_flush(&locked),
@@ -331,40 +215,28 @@ impl Replica {
         let has_more = left_from.is_some() && !is_out_of_space;
         up_to = left_from.map_or(up_to, |entry| up_to.min(entry - 1).max(moved));
         let flushed = flush.run(&self.0.directory, |entry| self.0.read_entry(entry));
-        // The log is read without the lock. Messages that are settled in the meantime are skipped
-        // below.
-        let mut entries = Vec::new();
-        let mut reached = moved;
-        for unmoved in unmoved {
-            if unmoved.entry > up_to {
-                break;
-            }
-            if *budget == 0 {
-                up_to = reached;
-                break;
-            }
-            let messages = self.0.read_entry(unmoved.entry)?;
-            let bytes: usize = messages.iter().map(|message| message.message.size()).sum();
-            *budget = budget.saturating_sub(bytes);
-            reached = unmoved.entry;
-            entries.push((unmoved, messages));
-        }
-        let (changes, (stream_writes, unneeded), live, progress, space, freed) = {
+        unmoved.retain(|unmoved| unmoved.entry <= up_to);
+        let mut relocation = Relocation::new(&self.0);
+        let relocated = relocation.leave_log(moved + 1..up_to + 1, &unmoved, budget).and_then(|left_from| {
+            up_to = left_from.map_or(up_to, |entry| entry - 1);
+            sparse.iter().try_for_each(|extent| relocation.compact(extent))?;
+            relocation.write()
+        });
+        let (changes, (stream_writes, unneeded), (extents, bodies), progress, space, freed) = {
             let mut locked = self.locked();
             if locked.outstanding {
                 return Err(StoreError::CheckpointLost(self.0.shard));
             }
-            let live: Vec<_> = entries
-                .iter()
-                .map(|(unmoved, messages)| body::live(&locked.state, unmoved, messages))
-                .collect();
             let LockedState { state, segments, space, .. } = &mut *locked;
-            if *space == planned_space {
+            let moves = if *space == planned_space {
+                relocated?;
                 flushed?.into_iter().for_each(|flushed| segments.add(state, flushed));
+                relocation.commit(state)
             } else {
-                // A snapshot has replaced the streams, and may have purged their log entries during the flush.
+                // A snapshot has replaced the state, and may have purged the log entries while they were read.
                 flushed.iter().flatten().for_each(|flushed| flushed.discard());
-            }
+                Default::default()
+            };
             let stream_changes = segments.take_changes(state, *space);
             if has_more {
                 state.changed_streams.extend(
@@ -381,7 +253,7 @@ impl Replica {
                 moved: locked.state.moved(),
                 raft_meta: locked.raft_meta.clone(),
             };
-            (changes, stream_changes, live, progress, locked.space, locked.state.take_freed_bytes())
+            (changes, stream_changes, moves, progress, locked.space, locked.state.take_freed_bytes())
         };
         // The changes were collected under the lock, and are copied after releasing it.
         let mut part = BatchBuilder::new(&self.0.rocks, space)?;
@@ -396,16 +268,12 @@ impl Replica {
             self.0.rocks.mark_groups()?;
         }
         part.stream_writes(stream_writes);
-        for ((unmoved, messages), live) in entries.iter().zip(&live) {
-            body::bodies(unmoved.entry, live, messages, |body| {
-                part.body(&body);
-                Ok::<(), StoreError>(())
-            })?;
-        }
+        bodies.iter().for_each(|body| part.body(body));
+        extents.iter().for_each(|(first, extent)| part.extent(*first, extent.as_deref()));
         Ok(CheckpointPart {
             is_out_of_space,
             has_more,
-            ..CheckpointPart::replica(part, progress, Arc::clone(&self.0), freed, unneeded)
+            ..CheckpointPart::replica(part, progress, Arc::clone(&self.0), freed, unneeded, extents)
         })
     }
 
@@ -472,29 +340,5 @@ impl Replica {
 impl fmt::Debug for Replica {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Replica").field("shard", &self.0.shard).finish_non_exhaustive()
-    }
-}
-
-/// Messages gathered by one `load`.
-struct LoadedMessages {
-    messages: Vec<StoredMessage>,
-    bytes: usize,
-    max_bytes: usize,
-}
-
-impl LoadedMessages {
-    /// Adds a message, or returns false if it would exceed the limit. The first message always fits.
-    fn take(&mut self, position: u64, delivery_count: u32, time: UnixMillis, message: Message) -> bool {
-        let size = message.size();
-        self.bytes = self.bytes.saturating_add(size);
-        if self.is_full() && !self.messages.is_empty() {
-            return false;
-        }
-        self.messages.push(StoredMessage { position: Position(position), delivery_count, time, message });
-        !self.is_full()
-    }
-
-    fn is_full(&self) -> bool {
-        self.bytes > self.max_bytes
     }
 }

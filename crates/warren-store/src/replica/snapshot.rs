@@ -17,17 +17,19 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use bytes::Bytes;
+use warren_proto::shard::EnqueuedMessage;
 use warren_types::{GroupId, LogIndex, QueueId, Term};
 
-use self::chunks::{ChunkWriter, HEADER, SIDE_LANES};
+use self::chunks::{ChunkWriter, HEADER, PACKED, SIDE_LANES};
 use self::streams::{FrozenEntries, StreamsPart};
+use crate::bodies::{BodyIndex, BodyReader};
 use crate::db::keys::{self, KeySpace};
 use crate::db::rocks::{Db, scan};
 use crate::db::{checksum, values};
-use crate::replica::body::{self, Body};
+use crate::replica::body;
 use crate::replica::segment_store::{HeldRange, SegmentStore};
 use crate::replica::state::Inner;
-use crate::shard::{Change, ShardState};
+use crate::shard::{Change, ShardState, UnmovedEntry};
 use crate::{Failure, StoreError, simulated};
 
 pub(super) use self::chunks::StopReason;
@@ -127,8 +129,9 @@ pub(super) struct FrozenReplica<'a> {
     pub(super) replica: &'a Inner,
     pub(super) state: ShardState,
     pub(super) segments: SegmentStore,
+    pub(super) bodies: BodyIndex,
     pub(super) space: KeySpace,
-    /// The highest log index whose bodies have been moved to the message store.
+    /// The highest log index whose bodies have left the log.
     pub(super) moved: u64,
     pub(super) disk: rocksdb::SnapshotWithThreadMode<'a, Db>,
     pub(super) entries: FrozenEntries,
@@ -184,6 +187,7 @@ pub(super) fn freeze(replica: &Inner) -> Result<(FrozenReplica<'_>, SnapshotMeta
         replica,
         state: locked.state.clone(),
         segments: locked.segments.clone(),
+        bodies: locked.bodies.clone(),
         space: locked.space,
         moved: locked.written,
         disk: replica.rocks.db().snapshot(),
@@ -243,7 +247,7 @@ impl FrozenReplica<'_> {
         }
         self.send_moved(b'M', chunks)?;
         self.send_moved(b'S', chunks)?;
-        self.send_unmoved(chunks)
+        self.send_entries(chunks)
     }
 
     /// Sends the live values of one kind from the message store.
@@ -269,24 +273,45 @@ impl FrozenReplica<'_> {
             return false;
         };
         match kind {
-            b'M' => self.state.entry_of(QueueId(first), last).is_some_and(|entry| entry <= self.moved),
-            _ => first <= self.moved && self.state.has_shared_bodies(first),
+            b'M' => self.state.entry_of(QueueId(first), last).is_some_and(|entry| self.is_stored(entry)),
+            _ => self.is_stored(first) && self.state.has_shared_bodies(first),
         }
     }
 
-    /// Sends the messages that are still in the log.
-    fn send_unmoved(&self, chunks: &mut ChunkWriter) -> Result<(), StopReason> {
+    /// Returns whether an entry's bodies are in the message store.
+    pub(super) fn is_stored(&self, entry: u64) -> bool {
+        entry <= self.moved && self.bodies.find(entry).is_none()
+    }
+
+    /// Sends the messages that are in body files or in the log.
+    fn send_entries(&self, chunks: &mut ChunkWriter) -> Result<(), StopReason> {
+        let mut reader = BodyReader::new(self.entries.group);
+        for extent in self.bodies.extents().filter(|extent| self.state.filed().weight(extent.first()) > 0) {
+            for entry in extent.iter() {
+                let messages = body::read_filed(&mut reader, &entry)?;
+                self.send_entry(&body::runs_of(&self.state, entry.index, &messages), &messages, chunks)?;
+            }
+        }
         for unmoved in self.state.entries_after(self.moved) {
-            let messages = self.entries.messages(unmoved.entry)?;
-            let live = body::live(&self.state, &unmoved, &messages);
-            body::bodies(unmoved.entry, &live, &messages, |body| match body {
-                Body::Message { queue, position, value } => {
-                    chunks.key_value(&self.space.message(queue, position), &value)
-                }
-                Body::Shared { entry, ordinal, value } => {
-                    chunks.key_value(&self.space.shared(entry, ordinal), &value)
-                }
-            })?;
+            self.send_entry(&unmoved, &self.entries.messages(unmoved.entry)?, chunks)?;
+        }
+        Ok(())
+    }
+
+    fn send_entry(
+        &self,
+        runs: &UnmovedEntry,
+        messages: &[EnqueuedMessage],
+        chunks: &mut ChunkWriter,
+    ) -> Result<(), StopReason> {
+        let live = body::live(&self.state, runs, messages);
+        if self.replica.files.is_enabled()
+            && let Some(payload) = body::pack(&live, messages)
+        {
+            return chunks.item(PACKED, &runs.entry.to_be_bytes(), &payload);
+        }
+        for body in body::bodies(runs.entry, &live, messages) {
+            chunks.key_value(&body.key(self.space), body.value())?;
         }
         Ok(())
     }

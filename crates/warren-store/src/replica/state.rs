@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use warren_proto::shard::{EnqueuedMessage, Import, Op, Record};
 use warren_types::{GroupId, LogIndex, QueueId, ShardId};
 
+use crate::bodies::{BodyFiles, BodyIndex, BodyReader, Extent, ExtentChanges, FiledEntry};
 use crate::db::checksum;
 use crate::db::keys::{self, KeySpace};
 use crate::db::rocks::{Rocks, scan};
@@ -20,6 +21,10 @@ use crate::segments::{Appender, Segment, SegmentDirectory};
 use crate::shard::{Restore, ShardState};
 use crate::{GroupLog, StoreError};
 
+/// A log index, and the number of the body file that the entry was read from. A copy in a newer file lacks messages
+/// that an older read may still expect.
+type CacheKey = (u64, Option<u64>);
+
 pub(crate) struct Inner {
     pub(crate) shard: ShardId,
     pub(crate) rocks: Arc<Rocks>,
@@ -27,12 +32,13 @@ pub(crate) struct Inner {
     pub(crate) locked: Mutex<LockedState>,
     /// A cache of the most recently decoded log entry's messages. Reading a queue in order needs the same
     /// entry repeatedly.
-    pub(crate) decoded: Mutex<Option<(u64, Arc<Vec<EnqueuedMessage>>)>>,
+    pub(crate) decoded: Mutex<Option<(CacheKey, Arc<Vec<EnqueuedMessage>>)>>,
     /// The last key generation that was allocated for an incoming snapshot.
     pub(crate) generations: AtomicU32,
     /// The store-wide lock that serializes checkpoints and snapshot installations.
     pub(crate) checkpoint: Arc<Mutex<()>>,
     pub(crate) directory: SegmentDirectory,
+    pub(crate) files: Arc<BodyFiles>,
     /// The readers that wait for a stream's next message.
     pub(crate) watchers: Mutex<BTreeMap<(QueueId, u64), Waker>>,
 }
@@ -40,11 +46,15 @@ pub(crate) struct Inner {
 pub(crate) struct LockedState {
     pub(crate) state: ShardState,
     pub(crate) segments: SegmentStore,
+    /// The extents that the last completed checkpoint lists.
+    pub(crate) bodies: BodyIndex,
+    /// The extents that the next checkpoint must compact.
+    pub(crate) sparse: Vec<Arc<Extent>>,
     pub(crate) space: KeySpace,
     pub(crate) raft_meta: Bytes,
     /// The last entry covered by a completed checkpoint.
     pub(crate) durable: LogIndex,
-    /// The highest log index whose bodies can be read from the message store.
+    /// The highest log index whose bodies can be read from body files or the message store.
     pub(crate) written: u64,
     /// Whether a checkpoint part has been created but not yet written.
     pub(crate) outstanding: bool,
@@ -57,6 +67,7 @@ impl Inner {
         rocks: Arc<Rocks>,
         log: GroupLog,
         checkpoint: Arc<Mutex<()>>,
+        files: Arc<BodyFiles>,
     ) -> Result<Self, StoreError> {
         let progress = read_progress(&rocks, GroupId::from(shard))?.unwrap_or_default();
         let space = KeySpace { shard, generation: progress.generation.max(1) };
@@ -64,10 +75,12 @@ impl Inner {
         let directory = SegmentDirectory::new(rocks.db().path(), shard);
         let mut state = read_state(&rocks, space, &progress)?;
         let segments = SegmentStore::load(&rocks, space, &directory, &mut state)?;
-        match directory.recover(segments.all()) {
-            // Only the readers of the damaged stream are affected.
+        let bodies = BodyIndex::load(&rocks, space, &files)?;
+        state.restore_filed(bodies.extents().map(|extent| &extent.entries));
+        match directory.recover(segments.all()).and_then(|()| bodies.check_sizes(log.group())) {
+            // Only the readers of the lost file are affected.
             Err(error) if error.is_corruption() && log.failure().tolerates_corruption() => {
-                tracing::error!(%error, "a stream has lost a segment; serving the readable data");
+                tracing::error!(%error, "a stream has lost a segment, or a queue a body file; serving the readable data");
                 log.failure().mark_corrupt();
             }
             result => result?,
@@ -75,6 +88,8 @@ impl Inner {
         let locked = LockedState {
             state,
             segments,
+            bodies,
+            sparse: Vec::new(),
             space,
             raft_meta: progress.raft_meta,
             durable: progress.applied,
@@ -92,6 +107,7 @@ impl Inner {
             generations,
             checkpoint,
             directory,
+            files,
             watchers: Mutex::default(),
         })
     }
@@ -138,6 +154,23 @@ impl Inner {
         entry: u64,
         read: impl FnOnce() -> Result<Vec<EnqueuedMessage>, StoreError>,
     ) -> Result<Arc<Vec<EnqueuedMessage>>, StoreError> {
+        self.cached((entry, None), read)
+    }
+
+    /// Like [`Self::decoded`], for an entry in a body file.
+    pub(crate) fn decoded_filed(
+        &self,
+        reader: &mut BodyReader,
+        entry: &FiledEntry,
+    ) -> Result<Arc<Vec<EnqueuedMessage>>, StoreError> {
+        self.cached((entry.index, Some(entry.file.number)), || body::read_filed(reader, entry))
+    }
+
+    fn cached(
+        &self,
+        entry: CacheKey,
+        read: impl FnOnce() -> Result<Vec<EnqueuedMessage>, StoreError>,
+    ) -> Result<Arc<Vec<EnqueuedMessage>>, StoreError> {
         if let Some((cached, messages)) = &*self.decoded.lock()
             && *cached == entry
         {
@@ -161,12 +194,14 @@ impl Inner {
         KeySpace { shard: self.shard, generation }
     }
 
-    /// Records that a checkpoint part is on disk.
-    pub(crate) fn checkpointed(&self, applied: LogIndex, moved: u64) {
+    /// Records that a checkpoint part is on disk. Returns the bytes of the index that have become garbage.
+    pub(crate) fn checkpointed(&self, applied: LogIndex, moved: u64, extents: ExtentChanges) -> u64 {
         let mut locked = self.locked.lock();
         locked.durable = applied;
         locked.written = moved;
         locked.outstanding = false;
+        locked.sparse.clear();
+        locked.bodies.apply(extents)
     }
 
     /// Clears the state of a replica that is about to be deleted, so that a late read finds no message
@@ -176,9 +211,13 @@ impl Inner {
         *self.decoded.lock() = None;
     }
 
-    /// Deletes the segments of a replica whose deletion is durable.
-    pub(crate) fn discard_segments(&self) {
-        let segments = std::mem::take(&mut self.locked.lock().segments);
+    /// Releases the segments and body files of a replica whose deletion is durable.
+    pub(crate) fn discard_files(&self) {
+        let segments = {
+            let mut locked = self.locked.lock();
+            (locked.bodies, locked.sparse) = Default::default();
+            std::mem::take(&mut locked.segments)
+        };
         segments.all().for_each(Segment::discard);
     }
 

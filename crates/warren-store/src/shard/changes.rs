@@ -1,9 +1,13 @@
 //! The incremental changes that a checkpoint must write.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use warren_proto::shard::is_side_lane;
 use warren_types::{LogIndex, QueueId, SessionId};
 
 use super::apply::ShardState;
+use super::filed::FiledWeights;
 use super::journal::UnmovedEntry;
 use super::queue::{Queue, QueueChanges, QueueMeta};
 use super::runs::Run;
@@ -142,15 +146,41 @@ impl ShardState {
         self.journal.unmoved(up_to)
     }
 
-    /// Records that the bodies of entries at or below `up_to` are now in the message store.
+    /// Records that the bodies of entries at or below `up_to` have left the log.
     pub(crate) fn set_moved(&mut self, up_to: u64) {
         self.journal.set_moved(up_to);
     }
 
     /// Returns the highest index up to which the log holds no needed bodies, because every message is either
-    /// settled or in the message store.
+    /// settled or moved.
     pub(crate) fn releasable_up_to(&self) -> LogIndex {
         self.journal.first_unmoved().map_or(self.applied, |first| LogIndex(first.saturating_sub(1)))
+    }
+
+    pub(crate) fn filed(&self) -> &FiledWeights {
+        &self.journal.filed
+    }
+
+    pub(crate) fn filed_mut(&mut self) -> &mut FiledWeights {
+        &mut self.journal.filed
+    }
+
+    /// Registers the entries of all extents in a restored state, and computes their weights.
+    pub(crate) fn restore_filed<'a>(&mut self, extents: impl Iterator<Item = &'a Arc<[u64]>>) {
+        extents.for_each(|entries| self.journal.filed.insert(entries, 0));
+        for run in self.queues.values().flat_map(|queue| queue.runs.iter()) {
+            if let Some(weight) = self.journal.filed.of_entry(run.entry) {
+                *weight += run.weight();
+            }
+        }
+    }
+
+    /// Returns the weight of those runs of an entry that still exist.
+    pub(crate) fn weight_of(&self, entry: &UnmovedEntry) -> u64 {
+        // A run is listed twice if the entry has dropped its queue and reused the position.
+        let listed = BTreeSet::from_iter(&entry.runs);
+        let runs = listed.into_iter().filter_map(|(queue, first)| self.queues.get(queue)?.runs.at(*first));
+        runs.filter(|run| run.entry == entry.entry).map(Run::weight).sum()
     }
 
     pub(crate) fn moved(&self) -> u64 {

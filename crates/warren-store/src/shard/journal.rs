@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_types::QueueId;
 
-use super::runs::Run;
+use super::filed::FiledWeights;
+use super::runs::{MESSAGE_WEIGHT, Run};
 
 /// An index of the log entries that have live messages. Once an entry's bodies have been moved to the message
 /// store, it stays in the index only if some of them are shared between queues. Shared bodies are freed
 /// together when the entry's last message is settled.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
-    /// The highest log index whose bodies have been moved to the message store. It differs between replicas
+    /// The highest log index whose bodies have been moved out of the log. It differs between replicas
     /// and is not part of the replicated state.
     moved: u64,
     entries: BTreeMap<u64, Entry>,
@@ -20,6 +21,8 @@ pub(crate) struct Journal {
     /// Approximate size of the bodies in the message store that became garbage since the last
     /// checkpoint.
     freed_bytes: u64,
+    /// The moved entries that are in body files rather than in the message store.
+    pub(super) filed: FiledWeights,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -63,21 +66,29 @@ impl Journal {
     }
 
     /// Records that `settled` messages of the entry at `index` were settled. `bytes` is their total body
-    /// size.
-    pub(crate) fn release(&mut self, index: u64, settled: u32, bytes: u64) {
-        if self.is_moved(index) {
+    /// size. Returns whether they are in the message store.
+    pub(crate) fn release(&mut self, index: u64, settled: u32, bytes: u64) -> bool {
+        let mut is_stored = self.is_moved(index);
+        if is_stored && let Some(weight) = self.filed.of_entry(index) {
+            let released = bytes + u64::from(settled) * MESSAGE_WEIGHT;
+            debug_assert!(released <= *weight, "an extent's weight is the sum of its runs' weights");
+            *weight = weight.saturating_sub(released);
+            is_stored = false;
+        }
+        if is_stored {
             self.freed_bytes = self.freed_bytes.saturating_add(bytes);
         }
         let Some(entry) = self.entries.get_mut(&index) else {
-            return;
+            return is_stored;
         };
         entry.live = entry.live.saturating_sub(settled);
         if entry.live == 0 {
             self.entries.remove(&index);
-            if self.is_moved(index) {
+            if is_stored {
                 self.freed.insert(index);
             }
         }
+        is_stored
     }
 
     /// Returns the entries at or below `up_to` that still hold needed bodies.
@@ -89,12 +100,12 @@ impl Journal {
             .collect()
     }
 
-    /// Returns the first entry with needed bodies that are not in the message store.
+    /// Returns the first entry with needed bodies that have not left the log.
     pub(crate) fn first_unmoved(&self) -> Option<u64> {
         self.entries.range(self.moved.saturating_add(1)..).next().map(|(index, _)| *index)
     }
 
-    /// Records that the bodies of entries at or below `up_to` are now in the message store.
+    /// Records that the bodies of entries at or below `up_to` have left the log.
     pub(crate) fn set_moved(&mut self, up_to: u64) {
         if up_to <= self.moved {
             return;

@@ -4,11 +4,12 @@
 //!
 //! A replica tracks *runs* rather than individual messages. A run records that "positions `first..` of this
 //! queue arrived in log entry `i`, starting at message `n`". Bodies stay in that log entry until a checkpoint
-//! moves the few that are still live (unsettled) to the message store.
+//! moves those that are still live (unsettled) to a body file or the message store.
 
 mod apply;
 mod changes;
 mod enqueue;
+mod filed;
 mod fingerprint;
 mod give_back;
 mod import;

@@ -17,7 +17,7 @@ use crate::simulated::{InjectedBug, is_bug_injected};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PlannedRead {
     pub(crate) run: Run,
-    /// Whether the bodies are in the message store.
+    /// Whether the bodies have left the log.
     pub(crate) moved: bool,
     /// The position and delivery count of each message.
     pub(crate) messages: Vec<(u64, u32)>,
@@ -77,7 +77,7 @@ impl ShardState {
 
     /// Plans a read of up to `max` live messages after position `after`, and returns the plan with a flag
     /// that is true if it reaches the end of the queue. Messages from entries at or below `moved` are read
-    /// from the message store.
+    /// from body files or the message store.
     pub(crate) fn plan(
         &self,
         id: QueueId,
@@ -132,6 +132,11 @@ impl ShardState {
             }
         }
         entries.into_iter().map(|(entry, runs)| UnmovedEntry { entry, runs }).collect()
+    }
+
+    /// Returns a queue's runs that arrived in a log entry.
+    pub(crate) fn runs_of_entry(&self, id: QueueId, entry: u64) -> impl Iterator<Item = &Run> {
+        self.queues.get(&id).into_iter().flat_map(move |queue| queue.runs.of_entry(entry))
     }
 
     /// Returns the run that starts at `first` and its live ranges, if the run exists.

@@ -10,6 +10,9 @@ const BLOCK_RUNS: usize = 128;
 /// The top bit of `ordinal`. It is set if any message in the entry was routed to several queues.
 const SHARED: u32 = 1 << 31;
 
+/// The weight of a message in addition to its body: about the smallest encoding of the rest, in bytes.
+pub(super) const MESSAGE_WEIGHT: u64 = 16;
+
 /// A range of consecutive positions in one queue whose messages arrived in the same log entry. It covers the
 /// entry's messages from index `ordinal` onwards that are routed to the queue. A message takes one position
 /// for each time it lists the queue.
@@ -59,6 +62,11 @@ impl Run {
             return 0;
         }
         u64::from(self.bytes) * u64::from(self.live) / u64::from(self.count)
+    }
+
+    /// Returns a measure of the disk space that the run needs. It is zero only if all positions are settled.
+    pub(crate) fn weight(&self) -> u64 {
+        self.live_bytes() + u64::from(self.live) * MESSAGE_WEIGHT
     }
 
     /// Extends the run by one position.
@@ -114,6 +122,21 @@ impl Runs {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Run> {
         self.blocks.values().flatten()
+    }
+
+    /// Returns the runs that arrived in a log entry.
+    pub(crate) fn of_entry(&self, entry: u64) -> impl Iterator<Item = &Run> {
+        // Entries ascend with positions, so this bisects the positions.
+        let (mut low, mut high) = (0, self.last().map_or(0, |run| run.first));
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.next_from(middle) {
+                Some(run) if run.entry < entry => low = run.last().saturating_add(1),
+                Some(run) => high = middle.min(run.first),
+                None => high = middle,
+            }
+        }
+        self.iter_from(low).take_while(move |run| run.entry == entry)
     }
 
     /// Returns the run that begins at `first`.

@@ -38,15 +38,14 @@ impl Queue {
             if now == 0 {
                 continue;
             }
-            if journal.is_moved(run.entry) {
-                self.changed.freed.insert(from, to);
-            }
             let bytes = run.live_bytes();
             run.live = run.live.saturating_sub(now);
             self.live = self.live.saturating_sub(u64::from(now));
             let bytes = bytes - run.live_bytes();
             self.live_bytes = self.live_bytes.saturating_sub(bytes);
-            journal.release(run.entry, now, bytes);
+            if journal.release(run.entry, now, bytes) {
+                self.changed.freed.insert(from, to);
+            }
             self.clear_delivery_counts(from, to);
             if run.live == 0 {
                 self.runs.remove(run.first);

@@ -68,9 +68,11 @@ impl Store {
             let replica = self.0.replicas.lock().remove(&shard);
             match replica {
                 // A late read may still be using a segment.
-                Some(replica) => replica.discard_segments(),
+                Some(replica) => replica.discard_files(),
                 None => SegmentDirectory::new(core.rocks.db().path(), shard).recover(std::iter::empty())?,
             }
+            self.0.bodies.unopened.lock().remove(&shard);
+            core.failure.check().and_then(|()| self.0.bodies.files.delete_unused())?;
         }
         // The shard's share of the message store is unknown, so all of it counts as freed.
         self.0.reclaimer.freed(core.rocks.blob_bytes()?, &core.rocks)

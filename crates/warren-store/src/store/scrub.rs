@@ -10,9 +10,11 @@ use warren_types::{GroupId, Position, QueueId, ShardId};
 
 use super::Store;
 use super::page_cache::CacheCheck;
+use crate::bodies::BodyReader;
 use crate::db::scrub::{KeyCursor, check_files};
 use crate::segments::format::HEADER_BYTES;
 use crate::segments::{Frame, Seek};
+use crate::wal::READ_MIN_BYTES;
 use crate::{StoreError, simulated};
 
 /// The approximate amount that one step reads.
@@ -24,6 +26,8 @@ pub struct Scrub {
     cache: CacheCheck,
     logs: Vec<(GroupId, Range<u64>)>,
     streams: Vec<(ShardId, QueueId, Range<Position>)>,
+    /// The log indexes that may be in body files.
+    bodies: Vec<(ShardId, Range<u64>)>,
     keys: KeyCursor,
 }
 
@@ -32,9 +36,10 @@ impl Store {
     #[must_use]
     pub fn begin_scrub(&self) -> Scrub {
         let replicas = self.0.replicas.lock().clone();
-        let mut streams = Vec::new();
+        let (mut streams, mut bodies) = (Vec::new(), Vec::new());
         for (shard, replica) in replicas {
             let locked = replica.locked.lock();
+            bodies.extend(locked.bodies.next_from(0).map(|first| (shard, first.index..locked.written + 1)));
             let all = locked.state.streams.iter();
             streams.extend(
                 all.map(|(queue, stream)| (shard, *queue, stream.first()..stream.meta.tail.position)),
@@ -46,7 +51,7 @@ impl Store {
         } else {
             CacheCheck::of(self.0.core.rocks.db().path())
         };
-        Scrub { cache, logs: self.0.core.wal.extents(), streams, keys: KeyCursor::default() }
+        Scrub { cache, logs: self.0.core.wal.extents(), streams, bodies, keys: KeyCursor::default() }
     }
 
     /// Verifies the next part of a pass. Returns about how many bytes it has read, or `None` at the end. Blocks.
@@ -60,6 +65,8 @@ impl Store {
             self.0.core.wal.scrub(*group, indexes, STEP_BYTES)?
         } else if let Some((shard, queue, positions)) = pass.streams.last_mut() {
             self.scrub_stream(*shard, *queue, positions)?
+        } else if let Some((shard, indexes)) = pass.bodies.last_mut() {
+            self.scrub_bodies(*shard, indexes)?
         } else if !pass.keys.is_done {
             pass.keys.scrub(&self.0.core.rocks, STEP_BYTES)?
         } else {
@@ -70,7 +77,24 @@ impl Store {
         };
         pass.logs.pop_if(|(_, indexes)| indexes.start >= indexes.end);
         pass.streams.pop_if(|(_, _, positions)| positions.start >= positions.end);
+        pass.bodies.pop_if(|(_, indexes)| indexes.start >= indexes.end);
         Ok(Some(bytes))
+    }
+
+    fn scrub_bodies(&self, shard: ShardId, indexes: &mut Range<u64>) -> Result<usize, StoreError> {
+        let replica = self.0.replicas.lock().get(&shard).cloned();
+        let (mut reader, mut bytes) = (BodyReader::new(GroupId::from(shard)), 0);
+        while bytes < STEP_BYTES {
+            let next =
+                replica.as_ref().and_then(|replica| replica.locked.lock().bodies.next_from(indexes.start));
+            let Some(entry) = next.filter(|entry| entry.index < indexes.end) else {
+                indexes.start = indexes.end;
+                break;
+            };
+            bytes += reader.read(&entry)?.payload.len().max(READ_MIN_BYTES);
+            indexes.start = entry.index + 1;
+        }
+        Ok(bytes)
     }
 
     fn scrub_stream(

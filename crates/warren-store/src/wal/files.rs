@@ -3,7 +3,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -75,6 +75,15 @@ pub trait LogDir: Send + Sync {
     /// Returns an I/O error if the file cannot be removed or renamed.
     fn retire(&self, number: u64, unread: bool) -> io::Result<()>;
 
+    /// Makes a closed segment's content available at `to`, where it stays unchanged after [`LogDir::retire`]. The
+    /// caller syncs the new name.
+    ///
+    /// # Errors
+    /// Returns an I/O error if the segment is gone or the file system has no hard links.
+    fn link(&self, _number: u64, _to: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Removes the spare files that the current write rate does not need. Blocks.
     fn trim(&self) {}
 
@@ -106,7 +115,7 @@ impl DiskDir {
             if number_of(&entry.path(), "spare").is_none() {
                 continue;
             }
-            if entry.metadata()?.len() == size && spares.files.len() < SPARES_MIN {
+            if is_reusable(&entry.metadata()?, size) && spares.files.len() < SPARES_MIN {
                 spares.files.push(entry.path());
             } else {
                 std::fs::remove_file(entry.path())?;
@@ -150,7 +159,12 @@ pub(crate) fn has_spare(path: &Path, size: u64) -> bool {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     entries
         .filter(|entry| number_of(&entry.path(), "spare").is_some())
-        .any(|entry| entry.metadata().is_ok_and(|data| data.len() == size))
+        .any(|entry| entry.metadata().is_ok_and(|data| is_reusable(&data, size)))
+}
+
+/// Returns whether a file can become a new segment. A file with a second name is a body file.
+fn is_reusable(file: &std::fs::Metadata, size: u64) -> bool {
+    file.len() == size && file.nlink() == 1
 }
 
 /// Removes a file that holds no log data.
@@ -163,7 +177,7 @@ fn discard(path: &Path) {
     }
 }
 
-pub(super) fn number_of(path: &Path, kind: &str) -> Option<u64> {
+pub(crate) fn number_of(path: &Path, kind: &str) -> Option<u64> {
     let name = path.file_name()?.to_str()?;
     let (number, found) = name.split_once('.')?;
     (found == kind && number.len() == 16).then(|| u64::from_str_radix(number, 16).ok()).flatten()
@@ -199,13 +213,17 @@ impl LogDir for DiskDir {
         let has_ample_space = || self.free_bytes().is_ok_and(|free| free / AMPLE_FREE_SEGMENTS >= self.size);
         let kept = spares.files.len();
         let is_wanted = kept < SPARES_MIN || (kept < spares.wanted(Instant::now()) && has_ample_space());
-        if unread && is_wanted && std::fs::metadata(&path)?.len() == self.size {
+        if unread && is_wanted && is_reusable(&std::fs::metadata(&path)?, self.size) {
             let spare = self.name(number, "spare");
             std::fs::rename(path, &spare)?;
             spares.files.push(spare);
             return Ok(());
         }
         std::fs::remove_file(path)
+    }
+
+    fn link(&self, number: u64, to: &Path) -> io::Result<()> {
+        std::fs::hard_link(self.name(number, "log"), to)
     }
 
     fn trim(&self) {

@@ -93,7 +93,7 @@ impl RecordHeader {
     }
 
     /// Encodes the header, with a checksum that also covers the payload.
-    pub(super) fn encode(&self, segment: u64, payload: &[u8]) -> [u8; RECORD_HEADER_BYTES] {
+    pub(crate) fn encode(&self, segment: u64, payload: &[u8]) -> [u8; RECORD_HEADER_BYTES] {
         let mut bytes = [0; RECORD_HEADER_BYTES];
         let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
         let mut at = FieldWriter { bytes: &mut bytes, at: 4 };

@@ -19,7 +19,7 @@ pub(crate) struct Location {
 }
 
 impl Location {
-    fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         RECORD_HEADER_BYTES as u64 + u64::from(self.length)
     }
 }

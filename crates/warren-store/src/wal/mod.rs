@@ -17,6 +17,7 @@
 mod files;
 mod format;
 mod groups;
+mod link;
 mod open;
 mod recover;
 mod salvage;
@@ -41,11 +42,13 @@ use self::segment::{begin, put, read_entry};
 use crate::simulated::InjectedBug;
 use crate::{LogEntry, StoreError, simulated};
 
-pub(crate) use self::files::{DiskDir, has_spare};
+pub(crate) use self::files::{DiskDir, has_spare, number_of};
 pub use self::files::{LogDir, LogFile};
 pub(crate) use self::format::{Kind, RecordHeader};
 pub(crate) use self::groups::Group;
 pub(crate) use self::salvage::{SalvagedLog, read_tolerantly, readable};
+pub(crate) use self::scrub::READ_MIN_BYTES;
+pub(crate) use self::segment::decode_entry;
 
 /// How long a query of the segment count waits for the writer's lock.
 const SEGMENT_COUNT_LOCK_TIMEOUT: Duration = Duration::from_millis(20);

@@ -12,7 +12,7 @@ use super::segment::read_entry;
 use crate::StoreError;
 
 /// The minimum cost of an entry, because the disk reads whole pages.
-const READ_MIN_BYTES: usize = 4096;
+pub(crate) const READ_MIN_BYTES: usize = 4096;
 
 impl Wal {
     /// Returns the indexes that each group has on disk.

@@ -106,16 +106,16 @@ pub(super) fn read_entry(
         }
         Err(error) => return Err(StoreError::io("read the log")(error)),
     }
-    let bytes = Bytes::from(bytes);
-    let head = match RecordHeader::decode(location.segment, &bytes) {
-        Some((head, length)) if length == location.length as usize => head,
-        Some(_) | None => return Err(StoreError::CorruptEntry { group, index: LogIndex(index) }),
-    };
-    let is_entry = matches!(head.kind, Kind::Entry | Kind::Moved);
-    if !is_entry || head.group != group || head.index != index {
-        return Err(StoreError::CorruptEntry { group, index: LogIndex(index) });
-    }
-    Ok(LogEntry {
+    decode_entry(group, index, location.segment, &bytes.into())
+        .ok_or(StoreError::CorruptEntry { group, index: LogIndex(index) })
+}
+
+/// Decodes a record of a segment or body file. Returns `None` unless `bytes` are exactly the expected entry.
+pub(crate) fn decode_entry(group: GroupId, index: u64, file: u64, bytes: &Bytes) -> Option<LogEntry> {
+    let (head, length) = RecordHeader::decode(file, bytes)?;
+    let is_entry =
+        matches!(head.kind, Kind::Entry | Kind::Moved) && RECORD_HEADER_BYTES + length == bytes.len();
+    (is_entry && head.group == group && head.index == index).then(|| LogEntry {
         index: LogIndex(index),
         term: Term(head.term),
         node: NodeId(head.node),

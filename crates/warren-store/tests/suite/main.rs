@@ -1,6 +1,7 @@
 //! The integration tests of `warren-store`. They share one binary, so common code is compiled and linked once.
 
 mod apply;
+mod body_files;
 mod concurrency;
 mod golden;
 mod kill;

@@ -22,7 +22,7 @@ use warren_types::UnixMillis;
 
 use self::acks::StoredMessages;
 use super::World;
-use crate::machine::Plan;
+use crate::machine::{Plan, SMALL_SEGMENT_BYTES};
 use crate::mix::Workload;
 use crate::network::Host;
 use crate::rng::Rng;
@@ -36,9 +36,6 @@ const POLL_INTERVAL_MS: u64 = 5;
 const ACK_POLL_INTERVAL_MS: u64 = 25;
 /// How long the queues must stay empty before a message counts as missing. A dead letter's retry takes up to 15 s.
 const MISSING_AFTER_MS: u64 = 16_000;
-
-/// The segment size of a log that overflows during a short outage.
-const SMALL_SEGMENT_BYTES: u64 = 32 << 10;
 
 /// The result of a step. An error is a violation after which the run cannot continue.
 type Step<T = ()> = Result<T, String>;

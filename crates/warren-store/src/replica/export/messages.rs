@@ -9,6 +9,7 @@ use warren_types::{GroupId, Message, Position, QueueId, UnixMillis};
 
 use super::output::Output;
 use crate::StoreError;
+use crate::bodies::BodyReader;
 use crate::db::checksum;
 use crate::db::values::{self, StoredBody};
 use crate::replica::body;
@@ -18,18 +19,27 @@ use crate::shard::{Queue, Run};
 /// The most recently decoded log entry.
 pub(super) struct EntryCache<'a> {
     frozen: &'a FrozenReplica<'a>,
+    reader: BodyReader,
     entry: Option<u64>,
     messages: Vec<EnqueuedMessage>,
 }
 
 impl<'a> EntryCache<'a> {
     pub(super) fn new(frozen: &'a FrozenReplica<'a>) -> Self {
-        Self { frozen, entry: None, messages: Vec::new() }
+        Self {
+            frozen,
+            reader: BodyReader::new(frozen.replica.log.group()),
+            entry: None,
+            messages: Vec::new(),
+        }
     }
 
     pub(super) fn messages(&mut self, entry: u64) -> Result<&[EnqueuedMessage], StoreError> {
         if self.entry != Some(entry) {
-            self.messages = self.frozen.entries.messages(entry)?;
+            self.messages = match self.frozen.bodies.find(entry) {
+                Some(filed) => body::read_filed(&mut self.reader, &filed)?,
+                None => self.frozen.entries.messages(entry)?,
+            };
             self.entry = Some(entry);
         }
         Ok(&self.messages)
@@ -59,7 +69,7 @@ pub(super) fn export(
         }
     }
     while let Some((entry, queues)) = upcoming.pop_first() {
-        let logged = if entry > frozen.moved { Some(entries.messages(entry)?) } else { None };
+        let logged = if frozen.is_stored(entry) { None } else { Some(entries.messages(entry)?) };
         let mut merge = Merge { frozen, entry, logged, waiting: BTreeMap::new() };
         for (id, queue, first) in queues {
             let mut pending = VecDeque::new();

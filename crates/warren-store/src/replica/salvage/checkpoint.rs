@@ -7,6 +7,7 @@ use bytes::Bytes;
 use warren_types::{GroupId, QueueId, SessionId, ShardId};
 
 use crate::StoreError;
+use crate::bodies::{BodyFiles, BodyIndex, Extent};
 use crate::db::keys::{self, KeySpace};
 use crate::db::rocks::{Rocks, scan};
 use crate::db::values::Progress;
@@ -57,13 +58,18 @@ pub(super) fn read(rocks: &Rocks, store: &Path, shard: ShardId) -> Result<(Locke
             is_intact &= segments.restore(key, &value, space, &directory, &mut state).is_some();
         }
     }
-    Ok((assemble(shard, progress, state, segments), is_intact))
+    let files = BodyFiles::new(store, 0);
+    let extents = read_values(rocks, space, b'X', &mut is_intact, |_, value| Extent::decode(value, &files))?;
+    let bodies = extents.into_values().collect();
+    Ok((LockedState { bodies, ..assemble(shard, progress, state, segments) }, is_intact))
 }
 
 fn assemble(shard: ShardId, progress: Progress, state: ShardState, segments: SegmentStore) -> LockedState {
     LockedState {
         state,
         segments,
+        bodies: BodyIndex::default(),
+        sparse: Vec::new(),
         space: KeySpace { shard, generation: progress.generation.max(1) },
         raft_meta: progress.raft_meta,
         durable: progress.applied,

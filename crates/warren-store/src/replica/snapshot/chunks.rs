@@ -24,6 +24,8 @@ pub(super) const END: u8 = b'E';
 pub(super) const FRAME: u8 = b'F';
 /// The position up to which the receiver keeps its own frames of the stream whose state came last.
 pub(super) const KEEP: u8 = b'K';
+/// A packed log entry for a body file. These come in ascending order. Releases before log format 10 refuse them.
+pub(super) const PACKED: u8 = b'P';
 /// An empty item in a snapshot with side lanes. Older releases do not know it, so they refuse the snapshot.
 pub(super) const SIDE_LANES: u8 = b'7';
 

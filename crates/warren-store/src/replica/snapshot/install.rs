@@ -8,8 +8,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use warren_types::{GroupId, LogIndex, Position, QueueId, Term};
 
 use super::SnapshotMeta;
-use super::chunks::{END, FRAME, HEADER, KEEP, SIDE_LANES, VERSION, chunk_checksum};
+use super::chunks::{END, FRAME, HEADER, KEEP, PACKED, SIDE_LANES, VERSION, chunk_checksum};
 use crate::StoreError;
+use crate::bodies::{BodyIndex, BodyWriter};
 use crate::db::keys::KeySpace;
 use crate::db::values::{self, Progress};
 use crate::replica::checkpoint::{BatchBuilder, put_progress};
@@ -17,7 +18,7 @@ use crate::replica::segment_store::SegmentStore;
 use crate::replica::segment_store::values::{decode_meta, encode_stream};
 use crate::replica::state::{Inner, LockedState, read_state};
 use crate::segments::{Appender, Frame, Segment, SegmentSync};
-use crate::shard::StreamMeta;
+use crate::shard::{ShardState, StreamMeta};
 
 /// Maximum size of an item that a receiver accepts, well above the largest message.
 const ITEM_MAX_BYTES: usize = warren_types::BODY_MAX_BYTES + (64 << 20);
@@ -44,6 +45,9 @@ pub struct SnapshotWriter {
     kept: Vec<Segment>,
     /// The segments of the earlier streams.
     segments: Vec<Segment>,
+    bodies: BodyWriter,
+    /// The index of the last packed entry.
+    last_packed: u64,
     finished: bool,
 }
 
@@ -68,6 +72,8 @@ impl SnapshotWriter {
             sync: SegmentSync::begin(&replica.directory),
             kept: Vec::new(),
             segments: Vec::new(),
+            bodies: BodyWriter::new(&replica.files, replica.log.group()),
+            last_packed: 0,
             finished: false,
         })
     }
@@ -122,6 +128,7 @@ impl SnapshotWriter {
         };
         let mut state = read_state(&replica.rocks, self.space, &progress)?;
         let segments = SegmentStore::load(&replica.rocks, self.space, &replica.directory, &mut state)?;
+        let bodies = self.finish_bodies(&mut state)?;
         if !state.streams.is_empty() {
             replica.rocks.mark_streams()?;
             self.sync.finish(&segments.all().collect::<Vec<_>>())?;
@@ -133,6 +140,8 @@ impl SnapshotWriter {
         replica.replace(LockedState {
             state,
             segments,
+            bodies,
+            sparse: Vec::new(),
             space: self.space,
             raft_meta: progress.raft_meta,
             durable: progress.applied,
@@ -141,6 +150,19 @@ impl SnapshotWriter {
         });
         replica.log.set_floor(progress.moved);
         Ok(meta)
+    }
+
+    /// Syncs the body files, and writes their index.
+    fn finish_bodies(&mut self, state: &mut ShardState) -> Result<BodyIndex, StoreError> {
+        let mut extents = self.bodies.finish()?;
+        state.restore_filed(extents.iter().map(|extent| &extent.entries));
+        let mut part = BatchBuilder::new(&self.replica.rocks, self.space)?;
+        for extent in &mut extents {
+            extent.initial_weight = state.filed().weight(extent.first());
+            part.extent(extent.first(), Some(extent));
+            self.replica.log.failure().record_result(part.write())?;
+        }
+        Ok(extents.into_iter().collect())
     }
 
     /// Switches the store to the received state. The switch becomes durable with the next flush.
@@ -209,6 +231,15 @@ impl SnapshotWriter {
                     None,
                 );
                 self.stream = Some((queue, meta, appender));
+            }
+            (Stage::Receiving(meta), PACKED) => {
+                let entry = u64::from_be_bytes(key.try_into().map_err(|_| bad())?);
+                if entry <= self.last_packed || entry > meta.applied.0 {
+                    return Err(bad());
+                }
+                self.last_packed = entry;
+                self.replica.rocks.mark_body_files()?;
+                self.bodies.push(entry, &value)?;
             }
             (Stage::Receiving(_), SIDE_LANES) => self.replica.rocks.mark_groups()?,
             (Stage::Receiving(_), KEEP) => {

@@ -9,6 +9,7 @@ use warren_types::{Position, PositionRange, QueueId};
 use super::chunks::{ChunkWriter, StopReason};
 use super::{SnapshotMeta, send_header, send_state};
 use crate::StoreError;
+use crate::bodies::BodyReader;
 use crate::db::values::{self, StoredBody};
 use crate::replica::body::{self, Body};
 use crate::replica::salvage::shard::SalvagedShard;
@@ -93,14 +94,14 @@ impl SalvagedShard<'_> {
         }
         // A purged entry is never used for moved bodies, because a snapshot may have replaced it with another one.
         let is_moved = entry.entry <= self.replica.written;
-        if !is_moved && let Some(messages) = self.messages(entry.entry) {
-            body::bodies(entry.entry, &body::live(state, entry, &messages), &messages, |body| match body {
-                Body::Message { queue, position, value } => {
+        let messages = if is_moved { self.filed_messages(entry.entry)? } else { self.messages(entry.entry) };
+        if let Some(messages) = messages {
+            for body in body::bodies(entry.entry, &body::live(state, entry, &messages), &messages) {
+                if let Body::Message { queue, position, .. } = body {
                     unread.remove(&(queue, position));
-                    output.put(&space.message(queue, position), &value)
                 }
-                Body::Shared { entry, ordinal, value } => output.put(&space.shared(entry, ordinal), &value),
-            })?;
+                output.put(&body.key(space), body.value())?;
+            }
         }
         let rocks = self.store.rocks.as_ref().ok().filter(|_| is_moved);
         let read = |key: &[u8]| body::read_verified(rocks?, space.shard, key).ok().flatten();
@@ -167,6 +168,15 @@ impl SalvagedShard<'_> {
             frames_of(*run, &messages).filter(is_retained).try_for_each(&mut *take)?;
         }
         Ok(())
+    }
+
+    /// Returns the messages of an entry that is in a body file and intact.
+    fn filed_messages(&self, entry: u64) -> Result<Option<Vec<EnqueuedMessage>>, StoreError> {
+        let Some(filed) = self.replica.bodies.find(entry) else { return Ok(None) };
+        match body::read_filed(&mut BodyReader::new(self.group()), &filed) {
+            Err(error) if error.is_corruption() => Ok(None),
+            result => result.map(Some),
+        }
     }
 
     fn messages(&self, entry: u64) -> Option<Vec<EnqueuedMessage>> {
