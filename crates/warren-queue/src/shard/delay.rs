@@ -15,7 +15,7 @@ impl HostLeader {
     /// Sets the offset for the delivery times that arrive from now on. The host's time must advance before the next
     /// input.
     pub fn set_wall_offset(&mut self, offset: WallOffset) {
-        self.admission.wall_offset = offset;
+        self.admission.set_wall_offset(offset);
     }
 
     /// Requests reads of the queue's delayed messages that are due or soon will be.
@@ -60,7 +60,7 @@ impl HostLeader {
         let Some(delayed) = queue.inventory.scheduled_mut() else { return };
         for (position, message) in delayed.loaded(lane, messages, end, now) {
             let Some(queue) = self.queues.get_mut(&id) else { return };
-            let wall_offset = self.admission.wall_offset;
+            let wall_offset = self.admission.wall_offset();
             match delivery_time(&message).map(|due| wall_offset.to_host(due)).filter(|due| *due > now) {
                 // The message is due later than any bucket reached when it was published.
                 Some(due) => {

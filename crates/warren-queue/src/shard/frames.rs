@@ -84,7 +84,7 @@ impl HostLeader {
                     return self.on_settle(session, seq, queue, &ranges, SettleReason::Rejected, failed);
                 };
                 let delay_ms =
-                    modification.not_before.0.checked_sub(self.admission.wall_offset.to_wall(now).0);
+                    modification.not_before.0.checked_sub(self.admission.wall_offset().to_wall(now).0);
                 let maybe_redelivered = self.may_have_been_redelivered(session);
                 self.on_return(
                     session,

@@ -28,12 +28,20 @@ pub(super) struct Admission {
     refused_in_flight: usize,
     has_message_keys: bool,
     should_retry: bool,
-    pub(super) wall_offset: WallOffset,
+    wall_offset: WallOffset,
 }
 
 impl Admission {
     pub(super) fn new(has_message_keys: bool) -> Self {
         Self { refused_in_flight: 0, has_message_keys, should_retry: false, wall_offset: WallOffset(0) }
+    }
+
+    pub(super) fn wall_offset(&self) -> WallOffset {
+        self.wall_offset
+    }
+
+    pub(super) fn set_wall_offset(&mut self, offset: WallOffset) {
+        self.wall_offset = offset;
     }
 
     /// Whether any queue has had message keys. Records of other hosts need not be checked for them.
