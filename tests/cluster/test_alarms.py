@@ -6,7 +6,7 @@ import time
 import urllib.error
 
 import pytest
-from kit import amqp
+from kit import amqp, problems
 from kit.http import http
 from kit.wait import eventually
 
@@ -84,12 +84,18 @@ def test_an_alarm_of_one_node_stops_publishers_of_all_until_it_is_over(
     consumer.send(1, "basic.ack", delivery_tag=0, multiple=True)
     assert consumer.declare(1, QUEUE, passive=True).message_count == 0
 
+    if resource == "memory":
+        assert "give it more memory" in problems.reported(third, "low_memory", short.name)["cure"]
+    assert "add memory or disk space" in problems.reported(third, "publishers_blocked", short.name)["cure"]
+    problems.reported(third, "blocked_connections", "(user guest)")
+
     short.restart()
     publisher.expect("connection.unblocked", 0)
     publisher.expect("basic.ack", 1)
     simple.expect("basic.ack", 1)
     assert {consumer.expect("basic.deliver", 1).body for _ in range(2)} == {b"waits", b"simple waits"}
     assert alarms(other) == []
+    problems.cleared(third, "low_memory", "publishers_blocked", "blocked_connections")
     for client in (publisher, consumer, simple):
         client.close()
 

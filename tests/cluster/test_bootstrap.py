@@ -1,7 +1,7 @@
 """A node that has lost its data never forms a second cluster, and the default user follows its files."""
 
 import pytest
-from kit import amqp
+from kit import amqp, problems
 from kit.cluster import Cluster
 from kit.http import http
 from kit.wait import eventually
@@ -29,14 +29,12 @@ def test_a_blank_first_node_rejoins_and_doctor_detects_a_split(binary, tmp_path)
         start_blank({"WARREN_BOOTSTRAP_WAIT_MS": "0"})
         assert first.http("/api/queues") == []
         for node in (first, others[0]):
-            eventually(
-                lambda: "The cluster is split" in node.ask("doctor")[1], f"{node.name} reports the split"
-            )
+            assert "with empty data directories" in problems.reported(node, "split_cluster")["cure"]
 
         # The remedy that doctor names, with the default wait.
         start_blank({})
         assert {queue["name"] for queue in first.http("/api/queues")} == {f"members-{n}" for n in range(4)}
-        eventually(lambda: "split" not in others[0].ask("doctor")[1], "the split is over")
+        problems.cleared(others[0], "split_cluster")
 
 
 def test_only_a_change_of_the_default_password_is_applied(binary, tmp_path):

@@ -267,30 +267,38 @@ def test_a_write_that_the_power_cut_short_is_dropped_and_nothing_else(single):
 
 
 @pytest.fixture
-def sick(single, monkeypatch, tmp_path):
+def sick(single):
     """A node whose disk can be made sick: (node, function that does so)."""
     if shutil.which("cc") is None:
         pytest.skip("needs a C compiler")
     (node,) = single.nodes
     node.stop()
-    library, control = tmp_path / "faultdisk.so", tmp_path / "control"
+    make = with_faulty_disk(node)
+    node.start()
+    for name in ("WARREN_FAULTDISK", "WARREN_FAULTDISK_DIR", "LD_PRELOAD"):
+        del node.variables[name]
+    node.wait_ready()
+    return node, make
+
+
+def with_faulty_disk(node):
+    """Injects disk faults from the node's next start on. Returns a function that selects the fault."""
+    library, control = node.directory / "faultdisk.so", node.directory / "control"
     subprocess.run(
         ["cc", "-shared", "-fPIC", "-O1", "-o", library, CHAOS / "faultdisk.c", "-ldl"], check=True
     )
     control.write_bytes(bytes(4096))
-    monkeypatch.setenv("WARREN_FAULTDISK", str(control))
-    monkeypatch.setenv("WARREN_FAULTDISK_DIR", f"{store(node)}/")
-    monkeypatch.setenv("LD_PRELOAD", str(library))
-    node.start()
-    for name in ("WARREN_FAULTDISK", "WARREN_FAULTDISK_DIR", "LD_PRELOAD"):
-        monkeypatch.delenv(name)
-    node.wait_ready()
+    node.variables |= {
+        "WARREN_FAULTDISK": str(control),
+        "WARREN_FAULTDISK_DIR": f"{store(node)}/",
+        "LD_PRELOAD": str(library),
+    }
 
-    def make(mode):
+    def select(mode, argument=0):
         with open(control, "r+b") as file:
-            file.write(struct.pack("=I", DISK_MODES[mode]))
+            file.write(struct.pack("=II", DISK_MODES[mode], argument))
 
-    return node, make
+    return select
 
 
 @pytest.mark.limit(240)

@@ -10,6 +10,7 @@ import threading
 
 import pytest
 from kit import cluster as clusters
+from kit import problems
 from kit.certificates import Authority
 from kit.wait import eventually
 from test_members import Load, declare, wait_settled
@@ -58,19 +59,28 @@ class Api:
 
 
 @pytest.fixture
-def pods(binary, tmp_path, monkeypatch):
+def api(tmp_path, monkeypatch):
     api = Api(tmp_path)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(api.server.server_port))
     monkeypatch.setenv("WARREN_KUBERNETES_STATEFULSET", "warren")
-    made = clusters.Cluster(binary, tmp_path, size=5)
+    yield api
+    api.server.shutdown()
+
+
+def statefulset(binary, directory, api):
+    made = clusters.Cluster(binary, directory, size=api.replicas)
     for number, node in enumerate(made.nodes):
         node.name = f"warren-{number}"
         pod = ["sh", "-c", POD, node.name, str(api.secrets)]
         node.wrapper = ["unshare", "--uts", "--mount", "--propagation", "private", *pod]
-    with made:
+    return made
+
+
+@pytest.fixture
+def pods(binary, tmp_path, api):
+    with statefulset(binary, tmp_path, api) as made:
         yield made, api
-    api.server.shutdown()
 
 
 def end(nodes):
@@ -121,3 +131,25 @@ def test_a_cluster_that_is_scaled_to_nothing_for_the_night_comes_back_whole(pods
     cluster.wait_ready()
     names = {queue["name"] for queue in cluster.nodes[1].http("/api/queues")}
     assert {f"members-{n}" for n in range(4)} <= names
+
+
+@pytest.mark.limit(300)
+def test_a_member_without_a_pod_is_reported_until_the_statefulset_is_scaled_up(binary, tmp_path, api):
+    api.replicas = 3
+    cluster, hosts = statefulset(binary, tmp_path, api), tmp_path / "hosts"
+    first, _, last = cluster.nodes
+    # Peer discovery needs the pods' DNS names, and the same port on all pods.
+    for number, node in enumerate(cluster.nodes, 1):
+        node.cluster_host, node.cluster_port = f"127.0.0.{number}", first.cluster_port
+        node.advertised = f"{node.name}.nodes:{node.cluster_port}"
+        node.wrapper += ["sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', str(hosts)]
+        node.options = ["--shards", "1", "--zone", "a"]
+    hosts.write_text("".join(f"{node.cluster_host} {node.name}.nodes\n" for node in cluster.nodes))
+    with cluster:
+        api.replicas = 2
+        last.kill()
+        problem = problems.reported(first, "missing_members", last.name)
+        assert "`kubectl scale statefulset/warren --replicas=3`" in problem["cure"]
+        api.replicas = 3
+        last.start()
+        problems.cleared(first, "missing_members", "node_down")

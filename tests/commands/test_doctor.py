@@ -1,5 +1,4 @@
-"""`warren doctor` names troubles that are staged on real nodes. Those that cannot be made here, or not soon,
-are staged in `crates/warren-api/src/problems/tests.rs`."""
+"""The text output and the exit code of `warren doctor`. `test_problems.py` covers the remedies."""
 
 from kit import amqp
 from kit import cluster as clusters
@@ -16,32 +15,6 @@ def test_who_is_asked_in_vain_is_told_why(run, node):
         place = "" if "--node" in options else f"--node http://127.0.0.1:{node.http_port} "
         done = run(f"warren doctor {place}{options}")
         assert done.status == 1 and words in done.out, (options, done)
-
-
-def test_messages_that_go_astray_are_named(run, node):
-    client = amqp.Client(*node.address).login()
-    client.channel(1)
-    dead = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "graveyard", "x-message-ttl": 0}
-    client.call(1, "queue.declare", queue="source", durable=True, arguments=dead)
-    for queue in ("graveyard", "forgotten"):
-        client.call(1, "queue.declare", queue=queue, durable=True)
-
-    def diagnose():
-        client.publish(1, "", "source", b"x")
-        client.publish(1, "", "forgotten", b"x")
-        client.publish(1, "", "nosuch", b"x")
-        told = run("warren doctor").out
-        words = (
-            "messages but no consumers: graveyard (",
-            "have no consumers: forgotten (",
-            "unroutable messages",
-        )
-        return all(word in told for word in words)
-
-    eventually(diagnose, "dead letters, a queue that grows and unroutable messages are named")
-    for queue in ("source", "graveyard", "forgotten"):
-        client.call(1, "queue.delete", queue=queue)
-    client.close()
 
 
 def test_a_node_short_of_everything_is_named(shell, binary, tmp_path):

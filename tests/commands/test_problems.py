@@ -1,5 +1,6 @@
 """Each test causes a problem, sees another node report it, follows the remedy, and sees it clear."""
 
+import ast
 import re
 import shlex
 import shutil
@@ -7,7 +8,7 @@ import signal
 import urllib.request
 
 import pytest
-from kit import amqp, problems
+from kit import amqp, metrics, problems
 from kit import cluster as clusters
 from kit.certificates import Authority
 from kit.http import http
@@ -47,6 +48,22 @@ def put(node, path, body):
     eventually(lambda: http(node, "PUT", path, body)[0] in (201, 204), f"PUT {path}")
 
 
+def test_every_kind_has_a_test_that_sees_it_reported_and_cleared(nodes):
+    def arguments(test, *functions):
+        calls = (call for call in ast.walk(test) if isinstance(call, ast.Call))
+        calls = (call for call in calls if ast.unparse(call.func).removeprefix("problems.") in functions)
+        return {one.value for call in calls for one in call.args if isinstance(one, ast.Constant)}
+
+    tested = set()
+    for path in clusters.ROOT.glob("tests/*/test_*.py"):
+        if "problems" in (source := path.read_text()):
+            for test in ast.parse(source).body:
+                tested |= arguments(test, "reported", "fix") & arguments(test, "cleared", "fix")
+    kinds = set(re.findall(r'warren_problems{kind="(\w+)"', metrics.fetch(nodes[0], "/metrics")))
+    # Only a later release can cause `other`.
+    assert kinds - tested == {"other"}
+
+
 def test_every_node_reports_an_expiring_cluster_certificate(nodes, authority):
     first, _, last = nodes
     found = [problems.reported(node, "certificate_expiring", "n3.pem on n3") for node in nodes]
@@ -58,6 +75,34 @@ def test_every_node_reports_an_expiring_cluster_certificate(nodes, authority):
     last.process.send_signal(signal.SIGHUP)
     problems.cleared(first, "certificate_expiring")
     wait_for_metric(first, "certificate_expiring", 0)
+
+
+def test_an_expired_certificate_is_replaced_without_a_restart(nodes, authority):
+    first, _, last = nodes
+    # This certificate expires in the second in which it is issued.
+    authority.issue(last.name, "/CN=node", days=0)
+    last.process.send_signal(signal.SIGHUP)
+    assert "Replace the files" in problems.reported(first, "certificate_expired", "n3.pem on n3")["cure"]
+    authority.issue(last.name, "/CN=node", days=365)
+    problems.cleared(first, "certificate_expired")
+
+
+def test_messages_that_reach_no_consumer_are_reported(nodes, shell):
+    first, other, _ = nodes
+    client = amqp.Client(*first.address).login()
+    client.confirm_channel(1)
+    client.declare(1, "forgotten", durable=True)
+    with problems.while_repeating(lambda: client.publish_confirmed(1, "amq.direct", "key", b"x")):
+        (bindings,) = problems.commands(problems.reported(other, "unroutable_messages"))
+        assert shell(shlex.join(bindings), other).status == 0
+        consumer = amqp.Client(*other.address).login()
+        consumer.channel(1)
+        consumer.call(1, "queue.bind", queue="forgotten", exchange="amq.direct", routing_key="key")
+        assert "Start their consumers" in problems.reported(other, "growing_queues", "forgotten")["cure"]
+        consumer.consume(1, "forgotten", no_ack=True)
+        problems.cleared(other, "unroutable_messages", "growing_queues")
+    consumer.abort()
+    client.close()
 
 
 def test_stopped_queues_are_reported_and_the_remedies_lose_nothing(nodes):
@@ -129,6 +174,34 @@ def test_a_dead_shovel_is_named_only_to_monitors_of_its_vhost(nodes, shell):
     http(first, "DELETE", "/parameters/shovel/%2F/from-east")
 
 
+def test_a_dead_federation_link_is_restarted_by_the_id_in_the_report(nodes, shell):
+    first, other, _ = nodes
+    upstream = {"uri": f"amqp://guest:guest@127.0.0.1:{first.amqp_port}/west", "reconnect-delay": 600}
+    put(first, "/queues/%2F/federated", {"durable": True})
+    put(first, "/parameters/federation-upstream/%2F/west", {"value": upstream})
+    put(
+        first, "/policies/%2F/west", {"pattern": "^federated$", "definition": {"federation-upstream": "west"}}
+    )
+    for node in nodes:
+        problem = problems.reported(node, "link_failing", "from west to queue federated")
+    (link,) = set(re.findall(r"federation link (\S+) from", problem["trouble"]))
+    put(first, "/vhosts/west", {})
+    restart = shlex.join(problems.commands(problem, NAME="", ID=link)[1])
+    eventually(lambda: shell(restart, other).status == 0, "the link is restarted")
+    eventually(
+        lambda: [one["status"] for one in other.http("/api/federation-links")] == ["running"], "it runs", 60
+    )
+    problems.cleared(other, "link_failing")
+    http(first, "DELETE", "/policies/%2F/west")
+
+
+def test_a_full_vhost_is_reported_until_its_limit_is_raised(nodes):
+    first, other, _ = nodes
+    put(first, "/vhosts/full", {})
+    put(first, "/vhost-limits/full/max-bytes", {"value": 0})
+    problems.fix(other, "vhost_blocked", "full", LIMIT="max-bytes", VALUE="1000", VHOST="full")
+
+
 def test_forgotten_maintenance_is_reported(nodes, shell):
     first, other, _ = nodes
     problems.run(first, ["warren", "upgrade", "hold"])
@@ -164,11 +237,15 @@ def test_a_reverted_disk_is_reported_as_a_repair_in_progress(nodes, tmp_path):
 def test_a_lost_majority_is_restarted_and_a_lost_node_is_replaced(nodes):
     first, second, third = nodes
     problems.cleared(first, "replicas_moving", "not_ready")
+    put(first, "/queues/%2F/a-queue", {"durable": True})
     second.kill()
     third.kill()
     assert problems.reported(first, "majority_lost")["cure"].startswith("Start the missing nodes")
     assert "replace" not in problems.reported(first, "node_down", "n2, n3")["cure"]
     wait_for_metric(first, "node_down", 2)
+    assert "start the missing nodes" in problems.reported(first, "leaderless_shards")["cure"]
+    problems.reported(first, "unavailable_queues")
+    problems.reported(first, "not_ready", "n1")
     second.start()
     problems.cleared(first, "majority_lost", "leaderless_shards", "unavailable_queues", "not_ready")
     problems.reported(second, "under_replicated", "(2 of 3)")

@@ -77,6 +77,8 @@ class Node:
         self.seeds, self.options = seeds, list(options)
         self.amqp_port, self.cluster_port, self.http_port, self.metrics_port = (free_port() for _ in range(4))
         self.log_path = directory / f"{name}.log"
+        self.cluster_host = "127.0.0.1"
+        self.advertised = None  # the address that other nodes dial, if not the listener's
         self.process = None
         self.paused = False
         self.secret_path = None  # instead of the cluster's
@@ -93,6 +95,10 @@ class Node:
         return "127.0.0.1", self.amqp_port
 
     @property
+    def cluster_address(self):
+        return self.advertised or f"{self.cluster_host}:{self.cluster_port}"
+
+    @property
     def running(self):
         return self.process is not None and self.process.poll() is None
 
@@ -104,8 +110,8 @@ class Node:
             "--data-dir", str(self.data_path),
             "--node-name", self.name,
             "--amqp-listen", f"127.0.0.1:{self.amqp_port}",
-            "--cluster-listen", f"127.0.0.1:{self.cluster_port}",
-            "--cluster-advertise", f"127.0.0.1:{self.cluster_port}",
+            "--cluster-listen", f"{self.cluster_host}:{self.cluster_port}",
+            "--cluster-advertise", self.cluster_address,
             "--http-listen", f"127.0.0.1:{self.http_port}",
             "--metrics-listen", f"127.0.0.1:{self.metrics_port}",
         ]  # fmt: skip
@@ -115,7 +121,7 @@ class Node:
         if self.seeds is not None:
             command += ["--seeds", ",".join(self.seeds), "--expect", "1"]
         elif len(self.cluster.nodes) > 1:
-            seeds = ",".join(f"127.0.0.1:{n.cluster_port}" for n in self.cluster.nodes)
+            seeds = ",".join(n.cluster_address for n in self.cluster.nodes)
             command += ["--seeds", seeds, "--expect", str(len(self.cluster.nodes))]
         with open(self.log_path, "ab") as log:
             log.write(f"--- start {time.strftime('%H:%M:%S')} {' '.join(command)}\n".encode())
@@ -273,7 +279,7 @@ class Cluster:
 
     def add_node(self, name=None, options=()):
         """Starts a fresh node that joins the cluster; does not wait until it is ready."""
-        seeds = [f"127.0.0.1:{n.cluster_port}" for n in self.running()]
+        seeds = [n.cluster_address for n in self.running()]
         node = Node(self, name or f"n{len(self.nodes) + 1}", self.directory, seeds, options)
         self.nodes.append(node)
         node.start()

@@ -1,8 +1,11 @@
 """Reads the list of problems with `warren doctor`, and runs the remedies that it prints."""
 
+import contextlib
 import json
 import re
 import shlex
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 from kit.wait import eventually
 
@@ -23,13 +26,16 @@ def reported(node, kind, text=""):
     return eventually(probe, f"{node.name} reports {kind} with {text!r}", 60, 0.2)
 
 
-def cleared(node, *kinds):
+def cleared(node, *kinds, text="", timeout_s=90):
+    """Waits until no problem of these kinds has a summary that contains `text`."""
+
     def probe():
         found = listed(node)
-        assert not found.keys() & {"query_failed", *kinds}, found
+        assert "query_failed" not in found, found
+        assert not any(text in found[kind]["trouble"] for kind in found.keys() & kinds), found
         return True
 
-    eventually(probe, f"{node.name} no longer reports {kinds}", 90, 0.2)
+    eventually(probe, f"{node.name} no longer reports {kinds}", timeout_s, 0.2)
 
 
 def commands(problem, **values):
@@ -55,3 +61,21 @@ def fix(node, kind, text="", **values):
     for command in commands(reported(node, kind, text), **values):
         run(node, command)
     cleared(node, kind)
+
+
+@contextlib.contextmanager
+def while_repeating(action):
+    """Repeats `action` in the background, for a problem that needs traffic."""
+    done = threading.Event()
+
+    def repeat():
+        while not done.wait(0.05):
+            action()
+
+    with ThreadPoolExecutor() as pool:
+        repeating = pool.submit(repeat)
+        try:
+            yield
+        finally:
+            done.set()
+        repeating.result()

@@ -7,7 +7,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kit import amqp10, standby, stream
+from kit import amqp10, problems, standby, stream
 from kit.amqp10_codec import message
 from kit.link import Link
 from kit.stream_codec import Batch
@@ -81,6 +81,7 @@ def test_a_copy_resumes_and_a_promotion_needs_both_directions(binary, tmp_path):
         eventually(lambda: there.is_cut, "the copy is interrupted")
         status = standby.wait_for(west, lambda status: status["received_bytes"] > 8 * MIB, "a part is stored")
         assert status["stage"] == "copying"
+        assert problems.reported(east.nodes[0], "standby_copying")["in_progress"]
         with connected(east) as client:
             assert client.get(1, "orders", no_ack=True).body == backlog[0]
         east.nodes[0].kill()
@@ -89,6 +90,7 @@ def test_a_copy_resumes_and_a_promotion_needs_both_directions(binary, tmp_path):
         there.limit = float("inf")
         there.heal()
         assert standby.wait_for_cut(west)["received_bytes"] < 23 * MIB
+        problems.cleared(east.nodes[0], "standby_copying")
         assert_equal(west)
 
         assert_refused(
@@ -126,14 +128,15 @@ def test_a_standby_keeps_its_data_when_the_primary_is_reverted(binary, tmp_path)
         # The log is longer than before when the standby next sees it.
         publish(numbered("new", 20))
         link.heal()
-        for cluster in (west, east):
-            standby.wait_for(
-                cluster, lambda status: "gone backwards" in str(status["error"]), "it is reported"
+        for cluster in (east, west):
+            (promote,) = problems.commands(
+                problems.reported(cluster.nodes[0], "standby_error", "gone backwards")
             )
 
         # The primary can rejoin even after it has given up its standby.
         standby.succeed(east, "remove")
-        standby.promote(west, force=True)
+        problems.run(west.nodes[0], promote)
+        problems.cleared(west.nodes[0], "standby_error")
         standby.rejoin(east, west, tmp_path / "saved")
         standby.succeed(west, "replay", tmp_path / "saved")
         assert bodies_of(west, "orders") == numbered("lost", 3) + numbered("new", 20)

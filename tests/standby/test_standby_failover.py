@@ -6,7 +6,7 @@ import stat
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen
 
-from kit import amqp, standby
+from kit import amqp, problems, standby
 from kit.http import http
 from kit.link import Link
 from kit.wait import eventually
@@ -77,7 +77,9 @@ def test_a_promotion_that_loses_the_link_can_be_aborted_on_the_primary(binary, t
             both.partition()
         assert_refuses_clients(east)
         assert_refused(east, "promote", "--abort", cause="--force")
-        assert standby.succeed(east, "promote", "--abort", "--force")["state"] == "primary"
+        problems.run(east.nodes[0], problems.commands(problems.reported(east.nodes[0], "promotion"))[-1])
+        assert standby.status(east)["state"] == "primary"
+        problems.cleared(east.nodes[0], "promotion")
         fill(east, "orders", [b"after"])
 
         # The standby does not know of the abort, and must not complete the promotion.
@@ -218,15 +220,19 @@ def test_the_maximum_lag_blocks_publishers_until_the_standby_returns_or_is_remov
         def publish():
             return http(east.nodes[0], "POST", "/exchanges/%2F/amq.default/publish", message)
 
-        for release in (both.heal, lambda: standby.succeed(east, "remove")):
+        node = east.nodes[0]
+        for release in (both.heal, lambda: problems.fix(node, "standby_blocks_publishers")):
             with connected(east, capabilities={"connection.blocked": True}) as client:
                 both.partition()
                 eventually(lambda: publish()[0] == 503, "publishers are blocked")
                 client.publish(1, "", "orders", b"held", delivery_mode=2)
                 assert "standby" in client.expect("connection.blocked", 0).reason
                 client.expect_silence(0.3)
+                problems.reported(west.nodes[0], "standby_blocks_publishers")
+                problems.reported(node, "blocked_connections")
                 release()
                 assert {client.recv().name, client.recv().name} == {"connection.unblocked", "basic.ack"}
+                problems.cleared(node, "standby_blocks_publishers", "blocked_connections")
         assert standby.status(west)["role"] == "standby"
 
 

@@ -44,15 +44,6 @@ def problems(node):
     return [f"{one['trouble']} {one['cure']}" for one in found if "open file limit" not in one["trouble"]]
 
 
-def wait_for_problem(node, pattern):
-    def probe():
-        found = problems(node)
-        assert any(re.search(pattern, problem) for problem in found), found
-        return True
-
-    eventually(probe, f"doctor reports {pattern}", 30)
-
-
 def epochs(node):
     return {name: value for name, value in metrics(node).items() if name.startswith("standby_epoch")}
 
@@ -91,23 +82,22 @@ def test_both_clusters_report_the_lag_a_lost_link_and_a_failover(binary, tmp_pat
         assert epochs(east) == epochs(west)
 
         east.kill()
-        wait_for_problem(west, "is unreachable.*promote --force")
+        (promote,) = commands(reported(west, "primary_unreachable"))
         found = metrics(west)
         assert found["standby_connected"] == 0 and found["standby_lag_seconds"] > 1
-        pairs.promote(standby, force=True)
+        run(west, promote)
         cleared(west, "primary_unreachable")
         check_probes(west, serves=True)
-        wait_for_problem(west, "has no standby.*rejoin")
+        rejoin, _ = commands(reported(west, "standby_missing"), PRIMARY=pairs.url(west, "guest:guest"))
         assert "standby_lag_seconds" not in metrics(west)
 
         east.start()
         east.wait_ready()
-        wait_for_problem(east, "is fenced.*rejoin")
+        assert commands(reported(east, "fenced"), PRIMARY=rejoin[-1]) == [rejoin]
         check_probes(east, serves=False)
         assert metrics(east)['standby_role{role="fenced"}'] == 1
         assert epochs(west) == {name: epoch + 1 for name, epoch in epochs(east).items()}
 
-        (rejoin,) = commands(reported(east, "fenced"), PRIMARY=pairs.url(west, "guest:guest"))
         run(east, rejoin)
         cleared(east, "fenced", "standby_copying")
         cleared(west, "standby_missing", "standby_copying")

@@ -4,7 +4,7 @@ import json
 import tarfile
 
 import pytest
-from kit import standby
+from kit import problems, standby
 from kit.cluster import Cluster
 from kit.http import http
 from kit.releases import small_cluster
@@ -50,7 +50,7 @@ def test_a_stored_policy_is_reported_and_keeps_its_reach_until_it_is_set_again(n
     assert legacy(node) == LEGACY
     # The deduplication plugin's key has a legacy reach too, and the doctor names only five policies.
     set_again(node, "/policies/%2F/scope-plugin-policy")
-    report = node.ask("doctor")[1]
+    report = problems.reported(node, "legacy_policies")["trouble"]
     assert all(f"policy '{name}' in vhost '{VHOST}'" in report for name in LEGACY), report
     eventually(
         lambda: node.log_tail(1000).count("keeps its legacy reach") >= len(LEGACY), "the node logs them"
@@ -71,7 +71,8 @@ def test_a_stored_policy_is_reported_and_keeps_its_reach_until_it_is_set_again(n
     for path in POLICIES:
         set_again(node, path)
     node.restart(*node.options)
-    assert legacy(node) == set() and "legacy reach" not in node.ask("doctor")[1]
+    assert legacy(node) == set()
+    problems.cleared(node, "legacy_policies")
     assert node.http("/api/queues/routing/skipped-stream")["policy"] == "timeout"
     channel = connect(node, VHOST).channel()
     queues = [queue for queue in stored_routing.BACKLOGS if queue != "skipped-stream"]
