@@ -286,7 +286,9 @@ impl FrozenReplica<'_> {
     /// Sends the messages that are in body files or in the log.
     fn send_entries(&self, chunks: &mut ChunkWriter) -> Result<(), StopReason> {
         let mut reader = BodyReader::new(self.entries.group);
-        for extent in self.bodies.extents().filter(|extent| self.state.filed().weight(extent.first()) > 0) {
+        // While a checkpoint is being written, the journal already lacks the extents that it compacts.
+        let weights = self.state.weigh_extents(self.bodies.extents().map(|extent| &extent.entries));
+        for extent in self.bodies.extents().filter(|extent| weights.weight(extent.first()) > 0) {
             for entry in extent.iter() {
                 let messages = body::read_filed(&mut reader, &entry)?;
                 self.send_entry(&body::runs_of(&self.state, entry.index, &messages), &messages, chunks)?;

@@ -167,12 +167,19 @@ impl ShardState {
 
     /// Registers the entries of all extents in a restored state, and computes their weights.
     pub(crate) fn restore_filed<'a>(&mut self, extents: impl Iterator<Item = &'a Arc<[u64]>>) {
-        extents.for_each(|entries| self.journal.filed.insert(entries, 0));
+        self.journal.filed = self.weigh_extents(extents);
+    }
+
+    /// Computes the weights of the extents with these entries. The cost is linear in the number of runs.
+    pub(crate) fn weigh_extents<'a>(&self, extents: impl Iterator<Item = &'a Arc<[u64]>>) -> FiledWeights {
+        let mut filed = FiledWeights::default();
+        extents.for_each(|entries| filed.insert(entries, 0));
         for run in self.queues.values().flat_map(|queue| queue.runs.iter()) {
-            if let Some(weight) = self.journal.filed.of_entry(run.entry) {
+            if let Some(weight) = filed.of_entry(run.entry) {
                 *weight += run.weight();
             }
         }
+        filed
     }
 
     /// Returns the weight of those runs of an entry that still exist.

@@ -51,6 +51,9 @@ impl Run {
             Vec::from_iter(self.node.files().into_iter().filter(|(name, _)| !before.contains_key(name)));
         self.traffic(50);
         self.node.check();
+        if is_compacting {
+            self.node.rebuilt().check();
+        }
         let crash = self.pick(0..8);
         if crash == 0 {
             // The power fails before the new files are synced.

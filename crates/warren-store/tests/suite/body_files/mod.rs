@@ -115,6 +115,18 @@ fn readers_and_snapshots_are_unaffected_by_compactions() {
 }
 
 #[test]
+fn a_snapshot_that_starts_during_a_compaction_has_every_body() {
+    let mut node = Node::new();
+    (0..10).for_each(|_| node.publish(SHARDS[0], &[(&[Q1], 60_000), (&[Q2], 1)]));
+    node.checkpoint(0);
+    node.on_all(&settle(Q1, &[(1, u64::MAX)]));
+    node.checkpoint(0);
+    assert!(node.is_compacting());
+    let _unwritten = node.parts(0, usize::MAX);
+    node.rebuilt().check();
+}
+
+#[test]
 fn a_snapshot_that_overtakes_a_checkpoint_replaces_all_files() {
     let mut node = fill(Node::new());
     (1..=7).for_each(|queue| node.on_all(&settle(QueueId(queue), &[(1, u64::MAX)])));
