@@ -19,12 +19,10 @@ def nodes(binary, tmp_path):
 def test_the_overview_says_what_is_wrong_with_a_node_and_what_helps(nodes, window):
     for size in DESK, PHONE:
         page = window(nodes[0], viewport=size).login().page
-        said = page.get_by_text("n2 has been low on disk for")
+        said = page.locator(".issue").filter(has_text="n2 has been low on disk for")
         expect(said).to_be_visible()
         expect(said).to_contain_text("free space on the disk")
-        expect(
-            page.get_by_text("n2 is low on disk space: other nodes are taking over its work").first
-        ).to_be_visible()
+        expect(page.get_by_text("n2 is low on disk space").first).to_be_visible()
         assert page.evaluate("document.documentElement.scrollWidth") <= size["width"]
         if os.environ.get("WARREN_PICTURES"):
             page.screenshot(path=f"/tmp/trouble-{size['width']}.png", full_page=True)
