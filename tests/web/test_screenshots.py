@@ -98,6 +98,6 @@ def test_screenshots_for_the_documentation(busy, window):
         page = window(busy[0], viewport=viewport, color_scheme=scheme).login().open(route)
         expect(page.locator("warren-plot canvas")).to_have_count(2)
         expect(page.locator(".loading")).to_have_count(0)
-        page.wait_for_timeout(3_000)
+        page.wait_for_timeout(15_000)  # The list of problems is refreshed in the background.
         page.screenshot(path=IMAGES / f"{name}.png")
         assert (IMAGES / f"{name}.png").stat().st_size < 200_000
