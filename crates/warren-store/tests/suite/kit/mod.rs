@@ -16,6 +16,15 @@ use warren_types::{
 };
 
 pub(crate) fn open(dir: &Path) -> Store {
+    // The thread of a dropped export or snapshot keeps the previous store open until it notices.
+    for _ in 0..6000 {
+        match Store::open(dir, small()) {
+            Err(error) if error.to_string().contains("lock hold by current process") => {
+                std::thread::sleep(std::time::Duration::from_millis(10));
+            }
+            result => return result.expect("opens"),
+        }
+    }
     Store::open(dir, small()).expect("opens")
 }
 
