@@ -131,6 +131,8 @@ def test_max_bytes_blocks_every_protocol(nodes, consumer):
     expected = [b"amqp", b"gone", b"mqtt", b"shovel", b"stomp", b"tx"]
     eventually(lambda: consumer.ready(1, QUEUE) >= len(expected), "all messages are enqueued")
     assert sorted(consumer.get_all(1, QUEUE)) == expected
+    # A shovel that restarts before its ack is committed would publish into the next test's queue.
+    assert http(home, "DELETE", "/parameters/shovel/%2F/in")[0] == 204
 
 
 def test_max_publish_rate_slows_every_protocol(nodes, consumer):
@@ -154,3 +156,18 @@ def test_max_publish_rate_slows_every_protocol(nodes, consumer):
         # This is a lower bound, which a slow machine cannot break. The burst is one message.
         assert time.monotonic() - started > (count - 2) / rate, protocol
     assert len(consumer.get_all(1, QUEUE)) == count * (len(publishers) - 1)
+
+
+def test_throttled_publishes_survive_the_end_of_their_connection(nodes, consumer):
+    home, count = nodes[0], 20
+    set_limit(home, "max-publish-rate", 40)
+    client = amqp.Client(*home.address, timeout_s=60).login()
+    client.channel(1)
+    device = mqtt.Client(("127.0.0.1", home.mqtt_port), client_id="throttled").open()
+    for _ in range(count):
+        client.publish(1, "", QUEUE, b"amqp")
+        device.publish(QUEUE, "mqtt", 0)
+    device.abort()
+    client.close()
+    eventually(lambda: consumer.ready(1, QUEUE) >= 2 * count, "all messages are enqueued", 60)
+    assert sorted(consumer.get_all(1, QUEUE)) == [b"amqp"] * count + [b"mqtt"] * count
