@@ -76,6 +76,8 @@ def test_a_closed_stdout_takes_no_message_but_dev_null_does(sh):
     sh("warren publish piped -b kept")
     assert b"it is closed" in sh("warren consume piped -n 1 >&-", status=1)
     sh("warren consume piped -n 1 >/dev/null")
+    for redirection in ("> /dev/null 2>&1", ">> /dev/null"):
+        sh(f"warren publish piped -b discarded; warren consume piped -n 1 {redirection}")
 
 
 def test_head_takes_only_its_lines_and_ends_an_idle_consumer(sh):
