@@ -13,7 +13,7 @@ use crate::federation::definition::UPSTREAM;
 use crate::federation::{self, FederationLink};
 use crate::migration::{self, QueueLink, ReplyLink, RetainedLink, StreamLink};
 use crate::pump::LinkContext;
-use crate::records::{Id, Records};
+use crate::records::{Id, Records, parameter_id};
 use crate::shovel::definition::Definition;
 use crate::shovel::{self, Shovel};
 use crate::status::{Kind, Status};
@@ -40,11 +40,6 @@ enum LinkSpec {
     Stream(StreamLink),
     Replies(ReplyLink),
     Retained(RetainedLink),
-}
-
-/// The id under which a parameter's records are stored.
-pub(crate) fn parameter_id(component: &str, vhost: &str, name: &str) -> Id {
-    Id::of(&[component, vhost, name])
 }
 
 /// Returns all links that the definitions require.

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 use warren_api::{Migration, QueueCheck};
-use warren_broker::admin::{Admin, AdminError};
+use warren_broker::admin::{Admin, AdminError, ParameterRecord};
 use warren_broker::interfaces::links::{LinkAdmin, MigrationChange, Need, Owner, Owners, QueueToMigrate};
 
-use crate::desired::{DesiredLink, desired_links, parameter_id};
+use crate::desired::{DesiredLink, desired_links};
 use crate::federation::{self, definition};
 use crate::login::LocalEnd;
 use crate::migration::control;
-use crate::records::{self, Records};
+use crate::records::{self, Records, Write, parameter_id};
 use crate::shovel;
 use crate::uri::{AmqpUri, Endpoint};
 
@@ -78,6 +78,24 @@ impl LinkAdmin for LinkOperations {
             && Records::read(&parameters).assignments.contains_key(&id)
         {
             admin.set_parameter(records::generation(&id, admin.revision())).await?;
+        }
+        Ok(())
+    }
+
+    async fn bind_owner(
+        &self,
+        admin: &dyn Admin,
+        owner: &Owner,
+        definition: &ParameterRecord,
+    ) -> Result<(), AdminError> {
+        for write in records::bind_owner(&admin.parameters(), definition, owner) {
+            match write {
+                Write::Set(record) => admin.set_parameter(record).await.map(drop)?,
+                Write::Clear(name) => match admin.clear_parameter(None, "", &name).await {
+                    Ok(()) | Err(AdminError::NotFound) => {}
+                    Err(error) => return Err(error),
+                },
+            }
         }
         Ok(())
     }
@@ -164,8 +182,19 @@ impl LinkAdmin for LinkOperations {
     }
 
     fn owners(&self, admin: &dyn Admin) -> Owners {
-        let owners = Records::read(&admin.parameters()).owners;
-        Box::new(move |component, vhost, name| owners.get(&parameter_id(component, vhost, name)).cloned())
+        let parameters = admin.parameters();
+        let owners = Records::read(&parameters).owners;
+        let values: BTreeMap<records::Id, Value> = parameters
+            .iter()
+            .filter_map(|one| {
+                let [by_name, _] = records::owner_ids(one)?;
+                Some((by_name, serde_json::from_str(&one.value).ok()?))
+            })
+            .collect();
+        Box::new(move |component, vhost, name, value| {
+            let id = parameter_id(component, vhost, name);
+            owners.get(&id).filter(|_| values.get(&id) == Some(value)).cloned()
+        })
     }
 
     fn migration(

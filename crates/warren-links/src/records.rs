@@ -38,6 +38,19 @@ impl std::fmt::Display for Id {
     }
 }
 
+/// The id under which a parameter's records are stored.
+pub(crate) fn parameter_id(component: &str, vhost: &str, name: &str) -> Id {
+    Id::of(&[component, vhost, name])
+}
+
+/// Returns the two ids under which a vhost parameter's owner can be stored: that of its name, which is used before log
+/// format 10, and that of its whole definition.
+pub(crate) fn owner_ids(parameter: &ParameterRecord) -> Option<[Id; 2]> {
+    let ParameterRecord { vhost, component, name, value } = parameter;
+    let vhost = vhost.as_deref()?;
+    Some([parameter_id(component, vhost, name), Id::of(&[component.as_str(), vhost, name, value])])
+}
+
 /// The node that runs a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Assignment {
@@ -101,6 +114,43 @@ pub(crate) fn owner(parameter: &Id, owner: &Owner) -> ParameterRecord {
         Owner::Delegated(delegation) => json!(**delegation),
     };
     record(OWNER, parameter, &value)
+}
+
+/// A change to a record.
+pub(crate) enum Write {
+    Set(ParameterRecord),
+    Clear(String),
+}
+
+/// Returns the writes that must precede that of a definition. Each definition has its own owner record, so setting the
+/// parameter switches both atomically, even if requests interleave or fail.
+pub(crate) fn bind_owner(
+    parameters: &[ParameterRecord],
+    definition: &ParameterRecord,
+    user: &Owner,
+) -> Vec<Write> {
+    let Some([by_name, by_definition]) = owner_ids(definition) else { return Vec::new() };
+    let find = |id: &Id| {
+        let name = record(OWNER, id, &Value::Null).name;
+        parameters.iter().find(|one| one.vhost.is_none() && one.name == name)
+    };
+    let mut writes = Vec::new();
+    // An owner that is stored by name would apply to any definition, so move it to the stored one.
+    if let Some(unbound) = find(&by_name) {
+        let stored = parameters.iter().filter_map(owner_ids).find(|[id, _]| *id == by_name);
+        if let Some([_, id]) = stored.filter(|[_, id]| find(id).is_none()) {
+            writes.push(Write::Set(ParameterRecord {
+                value: unbound.value.clone(),
+                ..record(OWNER, &id, &Value::Null)
+            }));
+        }
+        writes.push(Write::Clear(unbound.name.clone()));
+    }
+    let bound = owner(&by_definition, user);
+    if !parameters.contains(&bound) {
+        writes.push(Write::Set(bound));
+    }
+    writes
 }
 
 /// Returns `None` for a record that this release cannot read, so that the link does not run.
@@ -187,6 +237,11 @@ impl Records {
                 _ => {}
             }
         }
+        for [by_name, by_definition] in parameters.iter().filter_map(owner_ids) {
+            if let Some(owner) = records.owners.remove(&by_definition) {
+                records.owners.insert(by_name, owner);
+            }
+        }
         records
     }
 
@@ -226,6 +281,49 @@ mod tests {
         assert_eq!(stale(&parameters, &all, &all).len(), 0);
         assert_eq!(stale(&parameters, &none, &all).len(), 3);
         assert_ne!(Id::of(&["a", "bc"]), Id::of(&["ab", "c"]));
+    }
+
+    /// A shovel whose value is its author's name.
+    fn definition(author: &str) -> ParameterRecord {
+        let (component, name) = ("shovel".to_owned(), "move".to_owned());
+        ParameterRecord { vhost: Some("/".to_owned()), component, name, value: author.to_owned() }
+    }
+
+    #[test]
+    fn a_definition_has_its_author_as_owner_at_every_step_of_concurrent_requests() {
+        let [by_name, by_definition] = owner_ids(&definition("root")).unwrap();
+        let user = |name: &str| Owner::User(name.to_owned());
+        // A request has one read and up to four writes. Each bit of a schedule selects the request that runs next.
+        let schedules = (0..1_u32 << 10).filter(|schedule| schedule.count_ones() == 5);
+        for (schedule, id) in
+            schedules.flat_map(|schedule| [(schedule, &by_name), (schedule, &by_definition)])
+        {
+            let mut stored = vec![definition("root"), owner(id, &user("root"))];
+            let mut requests = BTreeMap::<&str, std::vec::IntoIter<Write>>::new();
+            for step in 0..10 {
+                let author = if schedule & (1 << step) == 0 { "ann" } else { "bob" };
+                match requests.get_mut(author).map(Iterator::next) {
+                    None => {
+                        let mut writes = bind_owner(&stored, &definition(author), &user(author));
+                        writes.push(Write::Set(definition(author)));
+                        requests.insert(author, writes.into_iter());
+                    }
+                    Some(Some(Write::Set(record))) => {
+                        stored.retain(|one| one.name != record.name);
+                        stored.push(record);
+                    }
+                    Some(Some(Write::Clear(name))) => stored.retain(|one| one.name != name),
+                    Some(None) => {}
+                }
+                let current = stored.iter().find(|one| one.vhost.is_some()).unwrap();
+                assert_eq!(Records::read(&stored).owners[&by_name].name(), current.value, "{schedule:b}");
+            }
+            let ids = stored.iter().filter_map(owner_ids).flatten().collect();
+            assert_eq!(stale(&stored, &BTreeSet::new(), &ids).len(), 2);
+            stored.retain(|one| one.vhost.is_none());
+            stored.push(definition("unrecorded"));
+            assert!(!Records::read(&stored).owners.contains_key(&by_name));
+        }
     }
 
     #[test]

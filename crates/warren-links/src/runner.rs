@@ -18,7 +18,7 @@ use warren_types::NodeId;
 
 use crate::assign::{assign, unassigned};
 use crate::cluster::Cluster;
-use crate::desired::{DesiredLink, desired_links, parameter_id};
+use crate::desired::{DesiredLink, desired_links};
 use crate::events::LinkEvents;
 use crate::lease::{Lease, TAKEOVER_DELAY};
 use crate::pump::LinkContext;
@@ -382,9 +382,7 @@ impl LinkMetadata {
         let parameters = admin.parameters();
         let records = Records::read(&parameters);
         let desired = desired_links(admin, &parameters, &records);
-        let parameter_ids = parameters
-            .iter()
-            .filter_map(|one| Some(parameter_id(&one.component, one.vhost.as_deref()?, &one.name)));
+        let parameter_ids = parameters.iter().filter_map(records::owner_ids).flatten();
         let stale = records::stale(&parameters, &desired.keys().cloned().collect(), &parameter_ids.collect());
         Self { revision, records, desired, stale }
     }

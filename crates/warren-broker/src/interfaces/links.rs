@@ -9,7 +9,7 @@ use warren_auth::Permission;
 use warren_types::QueueSettings;
 
 use crate::access::{Delegation, Grant, Names};
-use crate::operator::admin::{Admin, AdminError, UserInfo};
+use crate::operator::admin::{Admin, AdminError, ParameterRecord, UserInfo};
 
 /// The runtime parameter component for shovels.
 pub const SHOVEL: &str = "shovel";
@@ -71,8 +71,8 @@ pub fn external_name(user: &str) -> String {
     format!("{user} (external)")
 }
 
-/// Maps a parameter's component, virtual host and name to its owner.
-pub type Owners = Box<dyn Fn(&str, &str, &str) -> Option<Owner> + Send + Sync>;
+/// Maps a parameter's component, virtual host, name and value to its owner.
+pub type Owners = Box<dyn Fn(&str, &str, &str, &Value) -> Option<Owner> + Send + Sync>;
 
 /// A permission that a link uses on this cluster.
 #[derive(Clone, Debug)]
@@ -131,8 +131,20 @@ pub trait LinkAdmin: Send + Sync {
     /// owner's permissions.
     fn has_local_end(&self, value: &str) -> bool;
 
-    /// Records the owner of a parameter that is about to be set. Its links get the owner's permissions. The
-    /// node's catalogue must be up to date.
+    /// Records the owner of exactly this definition, which is about to be set. The node's catalogue must be up to date,
+    /// and `Feature::LinkGrants` must be enabled.
+    ///
+    /// # Errors
+    /// Returns an [`AdminError`] if a write fails. The caller must not set the parameter in that case.
+    async fn bind_owner(
+        &self,
+        admin: &dyn Admin,
+        owner: &Owner,
+        definition: &ParameterRecord,
+    ) -> Result<(), AdminError>;
+
+    /// Records the owner of a parameter under its name alone, where older releases read it. The node's catalogue must be
+    /// up to date.
     ///
     /// # Errors
     /// Returns an [`AdminError`] if the write fails. The caller must not set the parameter in that case.
@@ -192,7 +204,7 @@ pub trait LinkAdmin: Send + Sync {
     /// Returns an [`AdminError`] if the cluster did not record the request.
     async fn restart_link(&self, admin: &dyn Admin, vhost: &str, short: &str) -> Result<bool, AdminError>;
 
-    /// Returns a snapshot of the owners of all link parameters.
+    /// Returns a snapshot of the owners of all link parameters. A value other than the stored one has no owner.
     fn owners(&self, admin: &dyn Admin) -> Owners;
 
     /// Returns the migration in progress, including the old broker's credentials and without its `links`.

@@ -59,9 +59,17 @@ impl ApiRequest<'_> {
         // The writes below depend on the stored parameter and its owner, which another node may have just changed.
         self.admin.linearize().await?;
         self.links.start_generation(self.admin, &component, &vhost, &name).await?;
-        let previous = self.links.owners(self.admin)(&component, &vhost, &name);
+        if self.admin.log_formats().enabled >= Feature::LinkGrants.log_format() {
+            self.links.bind_owner(self.admin, owner, &record).await?;
+            return self.admin.set_parameter(record).await;
+        }
+        // Older nodes find an owner only by the parameter's name.
+        let stored = self.stored_parameter(&component, &vhost, &name);
+        let previous = stored
+            .as_ref()
+            .and_then(|stored| self.links.owners(self.admin)(&component, &vhost, &name, &parse(stored)));
         let set_owner = |owner| self.links.set_owner(self.admin, owner, &component, &vhost, &name);
-        if previous.is_none() && self.stored_parameter(&component, &vhost, &name).is_some() {
+        if previous.is_none() && stored.is_some() {
             // The stored definition may be any user's, so it must not run with this owner's permissions.
             let is_new = self.admin.set_parameter(record).await?;
             return set_owner(owner).await.map(|()| is_new);
@@ -90,7 +98,7 @@ impl ApiRequest<'_> {
         let (owners, users) = (self.links.owners(self.admin), self.admin.users());
         for parameter in parameters {
             let is_link = [SHOVEL, UPSTREAM].contains(&parameter.component.as_str());
-            let owner = owners(&parameter.component, &parameter.vhost, &parameter.name)
+            let owner = owners(&parameter.component, &parameter.vhost, &parameter.name, &parameter.value)
                 .or_else(|| is_link.then(|| Owner::User(UNKNOWN_OWNER.to_owned())));
             if let Some(Owner::Delegated(delegation)) = &owner {
                 parameter.delegation = Some(to_value(&**delegation));
@@ -155,8 +163,7 @@ impl ApiRequest<'_> {
     ) -> Result<Option<Owner>, ApiError> {
         let (vhost, component, name) =
             (record.vhost.as_deref().unwrap_or_default(), &record.component, &record.name);
-        let is_unchanged = self.stored_parameter(component, vhost, name).as_ref() == Some(record);
-        let current = self.links.owners(self.admin)(component, vhost, name).filter(|_| is_unchanged);
+        let current = self.links.owners(self.admin)(component, vhost, name, &parse(record));
         let named = self.named_owner(record, scope)?.filter(|named| Some(named) != current.as_ref());
         let Some(named) = named else { return Ok(current) };
         if self.caller.externally_authorized().is_some() && named.name() == self.caller.qualified_name() {
