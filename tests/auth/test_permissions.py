@@ -7,6 +7,7 @@ import base64
 import itertools
 import json
 import re
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 
@@ -219,10 +220,34 @@ def test_a_policymaker_cannot_read_the_records_of_links(site, record):
     assert [call(site, "GET", path, user=user)[0] for user in (*users, site.root)] == [401, 404, 404]
 
 
-def test_one_unreadable_queue_denies_access_to_backups(site):
-    for hidden, expected in [(FOREIGN_QUEUE, 401), ("nothing", 404)]:
-        user = all_except(site, hidden)
-        assert call(site, "GET", "/warren/backups/missing/catalogue", user=user)[0] == expected
+def test_backups_the_standby_and_migration_need_a_rule_for_every_name(site):
+    users = [all_except(site, FOREIGN_QUEUE), all_except(site, "future"), site.root]
+    with closing(HTTPConnection("127.0.0.1", site.nodes[0].http_port, timeout=60)) as connection:
+        for method, path in [
+            ("GET", "/api/warren/backups/missing/catalogue"),
+            ("POST", "/api/standby/accept"),
+            ("POST", "/api/standby/follow"),
+            ("PUT", "/api/warren/migration"),
+        ]:
+            is_refused = [send(connection, method, path, user)[0] == 401 for user in users]
+            assert is_refused == [True, True, False], path
+
+
+def test_concurrent_requests_leave_a_link_with_the_owner_of_its_definition(site):
+    name, users = declare(site, "team"), ["internal-policymaker", "http-policymaker"]
+    path = f"/parameters/federation-upstream/team/{name}"
+
+    def put(user):
+        must(
+            site, "PUT", path, {"value": {"uri": "amqp:///team", "consumer-tag": user}}, f"{user}:{PASSWORD}"
+        )
+
+    with ThreadPoolExecutor(4) as pool:
+        for _ in range(5):
+            list(pool.map(put, users * 2))
+            [stored] = [one for one in must(site, "GET", "/definitions")["parameters"] if one["name"] == name]
+            assert stored["owner"].removesuffix(" (external)") == stored["value"]["consumer-tag"]
+    must(site, "DELETE", path)
 
 
 def all_except(site, name):

@@ -378,7 +378,8 @@ impl Caller {
             for permission in permissions {
                 if !external.has_whole_vhost(admin, &vhost, *permission).await {
                     return Err(ApiError::NotAuthorised(format!(
-                        "Access refused: this operation needs {} permission on all of vhost '{vhost}'",
+                        "Access refused: this operation needs {} permission on all of vhost '{vhost}', from a rule that \
+                         allows every name; otherwise use an internal administrator or the admin socket",
                         permission.as_str()
                     )));
                 }
