@@ -237,16 +237,20 @@ def test_concurrent_requests_leave_a_link_with_the_owner_of_its_definition(site)
     name, users = declare(site, "team"), ["internal-policymaker", "http-policymaker"]
     path = f"/parameters/federation-upstream/team/{name}"
 
-    def put(user):
-        must(
-            site, "PUT", path, {"value": {"uri": "amqp:///team", "consumer-tag": user}}, f"{user}:{PASSWORD}"
-        )
+    def export():
+        [stored] = [one for one in must(site, "GET", "/definitions")["parameters"] if one["name"] == name]
+        return stored["owner"].removesuffix(" (external)"), stored["value"]["consumer-tag"]
 
-    with ThreadPoolExecutor(4) as pool:
-        for _ in range(5):
-            list(pool.map(put, users * 2))
-            [stored] = [one for one in must(site, "GET", "/definitions")["parameters"] if one["name"] == name]
-            assert stored["owner"].removesuffix(" (external)") == stored["value"]["consumer-tag"]
+    def put(user):
+        value = {"uri": "amqp:///team", "consumer-tag": user}
+        must(site, "PUT", path, {"value": value}, f"{user}:{PASSWORD}")
+        owner, author = export()
+        # An export reports no owner for a definition that is replaced while it runs.
+        assert owner in (author, "(unknown)")
+
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(put, users * 30))
+    assert export() in [(user, user) for user in users]
     must(site, "DELETE", path)
 
 
