@@ -45,8 +45,12 @@ class Mover(threading.Thread):
 
 
 def everything_in(node, *queues):
-    client = connect(node)
-    found = [body for queue in queues for body in client.get_all(1, queue)]
+    """Consumes each queue up to a marker. A `basic.get` for each message takes minutes on a busy machine."""
+    client, found, marker = connect(node), [], b"end of the queue"
+    for queue in queues:
+        client.publish_confirmed(1, "", queue, marker)
+        client.consume(1, queue, no_ack=True)
+        found += iter(lambda: client.deliveries(1)[0].body, marker)
     client.close()
     return found
 
