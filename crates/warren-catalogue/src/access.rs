@@ -4,7 +4,7 @@
 use std::fmt;
 
 use regex::{Regex, RegexBuilder};
-use warren_proto::catalogue::PermissionRecord;
+use warren_proto::catalogue::{Command, PermissionRecord};
 use warren_types::{AmqpError, ReplyCode};
 
 use crate::names::amqp_error;
@@ -104,6 +104,29 @@ impl Pattern {
         }
     }
 
+    /// Compiles a pattern from the log or a snapshot. Earlier releases stored patterns that can crash the engine. They match
+    /// nothing, so that the catalogue still opens.
+    pub(crate) fn stored(pattern: &str) -> Result<Self, AmqpError> {
+        Self::compile(pattern)
+            .or_else(|error| if is_hazardous(pattern) { Ok(Self::Nothing) } else { Err(error) })
+    }
+
+    /// Checks a command before it is proposed.
+    ///
+    /// # Errors
+    /// Returns a 406 error if one of its patterns can crash the engine.
+    pub fn check_command(command: &Command) -> Result<(), AmqpError> {
+        let patterns = match command {
+            Command::SetPermissions(record) => vec![&record.configure, &record.write, &record.read],
+            Command::SetTopicPermissions(record) => vec![&record.write, &record.read],
+            other => other.policies().iter().map(|policy| &policy.pattern).collect(),
+        };
+        patterns
+            .into_iter()
+            .filter(|pattern| is_hazardous(pattern))
+            .try_for_each(|pattern| Self::compile(pattern).map(drop))
+    }
+
     /// Compiles a policy's pattern, which follows PCRE unless the policy has the legacy reach.
     ///
     /// # Errors
@@ -114,7 +137,7 @@ impl Pattern {
             // An empty policy pattern matches everything, unlike an empty permission pattern.
             source if source.is_empty() => Ok(Self::Everything),
             // A pattern that earlier releases accepted stays valid, and an error quotes what the operator wrote.
-            source => Self::compile(&source).or_else(|_| Self::compile(pattern)),
+            source => Self::compile(&source).or_else(|_| Self::stored(pattern)),
         }
     }
 
@@ -131,6 +154,10 @@ impl Pattern {
     }
 }
 
+fn is_hazardous(pattern: &str) -> bool {
+    pattern.len() <= PATTERN_MAX_BYTES && backtracking::hazard(pattern).is_some()
+}
+
 // The last line of the error has the reason. The earlier lines only point at the position.
 fn reason(error: &regex::Error) -> String {
     let text = error.to_string();
@@ -144,9 +171,9 @@ impl Grant {
     /// Returns a 406 error (`invalid regexp '…': …`) if a pattern does not compile.
     pub(crate) fn compile(record: PermissionRecord) -> Result<Self, AmqpError> {
         Ok(Self {
-            configure: Pattern::compile(&record.configure)?,
-            write: Pattern::compile(&record.write)?,
-            read: Pattern::compile(&record.read)?,
+            configure: Pattern::stored(&record.configure)?,
+            write: Pattern::stored(&record.write)?,
+            read: Pattern::stored(&record.read)?,
             record,
         })
     }
@@ -171,6 +198,7 @@ mod tests {
         let overflow = "(?=a)(((a{4294967295}){4294967295}){4294967295})";
         for pattern in [r"(a\g<1>?\g<1>?\g<1>?)", overflow, cycle.as_str()] {
             assert!(Pattern::compile(pattern).is_err(), "{pattern}");
+            assert!(!Pattern::stored(pattern).unwrap().matches("aabb"), "{pattern}");
         }
         for pattern in [r"^(?!amq\.).*", r"^(a)\1(b)\2$", r"^(a\g<1>?b)$", r"(\1?a)+"] {
             assert!(Pattern::compile(pattern).unwrap().matches("aabb"), "{pattern}");

@@ -53,5 +53,5 @@ fn expand(record: &TopicPermissionRecord, pattern: &str, client_id: &str) -> Res
         .replace("{username}", &regex::escape(&record.user))
         .replace("{vhost}", &regex::escape(&record.vhost))
         .replace(CLIENT_ID, &regex::escape(client_id));
-    Pattern::compile(&pattern)
+    Pattern::stored(&pattern)
 }

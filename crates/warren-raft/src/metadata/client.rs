@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
+use warren_catalogue::Pattern;
 use warren_proto::catalogue::{Applied, Command, Outcome};
 use warren_rpc::{CallError, Peers};
 use warren_types::{AmqpError, GroupId, LogIndex, NodeId, ReplyCode};
@@ -57,6 +58,9 @@ pub(crate) async fn propose(
     deadline: Duration,
 ) -> Result<Result<Applied, AmqpError>, ProposeError> {
     let until = Instant::now() + deadline;
+    if let Err(error) = Pattern::check_command(command) {
+        return Ok(Err(error));
+    }
     let encoded = shared.catalogue.encode(command);
     // The decoder has limits that the encoder lacks, and such a command would stop every node at every start.
     if let Err(error) = Command::decode(&encoded) {
