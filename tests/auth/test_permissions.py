@@ -220,8 +220,8 @@ def test_a_policymaker_cannot_read_the_records_of_links(site, record):
     assert [call(site, "GET", path, user=user)[0] for user in (*users, site.root)] == [401, 404, 404]
 
 
-def test_backups_the_standby_and_migration_need_a_rule_for_every_name(site):
-    users = [all_except(site, FOREIGN_QUEUE), all_except(site, "future"), site.root]
+def test_one_unreadable_queue_denies_backups_the_standby_and_migration(site):
+    users = [all_except(site, FOREIGN_QUEUE), all_except(site, "nothing"), site.root]
     with closing(HTTPConnection("127.0.0.1", site.nodes[0].http_port, timeout=60)) as connection:
         for method, path in [
             ("GET", "/api/warren/backups/missing/catalogue"),
@@ -230,7 +230,7 @@ def test_backups_the_standby_and_migration_need_a_rule_for_every_name(site):
             ("PUT", "/api/warren/migration"),
         ]:
             is_refused = [send(connection, method, path, user)[0] == 401 for user in users]
-            assert is_refused == [True, True, False], path
+            assert is_refused == [True, False, False], path
 
 
 def test_concurrent_requests_leave_a_link_with_the_owner_of_its_definition(site):

@@ -378,8 +378,7 @@ impl Caller {
             for permission in permissions {
                 if !external.has_whole_vhost(admin, &vhost, *permission).await {
                     return Err(ApiError::NotAuthorised(format!(
-                        "Access refused: this operation needs {} permission on all of vhost '{vhost}', from a rule that \
-                         allows every name; otherwise use an internal administrator or the admin socket",
+                        "Access refused: this operation needs {} permission on all of vhost '{vhost}'",
                         permission.as_str()
                     )));
                 }

@@ -34,8 +34,7 @@ impl External {
         Ok(grants)
     }
 
-    /// Returns whether the user has a permission on all messages of a vhost. A backup, a standby or a migration also covers
-    /// deleted and future queues and never asks the backend about them, so the rules must allow every name.
+    /// Returns whether the user has a permission on all messages of a vhost.
     pub(crate) async fn has_whole_vhost(
         &self,
         admin: &dyn Admin,
@@ -46,10 +45,10 @@ impl External {
             Permission::Write => ResourceKind::Exchange,
             Permission::Configure | Permission::Read => ResourceKind::Queue,
         };
-        let check = Check::resource(vhost, permission, kind, SAMPLES[0]);
+        let wanted = Grant::new(vhost, permission, kind, Names::ALL);
+        let names = [samples(&wanted.names), existing_names(admin, &wanted)].concat();
         self.enters(admin, vhost).await
-            && self.decide(admin, &check).await == Ok(true)
-            && self.principal.allows_all_names(&check).await == Ok(true)
+            && self.allows(admin, &wanted, &names, Wildcards::default()).await == Ok(true)
     }
 
     async fn allowed_part(&self, admin: &dyn Admin, wanted: &Grant) -> Result<Vec<Names>, String> {

@@ -114,26 +114,6 @@ impl Principal {
         SavedLogin::may_extend(&identity, &external.origin, check, wildcards).await
     }
 
-    /// Returns whether all of the user's external backends certainly grant a check for every name. Cancel safe.
-    ///
-    /// # Errors
-    /// Returns a backend's fault.
-    pub async fn allows_all_names(&self, check: &Check<'_>) -> Result<bool, Refusal> {
-        let Some((external, identity)) = self.external().zip(self.identity()) else { return Ok(false) };
-        let wildcards = Wildcards { name: true, routing_key: false };
-        for (_, rules) in &identity.authorizers {
-            let is_allowed = match rules {
-                Rules::Internal => true,
-                Rules::Local(rules) => rules.allows_all(check, wildcards),
-                Rules::Remote(rules) => rules.allows_all(check, wildcards, &external.origin).await?,
-            };
-            if !is_allowed {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
     /// Returns a principal that passes every check, for an operation that has been authorized already.
     pub(crate) fn authorized() -> Self {
         Self { name: Arc::default(), source: Source::Authorized }
