@@ -123,11 +123,7 @@ impl Client {
         self.count_channels(0);
         self.event_source = None;
         let mut late = Vec::new();
-        if tokio::time::timeout_at(until, self.outbox.admitted()).await.is_err() {
-            // They would overtake the batches that are still held.
-            self.outbox.queued.retain(|(_, input)| !matches!(input, SessionInput::Publish { .. }));
-        }
-        while let Some((session, mut input)) = self.outbox.queued.pop_front() {
+        while let Some((session, mut input)) = self.outbox.0.pop_front() {
             let place = async {
                 session.reserve_capacity(&mut input).await;
                 session.inputs().reserve().await

@@ -131,12 +131,12 @@ impl Client {
             return self.memory.withheld.extend(batches);
         }
         self.quota.record_sent(&batches);
-        for (host, _) in &batches {
-            if !self.published_to.contains(host) {
-                self.published_to.push(*host);
+        for (host, batch) in batches {
+            if !self.published_to.contains(&host) {
+                self.published_to.push(host);
             }
+            self.send(host, SessionInput::publish(batch));
         }
-        self.send_batches(batches);
     }
 
     /// Records the hosts whose alarms apply to these batches, and returns whether the batches must wait.
@@ -308,7 +308,7 @@ impl Client {
         let Some(permit) = &mut self.memory.permit else { return false };
         let uses_it = buffered >= permit.last_checked_bytes.saturating_add(PROGRESS_BYTES)
             || buffered < permit.last_checked_bytes;
-        if waits || !self.outbox.is_empty() || uses_it {
+        if waits || !self.outbox.0.is_empty() || uses_it {
             permit.last_checked_bytes = buffered;
             return false;
         }

@@ -15,8 +15,7 @@ use crate::connections::registry::ClientEvent;
 impl SessionTask {
     pub(super) fn on_input(&mut self, input: SessionInput) {
         match input {
-            SessionInput::Publish { batch, turn: Some(turn), .. } => self.admission.hold(batch, turn),
-            SessionInput::Publish { batch, turn: None, .. } => {
+            SessionInput::Publish { batch, .. } => {
                 for (token, publish) in batch {
                     self.home.publish(token, publish);
                 }
@@ -61,7 +60,6 @@ impl SessionTask {
                 self.settlement_waiters.push((None, waiting));
             }
             SessionInput::PublishBarrier(waiting) => {
-                self.admission.admit_all(&mut self.home);
                 self.barriers.push_back((self.home.unconfirmed_sequences().end, waiting));
             }
             SessionInput::Credit { subscription, messages, bytes } => {

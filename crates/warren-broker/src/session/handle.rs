@@ -24,8 +24,6 @@ pub(crate) enum SessionInput {
         batch: Vec<(PublishToken, SessionPublish)>,
         /// The permit for the messages' buffer space, once it is acquired.
         capacity: Option<OwnedSemaphorePermit>,
-        /// Marks a bulk publisher's batch, which may be held back. It is dropped once the batch is admitted.
-        turn: Option<oneshot::Sender<()>>,
     },
     Subscribe {
         subscribe: Subscribe,
@@ -79,7 +77,7 @@ pub(crate) enum SessionInput {
 impl SessionInput {
     /// Creates an input that publishes a batch of messages.
     pub(crate) fn publish(batch: Vec<(PublishToken, SessionPublish)>) -> Self {
-        Self::Publish { batch, capacity: None, turn: None }
+        Self::Publish { batch, capacity: None }
     }
 
     /// Creates an input that requeues deliveries that no client has received.

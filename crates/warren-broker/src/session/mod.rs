@@ -2,7 +2,6 @@
 //! leader, attaches to it, and passes frames in both directions, either in process or through `warren-rpc`.
 //! `HomeSession` in `warren-queue` produces and interprets the frames.
 
-pub(crate) mod admission;
 mod arrivals;
 pub(crate) mod ask;
 mod dispatch;
@@ -10,7 +9,6 @@ pub(crate) mod handle;
 pub(crate) mod link;
 mod links;
 mod moves;
-mod window;
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -27,7 +25,6 @@ use warren_queue::{HomeConfig, HomeOutput, HomeSession};
 use warren_raft::Deadline;
 use warren_types::{NodeId, QueueHost, QueueId, RequestId, SubscriptionId};
 
-use self::admission::Admission;
 use self::arrivals::DeliveryBuffer;
 use self::handle::{SessionHandle, SessionInput};
 use self::link::{Connecting, Link, ReconnectBackoff, StreamEnded};
@@ -122,7 +119,6 @@ fn start(sessions: &Arc<Sessions>, host: QueueHost) -> Option<SessionHandle> {
         sessions: Arc::clone(sessions),
         host,
         home: HomeSession::new(config),
-        admission: Admission::new(),
         epoch: 0,
         backoff: ReconnectBackoff::default(),
         dialled: None,
@@ -153,7 +149,6 @@ enum Wakeup {
     Catalogue,
     CheckMoves,
     Credit,
-    Stalled,
 }
 
 async fn until(at: Option<Instant>) {
@@ -179,7 +174,6 @@ struct SessionTask {
     sessions: Arc<Sessions>,
     host: QueueHost,
     home: HomeSession,
-    admission: Admission,
     epoch: u64,
     backoff: ReconnectBackoff,
     /// The node that was assumed to be the leader at the last connection attempt.
@@ -221,11 +215,8 @@ impl SessionTask {
         // Debounce the check for moved queues, because it scans all consumers and most catalogue changes are
         // queue declarations.
         let mut check_moves_at: Option<Instant> = None;
-        let (mut credit, mut stall) = (Deadline::default(), Deadline::default());
+        let mut credit = Deadline::default();
         loop {
-            if let Some(deadline) = self.admission.deadline() {
-                stall.set(deadline);
-            }
             if !self.home.has_credit() {
                 credit.clear();
             } else if !credit.is_set() {
@@ -261,7 +252,6 @@ impl SessionTask {
                 _ = revisions.changed(), if may_move && check_moves_at.is_none() => Wakeup::Catalogue,
                 () = until(check_moves_at), if check_moves_at.is_some() => Wakeup::CheckMoves,
                 () = credit.expired() => Wakeup::Credit,
-                () = stall.expired() => Wakeup::Stalled,
             };
             match wakeup {
                 Wakeup::FromLeader(received) => {
@@ -288,7 +278,7 @@ impl SessionTask {
                         self.on_link_lost(&mut link);
                     }
                 }
-                Wakeup::Sent(Ok(())) | Wakeup::Stalled => {}
+                Wakeup::Sent(Ok(())) => {}
                 Wakeup::Sent(Err(StreamEnded)) => self.on_link_lost(&mut link),
                 Wakeup::Inputs(0) => break,
                 Wakeup::Inputs(_) => {
@@ -338,7 +328,6 @@ impl SessionTask {
                 }
                 Wakeup::Credit => self.home.send_credit(&mut self.outputs),
             }
-            self.admission.admit(&mut self.home);
             self.home.flush(&mut self.outputs);
             self.process_outputs();
             let first_unconfirmed = self.home.unconfirmed_sequences().start;
@@ -384,7 +373,6 @@ impl SessionTask {
             }
             debug!(host = %self.host, "lost the leader");
             self.home.disconnected();
-            self.admission.reset();
             self.arrivals.end();
             self.outbox.clear();
             self.paced.end(self.sessions.hosts.paces());

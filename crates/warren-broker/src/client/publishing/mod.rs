@@ -1,6 +1,5 @@
 //! A connection's publish path: batching, routing, confirms and transactions.
 
-pub(super) mod bulk;
 pub(crate) mod confirms;
 pub(super) mod inspect;
 pub(super) mod publish;

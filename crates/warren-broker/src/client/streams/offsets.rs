@@ -115,7 +115,7 @@ impl StreamClient {
         if stored.reference.len() > REFERENCE_MAX_BYTES {
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, "the name is longer than 255 bytes"));
         }
-        if self.client.outbox.queued.len() >= OUTBOX_MAX {
+        if self.client.outbox.0.len() >= OUTBOX_MAX {
             return Err(AmqpError::new(
                 ReplyCode::ResourceError,
                 "the stream's leader is not accepting writes",
