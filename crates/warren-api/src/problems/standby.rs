@@ -15,6 +15,8 @@ pub(super) fn check(status: &StandbyStatus, findings: &mut Findings) {
              promote --abort` there to cancel it. Only if the standby is unreachable and was not promoted, run \
              `warren standby promote --abort --force` on this cluster",
         ),
+        // The stage is the standby's last report, which outlives an abort on the primary.
+        ("primary", "draining") => check_link(status, peer, findings),
         (_, "draining") => findings.add_with_remedy(kinds::PROMOTION, None,
             "A planned promotion of this cluster is in progress".to_owned(),
             "If it does not finish, run `warren standby promote` to resume it, or `warren standby promote --abort` to \
