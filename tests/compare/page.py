@@ -1,4 +1,4 @@
-"""Generates docs/compatibility.md from the list of accepted differences."""
+"""Generates docs/compatibility.md from the notable entries in the list of accepted differences."""
 
 from pathlib import Path
 
@@ -16,7 +16,9 @@ SECTIONS = (
 def render() -> str:
     rows: dict[str, list[str]] = {section: [] for section in SECTIONS}
     for entry in accepted.everything():
-        rows[entry.section].append(f"| {cell(entry.text)} | {cell(entry.reason)} |")
+        section_rows = rows[entry.section]  # Fails for an unknown section, even if the entry is not notable.
+        if entry.is_notable:
+            section_rows.append(f"| {cell(entry.text)} | {cell(entry.reason)} |")
     tables = (
         "\n".join([f"### {section}", "", "| Difference | Reason |", "| --- | --- |", *lines])
         for section, lines in rows.items()

@@ -1,4 +1,4 @@
-"""The list of accepted differences from RabbitMQ, which generates docs/compatibility.md.
+"""The list of accepted differences from RabbitMQ. Its notable entries generate docs/compatibility.md.
 
 Each file defines `ACCEPTED`. A file that is named after a part applies to that part's differences only.
 """
@@ -33,10 +33,16 @@ class Match:
 
 
 class Accepted:
-    """One row of the page. Without a `Match`, it documents a difference that no case observes."""
+    """A difference and its reason. Without a `Match`, it documents a difference that no case observes."""
 
     def __init__(self, section: str, text: str, reason: str, *matches: Match) -> None:
         self.section, self.text, self.reason, self.matches = section, text, reason, matches
+        self.is_notable = False
+
+    def notable(self) -> "Accepted":
+        """Lists this difference on the page, because users are likely to meet it."""
+        self.is_notable = True
+        return self
 
     def accepts(self, found: Difference) -> bool:
         return any(match.accepts(found) for match in self.matches)

@@ -35,7 +35,7 @@ ACCEPTED = [
         "too.",
         "Both queue types count in the same way, and Warren keeps every message that RabbitMQ would keep.",
         at("quorum byte limit", "ready in q1", "1", "2"),
-    ),
+    ).notable(),
     Accepted(
         "Queues",
         "A quorum queue with `reject-publish` stops exactly at its limit. RabbitMQ accepts at least one "
@@ -43,7 +43,7 @@ ACCEPTED = [
         "The leader checks the limit for each message.",
         at("quorum reject-publish", "confirm 1/2.0", "basic.ack", "basic.nack"),
         at("quorum reject-publish", "ready in q1", "2", "1"),
-    ),
+    ).notable(),
     Accepted(
         "Queues",
         "A message that is requeued to a full queue (`x-max-length`) is offered to a waiting consumer "
@@ -60,27 +60,27 @@ ACCEPTED = [
         "quorum-only arguments are present too, the result is a quorum queue with its own priorities.",
         "Programs that were written for classic queues keep working when the default changes.",
         reply("quorum by default x-(max-priority|queue-mode)", OTHER_TYPE, OK),
-    ),
+    ).notable(),
     Accepted(
         "Exchanges",
         "A headers exchange matches timestamp values. RabbitMQ does not match equal timestamps.",
         "Equal values should match.",
         at("timestamp binding", "ready in q1", "0", "1"),
-    ),
+    ).notable(),
     Accepted(
         "Policies",
         "A policy that sets a length limit together with `reject-publish` keeps the messages of a longer "
         "queue. RabbitMQ's classic queues drop the oldest ones.",
         "`reject-publish` is chosen so that no confirmed message is dropped.",
         at("rejecting policy", "ready in q1", "1", "2"),
-    ),
+    ).notable(),
     Accepted(
         "Exchanges",
         "A recent history exchange replays its messages to a newly bound exchange in publishing order. "
         "RabbitMQ reverses them.",
         "Newly bound queues get them in publishing order on both brokers.",
         at("history through an exchange", "reply.0.body", "m002", "m001"),
-    ),
+    ).notable(),
     Accepted(
         "Publishing",
         "An `expiration` such as `+1000` is delivered as it was published. RabbitMQ rewrites it to `1000`.",
@@ -102,7 +102,7 @@ ACCEPTED = [
         at("requeue order", "reply.0.body", "m002", "m001"),
         at("requeue priority", "reply.0.body", "m001", "m002"),
         at("requeue priority", "reply.0.(redelivered|priority|headers.x-acquired-count)"),
-    ),
+    ).notable(),
     Accepted(
         "Delivery",
         "If one ack, nack, recover, commit or close affects several consumers, the next messages may go to "
@@ -127,14 +127,14 @@ ACCEPTED = [
         "towards the next queue's delivery limit or retry delay. In RabbitMQ they do.",
         "A dead letter queue would otherwise drop a poison message the first time that it is requeued.",
         at("delivery limit of a dead letter", "ready in dead", "0", "1"),
-    ),
+    ).notable(),
     Accepted(
         "Dead letters",
         "When a client republishes a message with its headers, cycle detection restarts: only later "
         "dead-lettering can form a cycle. The counts in `x-death` continue.",
         "Retry loops that read the count keep working.",
         at("republished x-death", "reply.0.headers.x-death.0.count", "l:1", "l:2"),
-    ),
+    ).notable(),
     Accepted(
         "Exchanges",
         "If the last queue leaves a hash ring while the exchange has bindings, they form a new ring.",
@@ -147,7 +147,7 @@ ACCEPTED = [
         "routing key removes `CC`.",
         "`BCC` is not stored, and a dead-letter routing key replaces all routing keys.",
         at(ANY, ".*headers.CC of a rerouted dead letter", ANY, NONE),
-    ),
+    ).notable(),
     Accepted(
         "Dead letters",
         "Messages that one nack or one transaction rejects are dead-lettered in the client's order. "
@@ -226,7 +226,7 @@ ACCEPTED = [
         reply(
             "declare quorum x-delayed-retry-(type=(?!'all'|'disabled')|(min|max)=(?![0-9]+])).*", OK, INVALID
         ),
-    ),
+    ).notable(),
     Accepted(
         "Queues",
         "An empty or `undefined` `x-queue-type` counts as absent when a queue is redeclared. RabbitMQ "

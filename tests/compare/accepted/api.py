@@ -29,7 +29,7 @@ ACCEPTED = [
         status(
             "GET /(top/.*|traces(/depot)?|trace-files|nodes/{node}/memory/ets.*)", ANYBODY, "200|401", 404
         ),
-    ),
+    ).notable(),
     entry(
         "`/config/effective` returns Warren's settings as TOML, with secrets masked.",
         "RabbitMQ returns its Erlang application environment.",
@@ -42,7 +42,7 @@ ACCEPTED = [
         status("GET /exchanges/%2F.*", f"{NOT_MONITORING}|watcher", 404, 401),
         status("GET /(connections|channels)/{amqp.*", NOT_MONITORING, 401, 404),
         status(r"GET /connections/username/\w+", NOT_MONITORING, 401, 200),
-    ),
+    ).notable(),
     entry(
         "A user with permissions in a vhost can get that vhost, and a policymaker can get one of its "
         "operator policies. `/healthchecks/node` needs no login, and the check for leaderless queues needs "
@@ -70,7 +70,7 @@ ACCEPTED = [
         "Replicas belong to shards, which the cluster places and keeps synchronized.",
         status("POST /queues/quorum/depot/quorum/replicas/add", "guest", 204, 405),
         status("POST /queues/depot/new/actions", "owner|planner|guest", "400|401", 204),
-    ),
+    ).notable(),
     entry(
         "Nodes, listeners, connections, channels and queues lack fields such as `context_switches`, "
         "`mnesia_*`, `io_seek_*`, `db_dir`, `garbage_collection`, `storage_version` and the contents of "
@@ -87,7 +87,7 @@ ACCEPTED = [
         field(QUEUES, "internal_owner storage_version open_files"),
         field("/federation-links.*", "local_channel"),
         field("/stream/depot/stream/tracking", r"writers\.<.*"),
-    ),
+    ).notable(),
     entry(
         "Quorum queues lack `publishers`, `messages_by_priority`, `messages_active_priorities`, "
         "`messages_ready_returned` and `message_bytes_dlx`. Streams lack `segments`, `readers` and "
@@ -99,7 +99,7 @@ ACCEPTED = [
             "message_bytes_dlx segments readers first_timestamp",
         ),
         field(r"/queues(/detailed|/depot(\?.*)?)?", "(single_active|exclusive)_consumer_tag"),
-    ),
+    ).notable(),
     entry(
         "`idle_since` is absent for a channel without messages, and for an empty queue without counters.",
         "An unused queue has no state on its leader.",
@@ -110,7 +110,7 @@ ACCEPTED = [
         "`arguments` lacks `x-queue-type` if a classic queue was declared without it.",
         "Tools that compare a queue with its declaration see no change.",
         field(f"{QUEUES}|/definitions/depot", r"arguments\.x-queue-type", "classic"),
-    ),
+    ).notable(),
     entry(
         "A quorum queue's `message_bytes*` count only bodies, `consumers` excludes clients of `basic.get`, "
         "and `single_active_consumer_tag` is set only with that feature.",
@@ -166,7 +166,7 @@ ACCEPTED = [
         "Warren does not publish its log as messages.",
         field("/exchanges/%2F.*", r"\[amq\.rabbitmq\.log\]"),
         field("/overview", r"object_totals\.exchanges", "17", "16"),
-    ),
+    ).notable(),
     entry(
         "The queue of an MQTT session that ends with its connection is not `durable`, and definitions omit "
         "its bindings.",

@@ -41,36 +41,36 @@ ACCEPTED = [
         "eval_file exec erlang_version erlang_cookie_hash erlang_cookie_sources maybe_stuck observer "
         "remote_shell runtime_thread_stats list_channel_interceptors set_channel_interceptor_priorities",
         "Warren has no Erlang runtime.",
-    ),
+    ).notable(),
     entry(
         "`eval` accepts only the expressions that [deployment tools](deployment-tools.md) send.",
         "Warren has no Erlang runtime.",
         Match(r"eval lists:.*\.exit", "0", "69"),
-    ),
+    ).notable(),
     unsupported(
         "set_log_level set_disk_free_limit set_vm_memory_high_watermark rename_cluster_node "
         "activate_free_disk_space_monitoring deactivate_free_disk_space_monitoring",
         "Warren reads these settings at startup.",
-    ),
+    ).notable(),
     unsupported(
         "encode decode encrypt_conf_value decrypt_conf_value list_ciphers list_hashes",
         "Warren reads secrets from files instead of encrypted values.",
-    ),
+    ).notable(),
     unsupported(
         "rotate_logs log_location log_tail log_tail_stream enable_auth_attempt_source_tracking "
         "disable_auth_attempt_source_tracking",
         "Warren logs to the console, and always logs the address of a refused login.",
-    ),
+    ).notable(),
     unsupported(
         "resolver_info list_network_interfaces discover_peers command_line_arguments os_env "
         "consume_event_stream message_size_stats metadata_store_status coordinator_status "
         "activate_stream_consumer reset_offset force_standalone_khepri_boot",
         "Each prints a command, metric or file that serves the same purpose.",
-    ),
+    ).notable(),
     unsupported(
         "add_member delete_member add_replica delete_replica restart_stream transfer_leadership",
         "Warren places shards, not individual queues.",
-    ),
+    ).notable(),
     entry(
         "`shrink` fails on the last node. `reset` and `force_reset` never erase data.",
         "The node has the only copy of its messages.",
@@ -112,7 +112,7 @@ ACCEPTED = [
         RELEASED,
         Match(r"(rebalance all|list_node_auth_attempt_stats)\.out", r"\{.*", r"\[\{.*"),
         Match(r"list_connections .*\.(protocol|peer_host)", r"\[.*", r"\{0,9,1\}|127\.0\.0\.1"),
-    ),
+    ).notable(),
     entry(
         "Tables show a policy's definition in the form of queue arguments, and have Unicode borders.",
         "RabbitMQ prints Erlang terms and terminal escape codes. Use `--formatter json` in scripts.",
@@ -121,7 +121,7 @@ ACCEPTED = [
             when=lambda found: found.rabbitmq.rpartition("\t")[0] == found.warren.rpartition("\t")[0],
         ),
         Match(r"list_stream_connections .*\.out\.\d", "\x1b.*", "[│┌└├].*"),
-    ),
+    ).notable(),
     entry(
         "A stored offset does not count as a message in `list_queues`.",
         "Warren keeps stored offsets outside the stream.",
@@ -155,7 +155,7 @@ ACCEPTED = [
         status("close_connection", "0", "69"),
         status("clear_(topic_)?permissions", "0", "69", case="seed-.*"),
         status("clear_vhost_limits", "69", "0", case="seed-.*"),
-    ),
+    ).notable(),
     entry(
         "A change for a missing virtual host or user exits with 65 or 67, even if it is also invalid.",
         "Warren looks up the object before it validates the value. RabbitMQ exits with 69.",

@@ -36,7 +36,7 @@ ACCEPTED = [
         metric(r"memory_\w+", page="memory-breakdown"),
         metric(r"(io_seek|io_reopen|io_(read|write)_time|schema_db|msg_store|queue_index|queue_disk)_\w+"),
         metric("stream_segments queue_messages_unacked_ram"),
-    ),
+    ).notable(),
     entry(
         "Raft metrics have the label `shard` instead of `queue`, `vhost`, `module` and `ra_system`, and are "
         "gauges. Only terms, indexes, commit latency and the log's totals exist.",
@@ -44,7 +44,7 @@ ACCEPTED = [
         metric(rf"raft_(?!({RAFT_INDEXES})$)\w+"),
         metric(r"raft_\w+", r"\.labels\.(queue|vhost|module|ra_system)"),
         metric(r"raft_\w+", r"\.type", "counter", "gauge"),
-    ),
+    ).notable(),
     entry(
         "`rabbitmq_global_stream_error_*` do not exist.",
         "Refused stream requests are logged with their cause.",
@@ -55,7 +55,7 @@ ACCEPTED = [
         "STOMP does not go through an AMQP 0-9-1 channel.",
         value("global_consumers", "protocol=amqp091", 3, 2),
         value("global_consumers", "protocol=stomp12", ABSENT, 1),
-    ),
+    ).notable(),
     entry(
         "`rabbitmq_unreachable_cluster_peers_count` is untyped.",
         "`promtool check metrics` rejects a gauge whose name ends with `_count`.",
@@ -87,7 +87,7 @@ ACCEPTED = [
         value("queue_messages_published_total", "exchange=parcels,.*", 8, ABSENT),
         value("queue_messages_published_total", r"queue=\w+,vhost=depot", ABSENT, "3|8|9"),
         value("queue_messages_published_total", "", 56, 60),
-    ),
+    ).notable(),
     entry(
         "On `/metrics/per-object`, `rabbitmq_channel_messages_unroutable_*` are totals without labels. "
         "`/metrics/detailed` and `rabbitmq_exchange_messages_unroutable_*` have the labels.",
@@ -95,7 +95,7 @@ ACCEPTED = [
         metric(UNROUTABLE, r"\.labels\.\w+", page="per-object"),
         value(UNROUTABLE, "exchange=.*", 1, ABSENT, "per-object"),
         value(UNROUTABLE, "", ABSENT, 1, "per-object"),
-    ),
+    ).notable(),
     entry(
         "`/metrics` has no sums of prefetch limits or of uncommitted messages. The per-object pages have "
         "them.",

@@ -36,7 +36,7 @@ ACCEPTED = [
         "AMQP 1.0",
         "A browser (`distribution-mode` `copy`) is refused unless the queue is a stream.",
         "RabbitMQ attaches it as a consumer, which removes the messages.",
-    ),
+    ).notable(),
     Accepted(
         "Publishing",
         """A boolean in text may be in any letter case, and an integer may have a zero fraction. This applies
@@ -48,7 +48,7 @@ ACCEPTED = [
         "The client ID of an MQTT 5.0 publisher is the message's `app_id`, or `group-id` in AMQP 1.0.",
         "No Local subscriptions recognize their client's messages by it.",
         added(path("mqtt5", ANY, "app[-_]id|group_id"), "str:mqtt5-publisher"),
-    ),
+    ).notable(),
     Accepted(
         SECTION,
         "MQTT's Payload Format Indicator converts to and from the content encoding `utf-8`.",
@@ -65,13 +65,13 @@ ACCEPTED = [
         added(path("mqtt5", SECTIONS, "ttl", route="direct"), "UInt:86400000"),
         added(path("mqtt5", "amqp|stomp", "expiration", "stream", "direct"), "str:86400000"),
         added(path("mqtt5", "amqp|stomp", "timestamp", "stream"), r"\w+:now"),
-    ),
+    ).notable(),
     Accepted(
         SECTION,
         "AMQP 0-9-1 consumers can see the headers `x-mqtt-properties` and `x-mqtt-user-properties`.",
         "They hold the MQTT properties that have no exact equivalent, such as a repeated user property.",
         added(path("mqtt5", "amqp", "headers:x-mqtt-(user-)?properties")),
-    ),
+    ).notable(),
     Accepted(
         SECTION,
         """AMQP 0-9-1 and STOMP consumers get the same message from a stream as from a queue. Array and table
@@ -87,7 +87,7 @@ ACCEPTED = [
         added(path("mqtt5", "stomp", "x-correlation-id", "stream")),
         added(path("mqtt5", "amqp|stomp", "(headers:)?x-reply-to-topic", "stream")),
         omitted(path("mqtt5", "amqp|stomp", "reply[-_]to", "stream"), "str:/exchanges/.*"),
-    ),
+    ).notable(),
     Accepted(
         SECTION,
         "An AMQP 1.0 message without `durable` has `delivery_mode` 1 instead of none.",
@@ -99,7 +99,7 @@ ACCEPTED = [
         "A transient message has no STOMP header `persistent`.",
         "RabbitMQ sends `persistent:1` for it, which a client can mistake for true.",
         omitted(path(ANY, "stomp", "persistent"), "str:1"),
-    ),
+    ).notable(),
     Accepted(
         SECTION,
         "STOMP's `content-length` does not become a message header.",
@@ -138,7 +138,7 @@ ACCEPTED = [
         "STOMP consumers do not get a header that contains a NUL byte.",
         "NUL ends a STOMP frame, and cannot be escaped.",
         omitted(path("mqtt5", "stomp", "x-correlation-id"), "str:a\0b"),
-    ),
+    ).notable(),
     Accepted(
         SECTION,
         "A float in an MQTT user property is written as `1.5` instead of `1.50000000000000000000e+00`.",

@@ -27,7 +27,7 @@ ACCEPTED = [
         r"Patterns match characters, not bytes, and `\d`, `\s` and `(?i)` cover Unicode. In permissions, so "
         r"do `\w` and `\b`, and `\Q…\E` is refused.",
         "Warren uses Rust's regular expressions, and translates PCRE's syntax only for policies.",
-    ),
+    ).notable(),
     Accepted(
         "Exchanges",
         "A [hash exchange](exchanges.md#hash-exchanges) from an earlier release keeps its own algorithm.",
@@ -44,5 +44,5 @@ ACCEPTED = [
         "If the header in `hash-header` is a table, its entries are hashed in the order of their names. "
         "RabbitMQ uses the order in which the client sent them.",
         "A field table has no defined order.",
-    ),
+    ).notable(),
 ]
