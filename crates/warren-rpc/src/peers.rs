@@ -206,6 +206,13 @@ impl Peers {
         latency::extra_timeout(self.network_latency())
     }
 
+    /// Like [`Self::extra_timeout`], for the link to one peer.
+    #[must_use]
+    pub fn extra_timeout_for(&self, node: NodeId) -> Duration {
+        let standing = self.shared.links.lock().get(&node).map(|link| link.latency.lock().standing());
+        latency::extra_timeout(standing.unwrap_or_default())
+    }
+
     /// Returns the fastest round trip ever measured to a peer, or zero if there is no measurement yet.
     #[must_use]
     pub fn min_round_trip(&self, node: NodeId) -> Duration {

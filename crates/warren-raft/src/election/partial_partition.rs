@@ -67,12 +67,16 @@ struct Witnesses(BTreeMap<(NodeId, NodeId), Instant>);
 impl Witnesses {
     /// Returns the peers that can reach more nodes than this node, including at least one that this node
     /// cannot reach. Each peer is mapped to the number of nodes that it can reach.
+    ///
+    /// `extra_timeout` depends on the latency to a witness. If that link is slow, congestion may have silenced the other
+    /// link too. The silent link has no recent round trips that would show it.
     fn better_connected(
         &mut self,
         table: &BTreeMap<NodeId, PeerStatus>,
         me: NodeId,
         now: Instant,
         is_cooling_down: impl Fn(NodeId) -> bool,
+        extra_timeout: impl Fn(NodeId) -> Duration,
     ) -> BTreeMap<NodeId, usize> {
         let connected = table.iter().filter(|(_, peer)| peer.is_connected());
         let reported: BTreeMap<NodeId, BTreeSet<NodeId>> =
@@ -83,21 +87,20 @@ impl Witnesses {
                 self.0.entry((*witness, *node)).or_insert(now);
             }
         }
-        let lost: BTreeSet<NodeId> = table
-            .iter()
-            .filter(|(_, peer)| now.saturating_duration_since(silent_since(peer, now)) >= UNREACHABLE_AFTER)
-            .map(|(node, _)| *node)
-            // A node in cooldown has bad links of its own and leads no groups.
-            .filter(|node| !is_cooling_down(*node))
-            .collect();
         let reachable_count = reachable_count(table);
         reported
             .into_iter()
             .filter(|(witness, seen)| {
-                let since = |node: &NodeId| self.0.get(&(*witness, *node)).copied().unwrap_or(now);
-                let mut found = seen.intersection(&lost);
-                seen.len() > reachable_count
-                    && found.any(|node| now.saturating_duration_since(since(node)) >= UNREACHABLE_AFTER)
+                let has_lasted = |since: Instant| {
+                    now.saturating_duration_since(since) >= UNREACHABLE_AFTER + extra_timeout(*witness)
+                };
+                let is_lost = |node: &NodeId| {
+                    table.get(node).is_some_and(|peer| has_lasted(silent_since(peer, now)))
+                        && self.0.get(&(*witness, *node)).copied().is_some_and(has_lasted)
+                        // A node in cooldown has bad links of its own and leads no groups.
+                        && !is_cooling_down(*node)
+                };
+                seen.len() > reachable_count && seen.iter().any(is_lost)
             })
             .map(|(witness, seen)| (witness, seen.len()))
             .collect()
@@ -124,6 +127,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             shared.options.node,
             Instant::now(),
             is_cooling_down,
+            |witness| shared.peers.extra_timeout_for(witness),
         );
         let should_transfer = !better_connected.is_empty() && backoff.allows(Instant::now());
         if should_transfer && transfer_to(&shared, &better_connected).await {
@@ -214,6 +218,26 @@ mod tests {
         BTreeMap::from([(NodeId(2), second), (THIRD, third)])
     }
 
+    fn better(
+        witnesses: &mut Witnesses,
+        table: &BTreeMap<NodeId, PeerStatus>,
+        now: Instant,
+    ) -> BTreeMap<NodeId, usize> {
+        witnesses.better_connected(table, ME, now, |_| false, |_| Duration::ZERO)
+    }
+
+    #[test]
+    fn a_slow_link_to_the_witness_delays_the_detection() {
+        let began = Instant::now();
+        let silent = peer(PeerState::Suspect { silent_since: began }, began, &[]);
+        let table = table(silent, peer(PeerState::Connected, began, &[1, 2, 3]));
+        let mut witnesses = Witnesses::default();
+        let extra_timeout = |node| Duration::from_secs(if node == THIRD { 3 } else { 0 });
+        let found = [0, 4500, 4600]
+            .map(|ms| witnesses.better_connected(&table, ME, at(began, ms), |_| false, extra_timeout).len());
+        assert_eq!(found, [0, 0, 1]);
+    }
+
     #[test]
     fn a_peer_that_reaches_a_lost_node_is_better_connected() {
         let began = Instant::now();
@@ -223,15 +247,9 @@ mod tests {
         };
         let mut witnesses = Witnesses::default();
         let healthy = table(peer(PeerState::Connected, began, &[1, 2, 3]), third());
-        assert!(witnesses.better_connected(&healthy, ME, at(began, 4900), |_| false).is_empty());
-        assert!(
-            witnesses.better_connected(&cut(6200), ME, at(began, 6500), |_| false).is_empty(),
-            "it may be heard again"
-        );
-        assert_eq!(
-            witnesses.better_connected(&cut(6200), ME, at(began, 6600), |_| false),
-            BTreeMap::from([(THIRD, 3)])
-        );
+        assert!(better(&mut witnesses, &healthy, at(began, 4900)).is_empty());
+        assert!(better(&mut witnesses, &cut(6200), at(began, 6500)).is_empty(), "it may be heard again");
+        assert_eq!(better(&mut witnesses, &cut(6200), at(began, 6600)), BTreeMap::from([(THIRD, 3)]));
     }
 
     #[test]
@@ -240,15 +258,12 @@ mod tests {
         let down = || peer(PeerState::Dead, began, &[]);
         let mut witnesses = Witnesses::default();
         let alone = table(down(), peer(PeerState::Connected, began, &[1, 3]));
-        assert!(
-            witnesses.better_connected(&alone, ME, at(began, 60_000), |_| false).is_empty(),
-            "no peer reaches it"
-        );
+        assert!(better(&mut witnesses, &alone, at(began, 60_000)).is_empty(), "no peer reaches it");
         let greeted = table(down(), peer(PeerState::Connected, began, &[1, 2, 3]));
-        assert!(witnesses.better_connected(&greeted, ME, at(began, 60_200), |_| false).is_empty());
-        assert!(witnesses.better_connected(&greeted, ME, at(began, 61_200), |_| false).is_empty());
+        assert!(better(&mut witnesses, &greeted, at(began, 60_200)).is_empty());
+        assert!(better(&mut witnesses, &greeted, at(began, 61_200)).is_empty());
         assert!(
-            !witnesses.better_connected(&greeted, ME, at(began, 62_000), |_| false).is_empty(),
+            !better(&mut witnesses, &greeted, at(began, 62_000)).is_empty(),
             "it is out of reach after all"
         );
     }
@@ -261,10 +276,7 @@ mod tests {
         for seen in [&[2, 3][..], &[2, 3, 77], &[]] {
             let table = table(lost(), peer(PeerState::Connected, began, seen));
             for ms in [2000, 9000] {
-                assert!(
-                    witnesses.better_connected(&table, ME, at(began, ms), |_| false).is_empty(),
-                    "{seen:?}"
-                );
+                assert!(better(&mut witnesses, &table, at(began, ms)).is_empty(), "{seen:?}");
             }
         }
     }
