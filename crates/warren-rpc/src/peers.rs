@@ -19,6 +19,7 @@ use crate::bulk;
 use crate::dial::{KEEPALIVE_TIMEOUT, client, dial};
 use crate::generated::CallRequest;
 use crate::inbound::Inbound;
+use crate::light_publishers::LightPublishers;
 use crate::link::{self, handshake};
 use crate::relay::Route;
 use crate::remote::registry::{Registry, RemoteService};
@@ -58,11 +59,13 @@ impl Peers {
     /// Creates an empty set of peers that authenticate with `security`. `hello` describes this node.
     #[must_use]
     pub fn secured(hello: Hello, security: Security) -> Self {
+        let gossip = watch::Sender::default();
         let shared = Arc::new(Shared {
             hello: RwLock::new(hello),
             links: Mutex::default(),
             table: watch::Sender::default(),
-            gossip: watch::Sender::default(),
+            light_publishers: Arc::new(LightPublishers::new(gossip.clone())),
+            gossip,
             alarms: AtomicU32::new(0),
             security,
             contacts: Mutex::default(),
@@ -166,6 +169,12 @@ impl Peers {
         self.shared.alarms.store(alarms, Ordering::Relaxed);
         // The tasks that send gossip send the alarms too.
         self.shared.gossip.send_modify(|_| ());
+    }
+
+    /// The reports of light publishers, which every heartbeat carries.
+    #[must_use]
+    pub fn light_publishers(&self) -> Arc<LightPublishers> {
+        Arc::clone(&self.shared.light_publishers)
     }
 
     /// Subscribes to the peers' states.

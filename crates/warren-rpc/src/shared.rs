@@ -24,6 +24,7 @@ use crate::generated::Beat;
 use crate::generated::member_client::MemberClient;
 use crate::inbound::Inbound;
 use crate::latency::Latency;
+use crate::light_publishers::LightPublishers;
 use crate::remote::registry::Registry;
 use crate::rope::Rope;
 use crate::tls::Security;
@@ -44,6 +45,7 @@ pub(crate) struct Shared {
     pub(crate) table: watch::Sender<PeerTable>,
     pub(crate) gossip: watch::Sender<Bytes>,
     pub(crate) alarms: AtomicU32,
+    pub(crate) light_publishers: Arc<LightPublishers>,
     pub(crate) security: Security,
     pub(crate) contacts: Mutex<Contacts>,
     /// See [`Peers::avoid`](crate::Peers::avoid).
@@ -169,6 +171,7 @@ impl Shared {
             unix_ms: 0,
             gossip: self.gossip(),
             alarms: self.alarms.load(Ordering::Relaxed),
+            light_publishers_ms: self.light_publishers.own_remaining_ms(Instant::now()),
             sees,
             late: nodes_where(|peer| peer.is_late),
             stuck: nodes_where(|peer| peer.suspicion == Suspicion::Strong),
@@ -343,7 +346,8 @@ impl Shared {
     }
 
     fn record_heartbeat(&self, node: NodeId, beat: Beat, is_response: bool) {
-        let Beat { number: _, sent_ms: _, unix_ms: _, gossip, alarms, sees, late, stuck, uneasy } = beat;
+        let Beat { gossip, alarms, light_publishers_ms, sees, late, stuck, uneasy, .. } = beat;
+        self.light_publishers.on_peer_report(Instant::now(), light_publishers_ms);
         let [sees, late] = [sees, late].map(|nodes| nodes.into_iter().map(NodeId).collect::<Vec<_>>());
         let of = |nodes: Vec<u64>, suspicion| nodes.into_iter().map(move |node| (NodeId(node), suspicion));
         let suspicions: Vec<_> = of(stuck, Suspicion::Strong).chain(of(uneasy, Suspicion::Some)).collect();

@@ -175,6 +175,7 @@ impl Drop for Client {
         self.count_channels(0);
         self.release_memory();
         self.release_claim();
+        self.share.close(&self.caller.broker.admission);
         self.caller.mailbox.close();
         self.share_counts();
         self.caller.broker.clients.remove(self.caller.connection);

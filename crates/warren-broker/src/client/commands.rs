@@ -18,6 +18,7 @@ use super::publishing::publisher::View;
 use super::{Client, Mode};
 use crate::access::RemoteDecisions;
 use crate::audit::Protocol;
+use crate::limits::admission::Share;
 use crate::limits::publish_memory::MemoryPermit;
 
 /// The maximum number of commands in the backlog of a sequential connection.
@@ -42,6 +43,8 @@ pub(super) enum Completion {
     Decided(Box<(RemoteDecisions, Completion)>),
     /// The wait for a memory permit has ended. Holds `None` if the node is stopping.
     MemoryPermit(Option<MemoryPermit>),
+    /// The connection has its turn to route the current batch of publishes.
+    Admitted(Box<Share>),
     /// All publishes are stored.
     Stored,
     /// An operation that produces no result has completed.
@@ -171,7 +174,7 @@ impl Client {
             if self.retry_orphaned_publishes() {
                 self.refresh_catalogue(Completion::Route);
             } else if self.has_publishes() {
-                self.route_batch(&View::MaybeStale, events);
+                self.route_in_turn(events);
             }
             self.release_settlements();
         }
@@ -326,6 +329,10 @@ impl Client {
             Completion::Login(attempt) => events.push(self.on_login(*attempt)),
             Completion::Vhost(result) => events.push(Event::VhostOpened(self.on_vhost_opened(result))),
             Completion::Route(view) => self.route_batch(&view, events),
+            Completion::Admitted(share) => {
+                self.share = *share;
+                self.route_batch(&View::MaybeStale, events);
+            }
             Completion::Retry(view) => {
                 if let Some(command) = self.scheduler.retry.take() {
                     self.run_with_view(*command, view, events);
@@ -373,7 +380,7 @@ impl Client {
             self.push(publish);
             self.suspend(admitted.map(|()| Completion::Route(View::MaybeStale)));
         } else if self.push(publish) {
-            self.route_batch(&View::MaybeStale, events);
+            self.route_in_turn(events);
         }
     }
 
@@ -384,7 +391,7 @@ impl Client {
         self.quota.get().filter(|_| !commit.publishes.is_empty())?.admit(commit.publishes.len() as u64)
     }
 
-    fn route_batch(&mut self, view: &View, events: &mut Vec<Event>) {
+    pub(super) fn route_batch(&mut self, view: &View, events: &mut Vec<Event>) {
         match self.route(view, events) {
             Routed::All => {}
             Routed::NeedsRefresh => self.prepare_retry(view.clone(), Completion::Route),

@@ -35,7 +35,9 @@ impl Client {
         self.scheduler.is_congested = !accepts_deliveries;
         loop {
             self.run_backlog(events);
-            self.flush(events);
+            if !self.fills_batch() {
+                self.flush(events);
+            }
             self.share_counts();
             if std::mem::take(&mut self.scheduler.alarm_check_pending) {
                 self.check_alarms(events);
@@ -69,6 +71,7 @@ impl Client {
             finished = self.requests.next(takes_responses), if !self.requests.is_empty() => {
                 self.on_request_finished(finished, events);
             }
+            () = self.share.admitted() => {}
             () = self.outbox.send_some(), if !self.outbox.is_empty() => {}
             count = mailbox.recv_many(inbox, EVENTS_PER_TURN), if accepts_deliveries => match count {
                 0 => events.push(Event::Disconnect),

@@ -11,6 +11,7 @@ use warren_types::request::{ReturnReason, Settlement};
 use warren_types::{Condition, DeliveryRef, PublishToken, QueueHost, QueueId, SessionPublish};
 
 use super::Client;
+use super::admission::use_turn;
 use super::publishing::publisher::HostBatch;
 use crate::audit::Protocol;
 use crate::cluster::abandoned::AbandonedPublishes;
@@ -125,17 +126,19 @@ impl Client {
     /// Sends routed publishes to their hosts. If an alarm applies to one host, all batches are withheld, because they
     /// may form a transaction. The caller must then call [`Self::check_alarms`].
     pub(super) fn send_publishes(&mut self, batches: Vec<HostBatch>) {
+        let turn = self.share.take_turn();
         if self.meets_alarm(&batches) || self.quota.is_blocked() || self.has_withheld_publishes() {
             let publishes = batches.iter().flat_map(|(_, batch)| batch);
             self.memory.withheld_bytes += publishes.map(|(_, publish)| publish.message.size()).sum::<usize>();
             return self.memory.withheld.extend(batches);
         }
         self.quota.record_sent(&batches);
+        let turn = turn.and_then(|turn| use_turn(turn, &batches));
         for (host, batch) in batches {
             if !self.published_to.contains(&host) {
                 self.published_to.push(host);
             }
-            self.send(host, SessionInput::publish(batch));
+            self.send(host, SessionInput::Publish { batch, capacity: None, turn: turn.clone() });
         }
     }
 

@@ -5,6 +5,7 @@
 //! `warren-gateway` drives this module. The module sends work to [`crate::session`] and receives the results
 //! through the connection's mailbox.
 
+mod admission;
 mod authorize;
 pub(crate) mod caller;
 mod channel_limit;
@@ -61,6 +62,7 @@ use crate::clock;
 use crate::connections::registry::ClientEvent;
 use crate::connections::traffic::Counters;
 use crate::context::Broker;
+use crate::limits::admission::Share;
 use crate::mailbox::Mailbox;
 use crate::session::handle::SessionInput;
 
@@ -134,6 +136,7 @@ pub struct Client {
     timeouts: TimeoutTimer,
     watch: links::QueueWatch,
     memory: MemoryShare,
+    share: Share,
     quota: CachedQuota,
     user_channels: UserChannels,
     /// Semaphores that limit concurrent `basic.get` requests, by host. Empty for most connections.
@@ -236,6 +239,7 @@ impl Client {
             transactions: Transactions::default(),
             watch: links::QueueWatch::default(),
             memory: MemoryShare::default(),
+            share: Share::default(),
             quota: CachedQuota::default(),
             user_channels: UserChannels::default(),
             gets: HashMap::new(),

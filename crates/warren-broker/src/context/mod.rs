@@ -30,6 +30,7 @@ use crate::connections::claims::Claims;
 use crate::connections::registry::{ClientEvent, Clients};
 use crate::connections::stream_readers::StreamReaders;
 use crate::events::state::Events;
+use crate::limits::admission::Admission;
 use crate::limits::alarms::Alarms;
 use crate::limits::blocking;
 use crate::limits::publish_memory::PublishMemory;
@@ -73,6 +74,7 @@ pub struct Broker {
     pub(crate) alarms: Arc<Alarms>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) publish_memory: PublishMemory,
+    pub(crate) admission: Arc<Admission>,
     next_subscription: AtomicU64,
     pub(crate) stream_readers: StreamReaders,
     pub(crate) streams: Arc<Streams>,
@@ -121,6 +123,7 @@ impl Broker {
             authenticator: Authenticator::new(Arc::clone(&cluster)),
             internal_queues: InternalQueues::default(),
             quotas: Arc::default(),
+            admission: Admission::new(cluster.peers().light_publishers()),
             publish_memory: PublishMemory::new(alarms.resources().memory_limit),
             next_subscription: AtomicU64::new(0),
             stream_readers: StreamReaders::default(),

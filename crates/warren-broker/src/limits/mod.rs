@@ -1,6 +1,7 @@
-//! Limits that keep clients from exhausting a node or its cluster: resource alarms, publish memory, slow
-//! consumers, connection limits and the publish limits of virtual hosts.
+//! Limits that keep clients from exhausting a node or its cluster: resource alarms, publish memory, fair
+//! admission, slow consumers, connection limits and the publish limits of virtual hosts.
 
+pub(crate) mod admission;
 pub(crate) mod alarms;
 pub(crate) mod blocked;
 pub(crate) mod blocking;

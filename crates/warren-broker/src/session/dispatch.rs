@@ -15,10 +15,11 @@ use crate::connections::registry::ClientEvent;
 impl SessionTask {
     pub(super) fn on_input(&mut self, input: SessionInput) {
         match input {
-            SessionInput::Publish { batch, .. } => {
+            SessionInput::Publish { batch, turn, .. } => {
                 for (token, publish) in batch {
                     self.home.publish(token, publish);
                 }
+                self.turns.extend(turn.map(|turn| (self.home.unconfirmed_sequences().end, turn)));
             }
             SessionInput::Subscribe { subscribe, mailbox, outcome } => {
                 let consumer = Consumer { subscribe: subscribe.clone(), mailbox };

@@ -9,6 +9,7 @@ use warren_types::request::{Grant, ReturnReason};
 use warren_types::{Position, PublishToken, QueueId, SessionPublish, SubscriptionId};
 
 use crate::connections::registry::ClientEvent;
+use crate::limits::admission::Turn;
 use crate::mailbox::Mailbox;
 
 /// The capacity of a session's input channel. The publishes from one socket read count as one input.
@@ -24,6 +25,8 @@ pub(crate) enum SessionInput {
         batch: Vec<(PublishToken, SessionPublish)>,
         /// The permit for the messages' buffer space, once it is acquired.
         capacity: Option<OwnedSemaphorePermit>,
+        /// A bulk publisher's turn, which lasts until the messages are confirmed.
+        turn: Option<Arc<Turn>>,
     },
     Subscribe {
         subscribe: Subscribe,
@@ -77,7 +80,7 @@ pub(crate) enum SessionInput {
 impl SessionInput {
     /// Creates an input that publishes a batch of messages.
     pub(crate) fn publish(batch: Vec<(PublishToken, SessionPublish)>) -> Self {
-        Self::Publish { batch, capacity: None }
+        Self::Publish { batch, capacity: None, turn: None }
     }
 
     /// Creates an input that requeues deliveries that no client has received.

@@ -30,6 +30,7 @@ use self::handle::{SessionHandle, SessionInput};
 use self::link::{Connecting, Link, ReconnectBackoff, StreamEnded};
 use crate::cluster::Cluster;
 use crate::connections::registry::{ClientEvent, Clients};
+use crate::limits::admission::Turn;
 use crate::mailbox::Mailbox;
 use crate::queues::batching::BatchingHeuristic;
 use crate::queues::hosts::Hosts;
@@ -133,6 +134,7 @@ fn start(sessions: &Arc<Sessions>, host: QueueHost) -> Option<SessionHandle> {
         queries: HashMap::new(),
         settlement_waiters: Vec::new(),
         barriers: VecDeque::new(),
+        turns: VecDeque::new(),
         paced: SessionPaces::default(),
         next_request: 0,
         outputs: Vec::new(),
@@ -195,6 +197,8 @@ struct SessionTask {
     /// Callers that are waiting until all publishes below a sequence number are confirmed, in ascending order
     /// of that number.
     barriers: VecDeque<(u64, oneshot::Sender<()>)>,
+    /// The turns of bulk publishers, which end in the same way.
+    turns: VecDeque<(u64, Arc<Turn>)>,
     paced: SessionPaces,
     next_request: u64,
     outputs: Vec<HomeOutput>,
@@ -336,6 +340,7 @@ impl SessionTask {
             {
                 let _gave_up = waiting.send(());
             }
+            while self.turns.pop_front_if(|(end, _)| *end <= first_unconfirmed).is_some() {}
             let (recorded, next) = self.home.settle_seq_range();
             for (mark, _) in &mut self.settlement_waiters {
                 mark.get_or_insert(next);

@@ -11,10 +11,11 @@ const TRAFFIC_WEIGHT: u64 = 1000;
 /// How long clients favour each node in turn. Each move doubles the wait for the next one.
 const STAYS_MS: [u64; 3] = [6000, 9000, 14_000];
 
-/// Decides whether leaders follow traffic. Apart from their own theme, they do so in a quarter of the long runs with
-/// faults.
+/// Decides whether leaders follow traffic. Apart from their own theme, they do so in a quarter of the runs with
+/// random faults. The same weight makes the clients bulk publishers, which must wait for their turns.
 pub(super) fn weigh_traffic(seed: u64, theme: Theme) {
-    let follows = theme == Theme::MovingLeaders || (theme == Theme::Long && seed % 4 == 1);
+    let follows =
+        theme == Theme::MovingLeaders || (matches!(theme, Theme::Long | Theme::Dense) && seed % 4 == 1);
     warren_store::simulation::set_traffic_weight(if follows { TRAFFIC_WEIGHT } else { 1 });
 }
 

@@ -23,11 +23,10 @@ use crate::client::requests::link::check_upgraded;
 use crate::client::stats::channel_counts::{ChannelCounters, Subject};
 use crate::connections::sizes::Sizes;
 use crate::connections::traffic::Counters;
+use crate::limits::admission::TURN_BYTES;
 
 /// Maximum number of publishes that are collected before they are routed.
-const BATCH_MAX: usize = 512;
-/// The maximum size of a batch in bytes.
-const BATCH_MAX_BYTES: usize = 256 * 1024;
+const BATCH_MAX: usize = 1024;
 
 /// The publishes for one host.
 pub(crate) type HostBatch = (QueueHost, Vec<(PublishToken, SessionPublish)>);
@@ -176,7 +175,7 @@ impl Publisher {
             self.batch.reserve(self.previous_len);
         }
         self.batch.push(BatchEntry::Publish(publish));
-        self.batch.len() >= BATCH_MAX || self.bytes >= BATCH_MAX_BYTES
+        self.batch.len() >= BATCH_MAX || self.bytes >= TURN_BYTES
     }
 
     /// Queues a settlement behind the batched publishes. If the batch is empty, returns the deliveries for
@@ -197,6 +196,11 @@ impl Publisher {
     /// The size of the batch in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The number of publishes and settlements in the batch.
+    pub(crate) fn len(&self) -> usize {
+        self.batch.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

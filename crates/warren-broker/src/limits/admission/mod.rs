@@ -1,0 +1,250 @@
+//! Admits a node's publishers fairly, so that a flood does not delay other applications.
+//!
+//! Bulk publishers take turns within one window, and their excess stays in their sockets. Small batches of a connection
+//! that is within its share never wait. This module sees only the sizes of batches.
+
+mod light;
+mod window;
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use warren_rpc::LightPublishers;
+use warren_store::simulation;
+
+use self::light::RateMeter;
+use self::window::{LeaseId, Window};
+
+/// The size of the messages in a full turn. A smaller turn costs much more CPU per message, and a larger one delays the
+/// other publishers for longer.
+pub(crate) const TURN_BYTES: usize = 1000 << 10;
+/// The work for an empty message in one queue, expressed in bytes.
+const MESSAGE_COST_BYTES: usize = 256;
+/// How far a connection may be ahead of its share without taking a turn.
+const FREE_BYTES: u64 = 64 << 10;
+/// Bounds how far a connection counts as ahead of its share, so that a past flood is soon forgotten.
+const AHEAD_MAX_BYTES: u64 = 2 * TURN_BYTES as u64;
+/// The number of waiting connections that may fill their batches. It bounds their memory, and the time of a round.
+const FILLING_MAX: usize = 32;
+
+/// Returns the cost of storing `bytes` of messages as `entries` entries in queues.
+pub(crate) fn cost(bytes: usize, entries: usize) -> usize {
+    bytes + entries * MESSAGE_COST_BYTES
+}
+
+/// Lets a simulation's few messages count as a flood.
+fn weigh(cost: usize) -> usize {
+    cost.saturating_mul(usize::try_from(simulation::traffic_weight()).unwrap_or(1))
+}
+
+/// The admission of all publishers of a node.
+pub(crate) struct Admission {
+    start: Instant,
+    /// Turns cost a flood some throughput, so they apply only while the cluster has a publisher to protect.
+    light_publishers: Arc<LightPublishers>,
+    /// The bytes that one connection's fair share amounts to since the start, as in start-time fair queueing.
+    fair_bytes: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    window: Window,
+    waiting: VecDeque<oneshot::Sender<Turn>>,
+    /// Whether a task watches for overdue leases.
+    has_timer: bool,
+}
+
+impl Admission {
+    pub(crate) fn new(light_publishers: Arc<LightPublishers>) -> Arc<Self> {
+        let (fair_bytes, state) = Default::default();
+        Arc::new(Self { start: Instant::now(), light_publishers, fair_bytes, state })
+    }
+
+    fn start_turn(self: &Arc<Self>, state: &mut State, now: Duration, bytes: usize) -> Turn {
+        Turn { admission: Arc::clone(self), lease: state.window.lease(now, bytes), sent: None }
+    }
+
+    /// Gives turns to the waiting connections while the window has room.
+    fn admit_waiting(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+        if state.waiting.is_empty() {
+            return;
+        }
+        let (now, mut turns) = (self.start.elapsed(), Vec::new());
+        while state.window.has_room(now, TURN_BYTES)
+            && let Some(connection) = state.waiting.pop_front()
+        {
+            if !connection.is_closed() {
+                turns.push((connection, self.start_turn(&mut state, now, TURN_BYTES)));
+            }
+        }
+        // A turn that is not received takes the lock when it is dropped.
+        drop(state);
+        for (connection, turn) in turns {
+            let _closed = connection.send(turn);
+        }
+    }
+
+    /// Admits the waiting connections when leases are overdue, until none is left.
+    async fn expire_leases(self: Arc<Self>) {
+        loop {
+            let expiry = {
+                let mut state = self.state.lock();
+                state.has_timer = !state.waiting.is_empty();
+                if !state.has_timer {
+                    return;
+                }
+                state.window.next_expiry().unwrap_or_default()
+            };
+            tokio::time::sleep_until(self.start + expiry).await;
+            self.admit_waiting(self.state.lock());
+        }
+    }
+}
+
+/// A part of the window for one batch. Dropping it frees that part.
+pub(crate) struct Turn {
+    admission: Arc<Admission>,
+    lease: LeaseId,
+    /// When the batch was sent, and its cost.
+    sent: Option<(Instant, usize)>,
+}
+
+impl Turn {
+    /// Records that the batch is being sent. Drop the result once its hosts have confirmed it.
+    pub(crate) fn send(mut self, cost: usize) -> Arc<Self> {
+        let cost = weigh(cost);
+        self.sent = Some((Instant::now(), cost));
+        let mut state = self.admission.state.lock();
+        // The share counts one more publisher than there are, so that a lone flood still exceeds it.
+        self.admission.fair_bytes.fetch_add((cost / (state.waiting.len() + 2)) as u64, Ordering::Relaxed);
+        state.window.resize(self.lease, cost);
+        self.admission.admit_waiting(state);
+        Arc::new(self)
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let mut state = self.admission.state.lock();
+        if let Some((at, cost)) = self.sent {
+            state.window.on_confirmed(at.elapsed(), cost);
+        }
+        state.window.release(self.lease);
+        self.admission.admit_waiting(state);
+    }
+}
+
+/// Whether a connection may send its batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Send,
+    /// Wait for [`Share::admitted`], and keep adding to the batch until it is full.
+    Fill,
+    /// Wait for [`Share::admitted`], and read nothing more.
+    Wait,
+}
+
+#[derive(Default)]
+enum Stage {
+    #[default]
+    Idle,
+    Waiting(Verdict, oneshot::Receiver<Turn>),
+    /// A small batch of a connection that is within its share needs no turn.
+    Admitted(Option<Turn>),
+}
+
+/// One connection's share of the node, and the admission of its next batch.
+#[derive(Default)]
+pub(crate) struct Share {
+    meter: RateMeter,
+    /// The value of [`Admission::fair_bytes`] at which the connection is within its share again.
+    used_until: u64,
+    /// The cost of the batch so far.
+    cost: usize,
+    stage: Stage,
+}
+
+impl Share {
+    /// Asks to send a batch. Call it again when the batch has grown, or after [`Self::admitted`].
+    pub(crate) fn ask(&mut self, admission: &Arc<Admission>, cost: usize) -> Verdict {
+        let added = cost.saturating_sub(std::mem::replace(&mut self.cost, cost));
+        if let Stage::Idle = self.stage {
+            self.stage = self.request(admission, weigh(cost));
+        }
+        self.used_until += weigh(added) as u64;
+        if added > 0 {
+            let now = std::time::Instant::now();
+            if self.meter.record(now, added) {
+                admission.light_publishers.report(now);
+            }
+        }
+        match self.stage {
+            Stage::Waiting(verdict, _) => verdict,
+            Stage::Idle | Stage::Admitted(_) => Verdict::Send,
+        }
+    }
+
+    fn request(&mut self, admission: &Arc<Admission>, cost: usize) -> Stage {
+        let fair_bytes = admission.fair_bytes.load(Ordering::Relaxed);
+        let ahead = self.used_until.saturating_sub(fair_bytes).min(AHEAD_MAX_BYTES);
+        self.used_until = fair_bytes + ahead;
+        if ahead + cost as u64 <= FREE_BYTES {
+            return Stage::Admitted(None);
+        }
+        if !admission.light_publishers.exist(std::time::Instant::now()) {
+            self.used_until = fair_bytes;
+            return Stage::Admitted(None);
+        }
+        let (mut state, now) = (admission.state.lock(), admission.start.elapsed());
+        if state.window.has_room(now, cost) && state.waiting.is_empty() {
+            if state.window.is_empty() {
+                // Capacity that no other connection wants is not counted against this one.
+                self.used_until = fair_bytes;
+            }
+            return Stage::Admitted(Some(admission.start_turn(&mut state, now, cost)));
+        }
+        let (sender, turn) = oneshot::channel();
+        let verdict = if state.waiting.len() < FILLING_MAX { Verdict::Fill } else { Verdict::Wait };
+        if ahead <= FREE_BYTES {
+            state.waiting.push_front(sender);
+        } else {
+            state.waiting.push_back(sender);
+        }
+        if !std::mem::replace(&mut state.has_timer, true) {
+            tokio::spawn(Arc::clone(admission).expire_leases());
+        }
+        Stage::Waiting(verdict, turn)
+    }
+
+    /// Waits until the connection has its turn. Stays pending if it is not waiting for one. Cancel safe.
+    pub(crate) async fn admitted(&mut self) {
+        let Stage::Waiting(_, turn) = &mut self.stage else { return pending().await };
+        self.stage = Stage::Admitted(turn.await.ok());
+    }
+
+    /// Ends the admission of the batch, and returns its turn if it has one.
+    pub(crate) fn take_turn(&mut self) -> Option<Turn> {
+        self.cost = 0;
+        match std::mem::take(&mut self.stage) {
+            Stage::Admitted(turn) => turn,
+            Stage::Idle | Stage::Waiting(..) => None,
+        }
+    }
+
+    /// Reports a light publisher that opens a connection for each message.
+    pub(crate) fn close(&self, admission: &Admission) {
+        if self.meter.was_briefly_light() {
+            admission.light_publishers.report(std::time::Instant::now());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
