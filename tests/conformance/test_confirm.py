@@ -119,3 +119,30 @@ def test_a_queue_that_is_deleted_leaves_no_publish_unconfirmed(connect, name):
     writer.send_bytes(b"".join(writer.publish_bytes(1, "", queue, b"m") for _ in range(500)))
     other.call(1, "queue.delete", queue=queue)
     confirmed_tags(writer, 500)
+
+
+def test_a_mandatory_publish_that_races_with_a_deletion_is_returned(broker, client, name):
+    if broker.reference:
+        pytest.skip("RabbitMQ confirms it")
+    client.confirm_channel(2)
+    number = 0
+    for _ in range(5):
+        # The queue nacks every publish that it gets, so every ack needs a return.
+        queue, returned = name(), set()
+        client.declare(1, queue, durable=True, arguments={"x-max-length": 0, "x-overflow": "reject-publish"})
+        client.send(1, "queue.delete", queue=queue)
+        pending, is_deleted = set(), False
+        while pending or not is_deleted:
+            while len(pending) < 50 and not is_deleted:
+                number += 1
+                pending.add(number)
+                client.publish(2, "", queue, b"%d" % number, mandatory=True)
+            got = client.recv()
+            if got.name == "basic.return":
+                returned.add(int(got.body))
+            elif got.name == "queue.delete-ok":
+                is_deleted = True
+            else:
+                done = {n for n in pending if n <= got.delivery_tag} if got.multiple else {got.delivery_tag}
+                assert got.name == "basic.nack" or done <= returned
+                pending -= done

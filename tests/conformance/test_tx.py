@@ -148,3 +148,72 @@ def test_which_queue_has_a_name_is_settled_at_the_commit(client, name):
     client.send(1, "tx.commit")
     assert client.expect("basic.return", 1, reply_code=312).body == b"late"
     client.expect("tx.commit-ok", 1)
+
+
+class Replaceable:
+    """A queue behind an exchange, which channel 2 deletes while channel 1 has a transaction open."""
+
+    def __init__(self, client, name, **exchange):
+        self.client, self.exchange, self.queue = client, name("e"), name("q")
+        client.channel(2)
+        client.call(2, "exchange.declare", exchange=self.exchange, **({"type": "direct"} | exchange))
+        self.declare()
+        client.call(1, "tx.select")
+
+    def declare(self):
+        self.client.declare(2, self.queue, durable=True)
+        self.client.call(2, "queue.bind", queue=self.queue, exchange=self.exchange, routing_key="k")
+
+    def delete(self):
+        self.client.call(2, "queue.delete", queue=self.queue)
+
+    def replace(self):
+        self.delete()
+        self.declare()
+
+
+@pytest.fixture
+def replaceable(broker, client, name):
+    if broker.reference:
+        pytest.skip("RabbitMQ drops these messages")
+    return lambda **exchange: Replaceable(client, name, **exchange)
+
+
+def test_a_commit_reaches_a_queue_that_was_declared_again(client, replaceable):
+    target = replaceable()
+    client.publish(1, target.exchange, "k", b"1")
+    client.publish(1, target.exchange, "other", b"2", headers={"BCC": ["k"]})
+    target.replace()
+    client.call(1, "tx.commit")
+    assert client.get_all(2, target.queue) == [b"1", b"2"]
+
+
+def test_a_rerouted_message_keeps_its_delay(client, replaceable):
+    target = replaceable(type="x-delayed-message", arguments={"x-delayed-type": "direct"})
+    client.publish(1, target.exchange, "k", b"later", headers={"x-delay": 300})
+    client.publish(1, target.exchange, "k", b"now")
+    target.replace()
+    client.call(1, "tx.commit")
+    client.consume(2, target.queue, no_ack=True)
+    assert [got.body for got in client.deliveries(2)] == [b"now", b"later"]
+
+
+@pytest.mark.parametrize("auto_delete", [False, True])
+def test_a_mandatory_message_is_returned_if_its_queue_was_deleted(client, replaceable, auto_delete):
+    target = replaceable(auto_delete=auto_delete)
+    client.publish(1, target.exchange, "k", b"dropped")
+    client.publish(1, target.exchange, "k", b"returned", mandatory=True)
+    target.delete()
+    client.send(1, "tx.commit")
+    assert client.expect("basic.return", 1, reply_code=312).body == b"returned"
+    client.expect("tx.commit-ok", 1)
+
+
+def test_a_commit_fails_if_a_rerouted_message_would_follow_a_later_one(client, replaceable):
+    target = replaceable()
+    client.publish(1, target.exchange, "k", b"1")
+    target.replace()
+    client.publish(1, target.exchange, "k", b"2")
+    client.send(1, "tx.commit")
+    client.expect_channel_close(1, 406, "PRECONDITION_FAILED - partial tx completion", "tx.commit")
+    assert client.get_all(2, target.queue) == [b"2"]

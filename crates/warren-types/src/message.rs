@@ -123,6 +123,8 @@ pub struct SessionPublish {
     pub has_trusted_id: bool,
     /// Whether an operator is returning a dead letter to the queue that it came from.
     pub is_redrive: bool,
+    /// Whether the publisher set `mandatory`. Only the home node reads it, to reroute the message.
+    pub is_mandatory: bool,
 }
 
 /// The header that marks a migrated message in a priority queue as redelivered. Other queues store migrated

@@ -125,7 +125,7 @@ impl Client {
             match event {
                 ClientEvent::Confirmed(tokens) => self.on_confirms(tokens, Confirmation::Stored, events),
                 ClientEvent::Rejected(tokens) => self.on_confirms(tokens, Confirmation::Rejected, events),
-                ClientEvent::QueueGone(token, message) => self.on_queue_gone(token, message, events),
+                ClientEvent::QueueGone(token, publish) => self.on_queue_gone(token, *publish, events),
                 ClientEvent::Deliver { subscription, host, queue, deliveries } => {
                     self.deliver((subscription, host, queue, deliveries), events);
                 }

@@ -10,7 +10,9 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use warren_proto::operate::{ChannelCounts, ChannelInfo, ClientCounts, ConnectionInfo, Traffic, VhostFlow};
 use warren_types::connection::{Delivery, UNWRITTEN_MAX_BYTES};
-use warren_types::{AmqpError, ConnectionId, Message, PublishToken, QueueHost, QueueId, SubscriptionId};
+use warren_types::{
+    AmqpError, ConnectionId, PublishToken, QueueHost, QueueId, SessionPublish, SubscriptionId,
+};
 
 use super::delivery_counts::{AMQP_091, ConsumerMetrics, DeliveriesByProtocol};
 use super::exchange_counts::ExchangeCounters;
@@ -29,7 +31,7 @@ pub(crate) enum ClientEvent {
     /// Publishes that one host has rejected.
     Rejected(Vec<PublishToken>),
     /// A publish whose queue was deleted before it arrived.
-    QueueGone(PublishToken, Message),
+    QueueGone(PublishToken, Box<SessionPublish>),
     /// Messages for a consumer.
     Deliver {
         /// The consumer's subscription ID.
@@ -406,10 +408,10 @@ impl Clients {
     }
 
     /// Returns publishes whose queues were deleted to their publishers. A publish without confirms is dropped.
-    pub(crate) fn return_orphaned_publishes(&self, publishes: Vec<(PublishToken, Message)>) {
-        for (token, message) in publishes.into_iter().filter(|(token, _)| token.number != 0) {
+    pub(crate) fn return_orphaned_publishes(&self, publishes: Vec<(PublishToken, SessionPublish)>) {
+        for (token, publish) in publishes.into_iter().filter(|(token, _)| token.number != 0) {
             if let Some(client) = self.get(token.connection) {
-                let _gone = client.mailbox.push(ClientEvent::QueueGone(token, message));
+                let _gone = client.mailbox.push(ClientEvent::QueueGone(token, Box::new(publish)));
             } else if let Some(mailbox) = self.internal_publishers.read().get(&token.connection) {
                 let _gone = mailbox.push((token, Outcome::QueueGone));
             }

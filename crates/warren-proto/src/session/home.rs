@@ -158,6 +158,7 @@ fn publish_batch_from_wire(batch: wire::PublishBatch) -> Result<HomeFrame, Decod
             delay_ms: publish.delay_ms,
             round: publish.round,
             is_backlog: publish.backlog.is_some(),
+            is_mandatory: false,
             has_trusted_id: publish.has_trusted_id,
             is_redrive: publish.is_redrive,
         })

@@ -14,7 +14,7 @@ use warren_proto::session::{
 use warren_types::link::Modification;
 use warren_types::request::{Grant, ReturnReason, Settlement};
 use warren_types::{
-    Message, Position, PositionRange, PublishToken, QueueId, RequestId, SessionPublish, SubscriptionId,
+    Position, PositionRange, PublishToken, QueueId, RequestId, SessionPublish, SubscriptionId,
 };
 
 use super::holding::DeliveryTracker;
@@ -32,7 +32,7 @@ pub enum HomeOutput {
     Rejected(Vec<PublishToken>),
     /// These publishes were not stored, because their queues were deleted first. New queues with
     /// the same names may exist by now.
-    QueueGone(Vec<(PublishToken, Message)>),
+    QueueGone(Vec<(PublishToken, SessionPublish)>),
     /// Throttle the queue's publishers by pausing each of their connections after every read. The throttling
     /// ends when the stream closes.
     Pace {

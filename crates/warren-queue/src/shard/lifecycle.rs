@@ -162,8 +162,9 @@ impl HostLeader {
         publish: &mut SessionPublish,
         outputs: &mut Vec<Output>,
     ) -> Option<PublishExtras> {
-        let SessionPublish { queues, message, delay_ms, round, is_backlog, has_trusted_id, is_redrive } =
-            publish;
+        let SessionPublish {
+            queues, message, delay_ms, round, is_backlog, has_trusted_id, is_redrive, ..
+        } = publish;
         let publish_id = if *has_trusted_id { PublishId::of(message) } else { None };
         let is_backlog = *is_backlog;
         if publish_id.is_some() && queues.iter().any(|id| self.is_loading_publish_ids(*id)) {

@@ -1,14 +1,15 @@
 //! Tracks publishes that were sent to several hosts. Such a publish is confirmed once all of those hosts have
-//! confirmed it.
+//! confirmed it. Also keeps the properties that routing has changed, in case the publish must be rerouted.
 
 use std::collections::HashMap;
 
-use warren_types::PublishToken;
+use bytes::Bytes;
+use warren_types::{Message, PublishToken};
 
-/// The publishes of one connection that more than one host must confirm.
+/// The publishes of one connection that more than one host must confirm, or that routing has changed.
 #[derive(Debug, Default)]
 pub(crate) struct Confirms {
-    multi_host: HashMap<PublishToken, Outstanding>,
+    tracked: HashMap<PublishToken, Outstanding>,
 }
 
 #[derive(Debug)]
@@ -17,6 +18,8 @@ struct Outstanding {
     /// The number of hosts that have not reported their queues as deleted.
     hosts_with_queues: usize,
     rejected: bool,
+    /// The properties as they were published, if routing has changed them.
+    original: Option<Bytes>,
 }
 
 /// The state of a publish after one of its hosts has responded.
@@ -31,28 +34,30 @@ pub(crate) enum Verdict {
 }
 
 impl Confirms {
-    /// Records how many hosts must confirm a publish. The common case of one host is not stored.
-    pub(crate) fn expect(&mut self, token: PublishToken, hosts: usize) {
-        if hosts > 1 && token.number != 0 {
-            self.multi_host.insert(token, Outstanding { hosts, hosts_with_queues: hosts, rejected: false });
+    /// Records how many hosts must confirm a publish. The common case of one host and no `original` is not stored.
+    pub(crate) fn expect(&mut self, token: PublishToken, hosts: usize, original: Option<Bytes>) {
+        if (hosts > 1 || original.is_some()) && token.number != 0 {
+            self.tracked
+                .insert(token, Outstanding { hosts, hosts_with_queues: hosts, rejected: false, original });
         }
     }
 
     /// Records that one host's queues were deleted before the publish arrived. Returns whether another host has stored
-    /// the publish or may still do so. Otherwise the publish is no longer tracked.
-    pub(crate) fn on_queues_gone(&mut self, token: PublishToken) -> bool {
-        let Some(outstanding) = self.multi_host.get_mut(&token) else { return false };
+    /// the publish or may still do so. Otherwise the publish is no longer tracked, and `message` gets its original
+    /// properties back.
+    pub(crate) fn on_queues_gone(&mut self, token: PublishToken, message: &mut Message) -> bool {
+        let Some(outstanding) = self.tracked.get_mut(&token) else { return false };
         outstanding.hosts_with_queues -= 1;
         let is_elsewhere = outstanding.hosts_with_queues > 0;
-        if !is_elsewhere {
-            self.multi_host.remove(&token);
+        if !is_elsewhere && let Some(original) = self.tracked.remove(&token).and_then(|gone| gone.original) {
+            message.properties = original;
         }
         is_elsewhere
     }
 
     /// Records one host's response.
     pub(crate) fn on_host_response(&mut self, token: PublishToken, rejected: bool) -> Verdict {
-        let rejected = match self.multi_host.get_mut(&token) {
+        let rejected = match self.tracked.get_mut(&token) {
             None => rejected,
             Some(outstanding) => {
                 outstanding.hosts -= 1;
@@ -61,7 +66,7 @@ impl Confirms {
                     return Verdict::Wait;
                 }
                 let rejected = outstanding.rejected;
-                self.multi_host.remove(&token);
+                self.tracked.remove(&token);
                 rejected
             }
         };
@@ -80,10 +85,10 @@ mod tests {
         let token =
             PublishToken { connection: ConnectionId(1), channel: ChannelNumber(1), opening: 1, number: 7 };
         let mut confirms = Confirms::default();
-        confirms.expect(token, 2);
-        assert!(confirms.on_queues_gone(token));
+        confirms.expect(token, 2, None);
+        assert!(confirms.on_queues_gone(token, &mut Message::default()));
         assert_eq!(confirms.on_host_response(token, false), Verdict::Wait);
-        assert!(!confirms.on_queues_gone(token));
+        assert!(!confirms.on_queues_gone(token, &mut Message::default()));
     }
 
     #[test]
@@ -91,7 +96,7 @@ mod tests {
         let token =
             PublishToken { connection: ConnectionId(1), channel: ChannelNumber(1), opening: 1, number: 7 };
         let mut confirms = Confirms::default();
-        confirms.expect(token, 2);
+        confirms.expect(token, 2, None);
         assert_eq!(confirms.on_host_response(token, true), Verdict::Wait);
         assert_eq!(confirms.on_host_response(token, false), Verdict::Rejected);
         assert_eq!(

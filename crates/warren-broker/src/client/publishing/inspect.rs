@@ -82,10 +82,8 @@ pub(crate) fn check_keyed_queues(
     error: AmqpError,
 ) -> Result<(), AmqpError> {
     let has_message_keys = route
-        .targets
-        .iter()
-        .flat_map(|(_, queues)| queues)
-        .filter_map(|queue| catalogue.queue_by_id(*queue))
+        .queues()
+        .filter_map(|queue| catalogue.queue_by_id(queue))
         .any(|spec| catalogue.queue_settings(spec).has_message_keys);
     if has_message_keys { Err(error) } else { Ok(()) }
 }

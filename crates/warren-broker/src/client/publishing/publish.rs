@@ -1,16 +1,19 @@
 //! Batches a connection's publishes, routes them and sends them to the hosts. The results are reported as
 //! [`Event`]s.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use warren_proto::operate::Traffic;
 use warren_types::connection::Event;
 use warren_types::request::{Publish, ReturnReason, Settlement};
-use warren_types::{ChannelNumber, DeliveryRef, Message, PublishToken, QueueHost, SessionPublish};
+use warren_types::{
+    AmqpError, ChannelNumber, DeliveryRef, PublishToken, QueueHost, QueueId, ReplyCode, SessionPublish,
+};
 
 use super::confirms;
-use super::publisher::{Routing, Verdict, View};
-use super::transactions::COMMIT_FLAG;
+use super::publisher::{COMMIT_FLAG, Routing, Verdict, View};
+use super::router::Route;
 use crate::audit::Protocol;
 use crate::client::Client;
 
@@ -120,6 +123,13 @@ impl Client {
     /// confirmed as a result.
     fn report(&mut self, verdict: Verdict, events: &mut Vec<Event>) -> u64 {
         match verdict {
+            Verdict::Unroutable(publish) if publish.number & COMMIT_FLAG != 0 => {
+                self.on_commit_confirm(publish.number, false);
+                events.extend(publish.mandatory.then_some(Event::Returned(publish)));
+            }
+            Verdict::Rejected(Publish { number, .. }) if number & COMMIT_FLAG != 0 => {
+                self.on_commit_confirm(number, true);
+            }
             Verdict::Unroutable(publish) if publish.mandatory || publish.number != 0 => {
                 let is_confirmed = publish.number != 0;
                 events.push(Event::Unroutable(publish));
@@ -128,11 +138,11 @@ impl Client {
             // The message is confirmed when the exchange's history has stored it.
             Verdict::Returned(publish) => events.push(Event::Returned(publish)),
             // Returning the message would claim that it is unroutable, which is not certain.
-            Verdict::Unknown(Publish { channel, opening, number, .. }) if number != 0 => {
+            Verdict::Rejected(Publish { channel, opening, number, .. }) if number != 0 => {
                 let connection = self.caller.connection;
                 events.push(Event::Rejected(vec![PublishToken { connection, channel, opening, number }]));
             }
-            Verdict::Unroutable(_) | Verdict::Unknown(_) => {}
+            Verdict::Unroutable(_) | Verdict::Rejected(_) => {}
             Verdict::Settled(outcome, deliveries) => self.settle_after_publishes(outcome, deliveries),
             // Requeue these deliveries along with the closed channel's other deliveries.
             Verdict::Discarded(deliveries) => self.return_deliveries(&deliveries, ReturnReason::Failed),
@@ -155,12 +165,9 @@ impl Client {
     /// the caller must refresh the catalogue, since a new queue may have the same name.
     pub(in crate::client) fn retry_orphaned_publishes(&mut self) -> bool {
         let gone = std::mem::take(&mut self.orphaned);
-        let Some(publisher) = &mut self.publisher else { return false };
-        let any = !gone.is_empty();
-        for publish in gone {
-            publisher.push(publish);
-        }
-        any
+        let Some(publisher) = self.publisher.as_mut().filter(|_| !gone.is_empty()) else { return false };
+        publisher.reroute(gone);
+        true
     }
 
     /// Handles a publish whose queue was deleted before the publish arrived. The publish is routed again
@@ -168,10 +175,10 @@ impl Client {
     pub(in crate::client) fn on_queue_gone(
         &mut self,
         token: PublishToken,
-        message: Message,
+        SessionPublish { mut message, is_mandatory, .. }: SessionPublish,
         events: &mut Vec<Event>,
     ) {
-        if token.number & COMMIT_FLAG != 0 || self.confirms.on_queues_gone(token) {
+        if self.confirms.on_queues_gone(token, &mut message) {
             self.on_confirms(vec![token], Confirmation::Stored, events);
             return;
         }
@@ -179,7 +186,7 @@ impl Client {
             publisher.channels.resolve(&[token], false);
         }
         let PublishToken { channel, opening, number, .. } = token;
-        self.orphaned.push(Publish { channel, opening, number, mandatory: false, message });
+        self.orphaned.push(Publish { channel, opening, number, mandatory: is_mandatory, message });
     }
 
     /// Handles confirms or rejections from one host, and reports the publishes for which all hosts have now
@@ -193,11 +200,11 @@ impl Client {
         let is_rejected = confirmation == Confirmation::Rejected;
         let mut rejected = Vec::new();
         tokens.retain(|token| {
-            if token.number & COMMIT_FLAG != 0 {
-                self.on_commit_confirm(token.number, is_rejected);
+            let verdict = self.confirms.on_host_response(*token, is_rejected);
+            if token.number & COMMIT_FLAG != 0 && verdict != confirms::Verdict::Wait {
+                self.on_commit_confirm(token.number, verdict == confirms::Verdict::Rejected);
                 return false;
             }
-            let verdict = self.confirms.on_host_response(*token, is_rejected);
             if verdict == confirms::Verdict::Rejected {
                 rejected.push(*token);
             }
@@ -217,6 +224,23 @@ impl Client {
         if !rejected.is_empty() {
             events.push(Event::Rejected(rejected));
         }
+    }
+}
+
+/// Returns the verdict for a rerouted publish that must not take its new route. `newest_target` is from before the
+/// rerouting.
+pub(super) fn check_reroute(
+    route: &Result<Arc<Route>, AmqpError>,
+    number: u64,
+    newest_target: Option<QueueId>,
+) -> Option<fn(Publish) -> Verdict> {
+    match route {
+        // A later publish may already be in that queue.
+        Ok(route) if route.queues().any(|queue| Some(queue) <= newest_target) => Some(Verdict::Rejected),
+        // The exchange existed at the time of the publish. An auto-delete exchange goes with its last queue.
+        Err(error) if error.code == ReplyCode::NotFound => Some(Verdict::Unroutable),
+        Err(_) if number & COMMIT_FLAG != 0 => Some(Verdict::Rejected),
+        Ok(_) | Err(_) => None,
     }
 }
 

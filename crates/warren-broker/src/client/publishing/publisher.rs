@@ -14,6 +14,7 @@ use warren_types::{
 
 use super::confirms::Confirms;
 use super::inspect::{Inspection, check_keyed_queues, check_user, inspect, is_plain};
+use super::publish::check_reroute;
 use super::router::{Route, Router};
 use crate::access::Gate;
 use crate::audit::Protocol;
@@ -28,6 +29,9 @@ use crate::limits::admission::TURN_BYTES;
 /// Maximum number of publishes that are collected before they are routed.
 const BATCH_MAX: usize = 1024;
 
+/// The bit that is set in the confirm number of a publish that belongs to a commit.
+pub(super) const COMMIT_FLAG: u64 = 1 << 63;
+
 /// The publishes for one host.
 pub(crate) type HostBatch = (QueueHost, Vec<(PublishToken, SessionPublish)>);
 
@@ -37,8 +41,8 @@ pub(crate) enum Verdict {
     Unroutable(Publish),
     /// The publish is unroutable and is returned. It is confirmed when an exchange's history has stored it.
     Returned(Publish),
-    /// It is unknown whether the publish is routable. A publisher in confirm mode gets a nack.
-    Unknown(Publish),
+    /// It is unknown whether the publish is routable, or it cannot be rerouted. A publisher in confirm mode gets a nack.
+    Rejected(Publish),
     /// The publish failed with an error that closes its channel.
     Refused(PublishToken, AmqpError),
     /// A settlement that was queued behind earlier publishes and can now be applied.
@@ -50,6 +54,8 @@ pub(crate) enum Verdict {
 /// A batched publish or settlement.
 enum BatchEntry {
     Publish(Publish),
+    /// A publish whose queues were deleted before it arrived.
+    Rerouted(Publish),
     /// A settlement that is queued behind a publish, because that publish may close the channel.
     Settle {
         channel: ChannelNumber,
@@ -61,7 +67,7 @@ enum BatchEntry {
 impl BatchEntry {
     fn message_bytes(&self) -> usize {
         match self {
-            Self::Publish(publish) => publish.message.size(),
+            Self::Publish(publish) | Self::Rerouted(publish) => publish.message.size(),
             Self::Settle { .. } => 0,
         }
     }
@@ -176,6 +182,13 @@ impl Publisher {
         }
         self.batch.push(BatchEntry::Publish(publish));
         self.batch.len() >= BATCH_MAX || self.bytes >= TURN_BYTES
+    }
+
+    /// Puts publishes whose queues were deleted at the front of the batch, in the order of their channels' numbers.
+    pub(crate) fn reroute(&mut self, mut publishes: Vec<Publish>) {
+        publishes.sort_by_key(|publish| publish.number);
+        self.bytes += publishes.iter().map(|publish| publish.message.size()).sum::<usize>();
+        self.batch.splice(..0, publishes.into_iter().map(BatchEntry::Rerouted));
     }
 
     /// Queues a settlement behind the batched publishes. If the batch is empty, returns the deliveries for
@@ -327,8 +340,7 @@ impl Publisher {
     /// Records a publish for the firehose, if the virtual host is traced.
     pub(crate) fn trace(&mut self, channel: ChannelNumber, message: &Message, route: &Route) {
         if self.is_traced && !message.format.is_for_streams() {
-            let queues = route.targets.iter().flat_map(|(_, queues)| queues).copied().collect();
-            self.traced.push((channel, message.clone(), queues));
+            self.traced.push((channel, message.clone(), route.queues().collect()));
         }
     }
 
@@ -353,9 +365,11 @@ impl Publisher {
         let mut closed = std::mem::take(&mut self.closed);
         let mut entries = std::mem::take(&mut self.batch).into_iter();
         (self.previous_len, self.bytes) = (entries.len(), 0);
+        let newest_target = self.router.newest_target;
         while let Some(next) = entries.next() {
-            let mut publish = match next {
-                BatchEntry::Publish(publish) => publish,
+            let (mut publish, is_rerouted) = match next {
+                BatchEntry::Publish(publish) => (publish, false),
+                BatchEntry::Rerouted(publish) => (publish, true),
                 BatchEntry::Settle { channel, outcome, deliveries } => {
                     verdicts.push(match closed.iter().any(|(closed, _)| *closed == channel) {
                         true => Verdict::Discarded(deliveries),
@@ -381,7 +395,10 @@ impl Publisher {
                         if let Some(properties) = properties {
                             publish.message.properties = properties;
                         }
-                        self.batch.push(BatchEntry::Publish(publish));
+                        self.batch.push(match is_rerouted {
+                            true => BatchEntry::Rerouted(publish),
+                            false => BatchEntry::Publish(publish),
+                        });
                         self.batch.extend(entries);
                         self.bytes = self.batch.iter().map(BatchEntry::message_bytes).sum();
                         self.closed = closed;
@@ -392,16 +409,20 @@ impl Publisher {
                     }
                     View::Current => {}
                     View::Unknown(_) if route.is_ok() => {
-                        verdicts.push(Verdict::Unknown(publish));
+                        verdicts.push(Verdict::Rejected(publish));
                         continue;
                     }
                     View::Unknown(error) => route = Err(error.clone()),
                 }
             }
+            if is_rerouted && let Some(verdict) = check_reroute(&route, number, newest_target) {
+                verdicts.push(verdict(publish));
+                continue;
+            }
             if let Ok(route) = &route {
                 self.trace(channel, &publish.message, route);
                 self.count(route, &publish);
-                if number != 0 && !publish.message.format.is_for_streams() {
+                if (1..COMMIT_FLAG).contains(&number) && !publish.message.format.is_for_streams() {
                     self.count_confirm(route, token);
                 }
             }
@@ -412,10 +433,14 @@ impl Publisher {
                         // An exchange's history stores the message, but no queue does.
                         verdicts.push(Verdict::Returned(publish.clone()));
                     }
-                    confirms.expect(token, route.targets.len());
                     barrier.published(&route);
                     // Only MQTT clients have an identifier.
                     let has_trusted_id = properties.is_some() && !caller.client_id.is_empty();
+                    confirms.expect(
+                        token,
+                        route.targets.len(),
+                        properties.filter(|_| route.changes_message()),
+                    );
                     distribute(&route, token, publish, has_trusted_id, hosts);
                     // Most batches go to a single host.
                     if let [(_, batch)] = hosts.as_mut_slice() {
@@ -454,14 +479,16 @@ pub(crate) fn is_miss(route: &Result<Arc<Route>, AmqpError>) -> bool {
     }
 }
 
-fn distribute(
+/// Adds a routed publish to the batches of its hosts.
+pub(super) fn distribute(
     route: &Route,
     token: PublishToken,
     publish: Publish,
     has_trusted_id: bool,
     hosts: &mut Vec<HostBatch>,
 ) {
-    for (host, message) in route.publishes_with_id(publish.message, has_trusted_id) {
+    for (host, mut message) in route.publishes_with_id(publish.message, has_trusted_id) {
+        message.is_mandatory = publish.mandatory;
         match hosts.iter_mut().find(|(known, _)| *known == host) {
             Some((_, batch)) => batch.push((token, message)),
             None => hosts.push((host, vec![(token, message)])),

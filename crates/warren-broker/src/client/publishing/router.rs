@@ -34,9 +34,20 @@ pub(crate) struct Route {
     pub(crate) targets: Vec<(QueueHost, Vec<QueueId>)>,
     /// The number of leading entries in `targets` that get the message without a delay.
     immediate_count: usize,
+    /// Whether the message has routing keys in `CC` or `BCC`.
+    has_extra_keys: bool,
 }
 
 impl Route {
+    /// Whether the hosts' copies may lack something that routing depends on: `BCC`, or a positive `x-delay`.
+    pub(crate) fn changes_message(&self) -> bool {
+        self.has_extra_keys || self.immediate_count < self.targets.len()
+    }
+
+    pub(crate) fn queues(&self) -> impl Iterator<Item = QueueId> {
+        self.targets.iter().flat_map(|(_, queues)| queues).copied()
+    }
+
     /// Like [`Self::publishes`], but for a message that may have an MQTT publish ID.
     pub(crate) fn publishes_with_id(
         &self,
@@ -81,6 +92,8 @@ pub(crate) struct Router {
     /// Cached routes for the chunks of stream clients, keyed by the stream's name.
     stream_routes: HashMap<ShortStr, CachedRoute>,
     allowed: HashMap<Bytes, ()>,
+    /// The highest queue ID in any route so far. IDs only increase, so no publish has gone to a newer queue.
+    pub(crate) newest_target: Option<QueueId>,
     /// Returns whether a host's queues run on this node.
     is_local: Box<dyn Fn(QueueHost) -> bool + Send + Sync>,
 }
@@ -103,6 +116,7 @@ impl Router {
             dotted_topic_routes: HashMap::new(),
             stream_routes: HashMap::new(),
             allowed: HashMap::new(),
+            newest_target: None,
             is_local: Box::new(is_local),
         }
     }
@@ -142,6 +156,11 @@ impl Router {
 
     fn if_current(&self, (route, stamp): &CachedRoute) -> Option<Arc<Route>> {
         self.catalogue.route_versions().is_current(*stamp).then(|| Arc::clone(route))
+    }
+
+    fn record(&mut self, route: Route) -> Arc<Route> {
+        self.newest_target = self.newest_target.max(route.queues().max());
+        Arc::new(route)
     }
 
     /// Returns the stamp for the route `set`. The catalogue must have been locked since the route was computed.
@@ -195,8 +214,11 @@ impl Router {
         };
         catalogue.route(&self.vhost, exchange, input, &mut set)?;
         let is_public = |(_, queue): &(QueueHost, QueueId)| !is_internal_target(catalogue, &keys, *queue);
-        let mut route =
-            Route { unroutable: !set.iter().any(|target| is_public(&target)), ..Route::default() };
+        let mut route = Route {
+            unroutable: !set.iter().any(|target| is_public(&target)),
+            has_extra_keys: !extra.is_empty(),
+            ..Route::default()
+        };
         for later in [false, true] {
             route.immediate_count = route.targets.len();
             let targets = set.iter().filter(is_public).chain(set.histories());
@@ -207,7 +229,7 @@ impl Router {
                 }
             }
         }
-        let route = Arc::new(route);
+        let route = self.record(route);
         if !set.is_message_dependent() && extra.is_empty() {
             let pair = (message.exchange.detached(), message.routing_key.detached());
             let cached = (Arc::clone(&route), self.stamp(exchange, &key, &set));
@@ -234,12 +256,11 @@ impl Router {
             &name.to_string_lossy(),
         )?;
         check_upgraded(&catalogue)?;
-        let route = Arc::new(Route {
-            unroutable: false,
-            targets: vec![(spec.host, vec![spec.id])],
-            immediate_count: 1,
-        });
+        let route =
+            Route { targets: vec![(spec.host, vec![spec.id])], immediate_count: 1, ..Route::default() };
         let stamp = self.catalogue.route_versions().stamp(RouteDependency::Queue(&self.vhost, &spec.name));
+        drop(catalogue);
+        let route = self.record(route);
         insert_bounded(&mut self.stream_routes, name.detached(), (Arc::clone(&route), stamp));
         Ok(route)
     }
@@ -278,7 +299,7 @@ impl Router {
             &mut set,
         )?;
         let mut route = Route { targets: plain.targets.clone(), ..*plain };
-        let known: HashSet<QueueId> = plain.targets.iter().flat_map(|(_, queues)| queues).copied().collect();
+        let known: HashSet<QueueId> = plain.queues().collect();
         for (host, queue) in set.iter().filter(|(_, queue)| !known.contains(queue) && !set.is_delayed(*queue))
         {
             if !catalogue.queue_by_id(queue).is_some_and(|spec| spec.name.starts_with("mqtt-subscription-")) {
@@ -293,7 +314,7 @@ impl Router {
                 }
             }
         }
-        let route = Arc::new(route);
+        let route = self.record(route);
         // A route that depends on more than the key is not cached.
         if self.cached(message).is_some() {
             // The route merges two lookups, which may depend on different exchanges.

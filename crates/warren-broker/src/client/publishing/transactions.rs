@@ -2,7 +2,7 @@
 //! them, the settlements are applied and the client gets `commit-ok`. A commit is atomic per host, whereas in
 //! RabbitMQ it is atomic per queue.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
@@ -12,22 +12,20 @@ use warren_types::{AmqpError, ChannelNumber, DeliveryRef, Message, PublishToken,
 
 use crate::client::Client;
 
-use super::publisher::{HostBatch, Publisher, View, is_miss};
+use super::publisher::{COMMIT_FLAG, HostBatch, Publisher, View, distribute, is_miss};
 use super::router::Route;
-
-/// The bit that is set in the confirm number of a publish that belongs to a commit.
-pub(in crate::client) const COMMIT_FLAG: u64 = 1 << 63;
 
 /// A message with its route.
 type Routed = (Message, Arc<Route>);
 
 /// The commits in flight, and the routes of publishes in open transactions. A route is fixed when its message
-/// is published; later binding changes do not affect it.
+/// is published; later binding changes do not affect it, unless all its queues are deleted.
 #[derive(Default)]
 pub(in crate::client) struct Transactions {
     routed: HashMap<ChannelNumber, (u32, Vec<Option<Routed>>)>,
-    commits: HashMap<u64, Commit>,
-    commits_started: u64,
+    /// The commits by the confirm number of their first message. Their other messages have the next numbers.
+    commits: BTreeMap<u64, Commit>,
+    messages_sent: u64,
 }
 
 impl Transactions {
@@ -181,15 +179,14 @@ impl Client {
             }
             View::MaybeStale | View::Current | View::Unknown(_) => {}
         }
-        self.transactions.commits_started += 1;
-        let number = COMMIT_FLAG | self.transactions.commits_started;
-        let token = PublishToken { connection: self.caller.connection, channel, opening, number };
+        let first = COMMIT_FLAG | self.transactions.messages_sent;
         let mut hosts: Vec<HostBatch> = Vec::new();
-        let mut outstanding = 0;
+        let mut expected = Vec::new();
         routed.resize_with(commit.publishes.len(), || None);
         for (TxPublish { mandatory, message }, routed) in commit.publishes.into_iter().zip(routed) {
             let Some(publisher) = &mut self.publisher else { return CommitStatus::Done(Ok(())) };
             publisher.refresh(&self.caller);
+            let original = message.properties.clone();
             let mut publish = Publish { channel, opening, number: 0, mandatory, message };
             let route = match routed {
                 Some((message, route)) => {
@@ -212,12 +209,11 @@ impl Client {
             publisher.trace(channel, &publish.message, &route);
             publisher.count(&route, &publish);
             self.barrier.published(&route);
-            for (host, message) in route.publishes(publish.message) {
-                match hosts.iter_mut().find(|(known, _)| *known == host) {
-                    Some((_, batch)) => batch.push((token, message)),
-                    None => hosts.push((host, vec![(token, message)])),
-                }
-                outstanding += 1;
+            if !route.targets.is_empty() {
+                let number = first + expected.len() as u64;
+                let token = PublishToken { connection: self.caller.connection, channel, opening, number };
+                expected.push((token, route.targets.len(), route.changes_message().then_some(original)));
+                distribute(&route, token, publish, false, &mut hosts);
             }
         }
         if let Some(publisher) = &mut self.publisher {
@@ -225,15 +221,20 @@ impl Client {
             publisher.add_to_totals(self.caller.broker.clients.traffic(), self.protocol_traffic.as_deref());
         }
         self.trace_published();
+        let outstanding = expected.len();
         if outstanding == 0 {
             self.settle_all(channel, &commit.settlements);
             return CommitStatus::Done(Ok(()));
+        }
+        self.transactions.messages_sent += outstanding as u64;
+        for (token, host_count, original) in expected {
+            self.confirms.expect(token, host_count, original);
         }
         self.send_publishes(hosts);
         let (done, committed) = oneshot::channel();
         let settlements = commit.settlements;
         let commit = Commit { channel, opening, outstanding, rejected: false, settlements, done };
-        self.transactions.commits.insert(number, commit);
+        self.transactions.commits.insert(first, commit);
         CommitStatus::Sent(CommitHandle(committed))
     }
 
@@ -284,15 +285,17 @@ impl Client {
         })
     }
 
-    /// Handles one host's confirm or rejection of a commit's message.
+    /// Handles the outcome of one of a commit's messages.
     pub(in crate::client) fn on_commit_confirm(&mut self, number: u64, rejected: bool) {
-        let Some(commit) = self.transactions.commits.get_mut(&number) else { return };
+        let Some((&first, commit)) = self.transactions.commits.range_mut(..=number).next_back() else {
+            return;
+        };
         commit.outstanding -= 1;
         commit.rejected |= rejected;
         if commit.outstanding > 0 {
             return;
         }
-        let Some(commit) = self.transactions.commits.remove(&number) else { return };
+        let Some(commit) = self.transactions.commits.remove(&first) else { return };
         let result = if commit.rejected {
             Err(AmqpError::new(ReplyCode::PreconditionFailed, "partial tx completion"))
         } else {

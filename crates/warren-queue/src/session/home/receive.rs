@@ -98,7 +98,7 @@ impl HomeSession {
             if rejected.binary_search(&self.first_seq).is_ok() {
                 refused.push(publish.token);
             } else if publish.gone {
-                queue_gone.push((publish.token, publish.publish.message));
+                queue_gone.push((publish.token, publish.publish));
             } else {
                 confirmed.push(publish.token);
             }
