@@ -281,3 +281,13 @@ def test_a_publish_waits_for_a_subscription_that_its_node_has_already_received(c
             received += 1
     # The wait is bounded, so a stalled machine may lose a round. Without the wait, every round is lost.
     assert received >= 5
+
+
+def test_a_deduplication_header_does_not_hide_messages_from_subscribers(connect, channel, name):
+    client, key = connect(), ("x-deduplication-header", "same")
+    client.subscribe(f"{name}/+", qos=1)
+    channel.confirm_channel(2)
+    for body in [b"1", b"2"]:
+        channel.publish_confirmed(2, "amq.topic", f"{name}.a", body, delivery_mode=2, headers=dict([key]))
+    got = [(message.payload, message.properties.get("user")) for message in client.messages(2)]
+    assert got == [(b"1", [key]), (b"2", [key])]

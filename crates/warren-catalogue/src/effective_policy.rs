@@ -67,6 +67,7 @@ impl Catalogue {
         QueueSettings {
             awaits_backlog: awaits == Some(true),
             is_linked: awaits.is_some(),
+            is_mqtt_subscription: queue.name.starts_with("mqtt-subscription-"),
             ..queue_settings(&self.effective_arguments(queue))
         }
     }

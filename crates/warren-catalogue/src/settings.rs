@@ -42,6 +42,7 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
     QueueSettings {
         awaits_backlog: false,
         is_linked: false,
+        is_mqtt_subscription: false,
         message_ttl_ms: number("x-message-ttl"),
         expires_ms: number("x-expires"),
         max_length: number("x-max-length"),
@@ -137,6 +138,7 @@ mod tests {
         let expected = QueueSettings {
             awaits_backlog: false,
             is_linked: false,
+            is_mqtt_subscription: false,
             message_ttl_ms: Some(5),
             expires_ms: Some(6),
             max_length: Some(7),

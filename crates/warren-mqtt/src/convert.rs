@@ -386,7 +386,9 @@ fn user_properties(properties: &AmqpProperties<'_>) -> Vec<(Text, Text)> {
     let headers = properties.ordered_headers().into_iter();
     let others = headers.filter(|(name, _)| match name.as_str() {
         CORRELATION => properties.correlation_id_bytes().is_some(),
-        name => name != DEDUPLICATION_KEY && !is_reserved(name),
+        // The broker adds a key only to QoS 2 messages.
+        DEDUPLICATION_KEY => !properties.has_any_header(&[PUBLISH_QOS]),
+        name => !is_reserved(name),
     });
     let texts = others.filter_map(|(name, value)| {
         let text = if value == AMQPValue::Void { Some(String::new()) } else { scalar_text(&value) };

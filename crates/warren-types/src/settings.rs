@@ -126,6 +126,8 @@ pub struct QueueSettings {
     /// Whether a migration links the queue to a queue on another broker. Its clients may still be on that
     /// broker, so it does not expire and is not auto-deleted.
     pub is_linked: bool,
+    /// Whether the queue holds the messages of MQTT subscriptions.
+    pub is_mqtt_subscription: bool,
     /// Whether one consumer at a time gets messages (`x-single-active-consumer`).
     pub single_active_consumer: bool,
     /// Whether a consumer with a higher priority preempts the single active consumer, as in quorum queues.

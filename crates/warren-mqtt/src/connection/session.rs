@@ -256,8 +256,8 @@ fn declaration(name: String, is_quorum: bool, expires_ms: Option<u64>) -> QueueD
     }
 }
 
-/// Enables deduplication on a queue, because a QoS 2 message may be published again with the same
-/// deduplication key after a crash.
+/// Enables deduplication for leaders of release 0.1.0, which do not know publish IDs. Existing queues have these
+/// arguments, and a redeclaration must repeat them.
 fn deduplicate(declare: &mut QueueDeclare) {
     declare.arguments.insert("x-message-deduplication".into(), AMQPValue::Boolean(true));
     declare.arguments.insert("x-deduplication-scope".into(), AMQPValue::LongString("window".into()));

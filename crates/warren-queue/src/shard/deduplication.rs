@@ -45,7 +45,9 @@ pub(super) fn lookup_key(
             Some(_) => KeyLookup::Duplicate,
         };
     }
-    if is_backlog {
+    // An MQTT subscriber has not asked for deduplication, and any publisher can set the key. Publish IDs detect the
+    // broker's own duplicates.
+    if is_backlog || queue.settings.is_mqtt_subscription {
         return KeyLookup::NoKey;
     }
     let Some(settings) = &queue.settings.deduplication else { return KeyLookup::NoKey };
