@@ -115,7 +115,15 @@ fn a_missed_gone_frame_is_resent_on_reattach() {
     harness.attach(2, 1, 2);
     let frames = harness.frames(2);
     assert_eq!(frames.first(), Some(&LeaderFrame::Gone { seqs: vec![1] }), "{frames:?}");
-    assert!(matches!(frames.get(1), Some(LeaderFrame::Attached { last_seq: 1, .. })), "{frames:?}");
+    assert!(matches!(frames.get(2), Some(LeaderFrame::Attached { last_seq: 1, .. })), "{frames:?}");
+}
+
+#[test]
+fn a_publish_to_a_deleted_queue_is_not_refused_while_a_node_would_nack_it() {
+    let mut harness = Harness::with(config(), Directory { has_old_node: true, ..Directory::with([2]) });
+    harness.attach(1, 1, 1);
+    harness.publish_to(1, &[Q], &["a"]);
+    assert!(harness.frames(1).contains(&LeaderFrame::Confirmed { up_to_seq: 1, rejected: vec![] }));
 }
 
 #[test]

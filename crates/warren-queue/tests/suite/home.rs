@@ -112,7 +112,7 @@ fn publish_to_a_deleted_queue_is_reported_as_gone() {
     outputs(|out| home.flush(out));
     assert_eq!(outputs(|out| home.on_frame(LeaderFrame::Gone { seqs: vec![2, 9] }, out)), []);
     let out = outputs(|out| {
-        home.on_frame(LeaderFrame::Confirmed { up_to_seq: 3, rejected: vec![] }, out);
+        home.on_frame(LeaderFrame::Confirmed { up_to_seq: 3, rejected: vec![2] }, out);
     });
     assert_eq!(out[0], HomeOutput::Confirmed(vec![token(1), token(3)]));
     assert!(

@@ -95,10 +95,10 @@ impl HomeSession {
                 self.first_seq += 1;
                 continue;
             }
-            if rejected.binary_search(&self.first_seq).is_ok() {
-                refused.push(publish.token);
-            } else if publish.gone {
+            if publish.gone {
                 queue_gone.push((publish.token, publish.publish));
+            } else if rejected.binary_search(&self.first_seq).is_ok() {
+                refused.push(publish.token);
             } else {
                 confirmed.push(publish.token);
             }

@@ -345,6 +345,17 @@ fn a_deleted_queue_is_reported_before_the_publish_is_confirmed() {
 }
 
 #[test]
+fn a_new_leader_does_not_confirm_a_publish_to_a_deleted_queue() {
+    let mut harness = Harness::with(config(), Directory::with([2]));
+    harness.attach(1, 1, 1);
+    harness.publish_to(1, &[Q], &["a"]);
+    harness.fail_over(0, &[1]);
+    harness.attach(2, 1, 2);
+    let frames = harness.frames(2);
+    assert_eq!(frames.first(), Some(&LeaderFrame::Confirmed { up_to_seq: 1, rejected: vec![1] }));
+}
+
+#[test]
 fn an_unused_queue_is_deleted_when_its_lease_expires() {
     let mut harness = harness(QueueSettings { expires_ms: Some(1000), ..QueueSettings::default() });
     harness.wait(500);
