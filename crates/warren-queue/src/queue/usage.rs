@@ -6,6 +6,7 @@ use warren_types::UnixMillis;
 pub(crate) struct Usage {
     had_consumer: bool,
     is_ranked: bool,
+    had_scheduled: bool,
     deleting: Option<UnixMillis>,
     refuse_until: UnixMillis,
     last_used: UnixMillis,
@@ -66,6 +67,13 @@ impl Usage {
 
     pub(crate) fn record_use(&mut self, now: UnixMillis) {
         self.last_used = now;
+    }
+
+    /// Counts the time until the last scheduled message has left as a use.
+    pub(crate) fn record_scheduled(&mut self, now: UnixMillis, has_scheduled: bool) {
+        if std::mem::replace(&mut self.had_scheduled, has_scheduled) {
+            self.last_used = now;
+        }
     }
 
     /// When the queue last had a `basic.get`; 0 if never.

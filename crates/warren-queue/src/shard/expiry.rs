@@ -104,10 +104,18 @@ impl HostLeader {
     }
 
     /// Returns when the queue expires, or when it must be polled if it is in use. Returns `None` if it has no
-    /// `x-expires` or has consumers, because it is served when the last one leaves.
+    /// `x-expires`, or has consumers or scheduled messages, because it is served when the last one leaves.
     fn expiry_deadline(&mut self, now: UnixMillis, id: QueueId) -> Option<UnixMillis> {
         let queue = self.queues.get_mut(&id).filter(|queue| queue.consumers.is_empty())?;
         let lease = queue.settings.expires_ms?;
+        // RabbitMQ keeps delayed messages in the exchange, where they outlive the queue.
+        // An MQTT session must end on time.
+        let has_scheduled = !queue.settings.is_mqtt_subscription
+            && queue.inventory.scheduled().is_some_and(|scheduled| scheduled.len() > 0);
+        queue.usage.record_scheduled(now, has_scheduled);
+        if has_scheduled {
+            return None;
+        }
         if queue.settings.is_linked || queue.consumers.has_gets() {
             queue.usage.record_use(now);
             return Some(UnixMillis(now.0.saturating_add(POLL_INTERVAL_MS)));

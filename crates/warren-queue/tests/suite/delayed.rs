@@ -66,6 +66,30 @@ fn a_delayed_message_is_confirmed_at_once_and_ready_when_it_is_due() {
 }
 
 #[test]
+fn a_queue_expires_only_after_its_last_delayed_message_is_due() {
+    let mut harness = harness_with(QueueSettings { expires_ms: Some(1000), ..QueueSettings::default() });
+    publish(&mut harness, 1, 1, &[("a", 5000)]);
+    for ms in [2000, 3000, 999] {
+        harness.wait(ms);
+        assert_eq!(harness.deletes, []);
+    }
+    harness.wait(1);
+    assert_eq!(harness.deletes, [Q]);
+}
+
+#[test]
+fn a_delayed_message_does_not_prolong_an_mqtt_session() {
+    let mut harness = harness_with(QueueSettings {
+        expires_ms: Some(1000),
+        is_mqtt_subscription: true,
+        ..QueueSettings::default()
+    });
+    publish(&mut harness, 1, 1, &[("a", 5000)]);
+    harness.wait(1000);
+    assert_eq!(harness.deletes, [Q]);
+}
+
+#[test]
 fn delayed_messages_are_enqueued_in_due_order() {
     let mut harness = harness();
     publish(&mut harness, 1, 1, &[("c", 300), ("a", 100), ("b", 200), ("a2", 100)]);

@@ -14,6 +14,9 @@ impl Model {
         if let Op::Wait(ms) | Op::Crash(_, ms) | Op::Restart(ms) = op {
             self.now += ms;
         }
+        if self.count(Message::is_scheduled) > 0 {
+            self.last_used = self.now;
+        }
         if change.is_some() {
             self.leader_since = self.now;
             self.messages.iter_mut().for_each(|message| message.is_inherited = true);
