@@ -17,7 +17,8 @@ const LENGTH_MAX: u64 = 1 << 48;
 const TOO_LARGE: &str = "it has too many nested repetitions or subroutine calls";
 
 /// Returns the reason why the engine must not get a pattern. Syntax errors are left to the engine.
-pub(crate) fn hazard(pattern: &str) -> Option<&'static str> {
+#[must_use]
+pub fn hazard(pattern: &str) -> Option<&'static str> {
     let root = Expr::parse_tree(pattern).ok()?.expr;
     let mut walk = Walk { groups: vec![&root], ..Walk::default() };
     walk.number_groups(&root);

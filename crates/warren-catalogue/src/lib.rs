@@ -10,7 +10,7 @@
 mod access;
 mod apply;
 mod arguments;
-mod backtracking;
+pub mod backtracking;
 mod binding_key;
 mod declarers;
 mod deduplication;

@@ -2,6 +2,7 @@
 
 use fancy_regex::{Regex, RegexBuilder};
 use ldap3::Scope;
+use warren_catalogue::backtracking;
 use warren_types::erlang::Value::{Atom, Binary, List, Text, Tuple};
 use warren_types::erlang::{self, Term};
 use warren_types::syntax::Cursor;
@@ -236,6 +237,9 @@ fn pattern(term: &erlang::Value) -> Result<Pattern, String> {
 }
 
 pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
+    if let Some(hazard) = backtracking::hazard(pattern) {
+        return Err(format!("invalid regular expression ({hazard})"));
+    }
     let built = RegexBuilder::new(pattern).backtrack_limit(BACKTRACK_MAX).build();
     built.map_err(|error| format!("invalid regular expression ({error})"))
 }

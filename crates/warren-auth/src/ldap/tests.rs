@@ -125,6 +125,11 @@ fn an_invalid_setting_is_refused_by_name() {
         ("queries.vhost_access", r#"{in_group_nested, "x", "member", base}"#, "found base"),
         ("queries.resource_access", "{for, [{kind, queue, {constant, true}}]}", r#"unknown variable "kind""#),
         ("queries.topic_access", r#"{match, "a", "(${name}"}"#, "invalid regular expression"),
+        (
+            "queries.topic_access",
+            r#"{match, "a", "(?=a)(((a{4294967295}){4294967295}){4294967295})"}"#,
+            "too many",
+        ),
         ("queries.tags", "{constant, true}", "expected [{Tag, Query}, ...]"),
         ("queries.tags", "{\"é\" b}", "expected `,` or `}` at character 6"),
         ("servers.2", "ldap://example.com", "without a scheme or port"),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use fancy_regex::{Expr, Regex, RegexBuilder};
 use parking_lot::Mutex;
 use serde_json::Value;
+use warren_catalogue::backtracking;
 
 use super::token::Claims;
 use crate::check::is_match_all;
@@ -194,7 +195,11 @@ impl LazyRegex {
             String::from_utf8(self.source.pieces(vhost.as_bytes()).flatten().copied().collect()).ok()?;
         // Unbalanced parentheses, as in `a)|(b`, would escape from the anchors.
         Expr::parse_tree(&source).ok()?;
-        RegexBuilder::new(&format!(r"\A(?:{source})\z"))
+        let anchored = format!(r"\A(?:{source})\z");
+        if backtracking::hazard(&anchored).is_some() {
+            return None;
+        }
+        RegexBuilder::new(&anchored)
             .backtrack_limit(BACKTRACK_LIMIT)
             .delegate_size_limit(REGEX_MAX_BYTES)
             .delegate_dfa_size_limit(REGEX_MAX_BYTES)

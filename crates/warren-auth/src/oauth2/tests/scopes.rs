@@ -111,6 +111,7 @@ fn regex_scopes_match_whole_names() {
         ("read:.*/{odd}", queue(Read, "/", "aab/x%"), false),
         ("read:{vhost}/{vhost}", queue(Read, "a-#&~.", "a-#&~."), true),
         ("read:.*/{vhost}", queue(Read, "a.c", "abc"), false),
+        ("read:.*/(?=a)(((a{4294967295}){4294967295}){4294967295})", queue(Read, "/", "a"), false),
         ("read:.*/((?=a)a+)+b", queue(Read, "/", &backtracking), false),
         (r"write:.*/x/a\..*", Check::topic("/", Write, "x", "a.b"), true),
     ];
