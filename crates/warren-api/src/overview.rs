@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::common::Table;
+use crate::problems::Problem;
 use crate::stats::{ChurnRates, MessageStats, Rate};
 
 objects! {
@@ -158,6 +159,8 @@ objects! {
         pub reasons: Vec<HealthReason>,
         /// The number of other problems.
         pub warnings: u64,
+        /// The list of problems that `state`, `reasons` and `warnings` summarize.
+        pub problems: Vec<Problem>,
         /// Messages that are ready, unacknowledged or waiting for a retry, excluding streams and internal queues.
         pub messages: u64,
         /// The rate of change of `messages`.

@@ -23,6 +23,7 @@ import { roleBanner } from "./views/standby.js";
  * @typedef {object} Context
  * @property {Route} route the current route; the same object for as long as the page is open
  * @property {User} user
+ * @property {() => any} health the response that the badge shows
  * @property {() => void} refresh renders the page again
  * @property {() => void} reload fetches the page's data immediately
  * @property {(changes: Record<string, string>) => void} set updates the URL's query parameters; an empty value removes one
@@ -94,6 +95,7 @@ function navigate() {
   const created = (context = {
     route,
     user,
+    health: () => live.responses[0],
     refresh,
     reload: () => live.reload(),
     set: (changes) => {

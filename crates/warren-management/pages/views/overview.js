@@ -46,15 +46,15 @@ export function overview(context) {
   const sorted = (nodes) => [...nodes].sort((item, other) => Number(item.running) - Number(other.running) || item.name.localeCompare(other.name));
   return {
     title: "Overview",
-    watches: () => ["/overview", GROWING, WAITING, "/warren/problems", ...(isMonitor ? ["/nodes", "/standby"] : [])],
+    watches: () => ["/overview", GROWING, WAITING, ...(isMonitor ? ["/nodes", "/standby"] : [])],
     update: ([all]) => all?.backlog && samples.add(all),
-    view: ([all, growing, waiting, problems, nodes, standby]) => html`
+    view: ([all, growing, waiting, nodes, standby]) => html`
       ${head("Overview", {
         tools: isAdministrator
           ? html`<button @click=${exportDefinitions}>Export definitions</button><button data-write @click=${() => importDefinitions(context.reload)}>Import definitions …</button>`
           : nothing,
       })}
-      ${problemsCard(problems)}
+      ${problemsCard(context.health()?.problems)}
       ${standbyCard(standby)}
       ${loaded(all, ({ object_totals: total, churn_rates: churn, backlog, queue_totals: stored }) => html`
         <nav class="totals" aria-label="global counts">

@@ -81,6 +81,8 @@ async fn the_worst_problem_decides_the_clusters_state() {
             "warren@b is unreachable"
         ]
     );
+    // The overview shows this list, because a second request could return a newer one than the badge's.
+    assert_eq!(verdict["problems"], Client::of("guest").get("/api/warren/problems").await.body);
     // Node names require the `monitoring` tag.
     let visible = Client::of("ann").get("/api/warren/verdict").await.body.to_string();
     assert!(visible.contains("a node is unreachable") && !visible.contains("warren@b"), "{visible}");

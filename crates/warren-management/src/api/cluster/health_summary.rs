@@ -17,15 +17,16 @@ impl ApiRequest<'_> {
         let (snapshot, problems) = tokio::join!(self.snapshot(), self.visible_problems());
         let snapshot = snapshot?;
         let backlog = snapshot.backlog(|vhost| self.caller.is_monitor() || self.caller.can_see(vhost));
-        let (warnings, others): (Vec<Problem>, Vec<Problem>) =
-            problems.into_iter().partition(|problem| problem.severity == Severity::Warning.as_str());
+        let (warnings, others): (Vec<&Problem>, Vec<&Problem>) =
+            problems.iter().partition(|problem| problem.severity == Severity::Warning.as_str());
         Ok(Reply::document(&ClusterHealth {
             state: others.first().map_or("healthy", |worst| &worst.severity).to_owned(),
             reasons: others
                 .into_iter()
-                .map(|one| HealthReason { state: one.severity, text: one.title })
+                .map(|one| HealthReason { state: one.severity.clone(), text: one.title.clone() })
                 .collect(),
             warnings: warnings.len() as u64,
+            problems,
             cluster: self.admin.cluster_name(),
             role: paired_role(self.admin),
             messages: backlog.messages(),
