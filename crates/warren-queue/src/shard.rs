@@ -201,7 +201,7 @@ impl HostLeader {
                     self.on_applied(now, directory, record, outputs);
                 }
             }
-            Input::Loaded { queue, messages, end } => {
+            Input::Loaded { queue, mut messages, end } => {
                 let (queue, lane) = LaneId::split(queue);
                 if lane.is_bucket() {
                     self.on_delayed_loaded(now, (queue, lane), messages, end);
@@ -210,16 +210,20 @@ impl HostLeader {
                 {
                     stream.stream_loaded(messages, end);
                     self.worklist.touch(stream);
-                } else if lane == LaneId::KEYS {
-                    self.on_keys_loaded(queue, &messages, end);
-                } else if let Some(queue) = self.queues.get_mut(&queue) {
-                    queue.loaded(lane, messages, end, now, &mut self.cache);
-                    self.worklist.touch(queue);
+                } else if let Some(hosted) = self.queues.get_mut(&queue) {
+                    hosted.hosting.correct_future_times(now, &mut messages);
+                    if lane == LaneId::KEYS {
+                        self.on_keys_loaded(queue, &messages, end);
+                    } else {
+                        hosted.loaded(lane, messages, end, now, &mut self.cache);
+                        self.worklist.touch(hosted);
+                    }
                 }
             }
-            Input::Read { lane, ticket, messages, end } => {
+            Input::Read { lane, ticket, mut messages, end } => {
                 let (id, lane) = LaneId::split(lane);
                 if let Some(queue) = self.queues.get_mut(&id) {
+                    queue.hosting.correct_future_times(now, &mut messages);
                     queue.on_read((lane, &ticket), (messages, end), now, &mut self.cache);
                     if lane == LaneId::MESSAGE_KEYS || lane == LaneId::STATE {
                         self.admission.request_retry();

@@ -1,12 +1,17 @@
 //! The host's bookkeeping for one queue. It is stored with the queue, so that the host need not search its own sets.
 
+use warren_proto::shard::StoredMessage;
 use warren_types::{RequestId, SessionId, UnixMillis};
+
+/// How far a stored time may be ahead. A leader's time never steps back that far, so its own messages are not affected.
+const AHEAD_MAX_MS: u64 = 30_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Hosting {
     is_touched: bool,
     is_tracked: bool,
     may_be_cached: bool,
+    opened_at: UnixMillis,
     served_at: UnixMillis,
     timer: Option<UnixMillis>,
     counted_in_flight_bytes: u64,
@@ -15,7 +20,16 @@ pub(crate) struct Hosting {
 
 impl Hosting {
     pub(super) fn new(now: UnixMillis) -> Self {
-        Self { served_at: now, ..Self::default() }
+        Self { opened_at: now, served_at: now, ..Self::default() }
+    }
+
+    /// Treats the messages of a leader whose clock was ahead as if they had been stored when this leader opened the queue,
+    /// which is the latest possible time. Their TTLs and deduplication windows would otherwise grow by the clock's error.
+    pub(crate) fn correct_future_times(&self, now: UnixMillis, messages: &mut [StoredMessage]) {
+        for stored in messages.iter_mut().filter(|stored| stored.time.0.saturating_sub(now.0) > AHEAD_MAX_MS)
+        {
+            stored.time = self.opened_at;
+        }
     }
 
     /// Marks the queue to be served in this flush. Returns false if it was marked already.

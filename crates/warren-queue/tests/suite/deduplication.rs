@@ -55,6 +55,20 @@ fn a_duplicate_is_confirmed_but_not_stored() {
 }
 
 #[test]
+fn keys_and_messages_that_were_stamped_in_the_future_expire_from_the_takeover() {
+    let mut harness = harness(QueueSettings { message_ttl_ms: Some(10_000), ..window(10, Some(10_000)) });
+    harness.wait(YEAR_MS);
+    publish(&mut harness, 1, &[("future", "1")]);
+    harness.fail_over_to_earlier_clock();
+    harness.wait(9000);
+    publish(&mut harness, 1, &[("duplicate", "1")]);
+    assert_eq!(harness.counts().0, 1);
+    harness.wait(1000);
+    publish(&mut harness, 1, &[("new", "1")]);
+    assert_eq!(get_all(&mut harness, 1), ["new"]);
+}
+
+#[test]
 fn a_message_dead_lettered_back_to_its_queue_is_stored_once() {
     let mut harness = harness(window(10, None));
     let come = |harness: &mut Harness, seq, text, round| {

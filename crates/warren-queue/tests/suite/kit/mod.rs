@@ -99,6 +99,8 @@ impl QueueDirectory for Directory {
 }
 
 /// Returns a configuration without batching delays, so that acks and publishes take effect immediately.
+pub const YEAR_MS: u64 = 365 * 86_400_000;
+
 pub fn config() -> LeaderConfig {
     let defaults = LeaderConfig::new(QueueHost::Shard(ShardId(1)));
     LeaderConfig { awaited_ack_delay_ms: 0, deferrable_ack_delay_ms: 0, publish_delay_ms: 0, ..defaults }
@@ -144,8 +146,8 @@ pub struct Harness {
     /// Whether the results of `Output::Read` wait in `pending_reads`.
     pub hold_reads: bool,
     pub pending_reads: VecDeque<Input>,
-    /// The limits of each `Output::FindHead`, which the test must answer.
-    pub head_searches: VecDeque<(Option<u64>, Option<UnixMillis>)>,
+    /// Each `Output::FindHead`, which the test must answer.
+    pub head_searches: VecDeque<Output>,
     pub deletes: Vec<QueueId>,
     pub paces: Vec<(QueueId, u32)>,
     /// Dead letters that the leader has emitted for publishing.
@@ -255,6 +257,13 @@ impl Harness {
         self.input(Input::Tick);
     }
 
+    /// Replaces the leader with one whose clock is a year behind, and attaches session 1 to it.
+    pub fn fail_over_to_earlier_clock(&mut self) {
+        self.now = UnixMillis(self.now.0 - YEAR_MS);
+        self.fail_over(0, &[]);
+        self.attach(1, 2, 1);
+    }
+
     pub fn wait(&mut self, ms: u64) {
         self.now = UnixMillis(self.now.0 + ms);
         self.input(Input::Tick);
@@ -315,9 +324,7 @@ impl Harness {
                 Output::DeliveryLimitDropped { queue, messages } => {
                     self.delivery_limit_drops.push((queue, messages))
                 }
-                Output::FindHead { max_bytes, oldest, .. } => {
-                    self.head_searches.push_back((max_bytes, oldest))
-                }
+                search @ Output::FindHead { .. } => self.head_searches.push_back(search),
                 Output::Purged { queue } => self.purged.push(queue),
                 Output::Removed(ticket) => self.removed.push(ticket),
                 Output::DeleteQueue { queue } => self.deletes.push(queue),
