@@ -49,8 +49,8 @@ pub enum Output {
         queue: QueueId,
         /// The maximum size of what stays.
         max_bytes: Option<u64>,
-        /// The oldest timestamp that may stay.
-        oldest: Option<UnixMillis>,
+        /// The oldest timestamp and the first position that may stay.
+        oldest: Option<(UnixMillis, Position)>,
     },
     /// Publish the message to the queue's dead-letter exchange, and respond with
     /// [`Input::DeadLettered`](crate::Input::DeadLettered) once all destinations have confirmed.

@@ -55,6 +55,7 @@ mod settle;
 mod side_lanes;
 mod stored;
 mod stream;
+mod stream_age;
 mod stream_filter;
 mod stream_log;
 mod tally;

@@ -15,12 +15,12 @@ use warren_proto::shard::{StoredMessage, StreamPoint, StreamState};
 use warren_types::{Message, Position, PositionRange, SessionId, SubscriptionId, UnixMillis};
 
 use super::history::BrowseRequests;
+use super::stream_age::ObservedAges;
 use super::stream_filter::ReaderFilter;
 use super::stream_log::StreamLog;
 use super::{ConsumerKey, Queue, before, body_size, size_of};
-use crate::DeathReason;
-use crate::lane;
 use crate::positions::PositionSet;
+use crate::{DeathReason, Output, lane};
 
 /// Maximum number of recent messages kept in memory while the stream has readers.
 const RECENT_MESSAGES: usize = 1024;
@@ -100,6 +100,7 @@ pub(crate) struct Stream {
     first: Position,
     /// Whether the age of the head must be checked.
     check_age: bool,
+    ages: ObservedAges,
     /// Whether the last read was for retention. If so, readers take precedence in the next read.
     head_was_read: bool,
     /// Requests that browse the stream.
@@ -377,7 +378,7 @@ impl Queue {
     /// Removes the oldest messages that exceed the retention limits, among those whose size and timestamp are
     /// known. The last message is always kept.
     pub(crate) fn retain(&mut self, now: UnixMillis) {
-        let max_age = self.settings.stream.as_ref().and_then(|stream| stream.max_age_ms);
+        let max_age = self.max_age_ms();
         while self.inventory.live() > 1 {
             let over = self.exceeds_retention();
             let Some(stream) = self.schedule.stream_mut() else { return };
@@ -386,7 +387,9 @@ impl Queue {
                 stream.head.clear();
                 return self.recount_stream();
             }
-            let old = max_age.is_some_and(|age| time.0.saturating_add(age) <= now.0);
+            let old = max_age.is_some_and(|age| {
+                time.0.saturating_add(age) <= now.0 || position < stream.ages.expired_before()
+            });
             if !over && !old {
                 stream.check_age = false;
                 return;
@@ -405,16 +408,14 @@ impl Queue {
     }
 
     /// Schedules a retention check and returns true if the stream has a maximum age. Called periodically.
-    pub(crate) fn schedule_age_check(&mut self) -> bool {
-        let ages = self.settings.stream.as_ref().is_some_and(|stream| stream.max_age_ms.is_some());
-        match self.schedule.stream_mut() {
-            Some(stream) if ages => {
-                stream.check_age = true;
-                stream.log.iter_mut().for_each(StreamLog::recheck);
-                true
-            }
-            Some(_) | None => false,
-        }
+    pub(crate) fn schedule_age_check(&mut self, now: UnixMillis) -> bool {
+        let Some(max_age_ms) = self.max_age_ms() else { return false };
+        let next = self.lanes.default_lane().next;
+        let Some(stream) = self.schedule.stream_mut() else { return false };
+        stream.ages.observe(now, next, max_age_ms);
+        stream.check_age = true;
+        stream.log.iter_mut().for_each(StreamLog::recheck);
+        true
     }
 
     /// Returns the state of the stream's storage in segments, if it has any.
@@ -447,13 +448,18 @@ impl Queue {
         stream.log.as_ref()?.next_search()
     }
 
-    /// Starts a search for a new head if one is due. Returns the maximum size and the oldest timestamp to keep.
-    pub(crate) fn start_head_search(&mut self, now: UnixMillis) -> Option<(Option<u64>, Option<UnixMillis>)> {
+    /// Starts a search for a new head if one is due.
+    pub(crate) fn start_head_search(&mut self, now: UnixMillis) -> Option<Output> {
         self.next_head_search()?;
+        let max_age = self.max_age_ms();
         let stream = self.schedule.stream_mut()?;
         stream.log.as_mut()?.start_search(now).then(|| stream.check_age = false)?;
-        let max_age = self.settings.stream.as_ref().and_then(|stream| stream.max_age_ms);
-        Some((self.settings.max_length_bytes, max_age.map(|age| UnixMillis(now.0.saturating_sub(age) + 1))))
+        Some(Output::FindHead {
+            queue: self.id,
+            max_bytes: self.settings.max_length_bytes,
+            oldest: max_age
+                .map(|age| (UnixMillis(now.0.saturating_sub(age) + 1), stream.ages.expired_before())),
+        })
     }
 
     /// Accepts the result of a search. Returns the new head if the replicas must trim the stream.
@@ -469,6 +475,10 @@ impl Queue {
         if let Some(totals) = self.stream_log().and_then(|log| log.totals()) {
             self.inventory.recount(totals);
         }
+    }
+
+    fn max_age_ms(&self) -> Option<u64> {
+        self.settings.stream.as_ref()?.max_age_ms
     }
 
     fn max_messages(&self) -> Option<u64> {

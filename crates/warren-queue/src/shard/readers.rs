@@ -27,9 +27,7 @@ impl HostLeader {
         queue.meter.sample(now);
         queue.update_capacity(now);
         queue.retain(now);
-        if let Some((max_bytes, oldest)) = queue.start_head_search(now) {
-            outputs.push(Output::FindHead { queue: id, max_bytes, oldest });
-        }
+        outputs.extend(queue.start_head_search(now));
         let read = queue.start_next_stream_read();
         for (session, request, response) in queue.take_browsed() {
             self.sessions.send(session, LeaderFrame::Reply { request, response }, outputs);

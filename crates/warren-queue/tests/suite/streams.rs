@@ -252,6 +252,20 @@ fn messages_over_the_age_limit_are_removed_from_the_head() {
 }
 
 #[test]
+fn a_timestamp_in_the_future_does_not_block_the_age_limit() {
+    let limit = StreamSettings { max_age_ms: Some(10_000), ..StreamSettings::default() };
+    let mut harness = harness(QueueSettings { stream: Some(limit), ..QueueSettings::default() });
+    harness.wait(YEAR_MS);
+    harness.publish(1, &["future"]);
+    harness.fail_over_to_earlier_clock();
+    harness.publish(1, &["a", "b"]);
+    (0..9).for_each(|_| harness.wait(1000));
+    assert_eq!(harness.store.live(Q).len(), 3);
+    (0..9).for_each(|_| harness.wait(1000));
+    assert_eq!(harness.store.live(Q), [Position(3)]);
+}
+
+#[test]
 fn a_cancelled_reader_gets_nothing_more_and_nothing_is_requeued() {
     let mut harness = harness(stream());
     read(&mut harness, 1, 1, 10, StreamOffset::First);

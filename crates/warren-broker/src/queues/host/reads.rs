@@ -68,7 +68,7 @@ impl HostTask {
         &self,
         queue: QueueId,
         max_bytes: Option<u64>,
-        oldest: Option<UnixMillis>,
+        oldest: Option<(UnixMillis, Position)>,
         responses: &mut Vec<Input>,
     ) {
         match &self.backend {

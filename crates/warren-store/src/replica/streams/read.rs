@@ -82,7 +82,7 @@ impl Replica {
         &self,
         queue: QueueId,
         max_bytes: Option<u64>,
-        oldest: Option<UnixMillis>,
+        oldest: Option<(UnixMillis, Position)>,
     ) -> bool {
         let locked = self.locked();
         let Some(stream) = locked.state.streams.get(&queue) else { return false };
@@ -93,11 +93,12 @@ impl Replica {
             stream.found_head.filter(|(position, _)| *position <= head.position).map(|(_, time)| time);
         head != stream.meta.last
             && (max_bytes.is_some_and(|max| tail.bytes.saturating_sub(head.bytes) > max)
-                || stored.max(found) < oldest)
+                || oldest
+                    .is_some_and(|(time, first)| stored.max(found) < Some(time) || head.position < first))
     }
 
-    /// Returns the point to which a stream must be trimmed so that it holds at most `max_bytes`, and nothing older than
-    /// `oldest`. The newest chunk or message always stays. Blocks.
+    /// Returns the point to which a stream must be trimmed so that it holds at most `max_bytes`, and nothing before
+    /// the time or the position in `oldest`. The newest chunk or message always stays. Blocks.
     ///
     /// # Errors
     /// Fails in the same cases as [`Replica::load`].
@@ -105,7 +106,7 @@ impl Replica {
         &self,
         queue: QueueId,
         max_bytes: Option<u64>,
-        oldest: Option<UnixMillis>,
+        oldest: Option<(UnixMillis, Position)>,
     ) -> Result<Option<StreamPoint>, StoreError> {
         let Some(meta) = self.locked().state.streams.get(&queue).map(|stream| stream.meta) else {
             return Ok(None);
@@ -113,7 +114,11 @@ impl Replica {
         let excess =
             max_bytes.map(|max| meta.tail.bytes.saturating_sub(max)).filter(|bytes| *bytes > meta.head.bytes);
         let mut head = meta.head;
-        for seek in [excess.map(Seek::Bytes), oldest.map(Seek::Time)].into_iter().flatten() {
+        let (time, first) = oldest.unzip();
+        let first = first.filter(|first| *first > head.position);
+        for seek in
+            [excess.map(Seek::Bytes), time.map(Seek::Time), first.map(Seek::Position)].into_iter().flatten()
+        {
             if head != meta.last {
                 let found = self.find(queue, seek)?.unwrap_or(Key { start: meta.last, time: meta.time });
                 head = std::cmp::max_by_key(head, found.start, |point| point.position);

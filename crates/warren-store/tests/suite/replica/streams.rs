@@ -207,6 +207,21 @@ fn a_stream_continues_the_positions_of_its_older_messages() {
 }
 
 #[test]
+fn retention_removes_the_positions_that_have_expired_despite_their_timestamps() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut world = TestReplica::open(dir.path());
+    world.ops([Op::OpenStream { queue: Q1 }]);
+    world.publish(vec![chunk(0, 3, 10, 0), message("a")]);
+    world.checkpoint(2);
+    world.publish(vec![message("b"), message("c")]);
+    for (first, head) in [(0, 1), (4, 4), (5, 5), (7, 6)] {
+        let oldest = Some((UnixMillis(1), Position(first)));
+        assert_eq!(world.replica.may_exceed_retention(Q1, None, oldest), head > 1);
+        assert_eq!(world.replica.find_stream_head(Q1, None, oldest).unwrap().unwrap().position.0, head);
+    }
+}
+
+#[test]
 fn chunks_are_sent_from_their_file_only_once_they_are_known_to_be_intact() {
     let dir = tempfile::tempdir().unwrap();
     let mut world = TestReplica::open(dir.path());
