@@ -1,5 +1,6 @@
 //! Gives the broker access to the committed logs, so that it can ship them to a standby cluster.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -146,26 +147,32 @@ impl StandbyAccess {
         Ok(probed)
     }
 
-    /// Returns how much this node has durably written, and what its peers have last reported of themselves.
+    /// Returns the marks for a response to the standby: first how much this node has durably written, and then what its
+    /// peers have last reported of themselves.
     #[must_use]
     pub fn disk_marks(&self) -> Vec<DiskMark> {
-        let mut marks = self.0.soundness.state.borrow().stored.witnessed.clone();
-        marks.insert(self.0.options.node, current_history(&self.0).latest());
+        let own = current_history(&self.0).latest();
+        self.0.standby.sent_batches.fetch_max(own.batches, Ordering::Relaxed);
+        let witnessed = self.0.soundness.state.borrow().stored.witnessed.clone();
         let convert = |(node, mark): (NodeId, Mark)| DiskMark {
             node: node.0,
             incarnation: mark.incarnation,
             batches: mark.batches,
         };
-        marks.into_iter().map(convert).collect()
+        [(self.0.options.node, own)].into_iter().chain(witnessed).map(convert).collect()
     }
 
     /// Returns whether this node's disk was reverted to before its mark, although its peers have not noticed that.
     #[must_use]
     pub fn has_lost_mark(&self, marks: &[DiskMark]) -> bool {
-        marks.iter().find(|mark| mark.node == self.0.options.node.0).is_some_and(|own| {
-            current_history(&self.0)
-                .has_lost_unnoticed(Mark { incarnation: own.incarnation, batches: own.batches })
-        })
+        let Some(own) = marks.iter().find(|mark| mark.node == self.0.options.node.0) else { return false };
+        let mut history = current_history(&self.0);
+        // A revert to a memory snapshot continues the run, which soon passes the mark again. But the node that sent the
+        // marks does not remember sending them.
+        if marks.first() == Some(own) {
+            history.advance(self.0.standby.sent_batches.load(Ordering::Relaxed));
+        }
+        history.has_lost_unnoticed(Mark { incarnation: own.incarnation, batches: own.batches })
     }
 
     /// Records the last entry of each group that the standby has. Later ones are retained while the log has space.

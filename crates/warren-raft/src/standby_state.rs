@@ -1,5 +1,6 @@
 //! What a node's Raft tasks know about a standby cluster.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{OnceLock, Weak};
 
 use async_trait::async_trait;
@@ -25,6 +26,8 @@ pub(crate) struct StandbyState {
     pub(crate) handler: OnceLock<Weak<dyn StandbyHandler>>,
     /// An epoch, and for each group the last entry that the standby has in that epoch.
     pub(crate) shipped: Mutex<(u64, Vec<u64>)>,
+    /// The batches in the last mark of itself that this node has sent to the standby in this run.
+    pub(crate) sent_batches: AtomicU64,
 }
 
 impl StandbyState {

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use warren_proto::standby::node_request::Kind;
 use warren_proto::standby::{Cursor, DiskMark, Divergence, Fetch, Probe, Probed};
 use warren_standby::cut;
-use warren_types::GroupId;
+use warren_types::{GroupId, NodeId};
 
 use super::calls::{self, QUICK_TIMEOUT};
 use super::state::StandbyNode;
@@ -36,17 +36,26 @@ pub(super) async fn is_reverted(standby: &StandbyNode, divergence: &Divergence) 
         || !cut::reverted_groups(&divergence.cursors, &logs, &[]).is_empty())
 }
 
-/// Asks each group's leader about its cursor.
+/// Asks each group's leader about its cursor, and the node that sent the marks about its own.
 async fn probe(
     standby: &StandbyNode,
     cursors: &[Cursor],
     marks: &[DiskMark],
     known: &[u32],
 ) -> Result<Vec<Probed>, String> {
+    let request = |group, index| Kind::Probe(Probe { group, index, marks: marks.to_vec() });
+    let sender =
+        marks.first().map(|mark| NodeId(mark.node)).filter(|node| standby.broker.is_reachable(*node));
+    let has_lost_mark = match sender {
+        Some(node) => calls::call::<Probed>(standby, node, request(0, 0), QUICK_TIMEOUT).await?.has_lost_mark,
+        None => false,
+    };
     let mut logs: Vec<Probed> = Vec::new();
     for (cursor, group) in cursors.iter().zip(0..) {
-        let request = Kind::Probe(Probe { group, index: cursor.index, marks: marks.to_vec() });
-        logs.push(calls::call_leader(standby, GroupId(group), request, 2 * QUICK_TIMEOUT).await?);
+        let log: Probed =
+            calls::call_leader(standby, GroupId(group), request(group, cursor.index), 2 * QUICK_TIMEOUT)
+                .await?;
+        logs.push(Probed { has_lost_mark: has_lost_mark || log.has_lost_mark, ..log });
         // A reverted catalogue may lack the later shards.
         if group == 0 && !cut::reverted_groups(cursors, &logs, known).is_empty() {
             break;

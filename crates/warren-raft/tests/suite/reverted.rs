@@ -191,3 +191,16 @@ fn a_halted_shard_does_not_keep_a_reverted_node_out_of_the_other_shards() {
     world.publish(SHARD, 3, 11..=20, 100);
     wait_for("it has every message", || messages(&world, 2) == 20);
 }
+
+#[test]
+fn a_node_that_has_passed_a_mark_without_sending_it_was_reverted_with_its_memory() {
+    let world = cluster();
+    let standby = world.node(2).raft.standby();
+    let sent = standby.disk_marks();
+    world.publish(SHARD, 3, 11..=20, 100);
+    world.wait_converged(SHARD);
+    let mut forgotten = sent.clone();
+    forgotten.iter_mut().for_each(|mark| mark.batches += 1);
+    assert!(standby.has_lost_mark(&forgotten));
+    assert!(world.running().all(|node| !node.raft.standby().has_lost_mark(&sent)));
+}
