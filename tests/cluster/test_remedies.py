@@ -12,7 +12,7 @@ from kit import amqp, problems, standby
 from kit.link import Link
 from kit.network import Network
 from kit.wait import eventually
-from test_disk import QUEUE, confirmed, contents, newest_wal, with_faulty_disk
+from test_disk import QUEUE, confirmed, contents, newest_wal, refuses, with_faulty_disk
 
 pytestmark = pytest.mark.limit(400)
 
@@ -233,6 +233,46 @@ def test_a_node_that_has_halted_a_shard_is_rebuilt(small):
         rebuild(halted)
         problems.cleared(leader, "halted_shard", "under_replicated", "node_leaving", "replicas_moving")
         assert contents(halted) == [b"first", b"fails to apply"]
+
+
+def test_a_corrupt_node_is_rebuilt_while_a_shard_is_halted_on_the_others(binary, tmp_path):
+    with standby.cluster(binary, tmp_path, shards=2) as cluster:
+        first, second, corrupt = cluster.nodes
+        confirmed(first, [b"kept"], queue="other")
+        # The later writes store the commit index, so that both nodes halt without a leader.
+        for body in b"fails to apply", b"first later write", b"second later write", b"third later write":
+            confirmed(first, [body])
+            eventually(
+                lambda body=body: all(body in newest_wal(node).read_bytes() for node in (first, second)),
+                "both nodes have the entry",
+            )
+        for node in cluster.nodes:
+            node.kill()
+        for node in first, second:
+            make_undecodable(newest_wal(node), b"fails to apply")
+            node.start()
+        for node in first, second:
+            problems.reported(first, "halted_shard", node.name)
+        (corrupt.data_path / "store" / "CURRENT").write_text("garbage")
+        corrupt.start()
+        corrupt.wait_ready()
+        assert contents(corrupt, "other") == [b"kept"]
+        assert (corrupt.data_path / "store.damaged").exists()
+
+
+def test_a_node_with_an_invalid_catalogue_entry_is_restored(binary, tmp_path):
+    with standby.cluster(binary, tmp_path, size=1, shards=1) as cluster:
+        (node,) = cluster.nodes
+        confirmed(node, [b"kept"])
+        confirmed(node, [], queue="undecodable")
+        node.kill()
+        make_undecodable(newest_wal(node), b"undecodable")
+        assert "An invalid catalogue entry" in refuses(node)
+        old = node.data_path.rename(node.directory / "warren.old")
+        subprocess.run([binary, "restore", old, "--data-dir", node.data_path], check=True)
+        node.start()
+        node.wait_ready()
+        assert contents(node) == [b"kept"]
 
 
 @pytest.mark.parametrize("scenario", [lagging_standby, slow_node])

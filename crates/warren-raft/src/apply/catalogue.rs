@@ -9,6 +9,7 @@ use openraft::alias;
 use openraft::storage::EntryResponder;
 use parking_lot::Mutex;
 use warren_catalogue::{Catalogue, FrozenCatalogue};
+use warren_proto::DecodeError;
 use warren_proto::catalogue::Command;
 use warren_store::{CheckpointPart, Store};
 use warren_types::{GroupId, LogIndex};
@@ -172,11 +173,11 @@ impl CatalogueMachine {
                 }
                 Kind::Record => return Err(fatal(Malformed("a record in the metadata group"))),
                 Kind::Command => {
-                    let command = Command::decode(entry.payload.data()).map_err(fatal)?;
+                    let command = Command::decode(entry.payload.data()).map_err(undecodable)?;
                     Response::Outcome(self.handle.apply(&command, entry.payload.data()))
                 }
                 Kind::Commands => {
-                    let commands = pending_commands::decode(entry.payload.data()).map_err(fatal)?;
+                    let commands = pending_commands::decode(entry.payload.data()).map_err(undecodable)?;
                     let outcomes =
                         commands.iter().map(|(command, encoded)| self.handle.apply(command, encoded));
                     Response::Outcomes(outcomes.collect())
@@ -232,6 +233,14 @@ impl CatalogueMachine {
     }
 }
 
+/// A node must not skip a command, because a newer release may have applied it.
+fn undecodable(error: DecodeError) -> io::Error {
+    io::Error::other(format!(
+        "failed to decode a change of the catalogue: {error}; upgrade this node to the newest release, or follow \
+         \"An invalid catalogue entry\" in docs/runbook.md"
+    ))
+}
+
 /// Returns the number of commands in an entry, plus the number of queues that they deleted.
 fn changes_of(response: &Response) -> usize {
     let outcomes = match response {
@@ -255,6 +264,23 @@ mod tests {
 
     use super::*;
     use crate::types::{Entry, Payload, log_id};
+
+    #[tokio::test]
+    async fn a_newer_command_stops_the_node_with_its_version_and_a_remedy() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path(), StoreOptions::default()).unwrap();
+        let machine = CatalogueMachine::recover(&store, CatalogueHandle::new()).unwrap();
+        let newer = Bytes::from_static(&[8, 99]);
+        let batch = pending_commands::encode(std::slice::from_ref(&newer));
+        for (kind, data) in [(Kind::Command, newer), (Kind::Commands, batch)] {
+            let entry =
+                Entry { log_id: log_id(1, 0), payload: Payload::from_parts(kind.number(), data).unwrap() };
+            let error =
+                machine.apply(futures_util::stream::iter([Ok((entry, None))])).await.unwrap_err().to_string();
+            assert!(error.contains("has format version 99") && error.contains("runbook"), "{error}");
+        }
+        assert_eq!(machine.progress().applied, None);
+    }
 
     #[tokio::test]
     async fn applied_entries_leave_the_log_cache() {

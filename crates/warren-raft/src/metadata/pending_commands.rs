@@ -5,11 +5,11 @@ use std::collections::VecDeque;
 use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use warren_proto::DecodeError;
 use warren_proto::catalogue::{Applied, Command};
 use warren_types::AmqpError;
 
 use crate::metadata::attempt::Attempt;
-use crate::replication::wire::Malformed;
 
 /// Maximum number of entries in flight. While one is synced and sent, the next is proposed.
 pub(crate) const IN_FLIGHT_MAX: usize = 2;
@@ -68,15 +68,16 @@ pub(crate) fn encode(commands: &[Bytes]) -> Bytes {
 /// Decodes the commands in an entry that was created by [`encode`]. Returns each with its encoding.
 ///
 /// # Errors
-/// Returns [`Malformed`] if the entry is truncated or contains an invalid command.
-pub(crate) fn decode(mut entry: &[u8]) -> Result<Vec<(Command, &[u8])>, Malformed> {
-    const MALFORMED: Malformed = Malformed("an entry of several commands");
+/// Fails if the entry is truncated or contains an invalid command.
+pub(crate) fn decode(mut entry: &[u8]) -> Result<Vec<(Command, &[u8])>, DecodeError> {
+    const MALFORMED: DecodeError =
+        DecodeError::Field { what: "an entry of several commands", field: "length" };
     let mut commands = Vec::new();
     while !entry.is_empty() {
         let (length, rest) = entry.split_first_chunk::<4>().ok_or(MALFORMED)?;
         let length = usize::try_from(u32::from_le_bytes(*length)).map_err(|_| MALFORMED)?;
         let (command, rest) = rest.split_at_checked(length).ok_or(MALFORMED)?;
-        commands.push((Command::decode(command).map_err(|_| MALFORMED)?, command));
+        commands.push((Command::decode(command)?, command));
         entry = rest;
     }
     Ok(commands)
