@@ -388,7 +388,7 @@ impl Queue {
                 return self.recount_stream();
             }
             let old = max_age.is_some_and(|age| {
-                time.0.saturating_add(age) <= now.0 || position < stream.ages.expired_before()
+                time.0.saturating_add(age) <= now.0 || position < stream.ages.expired_before(now, age)
             });
             if !over && !old {
                 stream.check_age = false;
@@ -458,7 +458,7 @@ impl Queue {
             queue: self.id,
             max_bytes: self.settings.max_length_bytes,
             oldest: max_age
-                .map(|age| (UnixMillis(now.0.saturating_sub(age) + 1), stream.ages.expired_before())),
+                .map(|age| (UnixMillis(now.0.saturating_sub(age) + 1), stream.ages.expired_before(now, age))),
         })
     }
 

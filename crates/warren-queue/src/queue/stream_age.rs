@@ -11,32 +11,27 @@ use warren_types::{Position, UnixMillis};
 /// The number of samples per maximum age. A message outlives the maximum age by at most one such interval.
 const SAMPLES_PER_AGE: u64 = 32;
 
-/// The positions that a stream has reached under this leader.
+/// A stream's next position at some times under this leader, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct ObservedAges {
-    /// The stream's next position at each time, oldest first.
-    samples: VecDeque<(UnixMillis, Position)>,
-    expired_before: Position,
-}
+pub(super) struct ObservedAges(VecDeque<(UnixMillis, Position)>);
 
 impl ObservedAges {
     /// Notes that the messages before `next` exist at `now`.
     pub(super) fn observe(&mut self, now: UnixMillis, next: Position, max_age_ms: u64) {
-        let has_passed = |time: UnixMillis, ms: u64| time.0.saturating_add(ms) <= now.0;
-        while let Some((_, position)) = self.samples.pop_front_if(|(time, _)| has_passed(*time, max_age_ms)) {
-            self.expired_before = position;
-        }
-        let is_due = self.samples.back().map_or(self.expired_before < next, |(time, position)| {
-            *position < next && has_passed(*time, max_age_ms / SAMPLES_PER_AGE)
+        let expired_before = self.expired_before(now, max_age_ms);
+        self.0.retain(|(_, position)| *position >= expired_before);
+        let is_due = self.0.back().is_none_or(|(time, position)| {
+            *position < next && time.0.saturating_add(max_age_ms / SAMPLES_PER_AGE) <= now.0
         });
         if is_due {
-            self.samples.push_back((now, next));
+            self.0.push_back((now, next));
         }
     }
 
     /// Returns the position before which all messages have reached the maximum age.
-    pub(super) fn expired_before(&self) -> Position {
-        self.expired_before
+    pub(super) fn expired_before(&self, now: UnixMillis, max_age_ms: u64) -> Position {
+        let expired = self.0.iter().take_while(|(time, _)| time.0.saturating_add(max_age_ms) <= now.0);
+        expired.last().map_or(Position(0), |(_, position)| *position)
     }
 }
 
@@ -50,8 +45,11 @@ mod tests {
         for now in 1..10_000_u64 {
             ages.observe(UnixMillis(now), Position(now), 3200);
             let oldest = now.saturating_sub(3200);
-            assert!((oldest.saturating_sub(100)..=oldest).contains(&ages.expired_before().0), "{now}");
-            assert!(ages.samples.len() <= 32);
+            assert!(
+                (oldest.saturating_sub(100)..=oldest).contains(&ages.expired_before(UnixMillis(now), 3200).0),
+                "{now}"
+            );
+            assert!(ages.0.len() <= 33);
         }
     }
 }

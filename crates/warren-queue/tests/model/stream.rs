@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use warren_proto::session::{HomeFrame, StreamOffset, Subscribe};
 use warren_proto::shard::{Op, Record, References, StreamPoint, StreamState};
-use warren_queue::{HostLeader, Input, stream_offset};
+use warren_queue::{HostLeader, Input, Output, stream_offset};
 use warren_types::queue_arguments::QueueKind;
 use warren_types::{NodeId, Position, PositionRange, UnixMillis};
 
@@ -130,8 +130,10 @@ impl<'a> Run<'a> {
     }
 
     fn serve_segments(&mut self) {
-        while let Some((max_bytes, oldest)) = self.harness.head_searches.pop_front() {
-            let head = Some(self.point(self.first_within(max_bytes, oldest)));
+        while let Some(Output::FindHead { max_bytes, oldest, .. }) = self.harness.head_searches.pop_front() {
+            let (time, first) = oldest.unzip();
+            let first = (first.unwrap_or_default().0 as usize).min(self.messages.len()).saturating_sub(1);
+            let head = Some(self.point(self.first_within(max_bytes, time).max(first)));
             self.harness.input(Input::HeadFound { queue: Q, head });
         }
         for op in std::mem::take(&mut self.harness.records).into_iter().flat_map(|record| record.ops) {
