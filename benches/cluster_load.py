@@ -6,7 +6,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -24,7 +24,7 @@ Report = dict[str, Any]
 
 
 @contextmanager
-def start_cluster(size: int, secured: bool = False) -> Iterator[Cluster]:
+def start_cluster(size: int, secured: bool = False, options: Sequence[str] = ()) -> Iterator[Cluster]:
     """Starts the binary in WARREN_BIN, and waits until the leaders are balanced."""
     binary = find_binary()
     if binary is None:
@@ -34,6 +34,8 @@ def start_cluster(size: int, secured: bool = False) -> Iterator[Cluster]:
     progress(f"starting {size} nodes of {binary}")
     with tempfile.TemporaryDirectory() as directory:
         cluster = Cluster(binary, directory, size=size, secured=secured)
+        for node in cluster.nodes:
+            node.options += options
 
         def is_balanced() -> bool:
             return all(

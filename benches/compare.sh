@@ -178,7 +178,7 @@ any() {
 }
 
 if any r3-1KiB{,-follower,-amqp10,-clients-elsewhere} r3-{16B,100KiB,16-queues{,-one-node},fanout-10{,-other-node}} \
-    r3-window-1{,-100-publishers} r3-{100,1000,10000}-a-second; then
+    r3-window-1{,-100-publishers} r3-{100,1000,10000}-a-second r3-classic-{1KiB,100KiB,window-1{,-transient}}; then
     start 3
     quorum=(--queue-type quorum "${confirmed[@]}")
     # Warren needs two seconds to move a leader to its clients, so these cases have a longer warm-up.
@@ -198,6 +198,12 @@ if any r3-1KiB{,-follower,-amqp10,-clients-elsewhere} r3-{16B,100KiB,16-queues{,
     case_ r3-10000-a-second "${quorum[@]}" --uris LEADER --rate 10000
     case_ r3-fanout-10 "${moving[@]}" --uris NODE1 --exchange fanout --queues 10 --consumers 10
     case_ r3-fanout-10-other-node "${moving[@]}" --declare-uri NODE1 --uris NODE2 --exchange fanout --queues 10 --consumers 10
+    # RabbitMQ does not replicate these queues.
+    classic=(--queue-type classic --durable --seconds "$seconds" --uris LEADER)
+    without=nats case_ r3-classic-1KiB "${classic[@]}" --persistent
+    without=nats case_ r3-classic-100KiB "${classic[@]}" --persistent --size 102400 --confirm-window 100 --prefetch 50
+    without=nats case_ r3-classic-window-1 "${classic[@]}" --persistent --confirm-window 1
+    without=nats case_ r3-classic-window-1-transient "${classic[@]}" --confirm-window 1
     stop
 fi
 if any one-{1KiB,16B,window-1,transient-automatic}; then

@@ -129,6 +129,18 @@ def drive(title: str, load: Load, pids: list[int], seconds: float) -> dict[str, 
     }
 
 
+def stream_publishing(name: str, seconds: float, disk_gb: float) -> dict[str, float]:
+    """Starts the broker, and returns the throughput and the duration of publishing 1 KiB to a stream."""
+    binary = find_binary()
+    # The first tenth of the run is its warm-up.
+    arguments = f"--loads publish --sizes 1024 --seconds {seconds / 0.9} --disk-gb {disk_gb}"
+    with tempfile.TemporaryDirectory() as scratch:
+        with warren(binary, Path(scratch)) if name == "warren" else rabbitmq(Path(scratch)) as broker:
+            figures = streams.Comparison(binary, streams.parse_options(arguments.split()), broker).run()
+    rows = {"rate": "messages/s", "seconds": "duration after the warm-up"}
+    return {key: figures[f"Publish, 1 KiB: {row}"].value for key, row in rows.items()}
+
+
 def measure(name: str, seconds: float) -> Iterator[dict[str, streams.Figure]]:
     """Starts the broker, `warren` or `rabbitmq`, and yields the figures of each protocol."""
     binary = find_binary()

@@ -1,31 +1,37 @@
-"""Runs the comparison behind benches/results.md, and prints its Markdown tables.
+"""Measures the binary in WARREN_BIN against all performance targets, and prints Markdown tables.
 
 Every run is saved in the directory given with --results. Loads that are complete there are not run again.
 """
 
 import argparse
+import fnmatch
 import json
 import os
 import re
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from dataclasses import asdict
 from pathlib import Path
 
 import protocols
+import report_bad_day as bad_day
 import report_tables as tables
+from cluster_load import progress
 from report_tables import BROKERS, CASES, Results
 from streams import Figure
 
 ROOT = Path(__file__).resolve().parents[1]
 PAGE, CHART = ROOT / "benches/results.md", ROOT / "benches/results.svg"
-PROTOCOLS = "protocols"
+STREAMS, PROTOCOLS = "stream-1KiB", "protocols"
+# Publishing ends early when the stream's three replicas reach this size.
+STREAM_DISK_GB = 50
 
 
 def brokers_of(case: str, options: argparse.Namespace) -> list[str]:
-    """NATS has no AMQP 1.0, and its client covers neither MQTT, STOMP nor streams."""
-    has_nats = case not in (PROTOCOLS, "r3-1KiB-amqp10")
+    """NATS has neither AMQP 1.0 nor classic queues, and its client covers neither MQTT, STOMP nor streams."""
+    has_nats = case not in (STREAMS, PROTOCOLS, "r3-1KiB-amqp10") and "classic" not in case
     return [broker for broker in options.brokers if broker != "nats" or has_nats]
 
 
@@ -59,24 +65,42 @@ def measure_queues(directory: Path, options: argparse.Namespace) -> None:
     subprocess.run(command, stdout=sys.stderr, env=os.environ | {"NATS_SYNC": "always"}, check=False)
 
 
-def measure_protocols(directory: Path, options: argparse.Namespace) -> bool:
-    """Returns whether all loads succeeded. A failure does not discard the other results."""
-    succeeded = True
-    for broker in brokers_of(PROTOCOLS, options):
-        path, complete = directory / f"{PROTOCOLS}.{broker}", directory / f"{PROTOCOLS}.{broker}.complete"
-        if complete.exists():
-            continue
-        try:
-            with path.open("w") as file:
-                for figures in protocols.measure(broker, options.seconds):
-                    print(
-                        json.dumps({row: asdict(one) for row, one in figures.items()}), file=file, flush=True
-                    )
-            complete.touch()
-        except (OSError, AssertionError, SystemExit, subprocess.CalledProcessError) as error:
-            print(f"failed to run the protocol loads against {broker}: {error}", file=sys.stderr)
-            succeeded = False
-    return succeeded
+def measure_streams(options: argparse.Namespace) -> Iterator[tables.Run]:
+    disk_gb, brokers = STREAM_DISK_GB * options.scale, brokers_of(STREAMS, options)
+    for _ in range(options.runs):
+        yield {broker: protocols.stream_publishing(broker, options.seconds, disk_gb) for broker in brokers}
+
+
+def measure_protocols(broker: str, options: argparse.Namespace) -> Iterator[tables.Run]:
+    for figures in protocols.measure(broker, options.seconds):
+        yield {row: asdict(one) for row, one in figures.items()}
+
+
+def save(path: Path, runs: Iterator[tables.Run]) -> bool:
+    """Measures the runs unless they are saved already. Returns whether all of them succeeded."""
+    complete = path.with_name(f"{path.name}.complete")
+    if complete.exists():
+        return True
+    progress(f"measuring {path.name}")
+    try:
+        with path.open("w") as file:
+            for run in runs:
+                print(json.dumps(run), file=file, flush=True)
+    except Exception as error:
+        print(f"failed to measure {path.name}: {error!r}", file=sys.stderr)
+        return False
+    complete.touch()
+    return True
+
+
+def measure_others(directory: Path, options: argparse.Namespace) -> list[str]:
+    """Runs the cases that compare.sh does not have, and returns those that failed."""
+    measures = bad_day.CASES | {STREAMS: measure_streams}
+    pending = {case: measure(options) for case, measure in measures.items() if case in options.cases}
+    if PROTOCOLS in options.cases:
+        for broker in brokers_of(PROTOCOLS, options):
+            pending[f"{PROTOCOLS}.{broker}"] = measure_protocols(broker, options)
+    return [name for name, runs in pending.items() if not save(directory / name, runs)]
 
 
 def read_results(directory: Path) -> tuple[Results, list[str]]:
@@ -101,6 +125,9 @@ def render(directory: Path, results: Results, problems: list[str]) -> str:
         blocks.append(f"Measured on {(directory / 'machine').read_text().strip()}.")
         blocks += [tables.targets(results, disk), *problems, tables.disk_limit(results, disk)]
         blocks.append(tables.figures(results))
+    blocks.append(tables.stream_target(read_lines(directory / STREAMS)))
+    saved = {case: runs for case in bad_day.CASES if (runs := read_lines(directory / case))}
+    blocks += [table(saved) for table in bad_day.TABLES]
     columns = {}
     for broker in BROKERS:
         if lines := read_lines(directory / f"{PROTOCOLS}.{broker}"):
@@ -110,18 +137,34 @@ def render(directory: Path, results: Results, problems: list[str]) -> str:
 
 
 def parse_options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__)
-    add, cases = parser.add_argument, [*CASES, PROTOCOLS]
+    cases = [*CASES, *bad_day.CASES, STREAMS, PROTOCOLS]
+    parser = argparse.ArgumentParser(description=__doc__, epilog=f"Cases: {', '.join(cases)}")
+    add = parser.add_argument
     add("--results", type=Path, help="directory for the results [default: a new temporary directory]")
-    add("--runs", type=int, default=3, help="runs of each queue load [default: 3]")
-    add("--seconds", type=int, default=3, help="duration of each run, after the warm-up [default: 3]")
+    add(
+        "--cases", nargs="*", default=["*"], help="shell patterns of the cases to run, or none [default: all]"
+    )
+    add("--runs", type=int, default=3, help="runs of each load without a deep backlog [default: 3]")
+    add("--seconds", type=int, default=20, help="duration of each run, after the warm-up [default: 20]")
     add("--warmup", type=int, default=1, help="warm-up of each queue load, in seconds [default: 1]")
-    add("--brokers", nargs="+", choices=BROKERS, default=list(BROKERS), help="[default: all]")
-    add("--cases", nargs="*", choices=cases, default=cases, help="loads to run, or none [default: all]")
+    add(
+        "--scale", type=float, default=1, help="factor for backlogs, churn and the stream's size [default: 1]"
+    )
+    add(
+        "--brokers",
+        nargs="+",
+        choices=BROKERS,
+        default=["warren", "rabbitmq"],
+        help="[default: without nats]",
+    )
     add("--write", action="store_true", help="also rewrite the tables and the chart of benches/results.md")
     options = parser.parse_args()
-    if min(options.runs, options.seconds, options.warmup + 1) < 1:
-        parser.error("--runs and --seconds must be positive, and --warmup must not be negative")
+    if min(options.runs, options.seconds, options.warmup + 1, options.scale) <= 0:
+        parser.error("--runs, --seconds and --scale must be positive, and --warmup must not be negative")
+    for pattern in options.cases:
+        if not fnmatch.filter(cases, pattern):
+            parser.error(f"no case matches '{pattern}'; --help lists them")
+    options.cases = [case for case in cases if any(fnmatch.fnmatch(case, one) for one in options.cases)]
     return options
 
 
@@ -131,17 +174,17 @@ def main() -> None:
     directory.mkdir(parents=True, exist_ok=True)
     print(f"saving the results in {directory}", file=sys.stderr)
     measure_queues(directory, options)
-    # Without this, the protocol loads would prefer a debug build to the one that compare.sh uses.
+    # Without this, the other cases would prefer a debug build to the one that compare.sh uses.
     target = Path(os.environ.get("CARGO_TARGET_DIR") or Path.home() / ".cache/warren/target")
     os.environ.setdefault("WARREN_BIN", str(target / "release/warren"))
-    succeeded = PROTOCOLS not in options.cases or measure_protocols(directory, options)
+    failed = measure_others(directory, options)
     results, problems = read_results(directory)
     text = render(directory, results, problems)
     print(text, end="")
     incomplete = [
         case for case in options.cases if case in CASES and not is_complete(directory, case, options)
     ]
-    if problems or incomplete or not succeeded:
+    if problems or incomplete or failed:
         sys.exit(f"some results are invalid or missing; see {directory}")
     if options.write:
         markers = re.compile(r"(?<=<!-- results -->\n).*(?=<!-- /results -->)", re.DOTALL)

@@ -6,7 +6,7 @@ from html import escape
 from typing import Any
 
 from streams import Figure
-from targets import markdown, verdict
+from targets import markdown, spread, verdict
 
 CASES = {
     "r3-1KiB": "1 KiB, one queue, clients on the leader",
@@ -20,7 +20,12 @@ CASES = {
     "r3-window-1": "one synchronous publisher",
     "r3-window-1-100-publishers": "100 synchronous publishers",
     "r3-1000-a-second": "1,000 messages per second",
+    "r3-classic-1KiB": "classic queue, 1 KiB",
+    "r3-classic-100KiB": "classic queue, 100 KiB",
+    "r3-classic-window-1": "classic queue, one synchronous publisher",
+    "r3-classic-window-1-transient": "classic queue, one synchronous publisher of transient messages",
 }
+STREAM_TARGET = 1
 CHARTED = ["r3-1KiB", "r3-1KiB-amqp10", "r3-16-queues", "r3-fanout-10", "r3-100KiB", "r3-window-1"]
 BROKERS = {"warren": ("Warren", "#1b6ca8"), "rabbitmq": ("RabbitMQ", "#d9730d"), "nats": ("NATS", "#6b7280")}
 # A figure's place in a run's report, its divisor, and its format.
@@ -33,19 +38,20 @@ FIGURES = {
     "peak memory": ("broker", "rss_peak_bytes", 1 << 20, "{:,.0f} MiB"),
 }
 # Warren's figure divided by RabbitMQ's: a minimum for throughput, and a maximum for the others.
-TARGETS = [
-    ("r3-1KiB", "throughput", 15),
+TARGETS: list[tuple[str, str, float | None]] = [
+    ("r3-1KiB", "throughput", 20),
     ("r3-1KiB-follower", "throughput", 15),
-    ("r3-16-queues", "throughput", 15),
+    ("r3-16-queues", "throughput", 20),
     ("r3-16-queues-one-node", "throughput", 15),
     ("r3-fanout-10", "throughput", 15),
     ("r3-fanout-10-other-node", "throughput", 15),
-    ("r3-100KiB", "throughput", 4),
+    ("r3-100KiB", "throughput", 3),
     ("r3-100KiB", "CPU per message", 0.25),
-    ("r3-window-1", "throughput", 5),
-    ("r3-window-1-100-publishers", "throughput", 8),
+    ("r3-window-1", "throughput", 4),
+    ("r3-window-1-100-publishers", "throughput", 7),
     ("r3-1000-a-second", "CPU per message", 0.2),
     ("r3-1KiB", "peak memory", 0.4),
+    *((case, "throughput", None) for case in CASES if "classic" in case),
 ]
 # The disk must take three copies of each 100 KiB body.
 LARGE_MESSAGE_BYTES = 3 * 102_400
@@ -98,19 +104,37 @@ def targets(results: Results, disk: list[Run]) -> str:
     for case, figure, target in TARGETS:
         ours, theirs, nats = (results.get((case, broker)) for broker in BROKERS)
         cells = [result.cell(figure) if result else "" for result in (ours, theirs, nats)]
-        goal = f"at {'least' if figure == 'throughput' else 'most'} {target}"
+        goal = f"at {'least' if figure == 'throughput' else 'most'} {target}" if target else "none"
         ratio, outcome = "", "not measured"
         if ours and theirs:
-            pairs = [a / b for a, b in zip(ours.values(figure), theirs.values(figure), strict=False)]
-            median = statistics.median(pairs)
-            is_met = median >= target if figure == "throughput" else median <= target
-            ratio, outcome = f"{median:.2f} ({min(pairs):.2f} to {max(pairs):.2f})", verdict(is_met)
+            median, ratio = spread(ours.values(figure), theirs.values(figure))
+            is_met = not target or (median >= target if figure == "throughput" else median <= target)
+            outcome = verdict(is_met) if target else ""
             if (case, figure) == ("r3-100KiB", "throughput") and disk and not is_met:
                 share = ours.median(figure) / disk_messages_per_second(disk)
                 outcome = f"{verdict(share >= DISK_BOUND_SHARE)}: {share:.0%} of the disk's limit"
         rows.append([CASES[case], figure, *cells, ratio, goal, outcome])
     names = [name for name, _ in BROKERS.values()]
     return markdown(["Load", "Figure", *names, "Warren / RabbitMQ", "Target", "Result"], rows)
+
+
+def stream_target(runs: list[Run]) -> str:
+    """Each run has the figures of every broker that took part."""
+    if not runs:
+        return ""
+    rates = {broker: [run[broker]["rate"] for run in runs] for broker in runs[0]}
+    cells = [
+        f"{statistics.median(rates[broker]):,.0f}/s for {min(run[broker]['seconds'] for run in runs):.0f} s"
+        if broker in rates
+        else ""
+        for broker in ("warren", "rabbitmq")
+    ]
+    ratio, outcome = "", "not measured"
+    if all(cells):
+        median, ratio = spread(rates["warren"], rates["rabbitmq"])
+        outcome = verdict(median >= STREAM_TARGET)
+    row = ["stream publishing, 1 KiB", *cells, ratio, f"at least {STREAM_TARGET}", outcome]
+    return markdown(["Load", "Warren", "RabbitMQ", "Warren / RabbitMQ", "Target", "Result"], [row])
 
 
 def disk_limit(results: Results, disk: list[Run]) -> str:

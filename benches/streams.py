@@ -101,7 +101,7 @@ class Comparison:
                     arguments = f"--replay --consumers {consumers} --consumer-uris {uri(leader)}"
                     reports.append(self.bench(leader, arguments))
                     if (delivered := reports[-1]["delivered"]) != messages * consumers:
-                        raise SystemExit(f"replayed {delivered:,} of {messages * consumers:,} messages")
+                        raise RuntimeError(f"replayed {delivered:,} of {messages * consumers:,} messages")
                 title = f"Replay, {label}, {consumers} consumer{'s' if consumers > 1 else ''}"
                 rate = statistics.median(report["delivered_per_second"] for report in reports)
                 cpu_s = statistics.mean(report["broker"]["cpu_s"] for report in reports)

@@ -62,8 +62,7 @@ def connect(port: int) -> Any:
 
 @contextmanager
 def warren(binary: Path, directory: Path, *first_node_options: str) -> Iterator[Broker]:
-    # RabbitMQ's nodes do not encrypt their traffic either.
-    cluster = speak_streams(Cluster(binary, directory, size=NODES, secured=False))
+    cluster = speak_streams(Cluster(binary, directory, size=NODES))
     cluster.nodes[0].options += first_node_options
     with cluster:
         ports = [node.stream_port for node in cluster.nodes]
@@ -94,7 +93,7 @@ def rabbitmq(directory: Path, **variables: str) -> Iterator[Broker]:
         assert script.stdout
         pids = [int(pid) for pid in script.stdout.readline().split()]
         if len(pids) != NODES:
-            raise SystemExit("failed to start RabbitMQ")
+            raise RuntimeError("failed to start RabbitMQ")
         with connect(ports[0]) as client:
             name = f"RabbitMQ {client.server_properties['version']}"
         yield Broker(

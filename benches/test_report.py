@@ -41,8 +41,8 @@ def outcome(directory, case, figure, warren, disk_messages_per_second=None):
 @pytest.mark.parametrize(
     ("case", "figure", "warren", "expected"),
     [
-        ("r3-1KiB", "throughput", run(rate=15_000), "met"),
-        ("r3-1KiB", "throughput", run(rate=14_900), "**missed**"),
+        ("r3-1KiB", "throughput", run(rate=20_000), "met"),
+        ("r3-1KiB", "throughput", run(rate=19_900), "**missed**"),
         ("r3-1000-a-second", "CPU per message", run(cpu_us=20), "met"),
         ("r3-1000-a-second", "CPU per message", run(cpu_us=21), "**missed**"),
         ("r3-1KiB", "throughput", run(rate=20_000, lost=1), "not measured"),
@@ -60,6 +60,14 @@ def test_only_a_valid_run_within_the_target_meets_it(tmp_path, case, figure, war
 )
 def test_large_messages_meet_the_target_when_the_disk_is_the_limit(tmp_path, disk, expected):
     assert outcome(tmp_path, "r3-100KiB", "throughput", run(rate=2000), disk) == expected
+
+
+@pytest.mark.parametrize(("cpu_s", "expected"), [(15, "met"), (16, "**missed**")])
+def test_a_deep_backlog_is_compared_with_the_baseline_per_message(tmp_path, cpu_s, expected):
+    for case, messages, used in ("backlog-500k", 500_000, 1), ("backlog-5M", 5_000_000, cpu_s * 0.999):
+        phase = {"seconds": 1, "cpu_s": used, "written_bytes": 0, "peak_mb": 1}
+        (tmp_path / case).write_text(json.dumps({"messages": messages, "fill": phase, "drain": phase}))
+    assert report.render(tmp_path, {}, []).count(f"at most 1.50 times: {expected}") == 2
 
 
 def test_a_broker_without_runs_is_reported_as_invalid():

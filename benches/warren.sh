@@ -19,6 +19,7 @@ warren_launch() {
         seeds+=,127.0.0.1:$((WARREN_FIRST_PORT + 100 + node))
     done
     warren_pids=()
+    [ -s "$work/secret" ] || (umask 077 && head -c 24 /dev/urandom | base64 >"$work/secret")
     for node in $(seq "$count"); do
         dir=$work/warren/$node
         mkdir -p "$dir"
@@ -27,7 +28,7 @@ warren_launch() {
             --cluster-listen "127.0.0.1:$((WARREN_FIRST_PORT + 100 + node))" \
             --cluster-advertise "127.0.0.1:$((WARREN_FIRST_PORT + 100 + node))" \
             --http-listen "127.0.0.1:$((WARREN_FIRST_PORT + 200 + node))" --metrics-listen none \
-            --seeds "${seeds#,}" --expect "$count" >"$dir/out.log" 2>&1 </dev/null &
+            --cluster-secret-file "$work/secret" --seeds "${seeds#,}" --expect "$count" >"$dir/out.log" 2>&1 </dev/null &
         warren_pids+=($!)
     done
 }
