@@ -76,16 +76,16 @@ def run_load(cluster: Cluster, nodes: list[Node], arguments: str) -> Report:
     return report
 
 
+def cpu_seconds(cluster: Cluster) -> float:
+    """The CPU time of all nodes. Linux's per-process clock is more precise than /proc/PID/stat."""
+    return sum(time.clock_gettime(~node.process.pid << 3 | 2) for node in cluster.nodes)
+
+
 def idle_cpu_percent(cluster: Cluster, seconds: float) -> float:
     """The CPU usage of all nodes without any load, in percent of one core."""
-
-    def cpu_s() -> float:
-        # Linux's per-process clock is more precise than /proc/PID/stat.
-        return sum(time.clock_gettime(~node.process.pid << 3 | 2) for node in cluster.nodes)
-
-    before = cpu_s()
+    before = cpu_seconds(cluster)
     time.sleep(seconds)
-    return (cpu_s() - before) / seconds * 100
+    return (cpu_seconds(cluster) - before) / seconds * 100
 
 
 def progress(text: str) -> None:

@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from cluster_load import QUORUM, Report, connect, next_leader, progress, run_load, start_cluster
+from cluster_load import QUORUM, Report, connect, cpu_seconds, next_leader, progress, run_load, start_cluster
 from kit.cluster import Cluster, Node  # type: ignore[import-not-found]
 from kit.wait import eventually  # type: ignore[import-not-found]
 from targets import markdown, spread, verdict
@@ -53,7 +53,7 @@ def metered(cluster: Cluster, action: Callable[[], object]) -> Report:
     def totals() -> dict[str, float]:
         return {
             "seconds": time.monotonic(),
-            "cpu_s": sum(node.cpu_seconds() for node in cluster.nodes),
+            "cpu_s": cpu_seconds(cluster),
             "written_bytes": proc_total(cluster, "io", "write_bytes"),
         }
 
@@ -71,9 +71,9 @@ def scaled(count: int, options: argparse.Namespace) -> int:
     return max(1, round(count * float(options.scale)))
 
 
-def fill(cluster: Cluster, node: Node, messages: int, queues: int = 1) -> None:
-    arguments = f"--publish-only --random-bodies --messages {messages} --queues {queues}"
-    run_load(cluster, [node], f"{arguments} --deadline {TIMEOUT_S}")
+def fill(cluster: Cluster, node: Node, messages: int, arguments: str = "") -> None:
+    common = f"--publish-only --random-bodies --messages {messages} --deadline {TIMEOUT_S}"
+    run_load(cluster, [node], f"{common} {arguments}")
 
 
 @dataclass
@@ -95,7 +95,9 @@ class Backlog:
 
     def run(self, cluster: Cluster, messages: int) -> Report:
         leader = next_leader(cluster)
-        filled = metered(cluster, partial(fill, cluster, leader, messages, self.queues))
+        self.declare(leader)
+        arguments = f"--append --exchange direct --queues {self.queues}"
+        filled = metered(cluster, partial(fill, cluster, leader, messages, arguments))
         if self.is_cold:
             evict_from_page_cache(cluster.directory)
         if self.rebuilds_node:
@@ -105,10 +107,21 @@ class Backlog:
             node.wait_ready(TIMEOUT_S)
         return {"messages": messages, "fill": filled, "drain": drained}
 
+    def declare(self, node: Node) -> None:
+        """`warren bench` can drain only all queues with a prefix, so each queue gets its own."""
+        client = connect(node)
+        client.call(1, "exchange.declare", exchange="bench-direct", type="direct", durable=True)
+        for number in range(self.queues):
+            queue = client.declare(1, f"q{number}-0", durable=True, arguments=QUORUM).queue
+            client.call(1, "queue.bind", queue=queue, exchange="bench-direct", routing_key=f"queue-{number}")
+        # These stay empty, but `warren bench` checks that they exist.
+        for number in range(self.queues):
+            client.declare(1, f"bench-{number}", durable=True)
+        client.close()
+
     def drain(self, cluster: Cluster, node: Node, messages: int) -> None:
-        # Each run subscribes to one more queue, and only that one has messages.
-        arguments = f"--consume-only --keep --prefetch 500 --deadline {TIMEOUT_S} --queues"
-        reports = [run_load(cluster, [node], f"{arguments} {count + 1}") for count in range(self.queues)]
+        arguments = f"--consume-only --keep --prefetch 500 --deadline {TIMEOUT_S} --queue-prefix"
+        reports = [run_load(cluster, [node], f"{arguments} q{number}") for number in range(self.queues)]
         delivered = sum(report["counts"]["delivered"] - report["counts"]["duplicates"] for report in reports)
         assert delivered == messages, f"{delivered:,} of {messages:,} messages were delivered"
 
