@@ -12,9 +12,11 @@ CXX=${CXX:-c++}
 triplet=${1:-}
 [ -z "$triplet" ] || CXX=$triplet-g++
 TOGETHER=12
+# Raise this when a change to this script or to crc32c.cc must replace the cached libraries.
+REVISION=2
 
 version=$(awk -F'[+"]' '/^version/ { print $3 }' Cargo.toml)
-folder=$CACHE/rocksdb-$version${triplet:+-$triplet}
+folder=$CACHE/rocksdb-$version-$REVISION${triplet:+-$triplet}
 if [ -s "$folder/librocksdb.a" ]; then
     echo "$folder"
     exit
@@ -25,10 +27,14 @@ build=$folder/build
 rm -rf "$build"
 source=$build/source
 ./source.sh "$source"
+cp crc32c.cc "$source/warren_crc32c.cc"
+# On arm64, RocksDB checks at run time whether the processor has these extensions.
+extensions=
+[[ $($CXX -dumpmachine) != aarch64* ]] || extensions=-march=armv8-a+crc+crypto
 # As the published librocksdb-sys compiles it.
 cat >"$build/compile" <<TEXT
 #!/bin/sh
-cd "$source" && exec $CXX -std=c++20 -O2 -fPIC -ffunction-sections -fdata-sections -w -include cstdint \\
+cd "$source" && exec $CXX -std=c++20 -O2 $extensions -fPIC -ffunction-sections -fdata-sections -w -include cstdint \\
     -I rocksdb/include -I rocksdb -I . -DNDEBUG -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX \\
     -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT \\
     -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT -c -x c++ "\$1" -o "\$1.o"
@@ -46,8 +52,8 @@ done
 TEXT
 chmod +x "$build/compile" "$build/part"
 {
-    grep -v '^util/build_version.cc$' "$source/rocksdb_lib_sources.txt" | grep . | sed 's|.*|#include "rocksdb/&"|'
-    echo '#include "build_version.cc"'
+    grep -vxE 'util/(build_version|crc32c).cc' "$source/rocksdb_lib_sources.txt" | grep . | sed 's|.*|#include "rocksdb/&"|'
+    printf '#include "%s"\n' build_version.cc warren_crc32c.cc
 } | split -l "$TOGETHER" -d -a 3 --additional-suffix=.cc - "$build/part-"
 
 processors=$(nproc)
