@@ -3,6 +3,7 @@
 
 mod crashes;
 mod node;
+mod syncs;
 
 use std::os::unix::fs::FileExt;
 use std::path::Path;
