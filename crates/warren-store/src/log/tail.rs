@@ -8,8 +8,9 @@ use warren_types::LogIndex;
 
 use crate::LogEntry;
 
-/// The memory that a cached entry occupies in addition to its payload, in bytes.
-const ENTRY_OVERHEAD: usize = std::mem::size_of::<LogEntry>();
+/// The memory that a cached entry occupies in addition to its payload, in bytes: its slot and a spare one in the
+/// tail, the payload's reference count, and on a follower the headers of the request whose buffer the payload shares.
+const ENTRY_OVERHEAD: usize = 256;
 
 /// The size to which a tail shrinks when its entries have been applied, unless readers need more. It covers the
 /// entries that a deferred follower has not received.
@@ -221,6 +222,23 @@ mod tests {
         state.durable_next = 20;
         state.evict_applied(19);
         assert_eq!(state.tail_bytes(), RETAINED_MIN_BYTES);
+    }
+
+    #[test]
+    fn a_tail_retains_few_entries_however_small_they_are() {
+        let mut state = LogState::default();
+        for index in (0..5000).map(LogIndex) {
+            state.append(&[LogEntry {
+                index,
+                term: Term(1),
+                node: NodeId(1),
+                kind: 0,
+                payload: Bytes::new(),
+            }]);
+        }
+        state.durable_next = state.next;
+        state.evict_applied(state.next);
+        assert_eq!(state.tail.len(), 1024);
     }
 
     #[test]
