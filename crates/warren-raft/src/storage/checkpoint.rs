@@ -27,6 +27,8 @@ const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of bytes of log retained for a live follower. A follower that lags further behind receives
 /// a snapshot.
 const LAG_BYTES_MAX: u64 = 64 << 20;
+/// Maximum number of entries that `keep_log_bytes` retains. Each takes memory in the log's index, however small it is.
+const KEEP_ENTRIES_MAX: u64 = 4096;
 /// The multiple of `keep_log_bytes` that is retained for a follower that went down recently. With the default
 /// settings, this also amounts to 64 MiB.
 const ABSENT_FACTOR: u64 = 16;
@@ -228,9 +230,7 @@ fn purge_target(shared: &Shared, group: &Group, surplus: LogIndex, reason: Reaso
 /// The index up to which no follower needs the log.
 fn unneeded_by_followers(shared: &Shared, group: &Group, reason: Reason) -> LogIndex {
     let keep = shared.options.keep_log_bytes;
-    let Some(target) = group.log.index_before_last(keep) else {
-        return LogIndex(0);
-    };
+    let target = before_kept(group.log.index_before_last(keep), group.log.last_index());
     let table = shared.peers.table();
     let needed = status::of(group).replicas.into_iter().filter_map(|replica| {
         let peer = table.get(&replica.node)?;
@@ -244,6 +244,11 @@ fn unneeded_by_followers(shared: &Shared, group: &Group, reason: Reason) -> LogI
         Some(replica.matched.max(group.log.index_before_last(limit).unwrap_or(LogIndex(0))))
     });
     needed.min().map_or(target, |needed| needed.min(target))
+}
+
+/// The last index before the entries that every replica retains, given the last one before `keep_log_bytes`.
+fn before_kept(before_bytes: Option<LogIndex>, last: LogIndex) -> LogIndex {
+    before_bytes.unwrap_or_default().max(LogIndex(last.0.saturating_sub(KEEP_ENTRIES_MAX)))
 }
 
 /// Lowers `target` so that followers that receive a snapshot can continue from the log.
@@ -272,4 +277,21 @@ fn retain_for_snapshots(
         appended: group.log.appended_bytes(),
     };
     retention.retain_for_snapshots(group.id, log, target, &followers, Instant::now())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_retains_a_bounded_number_of_small_entries() {
+        for (before_bytes, last, expected) in [
+            (None, 100, 0),
+            (None, 50_000, 45_904),
+            (Some(10), 50_000, 45_904),
+            (Some(49_990), 50_000, 49_990),
+        ] {
+            assert_eq!(before_kept(before_bytes.map(LogIndex), LogIndex(last)), LogIndex(expected));
+        }
+    }
 }
