@@ -16,10 +16,12 @@ use warren_types::{NodeId, QueueHost, ShardId};
 pub const ROUND: Duration = Duration::from_millis(100);
 /// A node saves unused credit for this many seconds, so that a late timer does not reduce throughput.
 const BURST_S: f64 = 0.1;
-/// The number of rounds until the reports include a publish: one each to reach the host, to be measured and to be sent.
+/// The number of complete rounds after which a publish counts as measured. It has two of them to reach its host.
 const REPORT_LAG_ROUNDS: usize = 3;
 /// The unmeasured bytes that a node may always have, so that publishers do not stall just below the limit.
 const UNMEASURED_MIN_BYTES: u64 = 1 << 20;
+/// Bounds the overshoot of a large limit. It still lets a node publish more than 800 MB per second.
+const UNMEASURED_MAX_BYTES: u64 = 256 << 20;
 
 /// A publish's place in the line for credit. Publishes are admitted in the order of their tickets.
 #[derive(Clone, Copy, Debug)]
@@ -41,9 +43,10 @@ pub struct QuotaMachine {
     /// The last measurement of each host. A shard keeps it while it has no leader.
     stored: BTreeMap<QueueHost, u64>,
     used_bytes: u64,
-    /// The bytes that this node has sent to hosts in the last rounds, the current one first.
+    /// The bytes that this node has sent to hosts in the last complete rounds, the current one first.
     unmeasured: [u64; REPORT_LAG_ROUNDS],
-    node_count: u64,
+    /// The number of nodes that share the free space, or `None` until a complete round has measured it.
+    node_count: Option<u64>,
     /// The total number of messages that have a ticket.
     reserved: f64,
     /// The total credit, in messages. It stops growing one burst ahead of `reserved`, so its growth shows the demand.
@@ -69,7 +72,7 @@ impl QuotaMachine {
             stored: BTreeMap::new(),
             used_bytes: 0,
             unmeasured: [0; REPORT_LAG_ROUNDS],
-            node_count: 1,
+            node_count: None,
             reserved: 0.0,
             credit: 0.0,
             earned: 0.0,
@@ -102,7 +105,7 @@ impl QuotaMachine {
         }
         if limits.max_bytes.is_none() {
             self.stored.clear();
-            self.used_bytes = 0;
+            (self.used_bytes, self.node_count) = (0, None);
         }
     }
 
@@ -133,7 +136,9 @@ impl QuotaMachine {
         }
         let free = self.limits.max_bytes?.saturating_sub(self.used_bytes);
         let unmeasured = self.unmeasured.into_iter().fold(0, u64::saturating_add);
-        (free > 0 && unmeasured >= (free / self.node_count).max(UNMEASURED_MIN_BYTES)).then_some(ROUND / 4)
+        let share = self.node_count.map_or(0, |nodes| free / nodes);
+        (free > 0 && unmeasured >= share.clamp(UNMEASURED_MIN_BYTES, UNMEASURED_MAX_BYTES))
+            .then_some(ROUND / 4)
     }
 
     /// Records the body bytes that this node has sent to hosts, counted once for each queue.
@@ -151,9 +156,9 @@ impl QuotaMachine {
         self.earned
     }
 
-    /// Ends a round. Both lists include this node. A reachable node that has not responded keeps its last report.
+    /// Ends a round. Both lists include this node, and the reports must have been measured during the round. A reachable
+    /// node that has not responded keeps its last report, and makes the round incomplete.
     pub fn end_round(&mut self, now: Duration, reachable: &[NodeId], reports: &[(NodeId, QuotaUsage)]) {
-        self.node_count = reachable.len().max(1) as u64;
         self.update_bytes(reachable, reports);
         self.update_share(now, reachable, reports);
     }
@@ -175,8 +180,12 @@ impl QuotaMachine {
             QueueHost::Node(node) => reachable.contains(node),
         });
         self.used_bytes = self.stored.values().copied().fold(0, u64::saturating_add);
-        let [current, previous, _] = self.unmeasured;
-        self.unmeasured = [0, current, previous];
+        // A silent node may have stored anything that this node has sent.
+        if reachable.iter().all(|node| reports.iter().any(|(reporter, _)| reporter == node)) {
+            let [current, previous, _] = self.unmeasured;
+            self.unmeasured = [0, current, previous];
+            self.node_count = Some(reachable.len().max(1) as u64);
+        }
     }
 
     fn update_share(&mut self, now: Duration, reachable: &[NodeId], reports: &[(NodeId, QuotaUsage)]) {

@@ -4,7 +4,7 @@ pub(crate) mod background;
 mod drain;
 mod generated_names;
 mod queue_waits;
-mod quota_rounds;
+pub(crate) mod quota_rounds;
 mod serving;
 
 use std::sync::Arc;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use tokio::sync::oneshot;
-use warren_catalogue::quota::ROUND;
+use warren_catalogue::quota::{QuotaMachine, ROUND};
 use warren_proto::operate::{HostBytes, OperatorRequest, QuotaUsage, Reply};
 use warren_types::{NodeId, QueueHost, QueueId};
 
@@ -17,9 +17,10 @@ use crate::limits::quota::{Quota, Quotas};
 use crate::queues::hosts::{HostInput, Hosts};
 use crate::queues::inspection::Inspection;
 
-/// Timeout for the response of a host or a node, after which its previous response is used.
+/// Timeout for a node's report, after which its previous one is used.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The number of queues that may be measured per [`ROUND`]. More queues lengthen the pause, which bounds the CPU use.
+/// The number of queues that a node may measure per [`ROUND`], for all nodes' rounds together. More queues lengthen
+/// the pause, which bounds the CPU use.
 const QUEUES_PER_ROUND: f64 = 10_000.0;
 
 pub(super) async fn run(
@@ -41,24 +42,57 @@ pub(super) async fn run(
             }
             continue;
         }
-        let measurements: Vec<_> = limited.iter().map(|quota| measure(&cluster, &hosts, quota)).collect();
-        let queues: usize = join_all(measurements).await.into_iter().sum();
-        collect_reports(&cluster, &clients, &limited).await;
+        run_round(&cluster, &hosts, &clients, &limited).await;
+        let queues: usize = {
+            let catalogue = cluster.catalogue().read();
+            let measured = limited.iter().filter(|quota| quota.status().max_bytes.is_some());
+            measured.map(|quota| catalogue.queues(&quota.vhost).count() * catalogue.nodes().count()).sum()
+        };
         tokio::time::sleep(ROUND.mul_f64((queues as f64 / QUEUES_PER_ROUND).max(1.0))).await;
     }
 }
 
-/// Measures a virtual host's queues on this node's hosts. Returns the number of its queues.
-async fn measure(cluster: &Cluster, hosts: &Hosts, quota: &Quota) -> usize {
-    if quota.with(|machine, _| machine.limits().max_bytes.is_none()) {
-        quota.measured.lock().clear();
-        return 0;
+async fn run_round(cluster: &Cluster, hosts: &Hosts, clients: &Clients, quotas: &[Arc<Quota>]) {
+    let others = cluster.broadcast_request(&OperatorRequest::Quotas, RESPONSE_TIMEOUT);
+    let (mut replies, own) = join(others, report(cluster, hosts, quotas)).await;
+    replies.push((cluster.node(), own));
+    let mut by_node = BTreeMap::<NodeId, BTreeMap<String, QuotaUsage>>::new();
+    for (node, reply) in replies {
+        let Reply::Quotas(reports) = reply else { continue };
+        by_node.insert(node, reports.into_iter().map(|report| (report.vhost.clone(), report)).collect());
     }
+    let mut reachable: Vec<NodeId> = cluster.catalogue().read().nodes().map(|node| node.id).collect();
+    reachable.retain(|node| cluster.is_reachable(*node));
+    for quota in quotas {
+        // A node that is catching up may not know the limit yet, and must not hold back the publishers.
+        let reports: Vec<_> = by_node
+            .iter_mut()
+            .map(|(node, all)| (*node, all.remove(&quota.vhost).unwrap_or_default()))
+            .collect();
+        quota.update(clients, |machine, now| machine.end_round(now, &reachable, &reports));
+    }
+}
+
+/// Measures this node for a round. A cached or partial report would let the requesting node discard unmeasured bytes.
+pub(crate) async fn report(cluster: &Cluster, hosts: &Hosts, quotas: &[Arc<Quota>]) -> Reply {
+    let usages: Vec<_> = quotas.iter().map(|quota| usage(cluster, hosts, quota)).collect();
+    tokio::time::timeout(RESPONSE_TIMEOUT, join_all(usages)).await.map_or(Reply::NotServed, Reply::Quotas)
+}
+
+async fn usage(cluster: &Cluster, hosts: &Hosts, quota: &Quota) -> QuotaUsage {
+    let hosts = match quota.status().max_bytes {
+        Some(_) => measure(cluster, hosts, &quota.vhost).await,
+        None => Vec::new(),
+    };
+    QuotaUsage { vhost: quota.vhost.clone(), credit: quota.with(QuotaMachine::earn), hosts }
+}
+
+/// Measures a virtual host's queues on this node's hosts.
+async fn measure(cluster: &Cluster, hosts: &Hosts, vhost: &str) -> Vec<HostBytes> {
     let mut by_host = BTreeMap::<QueueHost, Vec<QueueId>>::new();
-    for spec in cluster.catalogue().read().queues(&quota.vhost) {
+    for spec in cluster.catalogue().read().queues(vhost) {
         by_host.entry(spec.host).or_default().push(spec.id);
     }
-    let count = by_host.values().map(Vec::len).sum();
     let mut requests = Vec::new();
     for (host, handle) in hosts.entries() {
         let queues = by_host.remove(&host);
@@ -66,7 +100,7 @@ async fn measure(cluster: &Cluster, hosts: &Hosts, quota: &Quota) -> usize {
             QueueHost::Shard(shard) => Some(shard.0),
             QueueHost::Node(_) => None,
         };
-        requests.push(tokio::time::timeout(RESPONSE_TIMEOUT, async move {
+        requests.push(async move {
             let Some(queues) = queues else { return Some(HostBytes { shard, bytes: 0 }) };
             let (answer, response) = oneshot::channel();
             handle
@@ -75,26 +109,7 @@ async fn measure(cluster: &Cluster, hosts: &Hosts, quota: &Quota) -> usize {
                 .await
                 .ok()?;
             Some(HostBytes { shard, bytes: response.await.ok()? })
-        }));
+        });
     }
-    let measured = join_all(requests).await.into_iter().flatten().flatten().collect();
-    *quota.measured.lock() = measured;
-    count
-}
-
-async fn collect_reports(cluster: &Cluster, clients: &Clients, quotas: &[Arc<Quota>]) {
-    let mut by_vhost = BTreeMap::<String, Vec<(NodeId, QuotaUsage)>>::new();
-    for (node, reply) in cluster.broadcast_request(&OperatorRequest::Quotas, RESPONSE_TIMEOUT).await {
-        let Reply::Quotas(reports) = reply else { continue };
-        for report in reports {
-            by_vhost.entry(report.vhost.clone()).or_default().push((node, report));
-        }
-    }
-    let mut reachable: Vec<NodeId> = cluster.catalogue().read().nodes().map(|node| node.id).collect();
-    reachable.retain(|node| cluster.is_reachable(*node));
-    for quota in quotas {
-        let mut reports = by_vhost.remove(&quota.vhost).unwrap_or_default();
-        reports.push((cluster.node(), quota.usage()));
-        quota.update(clients, |machine, now| machine.end_round(now, &reachable, &reports));
-    }
+    join_all(requests).await.into_iter().flatten().collect()
 }

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use tracing::debug;
 use warren_catalogue::quota::{QuotaMachine, ROUND};
 use warren_proto::catalogue::VhostLimits;
-use warren_proto::operate::{HostBytes, QuotaUsage};
 use warren_types::NodeId;
 
 use crate::cluster::Cluster;
@@ -36,8 +35,6 @@ pub(crate) struct Quota {
     pub(crate) vhost: String,
     created: Instant,
     machine: Mutex<QuotaMachine>,
-    /// The last measurement of this node's hosts.
-    pub(crate) measured: Mutex<Vec<HostBytes>>,
     /// Separate from the node's, so that a blocked virtual host cannot delay or displace the publishes of others.
     pub(crate) abandoned: Arc<AbandonedPublishes>,
 }
@@ -45,13 +42,7 @@ pub(crate) struct Quota {
 impl Quota {
     fn new(node: NodeId, vhost: String) -> Self {
         let machine = Mutex::new(QuotaMachine::new(node));
-        Self {
-            vhost,
-            created: Instant::now(),
-            machine,
-            measured: Mutex::default(),
-            abandoned: Arc::default(),
-        }
+        Self { vhost, created: Instant::now(), machine, abandoned: Arc::default() }
     }
 
     /// Calls `step` with the state machine and the time.
@@ -112,12 +103,6 @@ impl Quota {
             let last = machine.reserve(now, 0);
             machine.delay(now, last).unwrap_or_default()
         })
-    }
-
-    /// Returns this node's report for a round.
-    pub(crate) fn usage(&self) -> QuotaUsage {
-        let credit = self.with(QuotaMachine::earn);
-        QuotaUsage { vhost: self.vhost.clone(), credit, hosts: self.measured.lock().clone() }
     }
 
     pub(crate) fn status(&self) -> QuotaStatus {

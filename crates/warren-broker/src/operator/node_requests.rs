@@ -14,7 +14,7 @@ use warren_types::{AmqpError, NodeId, ReplyCode};
 use super::admin::AdminError;
 use crate::cluster::requests::{CATALOGUE_SYNC_TIMEOUT, NODE_TIMEOUT};
 use crate::connections::registry::ClientEvent;
-use crate::context::Broker;
+use crate::context::{Broker, quota_rounds};
 use crate::messages::browse;
 
 /// How long to wait for a connection to report its channels. A connection that times out is listed without
@@ -51,7 +51,7 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
         OperatorRequest::Vhosts => Reply::Vhosts(vhosts(broker)),
         OperatorRequest::Quotas => {
             broker.quotas.sync(broker, &broker.clients);
-            Reply::Quotas(broker.quotas.all().iter().map(|quota| quota.usage()).collect())
+            quota_rounds::report(broker, &broker.hosts, &broker.quotas.all()).await
         }
         OperatorRequest::Claims(claims) => Reply::Closed(broker.claims.on_claims(claims)),
         OperatorRequest::NodeStatus => Reply::NodeStatus(super::cluster::local_status(broker)),

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use warren_proto::catalogue::VhostLimits;
 use warren_proto::operate::{HostBytes, QuotaUsage};
 use warren_types::NodeId;
@@ -11,6 +13,7 @@ use super::{QuotaMachine, Ticket};
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const START: Duration = Duration::ZERO;
 const MIB: u64 = 1 << 20;
+const BATCH: u64 = MIB / 4;
 
 fn machine(node: NodeId, max_bytes: Option<u64>, max_publish_rate: Option<u64>) -> QuotaMachine {
     let mut machine = QuotaMachine::new(node);
@@ -102,9 +105,18 @@ fn a_shard_counts_once_during_an_election_and_transient_queues_leave_with_their_
     assert_eq!((machine.used_bytes(), machine.blocking_limit()), (60, None));
 }
 
+/// Sends batches until the node stops admitting them, and returns their size.
+fn flood(machine: &mut QuotaMachine) -> u64 {
+    let (ticket, mut sent) = (machine.reserve(START, 1), 0);
+    while machine.blocking_limit().is_none() && machine.delay(START, ticket).is_none() {
+        machine.record_sent(BATCH);
+        sent += BATCH;
+    }
+    sent
+}
+
 #[test]
-fn floods_exceed_max_bytes_by_at_most_a_mebibyte_and_a_batch_per_node() {
-    const BATCH: u64 = MIB / 4;
+fn steady_floods_exceed_max_bytes_by_at_most_a_mebibyte_and_a_batch_per_node() {
     for limit in [1, MIB, 10 * MIB, 1000 * MIB] {
         let mut machines = NODES.map(|node| machine(node, Some(limit), None));
         // The reports are two rounds old.
@@ -112,15 +124,81 @@ fn floods_exceed_max_bytes_by_at_most_a_mebibyte_and_a_batch_per_node() {
         for round in 0..100 {
             let mut total = totals[round + 2];
             for machine in &mut machines {
-                machine.end_round(START, &NODES, &[stored(0, Some(1), totals[round])]);
-                let ticket = machine.reserve(START, 1);
-                while machine.blocking_limit().is_none() && machine.delay(START, ticket).is_none() {
-                    machine.record_sent(BATCH);
-                    total += BATCH;
-                }
+                machine.end_round(START, &NODES, &[0, 1, 2].map(|node| stored(node, Some(1), totals[round])));
+                total += flood(machine);
             }
             totals.push(total);
         }
         assert!((limit..=limit + 3 * (MIB + BATCH)).contains(totals.last().unwrap()), "{limit}: {totals:?}");
     }
+}
+
+/// A step of one node. Each node hosts one shard.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// Publishes as much as possible. Delayed publishes stay in the session buffers.
+    Flood,
+    /// The buffered publishes reach this node's shard.
+    Store(usize),
+    /// Asks all nodes to measure their shards. Delayed reports miss the round.
+    Poll,
+    /// Ends the round with the reports that it has.
+    EndRound,
+}
+
+fn any_step() -> impl Strategy<Value = Step> {
+    prop_oneof![Just(Step::Flood), (0..3_usize).prop_map(Step::Store), Just(Step::Poll), Just(Step::EndRound)]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(69), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn each_node_exceeds_max_bytes_by_at_most_its_share_and_its_buffers_whatever_the_timing(
+        limit in prop_oneof![1..100 * MIB, 1000 * MIB..2000 * MIB],
+        (delayed_publishes, delayed_polls) in (0..4_u8, 0..=8_u8),
+        steps in proptest::collection::vec((0..3_usize, any_step(), 0..8_u8), 0..300),
+    ) {
+        let mut machines = NODES.map(|node| machine(node, Some(limit), None));
+        let mut reports: [Vec<_>; 3] = Default::default();
+        let (mut buffered, mut shards, mut buffered_at_limit) = ([0_u64; 3], [0_u64; 3], None::<u64>);
+        for (node, step, eighth) in steps {
+            let free = limit.saturating_sub(shards.iter().sum());
+            match step {
+                Step::Flood if eighth < delayed_publishes => buffered[node] += flood(&mut machines[node]),
+                Step::Flood => {
+                    let sent = flood(&mut machines[node]);
+                    if sent >= free {
+                        buffered_at_limit.get_or_insert(buffered.iter().sum());
+                    }
+                    shards[node] += sent;
+                }
+                Step::Store(shard) => {
+                    if buffered[node] >= free {
+                        buffered_at_limit.get_or_insert(buffered.iter().sum::<u64>() - free);
+                    }
+                    shards[shard] += std::mem::take(&mut buffered[node]);
+                }
+                Step::Poll if eighth < delayed_polls => {}
+                Step::Poll => reports[node] = (0..3).map(|at| stored(at, Some(at as u32), shards[at])).collect(),
+                Step::EndRound => machines[node].end_round(START, &NODES, &std::mem::take(&mut reports[node])),
+            }
+        }
+        let share = (limit / 3).clamp(MIB, 256 * MIB);
+        let bound = limit + 3 * (share + BATCH) + buffered_at_limit.unwrap_or(0);
+        prop_assert!(shards.iter().sum::<u64>() <= bound, "{:?} exceed {}", shards, bound);
+    }
+}
+
+#[test]
+fn a_node_admits_its_share_only_once_while_another_does_not_report() {
+    let mut machine = machine(NODES[0], Some(3000 * MIB), None);
+    let reports = [0, 1, 2].map(|node| stored(node, None, 0));
+    assert_eq!(flood(&mut machine), MIB, "nothing is measured yet");
+    machine.end_round(START, &NODES, &reports);
+    assert_eq!(flood(&mut machine), 255 * MIB);
+    (0..10).for_each(|_| machine.end_round(START, &NODES, &reports[..2]));
+    assert_eq!(flood(&mut machine), 0);
+    (0..3).for_each(|_| machine.end_round(START, &NODES[..2], &reports[..2]));
+    assert_eq!(flood(&mut machine), 256 * MIB, "an unreachable node is not awaited");
 }
