@@ -1,5 +1,6 @@
 """A copy of a running cluster becomes another one, with other names, and nothing is missing in it."""
 
+import itertools
 import json
 import subprocess
 import threading
@@ -7,6 +8,7 @@ import threading
 import pytest
 from kit import amqp
 from kit import cluster as clusters
+from kit.releases import release_binary
 from kit.wait import eventually
 from test_members import wait_settled
 
@@ -92,6 +94,25 @@ def test_a_cluster_is_copied_while_it_serves_and_lives_again_under_other_names(b
         moving = everything_in(other.nodes[1], "from", "to")
         assert set(moving) == set(bodies), f"{len(set(bodies) - set(moving))} are missing"
         assert len(moving) - len(bodies) <= 1, "only the message between two steps is in both"
+
+
+def test_only_a_backup_with_packed_entries_has_format_2(binary, single, tmp_path):
+    def format_of(name):
+        assert single.nodes[0].ask("backup", str(tmp_path / name))[0] == 0
+        return json.loads((tmp_path / name / "backup.json").read_text())["format"]
+
+    client = connect(single.nodes[0])
+    client.declare(1, "queue", durable=True)
+    assert format_of("empty") == 1
+    client.publish_confirmed(1, "", "queue", b"body")
+    # A new node enables packed entries shortly after its start.
+    names = (f"full-{number}" for number in itertools.count())
+    backup = eventually(lambda: format_of(name := next(names)) == 2 and tmp_path / name, "format 2", 10)
+    assert run(binary, "restore", backup, "--data-dir", tmp_path / "new").returncode == 0
+    if (old := release_binary("b1f76911")).is_file():
+        assert (
+            "written by a newer release" in run(old, "restore", backup, "--data-dir", tmp_path / "old").stderr
+        )
 
 
 def test_a_damaged_or_unfinished_backup_is_refused_and_a_used_directory_too(binary, single, tmp_path):

@@ -41,8 +41,8 @@ pub use limits::alarms::AlarmSet;
 pub use node::is_rebuild_request;
 pub use node::resource_watch::wait_for_disk_space;
 pub use node::{
-    Admission, Checkpoints, IdentityError, Node, SimulatedWorld, StartError, renewal, restore,
-    restore_from_nodes,
+    Admission, Checkpoints, IdentityError, Node, SimulatedWorld, StartError, has_packed_entries, renewal,
+    restore, restore_from_nodes,
 };
 pub use operator::topology::Topology;
 pub use operator::{BacklogQueue, LinkedQueue, Put, admin};

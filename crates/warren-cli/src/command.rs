@@ -84,8 +84,8 @@ enum Operator {
 }
 
 impl Command {
-    /// Runs the command, and prints its result or its error. Only `restore` calls `create_store`.
-    pub fn run(self, create_store: operator::CreateStore) -> ExitCode {
+    /// Runs the command, and prints its result or its error. Only `backup` and `restore` use `store`.
+    pub fn run(self, store: operator::StoreFunctions) -> ExitCode {
         // The errors of a migration may be about the old broker, which the connection options do not apply to.
         let shows_hints = !matches!(self.0, Operator::Migrate(_));
         let result = match self.0 {
@@ -115,8 +115,8 @@ impl Command {
             Operator::Move(arguments) => operator::move_messages(&arguments),
             Operator::Migrate(command) => operator::migrate(&command),
             Operator::Check(arguments) => operator::check(&arguments),
-            Operator::Backup(arguments) => operator::backup(&arguments),
-            Operator::Restore(arguments) => operator::restore(&arguments, create_store),
+            Operator::Backup(arguments) => operator::backup(&arguments, store),
+            Operator::Restore(arguments) => operator::restore(&arguments, store),
             Operator::Release(connection) => operator::release(&connection),
             Operator::Standby(command) => operator::standby(&command),
         };

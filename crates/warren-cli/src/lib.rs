@@ -13,5 +13,5 @@ mod rabbit;
 pub use command::Command;
 pub use escape::{EscapingWriter, escaped, json as escaped_json};
 pub use operator::standby::syntax as standby_syntax;
-pub use operator::{AmqpOptions, CreateStore, Failure, parse_field, print_stdout};
+pub use operator::{AmqpOptions, Failure, StoreFunctions, parse_field, print_stdout};
 pub use rabbit::{Tool, run as run_rabbitmq_tool};

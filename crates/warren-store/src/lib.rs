@@ -31,7 +31,7 @@ pub use replica::export::{Export, ExportBase};
 pub use replica::salvage::shard::SalvagedShard;
 pub use replica::salvage::store::StoppedStore;
 pub use replica::segment_store::HeldRange;
-pub use replica::snapshot::{LostMessages, SnapshotMeta, SnapshotReader, SnapshotWriter};
+pub use replica::snapshot::{LostMessages, SnapshotMeta, SnapshotReader, SnapshotWriter, has_packed_entries};
 pub use replica::streams::{StreamBounds, StreamWatch};
 pub use segments::LocatedChunk;
 pub use store::large_blob::BlobWriter;

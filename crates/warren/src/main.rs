@@ -104,9 +104,10 @@ fn main() -> ExitCode {
     }
     match Cli::parse_from(rewrite_rabbitmq_server(std::env::args_os())).command {
         Command::Server(arguments) => server::run(&arguments),
-        Command::Operator(command) => command.run(warren_cli::CreateStore {
+        Command::Operator(command) => command.run(warren_cli::StoreFunctions {
             from_backup: warren_broker::restore,
             from_nodes: warren_broker::restore_from_nodes,
+            has_packed_entries: warren_broker::has_packed_entries,
         }),
         Command::Pipe(command) => command.run(),
         Command::Bench(arguments) => warren_bench::bench(arguments),

@@ -38,7 +38,7 @@ pub use self::identity::IdentityError;
 use self::opening::Identity;
 use self::peer_service::RemoteSessions;
 use self::renewal::Renewable;
-pub use self::restore::{restore, restore_from_nodes};
+pub use self::restore::{has_packed_entries, restore, restore_from_nodes};
 pub use self::store_rebuild::is_rebuild_request;
 use crate::clock;
 use crate::cluster::{Cluster, stall_detector};

@@ -49,6 +49,15 @@ pub fn restore_from_nodes(
     survivors::restore(directory, sources, is_held).map_err(|error| error.to_string())
 }
 
+/// Returns whether a shard's backup file has a packed entry, which releases before log format 10 cannot restore.
+///
+/// # Errors
+/// Returns an error message if the file cannot be read.
+pub fn has_packed_entries(path: &Path) -> Result<bool, String> {
+    let file = File::open(path).map_err(|error| error.to_string())?;
+    warren_store::has_packed_entries(Parts(BufReader::new(file))).map_err(|error| error.to_string())
+}
+
 fn restore_backup(
     directory: &Path,
     shards: &[(ShardId, PathBuf)],

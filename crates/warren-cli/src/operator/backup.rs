@@ -22,13 +22,15 @@ use warren_catalogue::Catalogue;
 use warren_types::ShardId;
 
 use super::api::{Api, Failure, decode};
-use super::{Connection, print_stdout};
+use super::{Connection, StoreFunctions, print_stdout};
 use crate::escape::escaped;
 
 pub(super) const MANIFEST: &str = "backup.json";
 const CATALOGUE: &str = "catalogue";
-/// The version of the directory layout. Every release reads all earlier versions.
-const FORMAT: u32 = 1;
+/// A backup has the lowest format that describes its content. Every release reads all earlier formats.
+const FIRST_FORMAT: u32 = 1;
+/// The format of a backup in which a shard has a packed entry.
+const PACKED_FORMAT: u32 = 2;
 
 /// The command line of `warren backup`.
 #[derive(Debug, Args)]
@@ -109,7 +111,7 @@ fn download_part(api: &Api, path: &str) -> Result<Vec<u8>, Failure> {
 }
 
 /// Runs `warren backup`. After a failure the directory has no manifest, so it cannot be restored by mistake.
-pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
+pub(crate) fn backup(arguments: &BackupArguments, store: StoreFunctions) -> Result<(), Failure> {
     let directory = &arguments.directory;
     if arguments.verify {
         let VerifiedBackup { cluster_name, taken_unix_s, queues, shards, .. } = verify_backup(directory)?;
@@ -127,7 +129,7 @@ pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
     prepare_directory(directory)?;
     let backup: Backup = api.post("/api/warren/backups", &json!({}))?;
     let path = format!("/api/warren/backups/{}", backup.id);
-    let downloaded = download(&api, &path, &backup, directory);
+    let downloaded = download(&api, &path, &backup, directory, store);
     // End the backup even after a failure, because nodes retain deleted messages while it is open.
     let ended = api.delete(&path);
     let bytes = downloaded?;
@@ -158,8 +160,14 @@ pub(super) fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Writes the shards, the catalogue and the manifest. Returns the size of the data in bytes.
-fn download(api: &Api, path: &str, backup: &Backup, directory: &Path) -> Result<u64, Failure> {
-    let mut files = Vec::new();
+fn download(
+    api: &Api,
+    path: &str,
+    backup: &Backup,
+    directory: &Path,
+    store: StoreFunctions,
+) -> Result<u64, Failure> {
+    let (mut files, mut is_packed) = (Vec::new(), false);
     for (index, shard) in backup.shards.iter().enumerate() {
         let name = format!("shard-{shard}");
         let file_path = directory.join(&name);
@@ -173,6 +181,10 @@ fn download(api: &Api, path: &str, backup: &Backup, directory: &Path) -> Result<
             file.add(&length).and_then(|()| file.add(&part)).map_err(io_error(&file_path))?;
         }
         files.push(file.finish(&name, Some(*shard)).map_err(io_error(&file_path))?);
+        is_packed = is_packed
+            || (store.has_packed_entries)(&file_path)
+                .map_err(io::Error::other)
+                .map_err(io_error(&file_path))?;
         eprintln!("downloaded shard {} of {}", index + 1, backup.shards.len());
     }
     let file_path = directory.join(CATALOGUE);
@@ -181,7 +193,7 @@ fn download(api: &Api, path: &str, backup: &Backup, directory: &Path) -> Result<
     files.push(file.finish(CATALOGUE, None).map_err(io_error(&file_path))?);
     let bytes = files.iter().map(|file| file.bytes).sum();
     let manifest = Manifest {
-        format: FORMAT,
+        format: if is_packed { PACKED_FORMAT } else { FIRST_FORMAT },
         warren: env!("CARGO_PKG_VERSION").to_owned(),
         cluster_name: backup.cluster_name.clone(),
         taken_unix_s: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs()),
@@ -232,7 +244,7 @@ fn read_manifest(backup: &Path) -> Result<Manifest, Failure> {
     };
     let bytes = fs::read(&path).map_err(|error| invalid(&error))?;
     let manifest: Manifest = serde_json::from_slice(&bytes).map_err(|error| invalid(&error))?;
-    if manifest.format != FORMAT {
+    if !(FIRST_FORMAT..=PACKED_FORMAT).contains(&manifest.format) {
         let (backup, version) = (backup.display(), manifest.warren);
         return Err(Failure::Failed(format!("{backup} was written by a newer release, Warren {version}")));
     }

@@ -55,7 +55,7 @@ pub(crate) use self::messages::{BrowseArguments, MoveArguments, browse, move_mes
 pub(crate) use self::migrate::{Migrate, migrate};
 pub(crate) use self::nodes::{NodeOperation, NodesArguments, nodes};
 pub(crate) use self::queues::{QueuesArguments, queues};
-pub use self::restore::CreateStore;
+pub use self::restore::StoreFunctions;
 pub(crate) use self::restore::{RestoreArguments, restore};
 pub(crate) use self::scheduled::{Scheduled, scheduled};
 pub(crate) use self::settings::{

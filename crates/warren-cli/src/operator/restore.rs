@@ -17,13 +17,15 @@ use crate::escape::escaped;
 type Created = Result<Vec<String>, String>;
 type ShardFiles = [(ShardId, PathBuf)];
 
-/// The functions that create a store in a data directory. The binary supplies them. The last argument is `--hold`.
+/// The functions that know the store's formats. The binary supplies them.
 #[derive(Clone, Copy, Debug)]
-pub struct CreateStore {
-    /// Creates it from the shards' files and the catalogue of a backup.
+pub struct StoreFunctions {
+    /// Creates a store from the shards' files and the catalogue of a backup. The last argument is `--hold`.
     pub from_backup: fn(&Path, &ShardFiles, &[u8], bool) -> Created,
-    /// Creates it from the data directories of stopped nodes.
+    /// Creates a store from the data directories of stopped nodes.
     pub from_nodes: fn(&Path, &[PathBuf], bool) -> Created,
+    /// Returns whether a shard's backup file has a packed entry.
+    pub has_packed_entries: fn(&Path) -> Result<bool, String>,
 }
 
 /// The command line of `warren restore`.
@@ -44,7 +46,7 @@ pub(crate) struct RestoreArguments {
 }
 
 /// Runs `warren restore`. A failed restore removes the files that it has written.
-pub(crate) fn restore(arguments: &RestoreArguments, create_store: CreateStore) -> Result<(), Failure> {
+pub(crate) fn restore(arguments: &RestoreArguments, store: StoreFunctions) -> Result<(), Failure> {
     let configured = || warren_config::configured_data_dir(&warren_config::variables());
     let data_dir = &arguments.data_dir.clone().or_else(configured).ok_or_else(|| {
         Failure::Usage("no data directory is configured: pass --data-dir or set WARREN_DATA_DIR".to_owned())
@@ -55,14 +57,10 @@ pub(crate) fn restore(arguments: &RestoreArguments, create_store: CreateStore) -
     let (created, cluster) = match backup_among(&arguments.sources)? {
         Some(backup) => {
             let backup = verify_backup(backup)?;
-            let created =
-                (create_store.from_backup)(data_dir, &backup.shards, &backup.catalogue, arguments.hold);
+            let created = (store.from_backup)(data_dir, &backup.shards, &backup.catalogue, arguments.hold);
             (created, format!("cluster {}", escaped(&backup.cluster_name)))
         }
-        None => (
-            (create_store.from_nodes)(data_dir, &arguments.sources, arguments.hold),
-            "the cluster".to_owned(),
-        ),
+        None => ((store.from_nodes)(data_dir, &arguments.sources, arguments.hold), "the cluster".to_owned()),
     };
     let lines = created.map_err(|reason| Failure::Failed(format!("failed to restore: {reason}")))?;
     // The lines contain names that clients chose.

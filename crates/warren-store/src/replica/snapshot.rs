@@ -33,6 +33,7 @@ use crate::shard::{Change, ShardState, UnmovedEntry};
 use crate::{Failure, StoreError, simulated};
 
 pub(super) use self::chunks::StopReason;
+pub use self::chunks::has_packed_entries;
 pub use self::install::SnapshotWriter;
 pub use self::salvaged::LostMessages;
 

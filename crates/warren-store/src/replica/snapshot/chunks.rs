@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::mpsc::SyncSender;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::StoreError;
 use crate::db::checksum;
@@ -120,6 +120,29 @@ impl ChunkWriter {
         };
         out.send(Ok(chunk.freeze())).map_err(|_| StopReason::Dropped)
     }
+}
+
+/// Returns whether a snapshot has a packed entry, which releases before log format 10 cannot install. It does not
+/// validate the chunks.
+///
+/// # Errors
+/// Returns the first error among the chunks that it reads.
+pub fn has_packed_entries<E>(chunks: impl Iterator<Item = Result<Bytes, E>>) -> Result<bool, E> {
+    let (mut buffer, mut unread) = (BytesMut::new(), 0);
+    for chunk in chunks {
+        buffer.extend_from_slice(chunk?.get(CHUNK_HEADER_BYTES..).unwrap_or_default());
+        loop {
+            let skipped = buffer.len().min(unread);
+            buffer.advance(skipped);
+            unread -= skipped;
+            match buffer.split_first_chunk::<4>() {
+                Some((_, [PACKED, ..])) => return Ok(true),
+                Some((length, [_, ..])) => unread = (u32::from_le_bytes(*length) as usize).saturating_add(4),
+                Some((_, [])) | None => break,
+            }
+        }
+    }
+    Ok(false)
 }
 
 pub(super) fn chunk_checksum(number: u32, payload: &[u8]) -> u32 {

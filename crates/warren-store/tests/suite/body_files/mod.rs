@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use warren_store::{SalvagedShard, StoppedStore};
+use warren_store::{SalvagedShard, StoppedStore, has_packed_entries};
 use warren_types::{Position, QueueId};
 
 use self::node::{FILE_BYTES, Node, SHARDS, check, install, open};
@@ -157,6 +157,20 @@ fn older_releases_can_open_the_store_until_body_files_are_enabled() {
     let upgraded = fill(held);
     assert!(upgraded.stored() > 0 && !upgraded.files().is_empty());
     upgraded.check();
+}
+
+#[test]
+fn packed_entries_are_found_wherever_the_chunks_of_a_snapshot_end() {
+    let mut node = Node::new();
+    node.store.enable_body_files(false);
+    node.publish(SHARDS[0], &[(&[Q1], 1_500_000)]);
+    node.checkpoint(0);
+    node.publish(SHARDS[0], &[(&[Q1], 10)]);
+    for is_enabled in [false, true] {
+        node.store.enable_body_files(is_enabled);
+        let chunks = node.replica(SHARDS[0]).snapshot().unwrap();
+        assert_eq!(has_packed_entries(chunks), Ok(is_enabled));
+    }
 }
 
 #[test]
