@@ -188,6 +188,15 @@ def test_a_commit_reaches_a_queue_that_was_declared_again(client, replaceable):
     assert client.get_all(2, target.queue) == [b"1", b"2"]
 
 
+def test_a_large_commit_reaches_a_queue_that_was_declared_again(client, replaceable):
+    target, bodies = replaceable(), [b"%d" % number for number in range(200)]
+    for body in bodies:
+        client.publish(1, target.exchange, "k", body)
+    target.replace()
+    client.call(1, "tx.commit")
+    assert client.get_all(2, target.queue) == bodies
+
+
 def test_a_rerouted_message_keeps_its_delay(client, replaceable):
     target = replaceable(type="x-delayed-message", arguments={"x-delayed-type": "direct"})
     client.publish(1, target.exchange, "k", b"later", headers={"x-delay": 300})

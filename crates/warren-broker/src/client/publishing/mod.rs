@@ -4,5 +4,6 @@ pub(crate) mod confirms;
 pub(super) mod inspect;
 pub(super) mod publish;
 pub(crate) mod publisher;
+mod reroute;
 pub(crate) mod router;
 pub(super) mod transactions;

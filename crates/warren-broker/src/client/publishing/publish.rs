@@ -8,11 +8,12 @@ use warren_proto::operate::Traffic;
 use warren_types::connection::Event;
 use warren_types::request::{Publish, ReturnReason, Settlement};
 use warren_types::{
-    AmqpError, ChannelNumber, DeliveryRef, PublishToken, QueueHost, QueueId, ReplyCode, SessionPublish,
+    AmqpError, ChannelNumber, DeliveryRef, PublishToken, QueueHost, ReplyCode, SessionPublish,
 };
 
 use super::confirms;
 use super::publisher::{COMMIT_FLAG, Routing, Verdict, View};
+use super::reroute::RerouteOrder;
 use super::router::Route;
 use crate::audit::Protocol;
 use crate::client::Client;
@@ -227,19 +228,17 @@ impl Client {
     }
 }
 
-/// Returns the verdict for a rerouted publish that must not take its new route. `newest_target` is from before the
-/// rerouting.
+/// Returns the verdict for a rerouted publish that must not take its new route.
 pub(super) fn check_reroute(
     route: &Result<Arc<Route>, AmqpError>,
-    number: u64,
-    newest_target: Option<QueueId>,
+    token: PublishToken,
+    order: &mut RerouteOrder,
 ) -> Option<fn(Publish) -> Verdict> {
     match route {
-        // A later publish may already be in that queue.
-        Ok(route) if route.queues().any(|queue| Some(queue) <= newest_target) => Some(Verdict::Rejected),
+        Ok(route) if !order.admits(token, &route.queues().collect::<Vec<_>>()) => Some(Verdict::Rejected),
         // The exchange existed at the time of the publish. An auto-delete exchange goes with its last queue.
         Err(error) if error.code == ReplyCode::NotFound => Some(Verdict::Unroutable),
-        Err(_) if number & COMMIT_FLAG != 0 => Some(Verdict::Rejected),
+        Err(_) if token.number & COMMIT_FLAG != 0 => Some(Verdict::Rejected),
         Ok(_) | Err(_) => None,
     }
 }

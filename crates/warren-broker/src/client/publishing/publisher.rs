@@ -15,6 +15,7 @@ use warren_types::{
 use super::confirms::Confirms;
 use super::inspect::{Inspection, check_keyed_queues, check_user, inspect, is_plain};
 use super::publish::check_reroute;
+use super::reroute::RerouteOrder;
 use super::router::{Route, Router};
 use crate::access::Gate;
 use crate::audit::Protocol;
@@ -93,6 +94,7 @@ impl From<Result<(), AmqpError>> for View {
 /// Batches and routes one connection's publishes.
 pub(crate) struct Publisher {
     router: Router,
+    reroute_order: RerouteOrder,
     batch: Vec<BatchEntry>,
     /// The length of the previous batch. Reserving it avoids reallocation, and an idle connection holds no
     /// memory.
@@ -139,6 +141,7 @@ impl Publisher {
         );
         Self {
             router,
+            reroute_order: RerouteOrder::default(),
             batch: Vec::new(),
             previous_len: 0,
             bytes: 0,
@@ -230,6 +233,10 @@ impl Publisher {
         caller: &Caller,
         publish: &mut Publish,
     ) -> Result<Arc<Route>, AmqpError> {
+        self.resolve(caller, publish).inspect(|route| self.reroute_order.on_routed(route.queues()))
+    }
+
+    fn resolve(&mut self, caller: &Caller, publish: &mut Publish) -> Result<Arc<Route>, AmqpError> {
         if publish.message.format.is_for_streams() {
             return self.router.resolve_stream(&publish.message.routing_key);
         }
@@ -365,7 +372,6 @@ impl Publisher {
         let mut closed = std::mem::take(&mut self.closed);
         let mut entries = std::mem::take(&mut self.batch).into_iter();
         (self.previous_len, self.bytes) = (entries.len(), 0);
-        let newest_target = self.router.newest_target;
         while let Some(next) = entries.next() {
             let (mut publish, is_rerouted) = match next {
                 BatchEntry::Publish(publish) => (publish, false),
@@ -387,7 +393,11 @@ impl Publisher {
             }
             // Routing modifies the properties. Keep the originals in case routing has to be retried.
             let properties = (!is_plain(&publish.message)).then(|| publish.message.properties.clone());
-            let mut route = self.route_one(caller, &mut publish);
+            let mut route = if is_rerouted {
+                self.resolve(caller, &mut publish)
+            } else {
+                self.route_one(caller, &mut publish)
+            };
             let is_undecided = route.is_err() && self.router.gate.is_undecided();
             if is_undecided || is_miss(&route) {
                 match if is_undecided { &View::MaybeStale } else { view } {
@@ -415,7 +425,7 @@ impl Publisher {
                     View::Unknown(error) => route = Err(error.clone()),
                 }
             }
-            if is_rerouted && let Some(verdict) = check_reroute(&route, number, newest_target) {
+            if is_rerouted && let Some(verdict) = check_reroute(&route, token, &mut self.reroute_order) {
                 verdicts.push(verdict(publish));
                 continue;
             }

@@ -92,8 +92,6 @@ pub(crate) struct Router {
     /// Cached routes for the chunks of stream clients, keyed by the stream's name.
     stream_routes: HashMap<ShortStr, CachedRoute>,
     allowed: HashMap<Bytes, ()>,
-    /// The highest queue ID in any route so far. IDs only increase, so no publish has gone to a newer queue.
-    pub(crate) newest_target: Option<QueueId>,
     /// Returns whether a host's queues run on this node.
     is_local: Box<dyn Fn(QueueHost) -> bool + Send + Sync>,
 }
@@ -116,7 +114,6 @@ impl Router {
             dotted_topic_routes: HashMap::new(),
             stream_routes: HashMap::new(),
             allowed: HashMap::new(),
-            newest_target: None,
             is_local: Box::new(is_local),
         }
     }
@@ -156,11 +153,6 @@ impl Router {
 
     fn if_current(&self, (route, stamp): &CachedRoute) -> Option<Arc<Route>> {
         self.catalogue.route_versions().is_current(*stamp).then(|| Arc::clone(route))
-    }
-
-    fn record(&mut self, route: Route) -> Arc<Route> {
-        self.newest_target = self.newest_target.max(route.queues().max());
-        Arc::new(route)
     }
 
     /// Returns the stamp for the route `set`. The catalogue must have been locked since the route was computed.
@@ -229,7 +221,7 @@ impl Router {
                 }
             }
         }
-        let route = self.record(route);
+        let route = Arc::new(route);
         if !set.is_message_dependent() && extra.is_empty() {
             let pair = (message.exchange.detached(), message.routing_key.detached());
             let cached = (Arc::clone(&route), self.stamp(exchange, &key, &set));
@@ -259,8 +251,7 @@ impl Router {
         let route =
             Route { targets: vec![(spec.host, vec![spec.id])], immediate_count: 1, ..Route::default() };
         let stamp = self.catalogue.route_versions().stamp(RouteDependency::Queue(&self.vhost, &spec.name));
-        drop(catalogue);
-        let route = self.record(route);
+        let route = Arc::new(route);
         insert_bounded(&mut self.stream_routes, name.detached(), (Arc::clone(&route), stamp));
         Ok(route)
     }
@@ -314,7 +305,7 @@ impl Router {
                 }
             }
         }
-        let route = self.record(route);
+        let route = Arc::new(route);
         // A route that depends on more than the key is not cached.
         if self.cached(message).is_some() {
             // The route merges two lookups, which may depend on different exchanges.
