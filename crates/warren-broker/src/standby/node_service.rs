@@ -121,8 +121,9 @@ fn digests(standby: &StandbyNode, id: u64) -> Result<Digests, String> {
 /// Only a leader with a valid lease is sure to have every committed entry, and to have been checked by its peers.
 async fn probe(standby: &StandbyNode, request: Probe) -> Result<Probed, String> {
     let (logs, group) = (standby.broker.raft().standby(), GroupId(request.group));
-    // Any node can check its own mark, but only the leader's log is authoritative.
-    if request.index > 0 && logs.led_groups().iter().all(|(led, _)| *led != group) {
+    // Any node can check its own mark, once it follows a leader. Its peers would then have noticed a revert.
+    let is_checked = || standby.broker.raft().groups_status().iter().any(|status| status.missing.is_some());
+    if logs.led_groups().iter().all(|(led, _)| *led != group) && (request.index > 0 || !is_checked()) {
         return Err(format!("group {group} has no leader"));
     }
     let log = logs.probe(group, LogIndex(request.index)).await?;

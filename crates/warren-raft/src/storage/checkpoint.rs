@@ -230,8 +230,14 @@ fn purge_target(shared: &Shared, group: &Group, surplus: LogIndex, reason: Reaso
 /// The index up to which no follower needs the log.
 fn unneeded_by_followers(shared: &Shared, group: &Group, reason: Reason) -> LogIndex {
     let keep = shared.options.keep_log_bytes;
-    let target = before_kept(group.log.index_before_last(keep), group.log.last_index());
-    let table = shared.peers.table();
+    let (before_bytes, table) = (group.log.index_before_last(keep), shared.peers.table());
+    // A follower may have become the leader by the time an absent node returns.
+    let awaits_peer = table.values().any(|peer| !peer.is_connected() && peer.since.elapsed() < ABSENCE_GRACE);
+    let target = if awaits_peer {
+        before_bytes.unwrap_or_default()
+    } else {
+        before_kept(before_bytes, group.log.last_index())
+    };
     let needed = status::of(group).replicas.into_iter().filter_map(|replica| {
         let peer = table.get(&replica.node)?;
         let limit = if peer.is_connected() {
