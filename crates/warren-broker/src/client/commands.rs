@@ -43,8 +43,8 @@ pub(super) enum Completion {
     Decided(Box<(RemoteDecisions, Completion)>),
     /// The wait for a memory permit has ended. Holds `None` if the node is stopping.
     MemoryPermit(Option<MemoryPermit>),
-    /// The connection has its turn to route the current batch of publishes.
-    Admitted(Box<Share>),
+    /// The connection has its turn to publish, and continues with the second field.
+    Admitted(Box<(Share, Completion)>),
     /// All publishes are stored.
     Stored,
     /// An operation that produces no result has completed.
@@ -92,7 +92,8 @@ impl Client {
             Command::Publish(_) => !self.scheduler.backlog.is_empty() || !self.admits_publish(events),
             // A throttled publish may wait for long, and an ack that overtook it could leave it as the only copy.
             Command::Settle { .. } if self.protocol == Protocol::Stomp => {
-                self.quota.get().is_some() && !self.scheduler.backlog.is_empty()
+                let may_await_turn = self.scheduler.backlog_bytes > 0 && !self.is_blocked();
+                may_await_turn || (self.quota.get().is_some() && !self.scheduler.backlog.is_empty())
             }
             command if is_ordered(command) => !self.scheduler.backlog.is_empty() || !self.flush(events),
             _ => false,
@@ -227,6 +228,10 @@ impl Client {
                         self.scheduler.retry = Some(Box::new(command));
                         self.suspend(admitted.map(|()| Completion::Retry(View::MaybeStale)));
                     }
+                    None if self.commit_awaits_turn(&command) => {
+                        self.scheduler.retry = Some(Box::new(command));
+                        self.suspend_until_admitted(Completion::Retry);
+                    }
                     None => self.run_with_view(command, View::MaybeStale, events),
                 }
             }
@@ -329,9 +334,10 @@ impl Client {
             Completion::Login(attempt) => events.push(self.on_login(*attempt)),
             Completion::Vhost(result) => events.push(Event::VhostOpened(self.on_vhost_opened(result))),
             Completion::Route(view) => self.route_batch(&view, events),
-            Completion::Admitted(share) => {
-                self.share = *share;
-                self.route_batch(&View::MaybeStale, events);
+            Completion::Admitted(admitted) => {
+                let (share, then) = *admitted;
+                self.share = share;
+                self.on_completion(then, events);
             }
             Completion::Retry(view) => {
                 if let Some(command) = self.scheduler.retry.take() {

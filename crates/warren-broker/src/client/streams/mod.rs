@@ -137,7 +137,10 @@ impl StreamClient {
                 self.client.is_blocked() && self.client.outbox.is_empty() && !self.is_sequence_query;
             let is_sent = (is_routed || may_overtake) && self.held_offsets.is_empty();
             let is_held_back = !self.client.outbox.is_empty() && self.client.is_blocked();
-            if self.client.outbox.is_empty() && self.held_offsets.is_empty() {
+            if (is_routed || self.client.is_blocked())
+                && self.client.outbox.is_empty()
+                && self.held_offsets.is_empty()
+            {
                 self.subscriptions.hand_over();
             }
             // The response to a delete must precede the update that the deletion causes.

@@ -15,15 +15,14 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use tracing::debug;
 use warren_rpc::LightPublishers;
 use warren_store::simulation;
 
 use self::light::RateMeter;
+pub(crate) use self::window::TURN_BYTES;
 use self::window::{LeaseId, Window};
 
-/// The size of the messages in a full turn. A smaller turn costs much more CPU per message, and a larger one delays the
-/// other publishers for longer.
-pub(crate) const TURN_BYTES: usize = 1000 << 10;
 /// The work for an empty message in one queue, expressed in bytes.
 const MESSAGE_COST_BYTES: usize = 256;
 /// How far a connection may be ahead of its share without taking a turn.
@@ -56,9 +55,34 @@ pub(crate) struct Admission {
 #[derive(Default)]
 struct State {
     window: Window,
-    waiting: VecDeque<oneshot::Sender<Turn>>,
+    waiting: Waiting,
     /// Whether a task watches for overdue leases.
     has_timer: bool,
+}
+
+/// The connections that wait for a turn. Those within their share go first, but only every other time, because new
+/// connections are always within it.
+#[derive(Default)]
+struct Waiting {
+    within_share: VecDeque<oneshot::Sender<Turn>>,
+    ahead: VecDeque<oneshot::Sender<Turn>>,
+    was_last_within_share: bool,
+}
+
+impl Waiting {
+    fn len(&self) -> usize {
+        self.within_share.len() + self.ahead.len()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    fn pop(&mut self) -> Option<oneshot::Sender<Turn>> {
+        self.was_last_within_share =
+            self.ahead.is_empty() || !(self.was_last_within_share || self.within_share.is_empty());
+        if self.was_last_within_share { self.within_share.pop_front() } else { self.ahead.pop_front() }
+    }
 }
 
 impl Admission {
@@ -78,7 +102,7 @@ impl Admission {
         }
         let (now, mut turns) = (self.start.elapsed(), Vec::new());
         while state.window.has_room(now, TURN_BYTES)
-            && let Some(connection) = state.waiting.pop_front()
+            && let Some(connection) = state.waiting.pop()
         {
             if !connection.is_closed() {
                 turns.push((connection, self.start_turn(&mut state, now, TURN_BYTES)));
@@ -210,12 +234,13 @@ impl Share {
             }
             return Stage::Admitted(Some(admission.start_turn(&mut state, now, cost)));
         }
+        debug!(cost, others = state.waiting.len(), "waiting for a turn to publish");
         let (sender, turn) = oneshot::channel();
         let verdict = if state.waiting.len() < FILLING_MAX { Verdict::Fill } else { Verdict::Wait };
         if ahead <= FREE_BYTES {
-            state.waiting.push_front(sender);
+            state.waiting.within_share.push_back(sender);
         } else {
-            state.waiting.push_back(sender);
+            state.waiting.ahead.push_back(sender);
         }
         if !std::mem::replace(&mut state.has_timer, true) {
             tokio::spawn(Arc::clone(admission).expire_leases());

@@ -72,6 +72,27 @@ async fn a_batch_that_is_never_confirmed_and_a_closed_connection_block_no_other(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_steady_supply_of_new_connections_starves_neither_them_nor_a_flood() {
+    let admission = with_light_publisher();
+    let mut shares = vec![Share::default()];
+    let mut in_flight = flood(&mut shares[0], &admission);
+    let mut served = Vec::new();
+    for _ in 0..4 {
+        for _ in 0..2 {
+            let mut fresh = Share::default();
+            assert_eq!(fresh.ask(&admission, TURN_BYTES), Verdict::Fill);
+            shares.push(fresh);
+        }
+        admission.state.lock().window = Window::default();
+        drop(in_flight);
+        let number = shares.iter_mut().position(has_turn).unwrap();
+        in_flight = shares[number].take_turn().unwrap().send(TURN_BYTES);
+        served.push(number);
+    }
+    assert_eq!(served, [1, 0, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_the_first_waiting_connections_fill_their_batches() {
     let admission = with_light_publisher();
     let mut floods: Vec<Share> = (0..2 * FILLING_MAX).map(|_| Share::default()).collect();

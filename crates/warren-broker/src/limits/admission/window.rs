@@ -6,6 +6,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+/// The size of the messages in a full turn. A smaller turn costs much more CPU per message, and a larger one delays the
+/// other publishers for longer.
+pub(crate) const TURN_BYTES: usize = 1000 << 10;
 /// The smallest window. It holds one full turn, or the pipelined batches of one publisher with 1,000 small messages in
 /// flight.
 const MIN_BYTES: usize = 1536 << 10;
@@ -101,7 +104,7 @@ impl Window {
         let bytes = bytes.min(self.limit_bytes);
         if latency > self.target() {
             self.limit_bytes = (self.limit_bytes - bytes / 4).max(MIN_BYTES);
-        } else if self.used_bytes >= self.limit_bytes / 2 {
+        } else if 2 * self.used_bytes + TURN_BYTES >= self.limit_bytes {
             self.limit_bytes = (self.limit_bytes + GROWTH_BYTES * bytes / self.limit_bytes).min(MAX_BYTES);
         }
         if self.limit_bytes == MIN_BYTES {
