@@ -235,31 +235,6 @@ def test_a_node_that_has_halted_a_shard_is_rebuilt(small):
         assert contents(halted) == [b"first", b"fails to apply"]
 
 
-def test_a_corrupt_node_is_rebuilt_while_a_shard_is_halted_on_the_others(binary, tmp_path):
-    with standby.cluster(binary, tmp_path, shards=2) as cluster:
-        first, second, corrupt = cluster.nodes
-        confirmed(first, [b"kept"], queue="other")
-        # The later writes store the commit index, so that both nodes halt without a leader.
-        for body in b"fails to apply", b"first later write", b"second later write", b"third later write":
-            confirmed(first, [body])
-            eventually(
-                lambda body=body: all(body in newest_wal(node).read_bytes() for node in (first, second)),
-                "both nodes have the entry",
-            )
-        for node in cluster.nodes:
-            node.kill()
-        for node in first, second:
-            make_undecodable(newest_wal(node), b"fails to apply")
-            node.start()
-        for node in first, second:
-            problems.reported(first, "halted_shard", node.name)
-        (corrupt.data_path / "store" / "CURRENT").write_text("garbage")
-        corrupt.start()
-        corrupt.wait_ready()
-        assert contents(corrupt, "other") == [b"kept"]
-        assert (corrupt.data_path / "store.damaged").exists()
-
-
 def test_a_node_with_an_invalid_catalogue_entry_is_restored(binary, tmp_path):
     with standby.cluster(binary, tmp_path, size=1, shards=1) as cluster:
         (node,) = cluster.nodes

@@ -52,11 +52,10 @@ pub fn next_moves(
     max_concurrent: usize,
 ) -> Vec<ShardRecord> {
     let mut plan = Plan::new(node_views, shards, replication);
-    // A shard that is waiting for a lost node or a halted replica does not count as moving, so that it does not block
+    // A shard that is waiting for a lost node does not count as moving, so that it does not block
     // the others.
-    let moving = shards
-        .iter()
-        .filter(|shard| !settled(shard) && shard.replicas.iter().all(|node| plan.runs(shard.shard, *node)));
+    let moving =
+        shards.iter().filter(|shard| !settled(shard) && shard.replicas.iter().all(|node| plan.alive(*node)));
     let mut slots = max_concurrent.saturating_sub(moving.count());
     let mut changed = Vec::new();
     for shard in shards {
@@ -152,12 +151,10 @@ impl<'a> Plan<'a> {
         self.node_views.get(&node).is_some_and(|site| site.alive)
     }
 
-    fn runs(&self, shard: ShardId, node: NodeId) -> bool {
-        self.node_views.get(&node).is_some_and(|site| site.alive && !site.halted.contains(&shard))
-    }
-
     fn is_sound(&self, shard: ShardId, node: NodeId) -> bool {
-        self.runs(shard, node) && self.node_views.get(&node).is_some_and(|site| site.sound)
+        self.node_views
+            .get(&node)
+            .is_some_and(|site| site.alive && site.sound && !site.halted.contains(&shard))
     }
 
     fn duty(&self, node: NodeId) -> Duty {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use warren_raft::GroupStatus;
-use warren_types::{Condition, GroupId, NodeId};
+use warren_types::{Condition, GroupId};
 
 use super::admin::ShardInfo;
 use super::cluster;
@@ -60,8 +60,7 @@ impl Readiness {
             return Err(String::from("this node is asking the other cluster which one is the primary"));
         }
         // A rolling restart must not proceed and stop the only other replica of a group.
-        let predecessor = broker.catalogue().read().predecessor(broker.node()).map(|former| former.id);
-        if predecessor.is_some_and(|former| !remains_only_for_halted_shards(broker, former)) {
+        if broker.catalogue().read().predecessor(broker.node()).is_some() {
             return Err(String::from("this node has lost its data and is still being rebuilt"));
         }
         if !broker.raft().replica_conditions().of_running_replicas().is_sound() {
@@ -113,7 +112,7 @@ impl Readiness {
             let is_heard = |leader| broker.is_reachable(leader) && is_caught_up(shard).is_some();
             shard.leader.is_some_and(|leader| was_ready || is_heard(leader))
                 || shard.halted.contains(&me)
-                || is_halted(shard)
+                || (shard.leader.is_none() && !shard.halted.is_empty())
         };
         // A shard that was added later starts without a leader, which must not take every node out of service.
         let counted = if was_ready { self.groups_when_ready.load(Ordering::Relaxed) } else { shards.len() };
@@ -132,18 +131,4 @@ impl Readiness {
         self.was_ready.store(true, Ordering::Relaxed);
         Ok(())
     }
-}
-
-fn is_halted(shard: &ShardInfo) -> bool {
-    shard.leader.is_none() && !shard.halted.is_empty()
-}
-
-/// Whether all running groups have replaced a former member. A halted shard cannot, and the rolling upgrade that
-/// resumes it must not wait for that.
-fn remains_only_for_halted_shards(broker: &Broker, former: NodeId) -> bool {
-    let shards = cluster::shards(broker);
-    let has_replaced = |shard: &ShardInfo| shard.settled && !shard.members.contains(&former);
-    shards.iter().any(is_halted)
-        && broker.raft().groups_status().iter().all(|group| !group.members.contains(&former))
-        && shards.iter().all(|shard| shard.shard.is_none() || is_halted(shard) || has_replaced(shard))
 }

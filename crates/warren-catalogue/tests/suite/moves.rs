@@ -46,14 +46,6 @@ fn has_majority(sites: &[NodeView], replicas: &[NodeId]) -> bool {
     alive * 2 > replicas.len()
 }
 
-#[test]
-fn a_halted_shard_does_not_keep_the_others_from_moving() {
-    let mut nodes: Vec<NodeView> = (1..=4).map(|node| node_view(node, None)).collect();
-    (nodes[0].duty, nodes[1].halted) = (Duty::Leaving, vec![ShardId(1)]);
-    let moves = next_moves(&nodes, &shards(2, &[2, 3, 1]), 3, |shard| shard.shard != ShardId(1), 1);
-    assert!(moves.iter().any(|moved| moved.shard == ShardId(2) && moved.replicas.contains(&NodeId(4))));
-}
-
 fn load(shards: &[ShardRecord], node: NodeId) -> usize {
     shards.iter().filter(|shard| shard.replicas.contains(&node)).count()
 }

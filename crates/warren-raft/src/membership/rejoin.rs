@@ -80,8 +80,7 @@ async fn query_seed(
 }
 
 /// Checks that every shard has a leader and a running majority without the `former` members. Only then do
-/// the other nodes hold all committed entries, and only then can they replace a voter. A shard that has halted on
-/// such a majority needs no leader.
+/// the other nodes hold all committed entries, and only then can they replace a voter.
 ///
 /// The leaders report their actual voters. The catalogue lists the intended ones, and during a move those
 /// include nodes that have no data yet and omit nodes that do.
@@ -121,7 +120,7 @@ async fn check_shards_counting(
     Err(format!(
         "these shards have no majority without this node, which may hold the only copy of their messages: {}. \
          Keep its data directory. If other nodes are down, start them and then restart this node. If none \
-         are down or they are lost, follow \"A lost majority\" in docs/runbook.md",
+         are down or they are lost, the shards cannot be rebuilt: restore the cluster from a backup",
         at_risk.join(", ")
     ))
 }
@@ -141,28 +140,9 @@ fn can_spare(
     former: &[NodeId],
     corrupt: CorruptVoters,
 ) -> bool {
-    let conditions_of = |node| {
+    has_majority_without(voters, shared.leader_claims.leader(group), former, corrupt, |node| {
         Some(shared.conditions_of(node)?.set(Condition::HaltedShard, shared.halted_on(node).contains(&group)))
-    };
-    if voters.is_empty() {
-        let record = group.shard().and_then(|shard| shared.catalogue.read().shard(shard).cloned());
-        return record.is_some_and(|record| is_halted_without(&record.replicas, former, conditions_of));
-    }
-    has_majority_without(voters, shared.leader_claims.leader(group), former, corrupt, conditions_of)
-}
-
-/// Whether a majority of a shard has halted without the `former` members, on nodes that are otherwise sound. That
-/// majority has the committed entries, and elects a leader once it can apply them. Until then the former members cannot
-/// be removed, so their stores stay in quarantine.
-fn is_halted_without(
-    replicas: &[NodeId],
-    former: &[NodeId],
-    conditions_of: impl Fn(NodeId) -> Option<Conditions>,
-) -> bool {
-    let others =
-        replicas.iter().filter(|node| !former.contains(node)).filter_map(|node| conditions_of(*node));
-    let halted = others.filter(|own| own.has(Condition::HaltedShard) && own.of_running_replicas().is_sound());
-    halted.count() * 2 > replicas.len()
+    })
 }
 
 /// Whether a group has a running majority without the `former` members, and a sound leader to rebuild them from.
@@ -204,32 +184,17 @@ mod tests {
         nodes: [Option<&[Condition]>; 3],
         corrupt: CorruptVoters,
     ) -> bool {
+        let conditions_of = |node: NodeId| {
+            let own = nodes[usize::try_from(node.0).unwrap()]?;
+            Some(own.iter().fold(Conditions::default(), |all, one| all.set(*one, true)))
+        };
         has_majority_without(
             &(0..3).map(NodeId).collect(),
             Some(NodeId(leader)),
             &[NodeId(former)],
             corrupt,
-            |node| conditions(nodes, node),
+            conditions_of,
         )
-    }
-
-    fn conditions(nodes: [Option<&[Condition]>; 3], node: NodeId) -> Option<Conditions> {
-        let own = nodes[usize::try_from(node.0).unwrap()]?;
-        Some(own.iter().fold(Conditions::default(), |all, one| all.set(*one, true)))
-    }
-
-    #[test]
-    fn a_halted_shard_needs_no_leader_if_an_intact_majority_of_other_nodes_has_halted() {
-        let [sound, halted, both] =
-            [&[][..], &[Condition::HaltedShard], &[Condition::HaltedShard, Condition::Corrupt]].map(Some);
-        for (third, expected) in [(halted, true), (sound, false), (both, false), (None, false)] {
-            let conditions_of = |node| conditions([halted, halted, third], node);
-            assert_eq!(
-                is_halted_without(&[0, 1, 2].map(NodeId), &[NodeId(0)], conditions_of),
-                expected,
-                "{third:?}"
-            );
-        }
     }
 
     #[test]

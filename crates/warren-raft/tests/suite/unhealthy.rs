@@ -111,14 +111,6 @@ fn a_record_that_fails_to_apply_halts_only_its_shard() {
         assert_eq!(*node.raft.fatal().borrow(), None);
         assert!(node.raft.replica_conditions().is_healthy());
     }
-    // The third replica may never learn that the record is committed.
-    let has_halted = |node: usize| !world.node(node).raft.halted_shards(world.ids[node]).is_empty();
-    wait_for("two replicas halt", || (0..3).filter(|node| has_halted(*node)).count() >= 2);
-    let corrupt = world.node((0..3).find(|node| !has_halted(*node)).unwrap_or(0));
-    let conditions = Conditions::default().set(Condition::Corrupt, true);
-    corrupt.peers.set_alarms(conditions.bits());
-    corrupt.raft.set_conditions(conditions);
-    wait_for("the shard does not block a rebuild", || corrupt.block(corrupt.raft.can_be_rebuilt()));
 }
 
 #[test]
