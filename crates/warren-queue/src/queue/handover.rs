@@ -22,6 +22,7 @@ impl Queue {
         } else if self.hold.is_some()
             || !self.inventory.withdrawn().is_empty()
             || self.usage.deleting().is_some()
+            || self.usage.is_closed(now)
         {
             Some("a queue is being migrated, edited or deleted")
         } else if self.is_loading_groups() || (self.restricts_deliveries() && self.reserved_undelivered() > 0)

@@ -95,7 +95,7 @@ impl Queue {
             && self.inventory.ungranted().is_empty()
             && !self.hosting.has_deferred()
             && self.usage.deleting().is_none()
-            && self.usage.refuse_until() <= now;
+            && !self.usage.awaits_checked_deletion(now);
         let is_settled = !self.hosting.is_touched()
             && self.hosting.timer().is_none()
             && self.hosting.counted_in_flight_bytes() == 0

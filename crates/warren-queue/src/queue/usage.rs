@@ -1,4 +1,4 @@
-//! When a queue was last used, and whether it is being deleted. Auto-delete, `x-expires` and `if_unused` depend on it.
+//! When a queue was last used, and whether it is being deleted. Auto-delete, `x-expires` and conditional deletes depend on it.
 
 use warren_types::UnixMillis;
 
@@ -9,6 +9,7 @@ pub(crate) struct Usage {
     had_scheduled: bool,
     deleting: Option<UnixMillis>,
     refuse_until: UnixMillis,
+    closed_until: UnixMillis,
     last_used: UnixMillis,
     last_polled: UnixMillis,
     last_fetched: UnixMillis,
@@ -58,6 +59,20 @@ impl Usage {
 
     pub(crate) fn refuse_consumers(&mut self, until: UnixMillis) {
         self.refuse_until = until;
+    }
+
+    /// Whether the queue refuses publishes, because it has passed an `if_empty` check and may be deleted at any moment.
+    pub(crate) fn is_closed(&self, now: UnixMillis) -> bool {
+        now < self.closed_until
+    }
+
+    pub(crate) fn close(&mut self, until: UnixMillis) {
+        self.closed_until = until;
+    }
+
+    /// Whether the queue has passed a deletion check, whose refusals still apply.
+    pub(crate) fn awaits_checked_deletion(&self, now: UnixMillis) -> bool {
+        now < self.refuse_until || self.is_closed(now)
     }
 
     /// When the queue last had a consumer or a `basic.get`.

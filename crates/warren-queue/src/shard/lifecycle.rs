@@ -221,6 +221,10 @@ impl HostLeader {
                 removed |= !is_pending;
                 return is_pending;
             }
+            if queue.usage.is_closed(now) {
+                refused = true;
+                return false;
+            }
             let is_stream_client = message.format.is_for_streams();
             let queue = if queue.schedule.stream().is_some_and(|stream| stream.log.is_none()) {
                 self.open_stream(*id, is_stream_client, directory);

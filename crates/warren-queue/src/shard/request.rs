@@ -307,6 +307,7 @@ impl HostLeader {
             return SessionResponse::NoQueue;
         }
         let refuse_until = UnixMillis(now.0.saturating_add(self.config.delete_hold_ms));
+        let closed_until = self.deletion_deadline(now);
         // Create the queue even if it has never had a message, because it must refuse consumers for
         // a while.
         let Some(queue) = self.queue(now, id, directory) else { return SessionResponse::NoQueue };
@@ -319,6 +320,9 @@ impl HostLeader {
         }
         if if_unused {
             queue.usage.refuse_consumers(refuse_until);
+        }
+        if if_empty {
+            queue.usage.close(closed_until);
         }
         SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages: queue.ready() })
     }

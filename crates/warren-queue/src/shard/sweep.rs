@@ -79,7 +79,7 @@ impl HostLeader {
     fn untrack_if_quiet(&mut self, now: UnixMillis, directory: &dyn QueueDirectory, id: QueueId) {
         let Some(queue) = self.queues.get_mut(&id) else { return self.worklist.remove(id) };
         let is_quiet = now.0.saturating_sub(queue.hosting.served_at().0) >= QUIET_MS
-            && queue.usage.refuse_until() <= now;
+            && !queue.usage.awaits_checked_deletion(now);
         // The idle form does not keep the flag that postpones new consumers.
         let awaits_consumers = queue.usage.is_ranked() && self.phase.is_taking_over();
         if !is_quiet || awaits_consumers || queue.needs_sweep() || self.catalogue.is_unannounced(id) {

@@ -65,6 +65,23 @@ fn delete_honours_if_unused_and_if_empty() {
 }
 
 #[test]
+fn a_queue_that_was_found_empty_refuses_publishes_while_it_may_be_deleted() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    let check = SessionRequest::CheckDelete { queue: Q, if_unused: false, if_empty: true };
+    assert_eq!(
+        harness.request(1, check),
+        Some(SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages: 0 }))
+    );
+    for (up_to_seq, wait_ms, rejected) in [(1, 0, vec![1]), (2, 39_000, vec![2]), (3, 1000, vec![])] {
+        harness.wait(wait_ms);
+        harness.publish(1, &["a"]);
+        assert!(harness.frames(1).contains(&LeaderFrame::Confirmed { up_to_seq, rejected }), "{up_to_seq}");
+    }
+    assert_eq!(harness.counts(), (1, 0));
+}
+
+#[test]
 fn deleting_a_queue_cancels_consumers_and_drops_its_state() {
     let mut harness = Harness::new();
     harness.attach(1, 1, 1);
