@@ -36,11 +36,15 @@ impl Client {
     fn step(&mut self) -> &mut Harness {
         self.harness.flush();
         if self.fails_over {
-            self.epoch += 1;
-            self.harness.fail_over(0, &[1]);
-            self.harness.attach_with(1, 1, self.epoch, Vec::new(), vec![held(None, &self.unacked)]);
+            self.fail_over();
         }
         &mut self.harness
+    }
+
+    fn fail_over(&mut self) {
+        self.epoch += 1;
+        self.harness.fail_over(0, &[1]);
+        self.harness.attach_with(1, 1, self.epoch, Vec::new(), vec![held(None, &self.unacked)]);
     }
 
     /// Returns whether the queue accepted the message.
@@ -168,6 +172,8 @@ fn scheduled_messages_fill_a_queue_until_they_are_purged() {
                 assert!(client.publish("e", &[IN_A_SECOND, KEY, REPLACE]));
                 assert_eq!(client.control(QueueControl::PurgeScheduled), 2);
                 assert!(client.is_empty() && client.harness.store.bytes() == 0);
+                // The leader that allowed the deletion refuses publishes.
+                client.fail_over();
                 assert!(client.publish("f", &[IN_A_SECOND]) && client.publish("g", &[IN_AN_HOUR]));
                 client.step().wait(3_600_000);
                 assert_eq!(client.drain(), ["f", "g"]);
