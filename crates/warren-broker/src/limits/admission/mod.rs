@@ -158,7 +158,7 @@ impl Drop for Turn {
     fn drop(&mut self) {
         let mut state = self.admission.state.lock();
         if let Some((at, cost)) = self.sent {
-            state.window.on_confirmed(at.elapsed(), cost);
+            state.window.on_confirmed(self.lease, at.elapsed(), cost);
         }
         state.window.release(self.lease);
         self.admission.admit_waiting(state);

@@ -19,7 +19,7 @@ fn flood(share: &mut Share, admission: &Arc<Admission>) -> Arc<Turn> {
 }
 
 fn has_turn(share: &mut Share) -> bool {
-    share.admitted().now_or_never().is_some()
+    tokio::task::unconstrained(share.admitted()).now_or_never().is_some()
 }
 
 #[tokio::test]
