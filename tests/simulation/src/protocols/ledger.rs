@@ -194,6 +194,15 @@ impl Ledger {
             Payload::Offline { device, connection } => {
                 inbox.wills.insert((device, connection));
                 let online = inbox.online.get(&device).copied().filter(|_| !is_redelivery);
+                // An abandoned CONNECT that takes effect late resumes the session, which cancels a delayed will. Its own
+                // will then reports the device.
+                let known = |connection| self.connections.get(&(device, connection));
+                if let Some(later) = online.filter(|online| *online > connection)
+                    && known(connection).is_some_and(|abandoned| !abandoned.is_accepted)
+                    && known(later).is_some_and(|later| later.delay_ms > 0)
+                {
+                    inbox.wills.insert((device, later));
+                }
                 self.check_will(device, connection, online);
             }
             Payload::Data(_) | Payload::Value { .. } | Payload::Forbidden => {}
