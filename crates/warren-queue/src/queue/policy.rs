@@ -65,14 +65,15 @@ impl Queue {
         }
     }
 
-    /// Whether a publish must wait, because claims or reads that are about to arrive decide whether it fits.
+    /// Whether a publish must wait, because claims or reads that are about to arrive decide whether and where it fits.
     /// `is_reattaching` is whether healthy nodes may still report consumers. A publish does not wait for a late node,
     /// because it blocks the later frames of its session.
     #[inline]
     pub(crate) fn awaits_counts(&self, message: &Message, is_reattaching: bool) -> bool {
-        self.settings.overflow != Overflow::DropHead
-            && (is_reattaching || self.is_counting())
-            && self.may_be_full(message)
+        self.awaits_lane(message)
+            || (self.settings.overflow != Overflow::DropHead
+                && (is_reattaching || self.is_counting())
+                && self.may_be_full(message))
     }
 
     /// Whether a few reads will change the counts that the length limits use.

@@ -25,6 +25,12 @@ impl Queue {
         LaneId::backlog(level)
     }
 
+    /// Whether the stored state decides the message's lane. It may show a held group that has outlasted its policy.
+    #[inline]
+    pub(super) fn awaits_lane(&self, message: &Message) -> bool {
+        self.is_loading_stored_state() && self.settings.is_quorum && self.lane_for(message) != LaneId::DEFAULT
+    }
+
     /// Chooses the lane for a message. The message's properties are parsed only if the queue has priorities.
     pub(crate) fn lane_for(&self, message: &Message) -> LaneId {
         if let Some(max) = self.settings.max_priority {

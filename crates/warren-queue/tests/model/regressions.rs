@@ -550,3 +550,24 @@ fn a_replacement_counts_the_space_of_all_messages_that_it_removes() {
         ],
     ));
 }
+
+#[test]
+fn a_new_leader_ignores_priorities_while_a_held_group_outlasts_its_policy() {
+    let holds = vec![("x-message-ttl", "0"), ("x-group-by", "routing-key"), ("x-group-on-failure", "hold")];
+    let ops = [
+        Consume(0, vec![]),
+        Publish(1, vec![]),
+        Policy(holds),
+        Publish(1, vec![RoutingKey("a")]),
+        Cancel(1),
+        Wait(1000),
+        Policy(vec![]),
+        Interrupt(StaleCatalogue),
+        Publish(1, vec![Priority(0)]),
+        Wait(1000),
+        ResumeGroup("a"),
+        Publish(0, vec![]),
+        Get(1),
+    ];
+    check(case([], [QUORUM, ("x-delivery-rate", "0.5")], ops));
+}
