@@ -27,6 +27,8 @@ TIMEOUT_S = 7200
 # The CPU per message of a deep backlog, divided by that of the baseline.
 CPU_RATIO_MAX = 1.5
 DRAIN_MEMORY_MAX_MB, CHURN_MEMORY_MAX_MB = 400, 150
+# Floods still take turns for this long after the neighbour has stopped.
+LIGHT_PUBLISHER_MEMORY_S = 15
 # The neighbour's confirm p99, divided by its p99 alone.
 LATENCY_RATIO_MAX = 5
 FLOOD_SHARE_MIN = 0.85
@@ -303,6 +305,7 @@ class Neighbour:
                 run: Report = {"alone": run_load(cluster, [node], arguments)}
                 if self.has_throughput:
                     refill()
+                    time.sleep(LIGHT_PUBLISHER_MEMORY_S)
                     run["load_alone"] = self.load(cluster, warmup_s, seconds)
                 refill()
                 beside = pool.submit(run_load, cluster, [node], arguments)
