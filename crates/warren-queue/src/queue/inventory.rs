@@ -52,9 +52,14 @@ impl MessageState {
     /// Whether such a message prevents a deletion with `if_empty`. As in RabbitMQ, an unacknowledged one does not.
     pub(super) fn prevents_deletion(self, keeps_dead_letters: bool) -> bool {
         match self {
-            Self::Scheduled | Self::Ready | Self::Retrying | Self::Withheld | Self::Withdrawn => true,
+            Self::Admitted
+            | Self::Scheduled
+            | Self::Ready
+            | Self::Retrying
+            | Self::Withheld
+            | Self::Withdrawn => true,
             Self::DeadLettering => keeps_dead_letters,
-            Self::Admitted | Self::Unacked => false,
+            Self::Unacked => false,
         }
     }
 }

@@ -239,5 +239,7 @@ impl Queue {
     /// Whether the queue may be deleted with `if_empty`.
     pub(crate) fn is_empty(&self) -> bool {
         self.inventory.total(|state| state.prevents_deletion(self.settings.keeps_dead_letters)) == 0
+            // This includes the scheduled messages whose record is in flight.
+            && self.inventory.delayed().messages == 0
     }
 }

@@ -82,6 +82,17 @@ fn a_queue_that_was_found_empty_refuses_publishes_while_it_may_be_deleted() {
 }
 
 #[test]
+fn a_queue_is_not_empty_while_a_publish_from_another_node_is_being_committed() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.attach(2, 2, 1);
+    harness.hold = true;
+    harness.publish(1, &["a"]);
+    let check = SessionRequest::CheckDelete { queue: Q, if_unused: false, if_empty: true };
+    assert_eq!(harness.request(2, check), Some(SessionResponse::CheckDelete(DeleteOutcome::NotEmpty)));
+}
+
+#[test]
 fn deleting_a_queue_cancels_consumers_and_drops_its_state() {
     let mut harness = Harness::new();
     harness.attach(1, 1, 1);
