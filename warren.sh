@@ -622,11 +622,19 @@ need_arm64_toolchain() {
     if ! has_rust_std arm64 && command -v rustup >/dev/null; then rustup target add "$(rust_target arm64)" || true; fi
 }
 
+# Installs llvm-profdata if it can. compile.sh reports if it is still missing.
+need_profdata() {
+    [ "${WARREN_PGO:-1}" != 0 ] && ! command -v "llvm-profdata-$(llvm_version)" >/dev/null || return 0
+    rustup component add llvm-tools 2>/dev/null || (need_packages "llvm-$(llvm_version)") || true
+}
+
 # package [ARCHITECTURE...]
 package() {
     check_architectures "$@" || exit 2
     need_cargo
     if [[ $(native_architecture) != arm64 && ($# = 0 || " $* " == *" arm64 "*) ]]; then need_arm64_toolchain; fi
+    need_programs python3:python3
+    need_profdata
     own_builds "$CACHE/package"
     "$ROOT/deploy/package/build.sh" "$@"
     if [[ $# = 0 || " $* " == *" $(native_architecture) "* ]]; then

@@ -1,4 +1,4 @@
-# Sourced by warren.sh and build.sh. Architectures have Debian's names, which container images use as well.
+# Sourced by warren.sh, build.sh and compile.sh. Architectures have Debian's names, which container images use as well.
 
 native_architecture() {
     case $(uname -m) in
@@ -37,6 +37,9 @@ check_architectures() {
         return 1
     done
 }
+
+# The major version of the LLVM inside rustc.
+llvm_version() { rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p'; }
 
 has_rust_std() { compgen -G "$(rustc --print target-libdir --target "$(rust_target "$1")")/libstd-*.rlib" >/dev/null; }
 

@@ -1,11 +1,9 @@
 #!/usr/bin/env bash
 # build.sh [ARCHITECTURE...], for ./warren.sh package: writes a release into dist/. Each architecture gets a tar.gz, a
 # Debian package and an image, and one OCI image covers them all. The binary links RocksDB and the C++ library
-# statically, and needs only the C library, of this system's version or later.
+# statically, and needs only the C library. compile.sh builds it, and lists the variables for faster trial builds.
 #
-# Without arguments, it builds for this machine, and for arm64 if the cross tools are installed. For faster trial builds:
-#   CARGO_PROFILE_RELEASE_*                      override the optimization settings
-#   WARREN_ROCKSDB_AMD64, WARREN_ROCKSDB_ARM64   name a writable directory with a prebuilt librocksdb.a
+# Without arguments, it builds for this machine, and for arm64 if the cross tools are installed.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 # shellcheck source=deploy/package/architectures.sh
@@ -25,39 +23,18 @@ commands=(rabbitmqctl rabbitmq-diagnostics rabbitmq-plugins rabbitmq-queues rabb
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || date +%s)
 export SOURCE_DATE_EPOCH
 export CARGO_TARGET_DIR=$CACHE/package
-# Link-time optimization doubles the build time, and saves an eighth of the CPU time per message.
-export CARGO_PROFILE_RELEASE_LTO=${CARGO_PROFILE_RELEASE_LTO:-fat}
-export CARGO_PROFILE_RELEASE_CODEGEN_UNITS=${CARGO_PROFILE_RELEASE_CODEGEN_UNITS:-1}
-export CARGO_PROFILE_RELEASE_DEBUG=${CARGO_PROFILE_RELEASE_DEBUG:-line-tables-only}
 
 # select_architecture ARCHITECTURE: sets the variables that the functions below read.
 select_architecture() {
     architecture=$1
     stage=$CARGO_TARGET_DIR/stage/$architecture
-    if [ "$architecture" = "$native" ]; then
-        triplet='' target=() emulator=() output=$CARGO_TARGET_DIR/release
-    else
+    target=(--target "$(rust_target "$architecture")")
+    output=$CARGO_TARGET_DIR/$(rust_target "$architecture")/release
+    triplet='' emulator=()
+    if [ "$architecture" != "$native" ]; then
         triplet=$(gnu_triplet "$architecture")
-        target=(--target "$(rust_target "$architecture")")
         emulator=("qemu-$(machine_of "$architecture")" -L "/usr/$triplet")
-        output=$CARGO_TARGET_DIR/$(rust_target "$architecture")/release
     fi
-}
-
-compile() {
-    local prebuilt=WARREN_ROCKSDB_${architecture^^} compiler=${CXX:-c++} environment=() rocksdb linker
-    if [ -n "$triplet" ]; then
-        compiler=$triplet-g++
-        linker=CARGO_TARGET_$(rust_target "$architecture" | tr a-z- A-Z_)_LINKER
-        # Build scripts find the cross compiler by its name, unless these variables name the native one.
-        environment=(-u CC -u CXX -u AR "$linker=$triplet-gcc")
-    fi
-    rocksdb=${!prebuilt:-$(patches/librocksdb-sys/compile.sh "$triplet")}
-    # The linker takes the first libstdc++ that it finds, so a static one goes first in its search path.
-    cp "$("$compiler" -print-file-name=libstdc++.a)" "$rocksdb/"
-    say "building warren $version for $architecture"
-    env "${environment[@]}" ROCKSDB_LIB_DIR="$rocksdb" ROCKSDB_STATIC=1 \
-        cargo build --release --locked -p warren "${target[@]}"
 }
 
 stage_files() {
@@ -145,7 +122,8 @@ done
 
 for candidate in "${architectures[@]}"; do
     select_architecture "$candidate"
-    compile
+    say "building warren $version for $architecture"
+    deploy/package/compile.sh "$architecture"
     stage_files
 done
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the RocksDB that Cargo.toml names, once, and prints the folder of its librocksdb.a. For machines whose
 # own RocksDB is missing or too old, and for packages, which have it inside. With a GNU triplet as its argument
-# (aarch64-linux-gnu), it cross-compiles.
+# (aarch64-linux-gnu), it uses that toolchain.
 #
 # Several source files are compiled as one: most of the time would go into reading the same headers 340 times.
 # Files that do not go together are compiled alone.

@@ -1,4 +1,4 @@
-"""Runs typical loads against an instrumented binary, to collect the profile for benches/pgo.sh.
+"""Runs typical loads against an instrumented binary, to collect the profile for compile.sh.
 
 The compiler optimizes code that never ran for size, so every hot path needs a load. The saturating loads have
 a message limit, because they would otherwise outweigh the paths that a single message takes.
@@ -12,7 +12,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
+ROOT = Path(__file__).resolve().parents[2]
+sys.path.insert(0, str(ROOT / "tests"))
 
 from kit import stomp  # type: ignore[import-not-found]
 from kit.cluster import Cluster, free_port  # type: ignore[import-not-found]
@@ -48,7 +49,7 @@ def load_amqp(cluster: Cluster, scale: float) -> None:
 
 
 def load_mqtt(port: int) -> None:
-    command = [sys.executable, str(Path(__file__).with_name("mqtt.py")), f"127.0.0.1:{port}", "publish"]
+    command = [sys.executable, str(ROOT / "benches/mqtt.py"), f"127.0.0.1:{port}", "publish"]
     for sessions in ([], ["--lasting"]):
         subprocess.run([*command, "--seconds", "1", *sessions], check=True, stdout=subprocess.DEVNULL)
 
