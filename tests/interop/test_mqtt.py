@@ -85,7 +85,7 @@ def test_paho_gets_everything_though_its_node_dies(nodes, version):
 
 
 def test_aiomqtt_gets_everything_though_its_node_dies(nodes):
-    async def receive(node, count, ready=None):
+    async def receive(node, last, ready=None):
         login = {"username": "guest", "password": "guest", "identifier": "aiomqtt"}
         async with aiomqtt.Client(HOST, node.mqtt_port, clean_session=False, **login) as client:
             await client.subscribe("aiomqtt", qos=1)
@@ -94,12 +94,12 @@ def test_aiomqtt_gets_everything_though_its_node_dies(nodes):
             got = []
             async for message in client.messages:
                 got.append(message.payload)
-                if len(got) == count:
+                if message.payload == b"%d" % last:
                     return got
 
     async def converse():
         ready = asyncio.Event()
-        subscriber = asyncio.create_task(receive(nodes[0], HALF, ready))
+        subscriber = asyncio.create_task(receive(nodes[0], HALF - 1, ready))
         await ready.wait()
         async with aiomqtt.Client(HOST, nodes[2].mqtt_port, username="guest", password="guest") as publisher:
             for number in range(HALF):
@@ -108,12 +108,14 @@ def test_aiomqtt_gets_everything_though_its_node_dies(nodes):
             kill(nodes[0])
             for number in range(HALF, 2 * HALF):
                 await publisher.publish("aiomqtt", str(number), qos=1)
-        return first, await asyncio.wait_for(receive(nodes[1], HALF), 60)
+        return first, await asyncio.wait_for(receive(nodes[1], 2 * HALF - 1), 60)
 
     first, rest = asyncio.run(converse())
-    # What was not acknowledged before the node died may come again.
-    assert set(first) | set(rest) >= {b"%d" % number for number in range(2 * HALF - 1)}
-    assert first == [b"%d" % number for number in range(HALF)]
+    published = [b"%d" % number for number in range(2 * HALF)]
+    assert first == published[:HALF]
+    # Messages whose acks were not yet logged when the node died come again, before the new ones.
+    assert rest[-HALF:] == published[HALF:]
+    assert set(rest[:-HALF]) <= set(first)
 
 
 @pytest.mark.parametrize("version", ["mqttv31", "mqttv311", "mqttv5"])
