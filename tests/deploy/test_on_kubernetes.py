@@ -33,12 +33,21 @@ def cluster(binary):
     assert kubernetes.sysctls() == made.sysctls_before
 
 
-@pytest.fixture
-def release(cluster):
+def in_new_namespace(cluster):
     made = Release(cluster, next(NAMESPACES))
     yield made
     print(made.report())
     made.remove()
+
+
+@pytest.fixture
+def release(cluster):
+    yield from in_new_namespace(cluster)
+
+
+@pytest.fixture
+def other_release(cluster):
+    yield from in_new_namespace(cluster)
 
 
 def apply_kustomize(release, replicas):
@@ -263,6 +272,69 @@ def test_nothing_is_lost_while_pods_are_killed_replaced_and_scaled(cluster, rele
     consumer.join(60)
     assert not publisher.errors + consumer.errors
     check_books([publisher], [consumer])
+
+
+def test_the_chart_pairs_a_standby_that_is_promoted_and_swapped_back(release, other_release):
+    east, west = release, other_release
+    both = {
+        "auth.password": "the-same-in-both",
+        "resources.requests.memory": "256Mi",
+        "standby.service.enabled": True,
+        # This Kubernetes has no load balancers, so namespaces take the place of regions.
+        "standby.service.type": "ClusterIP",
+        "standby.allowedCIDRs": ["10.244.0.0/16"],
+    }
+    values = both | {
+        "standby.enabled": True,
+        "standby.primary.existingSecret": "warren-primary",
+        "standby.primary.addresses": [f"warren-peer.{east.namespace}.svc:25672"],
+        "standby.addresses": [f"warren-peer.{west.namespace}.svc:25672"],
+    }
+
+    def standby(target, command):
+        return json.loads(
+            target.kubectl("exec", "warren-0", "--", "warren", "standby", command, "-o", "json")
+        )
+
+    def wait_for_roles(primary, follower, epoch):
+        def role(target):
+            status = standby(target, "status")
+            return status["state"], status["epoch"]
+
+        expected = [("primary", epoch), ("standby", epoch)]
+        primary.wait(lambda: [role(primary), role(follower)] == expected, f"the roles of epoch {epoch}")
+        primary.wait(primary.accepts, "the primary accepts clients")
+        assert not follower.accepts()
+
+    east.helm("install", both)
+    east.wait_ready(3)
+    east.publish(QUEUES)
+    url = "http://{user}:{password}@warren.{0}.svc:15672".format(east.namespace, **east.login())
+    west.kubectl("create", "secret", "generic", "warren-primary", f"--from-literal=url={url}")
+    west.helm("install", values)
+    west.wait_ready(3)
+    wait_for_roles(east, west, 1)
+
+    # A replaced pod has a new address, which the other cluster must find through the Service.
+    for target in east, west:
+        before = target.pod_ids()["warren-1"]
+        target.kubectl("delete", "pod", "warren-1")
+        target.wait(lambda: target.pod_ids().get("warren-1", before) != before, "the pod is replaced")
+        target.wait_ready(3)
+    east.publish(QUEUES)
+    assert standby(west, "verify")["equal"]
+
+    standby(west, "promote")
+    wait_for_roles(west, east, 2)
+    assert west.backlog(QUEUES) == [2] * len(QUEUES)
+
+    # The pairing Job runs again, and must leave the promoted cluster alone.
+    west.helm("upgrade", values)
+    wait_for_roles(west, east, 2)
+    west.publish(QUEUES)
+    standby(east, "promote")
+    wait_for_roles(east, west, 3)
+    assert east.backlog(QUEUES) == [3] * len(QUEUES)
 
 
 def test_the_statefulset_of_rabbitmqs_cluster_operator(release):
