@@ -20,6 +20,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsConnector};
 use warren_tls::cluster::{ALPN_AUTH_ONLY, Keys};
 
+use super::stream::{Socket, buffered};
 use super::{Security, Wire, identity, pinned};
 
 /// Timeout for authentication.
@@ -95,7 +96,8 @@ pub(crate) async fn accept(
         match (stream.peek(&mut first).await.map_err(Refusal::Io)?, first, security.keys()) {
             (0, _, _) => Err(Refusal::Closed),
             (_, [TLS_HANDSHAKE], keys) => {
-                let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(refused)?;
+                let start =
+                    LazyConfigAcceptor::new(Acceptor::default(), buffered(stream)).await.map_err(refused)?;
                 if pinned::is_requested(&start.client_hello()) {
                     return pinned::accept(start, remote_keys()).await;
                 }
@@ -133,7 +135,7 @@ fn refused(error: io::Error) -> Refusal {
     }
 }
 
-async fn accept_tls(start: StartHandshake<TcpStream>, keys: &Keys) -> Result<Wire, Refusal> {
+async fn accept_tls(start: StartHandshake<Socket>, keys: &Keys) -> Result<Wire, Refusal> {
     let mut tls = start.into_stream(Arc::clone(&keys.server)).await.map_err(refused)?;
     let protocol = tls.get_ref().1.alpn_protocol().map(<[u8]>::to_vec);
     let Some(protocol) = protocol else { return Err(Refusal::UnknownProtocol) };
@@ -142,7 +144,7 @@ async fn accept_tls(start: StartHandshake<TcpStream>, keys: &Keys) -> Result<Wir
     if protocol != ALPN_AUTH_ONLY {
         return Ok(Wire::tls(tls));
     }
-    let (stream, _) = tls.into_inner();
+    let stream = tls.into_inner().0.into_inner();
     match stream.peek(&mut [0]).await.map_err(Refusal::Io)? {
         0 => Err(Refusal::Closed),
         _ => Ok(Wire::plain(stream)),
@@ -181,14 +183,15 @@ async fn authenticate(stream: TcpStream, keys: &Keys) -> Result<Wire, OpenError>
     };
     // The server name is not verified, because any member may be listening at the address.
     let name = ServerName::from(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    let mut tls = TlsConnector::from(Arc::clone(&keys.client)).connect(name, stream).await.map_err(failed)?;
+    let connector = TlsConnector::from(Arc::clone(&keys.client));
+    let mut tls = connector.connect(name, buffered(stream)).await.map_err(failed)?;
     let mut welcome = [0];
     tls.read_exact(&mut welcome).await.map_err(failed)?;
     if welcome != [ACCEPT_BYTE] {
         return Err(OpenError::Unauthenticated("the peer does not use Warren's cluster protocol".to_owned()));
     }
     if tls.get_ref().1.alpn_protocol() == Some(ALPN_AUTH_ONLY) {
-        return Ok(Wire::plain(tls.into_inner().0));
+        return Ok(Wire::plain(tls.into_inner().0.into_inner()));
     }
     Ok(Wire::tls(tls))
 }

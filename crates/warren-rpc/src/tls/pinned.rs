@@ -22,7 +22,7 @@ use warren_tls::cluster::crypto;
 
 use super::connect::{ACCEPT_BYTE, Refusal};
 use super::identity::{Identity, Keys};
-use super::stream::{PinnedCertificates, Wire};
+use super::stream::{PinnedCertificates, Socket, Wire, buffered};
 use crate::remote::error::RemoteError;
 
 /// The ALPN protocol name that distinguishes the other cluster from a member.
@@ -34,7 +34,7 @@ pub(super) fn is_requested(hello: &ClientHello<'_>) -> bool {
 }
 
 /// Completes the server's side of the handshake. `keys` is `None` if this cluster is not paired.
-pub(super) async fn accept(start: StartHandshake<TcpStream>, keys: Option<Keys>) -> Result<Wire, Refusal> {
+pub(super) async fn accept(start: StartHandshake<Socket>, keys: Option<Keys>) -> Result<Wire, Refusal> {
     let invalid =
         |error: Error| Refusal::Unauthenticated(RemoteError::InvalidKeys(error.to_string()).to_string());
     let Some(keys) = keys else {
@@ -64,7 +64,7 @@ pub(crate) async fn connect(stream: TcpStream, address: &str, keys: &Keys) -> Re
     stream.set_nodelay(true).map_err(failed)?;
     // The name is neither sent nor verified.
     let name = ServerName::from(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    let mut tls = TlsConnector::from(config).connect(name, stream).await.map_err(failed)?;
+    let mut tls = TlsConnector::from(config).connect(name, buffered(stream)).await.map_err(failed)?;
     if tls.get_ref().1.alpn_protocol() != Some(ALPN_REMOTE)
         || tls.read_u8().await.map_err(failed)? != ACCEPT_BYTE
     {

@@ -8,13 +8,25 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsStream;
 use tonic::transport::server::Connected;
 
 use crate::network;
+
+/// rustls reads at most 4 KiB at a time, which without a buffer is one system call for every four messages of 1 KiB.
+const TLS_READ_BYTES: usize = 64 << 10;
+/// The encrypted data that may wait for one write. With rustls' default of 64 KiB, a large entry needs several.
+const TLS_WRITE_BYTES: usize = 256 << 10;
+
+/// The socket below a TLS connection.
+pub(super) type Socket = BufReader<TcpStream>;
+
+pub(super) fn buffered(stream: TcpStream) -> Socket {
+    BufReader::with_capacity(TLS_READ_BYTES, stream)
+}
 
 /// A guard that closes a connection when dropped.
 pub(crate) struct CloseGuard(Arc<ConnectionControl>);
@@ -91,7 +103,7 @@ pub(crate) struct Wire {
 
 enum Kind {
     Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsStream<Socket>>),
     Other(Box<dyn network::Wire>),
 }
 
@@ -104,8 +116,13 @@ impl Wire {
         Self::new(Kind::Plain(stream))
     }
 
-    pub(super) fn tls(stream: impl Into<TlsStream<TcpStream>>) -> Self {
-        Self::new(Kind::Tls(Box::new(stream.into())))
+    pub(super) fn tls(stream: impl Into<TlsStream<Socket>>) -> Self {
+        let mut stream = stream.into();
+        match &mut stream {
+            TlsStream::Client(client) => client.get_mut().1.set_buffer_limit(Some(TLS_WRITE_BYTES)),
+            TlsStream::Server(server) => server.get_mut().1.set_buffer_limit(Some(TLS_WRITE_BYTES)),
+        }
+        Self::new(Kind::Tls(Box::new(stream)))
     }
 
     pub(crate) fn other(stream: Box<dyn network::Wire>) -> Self {
