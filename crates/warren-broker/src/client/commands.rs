@@ -225,6 +225,7 @@ impl Client {
             command @ (Command::CheckPublish(_) | Command::Request { .. }) => {
                 match self.admit_commit(&command) {
                     Some(admitted) => {
+                        self.release_memory_permit();
                         self.scheduler.retry = Some(Box::new(command));
                         self.suspend(admitted.map(|()| Completion::Retry(View::MaybeStale)));
                     }
@@ -383,6 +384,7 @@ impl Client {
 
     fn publish(&mut self, publish: Publish, events: &mut Vec<Event>) {
         if let Some(admitted) = self.quota.admit(&publish.message) {
+            self.release_memory_permit();
             self.push(publish);
             self.suspend(admitted.map(|()| Completion::Route(View::MaybeStale)));
         } else if self.push(publish) {

@@ -284,10 +284,25 @@ impl Client {
         buffered >= EXEMPT_BYTES && self.memory.permit.is_none()
     }
 
-    /// Waits for a memory permit.
+    /// Waits for a memory permit. All virtual hosts share the permits, so a connection takes none while its virtual
+    /// host's limits delay publishes.
     pub(super) fn memory_permit(&self) -> impl Future<Output = Option<MemoryPermit>> + Send + use<> {
         let (broker, mailbox) = (Arc::clone(&self.caller.broker), Arc::clone(&self.caller.mailbox));
-        async move { broker.publish_memory.permit(mailbox).await }
+        let quota = self.quota.get().cloned();
+        async move {
+            loop {
+                let permit = broker.publish_memory.permit(Arc::clone(&mailbox)).await?;
+                let throttled = quota.as_ref().filter(|_| broker.publish_memory.is_full());
+                let Some(admitted) = throttled.and_then(|quota| quota.admit(0)) else { return Some(permit) };
+                drop(permit);
+                admitted.await;
+            }
+        }
+    }
+
+    /// Passes the permit on before the connection waits for its virtual host's limits.
+    pub(super) fn release_memory_permit(&mut self) {
+        self.memory.permit = None;
     }
 
     /// Stores the permit returned by [`Self::memory_permit`].
