@@ -93,6 +93,28 @@ def test_max_bytes_counts_all_queues_and_consumers_unblock_it(nodes, consumer):
     assert (filler.get_all(1, "durable"), filler.get_all(1, "transient")) == ([b"waits"], [bytes(1000)])
 
 
+RETAINS_DEAD_LETTERS = {
+    "x-queue-type": "quorum",
+    "x-message-ttl": 1,
+    "x-overflow": "reject-publish",
+    "x-dead-letter-strategy": "at-least-once",
+    "x-dead-letter-exchange": "missing",
+}
+
+
+def test_max_bytes_counts_properties_and_retained_dead_letters(nodes):
+    add_vhost(nodes[0], "hidden")
+    client = connect(nodes[0], "hidden")
+    client.declare(1, "headers", durable=True)
+    client.publish_confirmed(1, "", "headers", b"", headers={"large": "x" * 2000})
+    client.declare(1, "dead", durable=True, arguments=RETAINS_DEAD_LETTERS)
+    client.publish_confirmed(1, "", "dead", bytes(2000))
+    eventually(lambda: client.ready(1, "dead") == 0, "the message has expired")
+    set_limit(nodes[0], "max-bytes", 4000, "hidden")
+    wait_for_metric(nodes, 'warren_vhost_blocked{vhost="hidden"} 1')
+    assert http(nodes[0], "DELETE", "/vhosts/hidden")[0] == 204
+
+
 def test_max_bytes_blocks_every_protocol(nodes, consumer):
     home = nodes[0]
     streaming = stream.Connection(("127.0.0.1", home.stream_port)).login()

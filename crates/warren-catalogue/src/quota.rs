@@ -141,7 +141,7 @@ impl QuotaMachine {
             .then_some(ROUND / 4)
     }
 
-    /// Records the body bytes that this node has sent to hosts, counted once for each queue.
+    /// Records the bytes that this node has sent to hosts, counted once for each queue.
     pub fn record_sent(&mut self, bytes: u64) {
         let [current, ..] = &mut self.unmeasured;
         *current = current.saturating_add(bytes);

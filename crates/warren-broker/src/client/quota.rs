@@ -45,7 +45,7 @@ impl CachedQuota {
     pub(super) fn record_sent(&self, batches: &[HostBatch]) {
         let Some(quota) = self.get() else { return };
         let publishes = batches.iter().flat_map(|(_, batch)| batch);
-        let bytes: usize = publishes.map(|(_, one)| one.message.body.len() * one.queues.len()).sum();
+        let bytes: usize = publishes.map(|(_, one)| one.message.size() * one.queues.len()).sum();
         quota.with(|machine, _| machine.record_sent(bytes as u64));
     }
 }

@@ -286,7 +286,7 @@ async fn publish_as(
     }
     let route = route?;
     let copies: usize = route.targets.iter().map(|(_, queues)| queues.len()).sum();
-    await_quota(caller, (publish.message.body.len() * copies) as u64).await?;
+    await_quota(caller, (publish.message.size() * copies) as u64).await?;
     caller.broker.check_admitting()?;
     if route.targets.iter().any(|(host, _)| caller.broker.alarms.blocks(*host)) {
         let reason = caller.broker.alarms.blocked().and_then(|blocked| blocked.all_publishers.clone());

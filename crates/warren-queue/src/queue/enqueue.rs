@@ -45,6 +45,7 @@ impl Queue {
             return false;
         }
         let may_overtake = self.anticipate_expiry(lane, message, now);
+        self.inventory.record_sizes(body_size(message), message.size() as u64);
         self.inventory.admit(body_size(message));
         self.group_admitted(message);
         may_overtake

@@ -64,11 +64,32 @@ impl MessageState {
     }
 }
 
+/// The sizes of recently admitted messages. The replica records only the sizes of bodies, and none of dead letters.
+#[derive(Clone, Copy, Debug, Default)]
+struct RecentSizes {
+    messages: u64,
+    body_bytes: u64,
+    /// The size of the names and properties.
+    other_bytes: u64,
+}
+
+impl RecentSizes {
+    /// Returns the share of `messages` messages. It never extrapolates, because inherited messages may be smaller.
+    fn limited_to(self, messages: u64) -> Self {
+        if messages >= self.messages {
+            return self;
+        }
+        let share = |bytes: u64| bytes / self.messages * messages;
+        Self { messages, body_bytes: share(self.body_bytes), other_bytes: share(self.other_bytes) }
+    }
+}
+
 /// The messages of one queue.
 #[derive(Debug, Default)]
 pub(crate) struct Inventory {
     admitted: u64,
     admitted_bytes: u64,
+    recent_sizes: RecentSizes,
     /// `None` if the queue has never had a scheduled message.
     scheduled: Option<Box<Delayed>>,
     /// The number of messages that are ready, retrying, withheld or unacknowledged.
@@ -155,14 +176,35 @@ impl Inventory {
         delayed
     }
 
-    /// Returns the body size of the messages that count towards a virtual host's `max-bytes`.
+    /// Returns the size of the messages that count towards a virtual host's `max-bytes`.
     pub(crate) fn stored_bytes(&self) -> u64 {
         // A size of 0 means that it is unknown.
         let size =
             |holder: &Holder| if holder.size == 0 { self.unknown_size_mean } else { u64::from(holder.size) };
         let withheld = self.estimate_bytes(self.withheld.count());
         let waiting = [self.admitted_bytes, self.estimated_ready_bytes(), self.delayed().bytes, withheld];
-        self.unacked.values().map(size).chain(waiting).fold(0, u64::saturating_add)
+        let estimates = [
+            self.recent_sizes.limited_to(self.held()).other_bytes,
+            self.recent_sizes.limited_to(self.dead_letters.len() as u64).body_bytes,
+        ];
+        self.unacked.values().map(size).chain(waiting).chain(estimates).fold(0, u64::saturating_add)
+    }
+
+    /// Returns the number of messages that are admitted, live or being dead-lettered.
+    fn held(&self) -> u64 {
+        self.admitted + self.live + self.dead_letters.len() as u64
+    }
+
+    /// Records the sizes of a message that is about to be admitted.
+    pub(super) fn record_sizes(&mut self, body_bytes: u64, total_bytes: u64) {
+        let held = self.held();
+        let sizes = &mut self.recent_sizes;
+        if sizes.messages > held.saturating_mul(2) {
+            *sizes = sizes.limited_to(held);
+        }
+        sizes.messages += 1;
+        sizes.body_bytes = sizes.body_bytes.saturating_add(body_bytes);
+        sizes.other_bytes = sizes.other_bytes.saturating_add(total_bytes.saturating_sub(body_bytes));
     }
 
     /// Estimates the body size of messages that an earlier leader delivered.

@@ -151,7 +151,7 @@ impl HostLeader {
         self.metrics.wait_times
     }
 
-    /// Returns the total body size of the messages in these queues, including delayed and unacknowledged ones.
+    /// Returns the total size of the messages in these queues, including delayed and unacknowledged ones.
     #[must_use]
     pub fn stored_bytes(&self, queues: &[QueueId]) -> u64 {
         let in_use = queues.iter().filter_map(|id| self.queues.get(id));
