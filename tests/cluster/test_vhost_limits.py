@@ -1,6 +1,8 @@
 """`max-bytes` and `max-publish-rate` on every protocol. `crates/warren-catalogue/src/quota/tests.rs` tests
 their accuracy."""
 
+import json
+import subprocess
 import time
 import urllib.request
 
@@ -113,6 +115,17 @@ def test_max_bytes_counts_properties_and_retained_dead_letters(nodes):
     set_limit(nodes[0], "max-bytes", 4000, "hidden")
     wait_for_metric(nodes, 'warren_vhost_blocked{vhost="hidden"} 1')
     assert http(nodes[0], "DELETE", "/vhosts/hidden")[0] == 204
+
+
+def test_a_blocked_benchmark_gives_up(binary, nodes, consumer):
+    set_limit(nodes[0], "max-bytes", 0)
+    wait_for_metric(nodes, 'warren_vhost_blocked{vhost="/"} 1')
+    uri = f"amqp://guest:guest@127.0.0.1:{nodes[0].amqp_port}"
+    command = [binary, "bench", "run", f"--uris={uri}", "--publish-only", "--patience=1", "--output=json"]
+    # The timeout is below the 60 s that the benchmark waits for a response.
+    run = subprocess.run([*command, "--messages=1000"], check=False, capture_output=True, timeout=40)
+    assert run.returncode == 8, run.stderr
+    assert json.loads(run.stdout)["blocked"] > 0
 
 
 def test_max_bytes_blocks_every_protocol(nodes, consumer):

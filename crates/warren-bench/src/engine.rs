@@ -45,13 +45,16 @@ pub(crate) struct Outcome<D: Protocol> {
 }
 
 impl<D: Protocol> Outcome<D> {
-    /// Closes the connections gracefully, unless the run failed.
+    /// Closes the connections gracefully, except those of a failed run and the producers of an unfinished one.
     pub(crate) fn close(&mut self) -> Result<(), BenchError> {
         let connections = std::mem::take(&mut self.connections);
         match self.ending {
-            Termination::Complete | Termination::Stalled | Termination::DeadlineReached => {
-                connections.into_iter().try_for_each(Connection::end::<D>)
-            }
+            Termination::Complete => connections.into_iter().try_for_each(Connection::end::<D>),
+            // The broker does not read from a blocked producer, so it would never respond to a close.
+            Termination::Stalled | Termination::DeadlineReached => connections
+                .into_iter()
+                .filter(|connection| connection.role.producer().is_none())
+                .try_for_each(Connection::end::<D>),
             Termination::Failed(_) => Ok(()),
         }
     }

@@ -195,7 +195,11 @@ fn run<C: Control, D: Protocol>(plan: &Plan) -> Result<ExitCode, BenchError> {
         return Ok(ExitCode::from(EXIT_MESSAGES_LOST));
     }
     if !matches!(outcome.ending, Termination::Complete) {
-        eprintln!("error: the run did not finish: {} deliveries are missing", report.undelivered);
+        if plan.mode == Mode::PublishOnly {
+            eprintln!("error: the run did not finish: the broker did not accept all messages in time");
+        } else {
+            eprintln!("error: the run did not finish: {} deliveries are missing", report.undelivered);
+        }
         return Ok(ExitCode::from(EXIT_UNFINISHED));
     }
     Ok(ExitCode::SUCCESS)

@@ -27,12 +27,25 @@ pub(crate) struct Socket {
 
 impl Socket {
     pub(crate) fn open(uri: &BrokerUri) -> Result<Self, BenchError> {
-        Ok(Self { stream: connect(uri)?, address: uri.address(), input: Vec::new() })
+        let socket = Self { stream: connect(uri)?, address: uri.address(), input: Vec::new() };
+        socket
+            .stream
+            .set_write_timeout(Some(Duration::from_secs(RESPONSE_TIMEOUT_S)))
+            .map_err(|source| socket.io_error("setting the write timeout", source))?;
+        Ok(socket)
     }
 
     /// Sends `out` without waiting for a response.
     pub(crate) fn send(&mut self, out: &[u8]) -> Result<(), BenchError> {
-        self.stream.write_all(out).map_err(|source| self.io_error("writing", source))
+        match self.stream.write_all(out) {
+            Ok(()) => Ok(()),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Err(BenchError::Timeout {
+                address: self.address.clone(),
+                request: "a write",
+                waited_s: RESPONSE_TIMEOUT_S,
+            }),
+            Err(source) => Err(self.io_error("writing", source)),
+        }
     }
 
     /// Reads once, with a short timeout. Fails if more than `waited_s` seconds have passed since `since_ns`.
