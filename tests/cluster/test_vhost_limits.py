@@ -193,6 +193,19 @@ def test_max_publish_rate_slows_every_protocol(nodes, consumer):
     assert len(consumer.get_all(1, QUEUE)) == count * (len(publishers) - 1)
 
 
+def test_an_abandoned_commit_does_not_delay_other_publishers(nodes, consumer):
+    home = nodes[0]
+    set_limit(home, "max-publish-rate", 5)
+    client = amqp.Client(*home.address).login(heartbeat=1)
+    client.call(client.channel(1), "tx.select")
+    client.send_bytes(client.publish_bytes(1, "", QUEUE, b"abandoned") * 2000)
+    client.send(1, "tx.commit")
+    eventually(lambda: with_http(home)[0] == 503, "the commit has reserved 400 s of credit", 60)
+    client.abort()
+    with_amqp(home, b"later")(30)
+    assert [body for body in consumer.get_all(1, QUEUE) if body != b"http"] == [b"later"]
+
+
 def test_throttled_publishes_survive_the_end_of_their_connection(nodes, consumer):
     home, count = nodes[0], 20
     set_limit(home, "max-publish-rate", 40)

@@ -5,7 +5,8 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use warren_proto::catalogue::VhostLimits;
@@ -49,6 +50,8 @@ pub struct QuotaMachine {
     node_count: Option<u64>,
     /// The total number of messages that have a ticket.
     reserved: f64,
+    /// The parts of `reserved` that need no credit because their tickets were cancelled, in ascending order.
+    cancelled: VecDeque<Range<f64>>,
     /// The total credit, in messages. It stops growing one burst ahead of `reserved`, so its growth shows the demand.
     credit: f64,
     /// The credit that this node has earned at its share, which excludes grants at a change of the limit.
@@ -74,6 +77,7 @@ impl QuotaMachine {
             unmeasured: [0; REPORT_LAG_ROUNDS],
             node_count: None,
             reserved: 0.0,
+            cancelled: VecDeque::new(),
             credit: 0.0,
             earned: 0.0,
             credit_at: Duration::ZERO,
@@ -102,6 +106,7 @@ impl QuotaMachine {
             (self.credit, self.credit_at) = (self.reserved + self.burst(), now);
             (self.share, self.excess) = (self.rate(), 0.0);
             self.uses.clear();
+            self.cancelled.clear();
         }
         if limits.max_bytes.is_none() {
             self.stored.clear();
@@ -125,6 +130,16 @@ impl QuotaMachine {
             self.reserved += messages as f64;
         }
         Ticket(self.reserved)
+    }
+
+    /// Cancels a ticket for `messages` that will not be routed, unless it has been admitted. Only later tickets
+    /// advance, so that a client cannot speed up its publishes by cancelling others.
+    pub fn cancel(&mut self, ticket: Ticket, messages: u64) {
+        if ticket.0 > self.credit {
+            let start = (ticket.0 - messages as f64).max(self.credit);
+            let index = self.cancelled.partition_point(|other| other.start < start);
+            self.cancelled.insert(index, start..ticket.0);
+        }
     }
 
     /// Returns the estimated time until a ticket is admitted, or `None` if its publish may be routed now. A blocked
@@ -153,6 +168,10 @@ impl QuotaMachine {
         let gain = (self.share * elapsed).min(self.reserved + self.burst() - self.credit).max(0.0);
         self.credit += gain;
         self.earned += gain;
+        while let Some(skipped) = self.cancelled.pop_front_if(|range| range.start <= self.credit) {
+            let credit = skipped.end + (self.credit - skipped.start);
+            self.credit = credit.min(self.reserved + self.burst());
+        }
         self.earned
     }
 

@@ -396,7 +396,7 @@ impl Client {
     fn admit_commit(&mut self, command: &Command) -> Option<impl Future<Output = ()> + Send + use<>> {
         let Command::Request { request: Request::TxCommit(commit), .. } = command else { return None };
         self.quota.refresh(&self.caller);
-        self.quota.get().filter(|_| !commit.publishes.is_empty())?.admit(commit.publishes.len() as u64)
+        self.quota.get().filter(|_| !commit.publishes.is_empty())?.admit_commit(commit.publishes.len() as u64)
     }
 
     pub(super) fn route_batch(&mut self, view: &View, events: &mut Vec<Event>) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::debug;
-use warren_catalogue::quota::{QuotaMachine, ROUND};
+use warren_catalogue::quota::{QuotaMachine, ROUND, Ticket};
 use warren_proto::catalogue::VhostLimits;
 use warren_types::NodeId;
 
@@ -84,17 +84,37 @@ impl Quota {
 
     /// Reserves credit for messages. If they must wait, returns a future that completes when they may be routed.
     pub(crate) fn admit(self: &Arc<Self>, messages: u64) -> Option<impl Future<Output = ()> + Send + use<>> {
-        let ticket = self.with(|machine, now| {
+        let ticket = self.reserve(messages)?;
+        let quota = Arc::clone(self);
+        Some(async move { quota.admitted(ticket).await })
+    }
+
+    /// Like [`Self::admit`], for messages that are discarded if the future is dropped. That releases their credit.
+    pub(crate) fn admit_commit(
+        self: &Arc<Self>,
+        messages: u64,
+    ) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let ticket = self.reserve(messages)?;
+        let reservation = Reservation { quota: Arc::clone(self), ticket, messages };
+        Some(async move {
+            reservation.quota.admitted(reservation.ticket).await;
+            drop(reservation);
+        })
+    }
+
+    /// Reserves credit for messages, and returns their ticket if they must wait.
+    fn reserve(&self, messages: u64) -> Option<Ticket> {
+        self.with(|machine, now| {
             let ticket = machine.reserve(now, messages);
             machine.delay(now, ticket).map(|_| ticket)
-        })?;
-        let quota = Arc::clone(self);
-        Some(async move {
-            while let Some(delay) = quota.with(|machine, now| machine.delay(now, ticket)) {
-                // The node's share or the limit may change during a long delay.
-                tokio::time::sleep(delay.clamp(Duration::from_millis(1), ROUND)).await;
-            }
         })
+    }
+
+    async fn admitted(&self, ticket: Ticket) {
+        while let Some(delay) = self.with(|machine, now| machine.delay(now, ticket)) {
+            // The node's share or the limit may change during a long delay.
+            tokio::time::sleep(delay.clamp(Duration::from_millis(1), ROUND)).await;
+        }
     }
 
     /// Returns the estimated time until all waiting publishes are admitted.
@@ -112,6 +132,19 @@ impl Quota {
             used_bytes: machine.used_bytes(),
             blocking_limit: machine.blocking_limit(),
         })
+    }
+}
+
+/// Cancels a ticket when it is dropped, unless the ticket has been admitted.
+struct Reservation {
+    quota: Arc<Quota>,
+    ticket: Ticket,
+    messages: u64,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.quota.with(|machine, _| machine.cancel(self.ticket, self.messages));
     }
 }
 

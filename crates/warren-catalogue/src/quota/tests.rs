@@ -90,6 +90,15 @@ fn removing_the_rate_admits_waiting_publishes() {
 }
 
 #[test]
+fn a_cancelled_ticket_advances_only_later_ones() {
+    let mut machine = machine(NODES[0], None, Some(1));
+    let [earlier, cancelled, later] = [11, 1000, 2].map(|messages| machine.reserve(START, messages));
+    machine.cancel(cancelled, 1000);
+    assert_eq!(machine.delay(START, earlier), Some(Duration::from_secs(10)));
+    assert_eq!(machine.delay(Duration::from_secs(10), later), Some(Duration::from_secs(2)));
+}
+
+#[test]
 fn a_limit_of_zero_blocks() {
     assert_eq!(machine(NODES[0], Some(0), None).blocking_limit(), Some(("max-bytes", 0)));
     assert_eq!(machine(NODES[0], None, Some(0)).blocking_limit(), Some(("max-publish-rate", 0)));
