@@ -219,3 +219,18 @@ def test_throttled_publishes_survive_the_end_of_their_connection(nodes, consumer
     client.close()
     eventually(lambda: consumer.ready(1, QUEUE) >= 2 * count, "all messages are enqueued", 60)
     assert sorted(consumer.get_all(1, QUEUE)) == [b"amqp"] * count + [b"mqtt"] * count
+
+
+def test_a_throttled_mqtt_backlog_survives_a_reconnect(nodes, consumer):
+    # The count exceeds the broker's backlog, and fits together with the MQTT connection's.
+    home, count = nodes[0], 1900
+    set_limit(home, "max-publish-rate", 5)
+    address = ("127.0.0.1", home.mqtt_port)
+    device = mqtt.Client(address, client_id="returns").open()
+    for _ in range(count):
+        device.publish(QUEUE, "mqtt", 0)
+    device.ping()
+    assert consumer.ready(1, QUEUE) < count - 1024
+    device.abort()
+    mqtt.Client(address, client_id="returns", timeout_s=60).open().disconnect()
+    eventually(lambda: consumer.ready(1, QUEUE) == count, "all messages are enqueued", 20)

@@ -156,7 +156,8 @@ impl Connection {
     }
 
     /// Processes input and returns the next action for the driver, or `None` if the machine is waiting for
-    /// input, an event or its deadline. Publishes are paused while `has_capacity` is false.
+    /// input, an event or its deadline. Publishes are paused while `has_capacity` is false, until the
+    /// input has ended.
     pub fn poll(
         &mut self,
         now: Now,
@@ -241,7 +242,10 @@ impl Connection {
         let may_start = match self.backlog.packets.front() {
             None => false,
             Some(_) if !self.steps.is_idle() => false,
-            Some((Packet::Publish(_) | Packet::PubRel(_), _)) => has_capacity && self.accepts_publishes(),
+            // A closing connection gets no more input, and would lose its backlog at the drain timeout.
+            Some((Packet::Publish(_) | Packet::PubRel(_), _)) => {
+                (has_capacity || self.closing.ending.is_some()) && self.accepts_publishes()
+            }
             Some(_) => self.inbound.is_flushed(),
         };
         let Some((packet, bytes)) = self.backlog.packets.pop_front_if(|_| may_start) else { return false };
