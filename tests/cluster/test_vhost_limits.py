@@ -170,6 +170,19 @@ def test_max_bytes_blocks_every_protocol(nodes, consumer):
     assert http(home, "DELETE", "/parameters/shovel/%2F/in")[0] == 204
 
 
+@pytest.mark.parametrize(("limit", "value"), [("max-bytes", 0), ("max-publish-rate", 5)])
+def test_an_mqtt_ping_behind_a_full_backlog_gets_a_response(nodes, consumer, limit, value):
+    home, count = nodes[0], 3000
+    set_limit(home, limit, value)
+    device = mqtt.Client(("127.0.0.1", home.mqtt_port), client_id="pings").open(keep_alive=4)
+    for _ in range(count):
+        device.publish(QUEUE, "mqtt", 0)
+    device.ping()
+    assert consumer.ready(1, QUEUE) < count - 2048
+    set_limit(home, limit, -1)
+    eventually(lambda: consumer.ready(1, QUEUE) == count, "all messages are enqueued", 60)
+
+
 def test_max_publish_rate_slows_every_protocol(nodes, consumer):
     home, rate, count = nodes[0], 10, 5
     streaming = stream.Connection(("127.0.0.1", home.stream_port)).login()

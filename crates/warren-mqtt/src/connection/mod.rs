@@ -83,6 +83,8 @@ struct Client {
 struct Backlog {
     packets: VecDeque<(Packet, usize)>,
     bytes: usize,
+    /// When to send an unrequested PINGRESP if the backlog is still full.
+    pingresp_at: Option<Duration>,
 }
 
 /// The state of the client's socket.
@@ -234,8 +236,21 @@ impl Connection {
             Packet::Publish(_) | Packet::PubRel(_) | Packet::Subscribe(_) | Packet::Unsubscribe(_) => {
                 self.backlog.bytes += bytes;
                 self.backlog.packets.push_back((packet, bytes));
+                self.schedule_pingresp();
             }
         }
+    }
+
+    /// A PINGREQ cannot overtake a full backlog, and the client would disconnect without a response. It therefore gets
+    /// one every half keep-alive interval.
+    fn schedule_pingresp(&mut self) {
+        if self.backlog.pingresp_at.is_none() && self.is_backlogged() {
+            self.backlog.pingresp_at = self.client.idle_timeout.map(|timeout| self.now.elapsed + timeout / 3);
+        }
+    }
+
+    fn is_backlogged(&self) -> bool {
+        !self.accepts_packets() && self.closing.ending.is_none()
     }
 
     fn start_backlog(&mut self, out: &mut BytesMut, has_capacity: bool) -> bool {
@@ -318,6 +333,11 @@ impl Connection {
             // Keep-alive packets cannot arrive while the socket is not being read.
             self.socket.last_input = self.now.elapsed;
         }
+        let now = self.now.elapsed;
+        if self.backlog.pingresp_at.take_if(|at| *at <= now).is_some() && self.is_backlogged() {
+            encode::pingresp(out);
+            self.schedule_pingresp();
+        }
         let idle = self.now.elapsed.saturating_sub(self.socket.last_input);
         if self.client.idle_timeout.is_some_and(|timeout| idle >= timeout) {
             self.fail(Failure::new(Reason::KeepAliveTimeout, "keep-alive timeout"), out);
@@ -339,6 +359,7 @@ impl Connection {
             Phase::Open => [
                 self.client.idle_timeout.map(|timeout| last_input + timeout),
                 self.socket.has_partial_packet.then_some(last_input + PACKET_TIMEOUT),
+                self.backlog.pingresp_at,
                 self.inbound.deadline(),
                 self.steps.deadline(),
                 self.session.consume_retry_at.filter(|_| self.steps.is_idle()),
