@@ -68,6 +68,25 @@ def wait_for_metric(nodes, line):
     eventually(lambda: all(map(has_line, nodes)), line, 60)
 
 
+def test_max_bytes_ignores_obsolete_mqtt_records(nodes):
+    add_vhost(nodes[0], "devices")
+    device = mqtt.Client(("127.0.0.1", nodes[0].mqtt_port), client_id="sensor")
+    device.open(clean=False, user="devices:guest", session_expiry=60)
+    for _ in range(3):
+        device.store("status", bytes(1000), qos=2, retain=1)
+    client = connect(nodes[0], "devices")
+    client.declare(1, "counted", durable=True)
+    client.publish_confirmed(1, "", "counted", bytes(1000))
+    set_limit(nodes[0], "max-bytes", 2000, "devices")
+
+    def used_bytes():
+        with urllib.request.urlopen(f"http://127.0.0.1:{nodes[0].metrics_port}/metrics", timeout=30) as page:
+            _, _, rest = page.read().decode().partition('warren_vhost_used_bytes{vhost="devices"} ')
+        return int(rest.split()[0]) if rest else 0
+
+    assert 1000 <= eventually(used_bytes, "the usage is measured", 60) < 2000
+
+
 def test_max_bytes_counts_all_queues_and_consumers_unblock_it(nodes, consumer):
     add_vhost(nodes[0], "full")
     filler = connect(nodes[2], "full")

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use tokio::sync::oneshot;
+use warren_catalogue::is_internal;
 use warren_catalogue::quota::{QuotaMachine, ROUND};
 use warren_proto::operate::{HostBytes, OperatorRequest, QuotaUsage, Reply};
 use warren_types::{NodeId, QueueHost, QueueId};
@@ -91,7 +92,10 @@ async fn usage(cluster: &Cluster, hosts: &Hosts, quota: &Quota) -> QuotaUsage {
 async fn measure(cluster: &Cluster, hosts: &Hosts, vhost: &str) -> Vec<HostBytes> {
     let mut by_host = BTreeMap::<QueueHost, Vec<QueueId>>::new();
     for spec in cluster.catalogue().read().queues(vhost) {
-        by_host.entry(spec.host).or_default().push(spec.id);
+        // MQTT's logs keep obsolete records until a publish compacts them, so they could block publishers permanently.
+        if !is_internal(&spec.name) {
+            by_host.entry(spec.host).or_default().push(spec.id);
+        }
     }
     let mut requests = Vec::new();
     for (host, handle) in hosts.entries() {
