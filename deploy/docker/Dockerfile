@@ -9,8 +9,9 @@ ARG BASE_IMAGE=docker.io/library/debian:bookworm-slim
 FROM ${BASE_IMAGE} AS files
 COPY deploy/docker /docker
 COPY dist /dist
-RUN apt-get update && mkdir /program && tar -xzf /dist/warren-*-"$(uname -m)"-linux.tar.gz -C /program --strip-components 1 \
- && /docker/rootfs.sh /program/bin/warren /root-of-image
+RUN apt-get update && apt-get install -y --no-install-recommends python3 \
+ && mkdir /program && tar -xzf /dist/warren-*-"$(uname -m)"-linux.tar.gz -C /program --strip-components 1 \
+ && /docker/rootfs.sh /program/bin/warren /root-of-image && /docker/documents.py /program /root-of-image
 
 FROM scratch
 COPY --from=files /root-of-image /

@@ -14,7 +14,13 @@ parts=$(mktemp -d)
 trap 'rm -rf "$parts"' EXIT
 # apt's own download user cannot write to this directory.
 apt_get() { (cd "$parts" && apt-get -qq -o APT::Sandbox::User=root "$@"); }
-download() { apt_get "$@" download libc6 libgcc-s1 busybox-static bash-static; }
+packages='libc6 libgcc-s1 busybox-static bash-static'
+download() {
+    # shellcheck disable=SC2086 # a list of names
+    apt_get "$@" download $packages || return
+    # The copyright file of libgcc-s1 is in this package.
+    apt_get "$@" download "$(dpkg-deb --field "$parts"/libgcc-s1_*.deb Depends | grep -o 'gcc-[0-9]*-base')"
+}
 case $foreign in
     '')
         emulator='env'
@@ -57,6 +63,14 @@ for command in $applets; do
 done
 rm -f "$root/usr/bin/bash"
 cp "$(find "$parts/all" -type f -path '*bin/bash-static')" "$root/usr/bin/bash"
+
+# Vulnerability scanners and documents.py read status.d. The copyright files refer to common-licenses.
+mkdir -p "$root/var/lib/dpkg/status.d"
+for package in $packages; do
+    dpkg-deb --field "$parts/$package"_*.deb >"$root/var/lib/dpkg/status.d/$package"
+    install -D -m 0644 "$parts/all/usr/share/doc/$package/copyright" "$root/usr/share/doc/$package/copyright"
+done
+cp -R /usr/share/common-licenses "$root/usr/share/"
 
 cp "$program" "$root/usr/bin/warren"
 chmod 0755 "$root/usr/bin/warren"

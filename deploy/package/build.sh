@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # build.sh [ARCHITECTURE...], for ./warren.sh package: writes a release into dist/. Each architecture gets a tar.gz, a
-# Debian package and an image, and one OCI image covers them all. The binary links RocksDB and the C++ library
+# Debian package, an RPM and an image, and one OCI image covers them all. The binary links RocksDB and the C++ library
 # statically, and needs only the C library. compile.sh builds it, and lists the variables for faster trial builds.
 #
 # Without arguments, it builds for this machine, and for arm64 if the cross tools are installed.
@@ -9,7 +9,6 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 # shellcheck source=deploy/package/architectures.sh
 . deploy/package/architectures.sh
 CACHE=${WARREN_CACHE:-$HOME/.cache/warren}
-CARGO_DEB=3.8.0
 # The exit status of rootfs.sh if apt has no packages for the architecture.
 NO_PACKAGES=3
 
@@ -17,18 +16,17 @@ say() { printf '%s\n' "$*"; }
 version=$(awk -F'"' '/^version/ { print $2; exit }' Cargo.toml)
 native=$(native_architecture)
 # The names under which the program does what RabbitMQ's tools do.
-commands=(rabbitmqctl rabbitmq-diagnostics rabbitmq-plugins rabbitmq-queues rabbitmq-server rabbitmq-streams rabbitmq-upgrade
-    rabbitmqadmin)
+mapfile -t commands <deploy/package/commands.txt
 # Makes the archives reproducible.
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || date +%s)
 export SOURCE_DATE_EPOCH
+umask 022
 export CARGO_TARGET_DIR=$CACHE/package
 
 # select_architecture ARCHITECTURE: sets the variables that the functions below read.
 select_architecture() {
     architecture=$1
     stage=$CARGO_TARGET_DIR/stage/$architecture
-    target=(--target "$(rust_target "$architecture")")
     output=$CARGO_TARGET_DIR/$(rust_target "$architecture")/release
     triplet='' emulator=()
     if [ "$architecture" != "$native" ]; then
@@ -37,9 +35,33 @@ select_architecture() {
     fi
 }
 
-stage_files() {
-    local objcopy=${triplet:+$triplet-}objcopy shell
+# Prints the version of the compiler that compile.sh uses, whose libstdc++ is in the binary.
+gcc_version() {
+    local compiler=${triplet:+$triplet-g++} toolchain
+    if [ -z "$compiler" ]; then
+        toolchain=$(deploy/package/toolchain.sh)
+        compiler=${toolchain:+$toolchain/bin/$(machine_of "$architecture")-conda-linux-gnu-g++}
+    fi
+    "${compiler:-${CXX:-c++}}" -dumpfullversion
+}
+
+# Prints the oldest glibc that can run the binary.
+glibc_version() {
+    readelf --version-info "$stage/warren" | sed -n 's/.*Name: GLIBC_\([0-9.]*\) .*/\1/p' | sort -V | tail -n 1
+}
+
+# Runs before the compiler, so that a missing licence fails the build early.
+stage_documents() {
+    local gcc
+    gcc=$(gcc_version)
     rm -rf "$stage"
+    mkdir -p "$stage/doc"
+    install -m 0644 LICENSE README.md CHANGELOG.md SECURITY.md "$stage/doc/"
+    python3 -B deploy/package/notices.py "$(rust_target "$architecture")" "$gcc" "$stage/doc"
+}
+
+stage_program() {
+    local objcopy=${triplet:+$triplet-}objcopy shell
     mkdir -p "$stage"/{completions,man}
     "$objcopy" --only-keep-debug "$output/warren" "$stage/warren.debug"
     "$objcopy" --strip-unneeded --add-gnu-debuglink="$stage/warren.debug" "$output/warren" "$stage/warren"
@@ -52,8 +74,8 @@ stage_files() {
 
 # pack DIRECTORY: writes dist/DIRECTORY.tar.gz.
 pack() {
-    tar --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -C "$stage" -c "$1" |
-        gzip -9n >"dist/$1.tar.gz"
+    tar --sort=name --owner=0 --group=0 --numeric-owner --mode=go-w,a+rX --mtime="@$SOURCE_DATE_EPOCH" \
+        -C "$stage" -c "$1" | gzip -9n >"dist/$1.tar.gz"
 }
 
 write_archives() {
@@ -66,28 +88,28 @@ write_archives() {
     done
     cp -r "$stage/completions" "$stage/man" "$stage/$name/share/"
     cp deploy/systemd/* "$stage/$name/systemd/"
-    cp deploy/package/warren.toml LICENSE README.md "$stage/$name/"
+    cp deploy/package/warren.toml "$stage"/doc/* "$stage/$name/"
     pack "$name"
     mkdir "$stage/$name-debug"
-    cp "$stage/warren.debug" "$stage/$name-debug/"
+    cp "$stage/warren.debug" "$stage"/doc/{LICENSE,THIRD-PARTY-NOTICES.txt,sbom.cdx.json} "$stage/$name-debug/"
     pack "$name-debug"
 }
 
-write_debian_package() {
-    command -v dpkg-deb >/dev/null || { skipped+=("the $architecture Debian package: dpkg-deb is missing"); return; }
-    local tool=$CACHE/tools/bin/cargo-deb suffix=$architecture command
-    [ -n "$triplet" ] || suffix=$(dpkg --print-architecture)
-    [[ $("$tool" --version 2>/dev/null) == *"$CARGO_DEB" ]] ||
-        CARGO_TARGET_DIR=$CACHE/tools/target cargo install --quiet --locked --root "$CACHE/tools" \
-            --version "$CARGO_DEB" cargo-deb
-    # Its assets are named relative to the target directory.
-    rm -rf "$output/package"
-    mkdir -p "$output/package/rabbitmq"
-    cp -r "$stage"/{warren,completions,man} "$output/package/"
-    for command in "${commands[@]}"; do
-        ln -s ../../../bin/warren "$output/package/rabbitmq/$command"
-    done
-    "$tool" --quiet --no-build --no-strip --locked -p warren "${target[@]}" --output "dist/warren_${version}_$suffix.deb"
+write_packages() {
+    local machine
+    machine=$(machine_of "$architecture")
+    deploy/package/tree.sh "$stage" "$stage/tree"
+    if command -v dpkg-deb >/dev/null; then
+        deploy/package/deb.sh "$stage/tree" "$version" "$architecture" "$(glibc_version)" \
+            "dist/warren_${version}_$architecture.deb"
+    else
+        skipped+=("the $architecture Debian package: dpkg-deb is missing")
+    fi
+    if command -v rpmbuild >/dev/null; then
+        deploy/package/rpm.sh "$stage/tree" "$version" "$machine" "dist/warren-$version-1.$machine.rpm"
+    else
+        skipped+=("the $architecture RPM: rpmbuild is missing (Debian package rpm)")
+    fi
 }
 
 write_image() {
@@ -100,6 +122,7 @@ write_image() {
         return
     fi
     [ $status = 0 ] || exit $status
+    python3 deploy/docker/documents.py "$stage/doc" "$stage/image"
     python3 deploy/docker/image.py "$stage/image" "$version" "$file" "$architecture"
     images+=("$file")
 }
@@ -123,8 +146,10 @@ done
 for candidate in "${architectures[@]}"; do
     select_architecture "$candidate"
     say "building warren $version for $architecture"
+    stage_documents
     deploy/package/compile.sh "$architecture"
-    stage_files
+    stage_program
+    say "the $architecture binary needs glibc $(glibc_version) or later"
 done
 
 # Otherwise SHA256SUMS would list an earlier commit's files for an architecture that is not built now.
@@ -133,7 +158,7 @@ rm -f dist/warren[-_]"$version"[-_]*
 for candidate in "${architectures[@]}"; do
     select_architecture "$candidate"
     write_archives
-    write_debian_package
+    write_packages
     write_image
 done
 [ ${#images[@]} = 0 ] || python3 deploy/docker/oci.py "dist/warren-$version-oci.tar" "${images[@]}"

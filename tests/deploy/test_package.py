@@ -1,15 +1,12 @@
 """The Debian package's scripts, run by dpkg in a temporary overlay of this machine's root file system."""
 
-import re
 import shutil
 import subprocess
-import tomllib
 
 import pytest
 from kit.cluster import ROOT
 
-CRATE = ROOT / "crates/warren"
-COMMANDS = re.search(r"commands=\((.*?)\)", (ROOT / "deploy/package/build.sh").read_text(), re.S)[1].split()
+PACKAGE = ROOT / "deploy/package"
 OVERLAY = """
 mount -t tmpfs tmpfs layers && mkdir layers/upper layers/work layers/root &&
   mount -t overlay overlay -o lowerdir=/,upperdir=layers/upper,workdir=layers/work layers/root || exit 77
@@ -21,6 +18,7 @@ PRELUDE = """
 : >/var/lib/dpkg/status
 rm -rf /var/lib/dpkg/triggers/* /var/lib/dpkg/updates/* /run/systemd
 rm -f /usr/*bin/rabbitmq* /usr/local/*bin/rabbitmq*
+dpkg() { command dpkg --ignore-depends=libc6,passwd "$@"; }
 report() {
   for name in rabbitmqctl rabbitmq-upgrade; do
     env $name || { [ ! -L /usr/sbin/$name ] && echo none; }
@@ -41,27 +39,22 @@ def pack(tree):
     subprocess.run(["dpkg-deb", "-Znone", "--build", tree], check=True, capture_output=True)
 
 
-def stage_warren(tree):
-    """The package's files as Cargo.toml lists them, without the program."""
-    listed = tomllib.loads((CRATE / "Cargo.toml").read_text())["package"]["metadata"]["deb"]
-    for source, target, mode in listed["assets"]:
-        if not source.startswith("target/"):
-            put(tree / target, (CRATE / source).read_text(), int(mode, 8))
-    for name in ("preinst", "postinst", "prerm", "postrm"):
-        put(tree / "DEBIAN" / name, (CRATE / listed["maintainer-scripts"] / name).read_text())
-    put(tree / "DEBIAN/triggers", (CRATE / listed["triggers-file"]).read_text(), 0o644)
-    put(tree / "DEBIAN/conffiles", "".join(f"{path}\n" for path in listed["conf-files"]), 0o644)
-    (tree / "usr/lib/warren/bin").mkdir(parents=True)
-    for name in COMMANDS:
-        (tree / "usr/lib/warren/bin" / name).symlink_to("../../../bin/warren")
+def pack_warren(directory):
+    """Builds the real package, with placeholders for the program and the files that are generated."""
+    stage, tree = directory / "stage", directory / "tree"
+    put(stage / "warren", "#!/bin/sh\necho warren\n")
+    completions = [f"completions/warren.{shell}" for shell in ("bash", "zsh", "fish")]
+    for name in ("man/warren.1.gz", "doc/LICENSE", *completions):
+        put(stage / name, "")
+    subprocess.run([PACKAGE / "tree.sh", stage, tree], check=True)
+    subprocess.run([PACKAGE / "deb.sh", tree, "1", "all", "2.28", directory / "warren.deb"], check=True)
 
 
 @pytest.mark.skipif(not shutil.which("dpkg"), reason="needs dpkg")
 def test_the_commands_are_on_the_path_unless_rabbitmq_is_installed(tmp_path):
-    stage_warren(tmp_path / "warren")
-    for package, program in (("warren", "usr/bin/warren"), ("rabbitmq", "usr/sbin/rabbitmqctl")):
-        put(tmp_path / package / program, f"#!/bin/sh\necho {package}\n")
-        pack(tmp_path / package)
+    pack_warren(tmp_path)
+    put(tmp_path / "rabbitmq/usr/sbin/rabbitmqctl", "#!/bin/sh\necho rabbitmq\n")
+    pack(tmp_path / "rabbitmq")
     steps = [
         ("dpkg -i warren.deb", "warren warren"),
         ("dpkg -i warren.deb", "warren warren"),
