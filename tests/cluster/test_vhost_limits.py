@@ -5,6 +5,7 @@ import json
 import subprocess
 import time
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from kit import amqp, amqp10, mqtt, stream
@@ -266,3 +267,26 @@ def test_a_throttled_mqtt_backlog_survives_a_reconnect(nodes, consumer):
     device.abort()
     mqtt.Client(address, client_id="returns", timeout_s=60).open().disconnect()
     eventually(lambda: consumer.ready(1, QUEUE) == count, "all messages are enqueued", 20)
+
+
+def test_throttled_publishers_do_not_stall_large_messages_of_another_vhost(single):
+    # Incoming messages may use a quarter of the watermark, which is full until over 40 of these are admitted.
+    node, publishers, body = single.nodes[0], 80, bytes(2_000_000)
+    node.restart("--memory-high-watermark", "300MB")
+    add_vhost(node, "slow")
+    set_limit(node, "max-publish-rate", 1, "slow")
+    slow, other = connect(node, "slow"), connect(node)
+    for client in (slow, other):
+        client.declare(1, QUEUE, durable=True)
+    throttled = [connect(node, "slow") for _ in range(publishers)]
+    with ThreadPoolExecutor(publishers) as pool:
+        try:
+            for client in throttled:
+                pool.submit(client.publish, 1, "", QUEUE, body)
+                time.sleep(0.03)
+            eventually(lambda: slow.ready(1, QUEUE) >= 3, "the rate admits messages one by one", 60)
+            other.publish(1, "", QUEUE, body)
+            other.expect("basic.ack", 1, 90)
+            assert slow.ready(1, QUEUE) < 30
+        finally:
+            node.kill()
