@@ -13,7 +13,7 @@ cp -a "$tree" "$root"
 size_kib=$(find "$root" -type f -printf '%s\n' | awk '{ sum += int(($1 + 1023) / 1024) } END { print sum }')
 
 mkdir "$root/DEBIAN"
-# A tilde sorts a prerelease before its release.
+# A tilde sorts a prerelease before its release. The unit reloads with kill, from procps.
 cat >"$root/DEBIAN/control" <<TEXT
 Package: warren
 Version: ${version/-/\~}-1
@@ -22,7 +22,7 @@ Section: net
 Priority: optional
 Maintainer: Warren <warren@localhost>
 Installed-Size: $size_kib
-Depends: libc6 (>= $glibc), passwd
+Depends: libc6 (>= $glibc), passwd, procps
 Description: $(sed '2,$s/^/ /' "$here/description.txt")
 TEXT
 echo /etc/warren/warren.toml >"$root/DEBIAN/conffiles"

@@ -22,6 +22,8 @@ Summary: %(head -n 1 '%{_sourcedir}/description.txt')
 License: Apache-2.0
 Requires(pre): /usr/sbin/useradd
 Requires(post): coreutils
+# The unit reloads with it.
+Requires: /usr/bin/kill
 
 %description
 %(tail -n +2 '%{_sourcedir}/description.txt')

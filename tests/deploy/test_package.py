@@ -18,7 +18,7 @@ PRELUDE = """
 : >/var/lib/dpkg/status
 rm -rf /var/lib/dpkg/triggers/* /var/lib/dpkg/updates/* /run/systemd
 rm -f /usr/*bin/rabbitmq* /usr/local/*bin/rabbitmq*
-dpkg() { command dpkg --ignore-depends=libc6,passwd "$@"; }
+dpkg() { command dpkg --ignore-depends=libc6,passwd,procps "$@"; }
 report() {
   for name in rabbitmqctl rabbitmq-upgrade; do
     env $name || { [ ! -L /usr/sbin/$name ] && echo none; }
