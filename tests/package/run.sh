@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# run.sh BINARY: tests the storage of a packaged binary. Its RocksDB differs from the one that the other tests link.
+# run.sh BINARY: tests the artifacts in dist/ and their binary, whose RocksDB and glibc differ from those of the other tests.
 set -euo pipefail
 WARREN_BIN=$(realpath "$1")
 export WARREN_BIN
