@@ -1,0 +1,1 @@
+"""A long run of every feature under faults: see README.md."""
