@@ -417,6 +417,7 @@ lint() {
     step "ruff" "$CACHE/lint/bin/ruff" check --quiet
     step "mypy" "$CACHE/lint/bin/mypy" --cache-dir "$CACHE/mypy"
     step "mypy of tests/compare" "$CACHE/lint/bin/mypy" --cache-dir "$CACHE/mypy-compare" --config-file tests/compare/mypy.ini
+    step "mypy of soak, qualify" "$CACHE/lint/bin/mypy" --cache-dir "$CACHE/mypy-compare" --config-file tests/soak/mypy.ini
     need_web_tools
     step "web_lint" web_lint
     step "shellcheck" shellcheck --external-sources --shell=bash \
@@ -476,7 +477,7 @@ run_tests() {
     local directory background suite
     directory=$(mktemp -d)
     cp "$CARGO_TARGET_DIR/debug/warren" "$directory/warren"
-    background_suites "$directory" tests/{cluster,upgrade,deploy,chaos} benches &
+    background_suites "$directory" tests/{cluster,upgrade,deploy,chaos,soak,qualify} benches &
     background=$!
     lint
     step "compiling the crates' tests" nice cargo test --locked --workspace --no-run
@@ -670,6 +671,20 @@ TEXT
     return "$status"
 }
 
+soak() {
+    need_programs openssl:openssl
+    need_venv venv requirements.txt
+    [ -n "${WARREN_BIN:-}" ] || { need_cargo; build; }
+    PYTHONPATH=$ROOT/tests exec "$CACHE/venv/bin/python" -m soak "$@"
+}
+
+qualify() {
+    need_cargo
+    need_venv venv requirements.txt
+    export PREVIOUS_RELEASE
+    cd tests && exec "$CACHE/venv/bin/python" -m qualify "$@"
+}
+
 usage() {
     cat <<'TEXT'
 ./warren.sh up          install what is missing, build, start three local nodes, and send the first messages
@@ -693,6 +708,8 @@ These longer suites are not part of `test`:
 ./warren.sh compare     compare Warren with a live RabbitMQ 4.3: ./warren.sh compare amqp --seeds 0:100
 ./warren.sh kubernetes  test the Helm chart and the Kustomize base on a real Kubernetes, as root
 ./warren.sh arm64       test the arm64 release in dist/ under qemu-user
+./warren.sh soak        run every feature under faults, and check for leaks: ./warren.sh soak --duration 3d
+./warren.sh qualify     build the packages and run the long suites for a release: ./warren.sh qualify --list
 TEXT
 }
 
@@ -716,6 +733,8 @@ case ${1:-help} in
     schema) schema ;;
     fuzz) shift; fuzz "$@" ;;
     simulate) shift; simulate "$@" ;;
+    soak) shift; soak "$@" ;;
+    qualify) shift; qualify "$@" ;;
     help | -h | --help) usage ;;
     *) usage >&2; exit 2 ;;
 esac

@@ -1,0 +1,1 @@
+"""Qualifies a commit for a release: see README.md."""
