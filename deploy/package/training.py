@@ -12,12 +12,12 @@ import sys
 import tempfile
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT / "tests"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests"))
 
 from kit import stomp  # type: ignore[import-not-found]
 from kit.cluster import Cluster, free_port  # type: ignore[import-not-found]
 
+MQTT_LOAD = Path(__file__).resolve().parents[2] / "benches/mqtt.py"
 DURABLE = "run --queue-type quorum --persistent"
 SIZE = re.compile(r"(--messages|--seconds|--count) (\d+)")
 AMQP_LOADS = [
@@ -28,6 +28,8 @@ AMQP_LOADS = [
     f"{DURABLE} --messages 50000",
     f"{DURABLE} --messages 50000 --queues 16 --producers 4 --consumers 16",
     f"{DURABLE} --messages 500 --size 102400 --confirm-window 100 --prefetch 50",
+    f"{DURABLE} --messages 50000 --protocol amqp10",
+    f"{DURABLE} --messages 20000 --keys 1000 --argument x-group-by=header:key",
     f"{DURABLE} --messages 50000 --publish-only",
     f"{DURABLE} --consume-only --multi-ack 10",
     *(
@@ -38,18 +40,19 @@ AMQP_LOADS = [
     "declare --queue-type quorum --pipeline 1 --count 5000",
     "connections --count 500 --hold 1",
 ]
+STREAM_LOADS = ["stream --messages 100000 --keep", "stream --replay", "stream --rate 1000 --seconds 2"]
 
 
-def load_amqp(cluster: Cluster, scale: float) -> None:
-    uris = ",".join(f"amqp://guest:guest@127.0.0.1:{node.amqp_port}" for node in cluster.nodes)
-    for load in AMQP_LOADS:
+def bench(cluster: Cluster, loads: list[str], scheme: str, ports: list[int], scale: float) -> None:
+    uris = ",".join(f"{scheme}://guest:guest@127.0.0.1:{port}" for port in ports)
+    for load in loads:
         scaled = SIZE.sub(lambda size: f"{size[1]} {math.ceil(int(size[2]) * scale)}", load)
         command = [cluster.binary, "bench", *scaled.split(), "--quiet", "--uris", uris]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
 def load_mqtt(port: int) -> None:
-    command = [sys.executable, str(ROOT / "benches/mqtt.py"), f"127.0.0.1:{port}", "publish"]
+    command = [sys.executable, str(MQTT_LOAD), f"127.0.0.1:{port}", "publish"]
     for sessions in ([], ["--lasting"]):
         subprocess.run([*command, "--seconds", "1", *sessions], check=True, stdout=subprocess.DEVNULL)
 
@@ -69,8 +72,12 @@ def train(cluster: Cluster, scale: float) -> None:
     mqtt_port, stomp_port = free_port(), free_port()
     listeners = f"--mqtt-listen 127.0.0.1:{mqtt_port} --stomp-listen 127.0.0.1:{stomp_port}"
     cluster.nodes[0].options = listeners.split()
+    stream_ports = [free_port() for _ in cluster.nodes]
+    for node, port in zip(cluster.nodes, stream_ports, strict=True):
+        node.options += ["--stream-listen", f"127.0.0.1:{port}"]
     with cluster:
-        load_amqp(cluster, scale)
+        bench(cluster, AMQP_LOADS, "amqp", [node.amqp_port for node in cluster.nodes], scale)
+        bench(cluster, STREAM_LOADS, "rabbitmq-stream", stream_ports, scale)
         load_mqtt(mqtt_port)
         load_stomp(stomp_port, scale)
         # A process writes its profile only when it exits normally.
@@ -84,9 +91,8 @@ def main() -> None:
     parser.add_argument("program", type=Path)
     parser.add_argument("--scale", type=float, default=1, help="multiplies the loads [default: 1]")
     options = parser.parse_args()
-    for secured in (True, False):
-        with tempfile.TemporaryDirectory() as directory:
-            train(Cluster(options.program.resolve(), directory, secured=secured), options.scale)
+    with tempfile.TemporaryDirectory() as directory:
+        train(Cluster(options.program.resolve(), directory), options.scale)
 
 
 if __name__ == "__main__":
