@@ -32,7 +32,7 @@ use warren_types::{NodeId, Position, QueueHost, QueueId, Term, UnixMillis};
 use self::directory::Directory;
 use self::locality::{Locality, Next};
 use self::time::HostClock;
-use super::batching::BatchingHeuristic;
+use super::batching::extend_batch;
 use super::commits::CommitLatencyTracker;
 use super::consumer_groups::GroupCoordinator;
 use super::dead_letter_job::{DeadLetterCompletions, DeadLetterJob};
@@ -263,7 +263,6 @@ impl HostTask {
         let mut revisions = self.catalogue.revision();
         let mut lazy = Deadline::default();
         let mut lazy_at = None;
-        let mut batching = BatchingHeuristic::default();
         loop {
             if lazy_at != self.machine.batch_deadline() {
                 lazy_at = self.machine.batch_deadline();
@@ -342,7 +341,7 @@ impl HostTask {
                     }
                 }
                 Wakeup::Inputs => {
-                    batching.join(&mut self.inputs, &mut batch, INPUTS_PER_TURN).await;
+                    extend_batch(&mut self.inputs, &mut batch, INPUTS_PER_TURN).await;
                     self.take(&mut batch);
                 }
                 Wakeup::Loaded((_, Ok(input))) => self.step(input),

@@ -32,7 +32,7 @@ use crate::cluster::Cluster;
 use crate::connections::registry::{ClientEvent, Clients};
 use crate::limits::admission::Turn;
 use crate::mailbox::Mailbox;
-use crate::queues::batching::BatchingHeuristic;
+use crate::queues::batching::extend_batch;
 use crate::queues::hosts::Hosts;
 use crate::queues::pacing::SessionPaces;
 
@@ -209,7 +209,7 @@ impl SessionTask {
         let mut link: Option<Link> = None;
         let mut connecting: Option<Connecting> = None;
         let mut frames = Vec::new();
-        let (mut inputs, mut batching) = (Vec::new(), BatchingHeuristic::default());
+        let mut inputs = Vec::new();
         let mut leaders = self.sessions.cluster.leaders();
         let mut hosts = self.sessions.hosts.changes();
         // Only transient queues can move. This includes this node's own queues, if it was unreachable for a
@@ -286,7 +286,7 @@ impl SessionTask {
                 Wakeup::Sent(Err(StreamEnded)) => self.on_link_lost(&mut link),
                 Wakeup::Inputs(0) => break,
                 Wakeup::Inputs(_) => {
-                    batching.join(&mut self.inputs, &mut inputs, INPUTS_PER_TURN).await;
+                    extend_batch(&mut self.inputs, &mut inputs, INPUTS_PER_TURN).await;
                     for input in inputs.drain(..) {
                         self.on_input(input);
                     }
