@@ -635,6 +635,7 @@ package() {
     need_cargo
     if [[ $(native_architecture) != arm64 && ($# = 0 || " $* " == *" arm64 "*) ]]; then need_arm64_toolchain; fi
     need_programs python3:python3
+    command -v rpmbuild >/dev/null || install_packages "$(command -v apt-get >/dev/null && echo rpm || echo rpm-build)" || true
     need_profdata
     own_builds "$CACHE/package"
     "$ROOT/deploy/package/build.sh" "$@"
@@ -697,7 +698,7 @@ usage() {
 ./warren.sh unit        run the Rust tests of one crate: ./warren.sh unit warren-queue --lib
 ./warren.sh suite       run Python tests against the debug binary: ./warren.sh suite tests/mqtt -k will
 ./warren.sh schema      regenerate the files that are derived from the settings
-./warren.sh package     build and test archives, Debian packages and images: ./warren.sh package [amd64] [arm64]
+./warren.sh package     build and test archives, packages and images: ./warren.sh package [amd64] [arm64]
 ./warren.sh bench       run the load generator: ./warren.sh bench run --help
 
 These longer suites are not part of `test`:
