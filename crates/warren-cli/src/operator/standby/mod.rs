@@ -33,8 +33,8 @@ pub(crate) enum Standby {
     Status(Connection),
     /// Make this standby the primary.
     ///
-    /// The primary closes its connections, the standby receives the rest of the logs, and the clusters swap roles. No
-    /// confirmed message is lost. Repeat the command to resume an interrupted promotion.
+    /// The primary closes its connections, the standby receives the rest of the logs, and the clusters swap roles. Durable
+    /// queues lose no confirmed message, and transient queues are emptied. Repeat the command to resume an interrupted promotion.
     Promote(Promote),
     /// Make this former primary the standby of PRIMARY, after saving its unshipped messages to a file.
     ///
