@@ -4,6 +4,7 @@ their accuracy."""
 import json
 import subprocess
 import time
+import urllib.parse
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
@@ -135,6 +136,25 @@ def test_max_bytes_counts_properties_and_retained_dead_letters(nodes):
     set_limit(nodes[0], "max-bytes", 4000, "hidden")
     wait_for_metric(nodes, 'warren_vhost_blocked{vhost="hidden"} 1')
     assert http(nodes[0], "DELETE", "/vhosts/hidden")[0] == 204
+
+
+def test_a_graceful_close_stores_no_blocked_publish_when_the_limit_is_lifted(nodes, consumer):
+    home = nodes[0]
+    set_limit(home, "max-bytes", 0)
+    wait_for_metric(nodes, 'warren_vhost_blocked{vhost="/"} 1')
+    client = connect(home)
+    client.publish(1, "", QUEUE, b"unconfirmed")
+    client.expect("connection.blocked", 0)
+    name = f"127.0.0.1:{client.socket.getsockname()[1]} -> 127.0.0.1:{home.amqp_port}"
+    path = f"/connections/{urllib.parse.quote(name)}"
+    eventually(lambda: http(home, "DELETE", path)[0] == 204, "the connection is listed")
+    client.expect("connection.close", 0)
+    set_limit(home, "max-bytes", -1)
+    with_amqp(home, b"before")(30)
+    client.send(0, "connection.close-ok")
+    eventually(lambda: http(home, "GET", path)[0] == 404, "the connection has ended")
+    with_amqp(home, b"after")(30)
+    assert consumer.get_all(1, QUEUE) == [b"before", b"after"]
 
 
 def test_a_blocked_benchmark_gives_up(binary, nodes, consumer):

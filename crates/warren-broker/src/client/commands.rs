@@ -107,6 +107,7 @@ impl Client {
             Command::Publish(publish) => self.scheduler.backlog_bytes += publish.message.size(),
             // The publishes that an alarm holds back must not delay a close.
             Command::AwaitStored if self.is_blocked() => {
+                self.stay_blocked();
                 return self.scheduler.backlog.push_front(Work::Command(command));
             }
             _ => {}
@@ -241,6 +242,7 @@ impl Client {
                 events.push(Event::Response { channel: SINGLE_CHANNEL, tag, reply: Ok(Reply::Done) });
             }
             Command::AwaitStored => {
+                self.stay_blocked();
                 let stored = self.wait_for_publishes_stored();
                 self.suspend(async move {
                     stored.await;

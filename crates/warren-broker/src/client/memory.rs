@@ -33,6 +33,8 @@ pub(super) struct MemoryShare {
     permit: Option<MemoryPermit>,
     /// The time at which a resource alarm blocked the connection.
     blocked_since: Option<Instant>,
+    /// Whether the connection stays blocked because it is closing.
+    stays_blocked: bool,
     /// The hosts with an active alarm that the connection has published to.
     blocked_hosts: Vec<QueueHost>,
     /// The message bytes that the connection has sent to exclusive queues on nodes that are low on memory.
@@ -127,7 +129,8 @@ impl Client {
     /// may form a transaction. The caller must then call [`Self::check_alarms`].
     pub(super) fn send_publishes(&mut self, batches: Vec<HostBatch>) {
         let turn = self.share.take_turn();
-        if self.meets_alarm(&batches) || self.quota.is_blocked() || self.has_withheld_publishes() {
+        let is_held = self.memory.stays_blocked || self.quota.is_blocked() || self.has_withheld_publishes();
+        if self.meets_alarm(&batches) || is_held {
             let publishes = batches.iter().flat_map(|(_, batch)| batch);
             self.memory.withheld_bytes += publishes.map(|(_, publish)| publish.message.size()).sum::<usize>();
             return self.memory.withheld.extend(batches);
@@ -254,8 +257,17 @@ impl Client {
         self.memory.blocked_since.is_some()
     }
 
+    /// Keeps a blocked connection blocked until it has closed. The close does not wait for its publishes, so they would
+    /// be stored without a confirm if the alarm cleared now.
+    pub(super) fn stay_blocked(&mut self) {
+        self.memory.stays_blocked |= self.is_blocked();
+    }
+
     /// Unblocks the connection unless an alarm still applies to it. Returns whether it was unblocked.
     pub(super) fn unblock(&mut self) -> bool {
+        if self.memory.stays_blocked {
+            return false;
+        }
         let withheld = self.take_withheld();
         self.send_publishes(withheld);
         let is_unblocked = self.is_blocked() && self.blocking_reason(0).is_none();
