@@ -20,6 +20,7 @@ pub mod simulation;
 mod store;
 mod wal;
 
+pub use bodies::Pace;
 pub use error::{StoreError, reports_corruption};
 pub use failure::Failure;
 pub use log::inline_writer::InlineWriter;

@@ -75,6 +75,9 @@ pub(super) fn io_error<'a>(path: &'a Path) -> impl Fn(io::Error) -> Failure + 'a
     move |error| Failure::Disk { path: path.display().to_string(), reason: error.to_string() }
 }
 
+/// The interval between syncs of a backup file. A node on the same disk would wait for one large sync at the end.
+const SYNC_BYTES: u64 = 4 << 20;
+
 /// A backup file that is being written, with its running checksum.
 struct BackupFile {
     file: BufWriter<File>,
@@ -90,8 +93,10 @@ impl BackupFile {
 
     fn add(&mut self, data: &[u8]) -> io::Result<()> {
         self.hasher.update(data);
+        let before = self.bytes;
         self.bytes += data.len() as u64;
-        self.file.write_all(data)
+        self.file.write_all(data)?;
+        if before / SYNC_BYTES == self.bytes / SYNC_BYTES { Ok(()) } else { self.file.get_ref().sync_data() }
     }
 
     fn finish(self, name: &str, shard: Option<u32>) -> io::Result<ManifestEntry> {

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use warren_catalogue::Feature;
 use warren_rpc::PeerStatus;
-use warren_store::StoreError;
+use warren_store::{Pace, StoreError};
 use warren_types::{Condition, LogIndex, NodeId};
 
 use crate::apply::Machine;
@@ -51,6 +51,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         }
         // Snapshots depend on this too, so it cannot wait for a checkpoint.
         shared.store.enable_body_files(shared.catalogue.read().supports(Feature::BodyFiles));
+        if let Err(error) = delete_body_files(&shared, Pace::Step).await {
+            if !shared.stop.is_cancelled() {
+                shared.fail(&error.to_string());
+            }
+            return;
+        }
         let groups = shared.groups.all();
         let bytes: u64 = groups.iter().map(|group| group.log.appended_bytes()).sum();
         let is_requested = groups.iter().any(|group| group.machine.is_checkpoint_due());
@@ -78,6 +84,14 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         last_bytes = bytes;
         last = Instant::now();
     }
+}
+
+async fn delete_body_files(shared: &Shared, pace: Pace) -> Result<(), StoreError> {
+    if !shared.store.has_unused_body_files() {
+        return Ok(());
+    }
+    let store = shared.store.clone();
+    blocking(move || store.delete_unused_body_files(pace)).await.unwrap_or(Err(StoreError::ShutDown))
 }
 
 /// Whether a checkpoint moved all message bodies that blocked the purge.
@@ -166,6 +180,9 @@ pub(crate) async fn write_checkpoint(
     written.await.unwrap_or(Err(StoreError::ShutDown))?;
     let store = shared.store.clone();
     blocking(move || store.checkpoint(parts)).await.unwrap_or(Err(StoreError::ShutDown))?;
+    if reason == Reason::LowDisk {
+        delete_body_files(shared, Pace::AtOnce).await?;
+    }
     if done.is_empty() {
         return Ok(moved);
     }

@@ -1,6 +1,6 @@
 //! Names, creates and deletes body files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,6 +14,19 @@ use crate::{StoreError, simulated};
 
 /// The number of the first file that is not a log segment.
 const FIRST_WRITTEN: u64 = 1 << 63;
+/// The size of the files that one step deletes. While a disk discards gigabytes, the log's syncs wait.
+const STEP_BYTES: u64 = 32 << 20;
+/// A step deletes at least this fraction of the retired files, so that deletion keeps up with any write rate.
+const STEPS_MAX: u64 = 512;
+
+/// How many of the unused body files to delete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    /// Few enough not to delay the log's syncs.
+    Step,
+    /// All of them.
+    AtOnce,
+}
 
 /// A body file, which several shards may share. It is not deleted while a reference to it exists.
 #[derive(Debug)]
@@ -36,13 +49,21 @@ impl BodyFile {
     }
 }
 
+#[derive(Debug, Default)]
+struct Files {
+    by_number: BTreeMap<u64, Arc<BodyFile>>,
+    /// The files that have had no reference since a checkpoint, and wait for their deletion.
+    retired: BTreeSet<u64>,
+}
+
 /// The directory with a node's body files.
 #[derive(Debug)]
 pub(crate) struct BodyFiles {
     path: PathBuf,
     /// The target size of a file, which is that of a log segment.
     pub(crate) file_bytes: u64,
-    files: Mutex<BTreeMap<u64, Arc<BodyFile>>>,
+    files: Mutex<Files>,
+    has_retired: AtomicBool,
     next_written: AtomicU64,
     is_enabled: AtomicBool,
 }
@@ -50,8 +71,9 @@ pub(crate) struct BodyFiles {
 impl BodyFiles {
     /// Describes the directory in a store, without accessing it.
     pub(crate) fn new(store: &Path, file_bytes: u64) -> Self {
-        let (files, is_enabled) = Default::default();
-        Self { path: store.join("bodies"), file_bytes, files, next_written: FIRST_WRITTEN.into(), is_enabled }
+        let (files, has_retired, is_enabled) = Default::default();
+        let (path, next_written) = (store.join("bodies"), FIRST_WRITTEN.into());
+        Self { path, file_bytes, files, has_retired, next_written, is_enabled }
     }
 
     /// Registers the files that exist.
@@ -83,7 +105,9 @@ impl BodyFiles {
             let path = self.path.join(format!("{number:016x}.bodies"));
             Arc::new(BodyFile { number, path, size: 0.into(), is_corrupt: false.into() })
         };
-        Arc::clone(self.files.lock().entry(number).or_insert_with(new))
+        let mut files = self.files.lock();
+        files.retired.remove(&number);
+        Arc::clone(files.by_number.entry(number).or_insert_with(new))
     }
 
     /// Durably keeps a closed log segment as a body file. Returns `None` if its entries must be copied instead,
@@ -120,15 +144,67 @@ impl BodyFiles {
 
     /// Deletes the files without references. Every file that a checkpoint on disk may list must have one.
     pub(crate) fn delete_unused(&self) -> Result<(), StoreError> {
+        self.retire_unused();
+        self.delete_retired(Pace::AtOnce)
+    }
+
+    /// Like [`Self::delete_unused`], but leaves the deletion to [`Self::delete_retired`].
+    pub(crate) fn retire_unused(&self) {
+        let Files { by_number, retired } = &mut *self.files.lock();
+        retired
+            .extend(by_number.values().filter(|file| Arc::strong_count(file) == 1).map(|file| file.number));
+        self.has_retired.store(!retired.is_empty(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_retired(&self) -> bool {
+        self.has_retired.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn delete_retired(&self, pace: Pace) -> Result<(), StoreError> {
         // The lock is held throughout, so that no segment is adopted again while its old link is being deleted.
-        let mut files = self.files.lock();
-        for (_, file) in files.extract_if(.., |_, file| Arc::strong_count(file) == 1) {
+        let Files { by_number, retired } = &mut *self.files.lock();
+        let mut budget = match pace {
+            Pace::Step => STEP_BYTES.max(retired.len() as u64 * self.file_bytes / STEPS_MAX),
+            Pace::AtOnce => u64::MAX,
+        };
+        while budget > 0
+            && let Some(file) = retired.pop_first().and_then(|number| by_number.remove(&number))
+        {
+            budget = budget.saturating_sub(file.size());
             if let Err(error) = std::fs::remove_file(&file.path)
                 && error.kind() != io::ErrorKind::NotFound
             {
                 return Err(StoreError::io("delete a body file")(error));
             }
         }
+        self.has_retired.store(!retired.is_empty(), Ordering::Relaxed);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "tests")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retired_files_are_deleted_in_steps_unless_they_are_used_again() {
+        let store = tempfile::tempdir().unwrap();
+        let files = BodyFiles::new(store.path(), STEP_BYTES);
+        let create = |_| {
+            let (file, open) = files.create().unwrap();
+            open.set_len(STEP_BYTES).unwrap();
+            files.complete(&file, &open).unwrap();
+            file.number
+        };
+        let numbers: Vec<u64> = (0..5).map(create).collect();
+        let count = || std::fs::read_dir(&files.path).unwrap().count();
+        files.retire_unused();
+        files.delete_retired(Pace::Step).unwrap();
+        assert_eq!((count(), files.has_retired()), (4, true));
+        // A checkpoint may list a file that was referenced again, even after that reference is gone.
+        let used_again = files.get(*numbers.last().unwrap()).path.clone();
+        files.delete_retired(Pace::AtOnce).unwrap();
+        assert_eq!((count(), files.has_retired(), used_again.exists()), (1, false, true));
     }
 }

@@ -9,6 +9,7 @@ mod index;
 mod read;
 mod write;
 
+pub use files::Pace;
 pub(crate) use files::{BodyFile, BodyFiles};
 pub(crate) use index::{BodyIndex, Extent, ExtentChanges, FiledEntry, Span};
 pub(crate) use read::BodyReader;

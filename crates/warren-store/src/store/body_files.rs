@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use warren_types::{GroupId, ShardId};
 
 use super::Store;
-use crate::bodies::{BodyFile, BodyFiles, BodyIndex};
+use crate::bodies::{BodyFile, BodyFiles, BodyIndex, Pace};
 use crate::db::keys::KeySpace;
 use crate::db::rocks::Rocks;
 use crate::replica::state::read_progress;
@@ -66,13 +66,28 @@ impl Store {
         self.0.bodies.files.set_enabled(is_enabled);
     }
 
-    /// Deletes the unused body files, and assigns sparse ones to the replicas' next checkpoints. The caller must hold
+    /// Returns whether checkpoints have left files for [`Self::delete_unused_body_files`].
+    #[must_use]
+    pub fn has_unused_body_files(&self) -> bool {
+        self.0.bodies.files.has_retired()
+    }
+
+    /// Deletes body files that checkpoints have found unused. A checkpoint itself takes only one step. Blocks.
+    ///
+    /// # Errors
+    /// Returns [`StoreError`] if a file cannot be deleted.
+    pub fn delete_unused_body_files(&self, pace: Pace) -> Result<(), StoreError> {
+        self.0.core.failure.record_result(self.0.bodies.files.delete_retired(pace))
+    }
+
+    /// Retires the unused body files, and assigns sparse ones to the replicas' next checkpoints. The caller must hold
     /// the checkpoint lock. The cost is linear in the number of extents.
     pub(super) fn reclaim_body_files(&self) -> Result<(), StoreError> {
         let (core, files) = (&self.0.core, &self.0.bodies.files);
         // After a failed flush, it is unknown which files the checkpoint on disk lists.
         core.failure.check()?;
-        core.failure.record_result(files.delete_unused())?;
+        files.retire_unused();
+        self.delete_unused_body_files(Pace::Step)?;
         let replicas: Vec<_> = self.0.replicas.lock().values().cloned().collect();
         let mut usage: BTreeMap<u64, (Arc<BodyFile>, u64)> = BTreeMap::new();
         let mut add = |file: &Arc<BodyFile>, live: u64| {
