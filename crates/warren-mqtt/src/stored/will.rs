@@ -3,7 +3,7 @@
 //!
 //! When a node fails, both the cluster and the reconnecting client's node may try to publish a will. Each
 //! appends a lease record to the log, and the first one to do so holds the will until it appends the end
-//! record.
+//! record, or until the lease expires. Only the end record shows that the will was published or cancelled.
 
 use std::collections::BTreeMap;
 
@@ -110,11 +110,16 @@ pub fn lease_record(number: u64, token: u64, now: UnixMillis) -> Message {
     copy_with_header(&empty_record(), LEASE, Some(&numbers(&[number, token, now.0])))
 }
 
-/// Returns the will number in a lease record or an end record.
+/// Returns the will number in a lease record, and the time at which the lease expires.
 #[must_use]
-pub fn taken_number(record: &Message) -> Option<u64> {
-    let ended = || header(record, ENDED).and_then(|_| number_of(record));
-    numbers_of(record, LEASE).map(|[number, _, _]| number).or_else(ended)
+pub fn lease_expiry(record: &Message) -> Option<(u64, UnixMillis)> {
+    numbers_of(record, LEASE).map(|[number, _, at]| (number, UnixMillis(at.saturating_add(LEASE_MS))))
+}
+
+/// Returns the will number in an end record.
+#[must_use]
+pub fn ended_number(record: &Message) -> Option<u64> {
+    header(record, ENDED).and_then(|_| number_of(record))
 }
 
 fn number_of(record: &Message) -> Option<u64> {

@@ -6,6 +6,7 @@ mod resume;
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::FutureExt as _;
 use futures_util::StreamExt as _;
@@ -45,6 +46,8 @@ struct LoggedIn {
     id: Arc<str>,
     has_assigned_id: bool,
     will: Option<requests::OwnWill>,
+    /// Set when the server closes the socket. A pending request to open the session then stops taking wills.
+    is_aborted: Arc<AtomicBool>,
     /// Set while an external user resumes a session.
     authorized_bindings: Option<Box<resume::AuthorizedBindings>>,
     /// Pending operations that need no ordering relative to the channel's publishes and requests.
@@ -87,7 +90,10 @@ impl Session<Connection> for MqttSession {
                 self.login =
                     Some(Box::pin(open::log_in(settings, broker, Arc::clone(&self.socket), connect)));
             }
-            (Action::CloseSocket(failure), _) => {
+            (Action::CloseSocket(failure), client) => {
+                if let Some(client) = client {
+                    client.is_aborted.store(true, Ordering::Relaxed);
+                }
                 failure.iter().for_each(|failure| self.report_close(failure))
             }
             (action, Some(client)) => client.submit(action, &self.settings, events),

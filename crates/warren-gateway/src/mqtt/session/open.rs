@@ -44,6 +44,7 @@ pub(super) async fn log_in(
         id,
         has_assigned_id,
         will: None,
+        is_aborted: Arc::default(),
         authorized_bindings: None,
         tasks,
         channel_events: Vec::new(),

@@ -19,6 +19,7 @@ use warren_types::{AmqpError, Message, ReplyCode};
 use super::LoggedIn;
 use crate::mqtt::groups::has_persistent_member;
 use crate::mqtt::settings::Settings;
+use crate::mqtt::wills::Successor;
 
 /// The will of a connected client.
 pub(super) struct OwnWill {
@@ -196,6 +197,8 @@ impl LoggedIn {
 
     fn open_session(&mut self, tag: u64, clean_start: bool, exchange: String) {
         let (queues, own_will) = (names::session_queues(&self.id), self.will.as_ref().map(|own| own.number));
+        let successor =
+            Successor { client_id: Arc::clone(&self.id), own_will, is_aborted: Arc::clone(&self.is_aborted) };
         let authorized = self.authorized_bindings.take();
         let claimed = self.channel.claim(!clean_start);
         let (store, id, is_new) = (Arc::clone(&self.store), Arc::clone(&self.id), self.has_assigned_id);
@@ -206,7 +209,7 @@ impl LoggedIn {
             }
             let (cleared, is_complete) = claimed.await;
             session.is_contended = !is_complete;
-            session.had_delayed_will = store.resolve_previous(&id, clean_start, &cleared, own_will).await?;
+            session.had_delayed_will = store.resolve_previous(&successor, clean_start, &cleared).await?;
             let journals = &store.journals;
             session.queues = queues.map(|name| {
                 let queue = journals.find(&name).ok().filter(|queue| queue.exclusive.is_none())?;

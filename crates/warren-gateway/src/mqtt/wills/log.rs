@@ -11,40 +11,32 @@ use tokio::time::Instant;
 use tracing::warn;
 use warren_broker::Journals;
 use warren_mqtt::stored::names;
-use warren_mqtt::stored::will::{StoredWill, WillLog, end_record, lease_record, taken_number};
-use warren_types::{AmqpError, Message, QueueId, QueueSpec, ReplyCode};
+use warren_mqtt::stored::will::{StoredWill, end_record, ended_number, lease_expiry};
+use warren_types::{AmqpError, Message, QueueId, QueueSpec, ReplyCode, UnixMillis};
 
+use super::reader::{BATCH_MAX, CHECK_INTERVAL, OrphanLogRequest, Reader, Successor, Taken};
 use crate::driver::wall_clock;
 
-/// Maximum number of queued requests, and of requests per batch.
-const BATCH_MAX: usize = 256;
 /// The number of obsolete records above which this node's log is rewritten. One more is allowed for each
 /// current will.
 const OBSOLETE_MAX: usize = 10_000;
-/// How often a node checks whether other nodes have taken over its wills, and whether a log still exists.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a node checks whether the holder of a lease on one of its wills has finished.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 enum OwnLogRequest {
     /// Stores a will, or removes it if the will is `None`.
     Write(u64, Option<Stored>, oneshot::Sender<Result<(), AmqpError>>),
-    IsOwn(u64, oneshot::Sender<Result<bool, AmqpError>>),
+    Ownership(u64, oneshot::Sender<Result<Ownership, AmqpError>>),
 }
 
-#[derive(Debug)]
-enum OrphanLogRequest {
-    /// Leases the wills of the given client, or a batch of wills of any client if none is given. The will
-    /// with the given number is skipped.
-    Take(Option<String>, Option<u64>, oneshot::Sender<Result<Taken, AmqpError>>),
-    End(u64, oneshot::Sender<Result<(), AmqpError>>),
-}
-
-/// The wills that the caller has leased. The caller must mark each as published or cancelled.
-#[derive(Debug, Default)]
-pub(super) struct Taken {
-    pub(super) wills: Vec<(u64, StoredWill)>,
-    /// Whether wills remain, for example because another node has leased them.
-    pub(super) has_more: bool,
+/// Which node is responsible for a will in this node's log.
+#[derive(Clone, Copy, Debug)]
+enum Ownership {
+    Own,
+    /// The will has an unexpired lease, whose holder may still fail to publish it.
+    Leased,
+    Taken,
 }
 
 /// A handle to the tasks that read and write will logs.
@@ -76,7 +68,7 @@ impl WillLogs {
         record: Message,
         on_taken: oneshot::Sender<()>,
     ) -> Result<(), AmqpError> {
-        self.write(number, Some(Stored { record, on_taken })).await
+        self.write(number, Some(Stored { record, on_taken: Some(on_taken), leased_until: None })).await
     }
 
     pub(super) async fn remove(&self, number: u64) {
@@ -89,28 +81,36 @@ impl WillLogs {
         replied.await.unwrap_or(Ok(()))
     }
 
-    /// Returns true if no other node has taken over this will. Retries until the log can be read.
-    pub(super) async fn is_own(&self, number: u64) -> bool {
+    /// Returns true if no other node has published, delayed or cancelled this will. Retries until the log can be
+    /// read.
+    ///
+    /// A lease holder may fail before it publishes the will, so a lease alone does not count. A will without a delay
+    /// is always published, and the duplicate is dropped. The holder may cancel a delayed will, so this method waits
+    /// until the holder has finished or its lease has expired.
+    pub(super) async fn is_own(&self, number: u64, will: &StoredWill) -> bool {
         loop {
             let (reply, replied) = oneshot::channel();
-            let _stopping = self.own.send(OwnLogRequest::IsOwn(number, reply)).await;
+            let _stopping = self.own.send(OwnLogRequest::Ownership(number, reply)).await;
             match replied.await {
-                Ok(Ok(is_own)) => return is_own,
+                Ok(Ok(Ownership::Leased)) if will.delay_s > 0 => {
+                    tokio::time::sleep(LEASE_POLL_INTERVAL).await
+                }
+                Ok(Ok(Ownership::Own | Ownership::Leased)) => return true,
                 Ok(Err(_)) => tokio::time::sleep(Duration::from_secs(1)).await,
-                Err(_) => return false,
+                Ok(Ok(Ownership::Taken)) | Err(_) => return false,
             }
         }
     }
 
-    /// Leases a client's wills in a log. If `client_id` is `None`, leases a batch of wills of any client.
+    /// Leases a client's wills in a log. If `successor` is `None`, leases a batch of wills of any client.
     pub(super) async fn take(
         &self,
         log: &Arc<QueueSpec>,
-        client_id: Option<String>,
+        successor: Option<Successor>,
         except: Option<u64>,
     ) -> Result<Taken, AmqpError> {
         let (reply, replied) = oneshot::channel();
-        let _deleted = self.reader(log).send(OrphanLogRequest::Take(client_id, except, reply)).await;
+        let _deleted = self.reader(log).send(OrphanLogRequest::Take(successor, except, reply)).await;
         replied.await.unwrap_or_else(|_| Ok(Taken::default()))
     }
 
@@ -137,7 +137,17 @@ impl WillLogs {
 #[derive(Debug)]
 struct Stored {
     record: Message,
-    on_taken: oneshot::Sender<()>,
+    on_taken: Option<oneshot::Sender<()>>,
+    /// The expiry of the latest lease, if there has been one.
+    leased_until: Option<UnixMillis>,
+}
+
+impl Stored {
+    fn notify_taken(&mut self) {
+        if let Some(on_taken) = self.on_taken.take() {
+            let _closed = on_taken.send(());
+        }
+    }
 }
 
 /// The state of a will that belongs to one of this node's connections.
@@ -145,16 +155,30 @@ enum OwnWillState {
     Stored(Stored),
     /// The will could not be stored, so no other node can publish it.
     Unstored,
-    /// Another node has taken over the will, or has deleted the log after publishing all of its wills.
+    /// Another node has ended the will, or has deleted the log after publishing all of its wills.
     Taken,
 }
 
 impl OwnWillState {
     fn mark_taken(&mut self) {
-        if !matches!(self, Self::Unstored)
-            && let Self::Stored(will) = std::mem::replace(self, Self::Taken)
-        {
-            let _closed = will.on_taken.send(());
+        if let Self::Stored(will) = self {
+            will.notify_taken();
+            *self = Self::Taken;
+        }
+    }
+
+    fn mark_leased(&mut self, until: UnixMillis) {
+        if let Self::Stored(will) = self {
+            will.notify_taken();
+            will.leased_until = will.leased_until.max(Some(until));
+        }
+    }
+
+    fn ownership(&self, now: UnixMillis) -> Ownership {
+        match self {
+            Self::Stored(will) if will.leased_until.is_some_and(|until| now < until) => Ownership::Leased,
+            Self::Stored(_) | Self::Unstored => Ownership::Own,
+            Self::Taken => Ownership::Taken,
         }
     }
 }
@@ -182,7 +206,7 @@ impl OwnLog {
                         writes.push((number, record));
                         done.push(reply);
                     }
-                    OwnLogRequest::IsOwn(number, reply) => checks.push((number, reply)),
+                    OwnLogRequest::Ownership(number, reply) => checks.push((number, reply)),
                 }
             }
             if self.records > 0 && self.journals.find(&self.name()).is_err() {
@@ -202,8 +226,9 @@ impl OwnLog {
             check_at = Instant::now() + CHECK_INTERVAL;
             let read = self.read().await;
             for (number, reply) in checks {
-                let is_own = !matches!(self.wills.get(&number), Some(OwnWillState::Taken));
-                let _gone = reply.send(read.clone().map(|()| is_own));
+                let ownership =
+                    self.wills.get(&number).map_or(Ownership::Own, |will| will.ownership(wall_clock()));
+                let _gone = reply.send(read.clone().map(|()| ownership));
             }
         }
     }
@@ -217,7 +242,7 @@ impl OwnLog {
         self.wills.values_mut().for_each(OwnWillState::mark_taken);
     }
 
-    /// Reads the log's new records, and marks the wills that other nodes have taken over.
+    /// Reads the log's new records, and marks the wills that other nodes have leased or ended.
     async fn read(&mut self) -> Result<(), AmqpError> {
         if self.records == 0 {
             return Ok(());
@@ -226,7 +251,10 @@ impl OwnLog {
         match self.journals.records(&self.name(), self.read_from).await {
             Ok((records, next)) => {
                 self.read_from = next;
-                for number in records.iter().filter_map(taken_number) {
+                for (number, until) in records.iter().filter_map(lease_expiry) {
+                    self.wills.entry(number).and_modify(|will| will.mark_leased(until));
+                }
+                for number in records.iter().filter_map(ended_number) {
                     self.wills.entry(number).and_modify(OwnWillState::mark_taken);
                 }
             }
@@ -272,6 +300,11 @@ impl OwnLog {
     /// Moves the current wills to a new log.
     async fn rewrite(&mut self) -> Result<(), AmqpError> {
         self.read().await?;
+        // A lease holder appends its end record to the old log.
+        let now = wall_clock();
+        if self.wills.values().any(|will| matches!(will.ownership(now), Ownership::Leased)) {
+            return Ok(());
+        }
         let old = self.journals.find(&self.name())?;
         let next = names::will_log(self.journals.broker().start(), self.sequence + 1);
         self.journals.create_queue(&next, &[]).await?;
@@ -285,109 +318,5 @@ impl OwnLog {
             self.append(batch.to_vec()).await?;
         }
         self.journals.delete(&old).await
-    }
-}
-
-/// A reader for a queue of will records, which other nodes may be processing concurrently.
-pub(super) struct Reader {
-    journals: Journals,
-    queue: Arc<QueueSpec>,
-    pub(super) state: WillLog,
-    read_from: u64,
-}
-
-impl Reader {
-    pub(super) fn new(journals: &Journals, queue: &Arc<QueueSpec>) -> Self {
-        Self { journals: journals.clone(), queue: Arc::clone(queue), state: WillLog::default(), read_from: 0 }
-    }
-
-    /// Whether the queue still exists. A new queue with the same name does not count.
-    pub(super) fn exists(&self) -> bool {
-        self.journals.find(&self.queue.name).is_ok_and(|queue| queue.id == self.queue.id)
-    }
-
-    /// Appends records, then reads the queue to the end. A deleted queue is treated as empty.
-    async fn sync(&mut self, records: Vec<Message>) -> Result<(), AmqpError> {
-        let synced = async {
-            if !records.is_empty() && self.exists() {
-                self.journals.append(&self.queue.name, records).await?;
-            }
-            self.journals.records(&self.queue.name, self.read_from).await
-        };
-        match synced.await {
-            _ if !self.exists() => self.state = WillLog::default(),
-            Ok((records, next)) => {
-                records.iter().for_each(|record| self.state.apply(record));
-                self.read_from = next;
-            }
-            Err(error) => return Err(error),
-        }
-        Ok(())
-    }
-
-    /// Requests leases on these wills. Returns the token that identifies the holder of the leases that were
-    /// granted.
-    pub(super) async fn lease(&mut self, numbers: &[u64]) -> Result<u64, AmqpError> {
-        let token =
-            getrandom::u64().map_err(|error| AmqpError::new(ReplyCode::InternalError, error.to_string()))?;
-        if !numbers.is_empty() {
-            self.sync(numbers.iter().map(|number| lease_record(*number, token, wall_clock())).collect())
-                .await?;
-        }
-        Ok(token)
-    }
-
-    async fn run(mut self, mut requests: mpsc::Receiver<OrphanLogRequest>) {
-        let mut batch = Vec::new();
-        while self.exists() {
-            match tokio::time::timeout(CHECK_INTERVAL, requests.recv_many(&mut batch, BATCH_MAX)).await {
-                Ok(0) => return,
-                Ok(_) => self.process(std::mem::take(&mut batch)).await,
-                Err(_idle) => {}
-            }
-        }
-    }
-
-    async fn process(&mut self, batch: Vec<OrphanLogRequest>) {
-        let (mut records, mut ends, mut takes) = (Vec::new(), Vec::new(), Vec::new());
-        for request in batch {
-            match request {
-                OrphanLogRequest::Take(client_id, except, reply) => {
-                    takes.push((client_id, except, reply, Vec::new()))
-                }
-                OrphanLogRequest::End(number, reply) => {
-                    records.push(end_record(number));
-                    ends.push(reply);
-                }
-            }
-        }
-        let synced = self.sync(records).await;
-        ends.into_iter().for_each(|reply| drop(reply.send(synced.clone())));
-        let (now, mut wanted) = (wall_clock(), std::collections::BTreeSet::new());
-        for (client_id, except, _, numbers) in &mut takes {
-            let is_free = |number: &u64| {
-                Some(*number) != *except && !self.state.is_leased(*number, now) && wanted.insert(*number)
-            };
-            *numbers = match client_id {
-                Some(client_id) => self.state.numbers_of(client_id).iter().copied().filter(is_free).collect(),
-                None => self.state.numbers().filter(is_free).take(BATCH_MAX).collect(),
-            };
-        }
-        let token = match synced {
-            Ok(()) => self.lease(&Vec::from_iter(wanted)).await,
-            Err(error) => Err(error),
-        };
-        for (client_id, except, reply, numbers) in takes {
-            let _gone = reply.send(token.clone().map(|token| {
-                let held = numbers.into_iter().filter(|number| self.state.is_held_by(*number, token));
-                let wills: Vec<_> =
-                    held.filter_map(|number| Some((number, self.state.get(number)?.clone()))).collect();
-                let total = client_id.map_or_else(
-                    || self.state.numbers().count(),
-                    |id| self.state.numbers_of(&id).iter().filter(|number| Some(**number) != except).count(),
-                );
-                Taken { has_more: total > wills.len(), wills }
-            }));
-        }
     }
 }

@@ -4,8 +4,15 @@
 //! previous connection does this if its node is reachable. Otherwise [`Store::resolve_previous`] does. A
 //! paused or partitioned node may publish the same will later, but queues and the retained store drop that
 //! duplicate by its publish id.
+//!
+//! A node that leases a will may fail before it publishes it. The will's own node therefore remains responsible
+//! until the log has an end record. If that node is lost too, [`Store::sweep`] publishes the will after the lease
+//! has expired.
 
 mod log;
+mod reader;
+#[cfg(test)]
+mod tests;
 pub(super) mod timers;
 
 use std::collections::HashMap;
@@ -25,6 +32,7 @@ use warren_mqtt::topic::Sparkplug;
 use warren_types::{AmqpError, QueueSpec, ReplyCode};
 
 use self::log::WillLogs;
+pub(super) use self::reader::Successor;
 use super::retained::RetainedStore;
 use crate::driver::wall_clock;
 
@@ -81,7 +89,7 @@ pub(super) struct Store {
 
 impl Store {
     /// Stores the will of a new connection, if its user may publish it. `on_taken` is notified if another
-    /// node publishes or cancels the will.
+    /// node leases, publishes or cancels the will.
     pub(super) async fn store_will(
         &self,
         number: u64,
@@ -123,7 +131,8 @@ impl Store {
     /// and the node no longer serves clients.
     async fn publish_own(&self, number: u64, will: &StoredWill, due: u64) -> bool {
         // If this node was unreachable, the client may have reconnected elsewhere and taken the will.
-        while self.logs.is_own(number).await && self.publish_at(will, due, Some(number)).await.is_err() {
+        while self.logs.is_own(number, will).await && self.publish_at(will, due, Some(number)).await.is_err()
+        {
             if !self.journals.broker().is_admitting_clients() {
                 return false;
             }
@@ -183,14 +192,13 @@ impl Store {
     }
 
     /// Publishes or cancels the wills left by a client's earlier connections, including a delayed will.
-    /// `cleared` lists the nodes that have already closed those connections, and `own` is the number of the
-    /// new connection's will. Returns true if a delayed will was cancelled.
+    /// `cleared` lists the nodes that have already closed those connections. Returns true if a delayed will was
+    /// cancelled.
     pub(super) async fn resolve_previous(
         self: &Arc<Self>,
-        client_id: &str,
+        successor: &Successor,
         clean_start: bool,
         cleared: &[u64],
-        own: Option<u64>,
     ) -> Result<bool, AmqpError> {
         let (broker, mut was_cancelled, mut has_lost_logs) = (self.journals.broker(), false, false);
         self.journals.refresh().await?;
@@ -202,11 +210,12 @@ impl Store {
                 continue;
             }
             has_lost_logs = true;
-            let except = own.filter(|_| writer == broker.start());
+            let except = successor.own_will.filter(|_| writer == broker.start());
             loop {
-                let taken = self.logs.take(&log, Some(client_id.to_owned()), except).await?;
+                let taken = self.logs.take(&log, Some(successor.clone()), except).await?;
                 for (number, will) in taken.wills {
                     if will.delay_s > 0 && !clean_start {
+                        successor.check_not_aborted()?;
                         was_cancelled = true;
                         self.logs.end(&log, number).await?;
                     } else {
@@ -216,6 +225,7 @@ impl Store {
                 if !taken.has_more {
                     break;
                 }
+                successor.check_not_aborted()?;
                 sleep(RETRY_DELAY).await;
             }
         }
@@ -223,7 +233,8 @@ impl Store {
             // The previous lease holder may have moved the will to a timer in the meantime.
             self.journals.refresh().await?;
         }
-        Ok(self.resolve_timers(client_id, clean_start).await? || was_cancelled)
+        successor.check_not_aborted()?;
+        Ok(self.resolve_timers(&successor.client_id, clean_start).await? || was_cancelled)
     }
 
     /// Publishes a leased will and marks it as published. A subscriber's queue that is slow to confirm does

@@ -19,7 +19,7 @@ use warren_mqtt::stored::will::StoredWill;
 use warren_types::table::integer;
 use warren_types::{AmqpError, QueueId, QueueSpec, ReplyCode};
 
-use super::log::Reader;
+use super::reader::Reader;
 use super::{RETRY_DELAY, Store, Stores, is_running};
 use crate::driver::wall_clock;
 
@@ -86,7 +86,7 @@ impl Store {
             // A new connection first takes the will from the log and then cancels the timer. Either it sees
             // this timer, or this check sees that the will was taken. An empty timer publishes nothing.
             if let Some(number) = own
-                && !self.logs.is_own(number).await
+                && !self.logs.is_own(number, will).await
             {
                 return Ok(());
             }
