@@ -4,6 +4,7 @@ import time
 
 import pytest
 from kit import mqtt
+from kit.wait import eventually
 
 
 def test_filters_match_levels(connect, name):
@@ -130,6 +131,30 @@ def test_a_queue_that_refuses_messages_is_told_to_the_publisher(connect, channel
     old.ping()  # no answer yet, but the connection lives
     channel.get(1, name, no_ack=True)
     assert old.expect(mqtt.PUBACK).id == number
+
+
+def test_retries_for_a_full_queue_cause_one_duplicate_in_other_queues(connect, channel, name):
+    full, other, rejected = f"{name}-full", f"{name}-other", f"{name}-rejected"
+    limit = {
+        "x-max-length": 1,
+        "x-overflow": "reject-publish-dlx",
+        "x-dead-letter-exchange": "",
+        "x-dead-letter-routing-key": rejected,
+    }
+    for queue, arguments in [(rejected, {}), (full, limit), (other, {})]:
+        channel.declare(1, queue, exclusive=True, arguments=arguments)
+    for queue in [full, other]:
+        channel.call(1, "queue.bind", queue=queue, exchange="amq.topic", routing_key=name)
+    client = connect(version=4)
+    client.store(name, b"first")
+    # The last message reuses the publish ID slot of the one before it.
+    for body, rejections in [(b"second", 2), (b"third", 4)]:
+        number = client.publish(name, body, qos=1)
+        eventually(lambda count=rejections: channel.ready(1, rejected) >= count, "the retry is rejected")
+        channel.get(1, full, no_ack=True)
+        assert client.expect(mqtt.PUBACK).id == number
+    assert channel.get_all(1, full) == [b"third"]
+    assert channel.get_all(1, other) == [b"first", b"second", b"second", b"third", b"third"]
 
 
 def test_no_more_messages_are_under_way_than_the_client_takes(connect, name):

@@ -51,6 +51,8 @@ struct UnconfirmedPublish {
     ack: AckKind,
     /// The message, if it must be retried when a queue rejects it.
     retry: Option<Message>,
+    /// Whether this is a QoS 1 message that got a publish ID for its retries.
+    has_retry_id: bool,
 }
 
 /// A message that is being stored as retained, or is queued behind such a message.
@@ -187,6 +189,7 @@ impl Connection {
                 id,
                 ack,
                 retry: retries.then(|| message.clone()),
+                has_retry_id: false,
             });
             self.submit(number, message, retain);
         }
@@ -278,7 +281,10 @@ impl Connection {
             }
             (Outcome::Failed(failure), _) => Err(failure),
         };
-        let UnconfirmedPublish { id, ack, .. } = unconfirmed;
+        let UnconfirmedPublish { id, ack, has_retry_id, .. } = unconfirmed;
+        if has_retry_id && result.is_ok() {
+            self.inbound.slots.release(id);
+        }
         match (ack, result) {
             (AckKind::PubComp, result) => self.on_qos2_routed(id, result.err(), out),
             (AckKind::PubRec, Ok(reason)) => {
@@ -315,11 +321,18 @@ impl Connection {
     }
 
     pub(super) fn retry_rejected(&mut self) {
-        while let Some((_, unconfirmed)) =
+        while let Some((_, mut unconfirmed)) =
             self.inbound.rejected.pop_front_if(|(at, _)| *at <= self.now.elapsed)
         {
-            let Some(message) = unconfirmed.retry.clone() else { continue };
+            let Some(mut message) = unconfirmed.retry.take() else { continue };
             self.inbound.rejected_bytes -= message.size();
+            // The queues that accept this retry drop all later ones. The first attempt has no ID, because every
+            // QoS 1 publish would then write an extra record to each of its queues.
+            if unconfirmed.ack == AckKind::PubAck && !unconfirmed.has_retry_id {
+                message = self.with_retry_id(unconfirmed.id, &message);
+                unconfirmed.has_retry_id = true;
+            }
+            unconfirmed.retry = Some(message.clone());
             let number = self.inbound.track_unconfirmed(unconfirmed);
             self.actions.push_back(Action::Publish(number, message));
         }
@@ -365,6 +378,7 @@ impl Connection {
                     id,
                     ack: AckKind::PubComp,
                     retry: Some(message.clone()),
+                    has_retry_id: false,
                 });
                 let retain = has_retain_flag(&message);
                 self.submit(number, message, retain);

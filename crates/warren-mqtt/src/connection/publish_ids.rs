@@ -1,5 +1,5 @@
-//! Assigns a [`PublishId`] to QoS 2 messages and wills, so that queues can drop duplicates when a message is
-//! routed again.
+//! Assigns a [`PublishId`] to QoS 2 messages, wills and retried QoS 1 messages, so that queues can drop duplicates
+//! when a message is routed again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use warren_types::{Message, fnv};
 
 use super::Connection;
 
-/// Allocates the publish ID slots of a connection's in-flight QoS 2 messages. A slot is reused once its
+/// Allocates the publish ID slots of a connection's in-flight messages. A slot is reused once its
 /// message is complete.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
@@ -47,8 +47,17 @@ impl Connection {
     /// Adds a publish ID to the message. Queues remember the ID for as long as the client can resend its
     /// PUBREL.
     pub(super) fn with_publish_id(&mut self, packet_id: u16, message: &Message) -> Message {
-        let (slot, sequence) = (self.inbound.slots.allocate(packet_id), self.inbound.next_number());
         let ttl_s = self.session.expiry_s.unwrap_or(u32::MAX).saturating_add(PublishId::DUPLICATE_WINDOW_S);
+        self.attach_publish_id(packet_id, message, ttl_s)
+    }
+
+    /// Adds a publish ID to a QoS 1 message that only this connection retries. Each retry renews the ID.
+    pub(super) fn with_retry_id(&mut self, packet_id: u16, message: &Message) -> Message {
+        self.attach_publish_id(packet_id, message, PublishId::DUPLICATE_WINDOW_S)
+    }
+
+    fn attach_publish_id(&mut self, packet_id: u16, message: &Message, ttl_s: u32) -> Message {
+        let (slot, sequence) = (self.inbound.slots.allocate(packet_id), self.inbound.next_number());
         PublishId { slot, sequence, ttl_s, ..self.will_id() }.attach_to(message)
     }
 
