@@ -156,7 +156,7 @@ impl Journals {
     /// Deletes a queue, and waits until all connected nodes have applied the change.
     pub fn delete<'a>(&'a self, queue: &'a QueueSpec) -> BoxFuture<'a, Result<(), AmqpError>> {
         Box::pin(async move {
-            self.broker.change(Command::DeleteQueue { queue: queue.id }).await?;
+            self.broker.change(Command::DeleteQueue { queue: queue.id, deletion: None }).await?;
             self.broker.wait_for_catalogue_sync().await;
             Ok(())
         })
@@ -301,7 +301,7 @@ impl Journals {
                     ask(
                         &self.broker.sessions,
                         &spec,
-                        SessionRequest::Get { queue, ack_mode: AckMode::Manual },
+                        SessionRequest::Get { queue, ack_mode: AckMode::Manual, user: Arc::default() },
                     )
                 });
                 for answer in join_all(gets).await {

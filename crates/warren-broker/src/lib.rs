@@ -41,7 +41,7 @@ pub use limits::alarms::AlarmSet;
 pub use node::is_rebuild_request;
 pub use node::resource_watch::wait_for_disk_space;
 pub use node::{
-    Admission, Checkpoints, IdentityError, Node, SimulatedWorld, StartError, has_packed_entries, renewal,
+    Admission, Checkpoints, IdentityError, Node, SimulatedWorld, StartError, needs_log_format_10, renewal,
     restore, restore_from_nodes,
 };
 pub use operator::topology::Topology;

@@ -1,7 +1,7 @@
 //! The policies and settings in effect for queues and exchanges.
 
 use warren_proto::catalogue::PolicyRecord;
-use warren_types::{FieldTable, QueueSettings, QueueSpec};
+use warren_types::{FieldTable, QueueHost, QueueSettings, QueueSpec};
 
 use crate::access::Resource;
 use crate::arguments::without;
@@ -9,9 +9,10 @@ use crate::feature::{Feature, LOG_FORMAT};
 use crate::groups::arguments::GROUP_BY;
 use crate::groups::conflicts::{unusable_arguments, usable_arguments};
 use crate::kinds::QueueKind;
+use crate::names::{is_hidden, is_internal};
 use crate::policy::EffectivePolicy;
 use crate::policy_keys::with_policy;
-use crate::settings::queue_settings;
+use crate::settings::{HISTORY_TTL, queue_settings};
 use crate::state::Catalogue;
 
 impl Catalogue {
@@ -64,11 +65,13 @@ impl Catalogue {
     #[must_use]
     pub fn queue_settings(&self, queue: &QueueSpec) -> QueueSettings {
         let awaits = self.awaits_backlog(queue);
+        let settings = queue_settings(&self.effective_arguments(queue));
         QueueSettings {
+            history: settings.history.filter(|_| may_keep_history(queue)),
             awaits_backlog: awaits == Some(true),
             is_linked: awaits.is_some(),
             is_mqtt_subscription: queue.name.starts_with("mqtt-subscription-"),
-            ..queue_settings(&self.effective_arguments(queue))
+            ..settings
         }
     }
 
@@ -82,6 +85,11 @@ impl Catalogue {
         }
         if let Some((key, cause)) = unusable_arguments(&queue.arguments).next() {
             return Some(format!("The argument {key} is ignored: {cause}."));
+        }
+        if queue.arguments.contains_key(HISTORY_TTL) && !may_keep_history(queue) {
+            return Some(format!(
+                "The argument {HISTORY_TTL} is ignored: only durable queues keep a history."
+            ));
         }
         // Listings call this for every queue, so the arguments are merged only during an upgrade.
         if self.usable_log_format() < LOG_FORMAT
@@ -100,4 +108,9 @@ impl Catalogue {
             .unwrap_or_default();
         with_policy(&usable_arguments(&queue.arguments), &policy, QueueKind::of(&queue.arguments))
     }
+}
+
+/// The broker's own queues hold other users' wills and retained messages, whatever a policy matches.
+fn may_keep_history(queue: &QueueSpec) -> bool {
+    matches!(queue.host, QueueHost::Shard(_)) && !is_internal(&queue.name) && !is_hidden(&queue.name)
 }

@@ -60,6 +60,7 @@ impl Catalogue {
             topic_permissions: self.topic_permissions().cloned().collect(),
             parameters: self.parameters.values().cloned().collect(),
             pairing: self.stored_pairing(),
+            deleted_queues: self.deleted_queues().cloned().collect(),
             has_new_definitions: self.stores_new_definitions(),
         };
         let vhosts = self.vhosts.iter().map(|(name, vhost)| FrozenVhost {

@@ -14,6 +14,7 @@ pub mod backtracking;
 mod binding_key;
 mod declarers;
 mod deduplication;
+mod deleted;
 mod effective_policy;
 mod equivalence;
 mod event_exchange;

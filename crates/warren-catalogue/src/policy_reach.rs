@@ -39,9 +39,9 @@ impl Catalogue {
         (format < needed && self.stores_new_definitions()).then_some(needed)
     }
 
-    /// Whether releases before log format 10 would misread a policy, an exchange or a limit.
+    /// Whether releases before log format 10 would misread a policy, an exchange, a limit or a deleted queue.
     pub(crate) fn stores_new_definitions(&self) -> bool {
-        self.stores_new_routing() || self.publish_limits().next().is_some()
+        self.stores_new_routing() || self.publish_limits().next().is_some() || self.stores_history()
     }
 
     pub(crate) fn stores_new_routing(&self) -> bool {

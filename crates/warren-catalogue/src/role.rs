@@ -109,7 +109,7 @@ impl Catalogue {
 
     /// A planned promotion closes all consumers, which must not cost a queue its messages.
     fn deletes_replicated_auto_delete_queue(&self, command: &Command) -> bool {
-        let Command::DeleteQueue { queue } = command else { return false };
+        let Command::DeleteQueue { queue, .. } = command else { return false };
         self.keeps_auto_delete_queues()
             && self.queue_by_id(*queue).is_some_and(|spec| spec.durable && spec.auto_delete)
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use warren_types::history::{DEFAULT_MAX_BYTES, HistoryLimits};
 use warren_types::{
     AMQPValue, DelayedRetry, FieldTable, Overflow, QueueSettings, RetryScope, StreamSettings,
 };
@@ -12,6 +13,8 @@ use crate::deduplication;
 use crate::groups::arguments::{JITTER, MULTIPLIER, delivery_rate, grouping, has_message_keys, permille};
 use crate::policy_keys::with_policy;
 use crate::routing::history;
+
+pub(crate) const HISTORY_TTL: &str = "x-history-ttl";
 
 /// The default delivery limit of a quorum queue.
 const QUORUM_DELIVERY_LIMIT: u64 = 20;
@@ -74,6 +77,10 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
         grouping: grouping(arguments),
         delivery_rate: delivery_rate(arguments),
         has_message_keys: has_message_keys(arguments),
+        history: number(HISTORY_TTL).filter(|ttl_ms| *ttl_ms > 0).map(|ttl_ms| HistoryLimits {
+            ttl_ms,
+            max_bytes: number("x-history-max-bytes").unwrap_or(DEFAULT_MAX_BYTES),
+        }),
     }
 }
 
@@ -158,6 +165,7 @@ mod tests {
             grouping: None,
             delivery_rate: None,
             has_message_keys: false,
+            history: None,
         };
         assert_eq!(settings, expected);
     }

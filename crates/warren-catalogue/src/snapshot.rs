@@ -40,6 +40,11 @@ impl Catalogue {
             removed: snapshot.removed.into_iter().collect(),
             users: snapshot.users.into_iter().map(|user| (user.name.clone(), user)).collect(),
             user_limits: snapshot.user_limits.into_iter().collect(),
+            deleted_queues: snapshot
+                .deleted_queues
+                .into_iter()
+                .map(|deleted| (deleted.spec.id, deleted))
+                .collect(),
             ..Self::default()
         };
         for vhost in snapshot.vhosts {

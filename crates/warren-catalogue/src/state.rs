@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_proto::catalogue::{
-    ClusterRecord, NodeState, ParameterRecord, ShardRecord, SharedTables, UserLimits, UserRecord,
+    ClusterRecord, DeletedQueue, NodeState, ParameterRecord, ShardRecord, SharedTables, UserLimits,
+    UserRecord,
 };
 use warren_proto::standby::Pairing;
 use warren_types::{NodeId, QueueId, ShardId};
@@ -49,6 +50,7 @@ pub struct Catalogue {
     pub(crate) linked_queues: BTreeMap<(String, String), bool>,
     /// Indexes of all queues by id, host and owner.
     pub(crate) queue_index: QueueIndex,
+    pub(crate) deleted_queues: BTreeMap<QueueId, Arc<DeletedQueue>>,
     /// The argument tables of recently declared queues.
     pub(crate) tables: SharedTables,
     /// The pairing with another cluster, once this one has an identity for it.

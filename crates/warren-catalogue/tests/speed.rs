@@ -74,7 +74,7 @@ fn routing_and_apply_speed_with_100_000_queues() {
     println!("decode: {} ms", begin.elapsed().as_millis());
     let begin = Instant::now();
     for queue in &ids {
-        apply(&mut catalogue, Command::DeleteQueue { queue: *queue });
+        apply(&mut catalogue, Command::DeleteQueue { queue: *queue, deletion: None });
     }
     println!("delete: {} ns", begin.elapsed().as_nanos() / 100_000);
     assert_eq!(catalogue.bindings("/").count(), 0);

@@ -19,6 +19,7 @@ mod life;
 mod ordered;
 mod properties;
 mod publish_id;
+mod replay;
 mod revival;
 pub mod scheduling;
 mod scheduling_headers;
@@ -37,6 +38,7 @@ pub use properties::{
     with_property, with_reply_to, without_header,
 };
 pub use publish_id::PublishId;
+pub use replay::mark_replayed;
 pub use revival::restore_dead_lettered;
 pub use search::contains_text;
 pub use table_form::{from_table, to_table};

@@ -3,6 +3,7 @@
 //! decided when it is applied, not here.
 
 mod command;
+mod deleted;
 mod fields;
 mod hashing;
 mod outcome;
@@ -18,6 +19,7 @@ pub use crate::generated::catalogue::{
     AccessPatterns, ParameterRecord, PermissionRecord, TopicPermissionRecord, UserRecord, VhostLimits,
     VhostMetadata,
 };
+pub use deleted::{DeletedQueue, Deletion};
 pub use hashing::Hashing;
 pub use outcome::{Applied, Outcome};
 pub use policy::{ApplyTo, PolicyReach, PolicyRecord};
@@ -107,7 +109,11 @@ pub enum Command {
     DeleteQueue {
         /// The queue.
         queue: QueueId,
+        /// If set, the catalogue keeps the queue as a [`DeletedQueue`].
+        deletion: Option<Deletion>,
     },
+    /// Drops deleted queues, which can then no longer be restored.
+    ForgetQueues(Vec<QueueId>),
     /// Creates a binding (`queue.bind` or `exchange.bind`).
     Bind(BindingRecord),
     /// Removes a binding (`queue.unbind` or `exchange.unbind`).

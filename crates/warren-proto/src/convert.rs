@@ -3,6 +3,8 @@
 //! A mapping is written once and gives both directions. The compiler rejects a mapping that omits a field or a
 //! variant of either side. `field via Codec` converts a field with a [`Codec`] instead of its type's [`Wire`].
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use warren_types::{
     ConnectionId, FieldTable, NodeId, Position, QueueId, RequestId, SessionId, ShardId, SubscriptionId,
@@ -113,6 +115,16 @@ impl Wire<Bytes> for FieldTable {
 
     fn from_wire(wire: Bytes, at: Context) -> Result<Self, DecodeError> {
         table::decode(&wire).map_err(|_| at.invalid())
+    }
+}
+
+impl Wire<String> for Arc<str> {
+    fn to_wire(&self) -> String {
+        self.to_string()
+    }
+
+    fn from_wire(wire: String, _: Context) -> Result<Self, DecodeError> {
+        Ok(wire.into())
     }
 }
 

@@ -10,6 +10,7 @@ mod convert;
 pub mod catalogue;
 mod counters;
 mod error;
+pub mod history;
 pub mod operate;
 pub mod session;
 pub mod shard;
@@ -26,7 +27,7 @@ pub mod stream {
 
 pub use error::DecodeError;
 
-/// Generated from `proto/`.
+/// Generated from `proto/`. A package that imports another, or is imported, needs a module for its version.
 #[allow(missing_docs, unreachable_pub, dead_code, clippy::all, clippy::pedantic, reason = "generated")]
 pub(crate) mod generated {
     /// Generated from `proto/catalogue.proto`.
@@ -35,11 +36,17 @@ pub(crate) mod generated {
     }
     /// Generated from `proto/shard.proto`.
     pub(crate) mod shard {
-        include!(concat!(env!("OUT_DIR"), "/warren.shard.v1.rs"));
+        pub(crate) mod v1 {
+            include!(concat!(env!("OUT_DIR"), "/warren.shard.v1.rs"));
+        }
+        pub use v1::*;
     }
     /// Generated from `proto/operate.proto`.
     pub(crate) mod operate {
-        include!(concat!(env!("OUT_DIR"), "/warren.operate.v1.rs"));
+        pub(crate) mod v1 {
+            include!(concat!(env!("OUT_DIR"), "/warren.operate.v1.rs"));
+        }
+        pub use v1::*;
     }
     /// Generated from `proto/session.proto`.
     pub(crate) mod session {

@@ -5,6 +5,7 @@ mod claims;
 mod connections;
 mod counts;
 mod groups;
+pub mod history;
 mod messages;
 mod node_status;
 mod process_stats;
@@ -31,6 +32,7 @@ pub use self::claims::Claim;
 pub use self::connections::{ChannelInfo, ConnectionInfo, ConsumerInfo};
 pub use self::counts::ChannelCounts;
 pub use self::groups::Refusal;
+use self::history::{HistoryReply, HistoryRequest};
 pub use self::messages::{Browse, Browsed, BrowsedMessage, MessageState, Move, MoveTo, Moved, Removal};
 pub use self::node_status::{NodeStatus, ReplicaLag};
 pub use self::process_stats::{DiskCounts, ProcessStats};
@@ -97,6 +99,8 @@ pub enum OperatorRequest {
         queue: QueueId,
         /// The message's number.
         number: u64,
+        /// The operator, for the queue's history.
+        user: String,
     },
     /// Move messages out of a queue that the node hosts.
     Move(Move),
@@ -130,6 +134,8 @@ pub enum OperatorRequest {
         queue: QueueId,
         /// The command.
         control: QueueControl,
+        /// The operator, for the queue's history.
+        user: String,
     },
     /// List the message groups of a queue that the node hosts.
     Groups {
@@ -146,9 +152,13 @@ pub enum OperatorRequest {
         number: u64,
         /// The action.
         action: ScheduledAction,
+        /// The operator, for the queue's history.
+        user: String,
     },
     /// Read unshipped messages from a fenced cluster's shard that the node leads.
     Unshipped(UnshippedCursor),
+    /// Read or change a history on a host that the node serves.
+    History(HistoryRequest),
 }
 
 /// Selects a set of connections.
@@ -210,6 +220,8 @@ pub enum Reply {
     Refused(Refusal),
     /// Response to `Unshipped`.
     Unshipped(UnshippedBatch),
+    /// Response to `History`.
+    History(HistoryReply),
 }
 
 /// The response to `Release`: the state of a queue whose backlog is being migrated from another broker.
@@ -278,7 +290,7 @@ wire_oneof! {
         ProcessStats <=> ProcessStats(_),
         Attempts { by_source, forget } <=> Attempts(wire::GetAttempts { by_source, forget }),
         Browse(browse) <=> Browse(browse),
-        Remove { queue, number } <=> Remove(wire::Remove { queue, number }),
+        Remove { queue, number, user } <=> Remove(wire::Remove { queue, number, user }),
         Move(request) <=> Move(request),
         Vhosts <=> Vhosts(_),
         Quotas <=> Quotas(_),
@@ -289,16 +301,18 @@ wire_oneof! {
         NodeStatus <=> NodeStatus(_),
         Unshipped(cursor) <=> Unshipped(cursor),
         Links <=> Links(_),
-        ActOnScheduled { queue, number, action }
-            <=> ActOnScheduled(wire::ActOnScheduled { queue, number, deliver: action }),
+        ActOnScheduled { queue, number, action, user }
+            <=> ActOnScheduled(wire::ActOnScheduled { queue, number, deliver: action, user }),
+        History(request via Required) <=> History(wire::HistoryRequest { request }),
     }
     to_wire {
-        Self::Control { queue, control } => WireRequest::Control(groups::control_to_wire(*queue, control)),
+        Self::Control { queue, control, user } => WireRequest::Control(groups::control_to_wire(*queue, control, user)),
         Self::Groups { queue, query } => WireRequest::ListGroups(groups::query_to_wire(*queue, query)),
     }
     from_wire {
         WireRequest::Control(control) => {
-            Self::Control { queue: QueueId(control.queue), control: groups::control_from_wire(control)? }
+            let (queue, user) = (QueueId(control.queue), control.user.clone());
+            Self::Control { queue, user, control: groups::control_from_wire(control)? }
         }
         WireRequest::ListGroups(list) => {
             Self::Groups { queue: QueueId(list.queue), query: groups::query_from_wire(list)? }
@@ -335,6 +349,7 @@ wire_oneof! {
         Controlled { purged, has_more } <=> Controlled(wire::Controlled { purged, has_more }),
         Groups(list) <=> Groups(list),
         Unshipped(batch) <=> Unshipped(batch),
+        History(reply via Required) <=> History(wire::HistoryReply { reply }),
         Refused(refusal) <=> Refused(wire::Refused { refusal }),
     }
 }

@@ -7,8 +7,11 @@ mod leader;
 mod tests;
 mod wire;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 pub use warren_types::connection::Delivery;
+use warren_types::history::Actor;
 use warren_types::link::Modification;
 use warren_types::request::Grant;
 pub use warren_types::stream::StreamOffset;
@@ -182,6 +185,8 @@ pub struct Subscribe {
     pub filter: Option<StreamFilter>,
     /// The consumer's credit, if its client grants credit itself.
     pub credit: Option<ConsumerCredit>,
+    /// The consumer's user and tag, for the queue's history.
+    pub actor: Actor,
 }
 
 /// A consumer's credit. Both ends of a session track it, and a new leader starts from the home node's copy.
@@ -230,6 +235,8 @@ pub enum SessionRequest {
         /// The acknowledgement mode. With automatic acknowledgement, the home node settles the message
         /// immediately.
         ack_mode: AckMode,
+        /// The client's user, for the queue's history.
+        user: Arc<str>,
     },
     /// Gets a queue's message and consumer counts.
     Info {
@@ -244,6 +251,8 @@ pub enum SessionRequest {
     Purge {
         /// The queue.
         queue: QueueId,
+        /// The client's user, for the queue's history.
+        user: Arc<str>,
     },
     /// Checks whether the queue may be deleted. After a positive response with `if_unused`, the queue refuses
     /// consumers for a few seconds.

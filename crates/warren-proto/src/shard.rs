@@ -17,6 +17,7 @@ pub use self::import::{
     STANDBY_CURSOR, STANDBY_SEAL, is_staging_queue, is_standby_session, staging_queue,
 };
 pub use self::stream::{REFERENCES_MAX, References, StreamPoint, StreamState};
+use crate::history::HistoryOp;
 
 /// Returns whether `queue` is one of the lanes that hold a queue's groups, message keys, pauses and retry delays.
 /// Releases before log format 7 would misread them, so they must be kept from reading any data with such a lane.
@@ -117,6 +118,8 @@ pub enum Op {
     },
     /// Rebuild a part of another cluster's shard. It assigns no positions in an [`AppliedRecord`].
     Import(Import),
+    /// Change a queue's history.
+    History(HistoryOp),
 }
 
 /// A batch of messages from one session, in sequence order.
@@ -186,6 +189,8 @@ pub struct OpeningState {
     pub refused: Vec<(SessionId, Vec<u64>)>,
     /// The queues that are stored as streams.
     pub streams: Vec<StreamState>,
+    /// The lanes that have archived messages, which `queues` does not count.
+    pub archived: Vec<QueueId>,
 }
 
 /// The state of one queue in an [`OpeningState`].

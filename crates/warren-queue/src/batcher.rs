@@ -2,18 +2,25 @@
 //!
 //! Within a record, the kinds of operations have a fixed order. That is safe because none depends on another
 //! in the same record: settlements, returns and purges refer to positions that are already applied, and the
-//! operations of dropped queues and closed sessions are removed first.
+//! operations of dropped queues and closed sessions are removed first. Only a message's move to its history must come
+//! before its settlement, which the store then ignores.
+
+mod history;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use warren_proto::history::HistoryOp;
 use warren_proto::session::SessionResponse;
 use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, SettleReason};
+use warren_types::history::{Cause, RemovalReason};
 use warren_types::{Message, MessageFormat, Position, PositionRange, QueueId, RequestId, SessionId};
 
+pub(crate) use self::history::Archives;
+use self::history::{PendingHistory, PendingReplay};
 use crate::lane::{LaneId, stored, stored_range};
 use crate::positions::PositionSet;
-use crate::queue::SideChanges;
+use crate::queue::{Queue, SideChanges};
 
 /// The responses that are sent to home nodes once a record is applied.
 #[derive(Debug, Default)]
@@ -107,6 +114,7 @@ pub(crate) struct Batcher {
     /// Whether a client is waiting for a settlement to be recorded.
     awaited: bool,
     purges: Vec<Op>,
+    history: PendingHistory,
     /// The operations that open and trim streams. They come first, since the publishes rely on an open stream.
     streams: Vec<Op>,
     /// The new marks of settings lanes. All of them go into the next record.
@@ -153,6 +161,7 @@ impl Batcher {
             && self.settles.is_empty()
             && self.returns.is_empty()
             && self.purges.is_empty()
+            && self.history.is_empty()
             && self.used.is_empty()
             && self.drops.is_empty()
             && self.closes.is_empty())
@@ -162,6 +171,7 @@ impl Batcher {
     /// on one or many have accumulated. Returns false if only a few acks and publishes are pending.
     pub(crate) fn is_urgent(&self) -> bool {
         self.has_urgent_settlement
+            || self.history.is_urgent()
             // A stream client has already batched its messages.
             || self.publishes.back().is_some_and(|last| last.message.message.format == MessageFormat::CHUNK)
             || self.ranges >= FLUSH_THRESHOLD_RANGES
@@ -187,6 +197,36 @@ impl Batcher {
         self.publishes.push_back(PendingPublish { session, message, extras });
     }
 
+    /// Records that clients' messages have left a queue, and why. Every such removal passes through here or through
+    /// [`Self::purge`].
+    pub(crate) fn remove(&mut self, queue: &mut Queue, cause: &Cause, ranges: Vec<PositionRange>) {
+        if queue.settings.history.is_some() {
+            self.archive(queue.id, queue.describe(cause, &ranges));
+        }
+        self.settle(queue.id, settle_reason(cause), ranges);
+    }
+
+    /// Moves messages to their queue's history.
+    pub(crate) fn archive(&mut self, queue: QueueId, described: Vec<(Cause, PositionRange)>) {
+        self.history.archives.add(queue, described);
+    }
+
+    /// Whether messages of a queue are about to move to its history.
+    pub(crate) fn has_archives(&self, queue: QueueId) -> bool {
+        self.history.archives.has_queue(queue)
+    }
+
+    /// Permanently removes entries of a history, by their positions in the log.
+    pub(crate) fn erase(&mut self, lane: QueueId, ranges: Vec<PositionRange>) {
+        self.history.erasures.push(Op::History(HistoryOp::Erase { lane, ranges }));
+    }
+
+    /// Stores messages in one record, after those of earlier calls, and completes `ticket` with it.
+    pub(crate) fn replay(&mut self, messages: Vec<EnqueuedMessage>, ticket: u64) {
+        self.history.replays.push_back(PendingReplay { messages, ticket });
+    }
+
+    /// Removes stored entries without a history: those of the leader's own lanes.
     pub(crate) fn settle(&mut self, queue: QueueId, reason: SettleReason, ranges: Vec<PositionRange>) {
         if ranges.is_empty() {
             return;
@@ -225,8 +265,13 @@ impl Batcher {
         }
     }
 
-    pub(crate) fn purge(&mut self, purge: Op) {
-        self.purges.push(purge);
+    /// Records a user's purge of some of a queue's lanes.
+    pub(crate) fn purge(&mut self, queue: &mut Queue, user: &str, purges: Vec<Op>) {
+        if queue.settings.history.is_some() {
+            let ranges = Vec::from_iter(purges.iter().flat_map(purged_ranges));
+            self.archive(queue.id, queue.describe(&Cause::by_user(RemovalReason::Purged, user), &ranges));
+        }
+        self.purges.extend(purges);
     }
 
     pub(crate) fn change_stream(&mut self, change: Op) {
@@ -241,18 +286,25 @@ impl Batcher {
         self.used.insert(queue);
     }
 
-    /// Removes all operations on a queue that was deleted.
-    pub(crate) fn drop_queue(&mut self, queue: QueueId) {
+    /// Removes the operations that would add to a queue that was deleted.
+    pub(crate) fn cancel_additions(&mut self, queue: QueueId) {
+        let is_same_queue = |other: QueueId| LaneId::split(other).0 == queue;
+        self.streams.retain(|op| !matches!(op, Op::OpenStream { queue: other } if *other == queue));
+        self.used.remove(&queue);
+        self.moves.retain(|moved| !is_same_queue(moved.to));
+        self.side.entries.retain(|(lane, _)| !is_same_queue(*lane));
+        for replay in &mut self.history.replays {
+            replay.messages.retain(|enqueued| !enqueued.queues.iter().copied().any(is_same_queue));
+        }
+    }
+
+    /// Removes the settlements, returns and purges of a queue whose lanes are all dropped.
+    pub(crate) fn cancel_removals(&mut self, queue: QueueId) {
         let is_same_queue = |other: QueueId| LaneId::split(other).0 == queue;
         self.settles.retain(|(other, _), _| !is_same_queue(*other));
         self.returns.retain(|other, _| !is_same_queue(*other));
         self.purges.retain(|op| !matches!(op, Op::Purge { queue: other, .. } if is_same_queue(*other)));
-        self.streams.retain(|op| !matches!(op, Op::OpenStream { queue: other } if *other == queue));
-        self.used.remove(&queue);
         self.recount();
-        self.moves.retain(|moved| !is_same_queue(moved.to));
-        self.side.entries.retain(|(lane, _)| !is_same_queue(*lane));
-        self.drops.insert(queue);
     }
 
     /// Drops a lane that is permanently empty or whose queue was deleted.
@@ -367,11 +419,13 @@ impl Batcher {
         let before = self.publish_bytes;
         let mut ops = std::mem::take(&mut self.streams);
         // Moves come before publishes, so that a publish finds the message that it replaces in its new lane.
-        let moved_bytes = self.take_moves(limits, &mut ops);
+        let moved_bytes = self.take_moves(limits, &mut ops) + self.take_replay(&mut ops);
         ops.append(&mut self.take_publishes(limits, exists));
         self.completions.bytes = before - self.publish_bytes + moved_bytes;
         let side = std::mem::take(&mut self.side);
         self.append_side_changes(side, &mut ops);
+        ops.extend(self.history.archives.take());
+        ops.append(&mut self.history.erasures);
         for ((queue, _), (reason, ranges)) in std::mem::take(&mut self.settles) {
             ops.push(Op::Settle { queue, reason, ranges: merge_ranges(ranges) });
         }
@@ -478,6 +532,25 @@ impl Batcher {
         bytes
     }
 
+    /// Takes the next batch of replayed messages, and returns their total size.
+    fn take_replay(&mut self, ops: &mut Vec<Op>) -> usize {
+        while let Some(PendingReplay { mut messages, ticket }) = self.history.replays.pop_front() {
+            self.completions.removals.push(ticket);
+            if !messages.is_empty() {
+                self.internal_seq = self.internal_seq.saturating_add(1);
+                messages.iter_mut().for_each(|enqueued| enqueued.seq = self.internal_seq);
+                let bytes = messages.iter().map(|enqueued| enqueued.message.size()).sum();
+                ops.push(Op::Enqueue(Enqueue {
+                    session: INTERNAL_SESSION,
+                    last_seq: self.internal_seq,
+                    messages,
+                }));
+                return bytes;
+            }
+        }
+        0
+    }
+
     fn recount(&mut self) {
         let settles: usize = self.settles.values().map(|(_, ranges)| ranges.len()).sum();
         self.ranges = settles + self.returns.values().map(Vec::len).sum::<usize>();
@@ -486,7 +559,7 @@ impl Batcher {
 
 /// Groups ranges by lane, and pairs each group with the lane's id in the log. A range never spans
 /// lanes.
-fn group_by_lane(
+pub(crate) fn group_by_lane(
     queue: QueueId,
     ranges: Vec<PositionRange>,
 ) -> impl Iterator<Item = (QueueId, Vec<PositionRange>)> {
@@ -504,6 +577,30 @@ fn group_by_lane(
         }
     }
     lanes.into_iter()
+}
+
+/// Returns the positions in the queue that a purge covers.
+pub(crate) fn purged_ranges(purge: &Op) -> Vec<PositionRange> {
+    let Op::Purge { queue, up_to, keep } = purge else { return Vec::new() };
+    let mut purged = PositionSet::from_iter([PositionRange { first: Position(1), last: *up_to }]);
+    keep.iter().for_each(|kept| drop(purged.take_range(*kept)));
+    purged.ranges().map(|range| LaneId::split(*queue).1.range(range)).collect()
+}
+
+fn settle_reason(cause: &Cause) -> SettleReason {
+    match cause.reason {
+        _ if cause.dead_letter_exchange.is_some() => SettleReason::DeadLettered,
+        RemovalReason::Acked => SettleReason::Acked,
+        RemovalReason::Rejected => SettleReason::Rejected,
+        RemovalReason::Expired => SettleReason::Expired,
+        RemovalReason::DeliveryLimit => SettleReason::DeliveryLimit,
+        RemovalReason::MaxLength
+        | RemovalReason::Purged
+        | RemovalReason::Deleted
+        | RemovalReason::Moved
+        | RemovalReason::Replaced
+        | RemovalReason::QueueDeleted => SettleReason::Dropped,
+    }
 }
 
 fn merge_ranges(ranges: Vec<PositionRange>) -> Vec<PositionRange> {

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use warren_proto::session::HomeFrame;
 use warren_proto::shard::{AppliedRecord, StoredMessage, StreamPoint};
+use warren_types::history::HistoryLimits;
 use warren_types::{NodeId, Position, QueueHost, QueueId, QueueSettings, QueueSpec};
 
-use crate::ReadTicket;
+use crate::{ReadTicket, Trim};
 
 /// Identifies an attached stream. The broker assigns the key, and never reuses it for the same state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -54,6 +55,16 @@ pub trait QueueDirectory {
     /// Returns the settings from the queue's arguments and policies, or `None` if the queue is not in this
     /// catalogue.
     fn settings(&self, id: QueueId) -> Option<Arc<QueueSettings>>;
+
+    /// Returns the limits of a queue's history. A deleted queue keeps its history for a while.
+    fn history(&self, id: QueueId) -> Option<HistoryLimits> {
+        self.settings(id)?.history
+    }
+
+    /// Returns the user who deleted a queue, if the queue can be restored. The name is empty if the broker did.
+    fn deleted_by(&self, _id: QueueId) -> Option<String> {
+        None
+    }
 
     /// Returns a number that changes whenever the catalogue changes.
     fn revision(&self) -> u64;
@@ -108,6 +119,13 @@ pub enum Input {
         queue: QueueId,
         /// The start of the oldest chunk or message that may stay.
         head: Option<StreamPoint>,
+    },
+    /// The response to [`Output::TrimHistory`](crate::Output::TrimHistory).
+    TrimPlanned {
+        /// The queue.
+        queue: QueueId,
+        /// The result of [`plan_trim`](crate::plan_trim).
+        trim: Box<Trim>,
     },
     /// The response to [`Output::DeadLetter`](crate::Output::DeadLetter), sent once the dead letter is stored
     /// in its destination queues or found to be unroutable.

@@ -44,6 +44,8 @@ impl LaneId {
     pub(crate) const GROUP_INDEX: Self = Self(2 * LOW_PRIORITY_BASE + 3);
     /// A lane without messages, whose mark describes the settings in use (`shard::used_settings`).
     pub(crate) const SETTINGS: Self = Self(2 * LOW_PRIORITY_BASE + 4);
+    /// The lane of the receipts for replayed messages (`shard::replay`).
+    pub(crate) const RECEIPTS: Self = Self(2 * LOW_PRIORITY_BASE + 5);
     /// The bit mask that extracts a time bucket's number from a lane number.
     pub(crate) const BUCKETS_MASK: u64 = 0x7fff;
     /// The first lane that is served after the default lane.

@@ -11,6 +11,7 @@ mod consumer_groups;
 mod death_counts;
 mod group_commit;
 mod held;
+mod history;
 mod input;
 mod lane;
 mod locality;
@@ -33,6 +34,7 @@ mod wall_offset;
 pub use config::{HomeConfig, LeaderConfig};
 pub use consumer_groups::{ConsumerGroups, GROUP_LEASE};
 pub use death_counts::{DeathCounts, DeathsByReason};
+pub use history::{HistoryView, Selected, Trim, TrimRequest, plan_trim, replay_order, stored_ranges};
 pub use input::{Input, QueueDirectory, SessionKey};
 pub use lane::{serving_order, stream_offset};
 pub use locality::{

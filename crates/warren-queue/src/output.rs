@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use warren_proto::session::LeaderFrame;
-use warren_proto::shard::{Record, SettleReason};
+use warren_proto::shard::Record;
+use warren_types::history::{Pressure, RemovalReason};
 use warren_types::{Message, Position, PositionRange, QueueId, QueueSettings, UnixMillis};
 
-use crate::{ReadTicket, SessionKey};
+use crate::{ReadTicket, SessionKey, TrimRequest};
 
 /// An output of a [`HostLeader`](crate::HostLeader).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +52,18 @@ pub enum Output {
         max_bytes: Option<u64>,
         /// The oldest timestamp and the first position that may stay.
         oldest: Option<(UnixMillis, Position)>,
+    },
+    /// Call [`plan_trim`](crate::plan_trim) on the store, and respond with
+    /// [`Input::TrimPlanned`](crate::Input::TrimPlanned) before any other input.
+    TrimHistory(TrimRequest),
+    /// Entries of a history were dropped although they were within the queue's limits.
+    HistoryDropped {
+        /// The queue.
+        queue: QueueId,
+        /// Number of entries dropped.
+        messages: u64,
+        /// Why they were dropped.
+        pressure: Pressure,
     },
     /// Publish the message to the queue's dead-letter exchange, and respond with
     /// [`Input::DeadLettered`](crate::Input::DeadLettered) once all destinations have confirmed.
@@ -113,14 +126,14 @@ impl DeathReason {
         }
     }
 
-    /// Returns the settle reason to record if the queue has no dead-letter exchange.
+    /// Returns the reason that the queue records.
     #[must_use]
-    pub fn settle_reason(self) -> SettleReason {
+    pub fn removal_reason(self) -> RemovalReason {
         match self {
-            Self::Rejected => SettleReason::Rejected,
-            Self::Expired => SettleReason::Expired,
-            Self::MaxLength => SettleReason::Dropped,
-            Self::DeliveryLimit => SettleReason::DeliveryLimit,
+            Self::Rejected => RemovalReason::Rejected,
+            Self::Expired => RemovalReason::Expired,
+            Self::MaxLength => RemovalReason::MaxLength,
+            Self::DeliveryLimit => RemovalReason::DeliveryLimit,
         }
     }
 }

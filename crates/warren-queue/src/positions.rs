@@ -141,6 +141,16 @@ impl PositionSet {
         *self = Self::default();
     }
 
+    /// Returns the parts of the set inside `outer`, in ascending order.
+    pub fn within(&self, outer: PositionRange) -> impl Iterator<Item = PositionRange> + '_ {
+        let (first, last) = (outer.first.0, outer.last.0);
+        let start = self.ranges.range(..=first).next_back().map_or(first, |(start, _)| *start);
+        let overlapping = self.ranges.range(start..).take_while(move |(low, _)| **low <= last);
+        overlapping
+            .map(move |(low, high)| range(first.max(*low), last.min(*high)))
+            .filter(|part| part.count() > 0)
+    }
+
     fn insert_raw(&mut self, first: u64, last: Option<u64>) {
         if let Some(last) = last
             && first <= last

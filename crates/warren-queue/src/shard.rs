@@ -17,6 +17,7 @@ mod delay;
 mod expiry;
 mod frames;
 mod handover;
+mod history;
 mod idle;
 mod inherited;
 mod inspect;
@@ -29,6 +30,7 @@ mod publish_ids;
 mod readers;
 mod record;
 mod refresh;
+mod replay;
 mod request;
 mod serve;
 mod sweep;
@@ -74,6 +76,8 @@ pub struct HostLeader {
     catalogue: refresh::CatalogueSync,
     expiry_checks: expiry::ExpiryChecks,
     migrations: backlog::Migrations,
+    histories: history::Histories,
+    receipts: replay::Receipts,
     flow: transit::FlowControl,
     metrics: totals::Metrics,
 }
@@ -111,6 +115,8 @@ impl HostLeader {
     #[must_use]
     pub fn open(config: LeaderConfig, mut recovery: OpeningState, nodes: &[NodeId], now: UnixMillis) -> Self {
         let used_settings = used_settings::UsedSettings::open(&mut recovery);
+        let (histories, receipts) =
+            (history::Histories::open(&recovery.archived), replay::Receipts::open(&mut recovery));
         let mut queues: BTreeMap<QueueId, Box<Queue>> = BTreeMap::new();
         let in_use = recovery.queues.iter().filter(|state| !IdleQueue::fits(state)).map(|state| state.queue);
         for stored in in_use.chain(recovery.streams.iter().map(|stream| stream.queue)) {
@@ -157,6 +163,8 @@ impl HostLeader {
             catalogue: refresh::CatalogueSync::new(used_settings),
             expiry_checks: expiry::ExpiryChecks::new(config.claim_deadline(now, now)),
             migrations: backlog::Migrations::default(),
+            histories,
+            receipts,
             flow: transit::FlowControl::default(),
             metrics: totals::Metrics::default(),
             config,
@@ -203,7 +211,9 @@ impl HostLeader {
             }
             Input::Loaded { queue, mut messages, end } => {
                 let (queue, lane) = LaneId::split(queue);
-                if lane.is_bucket() {
+                if lane == LaneId::RECEIPTS {
+                    self.receipts.on_loaded(queue, &messages, end);
+                } else if lane.is_bucket() {
                     self.on_delayed_loaded(now, (queue, lane), messages, end);
                 } else if let Some(stream) =
                     self.queues.get_mut(&queue).filter(|queue| queue.schedule.is_stream())
@@ -233,8 +243,9 @@ impl HostLeader {
                 self.measure_inherited();
             }
             Input::HeadFound { queue, head } => self.on_head_found(queue, head),
+            Input::TrimPlanned { queue, trim } => self.on_trim_planned(queue, *trim, outputs),
             Input::DeadLettered { queue, position } => self.on_dead_lettered(queue, position),
-            Input::QueueDeleted(queue) => self.on_queue_deleted(queue, outputs),
+            Input::QueueDeleted(queue) => self.on_queue_deleted(directory, queue, outputs),
             Input::Tick => self.on_tick(now, directory, outputs),
             Input::CatalogueCurrent => {}
         }
@@ -322,18 +333,23 @@ impl HostLeader {
         self.sessions.is_blocked(Blocker::Publish)
     }
 
-    fn on_queue_deleted(&mut self, id: QueueId, outputs: &mut Vec<Output>) {
+    fn on_queue_deleted(&mut self, directory: &dyn QueueDirectory, id: QueueId, outputs: &mut Vec<Output>) {
         self.expiry_checks.cancel(id);
         self.metrics.inherited_mut().remove(id);
         if let Some((idle, _)) = self.idle.remove(id) {
             self.worklist.remove(id);
-            self.batcher.drop_queue(id);
-            if idle.has_state_lane() {
-                self.batcher.drop_lane(LaneId::STATE.of(id));
-            }
-            if idle.has_settings_lane() {
-                self.batcher.drop_lane(LaneId::SETTINGS.of(id));
-            }
+            self.batcher.cancel_additions(id);
+            let lanes = [
+                (LaneId::DEFAULT, true),
+                (LaneId::STATE, idle.has_state_lane()),
+                (LaneId::SETTINGS, idle.has_settings_lane()),
+            ];
+            self.drop_lanes(
+                directory,
+                id,
+                lanes.into_iter().filter_map(|(lane, exists)| exists.then_some(lane)).collect(),
+                None,
+            );
         }
         let Some(mut queue) = self.remove_queue(id) else { return };
         queue.unload(&mut self.cache);
@@ -356,8 +372,9 @@ impl HostLeader {
         for (session, requested) in queue.end_browsing() {
             self.sessions.send(session, request::no_queue_reply(requested), outputs);
         }
-        self.batcher.drop_queue(id);
-        queue.stored_lanes().into_iter().for_each(|lane| self.batcher.drop_lane(lane.of(id)));
+        self.batcher.cancel_additions(id);
+        let lanes = [LaneId::DEFAULT].into_iter().chain(queue.stored_lanes()).collect();
+        self.drop_lanes(directory, id, lanes, Some(&mut queue));
     }
 
     /// Removes a queue's full state. Its counters stay in the host's totals.
@@ -379,6 +396,8 @@ impl HostLeader {
         self.examine_inherited();
         self.expire_queues(now, directory, outputs);
         self.sweep(now, directory, outputs);
+        self.check_histories(now, directory, outputs);
+        self.maintain_receipts(now, outputs);
     }
 
     /// Returns the queue if it exists. Its full state is created if it is new to this host or idle.

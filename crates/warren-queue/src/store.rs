@@ -5,8 +5,11 @@
 //! [`HostLeader`](crate::HostLeader) works the same on both. Its size is bounded only by what the
 //! leader admits.
 
-use std::collections::BTreeMap;
+mod history;
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use warren_proto::history::HistoryIndex;
 use warren_proto::shard::{AppliedRecord, Enqueue, Op, OpeningState, QueueState, Record, StoredMessage};
 use warren_types::{LogIndex, Message, Position, PositionRange, QueueId, SessionId, Term, UnixMillis};
 
@@ -33,6 +36,8 @@ pub struct MemoryStore {
     queues: BTreeMap<QueueId, MemoryQueue>,
     sessions: BTreeMap<SessionId, u64>,
     refused: BTreeMap<SessionId, Vec<u64>>,
+    archived: BTreeMap<(QueueId, Position), MemoryMessage>,
+    histories: BTreeMap<QueueId, HistoryIndex>,
 }
 
 impl MemoryStore {
@@ -58,6 +63,7 @@ impl MemoryStore {
                 Op::Purge { queue, up_to, keep } => self.purge(*queue, *up_to, keep),
                 Op::DropQueue { queue } => {
                     self.queues.remove(queue);
+                    self.drop_history_lane(*queue);
                 }
                 Op::CloseSession { session } => {
                     self.sessions.remove(session);
@@ -69,6 +75,7 @@ impl MemoryStore {
                     refused.retain(|sequence| sequence > learned);
                 }
                 Op::MarkUsed { queue } => self.queues.entry(*queue).or_default().used = true,
+                Op::History(change) => self.change_history(change, record.time),
                 // Streams are always replicated, and only replicated shards are imported.
                 Op::OpenStream { .. } | Op::TrimStream { .. } | Op::Import(_) => {}
             }
@@ -134,6 +141,7 @@ impl MemoryStore {
             sessions: self.sessions.iter().map(|(session, seq)| (*session, *seq)).collect(),
             refused: self.refused.iter().map(|(session, refused)| (*session, refused.clone())).collect(),
             streams: Vec::new(),
+            archived: Vec::from_iter(BTreeSet::from_iter(self.archived.keys().map(|(lane, _)| *lane))),
         }
     }
 
@@ -209,13 +217,13 @@ impl MemoryStore {
 }
 
 impl MemoryQueue {
-    fn remove(&mut self, position: Position) {
-        if let Some(stored) = self.messages.remove(&position) {
-            self.bytes = self.bytes.saturating_sub(stored.message.size() as u64);
-        }
+    fn remove(&mut self, position: Position) -> Option<MemoryMessage> {
+        let stored = self.messages.remove(&position)?;
+        self.bytes = self.bytes.saturating_sub(stored.message.size() as u64);
         if self.messages.is_empty() {
             // An emptied map keeps its last node, which is over 1 KiB.
             self.messages = BTreeMap::new();
         }
+        Some(stored)
     }
 }

@@ -32,7 +32,9 @@ pub use replica::export::{Export, ExportBase};
 pub use replica::salvage::shard::SalvagedShard;
 pub use replica::salvage::store::StoppedStore;
 pub use replica::segment_store::HeldRange;
-pub use replica::snapshot::{LostMessages, SnapshotMeta, SnapshotReader, SnapshotWriter, has_packed_entries};
+pub use replica::snapshot::{
+    LostMessages, SnapshotMeta, SnapshotReader, SnapshotWriter, needs_log_format_10,
+};
 pub use replica::streams::{StreamBounds, StreamWatch};
 pub use segments::LocatedChunk;
 pub use store::large_blob::BlobWriter;

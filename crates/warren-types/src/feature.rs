@@ -45,6 +45,8 @@ pub enum Feature {
     PolicySets,
     /// The virtual host limits `max-bytes` and `max-publish-rate`.
     PublishLimits,
+    /// Keeping removed messages and deleted queues.
+    History,
 }
 
 /// How a feature treats a member that has not announced its format yet.
@@ -81,7 +83,7 @@ impl Feature {
             Self::EventExchange => (6, Unannounced::Ignore),
             Self::Groups => (7, Unannounced::Ignore),
             Self::ScheduledPurge | Self::PolicySets => (10, Unannounced::Ignore),
-            Self::PublishLimits => (10, Unannounced::Ignore),
+            Self::PublishLimits | Self::History => (10, Unannounced::Ignore),
             Self::AddShards => (8, Unannounced::Await),
             Self::Standby => (9, Unannounced::Await),
             Self::StandbyHistory | Self::BodyFiles => (10, Unannounced::Ignore),

@@ -9,6 +9,7 @@ pub mod erlang;
 mod feature;
 pub mod fnv;
 pub mod groups;
+pub mod history;
 mod ids;
 pub mod link;
 mod message;

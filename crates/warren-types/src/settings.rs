@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::groups::{Grouping, Rate};
+use crate::history::HistoryLimits;
 
 /// The behaviour of a queue that has reached its length limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -138,4 +139,6 @@ pub struct QueueSettings {
     pub delivery_rate: Option<Rate>,
     /// Whether publishers may replace and cancel messages by their key (`x-message-keys`).
     pub has_message_keys: bool,
+    /// The limits of the history, or `None` if the queue keeps none (`x-history-ttl`).
+    pub history: Option<HistoryLimits>,
 }

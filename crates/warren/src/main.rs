@@ -107,7 +107,7 @@ fn main() -> ExitCode {
         Command::Operator(command) => command.run(warren_cli::StoreFunctions {
             from_backup: warren_broker::restore,
             from_nodes: warren_broker::restore_from_nodes,
-            has_packed_entries: warren_broker::has_packed_entries,
+            needs_log_format_10: warren_broker::needs_log_format_10,
         }),
         Command::Pipe(command) => command.run(),
         Command::Bench(arguments) => warren_bench::bench(arguments),

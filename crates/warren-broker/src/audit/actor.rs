@@ -38,6 +38,11 @@ impl Actor {
         CURRENT.scope(self, operation)
     }
 
+    /// Returns the user of the running operation, or an empty name if the broker itself started it.
+    pub(crate) fn current_user() -> String {
+        Self::current().map(|actor| actor.user.clone()).unwrap_or_default()
+    }
+
     /// Returns the actor of the running operation, or `None` if the broker itself started it.
     pub(crate) fn current() -> Option<Arc<Self>> {
         CURRENT.try_with(Arc::clone).ok()

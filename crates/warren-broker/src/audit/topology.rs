@@ -29,7 +29,7 @@ impl TopologyChange {
             Command::DeclareQueue(declare) if declare.exclusive.is_none() => {
                 Self::of_queue("queue created", "queue.declare", &declare.vhost, &declare.name)
             }
-            Command::DeleteQueue { queue } => {
+            Command::DeleteQueue { queue, .. } => {
                 let spec = catalogue.queue_by_id(*queue).filter(|spec| spec.exclusive.is_none())?;
                 Self::of_queue("queue deleted", "queue.delete", &spec.vhost, &spec.name)
             }

@@ -45,12 +45,13 @@ impl Cluster {
         question: &OperatorRequest,
         local: impl Fn() -> F,
     ) -> Result<Reply, AdminError> {
-        let (payload, period) = (question.encode(), self.serving_period());
+        let period = self.serving_period();
         for _ in 0..ATTEMPTS_MAX {
             // In the next period, the queue's id may belong to another queue. Replicas are read while
             // the cluster does not serve.
             let reads_replica = matches!(question, OperatorRequest::Unshipped(_))
-                || (matches!(question, OperatorRequest::Browse(_)) && self.is_read_only());
+                || (matches!(question, OperatorRequest::Browse(_) | OperatorRequest::History(_))
+                    && self.is_read_only());
             if period.has_ended() && !reads_replica {
                 self.check_admitting()?;
                 break;
@@ -59,7 +60,7 @@ impl Cluster {
                 let reply = if node == self.node() {
                     Ok(Some(local().await))
                 } else {
-                    self.call_remote(node, payload.clone()).await
+                    self.call_remote(node, question.encode()).await
                 };
                 match reply? {
                     Some(Reply::NotServed) | None => {}

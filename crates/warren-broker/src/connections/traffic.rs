@@ -28,6 +28,9 @@ pub(crate) struct Counters {
     drop_dead_unroutable: AtomicU64,
     drop_dead_refused: AtomicU64,
     drop_undeliverable: AtomicU64,
+    drop_history_disk: AtomicU64,
+    drop_history_max_bytes: AtomicU64,
+    drop_history_index_size: AtomicU64,
     window: Mutex<Window<Traffic>>,
 }
 
@@ -55,6 +58,9 @@ impl Counters {
             (&self.drop_dead_unroutable, done.drop_dead_unroutable),
             (&self.drop_dead_refused, done.drop_dead_refused),
             (&self.drop_undeliverable, done.drop_undeliverable),
+            (&self.drop_history_disk, done.drop_history_disk),
+            (&self.drop_history_max_bytes, done.drop_history_max_bytes),
+            (&self.drop_history_index_size, done.drop_history_index_size),
         ] {
             if count > 0 {
                 counter.fetch_add(count, Ordering::Relaxed);
@@ -82,6 +88,9 @@ impl Counters {
             drop_dead_unroutable: count(&self.drop_dead_unroutable),
             drop_dead_refused: count(&self.drop_dead_refused),
             drop_undeliverable: count(&self.drop_undeliverable),
+            drop_history_disk: count(&self.drop_history_disk),
+            drop_history_max_bytes: count(&self.drop_history_max_bytes),
+            drop_history_index_size: count(&self.drop_history_index_size),
         }
     }
 

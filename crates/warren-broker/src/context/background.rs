@@ -23,6 +23,8 @@ const ATTACH_DEBOUNCE: Duration = Duration::from_millis(20);
 /// The timeout of a new host's check that the catalogue is current, and the pause before the next attempt.
 const CATALOGUE_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const CATALOGUE_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The interval between checks for deleted queues that have expired.
+const FORGET_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the counters of a deleted exchange may stay in memory.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -61,12 +63,31 @@ pub(super) async fn delete_queues(broker: Arc<Broker>, running: CancellationToke
         let deletions = batch.drain(..).map(|queue| {
             let broker = Arc::clone(&broker);
             async move {
-                if let Err(error) = broker.change(Command::DeleteQueue { queue }).await {
+                if let Err(error) = broker.change(Command::DeleteQueue { queue, deletion: None }).await {
                     debug!(%queue, %error, "failed to delete an unused queue; its leader will retry");
                 }
             }
         });
         futures_util::future::join_all(deletions).await;
+    }
+}
+
+/// Drops the deleted queues whose history has expired. Each node looks after the shards that it leads.
+pub(super) async fn forget_deleted_queues(broker: Arc<Broker>) {
+    loop {
+        tokio::time::sleep(FORGET_INTERVAL).await;
+        let (now, hosts) = (crate::clock::now(), broker.hosts.entries());
+        let expired: Vec<QueueId> = {
+            let catalogue = broker.catalogue().read();
+            let expired = catalogue.deleted_queues().filter(|deleted| deleted.deletion.expires_at <= now);
+            let own = expired.filter(|deleted| hosts.iter().any(|(host, _)| *host == deleted.spec.host));
+            own.map(|deleted| deleted.spec.id).collect()
+        };
+        if !expired.is_empty()
+            && let Err(error) = broker.change(Command::ForgetQueues(expired)).await
+        {
+            debug!(%error, "failed to drop deleted queues; retrying");
+        }
     }
 }
 

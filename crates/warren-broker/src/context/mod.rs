@@ -226,6 +226,13 @@ impl Broker {
                 declare.avoid = self.shards_to_avoid();
             }
         }
+        if let Command::DeleteQueue { queue, deletion } = &mut command {
+            *deletion = self.catalogue().read().deletion(
+                *queue,
+                &crate::audit::Actor::current_user(),
+                crate::clock::now(),
+            );
+        }
         self.propose(command).await
     }
 

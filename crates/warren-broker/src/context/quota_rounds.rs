@@ -9,14 +9,16 @@ use futures_util::future::{join, join_all};
 use tokio::sync::oneshot;
 use warren_catalogue::is_internal;
 use warren_catalogue::quota::{QuotaMachine, ROUND};
+use warren_proto::history::HistoryUsage;
 use warren_proto::operate::{HostBytes, OperatorRequest, QuotaUsage, Reply};
-use warren_types::{NodeId, QueueHost, QueueId};
+use warren_types::history::Pressure;
+use warren_types::{NodeId, QueueHost, QueueId, ShardId};
 
 use crate::cluster::Cluster;
 use crate::connections::registry::Clients;
 use crate::limits::quota::{Quota, Quotas};
 use crate::queues::hosts::{HostInput, Hosts};
-use crate::queues::inspection::Inspection;
+use crate::queues::inspection::{HistoryCommand, Inspection};
 
 /// Timeout for a node's report, after which its previous one is used.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -71,7 +73,55 @@ async fn run_round(cluster: &Cluster, hosts: &Hosts, clients: &Clients, quotas: 
             .map(|(node, all)| (*node, all.remove(&quota.vhost).unwrap_or_default()))
             .collect();
         quota.update(clients, |machine, now| machine.end_round(now, &reachable, &reports));
+        shrink_histories(cluster, hosts, quota, &reports);
     }
+}
+
+/// Histories never block publishers, but may use only what the queues leave of `max-bytes`. Each node shrinks those on
+/// its own hosts by the same fraction.
+fn shrink_histories(cluster: &Cluster, hosts: &Hosts, quota: &Quota, reports: &[(NodeId, QuotaUsage)]) {
+    let status = quota.status();
+    let total = reports
+        .iter()
+        .flat_map(|(_, report)| &report.hosts)
+        .map(|host| host.history_bytes)
+        .fold(0, u64::saturating_add);
+    let Some(room) =
+        status.max_bytes.map(|max| max.saturating_sub(status.used_bytes)).filter(|room| *room < total)
+    else {
+        return;
+    };
+    let mut by_host = queues_by_host(cluster, &quota.vhost);
+    let own =
+        reports.iter().filter(|(node, _)| *node == cluster.node()).flat_map(|(_, report)| &report.hosts);
+    for measured in own.filter(|measured| measured.history_bytes > 0) {
+        let Some(host) = measured.shard.map(|shard| QueueHost::Shard(ShardId(shard))) else { continue };
+        let keep_bytes = HistoryUsage { bytes: measured.history_bytes, ..HistoryUsage::default() }
+            .scaled(room, total)
+            .bytes;
+        let queues = Some(by_host.remove(&host).unwrap_or_default());
+        let shrink = Inspection::History(HistoryCommand::Shrink {
+            queues,
+            keep_bytes,
+            pressure: Pressure::VhostLimit,
+        });
+        // A busy host gets the request with the next round.
+        let _is_sent = hosts
+            .get(host)
+            .is_some_and(|handle| handle.inputs().try_send(HostInput::Inspect(shrink)).is_ok());
+    }
+}
+
+/// Returns a virtual host's queues, including the deleted ones that have a history.
+fn queues_by_host(cluster: &Cluster, vhost: &str) -> BTreeMap<QueueHost, Vec<QueueId>> {
+    let (catalogue, mut by_host) = (cluster.catalogue().read(), BTreeMap::<QueueHost, Vec<QueueId>>::new());
+    let deleted =
+        catalogue.deleted_queues().map(|deleted| &deleted.spec).filter(|spec| *spec.vhost == *vhost);
+    // MQTT's logs keep obsolete records until a publish compacts them, so they could block publishers permanently.
+    for spec in catalogue.queues(vhost).chain(deleted).filter(|spec| !is_internal(&spec.name)) {
+        by_host.entry(spec.host).or_default().push(spec.id);
+    }
+    by_host
 }
 
 /// Measures this node for a round. A cached or partial report would let the requesting node discard unmeasured bytes.
@@ -90,13 +140,7 @@ async fn usage(cluster: &Cluster, hosts: &Hosts, quota: &Quota) -> QuotaUsage {
 
 /// Measures a virtual host's queues on this node's hosts.
 async fn measure(cluster: &Cluster, hosts: &Hosts, vhost: &str) -> Vec<HostBytes> {
-    let mut by_host = BTreeMap::<QueueHost, Vec<QueueId>>::new();
-    for spec in cluster.catalogue().read().queues(vhost) {
-        // MQTT's logs keep obsolete records until a publish compacts them, so they could block publishers permanently.
-        if !is_internal(&spec.name) {
-            by_host.entry(spec.host).or_default().push(spec.id);
-        }
-    }
+    let mut by_host = queues_by_host(cluster, vhost);
     let mut requests = Vec::new();
     for (host, handle) in hosts.entries() {
         let queues = by_host.remove(&host);
@@ -105,14 +149,15 @@ async fn measure(cluster: &Cluster, hosts: &Hosts, vhost: &str) -> Vec<HostBytes
             QueueHost::Node(_) => None,
         };
         requests.push(async move {
-            let Some(queues) = queues else { return Some(HostBytes { shard, bytes: 0 }) };
+            let Some(queues) = queues else { return Some(HostBytes { shard, ..HostBytes::default() }) };
             let (answer, response) = oneshot::channel();
             handle
                 .inputs()
                 .send(HostInput::Inspect(Inspection::StoredBytes { queues, answer }))
                 .await
                 .ok()?;
-            Some(HostBytes { shard, bytes: response.await.ok()? })
+            let (bytes, history_bytes) = response.await.ok()?;
+            Some(HostBytes { shard, bytes, history_bytes })
         });
     }
     join_all(requests).await.into_iter().flatten().collect()

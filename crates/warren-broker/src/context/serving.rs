@@ -57,6 +57,9 @@ impl Broker {
         period.spawn(dead_letter::run(Arc::clone(&self.sessions), losses, jobs, running.clone()));
         host::host_transient(context, self.node());
         period.spawn(background::delete_queues(Arc::clone(self), running.clone()));
+        period.spawn(
+            running.clone().run_until_cancelled_owned(background::forget_deleted_queues(Arc::clone(self))),
+        );
         period.spawn(background::attach_to_all_shards(Arc::clone(self), running.clone()));
         let (cluster, hosts) = (Arc::clone(&self.cluster), Arc::clone(&self.hosts));
         let rounds = quota_rounds::run(cluster, hosts, Arc::clone(&self.clients), Arc::clone(&self.quotas));

@@ -26,7 +26,7 @@ impl Candidates {
         let mut found = Self::default();
         let mut sources = Vec::new();
         match command {
-            Command::DeleteQueue { queue } => found.queues.extend(catalogue.queue_by_id(*queue).cloned()),
+            Command::DeleteQueue { queue, .. } => found.queues.extend(catalogue.queue_by_id(*queue).cloned()),
             Command::ReleaseOwner { owner } => {
                 found.queues.extend(catalogue.queues_of_owner(*owner).cloned())
             }

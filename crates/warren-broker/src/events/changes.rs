@@ -146,6 +146,7 @@ fn direct_events(catalogue: &Catalogue, command: &Command) -> Vec<Event> {
         // These commands have no events, or their events depend on the state after them.
         Command::DeclareQueue(_)
         | Command::DeleteQueue { .. }
+        | Command::ForgetQueues(_)
         | Command::DeleteExchange { .. }
         | Command::ReleaseOwner { .. }
         | Command::CreateVhost { .. }

@@ -9,11 +9,12 @@ use warren_proto::operate::{
 };
 use warren_proto::shard::StoredMessage;
 use warren_queue::{BacklogState, MessageStatus};
+use warren_types::history::{Cause, RemovalReason};
 use warren_types::{QueueHost, QueueId, UnixMillis};
 
 use super::scan::{CHUNK_MESSAGES, Inspector, MessageSource, Scan, ScannedMessage, WorkLimit, search};
 use super::stored::ReplicaSource;
-use super::{control, transfer};
+use super::{control, history, transfer};
 use crate::queues::inspection::{Inspection, Uncommitted};
 use crate::session::Sessions;
 
@@ -21,14 +22,14 @@ use crate::session::Sessions;
 pub(super) const WORK_LIMIT: WorkLimit =
     WorkLimit { messages: 100_000, bytes: 128 << 20, time: Duration::from_secs(2) };
 /// Maximum total body size of a response.
-const RESPONSE_BYTES_MAX: usize = 16 << 20;
+pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// Handles a request about a queue's messages.
 pub(crate) async fn handle_request(sessions: &Arc<Sessions>, question: OperatorRequest) -> Reply {
     let handle_request = match question {
         OperatorRequest::Browse(question) => browse(sessions, question).await.map(Reply::Browsed),
-        OperatorRequest::Remove { queue, number } => {
-            remove(sessions, queue, number).await.map(Reply::Removed)
+        OperatorRequest::Remove { queue, number, user } => {
+            remove(sessions, queue, number, &user).await.map(Reply::Removed)
         }
         OperatorRequest::Release { queue, snapshot, migration, taken } => {
             release(sessions, queue, snapshot, migration, taken).await.map(Reply::Released)
@@ -40,10 +41,15 @@ pub(crate) async fn handle_request(sessions: &Arc<Sessions>, question: OperatorR
                 None => None,
             }
         }
-        OperatorRequest::Control { queue, control } => control::execute(sessions, queue, control).await,
+        OperatorRequest::Control { queue, control, user } => {
+            control::execute(sessions, queue, control, user).await
+        }
+        OperatorRequest::History(request) => {
+            Box::pin(history::handle_request(sessions, request)).await.map(Reply::History)
+        }
         OperatorRequest::Groups { queue, query } => control::list_groups(sessions, queue, query).await,
-        OperatorRequest::ActOnScheduled { queue, number, action } => {
-            control::act_on_scheduled(sessions, queue, number, action).await.map(Reply::Removed)
+        OperatorRequest::ActOnScheduled { queue, number, action, user } => {
+            control::act_on_scheduled(sessions, queue, number, action, user).await.map(Reply::Removed)
         }
         OperatorRequest::List { .. }
         | OperatorRequest::Count { .. }
@@ -153,7 +159,7 @@ async fn due_times(
     Some(numbers.into_iter().zip(times).filter_map(|(number, time)| Some((number, time?))).collect())
 }
 
-fn to_browsed(found: ScannedMessage, place: MessageStatus, body_max: u64) -> BrowsedMessage {
+pub(super) fn to_browsed(found: ScannedMessage, place: MessageStatus, body_max: u64) -> BrowsedMessage {
     let (state, redelivered) = match place {
         MessageStatus::Ready { redelivered } => (MessageState::Ready, redelivered),
         MessageStatus::Unacked { redelivered } => (MessageState::Unacked, redelivered),
@@ -167,7 +173,7 @@ fn to_browsed(found: ScannedMessage, place: MessageStatus, body_max: u64) -> Bro
     BrowsedMessage { number: found.number, state, redelivered, message, body_bytes, due_at: None }
 }
 
-async fn remove(sessions: &Arc<Sessions>, queue: QueueId, number: u64) -> Option<Removal> {
+async fn remove(sessions: &Arc<Sessions>, queue: QueueId, number: u64, user: &str) -> Option<Removal> {
     let mut scan = Scan::begin(Inspector::new(sessions, queue)?, number, WORK_LIMIT).await?;
     let found = scan.read(1).await?.into_iter().find(|found| found.number == number);
     let Some(ScannedMessage { stored, .. }) = found else { return Some(Removal::Gone) };
@@ -177,6 +183,6 @@ async fn remove(sessions: &Arc<Sessions>, queue: QueueId, number: u64) -> Option
         let is_there = statuses.into_iter().any(|place| place.is_some());
         return Some(if is_there { Removal::Held } else { Removal::Gone });
     }
-    scan.inspector.remove(vec![position]).await?;
+    scan.inspector.remove(vec![position], Cause::by_user(RemovalReason::Deleted, user)).await?;
     Some(Removal::Done)
 }

@@ -13,10 +13,15 @@ use crate::queues::inspection::{Inspection, Uncommitted};
 use crate::session::Sessions;
 
 /// Executes a command, and waits until it is committed.
-pub(super) async fn execute(sessions: &Sessions, queue: QueueId, control: QueueControl) -> Option<Reply> {
+pub(super) async fn execute(
+    sessions: &Sessions,
+    queue: QueueId,
+    control: QueueControl,
+    user: String,
+) -> Option<Reply> {
     let inspector = Inspector::new(sessions, queue)?;
     let Uncommitted { result, committed } =
-        inspector.request(|answer| Inspection::Control { queue, control, answer }).await?;
+        inspector.request(|answer| Inspection::Control { queue, control, user, answer }).await?;
     committed.await.ok()?;
     Some(match result {
         Ok(Controlled { purged, has_more }) => Reply::Controlled { purged, has_more },
@@ -40,13 +45,14 @@ pub(super) async fn act_on_scheduled(
     queue: QueueId,
     number: u64,
     action: ScheduledAction,
+    user: String,
 ) -> Option<Removal> {
     let mut scan = Scan::begin(Inspector::new(sessions, queue)?, number, WORK_LIMIT).await?;
     let found = scan.read(1).await?.into_iter().find(|found| found.number == number);
     let Some(message) = found.map(|found| found.stored) else { return Some(Removal::Gone) };
     let Uncommitted { result: was_delayed, committed } = scan
         .inspector
-        .request(|answer| Inspection::ActOnScheduled { queue, message, action, answer })
+        .request(|answer| Inspection::ActOnScheduled { queue, message, action, user, answer })
         .await?;
     committed.await.ok()?;
     Some(if was_delayed { Removal::Done } else { Removal::Gone })

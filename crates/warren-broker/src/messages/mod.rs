@@ -2,6 +2,7 @@
 
 pub(crate) mod browse;
 mod control;
+pub(crate) mod history;
 mod scan;
 mod stored;
 mod transfer;

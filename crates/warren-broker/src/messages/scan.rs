@@ -11,7 +11,8 @@ use warren_proto::session::Counts;
 use warren_proto::shard::StoredMessage;
 use warren_queue::{BacklogState, MessageStatus, QueueLane};
 use warren_raft::blocking;
-use warren_types::{Position, QueueId, UnixMillis};
+use warren_types::history::Cause;
+use warren_types::{Position, QueueHost, QueueId, UnixMillis};
 
 use crate::queues::hosts::HostInput;
 use crate::queues::inspection::{Chunk, Inspection};
@@ -44,8 +45,12 @@ pub(super) struct Inspector {
 impl Inspector {
     pub(super) fn new(sessions: &Sessions, queue: QueueId) -> Option<Self> {
         let host = sessions.cluster.catalogue().read().queue_by_id(queue)?.host;
-        let inputs = sessions.hosts.get(host)?.inputs().clone();
-        Some(Self { queue, inputs })
+        Self::on_host(sessions, host, queue)
+    }
+
+    /// Like [`Self::new`], for a queue that may have been deleted.
+    pub(super) fn on_host(sessions: &Sessions, host: QueueHost, queue: QueueId) -> Option<Self> {
+        Some(Self { queue, inputs: sessions.hosts.get(host)?.inputs().clone() })
     }
 
     pub(super) async fn request<T>(
@@ -88,11 +93,11 @@ impl Inspector {
     }
 
     /// Removes messages withheld by [`Self::withdraw`], and waits until the removal is committed.
-    pub(super) async fn remove(&self, positions: Vec<Position>) -> Option<()> {
+    pub(super) async fn remove(&self, positions: Vec<Position>, cause: Cause) -> Option<()> {
         if positions.is_empty() {
             return Some(());
         }
-        self.request(|answer| Inspection::Remove { queue: self.queue, positions, answer }).await
+        self.request(|answer| Inspection::Remove { queue: self.queue, positions, cause, answer }).await
     }
 }
 

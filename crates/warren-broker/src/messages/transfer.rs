@@ -10,6 +10,7 @@ use warren_message::{restore_dead_lettered, take_earlier_failures, with_header};
 use warren_proto::operate::{Move, MoveTo, Moved};
 use warren_proto::shard::StoredMessage;
 use warren_queue::MessageStatus;
+use warren_types::history::{Cause, RemovalReason};
 use warren_types::{AMQPValue, Message, Position, QueueHost, SessionPublish, ShortStr};
 
 use super::scan::{Inspector, MessageSource as _, Scan, ScannedMessage, WorkLimit, search};
@@ -88,7 +89,9 @@ pub(super) async fn run(sessions: Arc<Sessions>, moving: Move) -> Option<Moved> 
         }
         if !moving.copy {
             scan.inspector.restore(refused).await?;
-            scan.inspector.remove(stored_positions).await?;
+            scan.inspector
+                .remove(stored_positions, Cause::by_user(RemovalReason::Moved, &moving.user))
+                .await?;
         }
     }
     let (_, counts) = scan.inspector.parts().await?;
@@ -149,7 +152,7 @@ impl Batch {
 }
 
 /// Gives a message from a delayed exchange a delivery time, because its `x-delay` does not act again.
-fn keep_due_time(ScannedMessage { mut stored, due_at, .. }: ScannedMessage) -> StoredMessage {
+pub(super) fn keep_due_time(ScannedMessage { mut stored, due_at, .. }: ScannedMessage) -> StoredMessage {
     if let Some(due_at) = due_at.filter(|due_at| delivery_time(&stored.message) != Some(*due_at)) {
         let time = AMQPValue::LongLongInt(i64::try_from(due_at.0).unwrap_or(i64::MAX));
         stored.message.properties = with_header(&stored.message.properties, DELIVERY_TIME, Some(&time));

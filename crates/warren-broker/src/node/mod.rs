@@ -38,7 +38,7 @@ pub use self::identity::IdentityError;
 use self::opening::Identity;
 use self::peer_service::RemoteSessions;
 use self::renewal::Renewable;
-pub use self::restore::{has_packed_entries, restore, restore_from_nodes};
+pub use self::restore::{needs_log_format_10, restore, restore_from_nodes};
 pub use self::store_rebuild::is_rebuild_request;
 use crate::clock;
 use crate::cluster::{Cluster, stall_detector};
@@ -259,6 +259,7 @@ impl Node {
         tokio::spawn(background::prune_meters(Arc::clone(&broker), running.clone()));
         tokio::spawn(background::watch_peers(Arc::clone(&broker), running.clone()));
         tokio::spawn(resource_watch::measure(Arc::clone(&broker), store.clone(), running.clone()));
+        tokio::spawn(resource_watch::limit_histories(Arc::clone(&broker), store.clone(), running.clone()));
         tokio::spawn(resource_watch::watch_peer_health(Arc::clone(&broker), running.clone()));
         let (watched, stopping) = (Arc::clone(&broker), running.clone());
         tokio::spawn(async move {

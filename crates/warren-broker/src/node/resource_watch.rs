@@ -20,6 +20,7 @@ use crate::context::Broker;
 use crate::limits::alarms::{DiskSpace, POLL_INTERVAL};
 use crate::limits::blocking::refresh;
 use crate::limits::troubles;
+use crate::messages::history::pressure;
 use crate::process::{Resources, read, resident_bytes};
 
 /// The free disk space that a node needs to start, in addition to one log segment. This is far below the disk
@@ -31,6 +32,9 @@ const RECLAIM_EVERY: u32 = 25;
 /// about 1 MiB.
 const SHRINK_STEPS: u32 = 256;
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval between checks whether histories must yield disk space, and the number of checks that then reclaim it.
+const HISTORY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const HISTORY_RECLAIM_ROUNDS: u32 = 2;
 /// Timeout for querying the disk's free space.
 const DISK_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -102,6 +106,24 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
         // An alarm that is raised during startup is reported once the node knows the current bindings.
         if reported != now && broker.is_announced() {
             broker.events.publish_alarm_events(std::mem::replace(&mut reported, now), now);
+        }
+    }
+}
+
+/// Drops old history entries while this node's disk is close to its limit, until the node stops.
+pub(crate) async fn limit_histories(broker: Arc<Broker>, store: Store, running: CancellationToken) {
+    let mut unreclaimed = 0_u32;
+    while running.run_until_cancelled(warren_raft::pause(HISTORY_CHECK_INTERVAL)).await.is_some() {
+        let measured = store.clone();
+        let Ok(Some(disk)) = blocking(move || disk_space(&measured)).await else { continue };
+        let headroom = disk.free.saturating_sub(broker.alarms.disk_limit.saturating_add(disk.reserved));
+        // The leaders erase with their next tick, so the space is reclaimed in the rounds that follow.
+        if unreclaimed > 0 {
+            unreclaimed -= 1;
+            reclaim_space(&broker, &store).await;
+        }
+        if pressure::relieve(&broker.sessions, headroom).await {
+            unreclaimed = HISTORY_RECLAIM_ROUNDS;
         }
     }
 }

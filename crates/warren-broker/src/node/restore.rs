@@ -53,9 +53,9 @@ pub fn restore_from_nodes(
 ///
 /// # Errors
 /// Returns an error message if the file cannot be read.
-pub fn has_packed_entries(path: &Path) -> Result<bool, String> {
+pub fn needs_log_format_10(path: &Path) -> Result<bool, String> {
     let file = File::open(path).map_err(|error| error.to_string())?;
-    warren_store::has_packed_entries(Parts(BufReader::new(file))).map_err(|error| error.to_string())
+    warren_store::needs_log_format_10(Parts(BufReader::new(file))).map_err(|error| error.to_string())
 }
 
 fn restore_backup(

@@ -8,6 +8,7 @@ mod clients;
 mod diagnostics;
 mod figures;
 mod groups;
+mod history;
 mod links;
 mod logins;
 mod messages;
@@ -45,6 +46,11 @@ pub use self::figures::{
     VhostFlow, WaitTimes,
 };
 pub use self::groups::Groups;
+pub use self::history::{
+    DeletedQueue, Deletion, History, HistoryEntry, HistoryErased, HistoryFilter, HistoryListing,
+    HistoryQuery, HistorySummary, Intervals, RemovalCount, ReplayCursor, ReplayProgress, ReplayRequest,
+    Undeleted,
+};
 pub use self::links::{LinkReporter, Links, PlannedQueue, settings_under_policy};
 pub use self::logins::{AUTH_CACHE_PARAMETER, Logins};
 pub use self::messages::{
@@ -318,6 +324,7 @@ pub trait Admin:
     + Clients
     + Messages
     + Groups
+    + History
     + Metrics
     + Backups
     + Census

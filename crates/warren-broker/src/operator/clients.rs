@@ -75,6 +75,7 @@ impl Clients for Operator {
             | Reply::Browsed(_)
             | Reply::Removed(_)
             | Reply::Moved(_)
+            | Reply::History(_)
             | Reply::Released(_)
             | Reply::NotServed
             | Reply::Links(_)
@@ -123,7 +124,10 @@ impl Clients for Operator {
         let mut traced_messages = Vec::new();
         let ack_mode = if after == AfterGet::Ack { AckMode::Automatic } else { AckMode::Manual };
         while got.len() < count as usize && bytes < GET_MAX_BYTES {
-            match self.ask(spec.host, SessionRequest::Get { queue: spec.id, ack_mode }).await {
+            match self
+                .ask(spec.host, SessionRequest::Get { queue: spec.id, ack_mode, user: user.into() })
+                .await
+            {
                 Some(SessionResponse::Got { delivery: Some(delivery), remaining }) => {
                     let mut message = delivery.message;
                     warren_message::amqp10::to_amqp_091(&mut message);

@@ -15,6 +15,7 @@ use super::Operator;
 use super::admin::{AdminError, Groups};
 use super::clients::check_not_locked;
 use super::messages::{check_id, unexpected};
+use crate::audit::Actor;
 use crate::queues::internal::check_not_internal;
 
 /// How long a request is retried while the queue's leader is not ready for it, and the delay between attempts.
@@ -99,7 +100,8 @@ impl Groups for Operator {
         let spec = self.find_accessible(vhost, queue)?;
         check_id(&spec, id)?;
         self.check_all_nodes_upgraded()?;
-        let request = OperatorRequest::ActOnScheduled { queue: spec.id, number, action };
+        let request =
+            OperatorRequest::ActOnScheduled { queue: spec.id, number, action, user: Actor::current_user() };
         match self.broker.ask_server(&spec, request).await? {
             Reply::Removed(Removal::Done) => Ok(()),
             Reply::Removed(Removal::Held | Removal::Gone) => Err(AdminError::NotFound),
@@ -174,7 +176,13 @@ impl Operator {
 
     /// Executes a command. Returns the number of purged messages, and whether the purge is incomplete.
     async fn control(&self, spec: &QueueSpec, control: QueueControl) -> Result<(u64, bool), AdminError> {
-        match self.ask_leader(spec, OperatorRequest::Control { queue: spec.id, control }).await? {
+        match self
+            .ask_leader(
+                spec,
+                OperatorRequest::Control { queue: spec.id, control, user: Actor::current_user() },
+            )
+            .await?
+        {
             Reply::Controlled { purged, has_more } => Ok((purged, has_more)),
             other => Err(unexpected(&other)),
         }

@@ -11,6 +11,7 @@ use super::admin::{
 };
 use super::clients::check_not_locked;
 use crate::access::{Principal, resource_check};
+use crate::audit::Actor;
 use crate::client::requests::stream;
 use crate::queues::internal::check_not_internal;
 
@@ -50,7 +51,14 @@ impl Messages for Operator {
         check_not_internal(vhost, queue)?;
         self.broker.check_admitting()?;
         stream::refuse("deleting a message", &spec)?;
-        match self.broker.ask_server(&spec, OperatorRequest::Remove { queue: spec.id, number }).await? {
+        match self
+            .broker
+            .ask_server(
+                &spec,
+                OperatorRequest::Remove { queue: spec.id, number, user: Actor::current_user() },
+            )
+            .await?
+        {
             Reply::Removed(removal) => Ok(removal),
             other => Err(unexpected(&other)),
         }
@@ -74,8 +82,17 @@ impl Messages for Operator {
         }
         self.check_destination(user, vhost, &request.to).await?;
         let MoveRequest { numbers, from, until, search, copy, include_delayed, to } = request;
-        let moving =
-            Move { queue: spec.id, numbers, from, until, search: search.into(), copy, include_delayed, to };
+        let moving = Move {
+            queue: spec.id,
+            numbers,
+            from,
+            until,
+            search: search.into(),
+            copy,
+            include_delayed,
+            to,
+            user: Actor::current_user(),
+        };
         match self.broker.ask_server(&spec, OperatorRequest::Move(moving)).await? {
             Reply::Moved(moved) => Ok(moved),
             other => Err(unexpected(&other)),

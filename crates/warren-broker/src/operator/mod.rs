@@ -9,6 +9,7 @@ pub(crate) mod cluster;
 mod diagnostics;
 mod figures;
 mod groups;
+mod history;
 mod links;
 mod logins;
 pub(crate) mod membership;
@@ -25,6 +26,7 @@ mod standby;
 mod streams;
 pub(crate) mod topology;
 mod trace;
+mod undelete;
 mod unshipped;
 
 pub use backlog::{BacklogQueue, LinkedQueue, Put};

@@ -60,6 +60,7 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
         OperatorRequest::Browse(_)
         | OperatorRequest::Remove { .. }
         | OperatorRequest::Move(_)
+        | OperatorRequest::History(_)
         | OperatorRequest::Control { .. }
         | OperatorRequest::Groups { .. }
         | OperatorRequest::ActOnScheduled { .. }
@@ -108,6 +109,7 @@ pub(crate) async fn process_stats(broker: &Broker) -> Vec<(NodeId, ProcessStats)
         | Reply::Browsed(_)
         | Reply::Removed(_)
         | Reply::Moved(_)
+        | Reply::History(_)
         | Reply::Released(_)
         | Reply::NotServed
         | Reply::Links(_)

@@ -316,7 +316,13 @@ impl Admin for Operator {
         crate::queues::internal::check_not_internal(vhost, name)?;
         stream::refuse("queue.purge", &spec)?;
         self.broker.check_admitting()?;
-        match self.ask(spec.host, SessionRequest::Purge { queue: spec.id }).await {
+        match self
+            .ask(
+                spec.host,
+                SessionRequest::Purge { queue: spec.id, user: crate::audit::Actor::current_user().into() },
+            )
+            .await
+        {
             Some(SessionResponse::Purged(count)) => {
                 crate::audit::log_purge(&spec, count);
                 Ok(count)

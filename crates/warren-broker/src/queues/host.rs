@@ -4,6 +4,7 @@
 
 mod ages;
 mod directory;
+mod history;
 mod inspect;
 mod liveness;
 mod locality;
@@ -465,6 +466,10 @@ impl HostTask {
             }
             Output::FindHead { queue, max_bytes, oldest } => {
                 self.find_head(queue, max_bytes, oldest, responses)
+            }
+            Output::TrimHistory(request) => responses.push(self.plan_trim(request)),
+            Output::HistoryDropped { queue, messages, pressure } => {
+                self.report_dropped_history(queue, messages, pressure)
             }
             Output::DeadLetter(letter) => self.dead_letter(letter, responses),
             Output::DeleteQueue { queue } => {

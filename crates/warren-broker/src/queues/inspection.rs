@@ -4,14 +4,16 @@
 use std::collections::HashMap;
 
 use tokio::sync::oneshot;
+use warren_proto::operate::history::{AppendReplayed, Appended};
 use warren_proto::operate::{Taken, Tally};
 use warren_proto::session::Counts;
 use warren_proto::shard::StoredMessage;
 use warren_queue::{
-    BacklogState, ControlError, Controlled, MessageStatus, QueueLane, TotalsByType, WaitTimes,
+    BacklogState, ControlError, Controlled, MessageStatus, PositionSet, QueueLane, TotalsByType, WaitTimes,
 };
 use warren_types::groups::{GroupList, GroupQuery, QueueControl, ScheduledAction};
-use warren_types::{Position, QueueId, UnixMillis};
+use warren_types::history::{Cause, Pressure};
+use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
 use super::commits::CommitLatencies;
 
@@ -39,7 +41,7 @@ pub(crate) enum Inspection {
     /// Makes messages withheld by `Withdraw` available to consumers again.
     Restore { queue: QueueId, positions: Vec<Position> },
     /// Removes messages withheld by `Withdraw`. Responds once the removal is committed.
-    Remove { queue: QueueId, positions: Vec<Position>, answer: oneshot::Sender<()> },
+    Remove { queue: QueueId, positions: Vec<Position>, cause: Cause, answer: oneshot::Sender<()> },
     /// Releases the messages in `snapshot` that the queue held back while waiting for a migrated backlog, and
     /// takes the next snapshot.
     Release { queue: QueueId, snapshot: u64, answer: oneshot::Sender<BacklogState> },
@@ -54,6 +56,7 @@ pub(crate) enum Inspection {
     Control {
         queue: QueueId,
         control: QueueControl,
+        user: String,
         answer: oneshot::Sender<Uncommitted<Result<Controlled, ControlError>>>,
     },
     /// Lists the queue's message groups.
@@ -69,12 +72,31 @@ pub(crate) enum Inspection {
         queue: QueueId,
         message: StoredMessage,
         action: ScheduledAction,
+        user: String,
         answer: oneshot::Sender<Uncommitted<bool>>,
     },
-    /// Returns the total body size of the messages in these queues.
-    StoredBytes { queues: Vec<QueueId>, answer: oneshot::Sender<u64> },
+    /// Returns the total body size of the messages in these queues, and the size of their histories.
+    StoredBytes { queues: Vec<QueueId>, answer: oneshot::Sender<(u64, u64)> },
+    /// Changes a history, or stores replayed messages.
+    History(HistoryCommand),
     /// Returns the totals over all of the host's queues.
     Totals(oneshot::Sender<HostTotals>),
+}
+
+/// A request to a host that concerns histories.
+pub(crate) enum HistoryCommand {
+    /// Erases entries. Responds once that and all earlier removals are committed.
+    Erase { queue: QueueId, positions: PositionSet, answer: oneshot::Sender<()> },
+    /// Returns the positions in `source` whose messages a queue has received.
+    Receipts {
+        queue: QueueId,
+        source: QueueId,
+        answer: oneshot::Sender<Uncommitted<Result<Vec<PositionRange>, ControlError>>>,
+    },
+    /// Stores a batch of a replay.
+    Append { batch: AppendReplayed, answer: oneshot::Sender<Uncommitted<Result<Appended, ControlError>>> },
+    /// Drops the oldest entries of these queues, or of all, until they take at most `keep_bytes` together.
+    Shrink { queues: Option<Vec<QueueId>>, keep_bytes: u64, pressure: Pressure },
 }
 
 /// The result of a command that the leader has executed, but that may not be committed yet.

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tracing::warn;
 use warren_proto::operate::Traffic;
 use warren_rpc::Throttle;
+use warren_types::history::Pressure;
 use warren_types::{QueueId, QueueSpec};
 
 use crate::connections::traffic::Counters;
@@ -28,6 +29,8 @@ pub(crate) enum DropReason {
     Refused,
     /// The message reached the delivery limit, and its queue has no dead-letter exchange.
     Undeliverable,
+    /// An entry of a history had to go before it reached the queue's limits.
+    History(Pressure),
 }
 
 impl DropReason {
@@ -37,6 +40,11 @@ impl DropReason {
             Self::Unroutable => "the dead-letter exchange does not exist or has no matching queue",
             Self::Refused => "a dead-letter queue rejected it",
             Self::Undeliverable => "it reached the delivery limit, and the queue has no dead-letter exchange",
+            Self::History(Pressure::Disk) => "a node is low on disk space",
+            Self::History(Pressure::VhostLimit) => "the virtual host has reached max-bytes",
+            Self::History(Pressure::IndexSize) => {
+                "their index needs more memory than history-max-bytes allows"
+            }
         }
     }
 
@@ -47,6 +55,9 @@ impl DropReason {
             Self::Unroutable => Traffic { drop_dead_unroutable: messages, ..none },
             Self::Refused => Traffic { drop_dead_refused: messages, ..none },
             Self::Undeliverable => Traffic { drop_undeliverable: messages, ..none },
+            Self::History(Pressure::Disk) => Traffic { drop_history_disk: messages, ..none },
+            Self::History(Pressure::VhostLimit) => Traffic { drop_history_max_bytes: messages, ..none },
+            Self::History(Pressure::IndexSize) => Traffic { drop_history_index_size: messages, ..none },
         }
     }
 }
@@ -69,6 +80,16 @@ impl DropReporter {
         if let Some(suppressed) = self.pass(spec.id, loss) {
             let (queue, vhost) = (&*spec.name, &*spec.vhost);
             warn!(queue, vhost, exchange, messages, suppressed, "dropped a message: {}", loss.cause());
+        }
+    }
+
+    /// Records entries of a history that were dropped early.
+    pub(crate) fn dropped_history(&self, spec: &QueueSpec, entries: u64, pressure: Pressure) {
+        let loss = DropReason::History(pressure);
+        self.counters.add(loss.count(entries));
+        if let Some(suppressed) = self.pass(spec.id, loss) {
+            let (queue, vhost) = (&*spec.name, &*spec.vhost);
+            warn!(queue, vhost, entries, suppressed, "dropped history entries early: {}", loss.cause());
         }
     }
 

@@ -76,6 +76,7 @@ fn preserves_queue_settings(command: &Command) -> bool {
         command,
         Command::DeclareQueue(_)
             | Command::DeleteQueue { .. }
+            | Command::ForgetQueues(_)
             | Command::DeclareExchange { .. }
             | Command::DeleteExchange { .. }
             | Command::Bind(_)
@@ -117,7 +118,8 @@ impl Catalogue {
                 self.delete_exchange(vhost, name, *if_unused)
             }
             Command::DeclareQueue(declare) => self.declare_queue(declare),
-            Command::DeleteQueue { queue } => Ok(self.delete_queue(*queue)),
+            Command::DeleteQueue { queue, deletion } => Ok(self.delete_queue(*queue, deletion.as_ref())),
+            Command::ForgetQueues(queues) => Ok(self.forget_queues(queues)),
             Command::Bind(binding) => self.bind(binding),
             Command::Unbind(binding) => self.unbind(binding),
             Command::SetPolicy(_) | Command::SetPolicies(_) => self.set_policies(command.policies()),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use warren_proto::catalogue::DeclareQueue;
+use warren_proto::catalogue::{DeclareQueue, Deletion};
 use warren_types::{AmqpError, ExclusiveOwner, QueueHost, QueueId, QueueSpec, ReplyCode, ShardId};
 
 use super::Effect;
@@ -90,10 +90,18 @@ impl Catalogue {
         Ok(())
     }
 
-    pub(super) fn delete_queue(&mut self, queue: QueueId) -> Effect {
+    pub(super) fn delete_queue(&mut self, queue: QueueId, deletion: Option<&Deletion>) -> Effect {
+        if let Some(deletion) = deletion {
+            self.keep_deleted(queue, deletion);
+        }
         let mut effect = Effect::unchanged();
         self.drop_queues([queue], &mut effect);
         effect
+    }
+
+    pub(super) fn forget_queues(&mut self, queues: &[QueueId]) -> Effect {
+        let forgotten = queues.iter().filter_map(|queue| self.deleted_queues.remove(queue)).count();
+        if forgotten > 0 { Effect::changed() } else { Effect::unchanged() }
     }
 
     pub(super) fn release_owner(&mut self, owner: ExclusiveOwner) -> Effect {

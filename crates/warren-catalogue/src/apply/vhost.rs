@@ -28,6 +28,7 @@ impl Catalogue {
         }
         let Some(vhost) = self.vhosts.remove(name) else { return Ok(Effect::unchanged()) };
         self.topic_grants.retain(|(_, within, _), _| within != name);
+        self.deleted_queues.retain(|_, deleted| &*deleted.spec.vhost != name);
         self.linked_queues.retain(|(within, _), _| within != name);
         self.parameters.retain(|(within, ..), _| within.as_deref() != Some(name));
         self.grants.retain(|_, by_vhost| {

@@ -110,7 +110,7 @@ fn every_command() -> Vec<Command> {
         Command::ReleaseOwner { owner: owner(2, 20, 2) },
         Command::MoveTransient { from: NodeId(2), to: NodeId(4) },
         node_up(1, 11, &[(4, 40)]),
-        Command::DeleteQueue { queue: QueueId(2) },
+        Command::DeleteQueue { queue: QueueId(2), deletion: None },
         Command::DeleteVhost { name: name("gone") },
         Command::DeclareQueue(queue("q3")),
     ]

@@ -50,7 +50,7 @@ fn durable_queues_are_placed_on_the_least_loaded_shard() {
     assert_eq!(shards(&catalogue), [2, 2, 2]);
     assert_eq!(host(&catalogue, "q3"), Some(QueueHost::Shard(ShardId(1))));
     for id in [ids[1], ids[4]] {
-        apply(&mut catalogue, Command::DeleteQueue { queue: id });
+        apply(&mut catalogue, Command::DeleteQueue { queue: id, deletion: None });
     }
     assert_eq!(shards(&catalogue), [2, 0, 2]);
     for name in ["a", "b", "c"] {
@@ -85,7 +85,10 @@ fn an_equivalent_declaration_returns_the_same_queue_and_ids_are_never_reused() {
     assert_eq!(first.revision, again.revision);
     let last = first.queue.unwrap();
     assert_eq!(catalogue.next_queue_id(), QueueId(last.0 + 1));
-    assert_eq!(apply(&mut catalogue, Command::DeleteQueue { queue: last }).deleted_queues, [last]);
+    assert_eq!(
+        apply(&mut catalogue, Command::DeleteQueue { queue: last, deletion: None }).deleted_queues,
+        [last]
+    );
     let mut restored = Catalogue::decode(&catalogue.encode()).unwrap();
     for catalogue in [&mut catalogue, &mut restored] {
         assert_eq!(declared(catalogue, queue("q")), QueueId(last.0 + 1));
@@ -147,7 +150,7 @@ fn deleting_a_queue_removes_its_bindings() {
         apply(&mut catalogue, Command::Bind(binding));
     }
     assert_eq!(catalogue.bindings_of_queue(id).count(), 2);
-    apply(&mut catalogue, Command::DeleteQueue { queue: id });
+    apply(&mut catalogue, Command::DeleteQueue { queue: id, deletion: None });
     assert_eq!(catalogue.bindings("/").collect::<Vec<_>>(), [to_queue("amq.direct", "other", "a")]);
     declared(&mut catalogue, queue("q"));
     assert_eq!(routed_queues(&catalogue, "amq.direct", &["a"], &none()), ["other"]);
@@ -180,7 +183,7 @@ fn the_deletion_of_auto_delete_exchanges_cascades() {
     for binding in [to_queue("b", "q", ""), to_exchange("a", "b", ""), to_exchange("stays", "a", "")] {
         apply(&mut catalogue, Command::Bind(binding));
     }
-    apply(&mut catalogue, Command::DeleteQueue { queue: id });
+    apply(&mut catalogue, Command::DeleteQueue { queue: id, deletion: None });
     let left: Vec<_> = catalogue
         .exchanges("/")
         .map(|exchange| exchange.name.as_str())

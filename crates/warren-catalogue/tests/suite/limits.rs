@@ -51,7 +51,7 @@ fn the_queue_limit_is_enforced_and_a_deletion_frees_a_slot() {
     declared(&mut catalogue, exclusive("amq.rabbitmq.reply-to.abc", owner(1, 0, 1)));
     let mut catalogue = Catalogue::decode(&catalogue.encode()).unwrap();
     refused(&mut catalogue, Command::DeclareQueue(queue("q3")));
-    apply(&mut catalogue, Command::DeleteQueue { queue: first });
+    apply(&mut catalogue, Command::DeleteQueue { queue: first, deletion: None });
     declared(&mut catalogue, queue("q3"));
     apply(&mut catalogue, limit(Some(0)));
     refused(&mut catalogue, Command::DeclareQueue(queue("q4")));

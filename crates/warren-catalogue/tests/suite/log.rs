@@ -215,7 +215,7 @@ fn command() -> impl Strategy<Value = Command> {
         2 => (vhost(), exchange_name(), any::<bool>())
             .prop_map(|(vhost, name, if_unused)| Command::DeleteExchange { vhost, name, if_unused }),
         6 => declare_queue(),
-        2 => (1_u64..20).prop_map(|queue| Command::DeleteQueue { queue: QueueId(queue) }),
+        2 => (1_u64..20).prop_map(|queue| Command::DeleteQueue { queue: QueueId(queue), deletion: None }),
         8 => binding().prop_map(Command::Bind),
         3 => binding().prop_map(Command::Unbind),
         1 => any_owner().prop_map(|owner| Command::ReleaseOwner { owner }),

@@ -423,7 +423,7 @@ fn deleting_a_missing_object_succeeds_and_changes_nothing() {
     let before = catalogue.encode();
     let gone = || "gone".to_owned();
     for command in [
-        Command::DeleteQueue { queue: QueueId(99) },
+        Command::DeleteQueue { queue: QueueId(99), deletion: None },
         Command::DeleteVhost { name: gone() },
         Command::DeleteUser { name: gone() },
         Command::DeleteExchange { vhost: gone(), name: "x".to_owned(), if_unused: true },

@@ -381,7 +381,7 @@ proptest! {
             apply(&mut catalogue, Command::Unbind(binding.clone()));
         }
         if let Some(id) = deleted.and_then(|name| catalogue.queue("/", name)).map(|queue| queue.id) {
-            apply(&mut catalogue, Command::DeleteQueue { queue: id });
+            apply(&mut catalogue, Command::DeleteQueue { queue: id, deletion: None });
         }
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
         for start in EXCHANGES {

@@ -64,7 +64,7 @@ fn a_frozen_catalogue_is_unaffected_by_later_commands() {
     let mut catalogue = populated();
     let (frozen, before) = (catalogue.freeze(), catalogue.encode());
     for id in (1..=QUEUES).filter(|id| !id.is_multiple_of(10)) {
-        apply(&mut catalogue, Command::DeleteQueue { queue: QueueId(id) });
+        apply(&mut catalogue, Command::DeleteQueue { queue: QueueId(id), deletion: None });
     }
     declared(&mut catalogue, queue("new"));
     apply(&mut catalogue, Command::Bind(to_queue("amq.direct", "q9", "other")));

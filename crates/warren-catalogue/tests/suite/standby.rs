@@ -123,7 +123,10 @@ fn a_promotion_keeps_durable_queues_and_recreates_or_deletes_transient_ones() {
     declared(&mut primary, transient("transient", 1));
     declared(&mut primary, exclusive("exclusive", owner(2, 0, 1)));
     copy(&primary, &mut standby);
-    assert!(refused(&mut standby, Command::DeleteQueue { queue: durable }).contains("is a standby"));
+    assert!(
+        refused(&mut standby, Command::DeleteQueue { queue: durable, deletion: None })
+            .contains("is a standby")
+    );
     let promote = change(&standby, Kind::Promote(Succession::default()));
     apply(&mut standby, promote.clone());
     assert!(refused(&mut standby, promote).contains("epoch 1 has ended"));

@@ -187,7 +187,7 @@ fn download(
         }
         files.push(file.finish(&name, Some(*shard)).map_err(io_error(&file_path))?);
         is_packed = is_packed
-            || (store.has_packed_entries)(&file_path)
+            || (store.needs_log_format_10)(&file_path)
                 .map_err(io::Error::other)
                 .map_err(io_error(&file_path))?;
         eprintln!("downloaded shard {} of {}", index + 1, backup.shards.len());

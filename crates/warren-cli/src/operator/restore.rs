@@ -25,7 +25,7 @@ pub struct StoreFunctions {
     /// Creates a store from the data directories of stopped nodes.
     pub from_nodes: fn(&Path, &[PathBuf], bool) -> Created,
     /// Returns whether a shard's backup file has a packed entry.
-    pub has_packed_entries: fn(&Path) -> Result<bool, String>,
+    pub needs_log_format_10: fn(&Path) -> Result<bool, String>,
 }
 
 /// The command line of `warren restore`.

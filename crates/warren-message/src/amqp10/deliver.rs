@@ -2,6 +2,7 @@
 //! bare message of an AMQP 1.0 publisher is returned byte for byte, and any other message is converted.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use warren_types::history::REPLAYED_HEADER;
 use warren_types::scalar::integer;
 use warren_types::uri::escape;
 use warren_types::{AMQPValue, DeliveryCounts, FieldTable, Message, MessageFormat};
@@ -81,7 +82,7 @@ pub fn encode_delivery(message: &Message, history: History, head: &mut BytesMut)
 
 /// Whether the broker may change this header of a stored message. Its value then replaces the published annotation.
 pub(super) fn is_set_by_broker(key: &str) -> bool {
-    matches!(key, "x-stream-offset" | "x-delay" | GROUP_SEQUENCE)
+    matches!(key, "x-stream-offset" | "x-delay" | GROUP_SEQUENCE | REPLAYED_HEADER)
         || key.starts_with("x-first-death-")
         || key.starts_with("x-last-death-")
 }

@@ -46,6 +46,9 @@ impl Command {
             Self::SetVhostLimits { limits, .. } if limits.limits_publishers() => {
                 Feature::PublishLimits.log_format()
             }
+            Self::DeleteQueue { deletion: Some(_), .. } | Self::ForgetQueues(_) => {
+                Feature::History.log_format()
+            }
             Self::Form(form) if form.is_held => HELD_VERSION,
             Self::AddShards(_) => ADD_SHARDS_VERSION,
             Self::Standby(_) => STANDBY_VERSION,
@@ -104,7 +107,8 @@ wire_oneof! {
         DeclareExchange { vhost, exchange via Required } <=> DeclareExchange(pb::DeclareExchange { vhost, exchange }),
         DeleteExchange { vhost, name, if_unused } <=> DeleteExchange(pb::DeleteExchange { vhost, name, if_unused }),
         DeclareQueue(queue) <=> DeclareQueue(queue),
-        DeleteQueue { queue } <=> DeleteQueue(pb::DeleteQueue { queue }),
+        DeleteQueue { queue, deletion } <=> DeleteQueue(pb::DeleteQueue { queue, deletion }),
+        ForgetQueues(queues) <=> ForgetQueues(pb::ForgetQueues { queues }),
         Bind(binding) <=> Bind(binding),
         Unbind(binding) <=> Unbind(binding),
         SetPolicy(policy) <=> SetPolicy(policy),

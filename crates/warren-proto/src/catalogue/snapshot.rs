@@ -1,5 +1,7 @@
 //! The catalogue's whole state as plain records, and their encoding.
 
+use std::sync::Arc;
+
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use warren_types::{NodeId, QueueId, UnixMillis};
@@ -8,8 +10,8 @@ use super::command::{HELD_VERSION, ROUTING_VERSION, STANDBY_VERSION};
 use super::topology::{BINDINGS, CONTEXT, EncodedTopology, MESSAGE_NAME, QUEUES, malformed};
 use super::wire;
 use super::{
-    Duty, ExchangeRecord, NodeRecord, ParameterRecord, PermissionRecord, PolicyRecord, ShardRecord,
-    TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata, fields,
+    DeletedQueue, Duty, ExchangeRecord, NodeRecord, ParameterRecord, PermissionRecord, PolicyRecord,
+    ShardRecord, TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata, fields,
 };
 use crate::DecodeError;
 use crate::convert::{Codec, Context, OmitDefault, Required, Wire};
@@ -118,7 +120,9 @@ pub struct Snapshot<'a> {
     pub parameters: Vec<ParameterRecord>,
     /// The pairing with another cluster.
     pub pairing: Option<Pairing>,
-    /// Whether a policy, a hash exchange or a limit needs log format 10.
+    /// The deleted queues that have a history, ordered by id.
+    pub deleted_queues: Vec<Arc<DeletedQueue>>,
+    /// Whether a policy, a hash exchange, a limit or a deleted queue needs log format 10.
     pub has_new_definitions: bool,
 }
 
@@ -172,6 +176,7 @@ impl<'a> Snapshot<'a> {
             topic_permissions: self.topic_permissions.to_wire(),
             parameters: self.parameters.to_wire(),
             pairing: self.pairing.as_ref().map(|pairing| pairing.encode_to_vec().into()),
+            deleted_queues: self.deleted_queues.to_wire(),
             ..pb::Snapshot::default()
         }
         .encode_to_vec()
@@ -208,6 +213,7 @@ impl<'a> Snapshot<'a> {
             user_limits: Wire::from_wire(message.user_limits, CONTEXT)?,
             topic_permissions: message.topic_permissions,
             parameters: message.parameters,
+            deleted_queues: Wire::from_wire(message.deleted_queues, CONTEXT)?,
             pairing: message.pairing.map(Pairing::decode).transpose().map_err(malformed)?,
         })
     }

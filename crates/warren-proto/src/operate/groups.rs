@@ -44,7 +44,7 @@ wire_structs! {
     GroupOverrides <=> wire::GroupLimits { concurrency, rate, max_length }
 }
 
-pub(super) fn control_to_wire(queue: QueueId, control: &QueueControl) -> wire::Control {
+pub(super) fn control_to_wire(queue: QueueId, control: &QueueControl, user: &str) -> wire::Control {
     let (command, key, overrides) = match control.clone() {
         QueueControl::Pause => (wire::Command::Pause, Bytes::new(), None),
         QueueControl::Resume => (wire::Command::Resume, Bytes::new(), None),
@@ -54,7 +54,13 @@ pub(super) fn control_to_wire(queue: QueueId, control: &QueueControl) -> wire::C
         QueueControl::PurgeGroup(key) => (wire::Command::PurgeGroup, key, None),
         QueueControl::LimitGroup(key, overrides) => (wire::Command::LimitGroup, key, Some(overrides)),
     };
-    wire::Control { queue: queue.0, command: command.into(), key, overrides: overrides.to_wire() }
+    wire::Control {
+        queue: queue.0,
+        command: command.into(),
+        key,
+        overrides: overrides.to_wire(),
+        user: user.to_owned(),
+    }
 }
 
 pub(super) fn control_from_wire(control: wire::Control) -> Result<QueueControl, DecodeError> {
@@ -158,10 +164,19 @@ mod tests {
             GroupQuery { order: GroupOrder::Age, count: 2, key, prefix: KEY, state },
         ];
         let actions = [ScheduledAction::Delete, ScheduledAction::DeliverNow];
-        let requests = (controls.map(|control| OperatorRequest::Control { queue: QUEUE, control }))
-            .into_iter()
-            .chain(queries.map(|query| OperatorRequest::Groups { queue: QUEUE, query }))
-            .chain(actions.map(|action| OperatorRequest::ActOnScheduled { queue: QUEUE, number: 3, action }));
+        let requests = (controls.map(|control| OperatorRequest::Control {
+            queue: QUEUE,
+            control,
+            user: "ops".to_owned(),
+        }))
+        .into_iter()
+        .chain(queries.map(|query| OperatorRequest::Groups { queue: QUEUE, query }))
+        .chain(actions.map(|action| OperatorRequest::ActOnScheduled {
+            queue: QUEUE,
+            number: 3,
+            action,
+            user: "ops".to_owned(),
+        }));
         for request in requests {
             assert_eq!(OperatorRequest::decode(&request.encode()), Ok(request));
         }
@@ -198,7 +213,7 @@ mod tests {
     #[test]
     fn a_command_with_an_oversized_key_is_rejected() {
         let control = QueueControl::PauseGroup(vec![b'k'; GROUP_KEY_MAX_BYTES + 1].into());
-        let request = OperatorRequest::Control { queue: QUEUE, control };
+        let request = OperatorRequest::Control { queue: QUEUE, control, user: "ops".to_owned() };
         assert_eq!(OperatorRequest::decode(&request.encode()), Err(REQUEST.field("key").invalid()));
     }
 }

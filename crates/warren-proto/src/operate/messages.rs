@@ -98,6 +98,8 @@ pub struct Move {
     pub include_delayed: bool,
     /// The destination.
     pub to: MoveTo,
+    /// The operator, for the queue's history.
+    pub user: String,
 }
 
 /// The destination of moved messages.
@@ -176,7 +178,7 @@ wire_structs! {
         queue, from, from_time as from_time_ms, count, search, body_max, scheduled_only
     }
     Browsed <=> wire::Browsed { messages, next, searched }
-    Move <=> wire::Move { queue, numbers, from, until as until_ms, search, copy, include_delayed, to }
+    Move <=> wire::Move { queue, numbers, from, until as until_ms, search, copy, include_delayed, to, user }
     Moved <=> wire::Moved { moved, held, refused, left, delayed_left, next, until as until_ms }
 }
 
@@ -224,10 +226,11 @@ mod tests {
             copy: true,
             include_delayed: true,
             to,
+            user: "ops".to_owned(),
         };
         for request in [
             OperatorRequest::Browse(browse),
-            OperatorRequest::Remove { queue: QueueId(1), number: 8 },
+            OperatorRequest::Remove { queue: QueueId(1), number: 8, user: "ops".to_owned() },
             OperatorRequest::Move(moving(to)),
             OperatorRequest::Move(moving(MoveTo::Origin)),
         ] {

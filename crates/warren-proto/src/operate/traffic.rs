@@ -50,6 +50,12 @@ counters! {
         drop_dead_refused,
         /// Messages that were dropped at the delivery limit, in queues without a dead-letter exchange.
         drop_undeliverable,
+        /// History entries that were dropped early because a node was low on disk space.
+        drop_history_disk,
+        /// History entries that were dropped early because their virtual host had reached `max-bytes`.
+        drop_history_max_bytes,
+        /// History entries that were dropped early because their index needed too much memory.
+        drop_history_index_size,
     }
 }
 

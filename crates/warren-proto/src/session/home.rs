@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use warren_types::history::Actor;
 use warren_types::link::Modification;
 use warren_types::request::{Grant, Settlement};
 use warren_types::{AckMode, Message, QueueId, RequestId, SessionPublish, SubscriptionId, UnixMillis};
@@ -105,9 +106,9 @@ wire_oneof! {
 
 wire_oneof! {
     SessionRequest <=> Kind {
-        Get { queue, ack_mode } <=> Get(wire::Get { queue, automatic: ack_mode }),
+        Get { queue, ack_mode, user } <=> Get(wire::Get { queue, automatic: ack_mode, user }),
         Info { queue, uses, after_deaths } <=> Info(wire::QueueInfo { queue, uses, after_deaths }),
-        Purge { queue } <=> Purge(wire::PurgeQueue { queue }),
+        Purge { queue, user } <=> Purge(wire::PurgeQueue { queue, user }),
         CheckDelete { queue, if_unused, if_empty } <=> CheckDelete(wire::CheckDelete { queue, if_unused, if_empty }),
         List <=> List(_),
         Browse { queue, after, max_messages } <=> Browse(wire::Browse { queue, after, max_messages }),
@@ -183,6 +184,8 @@ impl Wire<wire::Subscribe> for Subscribe {
             credit: self.credit.map(|ConsumerCredit { used, grant: Grant { limit, drain } }| {
                 wire::ConsumerCredit { used, limit, drain }
             }),
+            user: self.actor.user.to_wire(),
+            tag: self.actor.consumer.to_wire(),
             offset: self.offset.map(offset_to_wire),
             filter: self.filter.as_ref().map(|filter| wire::StreamFilter {
                 values: filter.values.iter().map(|value| value.clone().into()).collect(),
@@ -194,6 +197,7 @@ impl Wire<wire::Subscribe> for Subscribe {
 
     fn from_wire(wire: wire::Subscribe, at: Context) -> Result<Self, DecodeError> {
         Ok(Subscribe {
+            actor: Actor { user: wire.user.into(), consumer: wire.tag.into() },
             subscription: SubscriptionId(wire.subscription),
             queue: QueueId(wire.queue),
             prefetch: wire.prefetch,

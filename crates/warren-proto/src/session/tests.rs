@@ -134,10 +134,10 @@ fn every_kind_of_home_frame_survives_a_round_trip() {
         HomeFrame::Learned { up_to_seq: 7 },
     ]);
     for kind in [
-        SessionRequest::Get { queue, ack_mode: AckMode::Manual },
+        SessionRequest::Get { queue, ack_mode: AckMode::Manual, user: "app".into() },
         SessionRequest::Info { queue, uses: false, after_deaths: true },
         SessionRequest::Info { queue, uses: true, after_deaths: false },
-        SessionRequest::Purge { queue },
+        SessionRequest::Purge { queue, user: "ops".into() },
         SessionRequest::CheckDelete { queue, if_unused: true, if_empty: false },
         SessionRequest::List,
         SessionRequest::Browse { queue, after: Position(6), max_messages: 7 },

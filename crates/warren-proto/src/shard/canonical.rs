@@ -8,13 +8,16 @@ use prost::Message as _;
 use prost::encoding::WireType;
 use warren_types::{Message, MessageFormat, QueueId, SessionId, ShortStr, UnixMillis};
 
-use super::encode::{IMPORT_VERSION, SIDE_LANE_VERSION, VERSION};
+use super::encode::{HISTORY_VERSION, IMPORT_VERSION, SIDE_LANE_VERSION, VERSION};
 use super::{Enqueue, EnqueuedMessage, Import, Op, Record};
 use crate::generated::shard as wire;
 
 pub(super) fn record(buffer: &Bytes) -> Option<Record> {
     let mut fields = Fields(buffer);
-    if !matches!(u32::try_from(fields.uint(1)?), Ok(VERSION | SIDE_LANE_VERSION | IMPORT_VERSION)) {
+    if !matches!(
+        u32::try_from(fields.uint(1)?),
+        Ok(VERSION | SIDE_LANE_VERSION | IMPORT_VERSION | HISTORY_VERSION)
+    ) {
         return None;
     }
     let (time, mut ops) = (UnixMillis(fields.uint(2)?), Vec::new());

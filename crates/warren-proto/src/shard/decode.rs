@@ -4,11 +4,12 @@ use bytes::Bytes;
 use prost::Message as _;
 use warren_types::{Message, Position, PositionRange, QueueId, SessionId, ShortStr, UnixMillis};
 
-use super::encode::{IMPORT_VERSION, SIDE_LANE_VERSION, VERSION};
+use super::encode::{HISTORY_VERSION, IMPORT_VERSION, SIDE_LANE_VERSION, VERSION};
 use super::{Enqueue, EnqueuedMessage, Import, Op, Record, SettleReason, StreamPoint};
 use crate::DecodeError;
 use crate::error::message_format;
 use crate::generated::shard as wire;
+use crate::history::HistoryOp;
 
 impl Record {
     /// Decodes the output of [`Record::encode`].
@@ -26,7 +27,7 @@ impl Record {
             .map_err(|error| DecodeError::Malformed { what: "shard record", reason: error.to_string() })?;
         match record.version {
             0 => return Err(DecodeError::Field { what: "shard record", field: "version" }),
-            VERSION | SIDE_LANE_VERSION | IMPORT_VERSION => {}
+            VERSION | SIDE_LANE_VERSION | IMPORT_VERSION | HISTORY_VERSION => {}
             found => {
                 return Err(DecodeError::Version { what: "shard record", found, known: VERSION });
             }
@@ -74,6 +75,7 @@ pub(super) fn op(op: wire::Op) -> Result<Op, DecodeError> {
             head: StreamPoint { position: Position(position), messages, bytes },
         },
         wire::op::Op::Import(import) => Op::Import(Import::from_wire(import)?),
+        wire::op::Op::History(change) => Op::History(HistoryOp::decode(change)?),
     })
 }
 

@@ -15,6 +15,8 @@ pub(super) const VERSION: u32 = 1;
 pub(super) const SIDE_LANE_VERSION: u32 = 7;
 /// The version of a record with an [`Op::Import`], which is the number of its log format.
 pub(super) const IMPORT_VERSION: u32 = 9;
+/// The version of a record with an [`Op::History`], which is the number of its log format.
+pub(super) const HISTORY_VERSION: u32 = 10;
 /// The key of a record's version, which is its first field.
 const VERSION_KEY: u8 = 1 << 3;
 
@@ -98,7 +100,9 @@ fn version_of(op: &Op) -> u32 {
     // Only the leader's own session writes to side lanes, so publishers' messages need no check.
     let writes_side_lane = matches!(op, Op::Enqueue(enqueue) if enqueue.session.0 == 0
         && enqueue.messages.iter().flat_map(|message| &message.queues).copied().any(is_side_lane));
-    if matches!(op, Op::Import(_)) {
+    if matches!(op, Op::History(_)) {
+        HISTORY_VERSION
+    } else if matches!(op, Op::Import(_)) {
         IMPORT_VERSION
     } else if writes_side_lane {
         SIDE_LANE_VERSION
@@ -143,6 +147,7 @@ fn op_body_size(op: &Op) -> usize {
             fixed_size(session.0) + uint_size(*learned) + packed_size(sequences)
         }
         Op::Import(import) => import.to_wire().encoded_len(),
+        Op::History(change) => change.encode().encoded_len(),
     }
 }
 
@@ -160,6 +165,7 @@ fn put_op(op: &Op, out: &mut BytesMut) {
         Op::OpenStream { .. } => 10,
         Op::TrimStream { .. } => 11,
         Op::Import(_) => 12,
+        Op::History(_) => 13,
     };
     put_nested(field, op_body_size(op), out);
     match op {
@@ -192,6 +198,7 @@ fn put_op(op: &Op, out: &mut BytesMut) {
             }
         }
         Op::Import(import) => import.to_wire().encode_raw(out),
+        Op::History(change) => change.encode().encode_raw(out),
         Op::CloseSession { session } => put_fixed(1, session.0, out),
         Op::Refuse { session, learned, sequences } => {
             put_fixed(1, session.0, out);

@@ -11,6 +11,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use warren_proto::session::{ConsumerCredit, Delivery, PREFETCH_PAUSED, Subscribe};
+use warren_types::history::Actor;
 use warren_types::{AckMode, SessionId, SubscriptionId};
 
 use super::Get;
@@ -47,6 +48,7 @@ pub(crate) struct Consumer {
     /// Deliveries chosen in this flush, to be sent in one frame.
     pub(crate) outbox: Vec<Delivery>,
     in_rotation: bool,
+    actor: Actor,
     /// The consumer's place in the order of subscription.
     order: u64,
 }
@@ -191,6 +193,7 @@ impl Consumers {
             suspended: false,
             outbox: Vec::new(),
             in_rotation: false,
+            actor: subscribe.actor.clone(),
             order,
         };
         let is_new = old.is_none();
@@ -205,6 +208,15 @@ impl Consumers {
             self.deferred.push(key);
         }
         self.refresh(key);
+    }
+
+    /// Returns a consumer's user and tag.
+    pub(super) fn actor(&self, key: Option<ConsumerKey>) -> Option<Actor> {
+        Some(self.all.get(&key?)?.actor.clone())
+    }
+
+    pub(super) fn holds_deliveries(&self, key: ConsumerKey) -> bool {
+        self.all.get(&key).is_some_and(|consumer| consumer.unacked > 0)
     }
 
     /// Removes a consumer. Returns false if the queue does not have it.

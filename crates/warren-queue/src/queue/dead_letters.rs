@@ -214,12 +214,12 @@ impl DeadLetters {
         })
     }
 
-    /// Removes a dead letter that its destination queues have stored. Returns false if no dead letter is in
-    /// flight at this position.
-    pub(crate) fn complete(&mut self, position: Position) -> bool {
-        let Some((_, size)) = self.in_flight.remove(&position) else { return false };
+    /// Removes a dead letter that its destination queues have stored. Returns why it died, or `None` if no dead
+    /// letter is in flight at this position.
+    pub(crate) fn complete(&mut self, position: Position) -> Option<DeathReason> {
+        let (reason, size) = self.in_flight.remove(&position)?;
         self.bytes = self.bytes.saturating_sub(size);
-        true
+        Some(reason)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

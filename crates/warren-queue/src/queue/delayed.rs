@@ -436,13 +436,22 @@ impl Delayed {
         due.into_iter().chain(scan).min()
     }
 
-    /// Removes empty buckets whose time has passed, and returns their lanes, to be dropped from the log.
-    pub(crate) fn take_expired_buckets(&mut self, now: UnixMillis) -> Vec<LaneId> {
+    /// Removes empty buckets whose time has passed, and returns their lanes, to be dropped from the log. A
+    /// bucket stays while `is_in_history` is true for it.
+    pub(crate) fn take_expired_buckets(
+        &mut self,
+        now: UnixMillis,
+        is_in_history: impl Fn(LaneId) -> bool,
+    ) -> Vec<LaneId> {
         let past = |lane: LaneId, bucket: &Bucket| {
             let end = start_ms(lane, now)
                 .saturating_add(1 << BUCKET_WIDTH_BITS)
                 .saturating_add(EMPTY_BUCKET_TTL_MS);
-            bucket.live == 0 && bucket.admitted == 0 && !bucket.loading && end <= now.0
+            bucket.live == 0
+                && bucket.admitted == 0
+                && !bucket.loading
+                && end <= now.0
+                && !is_in_history(lane)
         };
         let gone: Vec<LaneId> = self
             .buckets

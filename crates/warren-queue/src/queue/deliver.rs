@@ -4,6 +4,7 @@
 use warren_message::take_earlier_failures;
 use warren_proto::session::Delivery;
 use warren_types::UnixMillis;
+use warren_types::history::Actor;
 
 use super::{Cache, ConsumerKey, Get, Holder, Queue, Ready, body_size, size_of};
 use crate::{DeathReason, WaitTimes};
@@ -151,6 +152,9 @@ impl Queue {
             && (self.settings.is_quorum || position <= self.lanes.at(position).examined_to);
         if let Some(get) = self.consumers.pop_get() {
             self.inventory.hold(position, holder(get.session, None, get.auto_ack));
+            if self.settings.history.is_some() {
+                self.removals.set_actor(position, Actor { user: get.user.clone(), ..Actor::default() });
+            }
             self.usage.record_fetch(now);
             let total = self.meter.total_mut();
             *(if get.auto_ack { &mut total.get_no_ack } else { &mut total.get }) += 1;

@@ -48,6 +48,7 @@ mod publish_ids;
 mod queued_keys;
 mod recover;
 mod redeliveries;
+mod removals;
 mod remove;
 mod schedule;
 mod settings;
@@ -63,6 +64,8 @@ mod throttle;
 mod ungranted;
 mod usage;
 mod withdrawn;
+
+use std::sync::Arc;
 
 use warren_proto::session::Counts;
 use warren_types::{
@@ -97,6 +100,7 @@ use self::hosting::Hosting;
 use self::inventory::{Inventory, MessageState};
 use self::lane::Lanes;
 use self::redeliveries::Redeliveries;
+use self::removals::Removals;
 use self::schedule::Schedule;
 use self::settings::Settings;
 use self::usage::Usage;
@@ -142,8 +146,9 @@ pub(crate) struct Ready {
 }
 
 /// A pending `basic.get` request.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Get {
+    pub(crate) user: Arc<str>,
     pub(crate) session: SessionId,
     pub(crate) request: RequestId,
     /// Whether the message needs no acknowledgement.
@@ -160,6 +165,7 @@ pub(crate) struct Queue {
     pub(crate) schedule: Schedule,
     pub(crate) consumers: Consumers,
     pub(crate) redeliveries: Redeliveries,
+    pub(crate) removals: Removals,
     deadlines: Deadlines,
     pub(crate) usage: Usage,
     pub(crate) hosting: Hosting,
@@ -190,6 +196,7 @@ impl Queue {
             schedule: Schedule::default(),
             consumers: Consumers::new(in_flight_limit),
             redeliveries: Redeliveries::default(),
+            removals: Removals::default(),
             deadlines: Deadlines::default(),
             usage: Usage::new(false, now),
             hosting: Hosting::new(now),

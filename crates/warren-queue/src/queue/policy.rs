@@ -9,6 +9,7 @@ use warren_types::{Message, Overflow, Position, QueueSettings, UnixMillis};
 
 use super::delayed::Amount;
 use super::deliver::Head;
+use super::removals::Removals;
 use super::{Cache, Lane, MessageState, Queue, Ready, before, body_size, size_of, stored_size};
 use crate::DeathReason;
 use crate::lane::LaneId;
@@ -26,6 +27,9 @@ impl Queue {
         self.deadlines.expect_expiry(settings.message_ttl_ms.is_some());
         if self.settings.had_other_ttl(settings.message_ttl_ms) {
             self.keep_ttl_of_backlog();
+        }
+        if settings.history.is_none() {
+            self.removals = Removals::default();
         }
         self.settings.replace(settings);
         self.configure_hold();
@@ -57,12 +61,12 @@ impl Queue {
     /// messages that are not applied yet count towards the limit, unless consumers are about to receive them.
     /// So do scheduled messages, which cannot be refused when they are due. They are in no group until then.
     pub(crate) fn refuses(&self, message: &Message, is_scheduled: bool) -> bool {
-        match self.settings.overflow {
-            Overflow::DropHead => false,
-            Overflow::RejectPublish | Overflow::RejectPublishDeadLetter => {
-                self.lacks_capacity(message, is_scheduled, self.inventory.delayed())
-            }
-        }
+        self.settings.overflow != Overflow::DropHead && self.is_full_for(message, is_scheduled)
+    }
+
+    /// Like [`Self::refuses`], whatever the queue's overflow behaviour is.
+    pub(crate) fn is_full_for(&self, message: &Message, is_scheduled: bool) -> bool {
+        self.lacks_capacity(message, is_scheduled, self.inventory.delayed())
     }
 
     /// Whether a publish must wait, because claims or reads that are about to arrive decide whether and where it fits.
@@ -264,6 +268,12 @@ impl Queue {
         cache.remove(size_of(&ready.message));
         self.deadlines.untrack_expiry(ready.position);
         self.inventory.remove_ready(ready.position, body_size(&ready.message));
+        if self.settings.history.is_some() {
+            self.removals.raise_deliveries(
+                ready.position,
+                self.redeliveries.deliveries(ready.position).max(ready.delivery_count),
+            );
+        }
         self.redeliveries.forget(ready.position);
         self.report_failure(ready.position, reason);
         self.count_migrated_drop(ready.position, reason);

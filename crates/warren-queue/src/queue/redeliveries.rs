@@ -36,6 +36,11 @@ impl Redeliveries {
         self.returns.get(&position).copied().unwrap_or_default()
     }
 
+    /// Returns a lower bound on the deliveries that have ended.
+    pub(super) fn deliveries(&self, position: Position) -> u32 {
+        self.failures(position).max(self.returns(position))
+    }
+
     pub(super) fn set_counts(&mut self, position: Position, failures: u32, returns: u32) {
         self.failures.insert(position, failures);
         self.returns.insert(position, returns);

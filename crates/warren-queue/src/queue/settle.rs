@@ -50,6 +50,7 @@ impl Queue {
         let keeps_counts = !acked && self.has_dead_letter_exchange();
         // Free the credit for consecutive positions of one consumer in one step.
         let mut run = (None, 0);
+        let has_history = self.settings.history.is_some();
         for range in ranges {
             self.inventory.settle(session, *range, |position, holder| {
                 if run.0 != holder.consumer() {
@@ -57,6 +58,14 @@ impl Queue {
                 }
                 run.1 += 1;
                 self.meter.total_mut().ack += u64::from(acked && !holder.auto_ack);
+                if has_history {
+                    self.removals.on_settled(
+                        position,
+                        &holder,
+                        self.redeliveries.deliveries(position),
+                        &self.consumers,
+                    );
+                }
                 if !keeps_counts {
                     self.redeliveries.forget(position);
                 }
@@ -196,6 +205,14 @@ impl Queue {
     /// Makes a delivered message ready again, ahead of all undelivered ones. Removes it instead if it has
     /// reached the delivery limit. It stays unacknowledged if another client holds it too.
     pub(crate) fn requeue(&mut self, position: Position, holder: Holder, mode: ReturnMode) {
+        if self.settings.history.is_some() && mode.seen {
+            self.removals.on_returned(
+                position,
+                &holder,
+                self.redeliveries.deliveries(position),
+                &self.consumers,
+            );
+        }
         if mode.failed {
             let count = self.redeliveries.failures(position).saturating_add(1);
             self.redeliveries.set_failures(position, count);
@@ -205,6 +222,7 @@ impl Queue {
                 return;
             }
         }
+        self.removals.clear_actor(position);
         if let Some(stored) = &mut self.stored {
             stored.recheck_if_replaced(position);
         }

@@ -143,9 +143,9 @@ impl HostLeader {
         else {
             return;
         };
-        if let Some(queue) = self.queues.get_mut(&id)
-            && queue.consumers.remove((session, subscription))
-        {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        queue.remember_consumer((session, subscription));
+        if queue.consumers.remove((session, subscription)) {
             queue.stop_reading((session, subscription));
             queue.usage.record_use(now);
             self.worklist.touch(queue);

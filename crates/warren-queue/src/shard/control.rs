@@ -1,8 +1,9 @@
 //! Operator commands and queries for pausing, message groups and scheduled messages.
 
 use warren_message::scheduling::remove_delivery_time;
-use warren_proto::shard::{SettleReason, StoredMessage};
+use warren_proto::shard::StoredMessage;
 use warren_types::groups::{GroupList, GroupQuery, GroupState, QueueControl, ScheduledAction};
+use warren_types::history::{Cause, RemovalReason};
 use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
 use super::HostLeader;
@@ -65,7 +66,7 @@ impl HostLeader {
         now: UnixMillis,
         directory: &dyn QueueDirectory,
         id: QueueId,
-        control: QueueControl,
+        (control, user): (QueueControl, &str),
         ticket: u64,
     ) -> Result<Controlled, ControlError> {
         if !directory.supports_groups() {
@@ -97,7 +98,7 @@ impl HostLeader {
                 let (purged, ops) =
                     queue.inventory.scheduled_mut().map(|scheduled| scheduled.purge(id)).unwrap_or_default();
                 controlled.purged = purged;
-                ops.into_iter().for_each(|purge| self.batcher.purge(purge));
+                self.batcher.purge(queue, user, ops);
                 true
             }
             QueueControl::PauseGroup(_)
@@ -125,7 +126,11 @@ impl HostLeader {
                 let (mut purged, has_more) = queue.purge_group(&key, &mut self.cache);
                 controlled = Controlled { purged: purged.len() as u64, has_more };
                 purged.sort_unstable();
-                self.batcher.settle(id, SettleReason::Dropped, PositionRange::collect(purged));
+                self.batcher.remove(
+                    queue,
+                    &Cause::by_user(RemovalReason::Purged, user),
+                    PositionRange::collect(purged),
+                );
                 true
             }
         };
@@ -193,7 +198,7 @@ impl HostLeader {
         now: UnixMillis,
         id: QueueId,
         stored: StoredMessage,
-        action: ScheduledAction,
+        (action, user): (ScheduledAction, &str),
         ticket: u64,
     ) -> bool {
         let Some(queue) = self.queues.get_mut(&id) else { return false };
@@ -213,7 +218,11 @@ impl HostLeader {
                 if !is_scheduled {
                     queue.remove_waiting(position, stored_size(&message), &mut self.cache);
                 }
-                self.batcher.settle(id, SettleReason::Dropped, vec![PositionRange::one(position)]);
+                self.batcher.remove(
+                    queue,
+                    &Cause::by_user(RemovalReason::Deleted, user),
+                    vec![PositionRange::one(position)],
+                );
             }
             ScheduledAction::DeliverNow if is_scheduled => {
                 // The time is still in the future, and would schedule a dead letter or a moved copy again.

@@ -1,7 +1,8 @@
 //! Moves delayed messages from their buckets into their queue when they are due.
 
 use warren_message::scheduling::delivery_time;
-use warren_proto::shard::{SettleReason, StoredMessage};
+use warren_proto::shard::StoredMessage;
+use warren_types::history::{Cause, RemovalReason};
 use warren_types::{Message, Overflow, Position, PositionRange, QueueId, UnixMillis};
 
 use super::HostLeader;
@@ -81,7 +82,11 @@ impl HostLeader {
             DueCheck::NoKey => None,
             DueCheck::New(key) => Some(key),
             DueCheck::Duplicate => {
-                return self.batcher.settle(id, SettleReason::Dropped, vec![PositionRange::one(position)]);
+                return self.batcher.remove(
+                    queue,
+                    &Cause::new(RemovalReason::Replaced),
+                    vec![PositionRange::one(position)],
+                );
             }
         };
         if queue.settings.overflow == Overflow::RejectPublishDeadLetter

@@ -1,7 +1,8 @@
 //! Handles the frames of attached sessions: publishes, settlements, returns and credit.
 
 use warren_proto::session::{HomeFrame, LeaderFrame};
-use warren_proto::shard::{EnqueuedMessage, SettleReason};
+use warren_proto::shard::EnqueuedMessage;
+use warren_types::history::{Cause, RemovalReason};
 use warren_types::request::Settlement;
 use warren_types::{PositionRange, QueueId, SessionId, SessionPublish, UnixMillis};
 
@@ -30,11 +31,11 @@ impl HostLeader {
         {
             session.is_resending = false;
         }
-        if let HomeFrame::Settle { queue, rejected: true, .. }
+        if let HomeFrame::Settle { queue, .. }
         | HomeFrame::Return { queue, .. }
         | HomeFrame::Modify { queue, .. } = &frame
         {
-            // A policy may just have set a dead-letter exchange or lifted the delivery limit.
+            // A policy may just have set a dead-letter exchange or a history, or lifted the delivery limit.
             self.reconfigure(now, *queue, directory);
         }
         match frame {
@@ -61,7 +62,7 @@ impl HostLeader {
                 if !deferrable {
                     self.batcher.expedite();
                 }
-                let reason = if rejected { SettleReason::Rejected } else { SettleReason::Acked };
+                let reason = if rejected { RemovalReason::Rejected } else { RemovalReason::Acked };
                 self.on_settle(session, seq, queue, &ranges, reason, failed);
             }
             HomeFrame::Return { seq, queue, ranges, failed, delivered } => {
@@ -81,7 +82,7 @@ impl HostLeader {
                 }
                 let Settlement::Requeue { failed } = modification.outcome else {
                     let failed = modification.outcome == Settlement::Reject;
-                    return self.on_settle(session, seq, queue, &ranges, SettleReason::Rejected, failed);
+                    return self.on_settle(session, seq, queue, &ranges, RemovalReason::Rejected, failed);
                 };
                 let delay_ms =
                     modification.not_before.0.checked_sub(self.admission.wall_offset().to_wall(now).0);
@@ -206,14 +207,14 @@ impl HostLeader {
         seq: u64,
         id: QueueId,
         ranges: &[PositionRange],
-        reason: SettleReason,
+        reason: RemovalReason,
         failed: bool,
     ) {
         if let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.schedule.is_stream()) {
-            queue.stream_settle(session, ranges, reason == SettleReason::Acked);
+            queue.stream_settle(session, ranges, reason == RemovalReason::Acked);
             self.worklist.touch(queue);
         } else if let Some(queue) = self.queues.get_mut(&id) {
-            let settled = queue.settle(session, ranges, reason == SettleReason::Acked);
+            let settled = queue.settle(session, ranges, reason == RemovalReason::Acked);
             self.worklist.touch(queue);
             if queue.holds_back_group(&settled) {
                 self.batcher.urge();
@@ -221,12 +222,13 @@ impl HostLeader {
                 // The group's next message may be in a pending record.
                 self.batcher.expedite();
             }
-            if cfg!(debug_assertions) && self.config.release_groups_early && reason == SettleReason::Acked {
+            if cfg!(debug_assertions) && self.config.release_groups_early && reason == RemovalReason::Acked {
                 settled.iter().for_each(|range| queue.report_settled(*range));
             }
-            if reason == SettleReason::Rejected
+            if reason == RemovalReason::Rejected
                 && (queue.has_dead_letter_exchange() || queue.schedule.is_grouped())
             {
+                queue.removals.keep_settled();
                 for position in settled.iter().flat_map(|range| range.iter()) {
                     queue.discard_unread(position, 0, DeathReason::Rejected);
                     if failed {
@@ -234,11 +236,11 @@ impl HostLeader {
                     }
                 }
             } else {
-                if reason == SettleReason::Rejected {
+                if reason == RemovalReason::Rejected {
                     let messages = settled.iter().map(|range| range.count()).sum();
                     self.metrics.count_deaths(&queue.settings, DeathReason::Rejected, messages);
                 }
-                self.batcher.settle(id, reason, settled);
+                self.batcher.remove(queue, &Cause::new(reason), settled);
             }
         }
         self.batcher.defer_settled(session, seq);

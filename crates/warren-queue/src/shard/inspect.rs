@@ -1,7 +1,8 @@
 //! Operator actions on a queue's messages. The broker reads the messages from the store itself, so that
 //! reading and searching do not block the queues.
 
-use warren_proto::shard::{SettleReason, StoredMessage};
+use warren_proto::shard::StoredMessage;
+use warren_types::history::Cause;
 use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
 use super::HostLeader;
@@ -82,11 +83,11 @@ impl HostLeader {
 
     /// Permanently removes messages that [`Self::withdraw`] hid from consumers. Emits
     /// [`Output::Removed`](crate::Output::Removed) with `ticket` once the removal is recorded.
-    pub fn remove(&mut self, id: QueueId, positions: &[Position], ticket: u64) {
+    pub fn remove(&mut self, id: QueueId, positions: &[Position], cause: &Cause, ticket: u64) {
         if let Some(queue) = self.queues.get_mut(&id) {
             let there = positions.iter().filter(|position| queue.remove_withdrawn(**position));
             let gone: PositionSet = there.map(|position| PositionRange::one(*position)).collect();
-            self.batcher.settle(id, SettleReason::Acked, gone.ranges().collect());
+            self.batcher.remove(queue, cause, gone.ranges().collect());
             self.worklist.touch(queue);
         }
         self.batcher.defer_removal(ticket);

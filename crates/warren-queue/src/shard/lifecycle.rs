@@ -4,7 +4,8 @@
 use warren_message::PublishId;
 use warren_message::scheduling::{delivery_time, remove_exchange_delay};
 use warren_proto::session::{LeaderFrame, SessionResponse};
-use warren_proto::shard::{EnqueuedMessage, SettleReason};
+use warren_proto::shard::EnqueuedMessage;
+use warren_types::history::Cause;
 use warren_types::{
     Message, Overflow, Position, PositionRange, QueueId, SessionId, SessionPublish, UnixMillis,
 };
@@ -47,6 +48,10 @@ impl Admission {
     /// Whether any queue has had message keys. Records of other hosts need not be checked for them.
     pub(super) fn has_message_keys(&self) -> bool {
         self.has_message_keys
+    }
+
+    pub(super) fn expect_message_keys(&mut self, has_message_keys: bool) {
+        self.has_message_keys |= has_message_keys;
     }
 
     pub(super) fn has_dead_letters_in_flight(&self) -> bool {
@@ -114,7 +119,11 @@ impl HostLeader {
                     outputs
                         .push(Output::DeliveryLimitDropped { queue: id, messages: positions.len() as u64 });
                 }
-                self.batcher.settle(id, reason.settle_reason(), PositionRange::collect(positions));
+                self.batcher.remove(
+                    queue,
+                    &Cause::new(reason.removal_reason()),
+                    PositionRange::collect(positions),
+                );
             }
         }
         if queue.inventory.dead_letters().is_empty() {
@@ -139,12 +148,14 @@ impl HostLeader {
             return;
         }
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        if queue.inventory.dead_letters_mut().complete(position) {
+        if let Some(reason) = queue.inventory.dead_letters_mut().complete(position) {
             self.metrics.count_dead_letter_stored(&queue.settings);
             // A new leader relies on the stored death being removed in the same record as its message.
             queue.forget_retries(PositionRange::one(position));
             self.worklist.touch(queue);
-            self.batcher.settle(id, SettleReason::DeadLettered, vec![PositionRange::one(position)]);
+            let dead_letter_exchange = queue.settings.dead_letter_exchange.clone();
+            let cause = Cause { dead_letter_exchange, ..Cause::new(reason.removal_reason()) };
+            self.batcher.remove(queue, &cause, vec![PositionRange::one(position)]);
         }
     }
 
@@ -290,7 +301,7 @@ impl HostLeader {
             if has_state_to_store {
                 self.touch(*id);
             }
-            self.admission.has_message_keys |= has_message_keys;
+            self.admission.expect_message_keys(has_message_keys);
             if let Some(stored) = key.and_then(|key| self.record_key(now, (*id, lane), key, message)) {
                 keys.push((LaneId::KEYS.of(*id), stored));
             }

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 
 use warren_message::scheduling::{OnDuplicate, message_key, on_duplicate, remove_on_duplicate};
 use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, SettleReason};
+use warren_types::history::{Cause, RemovalReason};
 use warren_types::{Message, Position, PositionRange, QueueId, UnixMillis};
 
 use super::HostLeader;
 use crate::PositionSet;
-use crate::batcher::INTERNAL_SESSION;
+use crate::batcher::{Archives, INTERNAL_SESSION, purged_ranges};
 use crate::lane::{self, LaneId};
 use crate::queue::{KeyEntry, MessageStatus, Queue, SideChanges, stored_size};
 
@@ -46,11 +47,10 @@ impl HostLeader {
             match op {
                 Op::Enqueue(enqueue) => self.decide_publishes(now, enqueue, &mut decisions),
                 Op::Settle { queue, ranges, .. } => self.release_keys(*queue, ranges, &mut decisions),
-                Op::Purge { queue, up_to, keep } => {
-                    let mut purged =
-                        PositionSet::from_iter([PositionRange { first: Position(1), last: *up_to }]);
-                    keep.iter().for_each(|kept| drop(purged.take_range(*kept)));
-                    self.release_keys(*queue, &purged.ranges().collect::<Vec<_>>(), &mut decisions);
+                Op::Purge { queue, .. } => {
+                    let queue = *queue;
+                    let ranges = Vec::from_iter(purged_ranges(op).into_iter().map(lane::stored_range));
+                    self.release_keys(queue, &ranges, &mut decisions);
                 }
                 Op::Return { .. }
                 | Op::Reserve { .. }
@@ -60,6 +60,7 @@ impl HostLeader {
                 | Op::MarkUsed { .. }
                 | Op::OpenStream { .. }
                 | Op::TrimStream { .. }
+                | Op::History(_)
                 | Op::Import(_) => {}
             }
         }
@@ -74,6 +75,13 @@ impl HostLeader {
         }
         self.batcher.append_side_changes(changes, ops);
         for (queue, positions) in decisions.removed {
+            let (id, lane) = LaneId::split(queue);
+            if let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.settings.history.is_some()) {
+                let (mut archives, ranges) =
+                    (Archives::default(), Vec::from_iter(positions.ranges().map(|range| lane.range(range))));
+                archives.add(id, queue.describe(&Cause::new(RemovalReason::Replaced), &ranges));
+                ops.extend(archives.take());
+            }
             ops.push(Op::Settle {
                 queue,
                 reason: SettleReason::Dropped,
@@ -101,9 +109,12 @@ impl HostLeader {
                 let (id, lane) = LaneId::split(*stored);
                 let Some(queue) = self.queues.get(&id).filter(|_| lane.holds_messages()) else { return true };
                 if is_internal {
-                    // A scheduled message that is due has had its effect already, and keeps the key that it had.
-                    let hash =
-                        self.batcher.origin_of(*seq).and_then(|origin| queue.scheduled_key(origin, message));
+                    // A scheduled message that is due has had its effect already, and keeps the key that it had. So does
+                    // a replayed one.
+                    let hash = match self.batcher.origin_of(*seq) {
+                        Some(origin) => queue.scheduled_key(origin, message),
+                        None => hash_of(message).filter(|_| queue.settings.has_message_keys),
+                    };
                     if queue.settings.has_message_keys || queue.message_keys.is_some() {
                         self.assign_key(now, *stored, hash, message, decisions);
                     }

@@ -190,6 +190,7 @@ impl HostLeader {
                 | Op::MarkUsed { .. }
                 | Op::OpenStream { .. }
                 | Op::TrimStream { .. }
+                | Op::History(_)
                 | Op::Import(_) => {}
             }
         }
@@ -251,6 +252,7 @@ impl HostLeader {
                         self.worklist.touch(queue);
                     }
                 }
+                Op::History(change) => self.histories.on_applied(&change),
                 Op::OpenStream { queue } => {
                     if let Some(queue) = self.queues.get_mut(&queue) {
                         queue.stream_opened();
@@ -292,6 +294,9 @@ impl HostLeader {
                 // message.
                 let Some(position) = positions.next().filter(|position| position.0 > 0) else { continue };
                 let (id, lane) = LaneId::split(id);
+                if let Some(receipt) = message.as_ref().filter(|_| lane == LaneId::RECEIPTS) {
+                    self.receipts.on_stored(id, position, receipt);
+                }
                 let Some(queue) = self.queues.get_mut(&id) else { continue };
                 let copy = if at + 1 == count { message.take() } else { message.clone() };
                 if lane == LaneId::KEYS {

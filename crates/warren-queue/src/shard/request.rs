@@ -80,7 +80,7 @@ impl HostLeader {
     fn consumer_awaits_mark(&mut self, kind: &SessionRequest) -> bool {
         let (SessionRequest::Info { queue, .. }
         | SessionRequest::Get { queue, .. }
-        | SessionRequest::Purge { queue }
+        | SessionRequest::Purge { queue, .. }
         | SessionRequest::CheckDelete { queue, .. }) = kind
         else {
             return false;
@@ -99,14 +99,14 @@ impl HostLeader {
         match kind {
             // The stored state has the retries, the dead letters and the purges of earlier leaders.
             SessionRequest::Info { queue, .. }
-            | SessionRequest::Purge { queue }
+            | SessionRequest::Purge { queue, .. }
             | SessionRequest::CheckDelete { queue, if_empty: true, .. }
                 if self.queues.get(queue).is_some_and(|queue| queue.is_loading_stored_state()) =>
             {
                 true
             }
             SessionRequest::Info { queue, .. }
-            | SessionRequest::Purge { queue }
+            | SessionRequest::Purge { queue, .. }
             | SessionRequest::CheckDelete { queue, .. } => self
                 .queues
                 .get(queue)
@@ -164,7 +164,7 @@ impl HostLeader {
         outputs: &mut Vec<Output>,
     ) -> Option<SessionResponse> {
         match kind {
-            SessionRequest::Get { queue, ack_mode } => {
+            SessionRequest::Get { queue, ack_mode, user } => {
                 let Some(queue) = self.queue(now, *queue, directory) else {
                     return Some(SessionResponse::NoQueue);
                 };
@@ -173,7 +173,7 @@ impl HostLeader {
                     return Some(SessionResponse::Got { delivery: None, remaining: 0 });
                 }
                 let auto_ack = *ack_mode == AckMode::Automatic;
-                queue.consumers.push_get(Get { session, request, auto_ack });
+                queue.consumers.push_get(Get { session, request, auto_ack, user: user.clone() });
                 queue.usage.record_use(now);
                 queue.usage.record_poll(now);
                 let id = queue.id;
@@ -206,7 +206,9 @@ impl HostLeader {
                     None => SessionResponse::NoQueue,
                 })
             }
-            SessionRequest::Purge { queue } => self.purge(now, directory, session, request, *queue, outputs),
+            SessionRequest::Purge { queue, user } => {
+                self.purge(now, directory, (session, request), *queue, user, outputs)
+            }
             SessionRequest::CheckDelete { queue, if_unused, if_empty } => {
                 Some(self.check_delete(now, directory, *queue, *if_unused, *if_empty))
             }
@@ -261,14 +263,16 @@ impl HostLeader {
         &mut self,
         now: UnixMillis,
         directory: &dyn QueueDirectory,
-        session: SessionId,
-        request: RequestId,
+        (session, request): (SessionId, RequestId),
         id: QueueId,
+        user: &str,
         outputs: &mut Vec<Output>,
     ) -> Option<SessionResponse> {
         if !self.exists(id, directory) {
             return Some(SessionResponse::NoQueue);
         }
+        // A policy may just have set up a history.
+        self.reconfigure(now, id, directory);
         let Some(queue) = self.queues.get_mut(&id) else { return Some(SessionResponse::Purged(0)) };
         if queue.schedule.is_stream() {
             // Home nodes refuse to purge a stream, but this response would be correct anyway.
@@ -285,7 +289,7 @@ impl HostLeader {
             outputs.push(Output::Purged { queue: id });
         }
         if purged.messages > 0 {
-            purged.ops.into_iter().for_each(|purge| self.batcher.purge(purge));
+            self.batcher.purge(queue, user, purged.ops);
             if self.catalogue.supports_takeover() && queue.lanes.uses_delivered_marks() {
                 queue.stored.get_or_insert_default().record_purge((session, request), purged.messages, now);
             }

@@ -2,7 +2,7 @@
 //! reads from the store.
 
 use warren_proto::session::{LeaderFrame, SubscribeOutcome};
-use warren_proto::shard::SettleReason;
+use warren_types::history::{Cause, RemovalReason};
 use warren_types::{QueueId, UnixMillis};
 
 use super::{HostLeader, request};
@@ -40,7 +40,8 @@ impl HostLeader {
         queue.prepare(now, self.catalogue.configured_at(), self.catalogue.supports_groups());
         if queue.has_side_lanes() {
             self.batcher.return_deliveries(id, queue.store_returns(&mut self.cache));
-            self.batcher.settle(id, SettleReason::Dropped, queue.remove_stale(&mut self.cache));
+            let stale = queue.remove_stale(&mut self.cache);
+            self.batcher.remove(queue, &Cause::new(RemovalReason::Replaced), stale);
         }
         queue.end_retry_delays(now, self.catalogue.supports_groups());
         let mut batch = DeliveryBatch {

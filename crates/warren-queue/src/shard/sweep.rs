@@ -31,7 +31,7 @@ impl HostLeader {
             let is_misplaced = directory.is_on_other_host(id)
                 && self.queues.get(&id).is_some_and(|queue| is_past(queue.usage.last_used()));
             if is_misplaced || self.is_gone(id, directory) {
-                self.on_queue_deleted(id, outputs);
+                self.on_queue_deleted(directory, id, outputs);
             } else {
                 self.sweep_queue(now, directory, id, outputs);
                 self.untrack_if_quiet(now, directory, id);
@@ -61,9 +61,12 @@ impl HostLeader {
         if queue.reset_depth() | queue.schedule_age_check(now) | has_obsolete_state | had_old_purges {
             self.worklist.touch(queue);
         }
-        if let Some(delayed) = queue.inventory.scheduled_mut() {
+        // A record in flight may archive a bucket's last message.
+        let may_archive = queue.settings.history.is_some()
+            && (self.batcher.has_archives(id) || self.proposals.in_flight() > 0);
+        if let Some(delayed) = queue.inventory.scheduled_mut().filter(|_| !may_archive) {
             delayed
-                .take_expired_buckets(now)
+                .take_expired_buckets(now, |lane| self.histories.uses_lane(id, lane))
                 .into_iter()
                 .for_each(|lane| self.batcher.drop_lane(lane.of(id)));
         }

@@ -70,6 +70,7 @@ impl HostLeader {
             takeover.restart(now);
         }
         self.refresh(now, directory);
+        self.close_deleted_queues(directory, outputs);
         for input in postponed.into_iter().flatten().chain([input]) {
             self.step(now, directory, input, outputs);
         }

@@ -151,7 +151,7 @@ fn a_linked_queue_is_auto_deleted_only_after_the_migration_and_when_empty() {
     reconfigure(&mut harness, QueueSettings::default());
     harness.wait(6_000);
     assert_eq!(harness.deletes, []);
-    harness.request(1, warren_proto::session::SessionRequest::Purge { queue: Q });
+    harness.request(1, warren_proto::session::SessionRequest::Purge { queue: Q, user: "ops".into() });
     harness.wait(6_000);
     assert_eq!(harness.deletes, [Q]);
 }

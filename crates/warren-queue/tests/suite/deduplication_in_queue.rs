@@ -59,7 +59,10 @@ impl Client {
     }
 
     fn get(&mut self, ack_mode: AckMode) -> Option<PositionRange> {
-        match self.harness.request(self.stream, SessionRequest::Get { queue: Q, ack_mode }) {
+        match self
+            .harness
+            .request(self.stream, SessionRequest::Get { queue: Q, ack_mode, user: "app".into() })
+        {
             Some(SessionResponse::Got { delivery, .. }) => {
                 delivery.map(|delivery| PositionRange::one(delivery.position))
             }
@@ -243,7 +246,10 @@ fn run(steps: Vec<Step>, max_length: Option<u64>, cache_bytes: u64) {
             Step::Purge => {
                 model.ready.clear();
                 model.held.values_mut().for_each(|key| *key = None);
-                client.harness.request(client.stream, SessionRequest::Purge { queue: Q }).unwrap();
+                client
+                    .harness
+                    .request(client.stream, SessionRequest::Purge { queue: Q, user: "ops".into() })
+                    .unwrap();
             }
             Step::FailOver => {
                 model.ready.append(&mut model.held);

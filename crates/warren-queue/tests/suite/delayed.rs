@@ -207,7 +207,7 @@ fn a_due_message_enters_a_full_queue_that_rejects_publishes() {
 fn delayed_messages_survive_a_purge_but_not_a_deletion() {
     let mut harness = harness();
     publish(&mut harness, 1, 1, &[("a", 100)]);
-    let purge = warren_proto::session::SessionRequest::Purge { queue: Q };
+    let purge = warren_proto::session::SessionRequest::Purge { queue: Q, user: "ops".into() };
     assert_eq!(harness.request(1, purge), Some(warren_proto::session::SessionResponse::Purged(0)));
     assert_eq!(delayed(&harness), 1);
     harness.directory.queues.clear();

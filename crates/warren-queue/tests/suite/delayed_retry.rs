@@ -114,7 +114,10 @@ fn delayed_retries_count_for_if_empty_and_are_purged() {
     return_deliveries(&mut harness, true);
     let may = harness.request(1, SessionRequest::CheckDelete { queue: Q, if_unused: false, if_empty: true });
     assert_eq!(may, Some(SessionResponse::CheckDelete(warren_proto::session::DeleteOutcome::NotEmpty)));
-    assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q }), Some(SessionResponse::Purged(1)));
+    assert_eq!(
+        harness.request(1, SessionRequest::Purge { queue: Q, user: "ops".into() }),
+        Some(SessionResponse::Purged(1))
+    );
     harness.wait(100);
     assert!(harness.delivered(1, 1).is_empty());
     assert!(harness.store.live(Q).is_empty());

@@ -16,7 +16,10 @@ fn purge_removes_ready_messages_and_keeps_unacked_ones() {
     harness.publish(1, &["a", "b", "c", "d"]);
     harness.subscribe(1, 10, 2);
     harness.delivered(1, 10);
-    assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q }), Some(SessionResponse::Purged(2)));
+    assert_eq!(
+        harness.request(1, SessionRequest::Purge { queue: Q, user: "ops".into() }),
+        Some(SessionResponse::Purged(2))
+    );
     assert_eq!(harness.counts(), (0, 2));
     assert_eq!(harness.store.live(Q), [Position(1), Position(2)]);
     harness.publish(1, &["e"]);
@@ -32,7 +35,7 @@ fn purge_responds_only_after_commit() {
     harness.attach(1, 1, 1);
     harness.publish(1, &["a"]);
     harness.hold = true;
-    assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q }), None);
+    assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q, user: "ops".into() }), None);
     harness.commit(1);
     let frames = harness.frames(1);
     assert!(

@@ -403,7 +403,8 @@ fn idle_queue_is_evicted_from_the_cache_for_an_active_one() {
     assert_eq!(harness.delivered(1, 10).len(), 1);
     assert!(harness.leader.stats().cached_bytes <= 50);
     // The unloaded messages are still in the store.
-    let got = harness.request(1, SessionRequest::Get { queue: QueueId(2), ack_mode: AckMode::Manual });
+    let got = harness
+        .request(1, SessionRequest::Get { queue: QueueId(2), ack_mode: AckMode::Manual, user: "app".into() });
     assert!(matches!(got, Some(SessionResponse::Got { delivery: Some(_), .. })));
 }
 

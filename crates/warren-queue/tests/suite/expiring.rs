@@ -136,7 +136,8 @@ fn an_evicted_message_is_read_once_when_it_expires() {
     // Messages read for another queue evict the first message from the cache.
     harness.set_last_publish_seq(1, 1);
     harness.publish_to(1, &[QueueId(2)], &["a message for which there is no room"]);
-    harness.request(1, SessionRequest::Get { queue: QueueId(2), ack_mode: AckMode::Manual });
+    harness
+        .request(1, SessionRequest::Get { queue: QueueId(2), ack_mode: AckMode::Manual, user: "app".into() });
     assert_eq!(harness.leader.next_timer(), Some(UnixMillis(1_000_100)));
 
     harness.now = UnixMillis(1_000_100);

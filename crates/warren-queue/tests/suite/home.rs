@@ -268,7 +268,7 @@ fn deliveries_for_a_cancelled_consumer_are_requeued_as_undelivered() {
 #[test]
 fn the_message_of_an_abandoned_get_is_requeued_as_undelivered() {
     let mut home = attached();
-    let kind = SessionRequest::Get { queue: Q, ack_mode: AckMode::Automatic };
+    let kind = SessionRequest::Get { queue: Q, ack_mode: AckMode::Automatic, user: "app".into() };
     outputs(|out| home.send_request(RequestId(1), kind, out));
     home.forget(RequestId(1));
     let response = SessionResponse::Got { delivery: Some(delivery(1)), remaining: 0 };
@@ -281,7 +281,7 @@ fn the_message_of_an_abandoned_get_is_requeued_as_undelivered() {
 #[test]
 fn a_get_without_acknowledgement_settles_its_message() {
     let mut home = attached();
-    let kind = SessionRequest::Get { queue: Q, ack_mode: AckMode::Automatic };
+    let kind = SessionRequest::Get { queue: Q, ack_mode: AckMode::Automatic, user: "app".into() };
     outputs(|out| home.send_request(RequestId(1), kind, out));
     let response = SessionResponse::Got { delivery: Some(delivery(1)), remaining: 0 };
     outputs(|out| home.on_frame(LeaderFrame::Reply { request: RequestId(1), response }, out));

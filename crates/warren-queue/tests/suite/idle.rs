@@ -110,12 +110,13 @@ fn an_idle_queue_keeps_its_positions_and_counters() {
 fn a_message_whose_removal_is_uncommitted_does_not_return_to_an_idle_queue() {
     let mut harness = used_once(1);
     harness.hold = true;
-    assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q }), None);
+    assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q, user: "ops".into() }), None);
     // The queue keeps the result of the purge for a minute.
     harness.wait(60_000);
     harness.wait(10_000);
     assert_eq!((sizes(&harness), harness.store.live(Q)), ((0, 1, 0), vec![Position(1)]));
-    let got = harness.request(1, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual });
+    let got =
+        harness.request(1, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual, user: "app".into() });
     assert_eq!(got, Some(SessionResponse::Got { delivery: None, remaining: 0 }));
 }
 

@@ -123,7 +123,8 @@ fn a_purge_removes_withdrawn_messages() {
     let mut harness = harness(1 << 20);
     harness.publish(1, &["a", "b"]);
     withdraw(&mut harness, &[1]);
-    let purged = harness.request(1, warren_proto::session::SessionRequest::Purge { queue: Q });
+    let purged =
+        harness.request(1, warren_proto::session::SessionRequest::Purge { queue: Q, user: "ops".into() });
     assert_eq!(purged, Some(warren_proto::session::SessionResponse::Purged(2)));
     restore(&mut harness, &[1]);
     remove(&mut harness, &[1], 1);

@@ -164,7 +164,10 @@ fn run(steps: Vec<Step>, cache_bytes: u64) {
                 harness.hold = false;
                 harness.commit(1000);
                 naive.deliver_round(&harness.frames(1));
-                match harness.request(1, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual }) {
+                match harness.request(
+                    1,
+                    SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual, user: "app".into() },
+                ) {
                     Some(SessionResponse::Got { delivery: Some(delivery), remaining }) => {
                         assert_eq!(naive.ready.keys().next(), Some(&delivery.position.0));
                         naive.deliver(None, &delivery);
@@ -181,7 +184,7 @@ fn run(steps: Vec<Step>, cache_bytes: u64) {
                 let purged = naive.ready.len() as u64;
                 naive.ready.clear();
                 assert_eq!(
-                    harness.request(1, SessionRequest::Purge { queue: Q }),
+                    harness.request(1, SessionRequest::Purge { queue: Q, user: "ops".into() }),
                     Some(SessionResponse::Purged(purged))
                 );
             }

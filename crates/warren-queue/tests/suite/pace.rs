@@ -69,7 +69,7 @@ fn throttling_ends_when_consumers_stop_or_the_queue_is_purged_or_deleted() {
         assert!(matches!(harness.paces[..], [(Q, pause)] if pause > 0), "{:?}", harness.paces);
         match end {
             0 => (0..10).for_each(|_| harness.wait(250)),
-            1 => drop(harness.request(1, SessionRequest::Purge { queue: Q })),
+            1 => drop(harness.request(1, SessionRequest::Purge { queue: Q, user: "ops".into() })),
             _ => harness.input(Input::QueueDeleted(Q)),
         }
         assert_eq!(harness.paces.last(), Some(&(Q, 0)), "{end}");

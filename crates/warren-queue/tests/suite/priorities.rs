@@ -148,7 +148,10 @@ fn a_purge_removes_all_priorities_except_unacked_messages() {
     publish(&mut harness, &[("9", 9), ("8", 8), ("7", 7)]);
     harness.subscribe(1, 1, 1);
     let held = deliveries(&harness.frames(1))[0].position;
-    assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q }), Some(SessionResponse::Purged(2)));
+    assert_eq!(
+        harness.request(1, SessionRequest::Purge { queue: Q, user: "ops".into() }),
+        Some(SessionResponse::Purged(2))
+    );
     assert_eq!(harness.counts(), (0, 1));
     harness.return_deliveries(1, &[PositionRange::one(held)], false, true);
     assert_eq!(harness.delivered(1, 1), ["9*"]);

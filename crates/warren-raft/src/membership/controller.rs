@@ -430,7 +430,9 @@ pub(super) async fn delete_auto_delete_queues(shared: &Shared, node: NodeId) -> 
     };
     for batch in ended.chunks(DELETIONS_MAX) {
         let deletions = batch.iter().map(|queue| async {
-            client::propose(shared, &Command::DeleteQueue { queue: *queue }, PROPOSE_TIMEOUT).await.is_ok()
+            client::propose(shared, &Command::DeleteQueue { queue: *queue, deletion: None }, PROPOSE_TIMEOUT)
+                .await
+                .is_ok()
         });
         if !futures_util::future::join_all(deletions).await.into_iter().all(|succeeded| succeeded) {
             return false;

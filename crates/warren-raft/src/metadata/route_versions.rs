@@ -71,7 +71,7 @@ impl RouteVersions {
         // Any command that is not listed invalidates everything, so that a new one can never leave a stale route.
         if let Command::DeclareQueue(declare) = command {
             self.invalidate_name(&declare.vhost, &declare.name);
-        } else if let Command::DeleteQueue { queue } = command {
+        } else if let Command::DeleteQueue { queue, .. } = command {
             catalogue.queue_by_id(*queue).into_iter().for_each(|spec| self.invalidate_queue(catalogue, spec));
         } else if let Command::ReleaseOwner { owner } = command {
             catalogue.queues_of_owner(*owner).for_each(|spec| self.invalidate_queue(catalogue, spec));
@@ -79,7 +79,7 @@ impl RouteVersions {
             self.invalidate(RouteDependency::Exchange(&binding.vhost, &binding.source));
         } else if let Command::Unbind(binding) = command {
             self.invalidate_unbound(catalogue, &binding.vhost, &binding.source);
-        } else {
+        } else if !matches!(command, Command::ForgetQueues(_)) {
             self.invalidate_all();
         }
     }
@@ -169,7 +169,7 @@ mod tests {
         for (command, expected) in [
             (declare("other"), (true, true, true)),
             (declare("q"), (false, true, true)),
-            (Command::DeleteQueue { queue: QueueId(7) }, (true, true, true)),
+            (Command::DeleteQueue { queue: QueueId(7), deletion: None }, (true, true, true)),
             (bind("other"), (true, true, true)),
             (bind("x"), (true, false, true)),
             (Command::DeleteUser { name: "ann".to_owned() }, (true, true, false)),

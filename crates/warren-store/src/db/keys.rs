@@ -6,6 +6,7 @@
 //! | group, 0, `A` | applied index, generation, purge floor, Raft metadata |
 //! | shard, generation, `Q`, queue | next position, delivered mark, used flag |
 //! | shard, generation, `R`, queue, first position | one run with its settled ranges and delivery counts |
+//! | shard, generation, `I`, queue, first entry number | a page of a history's index |
 //! | shard, generation, `N`, session | last sequence number |
 //! | shard, generation, `M`, queue, position | a moved message, or a reference to a shared one |
 //! | shard, generation, `S`, log index, ordinal | a message that was routed to several queues |
@@ -95,6 +96,10 @@ impl KeySpace {
         self.key_with_two_numbers(b'R', queue.0, first)
     }
 
+    pub(crate) fn page(self, queue: QueueId, key: u64) -> Vec<u8> {
+        self.key_with_two_numbers(b'I', queue.0, key)
+    }
+
     pub(crate) fn message(self, queue: QueueId, position: u64) -> Vec<u8> {
         self.key_with_two_numbers(b'M', queue.0, position)
     }
@@ -136,7 +141,7 @@ pub(crate) fn first_number(key: &[u8]) -> Option<u64> {
 /// at the end of such a sequence.
 pub(crate) fn sequence_end(key: &[u8]) -> Vec<u8> {
     let prefix = match key.get(8) {
-        Some(b'M' | b'R') => 17,
+        Some(b'I' | b'M' | b'R') => 17,
         Some(_) | None => 9,
     };
     key.iter().copied().take(prefix).chain([0xff; 32]).collect()

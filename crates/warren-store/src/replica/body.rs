@@ -53,6 +53,7 @@ pub(crate) fn decode(group: GroupId, entry: u64, payload: Bytes) -> Result<Vec<E
             | Op::CloseSession { .. }
             | Op::Refuse { .. }
             | Op::MarkUsed { .. }
+            | Op::History(_)
             | Op::OpenStream { .. }
             | Op::TrimStream { .. } => None,
         })

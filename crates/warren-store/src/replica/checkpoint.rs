@@ -189,6 +189,10 @@ impl<'a> BatchBuilder<'a> {
                 let (from, to) = space.prefix_range(b'S', *entry);
                 self.batch.delete_range_cf(&self.family, from, to);
             }
+            Change::PutPage { queue, page } => {
+                self.put(&space.page(*queue, page.numbers().start), &page.encode())
+            }
+            Change::DeletePage { queue, key } => self.batch.delete_cf(&self.family, space.page(*queue, *key)),
             Change::PutSession { session, last_seq, refused } => {
                 self.put(&space.session(*session), &values::encode_session(*last_seq, refused));
             }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use warren_proto::shard::StoredMessage;
-use warren_types::{Message, Position, QueueId, UnixMillis};
+use warren_types::{Message, Position, PositionRange, QueueId, UnixMillis};
 
 use super::{Replica, body};
 use crate::StoreError;
 use crate::bodies::{BodyReader, FiledEntry};
 use crate::db::keys::KeySpace;
-use crate::shard::PlannedRead;
+use crate::shard::{PlannedRead, Wanted};
 
 /// Maximum number of times `load` retries when a concurrent checkpoint moves the messages it is about to
 /// read.
@@ -19,7 +19,7 @@ const LOAD_RETRIES_MAX: usize = 5;
 const FILE_READ_BYTES_MAX: usize = 32 << 20;
 
 impl Replica {
-    /// Loads the live messages after position `after`, in order, and returns them with a flag that is true if
+    /// Loads the queued messages after position `after`, in order, and returns them with a flag that is true if
     /// the read reached the end of the queue. Loads at most `max_messages` messages and `max_bytes` bytes,
     /// but the first message may exceed `max_bytes`. Blocks on disk reads.
     ///
@@ -36,8 +36,32 @@ impl Replica {
         max_messages: usize,
         max_bytes: usize,
     ) -> Result<(Vec<StoredMessage>, bool), StoreError> {
+        self.load_wanted(queue, Wanted::QueuedAfter(after), max_messages, max_bytes)
+    }
+
+    /// Like [`Self::load`], for the archived messages in ascending `ranges`. The flag is true if it has loaded all.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`Self::load`].
+    pub fn load_archived(
+        &self,
+        lane: QueueId,
+        ranges: &[PositionRange],
+        max_messages: usize,
+        max_bytes: usize,
+    ) -> Result<(Vec<StoredMessage>, bool), StoreError> {
+        self.load_wanted(lane, Wanted::Archived(ranges), max_messages, max_bytes)
+    }
+
+    fn load_wanted(
+        &self,
+        queue: QueueId,
+        wanted: Wanted<'_>,
+        max_messages: usize,
+        max_bytes: usize,
+    ) -> Result<(Vec<StoredMessage>, bool), StoreError> {
         let is_missing = |loaded: &Result<_, _>| matches!(loaded, Err(StoreError::MissingMessage { .. }));
-        let load = || self.load_as_planned(queue, after, max_messages, max_bytes);
+        let load = || self.load_as_planned(queue, wanted, max_messages, max_bytes);
         let mut loaded = load();
         for _ in 0..LOAD_RETRIES_MAX {
             if !is_missing(&loaded) {
@@ -58,21 +82,24 @@ impl Replica {
     fn load_as_planned(
         &self,
         queue: QueueId,
-        after: Position,
+        wanted: Wanted<'_>,
         max_messages: usize,
         max_bytes: usize,
     ) -> Result<(Vec<StoredMessage>, bool), StoreError> {
         let ((reads, mut end), filed, space, is_stream) = {
             let locked = self.locked();
             let is_stream = locked.state.streams.contains_key(&queue);
-            let plan = locked.state.plan(queue, after, max_messages, locked.written);
+            let plan = locked.state.plan(queue, wanted, max_messages, locked.written);
             // The locations must be as old as the plan, because a compaction drops the messages settled before it.
             let locate =
                 |read: &PlannedRead| read.moved.then(|| locked.bodies.find(read.run.entry)).flatten();
             let filed: Vec<_> = plan.0.iter().map(locate).collect();
             (plan, filed, locked.space, is_stream)
         };
-        if is_stream && reads.is_empty() {
+        if let Wanted::QueuedAfter(after) = wanted
+            && is_stream
+            && reads.is_empty()
+        {
             return self.load_stream(queue, after, max_messages, max_bytes);
         }
         let mut loaded = LoadedMessages { messages: Vec::new(), bytes: 0, max_bytes };

@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::MutexGuard;
+use warren_proto::history::{HistoryStore, HistoryUsage};
 use warren_proto::shard::{AppliedRecord, OpeningState, Record, is_side_lane};
 use warren_types::{GroupId, LogIndex, QueueId, ShardId, Term};
 
@@ -159,6 +160,17 @@ impl Replica {
         self.locked().state.opening()
     }
 
+    /// Calls `read` with the histories. No entry is applied meanwhile, so it must be brief.
+    pub fn with_histories<T>(&self, read: impl FnOnce(&dyn HistoryStore) -> T) -> T {
+        read(&self.locked().state)
+    }
+
+    /// Returns the total size of the histories. The cost is linear in their number.
+    #[must_use]
+    pub fn total_history(&self) -> HistoryUsage {
+        self.locked().state.total_history()
+    }
+
     /// Returns a hash of the whole state, for comparing replicas that have applied the same entry.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
@@ -266,6 +278,10 @@ impl Replica {
             .any(|change| matches!(change, Change::PutQueue { queue, .. } if is_side_lane(*queue)))
         {
             self.0.rocks.mark_groups()?;
+        }
+        if changes.iter().any(|change| matches!(change, Change::PutPage { .. })) {
+            // Releases that do not know body files would also return archived messages to their queues.
+            self.0.rocks.mark_body_files()?;
         }
         part.stream_writes(stream_writes);
         bodies.iter().for_each(|body| part.body(body));

@@ -1,7 +1,7 @@
 //! Streams a whole replica in chunks to a follower that needs purged entries, and installs it
 //! there.
 //!
-//! The stream is a sequence of items: a header, the queues, runs and sessions, the messages, the
+//! The stream is a sequence of items: a header, the queues, runs, history pages and sessions, the messages, the
 //! streams, and an end marker. It is split into chunks regardless of item boundaries, and each chunk has a number
 //! and a checksum. The receiver writes the items under a new key generation, and switches to it
 //! atomically at the end. Until then, and after a crash, the old state stays in effect.
@@ -33,7 +33,7 @@ use crate::shard::{Change, ShardState, UnmovedEntry};
 use crate::{Failure, StoreError, simulated};
 
 pub(super) use self::chunks::StopReason;
-pub use self::chunks::has_packed_entries;
+pub use self::chunks::needs_log_format_10;
 pub use self::install::SnapshotWriter;
 pub use self::salvaged::LostMessages;
 
@@ -230,12 +230,16 @@ fn send_state(space: KeySpace, change: &Change, chunks: &mut ChunkWriter) -> Res
             let value = values::encode_session(*last_seq, refused);
             chunks.key_value(&space.session(*session), &value)
         }
+        Change::PutPage { queue, page } => {
+            chunks.key_value(&space.page(*queue, page.numbers().start), &page.encode())
+        }
         // A full state contains no deletions.
         Change::Reset
         | Change::DropQueue { .. }
         | Change::DeleteRuns { .. }
         | Change::FreeMessages { .. }
         | Change::FreeEntry { .. }
+        | Change::DeletePage { .. }
         | Change::DeleteSession { .. } => Ok(()),
     }
 }

@@ -7,6 +7,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use warren_proto::history::Page;
 use warren_proto::shard::{EnqueuedMessage, Import, Op, Record};
 use warren_types::{GroupId, LogIndex, QueueId, ShardId};
 
@@ -263,7 +264,7 @@ pub(crate) fn read_state(
 ) -> Result<ShardState, StoreError> {
     let group = GroupId::from(space.shard);
     let mut restore = Restore::new(progress.applied, progress.term, progress.moved);
-    for kind in *b"QRN" {
+    for kind in *b"QRIN" {
         let options = scan(space.kind(kind), space.kind(kind + 1));
         let mut stored = rocks.db().raw_iterator_cf_opt(&rocks.state()?, options);
         stored.seek_to_first();
@@ -271,7 +272,7 @@ pub(crate) fn read_state(
             let value = checksum::unseal(key, sealed);
             let is_valid = value.and_then(|value| restore_one(&mut restore, kind, key, value));
             if is_valid != Some(true) {
-                return Err(StoreError::CorruptState { group, what: "a queue, run or session" });
+                return Err(StoreError::CorruptState { group, what: "a queue, run, history or session" });
             }
             stored.next();
         }
@@ -287,6 +288,10 @@ fn restore_one(restore: &mut Restore, kind: u8, key: &[u8], value: &[u8]) -> Opt
         b'R' => {
             let stored = values::decode_run(keys::last_number(key)?, value)?;
             Some(restore.run(QueueId(number), stored.run, &stored.settled, &stored.counts))
+        }
+        b'I' => {
+            restore.page(QueueId(number), Page::decode(value).ok()?);
+            Some(true)
         }
         _ => {
             let (last_seq, refused) = values::decode_session(value)?;

@@ -8,6 +8,7 @@ use warren_proto::shard::{Op, Record};
 use warren_types::{LogIndex, Position, QueueId, SessionId, Term};
 
 use super::enqueue::OpenRuns;
+use super::history::Histories;
 use super::journal::Journal;
 use super::queue::{Queue, QueueMeta};
 use super::stream::Stream;
@@ -43,6 +44,7 @@ pub struct ShardState {
     /// Sessions without any are omitted.
     pub(super) refused: BTreeMap<SessionId, BTreeSet<u64>>,
     pub(super) journal: Journal,
+    pub(super) histories: Histories,
     pub(super) changed_queues: BTreeSet<QueueId>,
     pub(super) dropped_queues: BTreeSet<QueueId>,
     /// Whether an import has reset the shard since the last checkpoint.
@@ -94,6 +96,7 @@ impl ShardState {
                 Op::Refuse { session, learned, sequences } => {
                     self.refuse(*session, *learned, sequences);
                 }
+                Op::History(change) => self.change_history(change, record.time),
                 Op::MarkUsed { queue } => self.mark_used(*queue),
                 Op::OpenStream { queue } => {
                     self.open_stream(*queue);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use warren_proto::history::Page;
 use warren_proto::shard::is_side_lane;
 use warren_types::{LogIndex, QueueId, SessionId};
 
@@ -65,6 +66,20 @@ pub enum Change {
         /// The entry.
         entry: u64,
     },
+    /// Write a page of a history's index.
+    PutPage {
+        /// The queue.
+        queue: QueueId,
+        /// The page.
+        page: Arc<Page>,
+    },
+    /// Delete a page of a history's index.
+    DeletePage {
+        /// The queue.
+        queue: QueueId,
+        /// The start of the page's numbers.
+        key: u64,
+    },
     /// Write a session's progress.
     PutSession {
         /// The session.
@@ -102,6 +117,7 @@ impl ShardState {
                 }
             }
         }
+        changes.extend(self.histories.take_changes());
         for session in std::mem::take(&mut self.changed_sessions) {
             changes.push(match self.sessions.get(&session) {
                 Some(last_seq) => {
@@ -134,7 +150,7 @@ impl ShardState {
             std::iter::once(meta).chain(runs)
         });
         let sessions = self.sessions.iter();
-        queues.chain(sessions.map(|(id, seq)| {
+        queues.chain(self.histories.as_changes()).chain(sessions.map(|(id, seq)| {
             let refused = self.refused_sequences(*id);
             Change::PutSession { session: *id, last_seq: *seq, refused }
         }))

@@ -33,6 +33,7 @@ impl OpenRuns {
             | Op::CloseSession { .. }
             | Op::Refuse { .. }
             | Op::MarkUsed { .. }
+            | Op::History(_)
             | Op::OpenStream { .. }
             | Op::TrimStream { .. } => false,
         });

@@ -29,6 +29,10 @@ impl ShardState {
                 hasher.add(first);
                 hasher.add(last);
             }
+            for (first, last) in queue.archived.positions().iter() {
+                hasher.add(first);
+                hasher.add(last);
+            }
             hasher.add(queue.counts.len() as u64);
             for (position, count) in &queue.counts {
                 hasher.add(*position);

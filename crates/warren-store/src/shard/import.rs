@@ -52,6 +52,7 @@ impl ShardState {
     }
 
     fn reset(&mut self) {
+        self.clear_histories();
         self.empty_queues.retain(|id, _| is_staging_queue(*id));
         let queues = self.queues.keys().chain(self.streams.keys()).copied();
         for id in queues.filter(|id| !is_staging_queue(*id)).collect::<Vec<QueueId>>() {
@@ -64,6 +65,7 @@ impl ShardState {
     }
 
     fn resume(&mut self, resume: &ImportedResume) {
+        self.clear_histories();
         let is_replaced = |id: &QueueId| !is_staging_queue(*id) && !resume.kept.contains(id);
         // Only the metadata of these queues is on disk. Overwriting it saves a range tombstone for each.
         self.empty_queues.retain(|id, _| !(is_replaced(id) && resume.emptied.contains(id)));

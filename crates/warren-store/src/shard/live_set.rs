@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 
+use warren_proto::history::queue_of;
 use warren_types::{LogIndex, Position, PositionRange, QueueId};
 
 use super::apply::ShardState;
@@ -73,7 +74,8 @@ impl ShardState {
             let gaps = gaps(live.queues.get(&id).map_or(&[], Vec::as_slice));
             if gaps.iter().any(|gap| queue.has_live(*gap)) {
                 let before = queue.live;
-                self.settle(id, &gaps);
+                self.remove(id, &gaps);
+                self.prune_history(queue_of(id));
                 settled += before - self.queues.get(&id).map_or(0, |queue| queue.live);
             }
         }

@@ -7,11 +7,13 @@
 //! moves those that are still live (unsettled) to a body file or the message store.
 
 mod apply;
+mod archived;
 mod changes;
 mod enqueue;
 mod filed;
 mod fingerprint;
 mod give_back;
+mod history;
 mod import;
 mod journal;
 mod live_set;
@@ -31,7 +33,7 @@ pub use changes::Change;
 pub(crate) use fingerprint::Hasher;
 pub(crate) use journal::UnmovedEntry;
 pub use live_set::LiveSet;
-pub(crate) use opening::PlannedRead;
+pub(crate) use opening::{PlannedRead, Wanted};
 pub(crate) use queue::Queue;
 pub use queue::QueueMeta;
 pub(crate) use restore::Restore;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use warren_proto::shard::{OpeningState, QueueState, References, StreamState};
-use warren_types::{Position, QueueId, UnixMillis};
+use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
 use super::apply::ShardState;
 use super::journal::UnmovedEntry;
@@ -12,6 +12,15 @@ use super::queue::{Queue, QueueMeta};
 use super::runs::Run;
 use super::stream::Stream;
 use crate::simulated::{InjectedBug, is_bug_injected};
+
+/// The messages that a read asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Wanted<'a> {
+    /// Those after a position that are not archived.
+    QueuedAfter(Position),
+    /// The archived ones in ascending ranges.
+    Archived(&'a [PositionRange]),
+}
 
 /// The live messages to load from one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +47,11 @@ impl ShardState {
                 .map(|session| (*session, self.refused_sequences(*session)))
                 .collect(),
             streams: self.streams.iter().map(|(id, stream)| stream_state(*id, stream)).collect(),
+            archived: self
+                .full_queues()
+                .filter(|(_, queue)| queue.archived.messages() > 0)
+                .map(|(id, _)| id)
+                .collect(),
         }
     }
 
@@ -49,14 +63,9 @@ impl ShardState {
         (first, Position(queue.meta.next), queue.live_bytes)
     }
 
-    /// Returns the time of the run that holds a queue's first live message at or after `position`.
+    /// Returns the time of the run that holds a queue's first queued message at or after `position`.
     pub(crate) fn time_at(&self, id: QueueId, position: Position) -> Option<UnixMillis> {
-        let queue = self.queues.get(&id)?;
-        let run = queue.runs.iter_from(position.0).find(|run| {
-            let (first, last) = (run.first.max(position.0), run.last());
-            queue.settled.in_range(first, last).next() != Some((first, last))
-        });
-        run.map(|run| run.time)
+        self.queues.get(&id)?.queued_in(position.0, u64::MAX).next().map(|(run, _)| run.time)
     }
 
     /// Returns the first position of a queue's first run that is not older than `since`.
@@ -75,41 +84,33 @@ impl ShardState {
         queue.into_iter().chain(self.streams.range(from..).next().map(|(id, _)| *id)).min()
     }
 
-    /// Plans a read of up to `max` live messages after position `after`, and returns the plan with a flag
-    /// that is true if it reaches the end of the queue. Messages from entries at or below `moved` are read
-    /// from body files or the message store.
+    /// Plans a read of up to `max` messages, and returns the plan with a flag that is true if it has all that are
+    /// wanted. Messages from entries at or below `moved` are read from body files or the message store.
     pub(crate) fn plan(
         &self,
         id: QueueId,
-        after: Position,
+        wanted: Wanted<'_>,
         max: usize,
         moved: u64,
     ) -> (Vec<PlannedRead>, bool) {
         let Some(queue) = self.queues.get(&id) else {
             return (Vec::new(), true);
         };
-        let mut reads: Vec<PlannedRead> = Vec::new();
-        let mut left = max;
-        for run in queue.runs.iter_from(after.0.saturating_add(1)) {
-            let live = queue.live_in(run, after.0.saturating_add(1), u64::MAX);
-            let mut positions = live.into_iter().flat_map(|(first, last)| first..=last).peekable();
-            if positions.peek().is_some() && left == 0 {
-                return (reads, false);
+        match wanted {
+            Wanted::QueuedAfter(after) => {
+                plan(queue, queue.queued_in(after.0.saturating_add(1), u64::MAX), max, moved)
             }
-            let messages: Vec<(u64, u32)> = positions
-                .by_ref()
-                .take(left)
-                .map(|position| (position, queue.counts.get(&position).copied().unwrap_or_default()))
-                .collect();
-            left -= messages.len();
-            if !messages.is_empty() {
-                reads.push(PlannedRead { run: *run, moved: run.entry <= moved, messages });
-            }
-            if positions.next().is_some() {
-                return (reads, false);
+            Wanted::Archived(ranges) => {
+                let archived = ranges
+                    .iter()
+                    .flat_map(|range| queue.archived.positions().in_range(range.first.0, range.last.0));
+                let by_run = archived.flat_map(|(first, last)| {
+                    let runs = queue.runs.iter_from(first).take_while(move |run| run.first <= last);
+                    runs.map(move |run| (*run, vec![(first.max(run.first), last.min(run.last()))]))
+                });
+                plan(queue, by_run, max, moved)
             }
         }
-        (reads, true)
     }
 
     /// Returns the log entry that contains the message, if the message is live.
@@ -160,15 +161,42 @@ impl ShardState {
     }
 }
 
+fn plan(
+    queue: &Queue,
+    by_run: impl Iterator<Item = (Run, Vec<(u64, u64)>)>,
+    mut left: usize,
+    moved: u64,
+) -> (Vec<PlannedRead>, bool) {
+    let mut reads: Vec<PlannedRead> = Vec::new();
+    for (run, ranges) in by_run {
+        if left == 0 {
+            return (reads, false);
+        }
+        let mut positions = ranges.into_iter().flat_map(|(first, last)| first..=last);
+        let with_count = |position| (position, queue.counts.get(&position).copied().unwrap_or_default());
+        let messages: Vec<(u64, u32)> = positions.by_ref().take(left).map(with_count).collect();
+        left -= messages.len();
+        match reads.last_mut() {
+            Some(last) if last.run.first == run.first => last.messages.extend(messages),
+            Some(_) | None => reads.push(PlannedRead { run, moved: run.entry <= moved, messages }),
+        }
+        if positions.next().is_some() {
+            return (reads, false);
+        }
+    }
+    (reads, true)
+}
+
 fn queue_state(id: QueueId, queue: &Queue) -> QueueState {
+    let (maybe_delivered, maybe_delivered_bytes) = queue.queued_up_to(queue.meta.mark);
     QueueState {
         queue: id,
         next_position: Position(queue.meta.next),
-        live: queue.live,
-        live_bytes: queue.live_bytes,
+        live: queue.live - queue.archived.messages(),
+        live_bytes: queue.live_bytes.saturating_sub(queue.archived.bytes()),
         mark: Position(queue.meta.mark),
-        maybe_delivered: queue.live_up_to(queue.meta.mark),
-        maybe_delivered_bytes: queue.live_bytes_up_to(queue.meta.mark),
+        maybe_delivered,
+        maybe_delivered_bytes,
         used: queue.meta.used,
     }
 }

@@ -3,23 +3,16 @@
 use warren_types::{Position, PositionRange, QueueId};
 
 use super::apply::ShardState;
+use super::history::to_range;
 use super::ranges::RangeSet;
 
 impl ShardState {
     pub(super) fn purge(&mut self, id: QueueId, up_to: Position, keep: &[PositionRange]) {
-        if !self.queues.contains_key(&id) {
-            return;
-        }
         let mut kept = RangeSet::default();
         for range in keep {
             kept.insert(range.first.0, range.last.0);
         }
-        self.queue_mut(id);
-        if let Some(queue) = self.queues.get_mut(&id) {
-            for (first, last) in kept.gaps_in(0, up_to.0) {
-                queue.settle(first, last, &mut self.journal);
-            }
-        }
+        self.settle(id, &Vec::from_iter(kept.gaps_in(0, up_to.0).into_iter().map(to_range)));
     }
 
     pub(super) fn drop_queue(&mut self, id: QueueId) {
@@ -29,9 +22,9 @@ impl ShardState {
         if self.empty_queues.remove(&id).is_some() {
             self.dropped_queues.insert(id);
         }
-        let Some(queue) = self.queues.remove(&id) else {
-            return;
-        };
+        let queue = self.queues.remove(&id);
+        self.drop_history_lane(id);
+        let Some(queue) = queue else { return };
         for run in queue.runs.iter() {
             self.journal.release(run.entry, run.live, run.live_bytes());
         }

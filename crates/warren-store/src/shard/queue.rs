@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_types::{Position, PositionRange};
 
+use super::archived::Archived;
 use super::ranges::RangeSet;
 use super::runs::{Run, Runs};
 
@@ -27,6 +28,7 @@ pub(crate) struct Queue {
     pub(crate) settled: RangeSet,
     /// The non-zero delivery counts of live positions.
     pub(crate) counts: BTreeMap<u64, u32>,
+    pub(crate) archived: Archived,
     pub(crate) live: u64,
     pub(crate) live_bytes: u64,
     pub(crate) changed: QueueChanges,
@@ -64,6 +66,7 @@ impl Queue {
             runs: Runs::default(),
             settled: RangeSet::default(),
             counts: BTreeMap::new(),
+            archived: Archived::default(),
             live: 0,
             live_bytes: 0,
             changed: QueueChanges { saved_next, ..QueueChanges::default() },
@@ -93,29 +96,19 @@ impl Queue {
     pub(crate) fn live_up_to(&self, last: u64) -> Vec<PositionRange> {
         let mut ranges: Vec<PositionRange> = Vec::new();
         for run in self.runs.iter().take_while(|run| run.first <= last) {
-            for (first, last) in self.live_in(run, run.first, last) {
-                match ranges.last_mut() {
-                    Some(range) if range.last.0.saturating_add(1) == first => range.last = Position(last),
-                    Some(_) | None => {
-                        ranges.push(PositionRange { first: Position(first), last: Position(last) });
-                    }
-                }
-            }
+            self.live_in(run, run.first, last).into_iter().for_each(|range| extend(&mut ranges, range));
         }
         ranges
     }
 
-    /// Returns the total body size of the live positions at or below `last`.
-    pub(crate) fn live_bytes_up_to(&self, last: u64) -> u64 {
-        let within = |run: &Run| match run.last() <= last {
-            true => run.live_bytes(),
-            false => {
-                let live = self.live_in(run, run.first, last);
-                let live: u64 = live.iter().map(|(first, last)| last - first + 1).sum();
-                u64::from(run.bytes) * live / u64::from(run.count).max(1)
-            }
-        };
-        self.runs.iter().take_while(|run| run.first <= last).map(within).sum()
+    /// Returns the queued positions at or below `last`, and their total body size.
+    pub(crate) fn queued_up_to(&self, last: u64) -> (Vec<PositionRange>, u64) {
+        let (mut ranges, mut bytes) = (Vec::new(), 0);
+        for (run, queued) in self.queued_in(0, last) {
+            bytes += run.bytes_of(queued.iter().map(|(first, last)| last - first + 1).sum());
+            queued.into_iter().for_each(|range| extend(&mut ranges, range));
+        }
+        (ranges, bytes)
     }
 
     /// Records that a saved run changed.
@@ -123,6 +116,14 @@ impl Queue {
         if run.first < self.changed.saved_next {
             self.changed.dirty.insert(run.first);
         }
+    }
+}
+
+/// Appends a range, or merges it with the last one.
+fn extend(ranges: &mut Vec<PositionRange>, (first, last): (u64, u64)) {
+    match ranges.last_mut() {
+        Some(range) if range.last.0.saturating_add(1) == first => range.last = Position(last),
+        Some(_) | None => ranges.push(PositionRange { first: Position(first), last: Position(last) }),
     }
 }
 

@@ -57,6 +57,14 @@ impl RangeSet {
         }
     }
 
+    /// Returns the first position at or after `position` that is not in the set.
+    pub(crate) fn first_gap_from(&self, position: u64) -> Option<u64> {
+        match self.0.range(..=position).next_back() {
+            Some((_, last)) if *last >= position => last.checked_add(1),
+            Some(_) | None => Some(position),
+        }
+    }
+
     /// Returns how many positions in `first..=last` are in the set.
     pub(crate) fn count_in(&self, first: u64, last: u64) -> u64 {
         if last < first {

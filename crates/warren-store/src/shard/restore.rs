@@ -1,5 +1,6 @@
 //! Rebuilds and validates a shard's state from a checkpoint or a snapshot.
 
+use warren_proto::history::Page;
 use warren_types::{LogIndex, QueueId, SessionId, Term};
 
 use super::apply::ShardState;
@@ -72,7 +73,12 @@ impl Restore {
         }
     }
 
+    pub(crate) fn page(&mut self, queue: QueueId, page: Page) {
+        self.state.histories.restore(queue, page);
+    }
+
     pub(crate) fn finish(mut self) -> ShardState {
+        self.state.restore_archived();
         self.state.journal.prune_moved();
         self.state
     }

@@ -58,10 +58,12 @@ impl Run {
     /// Estimates the total body size of the unsettled positions by assuming equal body sizes. The result is
     /// exact when none or all are settled.
     pub(crate) fn live_bytes(&self) -> u64 {
-        if self.count == 0 {
-            return 0;
-        }
-        u64::from(self.bytes) * u64::from(self.live) / u64::from(self.count)
+        self.bytes_of(self.live.into())
+    }
+
+    /// Estimates the total body size of this many of the run's messages.
+    pub(crate) fn bytes_of(&self, messages: u64) -> u64 {
+        (u64::from(self.bytes) * messages).checked_div(self.count.into()).unwrap_or_default()
     }
 
     /// Returns a measure of the disk space that the run needs. It is zero only if all positions are settled.

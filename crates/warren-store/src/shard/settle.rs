@@ -4,26 +4,37 @@
 use warren_types::{PositionRange, QueueId};
 
 use super::apply::ShardState;
+use super::history::to_range;
 use super::journal::Journal;
 use super::queue::Queue;
 
 impl ShardState {
-    pub(crate) fn settle(&mut self, id: QueueId, ranges: &[PositionRange]) {
+    /// Removes the messages that are not archived.
+    pub(super) fn settle(&mut self, id: QueueId, ranges: &[PositionRange]) {
+        let Some(queue) = self.queues.get(&id).filter(|queue| queue.archived.messages() > 0) else {
+            return self.remove(id, ranges);
+        };
+        let gaps = |range: &PositionRange| queue.archived.positions().gaps_in(range.first.0, range.last.0);
+        self.remove(id, &Vec::from_iter(ranges.iter().flat_map(gaps).map(to_range)));
+    }
+
+    /// Removes messages, whether or not they are archived.
+    pub(crate) fn remove(&mut self, id: QueueId, ranges: &[PositionRange]) {
         if !self.queues.contains_key(&id) {
             return;
         }
         self.queue_mut(id);
         if let Some(queue) = self.queues.get_mut(&id) {
             for range in ranges {
-                queue.settle(range.first.0, range.last.0, &mut self.journal);
+                queue.remove(range.first.0, range.last.0, &mut self.journal);
             }
         }
     }
 }
 
 impl Queue {
-    /// Settles the live messages of `first..=last`; other positions are ignored.
-    pub(super) fn settle(&mut self, first: u64, last: u64, journal: &mut Journal) {
+    /// Removes the live messages of `first..=last`; other positions are ignored.
+    fn remove(&mut self, first: u64, last: u64, journal: &mut Journal) {
         let mut at = first;
         while at <= last
             && let Some(mut run) = self.runs.next_from(at)
@@ -47,6 +58,7 @@ impl Queue {
                 self.changed.freed.insert(from, to);
             }
             self.clear_delivery_counts(from, to);
+            self.archived.remove(&run, from, to);
             if run.live == 0 {
                 self.runs.remove(run.first);
                 self.settled.remove(run.first, run.last());

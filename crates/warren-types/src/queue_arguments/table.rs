@@ -8,7 +8,7 @@ use super::Value::{
 };
 use super::builder::{extension, original, policy_only, row};
 use super::{Argument, QueueKinds};
-use crate::Feature::{DeduplicationPolicies, Groups};
+use crate::Feature::{DeduplicationPolicies, Groups, History};
 
 const ALL: QueueKinds = &QueueKind::ALL;
 const QUEUES: QueueKinds = &[Classic, Quorum];
@@ -140,6 +140,13 @@ pub static ARGUMENTS: &[Argument] = &[
     extension("x-delayed-retry-jitter", Number(0.0, 1.0), QUEUES, Groups).requires("x-delayed-retry-min")
         .policy("delayed retry jitter", MinFraction).operator(First)
         .effect("Maximum fraction by which a retry delay is randomly shortened, from 0 to 1"),
+    extension("x-history-ttl", Ttl(0), QUEUES, History)
+        .policy("history TTL", Min).operator(Min)
+        .effect("Milliseconds for which a durable queue keeps a removed message in its [history](history.md); 0 keeps \
+                 none"),
+    extension("x-history-max-bytes", POSITIVE, QUEUES, History)
+        .policy("maximum history size", Min).operator(Min)
+        .effect("Maximum total body size of the history. The default is 1 GiB"),
 
     row(RabbitMq, "x-delayed-retry-type", RETRY_TYPE, QUEUES).extended_to(Classic, Some(Groups))
         .policy("delayed retry type", Second).reach(ALL).legacy_reach(QUORUM).operator(First)

@@ -8,6 +8,7 @@ use warren_catalogue::{QueueKind, check_consumer_arguments, consumer_priority, i
 use warren_proto::catalogue::Command;
 use warren_proto::operate::ConsumerInfo;
 use warren_proto::session::{ConsumerCredit, Subscribe, SubscribeOutcome};
+use warren_types::history::Actor;
 use warren_types::link::LinkReply;
 use warren_types::request::{Consume, REPLY_QUEUE, Reply};
 use warren_types::{AckMode, AmqpError, QueueSpec, ReplyCode, SubscriptionId};
@@ -81,7 +82,8 @@ async fn consume_replies(caller: &Caller, consume: Consume, subscription: Subscr
         Ok((reply, queue)) => RequestResult::with(Ok(reply), Effect::ReplyConsumer { subscription, queue }),
         Err(error) => {
             // Delete the reply queue now. Otherwise it would remain until the connection closes.
-            let _goes_with_its_owner = caller.broker.change(Command::DeleteQueue { queue: spec.id }).await;
+            let _goes_with_its_owner =
+                caller.broker.change(Command::DeleteQueue { queue: spec.id, deletion: None }).await;
             refused(error)
         }
     }
@@ -118,6 +120,11 @@ async fn subscribe_to(
     let priority = consumer_priority(&consume.arguments);
     let offset = stream::offset(&consume, &spec)?;
     let filter = stream::filter(&consume.arguments, filters, &spec)?;
+    let tag = if consume.tag.is_empty() && !consume.uses_credit {
+        caller.broker.consumer_tag()
+    } else {
+        consume.tag
+    };
     let (outcome, told) = oneshot::channel();
     let input = SessionInput::Subscribe {
         subscribe: Subscribe {
@@ -133,6 +140,7 @@ async fn subscribe_to(
             offset,
             filter,
             credit: consume.uses_credit.then(ConsumerCredit::default),
+            actor: Actor { user: Arc::clone(&caller.user), consumer: tag.as_str().into() },
         },
         mailbox: caller.mailbox.clone(),
         outcome,
@@ -148,10 +156,7 @@ async fn subscribe_to(
             let reply = LinkReply::Consuming(subscription, Arc::clone(&spec), link::queue_type(&spec));
             Ok((Reply::Link(reply), spec))
         }
-        Ok(Some(SubscribeOutcome::Subscribed)) => {
-            let tag = if consume.tag.is_empty() { caller.broker.consumer_tag() } else { consume.tag };
-            Ok((Reply::Consumed { tag, subscription }, spec))
-        }
+        Ok(Some(SubscribeOutcome::Subscribed)) => Ok((Reply::Consumed { tag, subscription }, spec)),
         Ok(Some(SubscribeOutcome::ExclusiveUse)) => Err(exclusive_use(&spec)),
         Ok(Some(SubscribeOutcome::NoQueue)) => Err(no_queue(&spec.vhost, &spec.name)),
         Ok(None) | Err(_) => {

@@ -78,7 +78,7 @@ pub(crate) async fn delete_queue(
         Err(error) if error.code == ReplyCode::NotFound => 0,
         Err(error) => return Err(error),
     };
-    broker.change(Command::DeleteQueue { queue: spec.id }).await?;
+    broker.change(Command::DeleteQueue { queue: spec.id, deletion: None }).await?;
     // From now on, other nodes must neither report this queue nor publish to it.
     broker.wait_for_catalogue_sync().await;
     broker.clients.traffic().add(Traffic { queue_deleted: 1, ..Traffic::default() });

@@ -33,7 +33,7 @@ pub(in crate::client) async fn get(caller: &Caller, get: Get) -> Result<Reply, A
         );
         return Err(AmqpError::new(ReplyCode::ResourceLocked, text));
     }
-    let request = SessionRequest::Get { queue: spec.id, ack_mode: get.ack_mode };
+    let request = SessionRequest::Get { queue: spec.id, ack_mode: get.ack_mode, user: caller.user.clone() };
     let (response, host) = request_with_host(&caller.broker.sessions, &spec, request).await?;
     match response {
         SessionResponse::Got { delivery: None, .. } => Ok(Reply::Got(None)),

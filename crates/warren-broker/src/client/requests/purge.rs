@@ -16,7 +16,13 @@ use crate::session::ask::{ask, unexpected};
 pub(in crate::client) async fn purge(caller: &Caller, name: &str) -> Result<Reply, AmqpError> {
     let spec = caller.queue(name).await?;
     stream::refuse("queue.purge", &spec)?;
-    match ask(&caller.broker.sessions, &spec, SessionRequest::Purge { queue: spec.id }).await? {
+    match ask(
+        &caller.broker.sessions,
+        &spec,
+        SessionRequest::Purge { queue: spec.id, user: caller.user.clone() },
+    )
+    .await?
+    {
         SessionResponse::Purged(count) => {
             crate::audit::log_purge(&spec, count);
             Ok(Reply::Purged(count))

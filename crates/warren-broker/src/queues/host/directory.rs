@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use warren_catalogue::{Catalogue, Feature, is_hidden, is_internal, is_stream};
 use warren_queue::QueueDirectory;
+use warren_types::history::HistoryLimits;
 use warren_types::{QueueHost, QueueId, QueueSettings, QueueSpec};
 
 /// The state machine's view of the catalogue.
@@ -64,6 +65,14 @@ impl QueueDirectory for Directory<'_> {
 
     fn settings(&self, id: QueueId) -> Option<Arc<QueueSettings>> {
         self.0.queue_by_id(id).map(|spec| Arc::new(self.effective(spec)))
+    }
+
+    fn history(&self, id: QueueId) -> Option<HistoryLimits> {
+        self.0.history_limits(id)
+    }
+
+    fn deleted_by(&self, id: QueueId) -> Option<String> {
+        self.0.deleted_queue(id).map(|deleted| deleted.deletion.user.clone())
     }
 
     fn revision(&self) -> u64 {

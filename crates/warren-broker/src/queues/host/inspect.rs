@@ -37,9 +37,9 @@ impl HostTask {
                 }
             }
             Inspection::Restore { queue, positions } => self.machine.restore(queue, &positions),
-            Inspection::Remove { queue, positions, answer } => {
+            Inspection::Remove { queue, positions, cause, answer } => {
                 let ticket = self.removals.ticket(answer);
-                self.machine.remove(queue, &positions, ticket);
+                self.machine.remove(queue, &positions, &cause, ticket);
             }
             Inspection::Release { queue, snapshot, answer } => {
                 let state = self.machine.release_held(self.clock.now(), queue, snapshot);
@@ -56,11 +56,12 @@ impl HostTask {
                 }
                 let _gone = answer.send(Uncommitted { result, committed });
             }
-            Inspection::Control { queue, control, answer } => {
+            Inspection::Control { queue, control, user, answer } => {
                 let (ticket, committed) = self.commit_ticket();
                 let catalogue = self.catalogue.read();
                 let directory = Directory(&catalogue, self.host);
-                let result = self.machine.control(self.clock.now(), &directory, queue, control, ticket);
+                let result =
+                    self.machine.control(self.clock.now(), &directory, queue, (control, &user), ticket);
                 if result.is_err() {
                     self.removals.done(ticket);
                 }
@@ -75,18 +76,25 @@ impl HostTask {
                     .map(|message| Some(offset.to_wall(self.machine.due_time(queue, &to_host(message))?)));
                 let _gone = answer.send(times.collect());
             }
-            Inspection::ActOnScheduled { queue, message, action, answer } => {
+            Inspection::ActOnScheduled { queue, message, action, user, answer } => {
                 let (ticket, committed) = self.commit_ticket();
-                let result =
-                    self.machine.act_on_scheduled(self.clock.now(), queue, to_host(message), action, ticket);
+                let result = self.machine.act_on_scheduled(
+                    self.clock.now(),
+                    queue,
+                    to_host(message),
+                    (action, &user),
+                    ticket,
+                );
                 if !result {
                     self.removals.done(ticket);
                 }
                 let _gone = answer.send(Uncommitted { result, committed });
             }
             Inspection::StoredBytes { queues, answer } => {
-                let _gone = answer.send(self.machine.stored_bytes(&queues));
+                let _gone =
+                    answer.send((self.machine.stored_bytes(&queues), self.machine.history_bytes(&queues)));
             }
+            Inspection::History(command) => self.on_history_command(command),
             Inspection::Totals(answer) => {
                 let _gone = answer.send(self.totals());
             }
@@ -102,7 +110,7 @@ impl HostTask {
     }
 
     /// Returns a ticket for a command, and a receiver that completes once the command is committed.
-    fn commit_ticket(&mut self) -> (u64, oneshot::Receiver<()>) {
+    pub(super) fn commit_ticket(&mut self) -> (u64, oneshot::Receiver<()>) {
         let (sender, committed) = oneshot::channel();
         (self.removals.ticket(sender), committed)
     }

@@ -170,7 +170,7 @@ impl HomeSession {
     fn on_reply(&mut self, request: RequestId, response: SessionResponse, outputs: &mut Vec<HomeOutput>) {
         let Some(PendingRequest { kind, is_awaited }) = self.requests.remove(&request) else { return };
         if let (
-            SessionRequest::Get { queue, ack_mode },
+            SessionRequest::Get { queue, ack_mode, .. },
             SessionResponse::Got { delivery: Some(delivery), .. },
         ) = (&kind, &response)
         {

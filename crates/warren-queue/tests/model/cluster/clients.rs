@@ -41,10 +41,14 @@ impl Cluster<'_> {
         let subscription = |id: usize| SubscriptionId(id as u64 + 1);
         let mut request = |kind| session.send_request(request, kind, outputs);
         match *op {
-            Op::Get(_) => request(SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual }),
-            Op::GetNoAck(_) => request(SessionRequest::Get { queue: Q, ack_mode: AckMode::Automatic }),
+            Op::Get(_) => {
+                request(SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual, user: "app".into() })
+            }
+            Op::GetNoAck(_) => {
+                request(SessionRequest::Get { queue: Q, ack_mode: AckMode::Automatic, user: "app".into() })
+            }
             Op::Declare => request(SessionRequest::Info { queue: Q, uses: true, after_deaths: false }),
-            Op::Purge => request(SessionRequest::Purge { queue: Q }),
+            Op::Purge => request(SessionRequest::Purge { queue: Q, user: "ops".into() }),
             Op::DeleteIfEmpty => {
                 request(SessionRequest::CheckDelete { queue: Q, if_unused: false, if_empty: true })
             }

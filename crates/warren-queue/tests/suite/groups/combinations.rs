@@ -63,7 +63,9 @@ impl Client {
     }
 
     fn get(&mut self) -> Option<Delivery> {
-        let response = self.step().request(1, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual });
+        let response = self
+            .step()
+            .request(1, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual, user: "app".into() });
         let Some(SessionResponse::Got { delivery, .. }) = response else { panic!("{response:?}") };
         self.unacked.extend(delivery.as_ref().map(|delivery| PositionRange::one(delivery.position)));
         delivery

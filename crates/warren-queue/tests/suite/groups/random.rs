@@ -115,7 +115,7 @@ impl World {
                 self.harness.frame(CONSUMER, frame);
             }
             Step::Get => {
-                let get = SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual };
+                let get = SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual, user: "app".into() };
                 if let Some(SessionResponse::Got { delivery: Some(delivery), .. }) =
                     self.harness.request(CONSUMER, get)
                 {
@@ -141,7 +141,7 @@ impl World {
             Step::Purge => {
                 self.sync();
                 self.excuse(|_| true);
-                self.harness.request(PUBLISHER, SessionRequest::Purge { queue: Q });
+                self.harness.request(PUBLISHER, SessionRequest::Purge { queue: Q, user: "ops".into() });
             }
             Step::Control(control) => self.control(control),
         }

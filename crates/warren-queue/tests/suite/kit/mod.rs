@@ -501,7 +501,9 @@ impl Harness {
 
     /// Sends a `basic.get`. Returns the body, with `*` if redelivered, and the number of remaining messages.
     pub fn get(&mut self, key: u64) -> Option<(Option<String>, u64)> {
-        match self.request(key, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual })? {
+        match self
+            .request(key, SessionRequest::Get { queue: Q, ack_mode: AckMode::Manual, user: "app".into() })?
+        {
             SessionResponse::Got { delivery, remaining } => {
                 Some((delivery.as_ref().map(format_delivery), remaining))
             }

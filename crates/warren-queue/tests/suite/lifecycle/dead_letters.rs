@@ -91,7 +91,7 @@ fn a_purge_keeps_dead_letters_in_flight() {
     reject(&mut harness, 1, range(1, 1));
     harness.hold = false;
     harness.commit(9);
-    harness.request(1, warren_proto::session::SessionRequest::Purge { queue: Q });
+    harness.request(1, warren_proto::session::SessionRequest::Purge { queue: Q, user: "ops".into() });
     assert_eq!(harness.purged, []);
     assert!(harness.store.live(Q).contains(&Position(1)));
     confirm_dead_letters(&mut harness);
@@ -108,12 +108,18 @@ fn a_purge_cancels_at_least_once_dead_letters() {
     };
     let mut harness = harness(settings);
     harness.publish(1, &["a"]);
-    assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q }), Some(SessionResponse::Purged(1)));
+    assert_eq!(
+        harness.request(1, SessionRequest::Purge { queue: Q, user: "ops".into() }),
+        Some(SessionResponse::Purged(1))
+    );
     assert_eq!(harness.purged, [], "none is in flight");
     harness.publish(1, &["b", "c"]);
     harness.wait(100);
     assert_eq!(dead_letters_in_flight(&harness).len(), 2);
-    assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q }), Some(SessionResponse::Purged(2)));
+    assert_eq!(
+        harness.request(1, SessionRequest::Purge { queue: Q, user: "ops".into() }),
+        Some(SessionResponse::Purged(2))
+    );
     assert_eq!(harness.purged, [Q]);
     assert_eq!(harness.store.live(Q), []);
 }

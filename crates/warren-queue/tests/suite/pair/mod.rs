@@ -162,7 +162,7 @@ impl World {
                 let queue = QueueId(queue);
                 self.homes[home].gets.insert(request, queue);
                 let mut outputs = Vec::new();
-                let kind = SessionRequest::Get { queue, ack_mode: AckMode::Manual };
+                let kind = SessionRequest::Get { queue, ack_mode: AckMode::Manual, user: "app".into() };
                 self.homes[home].session.send_request(request, kind, &mut outputs);
                 self.home_outputs(home, outputs);
             }

@@ -1,5 +1,6 @@
 //! Hashes the operations of an export. Two clusters compare the result, so it must not change between releases.
 
+use warren_proto::history::HistoryOp;
 use warren_proto::shard::{Import, Op, Record, holds_messages};
 use warren_types::Message;
 
@@ -37,7 +38,11 @@ impl Digest {
             }
             add_message(&frame.message, &mut self.ordered);
             self.messages += u64::from(frame.message.records());
-        } else {
+        } else if !matches!(op, Op::History(HistoryOp::ImportPage { .. })) {
+            // The pages may differ between replicas, but the archived positions do not.
+            if let Op::History(HistoryOp::ImportArchived { ranges, .. }) = op {
+                self.messages = self.messages.saturating_sub(ranges.iter().map(|range| range.count()).sum());
+            }
             self.ordered.add_bytes(&Record::append_op(&[], op));
         }
     }

@@ -1,7 +1,7 @@
 //! Exports a replica as ordinary records, from which a shard of another cluster rebuilds the same state through its own
 //! log. Unlike a snapshot, an export contains no log indexes.
 //!
-//! The records hold a reset, the queues' messages, the queues, the streams and the sessions, in this order. They leave
+//! The records hold a reset, the queues' messages, the queues, the histories, the streams and the sessions, in this order. They leave
 //! out the staging queues and the standby's sessions, which belong to the local cluster.
 
 mod digest;

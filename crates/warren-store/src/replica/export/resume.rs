@@ -12,7 +12,7 @@ use crate::replica::snapshot::StopReason;
 use crate::shard::{Queue, ShardState};
 
 /// Maximum number of ranges or counts in one operation.
-const OP_ITEMS: usize = 4096;
+pub(super) const OP_ITEMS: usize = 4096;
 
 /// What the receiver of an export already has.
 #[derive(Clone, Debug)]

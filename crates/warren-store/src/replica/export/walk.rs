@@ -1,22 +1,24 @@
 //! Turns a frozen replica into the operations of an export.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use warren_proto::history::{HistoryOp, HistoryStore as _};
 use warren_proto::shard::{
     Enqueue, Import, ImportedFrame, ImportedReference, ImportedStream, Op, is_staging_queue,
     is_standby_session,
 };
 use warren_proto::standby::StreamEnd;
-use warren_types::{Position, QueueId};
+use warren_types::{Position, PositionRange, QueueId};
 
 use super::messages::{self, EntryCache};
 use super::output::Output;
-use super::resume::{self, ExportBase};
+use super::resume::{self, ExportBase, OP_ITEMS};
 use crate::replica::segment_store::frames_of;
 use crate::replica::snapshot::{FrozenReplica, StopReason};
 use crate::segments::{Frame, Seek};
-use crate::shard::{QueueMeta, Stream, StreamMeta};
+use crate::shard::{QueueMeta, ShardState, Stream, StreamMeta};
 
 /// The size of one read from a segment.
 const READ_BYTES: usize = 1 << 20;
@@ -46,6 +48,7 @@ pub(super) fn export(
         let QueueMeta { next, mark, used } = held.meta;
         output.import(Import::Queue { queue, next: Position(next), mark: Position(mark), used })?;
     }
+    export_histories(&frozen.state, output)?;
     for (queue, stream) in frozen.state.streams.iter().filter(|(queue, _)| !is_staging_queue(**queue)) {
         let first = stream.first().max(received.get(queue).copied().unwrap_or_default());
         export_frames(frozen, (*queue, stream), first, &mut entries, output)?;
@@ -56,6 +59,19 @@ pub(super) fn export(
         let sequences = frozen.state.refused_sequences(session);
         if !sequences.is_empty() {
             output.push(&Op::Refuse { session, learned: 0, sequences })?;
+        }
+    }
+    Ok(())
+}
+
+fn export_histories(state: &ShardState, output: &mut Output<'_>) -> Result<(), StopReason> {
+    for (queue, page) in state.history_pages() {
+        output.push(&Op::History(HistoryOp::ImportPage { queue, page: Arc::clone(page) }))?;
+    }
+    for (lane, _) in state.full_queues() {
+        let archived = state.archived(lane, PositionRange { first: Position(1), last: Position(u64::MAX) });
+        for ranges in archived.chunks(OP_ITEMS) {
+            output.push(&Op::History(HistoryOp::ImportArchived { lane, ranges: ranges.to_vec() }))?;
         }
     }
     Ok(())

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
+use warren_proto::history::Page;
 use warren_types::{GroupId, QueueId, SessionId, ShardId};
 
 use crate::StoreError;
@@ -47,6 +48,11 @@ pub(super) fn read(rocks: &Rocks, store: &Path, shard: ShardId) -> Result<(Locke
     }
     for ((session, _), (last_seq, refused)) in sessions {
         restore.session(SessionId(session), last_seq, refused);
+    }
+    for ((queue, _), page) in
+        read_values(rocks, space, b'I', &mut is_intact, |_, value| Page::decode(value).ok())?
+    {
+        restore.page(QueueId(queue), page);
     }
     let mut state = restore.finish();
     let directory = SegmentDirectory::new(store, shard);

@@ -128,6 +128,7 @@ fn keep_additions(record: &mut Record) {
         | Op::DropQueue { .. }
         | Op::Refuse { .. }
         | Op::MarkUsed { .. }
+        | Op::History(_)
         | Op::TrimStream { .. } => false,
     });
 }

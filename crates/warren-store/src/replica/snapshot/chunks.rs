@@ -26,6 +26,8 @@ pub(super) const FRAME: u8 = b'F';
 pub(super) const KEEP: u8 = b'K';
 /// A packed log entry for a body file. These come in ascending order. Releases before log format 10 refuse them.
 pub(super) const PACKED: u8 = b'P';
+/// A page of a history's index. Releases before log format 10 refuse it.
+pub(super) const PAGE: u8 = b'I';
 /// An empty item in a snapshot with side lanes. Older releases do not know it, so they refuse the snapshot.
 pub(super) const SIDE_LANES: u8 = b'7';
 
@@ -122,12 +124,12 @@ impl ChunkWriter {
     }
 }
 
-/// Returns whether a snapshot has a packed entry, which releases before log format 10 cannot install. It does not
+/// Returns whether a snapshot has a packed entry or a history, which releases before log format 10 cannot install. It does not
 /// validate the chunks.
 ///
 /// # Errors
 /// Returns the first error among the chunks that it reads.
-pub fn has_packed_entries<E>(chunks: impl Iterator<Item = Result<Bytes, E>>) -> Result<bool, E> {
+pub fn needs_log_format_10<E>(chunks: impl Iterator<Item = Result<Bytes, E>>) -> Result<bool, E> {
     let (mut buffer, mut unread) = (BytesMut::new(), 0);
     for chunk in chunks {
         buffer.extend_from_slice(chunk?.get(CHUNK_HEADER_BYTES..).unwrap_or_default());
@@ -136,7 +138,7 @@ pub fn has_packed_entries<E>(chunks: impl Iterator<Item = Result<Bytes, E>>) -> 
             buffer.advance(skipped);
             unread -= skipped;
             match buffer.split_first_chunk::<4>() {
-                Some((_, [PACKED, ..])) => return Ok(true),
+                Some((_, [PACKED | PAGE, ..])) => return Ok(true),
                 Some((length, [_, ..])) => unread = (u32::from_le_bytes(*length) as usize).saturating_add(4),
                 Some((_, [])) | None => break,
             }

@@ -8,7 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use warren_types::{GroupId, LogIndex, Position, QueueId, Term};
 
 use super::SnapshotMeta;
-use super::chunks::{END, FRAME, HEADER, KEEP, PACKED, SIDE_LANES, VERSION, chunk_checksum};
+use super::chunks::{END, FRAME, HEADER, KEEP, PACKED, PAGE, SIDE_LANES, VERSION, chunk_checksum};
 use crate::StoreError;
 use crate::bodies::{BodyIndex, BodyWriter};
 use crate::db::keys::KeySpace;
@@ -219,6 +219,10 @@ impl SnapshotWriter {
             }
             (Stage::Receiving(_), b'Q' | b'N' | b'U') if key.len() == 8 => self.buffer_item(kind, key, value),
             (Stage::Receiving(_), b'R' | b'M') if key.len() == 16 => self.buffer_item(kind, key, value),
+            (Stage::Receiving(_), PAGE) if key.len() == 16 => {
+                self.replica.rocks.mark_body_files()?;
+                self.buffer_item(kind, key, value);
+            }
             (Stage::Receiving(_), b'S') if key.len() == 12 => self.buffer_item(kind, key, value),
             (Stage::Receiving(_), b'T') => {
                 self.finish_stream()?;

@@ -61,7 +61,7 @@ impl SalvagedShard<'_> {
         // The bodies come first, because the state must not list the unreadable ones.
         for entry in state.entries_after(0) {
             for (queue, position) in self.write_bodies(&state, &entry, &mut output)? {
-                state.settle(queue, &[PositionRange { first: Position(position), last: Position(position) }]);
+                state.remove(queue, &[PositionRange { first: Position(position), last: Position(position) }]);
                 *lost.entry(queue).or_default() += 1;
             }
         }

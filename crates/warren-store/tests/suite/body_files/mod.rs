@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use warren_store::{SalvagedShard, StoppedStore, has_packed_entries};
+use warren_store::{SalvagedShard, StoppedStore, needs_log_format_10};
 use warren_types::{Position, QueueId};
 
 use self::node::{FILE_BYTES, Node, SHARDS, check, install, open};
@@ -169,7 +169,7 @@ fn packed_entries_are_found_wherever_the_chunks_of_a_snapshot_end() {
     for is_enabled in [false, true] {
         node.store.enable_body_files(is_enabled);
         let chunks = node.replica(SHARDS[0]).snapshot().unwrap();
-        assert_eq!(has_packed_entries(chunks), Ok(is_enabled));
+        assert_eq!(needs_log_format_10(chunks), Ok(is_enabled));
     }
 }
 

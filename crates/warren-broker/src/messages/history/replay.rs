@@ -1,0 +1,231 @@
+//! Replays entries of a history, on the node that leads its shard. It sends the messages to the destination's leader in
+//! batches, and reads the next batch meanwhile. The destination's receipts make every step safe to repeat.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join;
+use tokio::time::Instant;
+use warren_message::{contains_text, mark_replayed};
+use warren_proto::operate::history::{
+    AppendReplayed, Appended, HistoryReplayed, HistoryReply, HistoryRequest, ReplayHistory,
+};
+use warren_proto::operate::{OperatorRequest, Reply};
+use warren_queue::{PositionSet, replay_order};
+use warren_store::StoreError;
+use warren_types::{Message, Position, PositionRange, QueueHost};
+
+use super::source::{History, HistorySource};
+use crate::clock;
+use crate::messages::scan::ScannedMessage;
+use crate::messages::transfer::keep_due_time;
+use crate::session::Sessions;
+
+/// The limits of a batch, which is stored in one record.
+const BATCH_MESSAGES: u64 = 4096;
+const BATCH_BYTES: usize = 2 << 20;
+/// The limits of one request. Alarms are checked between requests.
+const REQUEST_TIME: Duration = Duration::from_secs(1);
+const REQUEST_BYTES: usize = 128 << 20;
+/// How often, and at which interval, a batch is offered to a full queue that takes none of it.
+const FULL_ATTEMPTS: u32 = 10;
+const FULL_RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The positions that have yet to be read, in the order of the replay. No range spans lanes.
+#[derive(Default)]
+struct Unread(VecDeque<PositionRange>);
+
+#[derive(Default)]
+struct Batch {
+    messages: Vec<(Position, Message)>,
+    /// The size of the messages that were read, including those that the search has excluded.
+    read_bytes: usize,
+}
+
+impl Unread {
+    /// Selects the entries that the destination lacks. Also returns the number of the others.
+    fn select(history: &History, request: &ReplayHistory, received: &[PositionRange]) -> (Self, u64) {
+        let mut positions: PositionSet =
+            history.select(&request.filter, 0).map(|entries| entries.range).collect();
+        if let Some(from) = request.from {
+            let is_done = |range: &PositionRange| replay_order(range.first) < replay_order(from);
+            for range in Vec::from_iter(positions.ranges().filter(is_done)) {
+                let is_partly_done = range.first < from && from <= range.last;
+                positions.take_range(if is_partly_done {
+                    PositionRange { last: Position(from.0 - 1), ..range }
+                } else {
+                    range
+                });
+            }
+        }
+        let before = positions.count();
+        received.iter().for_each(|range| drop(positions.take_range(*range)));
+        let mut ranges = Vec::from_iter(positions.ranges());
+        ranges.sort_by_key(|range| replay_order(range.first));
+        (Self(ranges.into()), before - positions.count())
+    }
+
+    fn count(&self) -> u64 {
+        self.0.iter().map(|range| range.count()).sum()
+    }
+
+    /// Reads the next messages of one lane, and prepares those that contain `search` for their destination.
+    fn read(&mut self, history: &History, search: &Bytes) -> Result<Batch, StoreError> {
+        let (mut positions, lane) =
+            (PositionSet::new(), self.0.front().map(|range| replay_order(range.first).0));
+        for range in self.0.iter().take_while(|range| Some(replay_order(range.first).0) == lane) {
+            let Some(more) = (BATCH_MESSAGES - positions.count()).checked_sub(1) else { break };
+            positions.insert_range(PositionRange {
+                last: range.last.min(Position(range.first.0 + more)),
+                ..*range
+            });
+        }
+        let (found, is_complete) = history.load(&positions, BATCH_BYTES)?;
+        let read_to = if is_complete { positions.last() } else { found.keys().next_back().copied() };
+        while let Some(range) =
+            self.0.front_mut().filter(|range| positions.contains(range.first) && Some(range.first) <= read_to)
+        {
+            range.first = read_to.map_or(range.last, |last| last.min(range.last)).next();
+            self.0.pop_front_if(|range| range.count() == 0);
+        }
+        let (mut batch, now) = (Batch::default(), clock::now());
+        for (position, found) in found {
+            batch.read_bytes += found.stored.message.size();
+            if search.is_empty() || contains_text(&found.stored.message, search) {
+                let mut message =
+                    keep_due_time(ScannedMessage { due_at: found.due_at.filter(|due| *due > now), ..found })
+                        .message;
+                mark_replayed(&mut message, now);
+                batch.messages.push((position, message));
+            }
+        }
+        Ok(batch)
+    }
+}
+
+/// Replays as many messages as one request may.
+pub(super) async fn run(
+    sessions: &Arc<Sessions>,
+    source: HistorySource,
+    request: ReplayHistory,
+) -> Option<HistoryReply> {
+    // This node's catalogue may not have the destination yet.
+    let host = sessions.cluster.catalogue().read().queue_by_id(request.to)?.host;
+    let replay = Replay { sessions, source, host, request };
+    match replay.run().await {
+        Ok(progress) => Some(HistoryReply::Replayed(progress)),
+        Err(Stop::Failed(reason)) => Some(HistoryReply::Failed(reason)),
+        Err(Stop::NotServed) => None,
+    }
+}
+
+enum Stop {
+    NotServed,
+    Failed(String),
+}
+
+struct Replay<'a> {
+    sessions: &'a Arc<Sessions>,
+    source: HistorySource,
+    /// The destination's host.
+    host: QueueHost,
+    request: ReplayHistory,
+}
+
+impl Replay<'_> {
+    async fn run(&self) -> Result<HistoryReplayed, Stop> {
+        let request = self.request.clone();
+        let HistoryReply::Receipts(received) =
+            self.ask(HistoryRequest::Receipts { queue: request.to, source: request.queue }).await?
+        else {
+            return Err(unexpected());
+        };
+        let select = self.source.read(move |history| Ok(Unread::select(history, &request, &received)));
+        let (mut unread, skipped) = select.await.ok_or(Stop::NotServed)?;
+        // Later requests would count the same entries again.
+        let skipped =
+            if self.request.from.is_none() && self.request.filter.search.is_empty() { skipped } else { 0 };
+        let mut progress = HistoryReplayed { skipped, ..HistoryReplayed::default() };
+        if self.request.dry_run && self.request.filter.search.is_empty() {
+            return Ok(HistoryReplayed { replayed: unread.count(), ..progress });
+        }
+        let (mut batch, mut bytes, deadline) = (Batch::default(), 0, Instant::now() + REQUEST_TIME);
+        loop {
+            let is_last =
+                unread.0.is_empty() || (bytes > 0 && (bytes >= REQUEST_BYTES || Instant::now() >= deadline));
+            let search = self.request.filter.search.clone();
+            let read = self.source.read(move |history| {
+                let next = if is_last { Batch::default() } else { unread.read(history, &search)? };
+                Ok((unread, next))
+            });
+            let (unsent, read) = join(self.send(batch.messages, &mut progress, deadline), read).await;
+            (unread, batch) = read.ok_or(Stop::NotServed)?;
+            let unsent = unsent?;
+            bytes += batch.read_bytes;
+            if is_last || !unsent.is_empty() {
+                progress.left = unread.count() + (unsent.len() + batch.messages.len()) as u64;
+                let next = unsent
+                    .first()
+                    .map(|(position, _)| *position)
+                    .or(unread.0.front().map(|range| range.first));
+                return Ok(HistoryReplayed { next: next.filter(|_| !progress.is_full), ..progress });
+            }
+        }
+    }
+
+    /// Appends a batch. Returns the messages that a full queue has not taken in time.
+    async fn send(
+        &self,
+        mut messages: Vec<(Position, Message)>,
+        progress: &mut HistoryReplayed,
+        deadline: Instant,
+    ) -> Result<Vec<(Position, Message)>, Stop> {
+        if self.request.dry_run {
+            progress.replayed += messages.len() as u64;
+            return Ok(Vec::new());
+        }
+        let (queue, source, ttl_ms) = (self.request.to, self.request.queue, self.source.history.ttl_ms);
+        let mut refusals = 0;
+        while !messages.is_empty() {
+            let batch = AppendReplayed { queue, source, ttl_ms, messages: messages.clone() };
+            let HistoryReply::Appended(Appended { appended, skipped }) =
+                self.ask(HistoryRequest::Append(batch)).await?
+            else {
+                return Err(unexpected());
+            };
+            (progress.replayed, progress.skipped) =
+                (progress.replayed + appended, progress.skipped + skipped);
+            messages.drain(..usize::try_from(appended + skipped).unwrap_or(usize::MAX).min(messages.len()));
+            refusals = if appended + skipped == 0 { refusals + 1 } else { 0 };
+            progress.is_full = refusals >= FULL_ATTEMPTS;
+            if progress.is_full || (refusals == 0 && Instant::now() >= deadline) {
+                break;
+            }
+            if refusals > 0 {
+                // Consumers may make room.
+                tokio::time::sleep(FULL_RETRY_DELAY).await;
+            }
+        }
+        Ok(messages)
+    }
+
+    /// Sends a request to the destination's leader.
+    async fn ask(&self, request: HistoryRequest) -> Result<HistoryReply, Stop> {
+        let remote = OperatorRequest::History(request.clone());
+        let local = || async {
+            super::receive(self.sessions, &request).await.map_or(Reply::NotServed, Reply::History)
+        };
+        match self.sessions.cluster.ask_host(self.host, &remote, local).await {
+            Ok(Reply::History(HistoryReply::Failed(reason))) => Err(Stop::Failed(reason)),
+            Ok(Reply::History(reply)) => Ok(reply),
+            Ok(_) => Err(unexpected()),
+            Err(error) => Err(Stop::Failed(error.to_string())),
+        }
+    }
+}
+
+fn unexpected() -> Stop {
+    Stop::Failed("unexpected response from the destination queue's node".to_owned())
+}

@@ -1,0 +1,168 @@
+//! Lists, replays and erases the histories of queues, and restores deleted queues.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+pub use warren_proto::catalogue::{DeletedQueue, Deletion};
+pub use warren_proto::operate::history::{
+    HistoryEntry, HistoryErased, HistoryFilter, HistoryListing, HistorySummary, RemovalCount,
+};
+use warren_types::history::HistoryLimits;
+use warren_types::{Position, QueueId, UnixMillis};
+
+use super::{AdminError, BindingInfo};
+use crate::access::Principal;
+
+/// A request for a page of entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryQuery {
+    /// The entries.
+    pub filter: HistoryFilter,
+    /// The number of the first entry to examine.
+    pub from: u64,
+    /// Maximum number of entries in the response.
+    pub count: u32,
+    /// Maximum number of bytes of each body in the response.
+    pub body_max: u64,
+}
+
+/// The consecutive intervals in which a summary counts removals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Intervals {
+    /// The start of the first one.
+    pub since: UnixMillis,
+    /// The length of each.
+    pub interval_ms: u64,
+    /// Their number.
+    pub count: u32,
+}
+
+/// Where a replay continues. Its text is opaque to clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplayCursor {
+    /// The queue. A name has several if it was deleted and declared again.
+    pub source: QueueId,
+    /// The next message; `None` for the first one.
+    pub position: Option<Position>,
+}
+
+impl fmt::Display for ReplayCursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.source.0, self.position.map_or(0, |position| position.0))
+    }
+}
+
+impl FromStr for ReplayCursor {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parse = || {
+            let (source, position) = text.split_once('-')?;
+            let position = Some(Position(position.parse().ok()?)).filter(|position| position.0 > 0);
+            Some(Self { source: QueueId(source.parse().ok()?), position })
+        };
+        parse().ok_or("expected the value of `next` from the previous response")
+    }
+}
+
+/// A request to append the messages of entries to a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplayRequest {
+    /// The entries. Without `until`, the replay covers those that exist now.
+    pub filter: HistoryFilter,
+    /// The destination, in the same virtual host; `None` for the queue itself.
+    pub to: Option<String>,
+    /// Where to continue; `None` starts the replay.
+    pub from: Option<ReplayCursor>,
+    /// Whether to only count the messages.
+    pub dry_run: bool,
+}
+
+/// The result of one request of a replay. The caller repeats the request, with `next` and `until`, until `next` is
+/// `None`. Repeating a request that has failed duplicates nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplayProgress {
+    /// Messages that this request has appended.
+    pub replayed: u64,
+    /// Messages that the destination had received from an earlier replay. A search leaves most of them uncounted.
+    pub skipped: u64,
+    /// Entries that have not been examined yet, or did not fit.
+    pub left: u64,
+    /// Whether the replay has ended because the destination is at its length limit.
+    pub is_full: bool,
+    /// Where to continue; `None` when the replay has ended.
+    pub next: Option<ReplayCursor>,
+    /// The latest time of removal that the replay covers.
+    pub until: UnixMillis,
+}
+
+/// The result of one request to restore a queue. The caller repeats the request, with the id, until the replay has ended.
+#[derive(Clone, Debug)]
+pub struct Undeleted {
+    /// The id of the deleted queue.
+    pub deleted: QueueId,
+    /// Whether this request has declared the queue. Otherwise it existed already.
+    pub created: bool,
+    /// The number of bindings that this request has added.
+    pub bindings: u64,
+    /// The bindings that cannot be restored, because their exchange no longer exists or refuses them.
+    pub lost_bindings: Vec<BindingInfo>,
+    /// The return of the messages.
+    pub messages: ReplayProgress,
+}
+
+/// The operator interface for queue history. The caller must have checked the user's read permission on the queue.
+///
+/// A name stands for the queue that has it now and for the deleted ones that had it. Every method fails with
+/// [`AdminError::NotFound`] if there is none. A queue without a history has no entries.
+#[async_trait]
+pub trait History: Send + Sync {
+    /// Returns the limits of the newest queue with this name, or `None` if it keeps no history.
+    fn history_limits(&self, vhost: &str, queue: &str) -> Result<Option<HistoryLimits>, AdminError>;
+    /// Lists entries in the order of their removal. A page may be empty although `next` is set.
+    async fn list_history(
+        &self,
+        vhost: &str,
+        queue: &str,
+        query: HistoryQuery,
+    ) -> Result<HistoryListing, AdminError>;
+    /// Returns the history's size, and counts its entries by time and reason.
+    async fn summarize_history(
+        &self,
+        vhost: &str,
+        queue: &str,
+        intervals: Intervals,
+    ) -> Result<HistorySummary, AdminError>;
+    /// Permanently removes entries from number `from`, or only counts them. The user needs configure permission on the
+    /// queue; `None` is a local operator. The caller repeats the request with `next`.
+    async fn erase_history(
+        &self,
+        user: Option<&Principal>,
+        vhost: &str,
+        queue: &str,
+        filter: HistoryFilter,
+        from: u64,
+        dry_run: bool,
+    ) -> Result<HistoryErased, AdminError>;
+    /// Replays entries. The user needs write permission on the default exchange.
+    async fn replay_history(
+        &self,
+        user: Option<&Principal>,
+        vhost: &str,
+        queue: &str,
+        request: ReplayRequest,
+    ) -> Result<ReplayProgress, AdminError>;
+    /// Returns the deleted queues that can be restored, most recent deletion first.
+    fn deleted_queues(&self, vhost: Option<&str>) -> Vec<Arc<DeletedQueue>>;
+    /// Restores the deleted queue with this `id`, or the last one with this name. The user needs the permissions to
+    /// declare it, to bind it and to replay to it.
+    async fn undelete_queue(
+        &self,
+        user: Option<&Principal>,
+        vhost: &str,
+        queue: &str,
+        id: Option<QueueId>,
+    ) -> Result<Undeleted, AdminError>;
+}

@@ -1,0 +1,323 @@
+//! Implements [`History`] by querying the nodes that serve a name's current and deleted queues.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use warren_catalogue::{Access, Resource, is_stream, no_queue};
+use warren_proto::operate::history::{
+    EraseHistory, HistoryReply, HistoryRequest, ListHistory, ReplayHistory, SummarizeHistory,
+};
+use warren_proto::operate::{OperatorRequest, Reply};
+use warren_types::history::HistoryLimits;
+use warren_types::{AmqpError, Feature, QueueHost, QueueId, QueueSpec, ReplyCode};
+
+use super::Operator;
+use super::admin::{
+    AdminError, DeletedQueue, History, HistoryErased, HistoryFilter, HistoryListing, HistoryQuery,
+    HistorySummary, Intervals, RemovalCount, ReplayCursor, ReplayProgress, ReplayRequest, Undeleted,
+};
+use super::clients::check_not_locked;
+use super::messages::unexpected;
+use crate::access::{Principal, resource_check};
+use crate::clock;
+use crate::queues::internal::check_not_internal;
+
+/// Maximum number of a name's queues that are asked at a time.
+const CONCURRENT_REQUESTS: usize = 8;
+/// How often a request is sent before its failure is reported, and the pause in between. Every request about a history
+/// is safe to repeat, so a failover need not interrupt the caller.
+const ATTEMPTS: u32 = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+#[async_trait]
+impl History for Operator {
+    fn history_limits(&self, vhost: &str, queue: &str) -> Result<Option<HistoryLimits>, AdminError> {
+        let newest = self.queues_named(vhost, queue)?.pop();
+        Ok(newest.and_then(|spec| self.broker.catalogue().read().history_limits(spec.id)))
+    }
+
+    async fn list_history(
+        &self,
+        vhost: &str,
+        queue: &str,
+        query: HistoryQuery,
+    ) -> Result<HistoryListing, AdminError> {
+        let HistoryQuery { filter, from, count, body_max } = query;
+        let request = |queue| {
+            HistoryRequest::List(ListHistory { queue, filter: filter.clone(), from, count, body_max })
+        };
+        let mut all = HistoryListing::default();
+        for source in self.sources(vhost, queue)? {
+            let HistoryReply::Listed(listing) = self.ask_about_history(&source, request(source.id)).await?
+            else {
+                return Err(wrong_reply());
+            };
+            all = merge_listings(all, listing, count as usize);
+        }
+        Ok(all)
+    }
+
+    async fn summarize_history(
+        &self,
+        vhost: &str,
+        queue: &str,
+        intervals: Intervals,
+    ) -> Result<HistorySummary, AdminError> {
+        let Intervals { since, interval_ms, count: intervals } = intervals;
+        let request =
+            |queue| HistoryRequest::Summarize(SummarizeHistory { queue, since, interval_ms, intervals });
+        let (mut all, mut removals) = (HistorySummary::default(), BTreeMap::new());
+        for reply in self.ask_all(self.sources(vhost, queue)?, request).await? {
+            let HistoryReply::Summary(summary) = reply else { return Err(wrong_reply()) };
+            (all.messages, all.bytes) = (all.messages + summary.messages, all.bytes + summary.bytes);
+            all.oldest = all.oldest.into_iter().chain(summary.oldest).min();
+            all.last_purge = all.last_purge.max(summary.last_purge);
+            for RemovalCount { time, reason, messages } in summary.removals {
+                *removals.entry((time, reason)).or_default() += messages;
+            }
+        }
+        let count = |((time, reason), messages)| RemovalCount { time, reason, messages };
+        Ok(HistorySummary { removals: removals.into_iter().map(count).collect(), ..all })
+    }
+
+    async fn erase_history(
+        &self,
+        user: Option<&Principal>,
+        vhost: &str,
+        queue: &str,
+        filter: HistoryFilter,
+        from: u64,
+        dry_run: bool,
+    ) -> Result<HistoryErased, AdminError> {
+        self.require(user, vhost, Access::Configure, Resource::Queue(queue)).await?;
+        self.broker.check_admitting()?;
+        let request =
+            |queue| HistoryRequest::Erase(EraseHistory { queue, filter: filter.clone(), from, dry_run });
+        let mut all = HistoryErased::default();
+        for source in self.sources(vhost, queue)? {
+            let HistoryReply::Erased(erased) = self.ask_about_history(&source, request(source.id)).await?
+            else {
+                return Err(wrong_reply());
+            };
+            (all.erased, all.searched) = (all.erased + erased.erased, all.searched + erased.searched);
+            // The numbers of a name's queues can overlap, so an erasure continues from the lowest. A dry run would then
+            // count the later queues' entries again.
+            all.next = all.next.into_iter().chain(erased.next).min();
+            if dry_run && all.next.is_some() {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    async fn replay_history(
+        &self,
+        user: Option<&Principal>,
+        vhost: &str,
+        queue: &str,
+        request: ReplayRequest,
+    ) -> Result<ReplayProgress, AdminError> {
+        self.require(user, vhost, Access::Write, Resource::Exchange("")).await?;
+        let sources = self.sources(vhost, queue)?;
+        let destination = match &request.to {
+            Some(name) => self.find(vhost, name).map_err(|_| no_queue(vhost, name))?,
+            None => self.find(vhost, queue).map_err(|_| {
+                refused(format!("queue '{queue}' in vhost '{vhost}' has been deleted; undelete it, or replay to another queue"))
+            })?,
+        };
+        self.replay_to(&destination, sources, request).await
+    }
+
+    fn deleted_queues(&self, vhost: Option<&str>) -> Vec<Arc<DeletedQueue>> {
+        let (catalogue, now) = (self.broker.catalogue().read(), clock::now());
+        let is_wanted = |deleted: &&Arc<DeletedQueue>| {
+            deleted.deletion.expires_at > now && vhost.is_none_or(|vhost| *deleted.spec.vhost == *vhost)
+        };
+        let mut found: Vec<_> = catalogue.deleted_queues().filter(is_wanted).cloned().collect();
+        found.sort_by_key(|deleted| Reverse((deleted.deletion.time, deleted.spec.id)));
+        found
+    }
+
+    async fn undelete_queue(
+        &self,
+        user: Option<&Principal>,
+        vhost: &str,
+        queue: &str,
+        id: Option<QueueId>,
+    ) -> Result<Undeleted, AdminError> {
+        let is_meant = |deleted: &Arc<DeletedQueue>| {
+            *deleted.spec.name == *queue && id.is_none_or(|id| deleted.spec.id == id)
+        };
+        let deleted = self
+            .deleted_queues(Some(vhost))
+            .into_iter()
+            .filter(is_meant)
+            .max_by_key(|deleted| deleted.spec.id);
+        self.undelete(user, &*deleted.ok_or(AdminError::NotFound)?).await
+    }
+}
+
+impl Operator {
+    /// Runs one request of a replay from `sources`, oldest first.
+    pub(super) async fn replay_to(
+        &self,
+        destination: &QueueSpec,
+        sources: Vec<Arc<QueueSpec>>,
+        request: ReplayRequest,
+    ) -> Result<ReplayProgress, AdminError> {
+        let ReplayRequest { filter, from, dry_run, to: _ } = request;
+        self.check_replayable(destination, dry_run)?;
+        // A replayed message that is removed again must not join the same replay.
+        let until = filter.until.unwrap_or_else(clock::now);
+        let (filter, mut all) = (
+            HistoryFilter { until: Some(until), ..filter },
+            ReplayProgress { until, ..ReplayProgress::default() },
+        );
+        for source in sources.iter().filter(|source| from.is_none_or(|from| source.id >= from.source)) {
+            if all.replayed > 0 {
+                return Ok(ReplayProgress {
+                    next: Some(ReplayCursor { source: source.id, position: None }),
+                    ..all
+                });
+            }
+            let from = from.filter(|from| from.source == source.id).and_then(|from| from.position);
+            let replay =
+                ReplayHistory { queue: source.id, filter: filter.clone(), from, to: destination.id, dry_run };
+            let HistoryReply::Replayed(done) =
+                self.ask_about_history(source, HistoryRequest::Replay(replay)).await?
+            else {
+                return Err(wrong_reply());
+            };
+            let next = done.next.map(|position| ReplayCursor { source: source.id, position: Some(position) });
+            let skipped = all.skipped + done.skipped;
+            all = ReplayProgress {
+                replayed: done.replayed,
+                skipped,
+                left: done.left,
+                is_full: done.is_full,
+                next,
+                until,
+            };
+            if all.is_full || next.is_some() {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Checks a permission. A local operator, for whom `user` is `None`, has all.
+    pub(super) async fn require(
+        &self,
+        user: Option<&Principal>,
+        vhost: &str,
+        access: Access,
+        resource: Resource<'_>,
+    ) -> Result<(), AdminError> {
+        let Some(user) = user else { return Ok(()) };
+        Ok(self.broker.authenticator.authorize(user, &resource_check(vhost, access, resource)).await?)
+    }
+
+    fn check_replayable(&self, destination: &QueueSpec, dry_run: bool) -> Result<(), AdminError> {
+        let QueueSpec { vhost, name, .. } = destination;
+        check_not_locked(destination)?;
+        check_not_internal(vhost, name)?;
+        self.broker.check_admitting()?;
+        if is_stream(&destination.arguments) {
+            return Err(refused(format!(
+                "queue '{name}' in vhost '{vhost}' is a stream; messages can be replayed only to a queue"
+            )));
+        }
+        let blocked = self.broker.alarms.blocked();
+        let alarm = blocked.and_then(|blocked| {
+            blocked.all_publishers.as_ref().or(blocked.hosts.get(&destination.host)).cloned()
+        });
+        match alarm.or_else(|| self.broker.quotas.get(vhost)?.blocking_reason()).filter(|_| !dry_run) {
+            Some(reason) => {
+                Err(AdminError::Unavailable(format!("cannot replay while publishers are blocked: {reason}")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the current and the deleted queues with a name, oldest first.
+    fn queues_named(&self, vhost: &str, name: &str) -> Result<Vec<Arc<QueueSpec>>, AdminError> {
+        check_not_internal(vhost, name)?;
+        let catalogue = self.broker.catalogue().read();
+        let deleted = catalogue.deleted_queues().map(|deleted| &deleted.spec);
+        let deleted = deleted.filter(|spec| *spec.name == *name && *spec.vhost == *vhost);
+        let found: Vec<_> = deleted.chain(catalogue.queue(vhost, name)).cloned().collect();
+        if found.is_empty() { Err(AdminError::NotFound) } else { Ok(found) }
+    }
+
+    /// Like [`Self::queues_named`], for the queues that keep a history.
+    fn sources(&self, vhost: &str, name: &str) -> Result<Vec<Arc<QueueSpec>>, AdminError> {
+        if !self.broker.is_read_only() {
+            self.broker.check_admitting()?;
+        }
+        let mut sources = self.queues_named(vhost, name)?;
+        let catalogue = self.broker.catalogue().read();
+        sources.retain(|spec| {
+            matches!(spec.host, QueueHost::Shard(_))
+                && catalogue.supports(Feature::History)
+                && catalogue.history_limits(spec.id).is_some()
+        });
+        Ok(sources)
+    }
+
+    async fn ask_all(
+        &self,
+        sources: Vec<Arc<QueueSpec>>,
+        request: impl Fn(QueueId) -> HistoryRequest,
+    ) -> Result<Vec<HistoryReply>, AdminError> {
+        let requests: Vec<_> =
+            sources.iter().map(|source| self.ask_about_history(source, request(source.id))).collect();
+        stream::iter(requests).buffered(CONCURRENT_REQUESTS).try_collect().await
+    }
+
+    async fn ask_about_history(
+        &self,
+        source: &QueueSpec,
+        request: HistoryRequest,
+    ) -> Result<HistoryReply, AdminError> {
+        let mut attempts = 1;
+        loop {
+            let reason =
+                match self.broker.ask_server(source, OperatorRequest::History(request.clone())).await {
+                    Ok(Reply::History(HistoryReply::Failed(reason)))
+                    | Err(AdminError::Unavailable(reason)) => reason,
+                    Ok(Reply::History(reply)) => return Ok(reply),
+                    Ok(other) => return Err(unexpected(&other)),
+                    Err(error) => return Err(error),
+                };
+            if attempts == ATTEMPTS {
+                return Err(AdminError::Unavailable(reason));
+            }
+            attempts += 1;
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Merges the pages of two queues into one of at most `count` entries, except that it never separates equal numbers.
+fn merge_listings(mut all: HistoryListing, other: HistoryListing, count: usize) -> HistoryListing {
+    all.entries.extend(other.entries);
+    all.entries.sort_by_key(|entry| entry.number);
+    let last = all.entries.get(count.saturating_sub(1)).map(|entry| entry.number);
+    let surplus =
+        all.entries.iter().map(|entry| entry.number).find(|number| last.is_some_and(|last| *number > last));
+    let next = [all.next, other.next, surplus].into_iter().flatten().min();
+    all.entries.retain(|entry| next.is_none_or(|next| entry.number < next));
+    HistoryListing { entries: all.entries, next, searched: all.searched + other.searched }
+}
+
+fn refused(text: String) -> AdminError {
+    AmqpError::new(ReplyCode::PreconditionFailed, text).into()
+}
+
+fn wrong_reply() -> AdminError {
+    AdminError::Unavailable("unexpected response from the queue's node".to_owned())
+}

@@ -1,0 +1,62 @@
+//! Connects the state machine's histories to the replica and to operators' requests.
+
+use warren_queue::{Input, TrimRequest, plan_trim};
+use warren_types::QueueId;
+use warren_types::history::Pressure;
+
+use super::{Backend, Directory, HostTask};
+use crate::queues::inspection::{HistoryCommand, Uncommitted};
+
+impl HostTask {
+    pub(super) fn on_history_command(&mut self, command: HistoryCommand) {
+        match command {
+            HistoryCommand::Erase { queue, positions, answer } => {
+                // The notice of a deletion may be behind a request that has followed the deletion.
+                if self.catalogue.read().deleted_queue(queue).is_some() {
+                    self.step(Input::QueueDeleted(queue));
+                }
+                let ticket = self.removals.ticket(answer);
+                self.machine.erase_history(queue, &positions, ticket);
+            }
+            HistoryCommand::Receipts { queue, source, answer } => {
+                let (ticket, committed) = self.commit_ticket();
+                let result = self.machine.replayed(queue, source, ticket);
+                if result.is_err() {
+                    self.removals.done(ticket);
+                }
+                let _gone = answer.send(Uncommitted { result, committed });
+            }
+            HistoryCommand::Append { batch, answer } => {
+                let (ticket, committed) = self.commit_ticket();
+                let catalogue = self.catalogue.read();
+                let result = self.machine.append_replayed(
+                    self.clock.now(),
+                    &Directory(&catalogue, self.host),
+                    batch,
+                    ticket,
+                );
+                if result.is_err() {
+                    self.removals.done(ticket);
+                }
+                let _gone = answer.send(Uncommitted { result, committed });
+            }
+            HistoryCommand::Shrink { queues, keep_bytes, pressure } => {
+                self.machine.shrink_histories(self.clock.now(), queues, keep_bytes, pressure);
+            }
+        }
+    }
+
+    pub(super) fn plan_trim(&self, request: TrimRequest) -> Input {
+        let trim = match &self.backend {
+            Backend::Raft { replica, .. } => replica.with_histories(|store| plan_trim(store, request)),
+            Backend::Memory(store) => plan_trim(store, request),
+        };
+        Input::TrimPlanned { queue: request.queue, trim: Box::new(trim) }
+    }
+
+    pub(super) fn report_dropped_history(&self, queue: QueueId, messages: u64, pressure: Pressure) {
+        if let Some(spec) = self.catalogue.read().current_or_deleted_queue(queue) {
+            self.losses.dropped_history(spec, messages, pressure);
+        }
+    }
+}

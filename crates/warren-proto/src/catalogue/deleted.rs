@@ -1,0 +1,71 @@
+//! What the catalogue keeps of a deleted queue that had a history, so that an operator can restore it.
+
+use std::sync::Arc;
+
+use warren_types::{QueueId, QueueSpec, UnixMillis};
+
+use super::BindingRecord;
+use super::wire::Arguments;
+use crate::DecodeError;
+use crate::convert::{Codec, Context, Required, Wire};
+use crate::generated::catalogue as pb;
+
+/// Who deleted a queue, and when.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Deletion {
+    /// The user; empty if the broker deleted an unused queue.
+    pub user: String,
+    /// The time of the deletion.
+    pub time: UnixMillis,
+    /// The time until which the queue can be restored.
+    pub expires_at: UnixMillis,
+}
+
+/// A deleted queue whose history still exists.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeletedQueue {
+    /// The queue's declaration.
+    pub spec: Arc<QueueSpec>,
+    /// The bindings that it had.
+    pub bindings: Vec<BindingRecord>,
+    /// Who deleted it, and when.
+    pub deletion: Deletion,
+}
+
+wire_structs! { Deletion <=> pb::Deletion { user, time as time_ms, expires_at as expires_at_ms } }
+
+impl Wire<pb::DeletedQueue> for Arc<DeletedQueue> {
+    fn to_wire(&self) -> pb::DeletedQueue {
+        let DeletedQueue { spec, bindings, deletion } = &**self;
+        let queue = pb::Queue {
+            id: spec.id.0,
+            name: spec.name.to_wire(),
+            host: Some(spec.host.to_wire()),
+            durable: spec.durable,
+            exclusive: spec.exclusive.to_wire(),
+            auto_delete: spec.auto_delete,
+            arguments: Arguments::to_wire(&spec.arguments),
+        };
+        let (vhost, bindings) = (spec.vhost.to_wire(), bindings.to_wire());
+        pb::DeletedQueue { vhost, queue: Some(queue), bindings, deletion: Some(deletion.to_wire()) }
+    }
+
+    fn from_wire(wire: pb::DeletedQueue, at: Context) -> Result<Self, DecodeError> {
+        let queue = wire.queue.ok_or(at.field("queue").invalid())?;
+        let spec = QueueSpec {
+            id: QueueId(queue.id),
+            vhost: wire.vhost.into(),
+            name: queue.name.into(),
+            host: Required::from_wire(queue.host, at.field("host"))?,
+            durable: queue.durable,
+            exclusive: Wire::from_wire(queue.exclusive, at)?,
+            auto_delete: queue.auto_delete,
+            arguments: Arc::new(Arguments::from_wire(queue.arguments, at.field("arguments"))?),
+        };
+        Ok(Self::new(DeletedQueue {
+            spec: Arc::new(spec),
+            bindings: Wire::from_wire(wire.bindings, at)?,
+            deletion: Required::from_wire(wire.deletion, at.field("deletion"))?,
+        }))
+    }
+}

@@ -1,0 +1,89 @@
+//! The stored form of queue history.
+//!
+//! A message that leaves a queue with a history is *archived*: it keeps its position and its body in the store, but
+//! the queue no longer sees it. The queue's [`HistoryIndex`] records when and why. This module decides nothing; the
+//! leader chooses what to archive and what to erase.
+
+mod index;
+mod op;
+mod page;
+#[cfg(test)]
+mod tests;
+
+use warren_types::{Position, PositionRange, QueueId};
+
+pub use self::index::HistoryIndex;
+pub use self::op::{Archive, HistoryOp, ReplayReceipt};
+pub use self::page::{Page, Span};
+
+/// The number of bits in the id of a queue. Those above it select one of the queue's lanes.
+const ID_BITS: u32 = 48;
+
+/// Returns the queue that a lane belongs to.
+#[must_use]
+pub fn queue_of(lane: QueueId) -> QueueId {
+    QueueId(lane.0 & ((1 << ID_BITS) - 1))
+}
+
+/// The size of a history, or of its part in one lane.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HistoryUsage {
+    /// The number of archived messages.
+    pub messages: u64,
+    /// Their total body size.
+    pub bytes: u64,
+    /// The approximate memory that a replica needs for them, in bytes.
+    pub memory: u64,
+}
+
+impl HistoryUsage {
+    /// The assumed size of a message's properties, names and framing.
+    const OVERHEAD_BYTES: u64 = 128;
+
+    /// Returns the sum of two sizes.
+    #[must_use]
+    pub fn saturating_add(self, other: Self) -> Self {
+        Self {
+            messages: self.messages.saturating_add(other.messages),
+            bytes: self.bytes.saturating_add(other.bytes),
+            memory: self.memory.saturating_add(other.memory),
+        }
+    }
+
+    /// Returns the fraction `part / whole` of this size, rounded down.
+    #[must_use]
+    pub fn scaled(self, part: u64, whole: u64) -> Self {
+        let scale = |value: u64| {
+            u64::try_from(u128::from(value) * u128::from(part) / u128::from(whole.max(1))).unwrap_or(value)
+        };
+        Self { messages: scale(self.messages), bytes: scale(self.bytes), memory: scale(self.memory) }
+    }
+
+    /// Estimates the disk space that the messages take on one replica.
+    #[must_use]
+    pub fn disk_bytes(self) -> u64 {
+        self.bytes.saturating_add(self.messages.saturating_mul(Self::OVERHEAD_BYTES))
+    }
+}
+
+/// What a store knows about its histories without reading from disk.
+pub trait HistoryStore {
+    /// Returns a queue's index, unless the queue has no history.
+    fn index(&self, queue: QueueId) -> Option<&HistoryIndex>;
+
+    /// Returns the size of a lane's archived messages.
+    fn lane_usage(&self, lane: QueueId) -> HistoryUsage;
+
+    /// Returns the archived positions in a range, in ascending order.
+    fn archived(&self, lane: QueueId, range: PositionRange) -> Vec<PositionRange>;
+
+    /// Estimates the body size of a stored message. Also returns the last position that has the same estimate.
+    fn body_size(&self, lane: QueueId, position: Position) -> (u64, Position);
+
+    /// Returns the size of a queue's history.
+    fn usage(&self, queue: QueueId) -> HistoryUsage {
+        let Some(index) = self.index(queue) else { return HistoryUsage::default() };
+        let pages = HistoryUsage { memory: index.memory(), ..HistoryUsage::default() };
+        index.lanes().map(|lane| self.lane_usage(lane)).fold(pages, HistoryUsage::saturating_add)
+    }
+}

@@ -1,0 +1,99 @@
+use std::sync::Arc;
+
+use warren_types::history::{Actor, Cause, RemovalReason};
+use warren_types::{Position, PositionRange, QueueId, UnixMillis};
+
+use super::{Archive, HistoryIndex, HistoryOp, Page, ReplayReceipt, Span};
+use crate::shard::{Op, Record};
+
+const LANE: QueueId = QueueId(7);
+const OTHER_LANE: QueueId = QueueId(7 | 1 << 48);
+
+fn range(first: u64, last: u64) -> PositionRange {
+    PositionRange { first: Position(first), last: Position(last) }
+}
+
+fn acked_by(consumer: u64) -> Cause {
+    let actor = Actor { user: "billing".into(), consumer: format!("amq.ctag-{consumer:022}").into() };
+    Cause { deliveries: 1, actor, ..Cause::new(RemovalReason::Acked) }
+}
+
+fn spans(index: &HistoryIndex) -> Vec<Span<'_>> {
+    index.pages().flat_map(|page| page.spans()).collect()
+}
+
+#[test]
+fn spans_keep_their_values_and_get_ascending_numbers_although_the_clock_steps_back() {
+    let dead = Cause { dead_letter_exchange: Some("".into()), ..Cause::new(RemovalReason::Expired) };
+    let pushed: Vec<_> = (0..5000_u64)
+        .map(|n| {
+            let (lane, cause) = if n % 7 == 0 { (OTHER_LANE, dead.clone()) } else { (LANE, acked_by(n % 3)) };
+            (UnixMillis(9000 + n % 100), lane, cause, range(n * 37 % 1000 + 1, n * 37 % 1000 + 1 + n % 4))
+        })
+        .collect();
+    let mut index = HistoryIndex::default();
+    for (time, lane, cause, range) in &pushed {
+        index.push(*time, *lane, cause, *range);
+    }
+    assert!(index.pages().count() > 2);
+    let found = spans(&index);
+    assert_eq!(Vec::from_iter(found.iter().map(|s| (s.time, s.lane, s.cause.clone(), s.range))), pushed);
+    assert!(found.windows(2).all(|pair| pair[0].number + pair[0].range.count() <= pair[1].number));
+    for page in index.pages() {
+        assert_eq!(Page::decode(&page.encode()).as_ref(), Ok(&**page));
+    }
+}
+
+#[test]
+fn a_message_of_competing_consumers_takes_under_ten_bytes() {
+    for consumers in [2, 100, 1000] {
+        let causes: Vec<Cause> = (0..consumers).map(acked_by).collect();
+        let mut index = HistoryIndex::default();
+        for (position, cause) in (1..=200_000).zip(causes.iter().cycle()) {
+            index.push(UnixMillis(1_800_000_000_000 + position / 10), LANE, cause, range(position, position));
+        }
+        assert!(index.memory() < 10 * 200_000, "{consumers} consumers: {} bytes", index.memory());
+    }
+}
+
+#[test]
+fn a_dropped_lane_loses_its_spans_and_the_others_keep_their_numbers() {
+    let mut index = HistoryIndex::default();
+    index.push(UnixMillis(5), OTHER_LANE, &acked_by(1), range(1, 3));
+    index.push(UnixMillis(5), LANE, &acked_by(1), range(1, 1));
+    let number = spans(&index)[1].number;
+    assert_eq!(index.drop_lane(OTHER_LANE), [0]);
+    index.push(UnixMillis(5), OTHER_LANE, &acked_by(1), range(1, 1));
+    let found = Vec::from_iter(spans(&index).iter().map(|span| (span.lane, span.number)));
+    assert_eq!(found, [(LANE, number), (OTHER_LANE, number + 1)]);
+    let page = index.pages().next().unwrap();
+    assert_eq!(Page::decode(&page.encode()).as_ref(), Ok(&**page));
+}
+
+#[test]
+fn history_operations_round_trip_in_a_record_that_older_releases_refuse() {
+    let mut index = HistoryIndex::default();
+    index.push(UnixMillis(5), LANE, &acked_by(1), range(1, 3));
+    let causes = RemovalReason::ALL.map(Cause::new).into_iter().chain([acked_by(2)]).collect();
+    let ops = [
+        HistoryOp::Archive(Archive { lane: LANE, causes, spans: vec![(10, range(4, 4)), (0, range(1, 3))] }),
+        HistoryOp::Erase { lane: LANE, ranges: vec![range(1, 2)] },
+        HistoryOp::ImportPage { queue: LANE, page: Arc::clone(index.pages().next().unwrap()) },
+        HistoryOp::ImportArchived { lane: OTHER_LANE, ranges: vec![range(1, 2), range(9, 9)] },
+    ];
+    for op in ops {
+        let record = Record { time: UnixMillis(1), ops: vec![Op::History(op)] };
+        let encoded = record.encode();
+        assert_eq!(encoded[..2], [8, 10], "the version");
+        assert_eq!(Record::decode(encoded), Ok(record));
+    }
+    let receipt = ReplayReceipt { source: LANE, expires_at: UnixMillis(9), ranges: vec![range(1, 5)] };
+    assert_eq!(ReplayReceipt::decode(&receipt.encode()), Ok(receipt));
+}
+
+#[test]
+fn a_span_without_a_cause_is_refused() {
+    let archive = Archive { lane: LANE, causes: vec![acked_by(1)], spans: vec![(1, range(1, 1))] };
+    let record = Record { time: UnixMillis(1), ops: vec![Op::History(HistoryOp::Archive(archive))] };
+    assert!(Record::decode(record.encode()).is_err());
+}

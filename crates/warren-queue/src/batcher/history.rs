@@ -1,0 +1,79 @@
+//! The pending operations on histories.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use warren_proto::history::{Archive, HistoryOp};
+use warren_proto::shard::{EnqueuedMessage, Op};
+use warren_types::history::Cause;
+use warren_types::{PositionRange, QueueId};
+
+use crate::lane::{LaneId, stored_range};
+
+/// The messages that leave their queues in one record, by lane.
+#[derive(Debug, Default)]
+pub(crate) struct Archives(BTreeMap<QueueId, PendingArchive>);
+
+#[derive(Debug, Default)]
+struct PendingArchive {
+    archive: Archive,
+    /// The indexes of the archive's causes.
+    known: BTreeMap<Cause, u32>,
+}
+
+impl Archives {
+    /// Adds ranges of a queue's positions. A range never spans lanes.
+    pub(crate) fn add(&mut self, queue: QueueId, described: Vec<(Cause, PositionRange)>) {
+        for (cause, range) in described {
+            let PendingArchive { archive, known } =
+                self.0.entry(LaneId::at(range.first).of(queue)).or_default();
+            let index = *known.entry(cause).or_insert_with_key(|cause| {
+                archive.causes.push(cause.clone());
+                u32::try_from(archive.causes.len() - 1).unwrap_or(u32::MAX)
+            });
+            let range = stored_range(range);
+            match archive.spans.last_mut() {
+                Some((same, last)) if *same == index && last.last.next() == range.first => {
+                    last.last = range.last
+                }
+                Some(_) | None => archive.spans.push((index, range)),
+            }
+        }
+    }
+
+    pub(super) fn has_queue(&self, queue: QueueId) -> bool {
+        self.0.keys().any(|lane| LaneId::split(*lane).0 == queue)
+    }
+
+    /// Takes the operations. They must precede the settlements and purges of the same messages.
+    pub(crate) fn take(&mut self) -> impl Iterator<Item = Op> + use<> {
+        let op = |(lane, pending): (QueueId, PendingArchive)| {
+            Op::History(HistoryOp::Archive(Archive { lane, ..pending.archive }))
+        };
+        std::mem::take(&mut self.0).into_iter().map(op)
+    }
+}
+
+/// A batch of replayed messages and their receipt, which must share a record.
+#[derive(Debug)]
+pub(super) struct PendingReplay {
+    pub(super) messages: Vec<EnqueuedMessage>,
+    pub(super) ticket: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct PendingHistory {
+    pub(super) archives: Archives,
+    pub(super) erasures: Vec<Op>,
+    pub(super) replays: VecDeque<PendingReplay>,
+}
+
+impl PendingHistory {
+    pub(super) fn is_empty(&self) -> bool {
+        self.archives.0.is_empty() && !self.is_urgent()
+    }
+
+    /// An archive is as urgent as the settlement that it accompanies.
+    pub(super) fn is_urgent(&self) -> bool {
+        !(self.erasures.is_empty() && self.replays.is_empty())
+    }
+}

@@ -1,0 +1,10 @@
+//! Reads a queue's history from a store's index: which entries a request selects, and which are beyond the limits.
+//!
+//! `queue::removals` describes messages as they leave, `shard::history` records that and enforces the limits, and
+//! `shard::replay` brings messages back.
+
+mod trim;
+mod view;
+
+pub use trim::{Trim, TrimRequest, plan_trim};
+pub use view::{HistoryView, Selected, replay_order, stored_ranges};

@@ -1,0 +1,115 @@
+//! Chooses the oldest entries of a history that must go.
+
+use std::collections::BTreeMap;
+
+use warren_proto::history::{HistoryStore, HistoryUsage};
+use warren_types::history::Pressure;
+use warren_types::{Position, PositionRange, QueueId, UnixMillis};
+
+use crate::PositionSet;
+
+/// Maximum number of steps in one plan, each of which covers a span or a run. It bounds how long a replica is locked.
+const STEPS_MAX: usize = 1 << 15;
+/// A history may use this fraction of its `history-max-bytes` as memory, and at least [`MEMORY_FLOOR_BYTES`]. Only tiny
+/// messages that arrive one at a time reach that.
+const MEMORY_DIVISOR: u64 = 8;
+const MEMORY_FLOOR_BYTES: u64 = 16 << 20;
+
+/// What may stay in a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TrimRequest {
+    /// The queue.
+    pub queue: QueueId,
+    /// Entries that were removed at or before this time have expired.
+    pub expired_to: UnixMillis,
+    /// The queue's `history-max-bytes`.
+    pub max_bytes: u64,
+    /// A lower limit on the number and the size of the entries, and the reason for it.
+    pub cap: Option<(HistoryUsage, Pressure)>,
+}
+
+/// The entries to erase, and the state of the history before that.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Trim {
+    /// The positions to erase in each lane. If there are any, more may have to follow.
+    pub erase: Vec<(QueueId, Vec<PositionRange>)>,
+    /// How many of those entries are within the queue's limits, and why they must go.
+    pub early: Option<(u64, Pressure)>,
+    /// When the oldest entry that stays was removed from the queue.
+    pub oldest: Option<UnixMillis>,
+    /// The history's size.
+    pub usage: HistoryUsage,
+    /// The lanes that have entries.
+    pub lanes: Vec<QueueId>,
+}
+
+/// How much must still be erased.
+struct Excess {
+    /// Beyond `history-max-bytes`.
+    bytes: u64,
+    /// Beyond the cap.
+    capped_bytes: u64,
+    capped_messages: u64,
+}
+
+impl Excess {
+    /// Of `available` messages of one size, returns how many exceed the queue's limits, and how many go in all.
+    fn take(&mut self, available: u64, size: u64, has_expired: bool) -> (u64, u64) {
+        let covering = |bytes: u64| match (bytes, size) {
+            (0, _) => 0,
+            (_, 0) => available,
+            _ => bytes.div_ceil(size).min(available),
+        };
+        let due = if has_expired { available } else { covering(self.bytes) };
+        let all = due.max(covering(self.capped_bytes)).max(self.capped_messages.min(available));
+        self.bytes = self.bytes.saturating_sub(all * size);
+        self.capped_bytes = self.capped_bytes.saturating_sub(all * size);
+        self.capped_messages = self.capped_messages.saturating_sub(all);
+        (due, all)
+    }
+}
+
+/// Plans the next step towards a history's limits.
+#[must_use]
+pub fn plan_trim(store: &dyn HistoryStore, request: TrimRequest) -> Trim {
+    let Some(index) = store.index(request.queue) else { return Trim::default() };
+    let usage = store.usage(request.queue);
+    let cap = request.cap.or_else(|| memory_cap(usage, request.max_bytes));
+    let mut excess = Excess {
+        bytes: usage.bytes.saturating_sub(request.max_bytes),
+        capped_bytes: cap.map_or(0, |(cap, _)| usage.bytes.saturating_sub(cap.bytes)),
+        capped_messages: cap.map_or(0, |(cap, _)| usage.messages.saturating_sub(cap.messages)),
+    };
+    let (mut erase, mut early, mut oldest, mut steps) = (BTreeMap::<QueueId, PositionSet>::new(), 0, None, 0);
+    'spans: for span in index.pages().flat_map(|page| page.spans()) {
+        for PositionRange { mut first, last } in store.archived(span.lane, span.range) {
+            while first <= last {
+                let (size, end) = store.body_size(span.lane, first);
+                let available = PositionRange { first, last: end.clamp(first, last) }.count();
+                let (due, taken) = excess.take(available, size, span.time <= request.expired_to);
+                if taken > 0 {
+                    let range = PositionRange { first, last: Position(first.0 + taken - 1) };
+                    erase.entry(span.lane).or_default().insert_range(range);
+                }
+                (first, early, steps) = (Position(first.0 + taken), early + (taken - due), steps + 1);
+                if taken < available || steps >= STEPS_MAX {
+                    oldest = Some(span.time);
+                    break 'spans;
+                }
+            }
+        }
+    }
+    Trim {
+        erase: erase.into_iter().map(|(lane, positions)| (lane, positions.ranges().collect())).collect(),
+        early: cap.filter(|_| early > 0).map(|(_, pressure)| (early, pressure)),
+        oldest,
+        usage,
+        lanes: index.lanes().filter(|lane| store.lane_usage(*lane).messages > 0).collect(),
+    }
+}
+
+fn memory_cap(usage: HistoryUsage, max_bytes: u64) -> Option<(HistoryUsage, Pressure)> {
+    let limit = (max_bytes / MEMORY_DIVISOR).max(MEMORY_FLOOR_BYTES);
+    let messages = || usage.scaled(limit, usage.memory).messages;
+    (usage.memory > limit).then(|| (HistoryUsage { messages: messages(), ..usage }, Pressure::IndexSize))
+}

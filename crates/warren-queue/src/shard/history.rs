@@ -1,0 +1,257 @@
+//! Keeps the histories of a host's queues within their limits. A history outlasts its queue's full state, and the
+//! queue's deletion, so it is tracked here and not in the queue.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use warren_proto::history::{HistoryOp, HistoryUsage};
+use warren_types::history::{Cause, HistoryLimits, Pressure, RemovalReason};
+use warren_types::{QueueId, UnixMillis};
+
+use super::HostLeader;
+use crate::history::{Trim, TrimRequest, stored_ranges};
+use crate::lane::LaneId;
+use crate::queue::Queue;
+use crate::{Output, PositionSet, QueueDirectory};
+
+/// Maximum number of histories that one tick checks.
+const CHECKS_PER_TICK: usize = 1024;
+/// The time of a check that is due at once.
+const NOW: UnixMillis = UnixMillis(0);
+
+/// The state of one history.
+#[derive(Debug, Default)]
+struct Tracked {
+    /// When to check the limits next. `None` while a check or its erasure is in flight.
+    due: Option<UnixMillis>,
+    /// The size at the last check.
+    usage: HistoryUsage,
+    /// The lanes that had entries at the last check, or have got some since.
+    lanes: BTreeSet<LaneId>,
+    /// The queue's `history-ttl` at the last check.
+    ttl_ms: u64,
+    cap: Option<(HistoryUsage, Pressure)>,
+    /// The lanes of a deleted queue, which are dropped once the history is empty.
+    remains: Option<Vec<LaneId>>,
+    /// Whether the record that archives a deleted queue's messages is not applied yet.
+    is_closing: bool,
+}
+
+/// The histories that have entries, or are about to.
+#[derive(Debug, Default)]
+pub(super) struct Histories {
+    tracked: BTreeMap<QueueId, Tracked>,
+    checks: BTreeSet<(UnixMillis, QueueId)>,
+    /// The catalogue's settings revision that the scheduled checks are based on.
+    settings_revision: u64,
+}
+
+impl Histories {
+    /// Starts from the lanes that have archived messages.
+    pub(super) fn open(lanes: &[QueueId]) -> Self {
+        let mut histories = Self::default();
+        lanes.iter().for_each(|lane| histories.on_archived(*lane));
+        histories
+    }
+
+    /// Whether a lane has entries, which would be lost if it were dropped.
+    pub(super) fn uses_lane(&self, queue: QueueId, lane: LaneId) -> bool {
+        self.tracked.get(&queue).is_some_and(|tracked| tracked.lanes.contains(&lane))
+    }
+
+    pub(super) fn on_applied(&mut self, change: &HistoryOp) {
+        match change {
+            HistoryOp::Archive(archive) => {
+                self.on_archived(archive.lane);
+                let closes = archive.causes.iter().any(|cause| cause.reason == RemovalReason::QueueDeleted);
+                if let Some(tracked) = self.tracked.get_mut(&LaneId::split(archive.lane).0).filter(|_| closes)
+                {
+                    tracked.is_closing = false;
+                }
+            }
+            HistoryOp::Erase { lane, .. } => self.schedule(LaneId::split(*lane).0, Some(NOW)),
+            // Only a standby imports, and it hosts no queues.
+            HistoryOp::ImportPage { .. } | HistoryOp::ImportArchived { .. } => {}
+        }
+    }
+
+    fn on_archived(&mut self, lane: QueueId) {
+        let (id, lane) = LaneId::split(lane);
+        let mut is_new = false;
+        let tracked = self.tracked.entry(id).or_insert_with(|| {
+            is_new = true;
+            Tracked::default()
+        });
+        tracked.lanes.insert(lane);
+        if is_new || tracked.due.is_some() {
+            self.schedule(id, Some(NOW));
+        }
+    }
+
+    fn schedule(&mut self, id: QueueId, due: Option<UnixMillis>) {
+        let Some(tracked) = self.tracked.get_mut(&id).filter(|tracked| tracked.due != due) else { return };
+        if let Some(before) = std::mem::replace(&mut tracked.due, due) {
+            self.checks.remove(&(before, id));
+        }
+        self.checks.extend(due.map(|due| (due, id)));
+    }
+
+    /// Brings a scheduled check forward.
+    fn expedite(&mut self, id: QueueId, now: UnixMillis) {
+        if let Some(due) = self.tracked.get(&id).and_then(|tracked| tracked.due) {
+            self.schedule(id, Some(due.min(now)));
+        }
+    }
+}
+
+impl HostLeader {
+    /// Permanently removes entries of a queue's history, and emits [`Output::Removed`] with `ticket` once that is
+    /// committed. With no positions, it only waits for the removals that clients have requested so far.
+    pub fn erase_history(&mut self, id: QueueId, positions: &PositionSet, ticket: u64) {
+        for (lane, ranges) in
+            stored_ranges(id, positions).into_iter().filter(|(_, ranges)| !ranges.is_empty())
+        {
+            self.batcher.erase(lane, ranges);
+        }
+        self.batcher.urge();
+        self.batcher.defer_removal(ticket);
+    }
+
+    /// Returns the disk space that the histories of these queues took at their last check.
+    #[must_use]
+    pub fn history_bytes(&self, queues: &[QueueId]) -> u64 {
+        let tracked = queues.iter().filter_map(|id| self.histories.tracked.get(id));
+        tracked.map(|tracked| tracked.usage.disk_bytes()).fold(0, u64::saturating_add)
+    }
+
+    /// Drops the oldest entries of these queues, or of all, until their histories take at most `keep_bytes` together.
+    /// Each loses the same fraction.
+    pub fn shrink_histories(
+        &mut self,
+        now: UnixMillis,
+        queues: Option<Vec<QueueId>>,
+        keep_bytes: u64,
+        pressure: Pressure,
+    ) {
+        let queues = queues.unwrap_or_else(|| self.histories.tracked.keys().copied().collect());
+        let total = self.history_bytes(&queues);
+        if total <= keep_bytes {
+            return;
+        }
+        for id in queues {
+            if let Some(tracked) = self.histories.tracked.get_mut(&id) {
+                tracked.cap = Some((tracked.usage.scaled(keep_bytes, total), pressure));
+                self.histories.expedite(id, now);
+            }
+        }
+    }
+
+    /// Requests a trim of each history that has grown, or whose oldest entry has expired.
+    pub(super) fn check_histories(
+        &mut self,
+        now: UnixMillis,
+        directory: &dyn QueueDirectory,
+        outputs: &mut Vec<Output>,
+    ) {
+        // While the feature is suspended, the queues' settings lack the limits.
+        if self.histories.tracked.is_empty() || !directory.supports_takeover() {
+            return;
+        }
+        let revision = directory.settings_revision();
+        if std::mem::replace(&mut self.histories.settings_revision, revision) != revision {
+            Vec::from_iter(self.histories.tracked.keys().copied())
+                .into_iter()
+                .for_each(|id| self.histories.expedite(id, now));
+        }
+        let due = self.histories.checks.iter().take_while(|(due, _)| *due <= now).take(CHECKS_PER_TICK);
+        for id in Vec::from_iter(due.map(|(_, id)| *id)) {
+            let Some(tracked) = self.histories.tracked.get_mut(&id) else { continue };
+            if tracked.is_closing || id > directory.newest() {
+                self.histories.schedule(id, Some(now));
+                continue;
+            }
+            let (expired_to, max_bytes) = match directory.history(id) {
+                Some(HistoryLimits { ttl_ms, max_bytes }) => {
+                    tracked.ttl_ms = ttl_ms;
+                    (UnixMillis(now.0.saturating_sub(ttl_ms)), max_bytes)
+                }
+                None => (UnixMillis(u64::MAX), 0),
+            };
+            outputs.push(Output::TrimHistory(TrimRequest {
+                queue: id,
+                expired_to,
+                max_bytes,
+                cap: tracked.cap.take(),
+            }));
+            self.histories.schedule(id, None);
+        }
+    }
+
+    pub(super) fn on_trim_planned(&mut self, id: QueueId, trim: Trim, outputs: &mut Vec<Output>) {
+        let Some(tracked) = self.histories.tracked.get_mut(&id) else { return };
+        if tracked.is_closing {
+            return self.histories.schedule(id, Some(NOW));
+        }
+        tracked.usage = trim.usage;
+        tracked.lanes = trim.lanes.iter().map(|lane| LaneId::split(*lane).1).collect();
+        outputs.extend(trim.early.map(|(messages, pressure)| Output::HistoryDropped {
+            queue: id,
+            messages,
+            pressure,
+        }));
+        if !trim.erase.is_empty() {
+            // The next check follows once this is applied.
+            return trim.erase.into_iter().for_each(|(lane, ranges)| self.batcher.erase(lane, ranges));
+        }
+        if let Some(oldest) = trim.oldest {
+            let expiry = UnixMillis(oldest.0.saturating_add(tracked.ttl_ms));
+            return self.histories.schedule(id, Some(expiry));
+        }
+        self.histories.schedule(id, None);
+        let remains = self.histories.tracked.remove(&id).and_then(|tracked| tracked.remains);
+        remains.into_iter().flatten().for_each(|lane| self.batcher.drop_lane(lane.of(id)));
+    }
+
+    /// Archives the messages of a deleted queue if it keeps a history, and drops its other lanes.
+    pub(super) fn drop_lanes(
+        &mut self,
+        directory: &dyn QueueDirectory,
+        id: QueueId,
+        lanes: Vec<LaneId>,
+        queue: Option<&mut Queue>,
+    ) {
+        self.drop_receipts(id);
+        let deletion = directory.deleted_by(id).filter(|_| directory.history(id).is_some());
+        let Some(user) = deletion else {
+            self.histories.schedule(id, None);
+            self.histories.tracked.remove(&id);
+            self.batcher.cancel_removals(id);
+            return lanes.into_iter().for_each(|lane| self.batcher.drop_lane(lane.of(id)));
+        };
+        let (remains, others): (Vec<_>, Vec<_>) = lanes.into_iter().partition(|lane| lane.holds_messages());
+        others.into_iter().for_each(|lane| self.batcher.drop_lane(lane.of(id)));
+        let cause = Cause::by_user(RemovalReason::QueueDeleted, &user);
+        let ranges = Vec::from_iter(remains.iter().map(|lane| lane.all()));
+        let described = match queue {
+            Some(queue) => {
+                queue.end_deliveries();
+                queue.describe(&cause, &ranges)
+            }
+            None => ranges.into_iter().map(|range| (cause.clone(), range)).collect(),
+        };
+        self.batcher.archive(id, described);
+        self.batcher.urge();
+        let tracked = self.histories.tracked.entry(id).or_default();
+        tracked.remains.get_or_insert_default().extend(remains);
+        tracked.is_closing = true;
+        self.histories.schedule(id, Some(NOW));
+    }
+
+    /// Closes the queues with a history that were deleted before this leader started. It must not serve them, because
+    /// their settlements would bypass the history.
+    pub(super) fn close_deleted_queues(&mut self, directory: &dyn QueueDirectory, outputs: &mut Vec<Output>) {
+        let ids = self.queues.keys().chain(self.histories.tracked.keys()).copied();
+        for id in BTreeSet::from_iter(ids.filter(|id| directory.deleted_by(*id).is_some())) {
+            self.on_queue_deleted(directory, id, outputs);
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Appends messages from a history to a queue of this host.
+//!
+//! Each batch is stored in one record with a *receipt*, which names its messages' positions in the source. A queue
+//! refuses the messages for which it has a receipt, so a replay can be repeated after any failure.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use warren_message::scheduling::{delivery_time, remove_exchange_delay};
+use warren_proto::history::ReplayReceipt;
+use warren_proto::operate::history::{AppendReplayed, Appended};
+use warren_proto::shard::{EnqueuedMessage, OpeningState, SettleReason, StoredMessage};
+use warren_types::{Message, Position, PositionRange, QueueId, UnixMillis};
+
+use super::{ControlError, HostLeader};
+use crate::lane::LaneId;
+use crate::{Output, PositionSet, QueueDirectory};
+
+/// A receipt lasts as long as its entries may, but at most 90 days. The positions of scheduled messages can recur
+/// after 148 days.
+const RECEIPT_MAX_MS: u64 = 90 * 86_400_000;
+const RECEIPTS_PER_READ: u32 = 1024;
+const READ_BYTES: u64 = 4 << 20;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Loading {
+    /// The receipts after this position have yet to be requested.
+    Due(Position),
+    InFlight,
+    #[default]
+    Done,
+}
+
+/// The receipts of one queue.
+#[derive(Debug, Default)]
+struct QueueReceipts {
+    loading: Loading,
+    /// The positions that the queue has accepted from each source, including those that are not committed yet.
+    received: BTreeMap<QueueId, PositionSet>,
+    /// The committed receipts, each with its position in their lane.
+    stored: VecDeque<(Position, ReplayReceipt)>,
+}
+
+/// The receipts of the host's queues. Only a queue that has received a replay has any.
+#[derive(Debug, Default)]
+pub(super) struct Receipts(BTreeMap<QueueId, QueueReceipts>);
+
+impl Receipts {
+    /// Takes the lanes of receipts out of a replica's state.
+    pub(super) fn open(state: &mut OpeningState) -> Self {
+        let lanes = state.queues.extract_if(.., |lane| LaneId::split(lane.queue).1 == LaneId::RECEIPTS);
+        let unread = || QueueReceipts { loading: Loading::Due(Position(0)), ..QueueReceipts::default() };
+        Self(lanes.map(|lane| (LaneId::split(lane.queue).0, unread())).collect())
+    }
+
+    /// Accepts a receipt that has been committed or read.
+    pub(super) fn on_stored(&mut self, queue: QueueId, position: Position, message: &Message) {
+        let (Some(receipts), Ok(receipt)) = (self.0.get_mut(&queue), ReplayReceipt::decode(&message.body))
+        else {
+            return;
+        };
+        let received = receipts.received.entry(receipt.source).or_default();
+        receipt.ranges.iter().for_each(|range| _ = received.insert_range(*range));
+        receipts.stored.push_back((position, receipt));
+    }
+
+    pub(super) fn on_loaded(&mut self, queue: QueueId, messages: &[StoredMessage], is_end: bool) {
+        messages.iter().for_each(|stored| self.on_stored(queue, stored.position, &stored.message));
+        if let Some(receipts) = self.0.get_mut(&queue) {
+            let last = messages.last().filter(|_| !is_end);
+            receipts.loading = last.map_or(Loading::Done, |last| Loading::Due(last.position));
+        }
+    }
+
+    fn of(&mut self, queue: QueueId) -> Result<Option<&mut QueueReceipts>, ControlError> {
+        match self.0.get_mut(&queue) {
+            Some(receipts) if receipts.loading != Loading::Done => Err(ControlError::Loading),
+            receipts => Ok(receipts),
+        }
+    }
+}
+
+impl HostLeader {
+    /// Returns the positions in `source` whose messages a queue has received, and emits [`Output::Removed`] with
+    /// `ticket` once all of those are committed.
+    ///
+    /// # Errors
+    /// Returns [`ControlError::Loading`] while the receipts are being read. No output is emitted then.
+    pub fn replayed(
+        &mut self,
+        id: QueueId,
+        source: QueueId,
+        ticket: u64,
+    ) -> Result<Vec<PositionRange>, ControlError> {
+        let received = self.receipts.of(id)?.and_then(|receipts| receipts.received.get(&source));
+        self.batcher.replay(Vec::new(), ticket);
+        Ok(received.into_iter().flat_map(PositionSet::ranges).collect())
+    }
+
+    /// Appends the messages that a queue has not received yet, up to the first one that would exceed a length limit.
+    /// They bypass deduplication, and never displace other messages. Emits [`Output::Removed`] with `ticket` once they
+    /// are committed.
+    ///
+    /// # Errors
+    /// Returns a [`ControlError`] if the queue cannot take messages. No output is emitted then.
+    pub fn append_replayed(
+        &mut self,
+        now: UnixMillis,
+        directory: &dyn QueueDirectory,
+        batch: AppendReplayed,
+        ticket: u64,
+    ) -> Result<Appended, ControlError> {
+        let AppendReplayed { queue: id, source, ttl_ms, messages } = batch;
+        let (is_taking_over, wall_offset) = (self.phase.is_taking_over(), self.admission.wall_offset());
+        let queue = self
+            .queue(now, id, directory)
+            .filter(|queue| !queue.usage.is_closed(now))
+            .ok_or(ControlError::NoQueue)?;
+        if queue.schedule.is_stream() {
+            return Err(ControlError::Stream);
+        }
+        let is_loading =
+            queue.is_counting() || queue.message_keys.as_ref().is_some_and(|keys| keys.is_loading());
+        if is_loading || !queue.settings.is_known() || (is_taking_over && queue.has_length_limit()) {
+            return Err(ControlError::Loading);
+        }
+        self.receipts.of(id)?;
+        let queue = self.queues.get_mut(&id).ok_or(ControlError::NoQueue)?;
+        let received = self.receipts.0.entry(id).or_default().received.entry(source).or_default();
+        let (mut result, mut accepted, mut enqueued) = (Appended::default(), PositionSet::new(), Vec::new());
+        for (position, mut message) in messages {
+            if received.contains(position) {
+                result.skipped += 1;
+                continue;
+            }
+            let due = delivery_time(&message).map(|due| wall_offset.to_host(due));
+            let due = due.filter(|due| *due > now && directory.allows_scheduling(id));
+            if queue.is_full_for(&message, due.is_some()) {
+                break;
+            }
+            let lane = match due {
+                Some(due) => {
+                    // It would take effect again if the time passed before the record is written.
+                    remove_exchange_delay(&mut message);
+                    queue.inventory.scheduled_or_default().choose_lane(due, now, wall_offset)
+                }
+                None => queue.lane_for(&message),
+            };
+            queue.admit(lane, &message, now);
+            received.insert(position);
+            accepted.insert(position);
+            enqueued.push(EnqueuedMessage { seq: 0, queues: vec![lane.of(id)], message });
+        }
+        self.admission.expect_message_keys(queue.settings.has_message_keys);
+        self.worklist.touch(queue);
+        result.appended = accepted.count();
+        if !accepted.is_empty() {
+            let expires_at = UnixMillis(now.0.saturating_add(ttl_ms.min(RECEIPT_MAX_MS)));
+            let body = ReplayReceipt { source, expires_at, ranges: accepted.ranges().collect() }.encode();
+            let message = Message { body, ..Message::default() };
+            enqueued.push(EnqueuedMessage { seq: 0, queues: vec![LaneId::RECEIPTS.of(id)], message });
+        }
+        self.batcher.replay(enqueued, ticket);
+        Ok(result)
+    }
+
+    /// Reads the receipts of earlier leaders, and drops those that have expired.
+    pub(super) fn maintain_receipts(&mut self, now: UnixMillis, outputs: &mut Vec<Output>) {
+        for (id, receipts) in &mut self.receipts.0 {
+            if let Loading::Due(after) = receipts.loading {
+                receipts.loading = Loading::InFlight;
+                let queue = LaneId::RECEIPTS.of(*id);
+                outputs.push(Output::Load {
+                    queue,
+                    after,
+                    max_messages: RECEIPTS_PER_READ,
+                    max_bytes: READ_BYTES,
+                });
+            }
+            while let Some((position, expired)) =
+                receipts.stored.pop_front_if(|(_, receipt)| receipt.expires_at <= now)
+            {
+                if let Some(received) = receipts.received.get_mut(&expired.source) {
+                    expired.ranges.iter().for_each(|range| drop(received.take_range(*range)));
+                }
+                receipts.received.retain(|_, received| !received.is_empty());
+                self.batcher.settle(
+                    *id,
+                    SettleReason::Expired,
+                    vec![PositionRange::one(LaneId::RECEIPTS.position(position))],
+                );
+            }
+        }
+    }
+
+    /// Drops the receipts of a deleted queue.
+    pub(super) fn drop_receipts(&mut self, id: QueueId) {
+        if self.receipts.0.remove(&id).is_some() {
+            self.batcher.drop_lane(LaneId::RECEIPTS.of(id));
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The histories of a [`MemoryStore`]. Transient queues have none, but the leader's tests run on this store.
+
+use warren_proto::history::{Archive, HistoryIndex, HistoryOp, HistoryStore, HistoryUsage, queue_of};
+use warren_proto::shard::StoredMessage;
+use warren_types::history::Cause;
+use warren_types::{Position, PositionRange, QueueId, UnixMillis};
+
+use super::{MemoryMessage, MemoryStore};
+
+impl MemoryStore {
+    /// Returns an archived message.
+    #[must_use]
+    pub fn archived_message(&self, lane: QueueId, position: Position) -> Option<StoredMessage> {
+        let MemoryMessage { time, message, .. } = self.archived.get(&(lane, position))?.clone();
+        Some(StoredMessage { position, delivery_count: 0, time, message })
+    }
+
+    pub(super) fn change_history(&mut self, change: &HistoryOp, time: UnixMillis) {
+        match change {
+            HistoryOp::Archive(archive) => self.archive(archive, time),
+            HistoryOp::Erase { lane, ranges } => ranges.iter().for_each(|range| self.erase(*lane, *range)),
+            // Only replicated shards are imported.
+            HistoryOp::ImportPage { .. } | HistoryOp::ImportArchived { .. } => {}
+        }
+    }
+
+    pub(super) fn drop_history_lane(&mut self, lane: QueueId) {
+        if let Some(index) = self.histories.get_mut(&queue_of(lane)) {
+            index.drop_lane(lane);
+            self.erase(lane, PositionRange { first: Position(0), last: Position(u64::MAX) });
+        }
+    }
+
+    fn archive(&mut self, Archive { lane, causes, spans }: &Archive, time: UnixMillis) {
+        let Some(queue) = self.queues.get_mut(lane) else { return };
+        for (cause, range) in spans {
+            let Some(cause) = causes.get(*cause as usize) else { continue };
+            for position in Vec::from_iter(queue.messages.range(range.first..=range.last).map(|(at, _)| *at))
+            {
+                let Some(stored) = queue.remove(position) else { continue };
+                let cause =
+                    Cause { deliveries: cause.deliveries.max(stored.delivery_count), ..cause.clone() };
+                self.histories.entry(queue_of(*lane)).or_default().push(
+                    time,
+                    *lane,
+                    &cause,
+                    PositionRange::one(position),
+                );
+                self.archived.insert((*lane, position), stored);
+            }
+        }
+    }
+
+    fn erase(&mut self, lane: QueueId, range: PositionRange) {
+        self.archived.extract_if((lane, range.first)..=(lane, range.last), |_, _| true).for_each(drop);
+        let Some(index) = self.histories.get_mut(&queue_of(lane)) else { return };
+        index.prune(|span| self.archived.contains_key(&(span.lane, span.range.first)));
+        if index.is_empty() {
+            self.histories.remove(&queue_of(lane));
+        }
+    }
+}
+
+impl HistoryStore for MemoryStore {
+    fn index(&self, queue: QueueId) -> Option<&HistoryIndex> {
+        self.histories.get(&queue)
+    }
+
+    fn lane_usage(&self, lane: QueueId) -> HistoryUsage {
+        let archived = self.archived.range((lane, Position(0))..=(lane, Position(u64::MAX)));
+        let one = |(_, stored): (_, &MemoryMessage)| HistoryUsage {
+            messages: 1,
+            bytes: stored.message.body.len() as u64,
+            memory: 0,
+        };
+        archived.map(one).fold(HistoryUsage::default(), HistoryUsage::saturating_add)
+    }
+
+    fn archived(&self, lane: QueueId, range: PositionRange) -> Vec<PositionRange> {
+        PositionRange::collect(
+            self.archived.range((lane, range.first)..=(lane, range.last)).map(|((_, at), _)| *at),
+        )
+    }
+
+    fn body_size(&self, lane: QueueId, position: Position) -> (u64, Position) {
+        (self.archived.get(&(lane, position)).map_or(0, |stored| stored.message.body.len() as u64), position)
+    }
+}

@@ -1,0 +1,189 @@
+//! The `History` operations, which archive and erase messages, and the indexes that describe them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use warren_proto::history::{Archive, HistoryIndex, HistoryOp, HistoryStore, HistoryUsage, Page, queue_of};
+use warren_types::history::Cause;
+use warren_types::{Position, PositionRange, QueueId, UnixMillis};
+
+use super::apply::ShardState;
+use super::changes::Change;
+use super::ranges::RangeSet;
+
+/// The memory that a replica needs for a run and for the location of its log entry, in bytes.
+const RUN_MEMORY: u64 = 64;
+
+/// The indexes of a shard's histories.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Histories {
+    indexes: BTreeMap<QueueId, HistoryIndex>,
+    /// The pages that have changed or were removed since the last checkpoint.
+    changed: BTreeSet<(QueueId, u64)>,
+}
+
+impl Histories {
+    /// Adds a page of a checkpoint.
+    pub(super) fn restore(&mut self, queue: QueueId, page: Page) {
+        self.indexes.entry(queue).or_default().insert(Arc::new(page));
+    }
+
+    pub(super) fn take_changes(&mut self) -> impl Iterator<Item = Change> {
+        std::mem::take(&mut self.changed).into_iter().map(|(queue, key)| {
+            match self.indexes.get(&queue).and_then(|index| index.page(key)) {
+                Some(page) => Change::PutPage { queue, page: Arc::clone(page) },
+                None => Change::DeletePage { queue, key },
+            }
+        })
+    }
+
+    pub(super) fn as_changes(&self) -> impl Iterator<Item = Change> {
+        self.pages().map(|(queue, page)| Change::PutPage { queue, page: Arc::clone(page) })
+    }
+
+    fn pages(&self) -> impl Iterator<Item = (QueueId, &Arc<Page>)> {
+        self.indexes.iter().flat_map(|(queue, index)| index.pages().map(|page| (*queue, page)))
+    }
+
+    fn record_changes(&mut self, queue: QueueId, keys: impl IntoIterator<Item = u64>) {
+        keys.into_iter().for_each(|key| _ = self.changed.insert((queue, key)));
+    }
+}
+
+impl ShardState {
+    pub(super) fn change_history(&mut self, change: &HistoryOp, time: UnixMillis) {
+        match change {
+            HistoryOp::Archive(archive) => self.archive(archive, time),
+            HistoryOp::Erase { lane, ranges } => {
+                let archived = Vec::from_iter(ranges.iter().flat_map(|range| self.archived(*lane, *range)));
+                self.remove(*lane, &archived);
+                self.prune_history(queue_of(*lane));
+            }
+            HistoryOp::ImportPage { queue, page } => {
+                let key = self.histories.indexes.entry(*queue).or_default().insert(Arc::clone(page));
+                self.histories.record_changes(*queue, [key]);
+            }
+            HistoryOp::ImportArchived { lane, ranges } => {
+                if self.queues.contains_key(lane) {
+                    let queue = self.queue_mut(*lane);
+                    ranges.iter().for_each(|range| drop(queue.archive(range.first.0, range.last.0)));
+                }
+            }
+        }
+    }
+
+    fn archive(&mut self, Archive { lane, causes, spans }: &Archive, time: UnixMillis) {
+        if !self.queues.contains_key(lane) {
+            return;
+        }
+        self.queue_mut(*lane);
+        let (Some(queue), id) = (self.queues.get_mut(lane), queue_of(*lane)) else { return };
+        let mut changed = Vec::new();
+        for (cause, range) in spans {
+            let Some(cause) = causes.get(*cause as usize) else { continue };
+            for (first, last, failures) in queue.archive(range.first.0, range.last.0) {
+                let raised =
+                    (failures > cause.deliveries).then(|| Cause { deliveries: failures, ..cause.clone() });
+                let (index, range) = (self.histories.indexes.entry(id).or_default(), to_range((first, last)));
+                let key = index.push(time, *lane, raised.as_ref().unwrap_or(cause), range);
+                changed.extend((changed.last() != Some(&key)).then_some(key));
+            }
+        }
+        self.histories.record_changes(id, changed);
+    }
+
+    /// Removes the spans of a lane that was dropped, because its positions start again.
+    pub(super) fn drop_history_lane(&mut self, lane: QueueId) {
+        let queue = queue_of(lane);
+        let changed = self.histories.indexes.get_mut(&queue).map(|index| index.drop_lane(lane));
+        if let Some(changed) = changed.filter(|changed| !changed.is_empty()) {
+            self.histories.record_changes(queue, changed);
+            self.prune_history(queue);
+        }
+    }
+
+    /// Removes all indexes, and returns the archived messages to their queues. An import then archives them again.
+    pub(super) fn clear_histories(&mut self) {
+        let keys = Vec::from_iter(self.histories.pages().map(|(queue, page)| (queue, page.numbers().start)));
+        self.histories.changed.extend(keys);
+        self.histories.indexes.clear();
+        self.queues.values_mut().for_each(|queue| queue.archived = Default::default());
+    }
+
+    /// Archives the messages that the restored pages name.
+    pub(super) fn restore_archived(&mut self) {
+        let mut lanes = BTreeMap::<QueueId, RangeSet>::new();
+        for span in self.histories.pages().flat_map(|(_, page)| page.spans()) {
+            lanes.entry(span.lane).or_default().insert(span.range.first.0, span.range.last.0);
+        }
+        for (lane, positions) in lanes {
+            if let Some(queue) = self.queues.get_mut(&lane) {
+                positions.iter().for_each(|(first, last)| drop(queue.archive(first, last)));
+            }
+        }
+    }
+
+    /// Returns the pages of all histories, ordered by queue.
+    pub(crate) fn history_pages(&self) -> impl Iterator<Item = (QueueId, &Arc<Page>)> {
+        self.histories.pages()
+    }
+
+    /// Returns the total size of the shard's histories. The cost is linear in their number.
+    pub(crate) fn total_history(&self) -> HistoryUsage {
+        self.histories
+            .indexes
+            .keys()
+            .map(|queue| self.usage(*queue))
+            .fold(HistoryUsage::default(), HistoryUsage::saturating_add)
+    }
+
+    pub(super) fn prune_history(&mut self, queue: QueueId) {
+        let Some(index) = self.histories.indexes.get_mut(&queue) else { return };
+        let removed = index.prune(|span| {
+            let lane = self.queues.get(&span.lane);
+            lane.is_some_and(|lane| {
+                lane.archived.positions().in_range(span.range.first.0, span.range.last.0).next().is_some()
+            })
+        });
+        if index.is_empty() {
+            self.histories.indexes.remove(&queue);
+        }
+        self.histories.record_changes(queue, removed);
+    }
+}
+
+impl HistoryStore for ShardState {
+    fn index(&self, queue: QueueId) -> Option<&HistoryIndex> {
+        self.histories.indexes.get(&queue)
+    }
+
+    fn lane_usage(&self, lane: QueueId) -> HistoryUsage {
+        let Some(archived) = self.queues.get(&lane).map(|queue| &queue.archived) else {
+            return HistoryUsage::default();
+        };
+        HistoryUsage {
+            messages: archived.messages(),
+            bytes: archived.bytes(),
+            memory: archived.runs() * RUN_MEMORY,
+        }
+    }
+
+    fn archived(&self, lane: QueueId, range: PositionRange) -> Vec<PositionRange> {
+        let queue = self.queues.get(&lane).into_iter();
+        queue
+            .flat_map(|queue| queue.archived.positions().in_range(range.first.0, range.last.0))
+            .map(to_range)
+            .collect()
+    }
+
+    fn body_size(&self, lane: QueueId, position: Position) -> (u64, Position) {
+        let run = self.queues.get(&lane).and_then(|queue| queue.runs.next_from(position.0));
+        run.map_or((0, position), |run| {
+            (u64::from(run.bytes.div_ceil(run.count.max(1))), Position(run.last()))
+        })
+    }
+}
+
+pub(super) fn to_range((first, last): (u64, u64)) -> PositionRange {
+    PositionRange { first: Position(first), last: Position(last) }
+}

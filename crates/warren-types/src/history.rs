@@ -1,0 +1,167 @@
+//! The terms of queue history: its limits, and why a message left its queue.
+
+use std::sync::Arc;
+
+/// The default of `history-max-bytes`.
+pub const DEFAULT_MAX_BYTES: u64 = 1 << 30;
+
+/// The header that marks a replayed message.
+pub const REPLAYED_HEADER: &str = "x-replayed";
+
+/// How long and how much a queue keeps of the messages that have left it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryLimits {
+    /// Milliseconds for which an entry is kept (`history-ttl`).
+    pub ttl_ms: u64,
+    /// Maximum total body size of the entries (`history-max-bytes`).
+    pub max_bytes: u64,
+}
+
+/// Why a message left its queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RemovalReason {
+    /// A consumer acknowledged it, or received it with automatic acknowledgement.
+    Acked,
+    /// A consumer rejected it without requeue.
+    Rejected,
+    /// Its TTL expired.
+    Expired,
+    /// The queue exceeded a length limit.
+    MaxLength,
+    /// Its deliveries failed too often.
+    DeliveryLimit,
+    /// Its queue or group was purged.
+    Purged,
+    /// An operator deleted it.
+    Deleted,
+    /// An operator moved it to another queue.
+    Moved,
+    /// Another message with its key replaced or cancelled it.
+    Replaced,
+    /// Its queue was deleted. Users see this as `deleted` too, but only these messages return with their queue.
+    QueueDeleted,
+}
+
+impl RemovalReason {
+    /// All reasons.
+    pub const ALL: [Self; 10] = [
+        Self::Acked,
+        Self::Rejected,
+        Self::Expired,
+        Self::MaxLength,
+        Self::DeliveryLimit,
+        Self::Purged,
+        Self::Deleted,
+        Self::Moved,
+        Self::Replaced,
+        Self::QueueDeleted,
+    ];
+
+    /// Returns the name that users see.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Acked => "acked",
+            Self::Rejected => "rejected",
+            Self::Expired => "expired",
+            Self::MaxLength => "maxlen",
+            Self::DeliveryLimit => "delivery_limit",
+            Self::Purged => "purged",
+            Self::Deleted | Self::QueueDeleted => "deleted",
+            Self::Moved => "moved",
+            Self::Replaced => "replaced",
+        }
+    }
+}
+
+/// A set of reasons. Nodes exchange its bits, so the order of [`RemovalReason`] must not change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reasons(pub u32);
+
+impl Reasons {
+    /// The set of all reasons.
+    pub const ALL: Self = Self(u32::MAX);
+
+    /// Returns the set that has only `reason`.
+    #[must_use]
+    pub fn only(reason: RemovalReason) -> Self {
+        Self(1 << reason as u32)
+    }
+
+    /// Returns the reasons with this [name](RemovalReason::as_str), or `None` if there are none.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        RemovalReason::ALL
+            .into_iter()
+            .filter(|reason| reason.as_str() == name)
+            .map(Self::only)
+            .reduce(Self::union)
+    }
+
+    /// Returns the reasons that are in either set.
+    #[must_use]
+    pub fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    /// Returns whether a reason is in both sets.
+    #[must_use]
+    pub fn intersects(self, other: Self) -> bool {
+        self.0 & other.0 != 0
+    }
+}
+
+/// The client or operator that removed a message. A name is empty if it is unknown or does not apply.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Actor {
+    /// The user's name.
+    pub user: Arc<str>,
+    /// The consumer's tag.
+    pub consumer: Arc<str>,
+}
+
+impl Actor {
+    /// Creates the actor for a user who acts without a consumer.
+    #[must_use]
+    pub fn user(user: &str) -> Self {
+        Self { user: user.into(), consumer: Arc::default() }
+    }
+}
+
+/// What the history records about the removal of a message.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Cause {
+    /// Why the message was removed.
+    pub reason: RemovalReason,
+    /// How many times it had been delivered.
+    pub deliveries: u32,
+    /// Who removed it.
+    pub actor: Actor,
+    /// The exchange that it was dead-lettered to.
+    pub dead_letter_exchange: Option<Arc<str>>,
+}
+
+impl Cause {
+    /// Creates the cause of a removal that the broker decided.
+    #[must_use]
+    pub fn new(reason: RemovalReason) -> Self {
+        Self { reason, deliveries: 0, actor: Actor::default(), dead_letter_exchange: None }
+    }
+
+    /// Creates the cause of a removal that a user requested.
+    #[must_use]
+    pub fn by_user(reason: RemovalReason, user: &str) -> Self {
+        Self { actor: Actor::user(user), ..Self::new(reason) }
+    }
+}
+
+/// Why entries are dropped before they reach their queue's limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Pressure {
+    /// A node that stores them is close to its disk limit.
+    Disk,
+    /// Their virtual host has reached `max-bytes`.
+    VhostLimit,
+    /// Their index needs more memory than `history-max-bytes` allows.
+    IndexSize,
+}
