@@ -3,6 +3,7 @@
 
 mod access;
 mod delayed;
+mod deleted;
 mod explain;
 mod golden;
 mod groups;

@@ -98,9 +98,11 @@ impl Replica {
         };
         if let Wanted::QueuedAfter(after) = wanted
             && is_stream
-            && reads.is_empty()
         {
-            return self.load_stream(queue, after, max_messages, max_bytes);
+            if reads.is_empty() {
+                return self.load_stream(queue, after, max_messages, max_bytes);
+            }
+            end = false;
         }
         let mut loaded = LoadedMessages { messages: Vec::new(), bytes: 0, max_bytes };
         let mut reader = BodyReader::new(self.0.log.group());
@@ -120,7 +122,7 @@ impl Replica {
             }
         }
         let planned = reads.iter().map(|read| read.messages.len()).sum::<usize>();
-        end &= loaded.messages.len() == planned && !is_stream;
+        end &= loaded.messages.len() == planned;
         Ok((loaded.messages, end))
     }
 

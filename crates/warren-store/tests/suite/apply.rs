@@ -3,8 +3,9 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use crate::kit::{NaiveShard, Q1, Q2, any_record, enqueue, ranges, record, settle};
+use crate::kit::{BODY, NaiveShard, Q1, Q2, any_record, enqueue, index_of, ranges, record, settle};
 use proptest::prelude::*;
+use warren_proto::history::HistoryStore as _;
 use warren_proto::shard::{Import, ImportedResume, Op, QueueState, Record};
 use warren_store::shard::{ApplyError, Change, ShardState};
 use warren_types::{LogIndex, Position, QueueId, SessionId, Term};
@@ -278,6 +279,9 @@ proptest! {
                 prop_assert_eq!(counts(&state, QueueId(*id)), expected);
                 let positions: Vec<u64> = queue.messages.iter().map(|(position, ..)| *position).collect();
                 prop_assert_eq!(live(&state, QueueId(*id)), positions);
+                let history = Vec::from_iter(queue.history.iter().map(|(at, cause, _)| (*at, cause.clone())));
+                prop_assert_eq!(state.usage(QueueId(*id)).bytes, (history.len() * BODY) as u64);
+                prop_assert_eq!(index_of(&state, QueueId(*id)), history);
             }
         }
     }
@@ -294,7 +298,8 @@ proptest! {
         follower.settle_ahead(&leader.live_set());
         for queue in before.opening().queues.iter().map(|queue| queue.queue) {
             let exists = leader.opening().queues.iter().any(|known| known.queue == queue);
-            let still_live = if exists { live(&leader, queue) } else { Vec::new() };
+            let mut still_live = if exists { live(&leader, queue) } else { Vec::new() };
+            still_live.extend(index_of(&leader, queue).into_iter().map(|(position, _)| position));
             let mut expected = live(&before, queue);
             expected.retain(|position| still_live.contains(position));
             prop_assert_eq!(live(&follower, queue), expected);
@@ -303,6 +308,9 @@ proptest! {
             follower.apply(LogIndex(index), Term(1), record).unwrap();
         }
         prop_assert_eq!(follower.fingerprint(), leader.fingerprint());
+        for queue in (1..4).map(QueueId) {
+            prop_assert_eq!(index_of(&follower, queue), index_of(&leader, queue));
+        }
     }
 
     #[test]

@@ -49,6 +49,7 @@ fn a_log_of_version_1_replays_to_the_same_state() {
     };
     let expected = OpeningState {
         streams: Vec::new(),
+        archived: Vec::new(),
         applied: LogIndex(6),
         queues: vec![first, second],
         sessions: vec![(SessionId(0xfeed_beef), 7)],

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
+use warren_proto::history::HistoryOp;
 use warren_proto::shard::Op;
 use warren_types::QueueId;
 
 use super::is_written;
 use super::node::{Node, SHARDS};
-use crate::kit::{Q1, Q2, any_record, record, settle};
+use crate::kit::{Q1, Q2, any_record, ranges, record, settle};
 
 struct Run {
     node: Node,
@@ -114,7 +115,10 @@ fn no_crash_loses_a_message_or_leaks_a_file() {
             run.node.scrub().unwrap();
         }
         run.node.on_all(&Op::DropQueue { queue: QueueId(3) });
-        [Q1, Q2].into_iter().for_each(|queue| run.node.on_all(&settle(queue, &[(1, u64::MAX)])));
+        for lane in [Q1, Q2, QueueId(3)] {
+            run.node.on_all(&settle(lane, &[(1, u64::MAX)]));
+            run.node.on_all(&Op::History(HistoryOp::Erase { lane, ranges: ranges(&[(1, u64::MAX)]) }));
+        }
         run.node.checkpoint(0);
         assert_eq!((run.node.files().len(), run.node.stored()), (0, 0));
         seen = run.seen;

@@ -10,7 +10,7 @@ use warren_proto::shard::{Op, Record};
 use warren_store::{CheckpointPart, Replica, Store, StoreError, StoreOptions};
 use warren_types::{GroupId, LogIndex, Position, QueueId, ShardId, Term};
 
-use crate::kit::{NaiveShard, crash_image, enqueue, entry, ignore, message, record, small, wait};
+use crate::kit::{NaiveShard, crash_image, enqueue, entry, history_of, ignore, message, record, small, wait};
 
 pub(super) const FILE_BYTES: u64 = 64 << 10;
 pub(super) const SHARDS: [ShardId; 2] = [ShardId(1), ShardId(2)];
@@ -171,5 +171,6 @@ pub(super) fn check(replica: &Replica, model: &NaiveShard) {
             }
         }
         assert_eq!(expected.next(), None, "queue {id}");
+        assert_eq!(history_of(replica, QueueId(*id)), queue.history);
     }
 }

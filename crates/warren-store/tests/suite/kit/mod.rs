@@ -8,8 +8,10 @@ use std::sync::mpsc::sync_channel;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use warren_proto::history::{Archive, HistoryOp, HistoryStore};
 use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, OpeningState, QueueState, Record, SettleReason};
-use warren_store::{GroupLog, LogEntry, Store, StoreError, StoreOptions, WriteCallback};
+use warren_store::{GroupLog, LogEntry, Replica, Store, StoreError, StoreOptions, WriteCallback};
+use warren_types::history::{Cause, RemovalReason};
 use warren_types::{
     GroupId, LogIndex, Message, NodeId, Position, PositionRange, QueueId, SessionId, ShortStr, Term,
     UnixMillis,
@@ -159,6 +161,36 @@ pub(crate) struct NaiveQueue {
     pub(crate) used: bool,
     /// The position, delivery count and body of each message.
     pub(crate) messages: Vec<(u64, u32, Bytes)>,
+    /// The position, cause and body of each archived message, in the order of removal.
+    pub(crate) history: Vec<(u64, Cause, Bytes)>,
+}
+
+/// Returns the position and cause of each archived message, in the order of the index.
+pub(crate) fn index_of(store: &dyn HistoryStore, queue: QueueId) -> Vec<(u64, Cause)> {
+    let spans = store.index(queue).into_iter().flat_map(|index| index.pages()).flat_map(|page| page.spans());
+    let entries = spans.flat_map(|span| {
+        let archived = store.archived(span.lane, span.range).into_iter().flat_map(PositionRange::iter);
+        archived.map(move |position| (position.0, span.cause.clone()))
+    });
+    let entries = Vec::from_iter(entries);
+    assert_eq!(store.usage(queue).messages, entries.len() as u64);
+    assert_eq!(store.index(queue).is_some(), !entries.is_empty(), "an index without entries is dropped");
+    entries
+}
+
+/// Returns a queue's history like [`NaiveQueue::history`].
+pub(crate) fn history_of(replica: &Replica, queue: QueueId) -> Vec<(u64, Cause, Bytes)> {
+    let (stored, is_complete) =
+        replica.load_archived(queue, &ranges(&[(1, u64::MAX)]), usize::MAX, usize::MAX).unwrap();
+    let mut bodies =
+        BTreeMap::from_iter(stored.into_iter().map(|stored| (stored.position.0, stored.message.body)));
+    let index = replica.with_histories(|store| index_of(store, queue));
+    let history = index
+        .into_iter()
+        .map(|(position, cause)| (position, cause, bodies.remove(&position).unwrap()))
+        .collect();
+    assert!(is_complete && bodies.is_empty());
+    history
 }
 
 /// A naive model of a shard.
@@ -235,8 +267,28 @@ impl NaiveShard {
                     self.sessions.remove(&session.0);
                 }
                 Op::MarkUsed { queue } => self.queue(*queue).used = true,
+                Op::History(HistoryOp::Archive(Archive { lane, causes, spans })) => {
+                    let Some(queue) = self.queues.get_mut(&lane.0) else { continue };
+                    for (cause, range) in spans {
+                        let cause = causes.get(*cause as usize).unwrap();
+                        for (position, count, body) in
+                            queue.messages.extract_if(.., |(at, ..)| inside(&[*range], *at))
+                        {
+                            queue.history.push((
+                                position,
+                                Cause { deliveries: cause.deliveries.max(count), ..cause.clone() },
+                                body,
+                            ));
+                        }
+                    }
+                }
+                Op::History(HistoryOp::Erase { lane, ranges }) => {
+                    if let Some(queue) = self.queues.get_mut(&lane.0) {
+                        queue.history.retain(|(position, ..)| !inside(ranges, *position));
+                    }
+                }
                 Op::OpenStream { .. } | Op::TrimStream { .. } => unreachable!("the model has no streams"),
-                Op::Import(_) => unreachable!("the model has no imports"),
+                Op::Import(_) | Op::History(_) => unreachable!("the model has no imports"),
             }
         }
         positions
@@ -267,6 +319,12 @@ impl NaiveShard {
         };
         OpeningState {
             streams: Vec::new(),
+            archived: self
+                .queues
+                .iter()
+                .filter(|(_, queue)| !queue.history.is_empty())
+                .map(|(id, _)| QueueId(*id))
+                .collect(),
             applied: LogIndex(applied),
             queues: self.queues.iter().map(queue_state).collect(),
             sessions: self.sessions.iter().map(|(session, seq)| (SessionId(*session), *seq)).collect(),
@@ -313,6 +371,12 @@ fn any_op() -> impl Strategy<Value = Op> {
         2 => (queue(), 0_u64..50).prop_map(|(queue, up_to)| Op::Reserve { queue, up_to: Position(up_to) }),
         1 => (queue(), 0_u64..50, some_ranges())
             .prop_map(|(queue, up_to, keep)| Op::Purge { queue, up_to: Position(up_to), keep }),
+        5 => (queue(), some_ranges(), 0_u32..3).prop_map(|(lane, ranges, deliveries)| {
+            let acked = Cause { deliveries, ..Cause::by_user(RemovalReason::Acked, "app") };
+            let spans = [0, 1].into_iter().cycle().zip(ranges).collect();
+            Op::History(HistoryOp::Archive(Archive { lane, causes: vec![acked, Cause::new(RemovalReason::Expired)], spans }))
+        }),
+        2 => (queue(), some_ranges()).prop_map(|(lane, ranges)| Op::History(HistoryOp::Erase { lane, ranges })),
         1 => queue().prop_map(|queue| Op::DropQueue { queue }),
         3 => (1_u64..3).prop_map(|session| Op::CloseSession { session: SessionId(session) }),
         1 => queue().prop_map(|queue| Op::MarkUsed { queue }),

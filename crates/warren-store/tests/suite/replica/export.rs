@@ -12,7 +12,7 @@ use warren_types::chunk::{ChunkBuilder, Entry, Origin, StoredOffset, chunk_messa
 use warren_types::{LogIndex, Message, Position, QueueId, SessionId, ShortStr, UnixMillis};
 
 use super::TestReplica;
-use crate::kit::{Q1, Q2, any_record, enqueue, message, ranges, settle};
+use crate::kit::{Q1, Q2, any_record, enqueue, history_of, message, ranges, settle};
 
 /// The queues of [`any_record`], any of which may become a stream, and one that is a stream from the start.
 const QUEUES: [QueueId; 4] = [QueueId(1), QueueId(2), QueueId(3), STREAM];
@@ -208,6 +208,7 @@ fn assert_same(a: &TestReplica, b: &TestReplica) {
     for queue in QUEUES {
         let stored = a.stored_messages(queue);
         assert!(stored == b.stored_messages(queue), "the messages of queue {queue} differ");
+        assert_eq!(history_of(&a.replica, queue), history_of(&b.replica, queue));
         messages += stored.iter().map(|stored| u64::from(stored.message.records())).sum::<u64>();
         let references = |world: &TestReplica| {
             world.replica.with_references(queue, |producers, offsets| {

@@ -4,14 +4,15 @@ use std::path::Path;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use warren_proto::history::HistoryOp;
 use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, Record};
 use warren_store::{LogEntry, StoreError};
 use warren_types::{LogIndex, Position, QueueId, SessionId, Term};
 
 use super::TestReplica;
 use crate::kit::{
-    G, NaiveShard, Q1, Q2, any_record, append, crash_image, enqueue, entry, message, ranges, record, settle,
-    wait,
+    G, NaiveShard, Q1, Q2, any_record, append, crash_image, enqueue, entry, history_of, message, ranges,
+    record, settle, wait,
 };
 
 /// Creates a replica with messages in every state: in the log, in the message store, settled, returned,
@@ -214,11 +215,13 @@ proptest! {
             prop_assert_eq!(world.replica.opening_state(), naive.opening(world.next - 1));
             for (id, queue) in &naive.queues {
                 prop_assert_eq!(&world.load(QueueId(*id)), &queue.messages);
+                prop_assert_eq!(&history_of(&world.replica, QueueId(*id)), &queue.history);
             }
         }
         // Nothing leaks: an empty shard has an empty message store.
         for id in naive.queues.keys() {
-            world.ops([settle(QueueId(*id), &[(1, u64::MAX)])]);
+            let erase = HistoryOp::Erase { lane: QueueId(*id), ranges: ranges(&[(1, u64::MAX)]) };
+            world.ops([settle(QueueId(*id), &[(1, u64::MAX)]), Op::History(erase)]);
         }
         world.checkpoint(world.next - 1);
         prop_assert_eq!(world.stored(), (0, 0));

@@ -1,0 +1,114 @@
+//! Which queues keep a history, and what the catalogue keeps of them after their deletion.
+
+use crate::world::*;
+use warren_catalogue::{ApplyTo, Catalogue, LOG_FORMAT, PolicyReach, PolicyRecord};
+use warren_proto::catalogue::{Command, DeclareQueue, NodeUp};
+use warren_types::history::{DEFAULT_MAX_BYTES, HistoryLimits};
+use warren_types::{QueueId, UnixMillis};
+
+fn cluster(log_format: u32) -> Catalogue {
+    let mut catalogue = world();
+    for node in 1..=3 {
+        let Command::NodeUp(up) = node_up(node, 1, &[]) else { panic!() };
+        apply(&mut catalogue, Command::NodeUp(NodeUp { log_format, ..up }));
+    }
+    catalogue
+}
+
+fn history_policy() -> Command {
+    Command::SetPolicy(PolicyRecord {
+        reach: PolicyReach::Legacy,
+        vhost: "/".to_owned(),
+        name: "history".to_owned(),
+        pattern: String::new(),
+        apply_to: ApplyTo::Queues,
+        priority: 0,
+        definition: table([("history-ttl", int(1000))]),
+        operator: true,
+    })
+}
+
+fn with_history() -> Catalogue {
+    let mut catalogue = cluster(LOG_FORMAT);
+    apply(&mut catalogue, history_policy());
+    catalogue
+}
+
+fn delete(catalogue: &mut Catalogue, queue: QueueId) {
+    let command = Command::DeleteQueue { queue, deletion: catalogue.deletion(queue, "ops", UnixMillis(5)) };
+    assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(&command));
+    apply(catalogue, command);
+}
+
+#[test]
+fn only_the_durable_queues_of_clients_keep_a_history() {
+    let mut catalogue = with_history();
+    let with = |name, arguments| DeclareQueue { arguments, ..queue(name) };
+    let limits = HistoryLimits { ttl_ms: 1000, max_bytes: DEFAULT_MAX_BYTES };
+    for (declare, expected) in [
+        (queue("plain"), Some(limits)),
+        (with("shorter", table([("x-history-ttl", int(7))])), Some(HistoryLimits { ttl_ms: 7, ..limits })),
+        (
+            with("smaller", table([("x-history-max-bytes", int(9))])),
+            Some(HistoryLimits { max_bytes: 9, ..limits }),
+        ),
+        (with("private", table([("x-history-ttl", int(0))])), None),
+        (with("stream", table([("x-queue-type", text("stream"))])), None),
+        (transient("transient", 1), None),
+        (queue("mqtt-retained-1"), None),
+    ] {
+        let id = declared(&mut catalogue, declare.clone());
+        assert_eq!(catalogue.history_limits(id), expected, "{}", declare.name);
+        delete(&mut catalogue, id);
+        assert_eq!(catalogue.deleted_queue(id).is_some(), expected.is_some(), "{}", declare.name);
+    }
+}
+
+#[test]
+fn a_transient_queue_reports_that_its_argument_is_ignored() {
+    let mut catalogue = cluster(LOG_FORMAT);
+    declared(
+        &mut catalogue,
+        DeclareQueue { arguments: table([("x-history-ttl", int(7))]), ..transient("q", 1) },
+    );
+    let conflict = catalogue.policy_conflict(catalogue.queue("/", "q").unwrap()).unwrap();
+    assert!(conflict.contains("only durable queues"), "{conflict}");
+}
+
+#[test]
+fn a_deleted_queue_keeps_its_bindings_through_a_snapshot_until_it_is_forgotten() {
+    let mut catalogue = with_history();
+    let id = declared(&mut catalogue, queue("q"));
+    apply(&mut catalogue, Command::Bind(to_queue("amq.topic", "q", "a.#")));
+    delete(&mut catalogue, id);
+    // A proposer may repeat the command.
+    delete(&mut catalogue, id);
+    let mut restored = Catalogue::decode(&catalogue.encode()).unwrap();
+    let deleted = restored.deleted_queue(id).unwrap();
+    assert_eq!(Some(deleted), catalogue.deleted_queue(id));
+    assert_eq!(
+        (&deleted.bindings[..], deleted.deletion.expires_at),
+        (&[to_queue("amq.topic", "q", "a.#")][..], UnixMillis(1005))
+    );
+    assert!(restored.queue("/", "q").is_none() && restored.history_limits(id).is_some());
+    apply(&mut restored, Command::ForgetQueues(vec![id]));
+    assert_eq!((restored.deleted_queues().count(), restored.history_limits(id)), (0, None));
+}
+
+#[test]
+fn a_deleted_queue_does_not_outlast_its_virtual_host() {
+    let mut catalogue = with_history();
+    let id = declared(&mut catalogue, queue("q"));
+    delete(&mut catalogue, id);
+    apply(&mut catalogue, Command::DeleteVhost { name: "/".to_owned() });
+    assert_eq!(catalogue.deleted_queues().count(), 0);
+}
+
+#[test]
+fn history_needs_log_format_10() {
+    assert!(refused(&mut cluster(9), history_policy()).contains("history-ttl cannot be used until"));
+    assert_eq!(
+        (cluster(LOG_FORMAT).stored_format_above(9), with_history().stored_format_above(9)),
+        (None, Some(10))
+    );
+}
