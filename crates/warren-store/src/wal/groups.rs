@@ -6,23 +6,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use warren_types::{GroupId, LogIndex};
 
-use super::format::{GroupHeader, Kind, RECORD_HEADER_BYTES, RecordHeader};
-
-/// The location of a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Location {
-    pub(super) segment: u64,
-    /// Offset of the record's header in the file.
-    pub(super) offset: u64,
-    /// Length of the payload in bytes.
-    pub(super) length: u32,
-}
-
-impl Location {
-    pub(super) fn bytes(&self) -> u64 {
-        RECORD_HEADER_BYTES as u64 + u64::from(self.length)
-    }
-}
+use super::format::{GroupHeader, Kind, RecordHeader};
+use super::locations::{Location, Locations};
 
 /// The state of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,7 +18,7 @@ pub(crate) struct Group {
     /// The index of the first entry. The group's entries are `first..next`.
     pub(crate) first: u64,
     pub(crate) next: u64,
-    pub(super) locations: BTreeMap<u64, Location>,
+    pub(super) locations: Locations,
 }
 
 impl Group {
@@ -44,8 +29,8 @@ impl Group {
     /// Returns the first entry whose location is unknown.
     pub(super) fn missing(&self) -> Option<u64> {
         let mut expected = self.first;
-        for index in self.locations.keys() {
-            if *index != expected {
+        for (index, _) in self.locations.iter() {
+            if index != expected {
                 break;
             }
             expected += 1;
@@ -75,7 +60,7 @@ impl Groups {
     pub(super) fn restore(headers: Vec<GroupHeader>) -> Self {
         let groups = headers.into_iter().map(|header| {
             let GroupHeader { group, first, next, vote, committed, purged } = header;
-            (group, Group { vote, committed, purged, first, next, locations: BTreeMap::new() })
+            (group, Group { vote, committed, purged, first, next, locations: Locations::default() })
         });
         Self { groups: groups.collect(), live: BTreeMap::new() }
     }
@@ -105,9 +90,7 @@ impl Groups {
                 if group.is_untouched() {
                     group.first = head.index;
                 }
-                for (_, old) in group.locations.split_off(&head.index) {
-                    remove_live(live, old);
-                }
+                group.locations.remove(head.index..u64::MAX, |old| remove_live(live, old));
                 group.locations.insert(head.index, location);
                 add_live(live, location);
                 group.next = head.index.saturating_add(1);
@@ -123,16 +106,11 @@ impl Groups {
             Kind::Vote => group.vote = Some(payload.clone()),
             Kind::Committed => group.committed = Some(payload.clone()),
             Kind::Truncate => {
-                for (_, old) in group.locations.split_off(&head.index) {
-                    remove_live(live, old);
-                }
+                group.locations.remove(head.index..u64::MAX, |old| remove_live(live, old));
                 group.next = group.next.min(head.index).max(group.first);
             }
             Kind::Purge => {
-                let kept = group.locations.split_off(&head.index);
-                for (_, old) in std::mem::replace(&mut group.locations, kept) {
-                    remove_live(live, old);
-                }
+                group.locations.remove(0..head.index, |old| remove_live(live, old));
                 group.first = group.first.max(head.index);
                 group.next = group.next.max(group.first);
                 group.purged = Some(payload.clone());
@@ -140,7 +118,7 @@ impl Groups {
             Kind::Forget => {
                 let vote = group.vote.take();
                 let gone = std::mem::replace(group, Group { vote, ..Group::default() });
-                gone.locations.into_values().for_each(|old| remove_live(live, old));
+                gone.locations.iter().for_each(|(_, old)| remove_live(live, old));
             }
             Kind::Dropped | Kind::Next => {}
         }
@@ -151,7 +129,7 @@ impl Groups {
         let mut live_entries = Vec::new();
         for (id, group) in &self.groups {
             let here = group.locations.iter().filter(|(_, location)| location.segment == segment);
-            live_entries.extend(here.map(|(index, _)| (*id, *index)));
+            live_entries.extend(here.map(|(index, _)| (*id, index)));
         }
         live_entries
     }
@@ -170,7 +148,7 @@ impl Groups {
     pub(super) fn last_before(&self, segment: u64) -> BTreeMap<GroupId, LogIndex> {
         let last = |(id, group): (&GroupId, &Group)| {
             let last = group.locations.iter().rev().find(|(_, location)| location.segment < segment);
-            last.map(|(index, _)| (*id, LogIndex(*index)))
+            last.map(|(index, _)| (*id, LogIndex(index)))
         };
         self.groups.iter().filter_map(last).collect()
     }

@@ -22,7 +22,7 @@ impl Wal {
         let locations = found.map(|found| found.locations.range(indexes)).into_iter().flatten();
         locations
             .filter(|(_, at)| Some(at.segment) < newest)
-            .map(|(index, at)| (*index, (at.segment, at.offset..at.offset + at.bytes())))
+            .map(|(index, at)| (index, (at.segment, at.offset..at.offset + at.bytes())))
             .collect()
     }
 

@@ -18,6 +18,7 @@ mod files;
 mod format;
 mod groups;
 mod link;
+mod locations;
 mod open;
 mod recover;
 mod salvage;
@@ -37,7 +38,8 @@ use parking_lot::Mutex;
 use warren_types::{GroupId, LogIndex};
 
 use self::format::{Batch, PAGE_BYTES, RECORD_HEADER_BYTES, SegmentHeader};
-use self::groups::{Groups, Location};
+use self::groups::Groups;
+use self::locations::{Location, Locations};
 use self::segment::{begin, put, read_entry};
 use crate::simulated::InjectedBug;
 use crate::{LogEntry, StoreError, simulated};
@@ -132,7 +134,7 @@ impl Wal {
             purged: found.purged.clone(),
             first: found.first,
             next: found.next,
-            locations: BTreeMap::new(),
+            locations: Locations::default(),
         };
         Ok(found.map(hard).unwrap_or_default())
     }
@@ -275,13 +277,13 @@ impl Wal {
             let locations = shared.groups.groups.get(&group).map(|found| found.locations.range(from..to));
             for (index, location) in locations.into_iter().flatten() {
                 used = used.saturating_add(location.length as usize);
-                if *index != expected || (used > max_bytes && !wanted.is_empty()) {
+                if index != expected || (used > max_bytes && !wanted.is_empty()) {
                     break;
                 }
                 expected += 1;
                 let file = shared.segments.get(&location.segment);
-                let file = file.ok_or(StoreError::CorruptEntry { group, index: LogIndex(*index) })?;
-                wanted.push((*index, *location, Arc::clone(file)));
+                let file = file.ok_or(StoreError::CorruptEntry { group, index: LogIndex(index) })?;
+                wanted.push((index, location, Arc::clone(file)));
             }
         }
         if wanted.is_empty() || (expected < to && used <= max_bytes) {
@@ -299,11 +301,11 @@ impl Wal {
         let mut locations = BTreeMap::new();
         let found = shared.groups.groups.get(&group);
         for (index, location) in
-            found.into_iter().flat_map(|found| found.locations.range(after.saturating_add(1)..))
+            found.into_iter().flat_map(|found| found.locations.range(after.saturating_add(1)..u64::MAX))
         {
             let file = shared.segments.get(&location.segment);
-            let file = file.ok_or(StoreError::CorruptEntry { group, index: LogIndex(*index) })?;
-            locations.insert(*index, (*location, Arc::clone(file)));
+            let file = file.ok_or(StoreError::CorruptEntry { group, index: LogIndex(index) })?;
+            locations.insert(index, (location, Arc::clone(file)));
         }
         Ok(FrozenLog { group, locations })
     }
@@ -394,14 +396,14 @@ impl Wal {
             }
             let mut left = bytes;
             while let Some((group, index)) = cursor.moving.last().copied() {
-                let location = shared.groups.groups.get(&group).and_then(|found| found.locations.get(&index));
+                let location = shared.groups.groups.get(&group).and_then(|found| found.locations.get(index));
                 if let Some(location) = location.filter(|location| location.segment == *oldest) {
                     let room = u64::from(location.length) + RECORD_HEADER_BYTES as u64;
                     if room > left && !files.is_empty() {
                         break;
                     }
                     left = left.saturating_sub(room);
-                    files.push((group, index, *location, Arc::clone(file)));
+                    files.push((group, index, location, Arc::clone(file)));
                 }
                 cursor.moving.pop();
             }

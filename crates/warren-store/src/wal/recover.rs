@@ -13,7 +13,8 @@ use super::files::{LogDir, LogFile};
 use super::format::{
     ALIGN, BATCH_HEADER_BYTES, Batch, Kind, PAGE_BYTES, RECORD_HEADER_BYTES, RecordHeader, SegmentHeader,
 };
-use super::groups::{Groups, Location};
+use super::groups::Groups;
+use super::locations::Location;
 use crate::StoreError;
 
 /// The recovered state of the log.

@@ -14,7 +14,7 @@ use super::files::{LogFile, number_of};
 use super::format::{
     ALIGN, BATCH_HEADER_BYTES, Batch, Kind, PAGE_BYTES, RECORD_HEADER_BYTES, RecordHeader, SegmentHeader,
 };
-use super::groups::Location;
+use super::locations::Location;
 use super::segment::read_entry;
 use crate::{LogEntry, StoreError};
 

@@ -52,7 +52,7 @@ impl Wal {
                 let shared = self.shared.lock();
                 shared.groups.groups.get(&group).and_then(|found| {
                     let (index, location) = found.locations.range(indexes.clone()).next()?;
-                    Some((*index, *location, Arc::clone(shared.segments.get(&location.segment)?)))
+                    Some((index, location, Arc::clone(shared.segments.get(&location.segment)?)))
                 })
             };
             let Some((index, location, file)) = next else {

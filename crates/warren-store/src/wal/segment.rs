@@ -8,7 +8,7 @@ use bytes::Bytes;
 use warren_types::{GroupId, LogIndex, NodeId, Term};
 
 use super::format::{self, Batch, RECORD_HEADER_BYTES, SegmentHeader};
-use super::groups::Location;
+use super::locations::Location;
 use super::{Kind, LogDir, LogFile, Record, RecordHeader, TRAILER_BYTES, WritePosition, record_size};
 use crate::{LogEntry, StoreError};
 
