@@ -8,7 +8,7 @@ import { parseExact, stringify } from "./json.js";
 /**
  * @typedef {object} Message
  * @property {number} position
- * @property {"ready" | "unacked" | "delayed"} state
+ * @property {"ready" | "unacked" | "delayed" | "removed"} state
  * @property {string} exchange
  * @property {string} routing_key
  * @property {boolean} redelivered

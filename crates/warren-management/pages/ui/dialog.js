@@ -13,6 +13,7 @@ import { ApiError } from "../core/api.js";
  * @property {string} action the label of the submit button
  * @property {boolean} [danger] whether the action is irreversible
  * @property {string} [confirmation] text that the user must type to confirm
+ * @property {() => boolean} [isReady] whether the action can be submitted
  * @property {(values: Values) => Promise<unknown>} run
  * @property {string} [done] the notification to show on success
  */
@@ -24,7 +25,7 @@ export const valuesOf = (form) => Object.fromEntries([...new FormData(form)].map
 /** Shows a dialog and runs its action. An error is shown in the dialog, which keeps the user's input.
  * @param {DialogOptions} question
  * @returns {Promise<boolean>} whether the action succeeded */
-export function openDialog({ title, body = [], action, danger = false, confirmation = "", run, done = "" }) {
+export function openDialog({ title, body = [], action, danger = false, confirmation = "", isReady = () => true, run, done = "" }) {
   const dialog = document.createElement("dialog");
   document.body.append(dialog);
   return new Promise((resolve) => {
@@ -60,7 +61,7 @@ export function openDialog({ title, body = [], action, danger = false, confirmat
           <p class="failed" role="alert">${failed}</p>
           <footer>
             <button type="button" class="quiet" @click=${() => dialog.close()}>Cancel</button>
-            <button class=${danger ? "danger" : "main"} ?disabled=${isBusy || !isConfirmed}>${action}</button>
+            <button class=${danger ? "danger" : "main"} ?disabled=${isBusy || !isConfirmed || !isReady()}>${action}</button>
           </footer>
         </form>`,
         dialog,

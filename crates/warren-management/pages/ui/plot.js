@@ -14,18 +14,32 @@
  * @property {(number | null)[][]} values one array per line
  * @property {number} range seconds
  * @property {(value: number | null | undefined) => string} format
+ * @property {number} [interval] seconds; if set, the values count the events in the interval that starts at each time. They are drawn as
+ *   stacked bars, and the legend shows their totals
  */
 
 /** @typedef {import("../vendor/uplot/uPlot.js")} UPlot */
 /** @typedef {import("../vendor/uplot/uPlot.js").Options} UPlotOptions */
 
 const HEIGHT = 170;
+const DAY_S = 86_400;
 
 /** Rounds up to a convenient axis maximum. @param {number} value */
 export function round(value) {
   if (value <= 5) return 5;
   const unit = 10 ** Math.floor(Math.log10(value));
   return ([1, 1.5, 2, 3, 4, 5, 6, 8, 10].find((step) => step * unit >= value) ?? 10) * unit;
+}
+
+/** @param {(number | null | undefined)[]} values */
+const sum = (values) => values.reduce((/** @type {number} */ total, value) => total + (value ?? 0), 0);
+
+/** Returns the series to draw. A stack is drawn from its top, and each lower bar covers part of the previous one.
+ * @param {Plot} plot */
+function seriesData({ times, values, interval }) {
+  if (!interval) return [times, ...values];
+  const tops = values.map((line, number) => line.map((value, at) => (value ? sum(values.slice(number).map((lower) => lower[at])) : null)));
+  return [times.map((time) => time + interval / 2), ...tops];
 }
 
 class WarrenPlot extends HTMLElement {
@@ -77,9 +91,9 @@ class WarrenPlot extends HTMLElement {
     const plot = this.#plot;
     if (!plot || this.clientWidth === 0) return;
     const shape = plot.lines.map((line) => line.label).join();
-    const top = Math.max(0, ...plot.values.flat().map((value) => value ?? 0));
+    const data = /** @type {any} */ (seriesData(plot));
+    const top = Math.max(0, ...data.slice(1).flat().map((/** @type {number | null} */ value) => value ?? 0));
     if (top > this.#top || top < this.#top * 0.35 || shape !== this.#chartShape) this.#top = round(top * 1.1);
-    const data = /** @type {any} */ ([plot.times, ...plot.values]);
     if (this.#chart && shape === this.#chartShape) {
       this.#chart.setData(data);
     } else {
@@ -120,6 +134,7 @@ class WarrenPlot extends HTMLElement {
           width: 1.75,
           fill: index === 0 ? `${colour(line.colour)}1f` : undefined,
           points: { show: false },
+          ...(plot.interval ? { width: 0, fill: colour(line.colour), paths: /** @type {any} */ (globalThis).uPlot.paths.bars({ size: [0.8] }) } : {}),
         })),
       ],
       hooks: { setCursor: [(chart) => this.#renderLegend(chart.cursor.idx ?? null)] },
@@ -128,18 +143,22 @@ class WarrenPlot extends HTMLElement {
 
   /** @returns {[number, number]} */
   #times() {
-    const { times = [], range = 60 } = this.#plot ?? {};
-    const last = times[times.length - 1] ?? Date.now() / 1000;
+    const { times = [], range = 60, interval = 0 } = this.#plot ?? {};
+    const last = (times[times.length - 1] ?? Date.now() / 1000) + interval;
     return [last - range, last];
   }
 
   /** @param {number} time */
   #formatTime(time) {
+    if ((this.#plot?.range ?? 0) > DAY_S) {
+      const date = new Date(time * 1000);
+      if (date.getHours() === 0 && date.getMinutes() === 0) return date.toLocaleDateString("en-GB", { day: "numeric", month: "short" });
+    }
     const isShort = (this.#plot?.range ?? 0) <= 600;
     return new Date(time * 1000).toLocaleTimeString("en-GB", isShort ? {} : { hour: "2-digit", minute: "2-digit" });
   }
 
-  /** Renders the legend with the latest values, or with those under the cursor.
+  /** Renders the legend with the latest values or the totals, or with the values under the cursor.
    * @param {number | null} index */
   #renderLegend(index) {
     const plot = this.#plot;
@@ -149,13 +168,13 @@ class WarrenPlot extends HTMLElement {
       const [item, name, value] = [document.createElement("li"), document.createElement("span"), document.createElement("b")];
       item.className = `line-${line.colour}`;
       name.textContent = line.label;
-      value.textContent = plot.format(plot.values[number]?.[at]);
+      value.textContent = plot.format(plot.interval && index === null ? sum(plot.values[number] ?? []) : plot.values[number]?.[at]);
       item.append(name, value);
       return item;
     });
     const time = document.createElement("li");
     time.className = "at";
-    time.textContent = index === null || plot.times[at] === undefined ? "" : new Date(plot.times[at] * 1000).toLocaleTimeString("en-GB");
+    time.textContent = index === null || plot.times[at] === undefined ? "" : new Date(plot.times[at] * 1000)[plot.range > DAY_S ? "toLocaleString" : "toLocaleTimeString"]("en-GB");
     this.#legend.replaceChildren(...items, time);
   }
 }

@@ -4,6 +4,7 @@
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { send } from "../core/api.js";
 import { count, duration, escapeInvisible, plural } from "../core/format.js";
+import { historyTtl } from "../core/history.js";
 import { notify, openDialog, reportResult } from "../ui/dialog.js";
 import { badge, empty, facts, loaded, state } from "../ui/parts.js";
 import { searchField, table } from "../ui/table.js";
@@ -71,6 +72,7 @@ function limits(group) {
 export class Groups {
   /** @type {Context} */ #context;
   /** @type {string} */ #path;
+  #keepsHistory = false;
 
   /** @param {Context} context
    * @param {string} queuePath the queue's path in the HTTP API */
@@ -91,6 +93,7 @@ export class Groups {
   /** @param {any} queue
    * @param {any} response */
   view(queue, response) {
+    this.#keepsHistory = historyTtl(queue) > 0;
     if (!queue.group_by && !queue.groups_held) {
       return empty("This queue has no message groups", html`To group its messages, set <code>group-by</code> in a policy, or declare the queue with <code>x-group-by</code>.`);
     }
@@ -179,7 +182,7 @@ export class Groups {
     const succeeded = await openDialog({
       title: "Purge this group?",
       body: html`<p class="effect">${keyLabel(group)}</p>
-        <p>This permanently deletes the group's ready messages and those that are waiting for a retry (currently ${count(group.messages_ready + group.messages_delayed)}). Unacknowledged and scheduled messages stay.</p>`,
+        <p>This ${this.#keepsHistory ? "removes" : "permanently deletes"} the group's ready messages and those that are waiting for a retry (currently ${count(group.messages_ready + group.messages_delayed)}). Unacknowledged and scheduled messages stay.${this.#keepsHistory ? " You can replay the purged messages from the History tab." : ""}</p>`,
       action: "Purge",
       danger: true,
       run: async () => {

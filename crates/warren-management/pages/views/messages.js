@@ -15,7 +15,7 @@ import { download } from "./definitions.js";
 
 const PAGE_SIZE = 20;
 /** The maximum number of payload bytes to show. A page of 10 MB payloads would freeze the browser. */
-const MAX_PAYLOAD_BYTES = 20_000;
+export const MAX_PAYLOAD_BYTES = 20_000;
 
 /** Replaces control characters with their Unicode symbols.
  * @param {string} text */
@@ -48,6 +48,29 @@ export function body(message) {
   }
   return showControlCharacters(text);
 }
+
+/** A message's route, size and timestamp, for its header in a list.
+ * @param {Message} message */
+export const messageSummary = (message) => html`
+  ${message.payload_encoding === "base64" && amqpString(message) === null ? badge("base64", "The payload is not UTF-8") : nothing}
+  <span class="way">${message.exchange || "(AMQP default)"} → <code>${message.routing_key}</code></span>
+  <small>${bytes(message.payload_bytes)}${message.properties.timestamp ? `, ${time(message.properties.timestamp * 1000)}` : ""}</small>
+`;
+
+/** A message's headers, properties and payload.
+ * @param {Message} message */
+export function messageContent(message) {
+  const { headers = {}, ...others } = message.properties;
+  return html`
+    ${pairs(headers)}${pairs(others)}
+    <pre tabindex="0">${body(message)}</pre>
+    ${message.truncated ? html`<p class="note">Showing the first ${bytes(MAX_PAYLOAD_BYTES)} of ${bytes(message.payload_bytes)}. Download the message for the full payload.</p>` : nothing}
+  `;
+}
+
+/** @param {string} prefix the start of the file's name
+ * @param {Message} message */
+export const savePayload = (prefix, message) => download(`${prefix}-${message.position}${message.payload_encoding === "base64" ? ".bin" : ".txt"}`, payloadBytes(message));
 
 /** Asks for confirmation, and makes a delayed message ready.
  * @param {string} queuePath the queue's path in the HTTP API
@@ -82,6 +105,11 @@ export class Messages {
     [this.#here, this.#name] = [context, name];
     this.#path = path("warren", "queues", vhost, name);
     this.#queuePath = path("queues", vhost, name);
+  }
+
+  /** Makes the next `view` fetch the list again. */
+  invalidate() {
+    this.#isLoaded = false;
   }
 
   /** @param {number | null} [from] the position at which the previous page ended */
@@ -140,14 +168,13 @@ export class Messages {
   /** @param {Message} message
    * @param {boolean} isStream */
   #message(message, isStream) {
-    const { position, properties, payload_bytes, truncated, due_at } = message;
-    const { headers = {}, ...others } = properties;
+    const { position, due_at } = message;
     const select = (/** @type {Event} */ event) => {
       if (/** @type {HTMLInputElement} */ (event.target).checked) this.#selected.add(message);
       else this.#selected.delete(message);
       this.#here.refresh();
     };
-    const severities = /** @type {const} */ ({ ready: "good", unacked: "calm", delayed: "idle" });
+    const severities = /** @type {const} */ ({ ready: "good", unacked: "calm", delayed: "idle", removed: "idle" });
     return html`<li>
       <header>
         ${isStream ? nothing : html`<input type="checkbox" aria-label="select message ${position}" .checked=${this.#selected.has(message)} @change=${select} />`}
@@ -155,16 +182,12 @@ export class Messages {
         ${isStream ? nothing : state(severities[message.state], message.state)}
         ${due_at ? html`<span class="note">until ${time(due_at)}</span>` : nothing}
         ${message.redelivered ? badge("redelivered") : nothing}
-        ${message.payload_encoding === "base64" && amqpString(message) === null ? badge("base64", "The payload is not UTF-8") : nothing}
-        <span class="way">${message.exchange || "(AMQP default)"} → <code>${message.routing_key}</code></span>
-        <small>${bytes(payload_bytes)}${others.timestamp ? `, ${time(others.timestamp * 1000)}` : ""}</small>
+        ${messageSummary(message)}
         ${due_at ? html`<button data-write class="quiet" aria-label="deliver now: message ${position}" @click=${() => this.#deliver(message)}>Deliver now</button>` : nothing}
         <button class="quiet" @click=${() => this.#save(message)}>Download</button>
         ${isStream ? nothing : html`<button data-write class="quiet" aria-label="delete message ${position}" @click=${() => this.#delete(message)}>Delete</button>`}
       </header>
-      ${pairs(headers)}${pairs(others)}
-      <pre tabindex="0">${body(message)}</pre>
-      ${truncated ? html`<p class="note">Showing the first ${bytes(MAX_PAYLOAD_BYTES)} of ${bytes(payload_bytes)}. Download the message for the full payload.</p>` : nothing}
+      ${messageContent(message)}
     </li>`;
   }
 
@@ -194,7 +217,7 @@ export class Messages {
     try {
       const whole = message.truncated ? await findAgain(message, { whole: true }) : message;
       if (!whole) throw goneError(message);
-      download(`${this.#name}-${whole.position}${whole.payload_encoding === "base64" ? ".bin" : ".txt"}`, payloadBytes(whole));
+      savePayload(this.#name, whole);
     } catch (error) {
       notify(errorMessage(error), "bad");
     }

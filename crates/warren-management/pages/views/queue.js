@@ -2,9 +2,10 @@
 // One queue: its charts, effective settings, bindings, consumers and messages.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { send } from "../core/api.js";
+import { ApiError, send } from "../core/api.js";
 import { ARGUMENTS } from "../core/arguments.js";
 import { bytes, change, count, duration, formatValue, plural, rate } from "../core/format.js";
+import { historyTtl, trackDeletion, trackPurge } from "../core/history.js";
 import { ExactNumber, stringify } from "../core/json.js";
 import { canBrowse, isReadOnly } from "../core/role.js";
 import { exchangeInPath, href, path } from "../core/route.js";
@@ -14,12 +15,14 @@ import { badge, card, empty, facts, head, loaded, notice, state, tabs } from "..
 import { table } from "../ui/table.js";
 import { consumerColumns, consumerKey } from "./consumers.js";
 import { Groups } from "./groups.js";
+import { QueueHistory } from "./history.js";
 import { Messages } from "./messages.js";
 import { ranges } from "./overview.js";
 import { publishDialog } from "./publish.js";
 import { features } from "./queues.js";
 import { Scheduled } from "./scheduled.js";
 import { streamPaths, streamTab } from "./streams.js";
+import { UndoBanner, offerOnNextPage, undoDeletion, undoPurge } from "./undo.js";
 
 /** @typedef {import("../app.js").Context} Context */
 
@@ -81,26 +84,42 @@ export function queue(context) {
   const messages = new Messages(context, vhost, name);
   const groups = new Groups(context, apiPath);
   const scheduled = new Scheduled(context, apiPath);
+  const queueName = { vhost, name };
+  const history = new QueueHistory(context, queueName);
+  const invalidateLists = () => [messages, scheduled, history].forEach((list) => list.invalidate());
+  const undo = new UndoBanner(context, invalidateLists);
   const tab = () => context.route.params.get("tab") ?? "overview";
-  const remove = async () => {
+  /** @param {number} ttl the queue's `history-ttl` */
+  const remove = async (ttl) => {
+    /** @type {import("../core/history.js").DeletedQueue[]} */
+    let deleted = [];
     const succeeded = await openDialog({
       title: `Delete queue ${name}?`,
-      body: html`<p>Its messages are deleted permanently.</p><label class="check"><input type="checkbox" name="empty" checked /> Only if it is empty</label><label class="check"><input type="checkbox" name="unused" checked /> Only if it has no consumers</label>`,
+      body: html`<p>${ttl ? `The queue keeps a history, so you can restore it for ${duration(ttl)}. Messages that exceed the history's size limit are lost.` : "Its messages are deleted permanently."}</p><label class="check"><input type="checkbox" name="empty" checked /> Only if it is empty</label><label class="check"><input type="checkbox" name="unused" checked /> Only if it has no consumers</label>`,
       action: "Delete",
       danger: true,
-      run: ({ empty, unused }) => send("DELETE", `${apiPath}?if-empty=${empty === "on"}&if-unused=${unused === "on"}`),
+      run: async ({ empty, unused }) => {
+        const request = () => send("DELETE", `${apiPath}?if-empty=${empty === "on"}&if-unused=${unused === "on"}`);
+        deleted = await trackDeletion([queueName], request);
+      },
       done: "Queue deleted",
     });
-    if (succeeded) location.hash = href(["queues"]);
+    if (!succeeded) return;
+    offerOnNextPage(undoDeletion(deleted));
+    location.hash = href(["queues"]);
   };
-  const purge = async () => {
+  /** @param {number} ttl the queue's `history-ttl` */
+  const purge = async (ttl) => {
     const succeeded = await openDialog({
       title: `Purge all ready messages from ${name}?`,
-      body: html`<p>Messages that wait for a retry are purged too.</p><label class="check"><input type="checkbox" name="delayed" /> Include scheduled messages</label>`,
+      body: html`<p>Messages that wait for a retry are purged too.${ttl ? ` The queue keeps a history, so you can restore the messages for ${duration(ttl)}, up to the history's size limit.` : ""}</p><label class="check"><input type="checkbox" name="delayed" /> Include scheduled messages</label>`,
       action: "Purge",
       danger: true,
       run: async ({ delayed }) => {
-        const { purged, delayed_left } = await send("POST", `${path("warren", "queues", vhost, name)}/purge`, { include_delayed: delayed === "on" });
+        const request = () => send("POST", `${path("warren", "queues", vhost, name)}/purge`, { include_delayed: delayed === "on" });
+        const { result: { purged, delayed_left }, filter } = await trackPurge(queueName, request);
+        if (filter) undo.show(undoPurge([{ queue: queueName, filter }], purged));
+        invalidateLists();
         notify(`${plural(purged, "message")} purged${delayed_left ? `, ${count(delayed_left)} scheduled left` : ""}`);
       },
     });
@@ -132,6 +151,7 @@ export function queue(context) {
       ["groups", "Groups", Boolean(queue?.group_by || queue?.groups_held)],
       ["messages", "Messages", true],
       ["scheduled", "Scheduled", true],
+      ["history", "History", Boolean(queue?.name) && queue.type !== "stream" && !queue.internal],
     ]);
     const shown = all.filter(([name, , isShown]) => isShown || name === tab());
     return tabs(shown.map(([name, label]) => ({ name, label, href: href(context.route.parts, name === "overview" ? {} : { tab: name }) })), tab());
@@ -139,15 +159,20 @@ export function queue(context) {
   /** @param {any} queue
    * @param {any[]} responses */
   const content = (queue, responses) => {
+    if (tab() !== "history") history.invalidate();
     if (tab() === "messages" && canBrowse()) return messages.view(queue);
+    if (tab() === "history" && canBrowse()) return history.view(queue, responses[0]);
     if (isReadOnly() && tab() !== "overview") return empty("Available on the primary", "Queues do not run on a cluster that refuses clients.");
     if (tab() === "scheduled") return scheduled.view(queue);
     scheduled.invalidate();
     if (tab() === "groups") return groups.view(queue, responses[0]);
     return tab() === "stream" ? streamTab(responses) : overview(queue, responses);
   };
+  /** A history outlasts its queue. @param {unknown} queue */
+  const showsDeletedQueue = (queue) => tab() === "history" && queue instanceof ApiError && queue.status === 404;
   const tabPaths = () => {
     if (tab() === "overview") return [`${apiPath}/bindings`, path("policies", vhost), path("operator-policies", vhost)];
+    if (tab() === "history") return [history.watched()];
     if (tab() === "groups") return [groups.watched()];
     return tab() === "stream" ? streamPaths(vhost, name) : [];
   };
@@ -159,11 +184,12 @@ export function queue(context) {
       ${head(name, {
         above: html`<a href=${href(["queues"])}>Queues</a> in ${vhost}`,
         note: queue?.name ? html`${badge(queue.type)} ${features({ ...queue, dead_letters: false, policy_conflict: null })} ${members(queue)}` : nothing,
-        tools: html`<button data-write @click=${() => publishDialog(context, vhost, "", name)}>Publish message …</button>${pauseButton(queue)}<button data-write @click=${purge}>Purge …</button><button data-write class="danger" @click=${remove}>Delete …</button>`,
+        tools: html`<button data-write @click=${() => publishDialog(context, vhost, "", name)}>Publish message …</button>${pauseButton(queue)}<button data-write @click=${() => purge(historyTtl(queue))}>Purge …</button><button data-write class="danger" @click=${() => remove(historyTtl(queue))}>Delete …</button>`,
       })}
+      ${undo.view()}
       ${queue?.name ? notices(queue) : nothing}
       ${tabBar(queue)}
-      ${loaded(queue, () => content(queue, others))}
+      ${loaded(showsDeletedQueue(queue) ? {} : queue, (queue) => content(queue, others))}
     `,
   };
 

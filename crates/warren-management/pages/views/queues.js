@@ -4,14 +4,18 @@
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { send } from "../core/api.js";
 import { bytes, change, count, duration, rate, plural } from "../core/format.js";
+import { trackDeletion, trackPurge } from "../core/history.js";
 import { isReadOnly } from "../core/role.js";
 import { href, path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
 import { badge, empty, head, loaded, state } from "../ui/parts.js";
 import { chooseColumns, pager, searchField, table } from "../ui/table.js";
 import { createQueue } from "./create.js";
+import { DeletedQueues } from "./deleted.js";
+import { UndoBanner, undoDeletion, undoPurge } from "./undo.js";
 
 /** @typedef {import("../app.js").Context} Context */
+/** @typedef {import("../core/history.js").QueueName} QueueName */
 
 const FILTERS = /** @type {[name: string, label: string][]} */ ([
   ["grows", "Growing"],
@@ -82,6 +86,8 @@ export function queues(context) {
   const params = () => context.route.params;
   /** @type {Set<string>} */
   const selected = new Set();
+  const deleted = new DeletedQueues(context);
+  const undo = new UndoBanner(context);
   const watched = () => {
     const query = new URLSearchParams({ page: "1", page_size: "100", sort: "vhost" });
     for (const [key, value] of params()) if (key !== "only") query.set(key, value);
@@ -95,6 +101,26 @@ export function queues(context) {
     if (!only.delete(name)) only.add(name);
     context.set({ only: [...only].join(","), page: "" });
   };
+  /** @param {QueueName[]} queues */
+  const purgeAll = async (queues) => {
+    const purges = [];
+    for (const queue of queues) {
+      const { filter } = await trackPurge(queue, () => send("DELETE", path("queues", queue.vhost, queue.name, "contents")));
+      selected.delete(keyOf(queue));
+      if (filter) purges.push({ queue, filter });
+      undo.show(undoPurge([...purges]));
+    }
+  };
+  /** @param {QueueName[]} queues */
+  const deleteAll = async (queues) => {
+    const restorable = await trackDeletion(queues, async () => {
+      for (const queue of queues) {
+        await send("DELETE", path("queues", queue.vhost, queue.name));
+        selected.delete(keyOf(queue));
+      }
+    });
+    undo.show(undoDeletion(restorable));
+  };
   /** @param {"purge" | "delete"} what */
   const applyToSelected = async (what) => {
     const names = [...selected].map((key) => /** @type {[string, string]} */ (JSON.parse(key)));
@@ -104,12 +130,7 @@ export function queues(context) {
       action: what === "purge" ? "Purge" : "Delete",
       danger: true,
       confirmation: names.length > 3 ? String(names.length) : "",
-      run: async () => {
-        for (const [vhost, name] of names) {
-          await send("DELETE", path("queues", vhost, name) + (what === "purge" ? "/contents" : ""));
-          selected.delete(JSON.stringify([vhost, name]));
-        }
-      },
+      run: () => (what === "purge" ? purgeAll : deleteAll)(names.map(([vhost, name]) => ({ vhost, name }))),
       done: what === "purge" ? "Queues purged" : "Queues deleted",
     });
     if (succeeded) context.reload();
@@ -117,8 +138,9 @@ export function queues(context) {
   };
   return {
     title: "Queues",
-    watches: () => [watched()],
-    view: ([found]) => {
+    watches: () => [watched(), deleted.watched()],
+    update: ([, recentlyDeleted]) => deleted.update(recentlyDeleted),
+    view: ([found, recentlyDeleted]) => {
       /** @type {string[]} */
       const vhosts = found?.vhosts ?? [];
       const { columns, chooser } = chooseColumns("queues", COLUMNS, context.refresh);
@@ -126,6 +148,7 @@ export function queues(context) {
       const select = (/** @type {string} */ name) => (/** @type {Event} */ event) => context.set({ [name]: /** @type {HTMLSelectElement} */ (event.target).value, page: "" });
       return html`
         ${head("Queues", { above: vhost, tools: html`<button data-write class="main" @click=${() => createQueue(context, vhost)}>Add a new queue</button>` })}
+        ${undo.view()}
         <div class="filters">
           ${searchField(params().get("name") ?? "", "Filter by name", (name) => context.set({ name, page: "" }))}
           <label class="check"><input type="checkbox" .checked=${params().get("use_regex") === "true"} @change=${(/** @type {Event} */ event) => context.set({ use_regex: /** @type {HTMLInputElement} */ (event.target).checked ? "true" : "", page: "" })} /> Regex</label>
@@ -159,6 +182,7 @@ export function queues(context) {
           })}
           <div class="under">${pager(page, "queue", context.set)}<span class="note">${plural(page.messages, "message")} in total</span></div>
         `)}
+        ${deleted.view(recentlyDeleted)}
       `;
     },
   };

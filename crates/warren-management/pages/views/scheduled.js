@@ -4,6 +4,7 @@
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { actOn, browse } from "../core/browse.js";
 import { UNKNOWN, count, dueIn, escapeInvisible, plural, time } from "../core/format.js";
+import { historyTtl } from "../core/history.js";
 import { errorMessage, openDialog } from "../ui/dialog.js";
 import { empty } from "../ui/parts.js";
 import { table } from "../ui/table.js";
@@ -76,7 +77,7 @@ export class Scheduled {
           { key: "key", label: "Message key", cell: (message) => keyCell(message.message_key) },
           { key: "routing", label: "Routing key", wide: true, cell: (message) => keyCell(message.routing_key) },
           { key: "payload", label: "Payload", cell: (message) => html`<code>${body(message)}</code>` },
-          { key: "tools", label: "", cell: (message) => this.#tools(message) },
+          { key: "tools", label: "", cell: (message) => this.#tools(message, historyTtl(queue) > 0) },
         ],
       })}</div>
       <div class="under">
@@ -86,10 +87,11 @@ export class Scheduled {
     `;
   }
 
-  /** @param {Message} message */
-  #tools(message) {
+  /** @param {Message} message
+   * @param {boolean} keepsHistory */
+  #tools(message, keepsHistory) {
     const { position } = message;
-    const remove = () => openDialog({ title: "Delete this scheduled message?", body: html`<p>The message is deleted permanently, and is not dead-lettered.</p>`, action: "Delete", danger: true, run: () => actOn(message, "DELETE", `${this.#queuePath}/scheduled/${position}`), done: "Message deleted" });
+    const remove = () => openDialog({ title: "Delete this scheduled message?", body: html`<p>The message ${keepsHistory ? "moves to the queue's history" : "is deleted permanently"}, and is not dead-lettered.</p>`, action: "Delete", danger: true, run: () => actOn(message, "DELETE", `${this.#queuePath}/scheduled/${position}`), done: "Message deleted" });
     /** @param {() => Promise<boolean>} action */
     const run = (action) => async () => {
       if (!(await action())) return;

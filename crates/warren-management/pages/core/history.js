@@ -1,0 +1,112 @@
+// @ts-check
+// Requests about a queue's history. The server replays or erases one batch per request, so these functions repeat them.
+
+import { get, send } from "./api.js";
+import { path } from "./route.js";
+
+/** @typedef {{ vhost: string, name: string }} QueueName */
+/** @typedef {{ search?: string, reason?: string, since?: number, until?: number }} Filter times are Unix milliseconds */
+
+/**
+ * The totals of a replay or an erasure so far.
+ * @typedef {object} Progress
+ * @property {number} done messages replayed or erased
+ * @property {number} skipped messages that the destination had received from an earlier replay
+ * @property {number} refused messages that did not fit into the destination
+ * @property {boolean} [hasMore] whether batches are left
+ * @property {number} [until] the latest time of removal that is covered
+ */
+
+/**
+ * @typedef {object} RunOptions
+ * @property {boolean} [dryRun] whether to only count the messages
+ * @property {AbortSignal} [signal] stops the run after the current request
+ * @property {(progress: Progress) => void} [onProgress]
+ */
+
+/** @param {QueueName} queue */
+export const historyPath = ({ vhost, name }) => path("warren", "queues", vhost, name, "history");
+
+/** Builds a query string from the fields that have a value.
+ * @param {Record<string, unknown>} fields */
+export const queryOf = (fields) => new URLSearchParams(Object.entries(fields).flatMap(([key, value]) => (value === undefined || value === null ? [] : [[key, String(value)]])));
+
+/** Returns the milliseconds for which a queue keeps removed messages, or 0 if it keeps no history.
+ * @param {any} queue */
+export function historyTtl(queue) {
+  if (!queue?.durable || queue.exclusive || queue.type === "stream") return 0;
+  const values = [queue.arguments?.["x-history-ttl"], queue.effective_policy_definition?.["history-ttl"]].filter((value) => value !== undefined);
+  return values.length === 0 ? 0 : Math.min(...values.map(Number));
+}
+
+/** @param {(from: unknown, until: number | undefined) => Promise<any>} request
+ * @param {Filter} filter
+ * @param {RunOptions} options */
+async function runBatches(request, filter, { signal, onProgress }) {
+  /** @type {Progress} */
+  let sum = { done: 0, skipped: 0, refused: 0, until: filter.until };
+  for (let from; from !== null && !signal?.aborted; ) {
+    const { replayed, erased, skipped = 0, refused = 0, next, until } = await request(from, sum.until);
+    sum = { done: sum.done + (replayed ?? erased), skipped: sum.skipped + skipped, refused, hasMore: next !== null, until };
+    from = next;
+    onProgress?.(sum);
+  }
+  return sum;
+}
+
+/** @param {QueueName} queue
+ * @param {Filter} filter
+ * @param {RunOptions & { to?: string }} options */
+export const replay = (queue, filter, { to, dryRun, ...options }) =>
+  runBatches((from, until) => send("POST", `${historyPath(queue)}/replay`, { ...filter, to, dry_run: dryRun, from, until }), filter, options);
+
+/** @param {QueueName} queue
+ * @param {Filter} filter
+ * @param {RunOptions} options */
+export const erase = (queue, filter, { dryRun, ...options }) =>
+  runBatches((from, until) => send("DELETE", `${historyPath(queue)}?${queryOf({ ...filter, dry_run: dryRun, from, until })}`), filter, options);
+
+/** @typedef {QueueName & { queue_id: number }} DeletedQueue */
+
+/** Restores a deleted queue with its bindings and messages.
+ * @param {DeletedQueue} queue
+ * @param {(messages: number) => void} onProgress
+ * @returns {Promise<{ done: number, refused: number, lostBindings: { source: string }[] }>} */
+export async function undelete({ vhost, name, queue_id }, onProgress) {
+  for (let done = 0; ; ) {
+    const { replayed, refused, lost_bindings, next } = await send("POST", path("warren", "queues", vhost, name, "undelete"), { queue_id });
+    done += replayed;
+    if (next === null) return { done, refused, lostBindings: lost_bindings };
+    onProgress(done);
+  }
+}
+
+/** Runs a purge. Returns its result and the filter that selects its messages, which is null if the history has none of them.
+ * @param {QueueName} queue
+ * @param {() => Promise<any>} purge
+ * @returns {Promise<{ result: any, filter: Filter | null }>} */
+export async function trackPurge(queue, purge) {
+  // A purge must not fail because the history is unavailable.
+  const summarize = () => get(`${historyPath(queue)}/summary?intervals=1`).catch(() => null);
+  const before = await summarize();
+  const result = await purge();
+  const until = before?.enabled ? (await summarize())?.last_purge_at : null;
+  // Scheduled messages are purged in a separate step, so the range starts right after the previous purge.
+  const since = (before?.last_purge_at ?? 0) + 1;
+  return { result, filter: until >= since ? { reason: "purged", since, until } : null };
+}
+
+/** Runs the deletion of queues, and returns those that can be restored.
+ * @param {QueueName[]} queues
+ * @param {() => Promise<unknown>} remove
+ * @returns {Promise<DeletedQueue[]>} */
+export async function trackDeletion(queues, remove) {
+  /** @returns {Promise<DeletedQueue[] | null>} */
+  const list = () => get("/warren/deleted-queues?columns=vhost,name,queue_id").catch(() => null);
+  const before = await list();
+  await remove();
+  if (!before) return [];
+  // An earlier queue with the same name may be restorable although this one is not.
+  const known = new Set(before.map(({ queue_id }) => String(queue_id)));
+  return ((await list()) ?? []).filter(({ vhost, name, queue_id }) => !known.has(String(queue_id)) && queues.some((queue) => queue.vhost === vhost && queue.name === name));
+}

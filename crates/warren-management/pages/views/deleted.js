@@ -1,0 +1,100 @@
+// @ts-check
+// The recently deleted queues, which can be restored while they keep a history.
+
+import { html, nothing } from "../vendor/lit-html/lit-html.js";
+import { UNKNOWN, count, plural, time } from "../core/format.js";
+import { queryOf, undelete } from "../core/history.js";
+import { href, path } from "../core/route.js";
+import { notify, openDialog } from "../ui/dialog.js";
+import { card, pairs } from "../ui/parts.js";
+import { pager, table } from "../ui/table.js";
+
+const PAGE_SIZE = 10;
+
+/** Restores queues and reports the result. Throws if messages are left, so that the user can continue later.
+ * @param {import("../core/history.js").DeletedQueue[]} queues
+ * @param {(messages: number) => void} onProgress */
+export async function restore(queues, onProgress) {
+  let [messages, refused] = [0, 0];
+  /** @type {Set<string>} */
+  const lost = new Set();
+  for (const queue of queues) {
+    const result = await undelete(queue, (done) => onProgress(messages + done));
+    [messages, refused] = [messages + result.done, refused + result.refused];
+    for (const { source } of result.lostBindings) lost.add(source);
+  }
+  if (lost.size > 0) notify(`Failed to restore bindings from: ${[...lost].join(", ")}`, "bad");
+  const text = `${queues.length === 1 ? "Queue" : plural(queues.length, "queue")} restored with ${plural(messages, "message")}`;
+  if (refused > 0) throw new Error(`${text}, ${count(refused)} left because the queue is full. Try again when it has capacity.`);
+  notify(text);
+}
+
+/** The list follows the name and virtual host filters of the queue list above it. */
+export class DeletedQueues {
+  #page = 1;
+  #filter = "";
+  #context;
+
+  /** @param {import("../app.js").Context} context */
+  constructor(context) {
+    this.#context = context;
+  }
+
+  watched() {
+    const { parts, params } = this.#context.route;
+    const vhost = parts[1] || params.get("vhost");
+    const filter = `${path("warren", "deleted-queues", ...(vhost ? [vhost] : []))}?${queryOf({ page_size: PAGE_SIZE, name: params.get("name"), use_regex: params.get("use_regex") })}`;
+    if (filter !== this.#filter) [this.#filter, this.#page] = [filter, 1];
+    return `${filter}&page=${this.#page}`;
+  }
+
+  /** Returns to the first page if the current one no longer exists. @param {any} response */
+  update(response) {
+    if (response?.status === 400 || response?.items?.length === 0) this.#page = 1;
+  }
+
+  /** @param {any} response */
+  view(response) {
+    if (!response?.items?.length) return nothing;
+    const turn = (/** @type {Record<string, string>} */ { page }) => {
+      this.#page = Number(page) || 1;
+      this.#context.set({});
+    };
+    const list = table({
+      label: "recently deleted queues",
+      rows: /** @type {any[]} */ (response.items),
+      key: ({ queue_id }) => String(queue_id),
+      columns: [
+        { key: "name", label: "Name", cell: ({ vhost, name }) => html`<a href=${href(["queues", vhost, name], { tab: "history" })} title=${name}><b>${name}</b></a>${vhost === "/" ? nothing : html`<small>${vhost}</small>`}` },
+        { key: "type", label: "Type", wide: true, cell: ({ type }) => type },
+        { key: "bindings", label: "Bindings", wide: true, cell: ({ bindings }) => count(bindings) },
+        { key: "deleted", label: "Deleted", cell: ({ deleted_at }) => time(deleted_at) },
+        { key: "user", label: "Deleted by", cell: ({ deleted_by }) => html`<span class="user-key">${deleted_by ?? UNKNOWN}</span>` },
+        { key: "expires", label: "Restorable until", cell: ({ expires_at }) => time(Number(expires_at)) },
+        { key: "tools", label: "", cell: (queue) => html`<div class="tools"><button data-write class="quiet" aria-label="restore queue ${queue.name}" @click=${() => this.#restore(queue)}>Restore …</button></div>` },
+      ],
+    });
+    return card("Recently deleted", html`<div class="labelled">${list}</div>`, { tools: pager(response, "deleted queue", turn) });
+  }
+
+  /** @param {any} queue */
+  async #restore(queue) {
+    let [progress, redraw] = ["", () => {}];
+    await openDialog({
+      title: `Restore queue ${queue.name}?`,
+      body: (_, refresh) => {
+        redraw = refresh;
+        return html`<p>The queue is declared again with its arguments and ${plural(queue.bindings, "binding")}, and the messages that it held are returned. If a queue with this name exists, it receives the bindings and messages.</p>
+          ${pairs(queue.arguments)}
+          <p class="note" role="status">${progress}</p>`;
+      },
+      action: "Restore",
+      run: () =>
+        restore([queue], (messages) => {
+          progress = `${plural(messages, "message")} restored so far`;
+          redraw();
+        }),
+    });
+    this.#context.reload();
+  }
+}
