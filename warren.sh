@@ -490,7 +490,7 @@ run_tests() {
     rm -f "$directory/summary"
     WARREN_TEST_PORTS=26001-32000 background_suites "$directory" tests/{links,compare,interop,tutorials} &
     background=$!
-    for suite in tests/{conformance,auth,amqp10,streams,mqtt,stomp,groups,standby,commands}; do
+    for suite in tests/{conformance,auth,amqp10,streams,mqtt,stomp,groups,history,standby,commands}; do
         WARREN_TEST_PORTS=20000-26000 step "$suite" suites "$suite"
     done
     wait "$background" || true

@@ -1,0 +1,36 @@
+"""One three-node cluster that speaks every protocol, with a virtual host for each test."""
+
+import uuid
+
+import pytest
+from history_vhost import Vhost, small_cluster
+from kit import mqtt
+from kit.cluster import free_port
+
+
+@pytest.fixture(scope="session")
+def cluster(binary, tmp_path_factory):
+    """The fixture `vhost` restarts the nodes that a test leaves stopped."""
+    cluster = mqtt.speak_mqtt(small_cluster(binary, tmp_path_factory.mktemp("history"), 3))
+    for node in cluster.nodes:
+        node.stomp_port = free_port()
+        node.options += ["--stomp-listen", f"127.0.0.1:{node.stomp_port}"]
+    with cluster:
+        yield cluster
+
+
+@pytest.fixture
+def vhost(cluster):
+    vhost = Vhost(cluster.nodes[0], f"v{uuid.uuid4().hex[:10]}").create()
+    yield vhost
+    vhost.close()
+    for node in cluster.nodes:
+        if not node.running:
+            node.start()
+    cluster.wait_ready()
+    vhost.api("DELETE", f"/vhosts/{vhost.name}")
+
+
+@pytest.fixture(params=["quorum", "classic"])
+def kind(request):
+    return request.param

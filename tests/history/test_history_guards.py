@@ -1,0 +1,163 @@
+"""Permissions, the audit log, invalid requests, and clusters that are not upgraded yet."""
+
+import pytest
+from history_vhost import HOUR_MS, Vhost, payloads, prefixed, small_cluster
+from kit.http import http
+from kit.wait import eventually
+
+NOTHING = "^$"
+
+
+@pytest.fixture
+def queue(vhost):
+    queue = vhost.declare()
+    queue.publish_and_purge("for alice")
+    return queue
+
+
+@pytest.mark.parametrize(
+    ("permissions", "allowed"),
+    [
+        ({"read": "^amq"}, set()),
+        ({"configure": NOTHING, "write": NOTHING}, {"list", "summary"}),
+        ({"configure": NOTHING, "write": r"^amq\.default$"}, {"list", "summary", "replay"}),
+        ({"write": NOTHING}, {"list", "summary", "erase"}),
+        ({"read": "^jobs$"}, {"list", "summary", "replay", "erase"}),
+        ({"write": r"^amq\.default$"}, {"list", "summary", "replay", "erase"}),
+        ({}, {"list", "summary", "replay", "erase", "undelete"}),
+    ],
+    ids=["no-read", "read", "write", "configure", "no-exchange", "no-bind", "all"],
+)
+def test_each_operation_needs_its_permissions(vhost, queue, permissions, allowed):
+    vhost.client.call(1, "queue.bind", queue="jobs", exchange="amq.fanout")
+    queue.delete()
+    vhost.declare()
+    user = f"{vhost.add_user('operator', **permissions)}:secret"
+    requests = {
+        "list": ("GET", "history"),
+        "summary": ("GET", "history/summary"),
+        "replay": ("POST", "history/replay"),
+        "erase": ("DELETE", "history"),
+        "undelete": ("POST", "undelete"),
+    }
+    for operation, (method, route) in requests.items():
+        status, response = http(vhost.node, method, f"{queue.path}/{route}", user=user)
+        assert status in ((200,) if operation in allowed else (401, 403)), (operation, status, response)
+    assert (queue.ready(), len(queue.entries())) == ("replay" in allowed, "erase" not in allowed)
+    assert len(vhost.api("GET", "/warren/deleted-queues", user=user)) == ("list" in allowed)
+    assert len(vhost.deleted_queues(user=user)) == ("list" in allowed)
+
+
+def test_changes_are_audited_without_the_search_text_of_an_erasure(vhost, queue):
+    user = vhost.add_user("operator")
+
+    def audit_lines(*arguments):
+        before = vhost.log_lines("warren::audit", user)
+        done = vhost.run(*arguments, "--user", f"{user}:secret")
+        assert done.returncode == 0, done
+        return "\n".join(line for line in vhost.log_lines("warren::audit", user) if line not in before)
+
+    assert audit_lines("history", "list", "jobs") == ""
+    replay = audit_lines("history", "replay", "jobs")
+    assert "replay" in replay and "jobs" in replay
+    erase = audit_lines("history", "erase", "jobs", "--search", "alice")
+    assert "erase" in erase and "jobs" in erase
+    queue.delete()
+    undelete = audit_lines("queues", "undelete", "jobs")
+    assert "undelete" in undelete and "jobs" in undelete
+    reader = vhost.add_user("reader", configure=NOTHING)
+    refused = vhost.run("history", "erase", "jobs", "--search", "alice", "--user", f"{reader}:secret")
+    assert refused.returncode == 6, refused
+    assert vhost.log_lines("alice") == []
+
+
+def test_an_invalid_request_names_its_mistake_and_changes_nothing(vhost, queue):
+    vhost.declare("stream", queue_type="stream", history_ttl=None)
+    cases = [
+        ("GET", "history?reason=eaten", None, 400, "eaten"),
+        ("GET", "history?since=yesterday", None, 400, "since"),
+        ("GET", "history?count=many", None, 400, "count"),
+        ("GET", "history/summary?interval=0", None, 400, "interval"),
+        ("DELETE", "history?until=2026-13-01T00:00:00Z", None, 400, "until"),
+        ("DELETE", "history?since=-5m", None, 400, "since"),
+        ("DELETE", "history?dry_run=perhaps", None, 400, "dry_run"),
+        # Ignoring a misspelt or empty filter would select every entry.
+        ("DELETE", "history?serach=bob", None, 400, "serach"),
+        ("DELETE", "history?search=", None, 400, "search"),
+        ("POST", "history/replay", {"reasons": "acked"}, 400, "reasons"),
+        ("POST", "history/replay", {"reason": ["acked", "eaten"]}, 400, "eaten"),
+        ("POST", "history/replay", {"from": "start"}, 400, "from"),
+        ("POST", "history/replay", b"{", 400, ""),
+        ("POST", "history/replay", {"to": "stream"}, 400, "stream"),
+        ("POST", "history/replay", {"to": "missing"}, 404, "missing"),
+        ("POST", "undelete", {}, 404, ""),
+        ("POST", "undelete", {"queue_id": "last"}, 400, "queue_id"),
+    ]
+    mistakes = []
+    for method, route, body, expected, named in cases:
+        status, error = http(vhost.node, method, f"{queue.path}/{route}", body)
+        if status != expected or named not in error["reason"]:
+            mistakes.append(f"{method} {route} {body}: {status} {error}")
+    assert not mistakes, "\n".join(mistakes)
+    assert (payloads(queue.entries()), queue.ready()) == (["for alice"], 0)
+
+
+def test_the_commands_refuse_invalid_arguments(vhost, queue):
+    cases = [
+        (["history", "list", "missing"], (4,), "missing"),
+        (["history", "replay", "jobs", "--to", "missing"], (4,), "missing"),
+        (["history", "replay", "jobs", "--reason", "eaten"], (1, 2), "eaten"),
+        (["history", "erase", "jobs", "--since", "yesterday"], (1, 2), "yesterday"),
+        # This is what an unset shell variable looks like.
+        (["history", "erase", "jobs", "--search", ""], (1, 2), "search"),
+    ]
+    for arguments, statuses, named in cases:
+        done = vhost.run(*arguments)
+        assert done.returncode in statuses and named in done.stderr, done
+    assert len(queue.entries()) == 1
+    queue.delete()
+    done = vhost.run("history", "replay", "jobs")
+    assert done.returncode == 1 and "undelete" in done.stderr, done
+
+
+def refusals(vhost, key, value, **arguments):
+    """Returns the errors for a queue argument and for a policy key."""
+    client = vhost.connect()
+    client.send(1, "queue.declare", queue="new", durable=True, arguments=prefixed({key: value} | arguments))
+    closed = client.expect("channel.close", reply_code=406)
+    policy = {"pattern": "^new$", "definition": {key: value}}
+    status, error = http(vhost.node, "PUT", f"/policies/{vhost.name}/new", policy)
+    assert status == 400, error
+    return closed.reply_text, error["reason"]
+
+
+def test_invalid_limits_are_refused(vhost):
+    for key, value in ("history-ttl", -1), ("history-ttl", "1h"), ("history-max-bytes", 0):
+        by_argument, by_policy = refusals(vhost, key, value)
+        assert key in by_argument and "history" in by_policy
+
+
+def test_the_keys_are_refused_until_the_last_node_is_upgraded(binary, previous_release, tmp_path):
+    with small_cluster(previous_release, tmp_path, 3) as cluster:
+        first, second, last = cluster.nodes
+        vhost = Vhost(last, "mixed").create()
+        # The previous release stores arguments that it does not know.
+        early = vhost.declare("early")
+        vhost.close()
+        cluster.binary = binary
+        first.restart()
+        second.restart()
+        vhost.use(first)
+        for key in "history-ttl", "history-max-bytes":
+            eventually(
+                lambda: all(last.name in text for text in refusals(vhost, key, HOUR_MS)),
+                "the errors name the last node",
+            )
+        early.publish_and_purge("before")
+        assert early.entries() == []
+
+        last.restart()
+        eventually(lambda: early.summary()["enabled"], "the upgrade is complete")
+        queue = vhost.declare()
+        queue.publish_and_purge("after")
+        assert (queue.replay(), queue.drain()) == ((1, 0, 0), ["after"])

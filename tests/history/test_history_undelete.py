@@ -1,0 +1,107 @@
+"""Restoring deleted queues."""
+
+from history_vhost import HOUR_MS, now_ms, numbered, payloads
+from kit.http import http
+from kit.wait import eventually
+
+
+def bindings(vhost):
+    found = vhost.api("GET", f"/queues/{vhost.name}/jobs/bindings")
+    return sorted((one["source"], one["routing_key"], str(one["arguments"])) for one in found)
+
+
+def test_a_queue_returns_with_its_arguments_bindings_and_messages(vhost, kind):
+    queue, due = vhost.declare(queue_type=kind, max_length=10), now_ms() + HOUR_MS
+    vhost.client.call(1, "queue.bind", queue="jobs", exchange="amq.topic", routing_key="eu.#")
+    vhost.client.call(1, "queue.bind", queue="jobs", exchange="amq.headers", arguments={"region": "eu"})
+    queue.publish("acked", "unacked", "deleted alone", "ready")
+    queue.publish("scheduled", headers={"x-opt-delivery-time": due})
+    queue.get()
+    queue.consumer(prefetch=1).deliveries(1)
+    [alone] = [message for message in queue.browse() if message["payload"] == "deleted alone"]
+    vhost.api("DELETE", f"{queue.path}/messages/{alone['position']}")
+    queue.wait_for_entries(2)
+    arguments, bound = queue.info()["arguments"], bindings(vhost)
+    queue.delete()
+
+    [deleted] = vhost.deleted_queues()
+    expected = {"name": "jobs", "type": kind, "arguments": arguments, "bindings": 2, "deleted_by": "guest"}
+    assert expected.items() <= deleted.items()
+    assert deleted["expires_at"] == deleted["deleted_at"] + HOUR_MS
+    assert http(vhost.node, "GET", f"/queues/{vhost.name}/jobs")[0] == 404
+
+    result = vhost.succeed("queues", "undelete", "jobs")
+    assert (result["created"], result["bindings"], result["replayed"]) == (True, 2, 3)
+    assert (queue.info()["arguments"], bindings(vhost)) == (arguments, bound)
+    again = queue.undelete()
+    assert (again["created"], again["bindings"], again["replayed"], again["skipped"]) == (False, 0, 0, 3)
+    vhost.client.publish_confirmed(1, "amq.topic", "eu.new", b"routed")
+    assert queue.drain() == ["unacked", "ready", "routed"]
+    assert [(one["payload"], one["due_at"]) for one in queue.browse()] == [("scheduled", due)]
+
+
+def test_a_redeclared_queue_gets_the_messages_and_keeps_its_arguments(vhost):
+    queue = vhost.declare()
+    for exchange in "kept", "gone":
+        vhost.client.call(1, "exchange.declare", exchange=exchange, type="direct", durable=True)
+        vhost.client.call(1, "queue.bind", queue="jobs", exchange=exchange, routing_key="key")
+    queue.publish("old")
+    queue.delete()
+    vhost.client.call(1, "exchange.delete", exchange="gone")
+    vhost.declare(queue_type="classic", history_ttl=None).publish("new")
+    result = queue.undelete()
+    assert (result["created"], result["bindings"]) == (False, 1)
+    assert [(one["source"], one["routing_key"]) for one in result["lost_bindings"]] == [("gone", "key")]
+    assert (queue.info()["type"], queue.drain()) == ("classic", ["new", "old"])
+
+
+def test_the_last_deletion_is_undone_unless_an_id_is_given(vhost):
+    for body in "first", "second":
+        queue = vhost.declare()
+        queue.publish(body)
+        queue.delete()
+    _, first = vhost.deleted_queues()
+    queue.undelete()
+    assert queue.drain() == ["second"]
+    queue.undelete(queue_id=first["queue_id"])
+    assert queue.drain() == ["first"]
+
+
+def test_a_queue_that_the_broker_deleted_can_be_restored(vhost):
+    queue = vhost.declare(history_ttl=None)
+    vhost.set_policy("jobs", {"history-ttl": HOUR_MS}, "operator-policies")
+    queue.publish("forgotten")
+    vhost.set_policy("jobs", {"expires": 100})
+    assert eventually(vhost.deleted_queues, "the queue expires")[0]["deleted_by"] is None
+    vhost.set_policy("jobs", None)
+    queue.undelete()
+    assert queue.drain() == ["forgotten"]
+
+
+def test_a_large_queue_returns_in_order_without_its_erased_messages(vhost):
+    queue, bodies = vhost.declare(), numbered(5000)
+    queue.publish(*bodies)
+    queue.delete()
+    assert queue.erase(search="m0007") == 1
+    assert vhost.succeed("queues", "undelete", "jobs")["replayed"] == 4999
+    assert payloads(queue.browse()) == bodies[:7] + bodies[8:]
+
+
+def test_a_queue_cannot_be_restored_after_its_history_ttl(vhost):
+    queue = vhost.declare(history_ttl=1500)
+    queue.publish("job")
+    queue.delete()
+    assert vhost.deleted_queues()
+    eventually(lambda: not vhost.deleted_queues(), "the deleted queue expires")
+    assert vhost.run("queues", "undelete", "jobs").returncode == 4
+    assert vhost.declare().entries() == []
+
+
+def test_a_new_virtual_host_does_not_inherit_the_history_of_its_name(vhost):
+    for name in "deleted", "jobs":
+        vhost.declare(name).publish_and_purge("private")
+    vhost.client.call(1, "queue.delete", queue="deleted")
+    vhost.api("DELETE", f"/vhosts/{vhost.name}")
+    vhost.create().use(vhost.node)
+    assert vhost.deleted_queues() == []
+    assert vhost.declare("deleted").entries() == vhost.declare("jobs").entries() == []
