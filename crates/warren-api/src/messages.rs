@@ -68,11 +68,11 @@ objects! {
         pub queue_id?: u64,
     }
 
-    /// A message that is still in its queue.
+    /// A message that was read without consuming it.
     pub struct BrowsedMessage {
         /// The message's position in the queue.
         pub position: u64,
-        /// `ready`, `unacked` or `delayed`.
+        /// `ready`, `unacked` or `delayed`; `removed` in a history.
         pub state: String,
         /// The exchange that the message was published to.
         pub exchange: String,

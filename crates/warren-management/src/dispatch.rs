@@ -245,7 +245,7 @@ impl Call<'_> {
         let actor = Actor::new(&audit::requester(&caller.name, peer.address()));
         let result = actor.perform(handler(&request, params, &head.headers)).await;
         let (is_audited, changes_definitions) = match route.effect {
-            Effect::Read => (!request.details.is_empty(), false),
+            Effect::Read | Effect::AuditedData => (!request.details.is_empty(), false),
             Effect::Data => (false, false),
             Effect::AuditedUnlessDryRun if request.flag("dry_run") => (false, false),
             Effect::Topology => (false, true),

@@ -96,6 +96,8 @@ pub(crate) enum Effect {
     Read,
     /// Changes data other than definitions, such as messages or the caller's own session. Not audited.
     Data,
+    /// Changes messages, and is audited. The handler adds details unless the request is a dry run or is refused.
+    AuditedData,
     /// Changes queues, exchanges or bindings. The broker audits these changes itself, as it does for AMQP.
     Topology,
     /// Makes an administrative change, which is audited.

@@ -6,6 +6,7 @@ mod client;
 mod diagnostics;
 mod figures;
 mod groups;
+mod history;
 mod links;
 mod logins;
 mod messages;

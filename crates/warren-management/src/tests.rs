@@ -4,6 +4,7 @@ mod access;
 mod browse;
 mod definitions;
 mod health;
+mod history;
 mod pages;
 mod references;
 mod routes;

@@ -86,6 +86,41 @@ pub(super) const SCHEDULED: &[QueryParameter] = &[
     ("truncate", "integer", "Maximum number of bytes to return of each body."),
 ];
 
+const SEARCH: QueryParameter = ("search", "string", "Only messages that contain this text.");
+const SINCE: QueryParameter = (
+    "since",
+    "string",
+    "The earliest time of removal: Unix time in milliseconds, an RFC 3339 time, or an age such as `2h`.",
+);
+const UNTIL: QueryParameter =
+    ("until", "string", "The latest time of removal, in the same formats as `since`.");
+const REASON: QueryParameter =
+    ("reason", "string", "Only entries with one of these comma-separated reasons, such as `acked,purged`.");
+const FROM_ENTRY: QueryParameter = ("from", "integer", "The `next` value of the previous response.");
+
+pub(super) const HISTORY: &[QueryParameter] = &[
+    SEARCH,
+    SINCE,
+    UNTIL,
+    REASON,
+    FROM_ENTRY,
+    ("count", "integer", "Maximum number of entries: 50 by default, at most 10,000."),
+    ("truncate", "integer", "Maximum number of bytes to return of each body."),
+];
+
+pub(super) const HISTORY_SUMMARY: &[QueryParameter] = &[
+    SINCE,
+    (
+        "interval",
+        "integer",
+        "Milliseconds per interval. By default, the intervals cover the last hour, or the time from `since`.",
+    ),
+    ("intervals", "integer", "Number of intervals: 60 by default, at most 1,000."),
+];
+
+pub(super) const ERASE_HISTORY: &[QueryParameter] =
+    &[SEARCH, SINCE, UNTIL, REASON, FROM_ENTRY, ("dry_run", "boolean", "Only count the entries.")];
+
 pub(super) const LISTED: &[QueryParameter] = &[(
     "queue_id",
     "integer",

@@ -130,7 +130,10 @@ fn example_body(path: &str) -> String {
         return json!({ "key": "k" }).to_string();
     } else if path.ends_with("/purge") {
         return json!({ "include_delayed": true }).to_string();
-    } else if path.ends_with("/pause") || path.ends_with("/resume") {
+    } else if ["/pause", "/resume", "/history", "/history/replay", "/undelete"]
+        .iter()
+        .any(|end| path.ends_with(end))
+    {
         return String::new();
     } else if let Some(step) = path.strip_prefix("/api/standby/") {
         return match step {
@@ -212,7 +215,7 @@ thread_local!(static LOG: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) })
 
 /// Takes the audit log of this thread. The subscriber is global, because tracing caches per call site whether
 /// any thread is interested.
-fn take_audit_log() -> String {
+pub(super) fn take_audit_log() -> String {
     struct Capture;
     impl std::io::Write for Capture {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
@@ -251,8 +254,10 @@ async fn every_route_admits_exactly_its_users_and_audits_as_declared() {
             // These handlers check the session's user, and the vhost in the body.
             let checks_more = matches!(route.handler, Handler::Session(_)) || path == "/api/warren/route";
             assert!(status != StatusCode::UNAUTHORIZED || checks_more, "{context}");
-            let is_audited =
-                matches!(route.effect, Effect::Audited | Effect::AuditedUnlessDryRun | Effect::Operational);
+            let is_audited = matches!(
+                route.effect,
+                Effect::Audited | Effect::AuditedData | Effect::AuditedUnlessDryRun | Effect::Operational
+            );
             assert_eq!(
                 log.contains("changed"),
                 is_audited && status.is_success(),

@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use warren_api::{BrowseResult, MoveResult, RouteResult, Table};
+use warren_broker::Principal;
 use warren_broker::admin::{
     Browse, BrowsedMessage, MessageState, MoveRequest, MoveTo, Moved, Removal, properties_table,
 };
@@ -59,8 +60,7 @@ impl ApiRequest<'_> {
             queue: QueueId(0),
             from: self.query_number("from")?.unwrap_or_default(),
             from_time: self.query_number("from_time")?.map(|time| UnixMillis(time.saturating_mul(1000))),
-            count: u32::try_from(self.query_number("count")?.unwrap_or(COUNT_DEFAULT).min(COUNT_MAX))
-                .unwrap_or_default(),
+            count: page_size(self.query_number("count")?),
             search: self.query_value("search").unwrap_or_default().as_bytes().to_vec().into(),
             body_max: self.query_number("truncate")?.unwrap_or(u64::MAX),
             scheduled_only: false,
@@ -140,7 +140,7 @@ impl ApiRequest<'_> {
             include_delayed: self.body.boolean("include_delayed", false)?,
             to,
         };
-        let user = (!self.caller.is_operator).then(|| self.caller.principal());
+        let user = self.broker_user();
         let moved = self.admin.move_messages(user.as_ref(), vhost, queue, self.queue_id()?, request).await;
         let moved = moved.map_err(|error| ApiError::from_put_error(error, "queue_not_found"))?;
         let Moved { moved, held, refused, left, delayed_left, next, until } = moved;
@@ -163,6 +163,11 @@ impl ApiRequest<'_> {
         }))
     }
 
+    /// Returns the user whose permissions the broker checks, or `None` for the local operator.
+    pub(super) fn broker_user(&self) -> Option<Principal> {
+        (!self.caller.is_operator).then(|| self.caller.principal())
+    }
+
     fn queue_id(&self) -> Result<Option<QueueId>, ApiError> {
         Ok(self.query_number("queue_id")?.map(QueueId))
     }
@@ -181,7 +186,12 @@ impl ApiRequest<'_> {
     }
 }
 
-fn describe_message(browsed: &BrowsedMessage) -> warren_api::BrowsedMessage {
+/// Returns the maximum number of messages in a response, given the `count` parameter.
+pub(super) fn page_size(count: Option<u64>) -> u32 {
+    u32::try_from(count.unwrap_or(COUNT_DEFAULT).min(COUNT_MAX)).unwrap_or_default()
+}
+
+pub(super) fn describe_message(browsed: &BrowsedMessage) -> warren_api::BrowsedMessage {
     let body = &browsed.message.body;
     // Text that was truncated in the middle of a character is still shown as text.
     let text = match std::str::from_utf8(body) {

@@ -103,6 +103,34 @@ pub(super) static ROUTES: &[Route] = routes! {
             api.act_on_scheduled(vhost, queue, position, ScheduledAction::DeliverNow).await
         });
 
+    // History. The name may be that of a deleted queue. The broker checks the write permissions.
+    /// List the messages that have left a queue
+    GET "/api/warren/queues/{vhost}/{queue}/history" [Management, Vhost, Messages] Ignored Read ?HISTORY
+        -> Object(HistoryPage) => call!(|api, vhost, queue| api.list_history(vhost, queue).await);
+    /// Get a history's size, and its entries by time and reason
+    GET "/api/warren/queues/{vhost}/{queue}/history/summary" [Management, Vhost, Messages] Ignored Read
+        ?HISTORY_SUMMARY -> Object(HistorySummary)
+        => call!(|api, vhost, queue| api.summarize_history(vhost, queue).await);
+    // The body is read, because ignoring a filter in it would erase the whole history.
+    /// Erase entries from a history
+    DELETE "/api/warren/queues/{vhost}/{queue}/history" [Management, Vhost, Messages, Configure] Json AuditedData
+        ?ERASE_HISTORY -> Object(HistoryEraseResult)
+        => call!(|api, vhost, queue| api.erase_history(vhost, queue).await);
+    /// Replay messages from a history; requires write permission on the default exchange
+    POST "/api/warren/queues/{vhost}/{queue}/history/replay" [Management, Vhost, Messages]
+        Json(HistoryReplayRequest) AuditedData -> Object(HistoryReplayResult)
+        => call!(|api, vhost, queue| api.replay_history(vhost, queue).await);
+    /// Restore a deleted queue; requires the permissions to bind it and to replay
+    POST "/api/warren/queues/{vhost}/{queue}/undelete" [Management, Vhost, Messages, Configure]
+        Json(UndeleteRequest) AuditedData -> Object(UndeleteResult)
+        => call!(|api, vhost, queue| api.undelete_queue(vhost, queue).await);
+    /// List the deleted queues that the user may read
+    GET "/api/warren/deleted-queues" [Management] Ignored Read -> List(DeletedQueue)
+        => call!(|api| api.deleted_queues(None).await);
+    /// List a vhost's deleted queues that the user may read
+    GET "/api/warren/deleted-queues/{vhost}" [Management, Vhost] Ignored Read -> List(DeletedQueue)
+        => call!(|api, vhost| api.deleted_queues(Some(vhost)).await);
+
     // Exchanges
     /// List exchanges
     GET "/api/exchanges" [Management] Ignored Read -> List(Exchange)

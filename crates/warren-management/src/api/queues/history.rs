@@ -1,0 +1,233 @@
+//! Lists, replays and erases the histories of queues, and lists and restores deleted queues.
+//!
+//! A name may belong to a deleted queue, so the broker decides whether it exists. The broker also checks the
+//! permissions that depend on the destination, or on the deleted queue's arguments and bindings.
+
+mod parameters;
+
+use std::collections::HashMap;
+
+use warren_api::{
+    HistoryEraseResult, HistoryPage, HistoryRemovals, HistoryReplayResult, HistorySummary, LostBinding,
+    UndeleteResult,
+};
+use warren_broker::admin::{
+    AdminError, BindingInfo, DeletedQueue, HistoryEntry, HistoryErased, HistoryFilter, HistoryQuery,
+    RemovalCount, ReplayProgress, ReplayRequest, Undeleted, is_internal_queue,
+};
+use warren_broker::auth::Permission;
+use warren_types::QueueId;
+use warren_types::history::Reasons;
+
+use self::parameters::{Parameters, reason_names};
+use super::browse::{body_permit, describe_message, page_size};
+use crate::api::ApiRequest;
+use crate::auth::Target;
+use crate::error::ApiError;
+use crate::field_table;
+use crate::queue_type::queue_type;
+use crate::response::reply::{Deferred, Reply, to_value};
+
+impl ApiRequest<'_> {
+    pub(crate) async fn list_history(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
+        let parameters = Parameters::new(self.query, self.body);
+        let query = HistoryQuery {
+            filter: parameters.filter()?,
+            from: parameters.number("from")?.unwrap_or_default(),
+            count: page_size(parameters.number("count")?),
+            body_max: parameters.number("truncate")?.unwrap_or(u64::MAX),
+        };
+        let permit = body_permit().await?;
+        let listing = self.admin.list_history(vhost, queue, query).await?;
+        let build = move || {
+            let _permit = permit;
+            let messages = listing.entries.iter().map(describe_entry).collect();
+            to_value(&HistoryPage { messages, next: listing.next, searched: listing.searched })
+        };
+        Ok(Reply::DeferredDocument(Deferred::new(build)))
+    }
+
+    pub(crate) async fn summarize_history(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
+        let intervals = Parameters::new(self.query, self.body).intervals()?;
+        let limits = self.admin.history_limits(vhost, queue)?;
+        let summary = self.admin.summarize_history(vhost, queue, intervals).await?;
+        Ok(Reply::document(&HistorySummary {
+            enabled: limits.is_some(),
+            ttl: limits.map(|limits| limits.ttl_ms),
+            max_bytes: limits.map(|limits| limits.max_bytes),
+            messages: summary.messages,
+            bytes: summary.bytes,
+            oldest_at: summary.oldest.map(|time| time.0),
+            last_purge_at: summary.last_purge.map(|time| time.0),
+            since: intervals.since.0,
+            interval: intervals.interval_ms,
+            intervals: intervals.count.into(),
+            removals: describe_removals(&summary.removals),
+        }))
+    }
+
+    pub(crate) async fn erase_history(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
+        let parameters = Parameters::new(self.query, self.body);
+        parameters.deny_unknown(&["search", "since", "until", "reason", "from", "dry_run"])?;
+        let (mut filter, dry_run) = (parameters.filter()?, parameters.is_dry_run()?);
+        let until = filter.until.get_or_insert(parameters.now).0;
+        let (from, selection) = (parameters.number("from")?.unwrap_or_default(), audit_filter(&filter));
+        let user = self.broker_user();
+        let result = self.admin.erase_history(user.as_ref(), vhost, queue, filter, from, dry_run).await;
+        if !dry_run {
+            self.audit_count(result.as_ref().map(|done| done.erased), &format!("entries erased{selection}"));
+        }
+        let HistoryErased { erased, searched, next } = result?;
+        Ok(Reply::document(&HistoryEraseResult { erased, searched, next, until }))
+    }
+
+    pub(crate) async fn replay_history(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
+        let parameters = Parameters::new(self.query, self.body);
+        parameters.deny_unknown(&["search", "since", "until", "reason", "to", "from", "dry_run"])?;
+        let (filter, to, dry_run) =
+            (parameters.filter()?, parameters.destination()?, parameters.is_dry_run()?);
+        let action =
+            format!("messages replayed to '{}'{}", to.as_deref().unwrap_or(queue), audit_filter(&filter));
+        let request = ReplayRequest { filter, to, from: parameters.cursor()?, dry_run };
+        let result = self.admin.replay_history(self.broker_user().as_ref(), vhost, queue, request).await;
+        if !dry_run {
+            self.audit_count(result.as_ref().map(|done| done.replayed), &action);
+        }
+        let progress = result.map_err(|error| ApiError::from_put_error(error, "queue_not_found"))?;
+        Ok(Reply::document(&describe_replay(progress)))
+    }
+
+    pub(crate) async fn undelete_queue(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
+        let parameters = Parameters::new(self.query, self.body);
+        parameters.deny_unknown(&["queue_id"])?;
+        let id = parameters.number("queue_id")?.map(QueueId);
+        let result = self.admin.undelete_queue(self.broker_user().as_ref(), vhost, queue, id).await;
+        self.audit_count(result.as_ref().map(|done| done.messages.replayed), "messages restored");
+        let Undeleted { deleted, created, bindings, lost_bindings, messages } =
+            result.map_err(|error| ApiError::from_put_error(error, "deleted_queue_not_found"))?;
+        let HistoryReplayResult { replayed, skipped, refused, left, next, .. } = describe_replay(messages);
+        Ok(Reply::document(&UndeleteResult {
+            queue_id: deleted.0,
+            created,
+            bindings,
+            lost_bindings: lost_bindings.into_iter().map(describe_lost_binding).collect(),
+            replayed,
+            skipped,
+            refused,
+            left,
+            next,
+        }))
+    }
+
+    /// Lists the deleted queues whose messages the user may read.
+    pub(crate) async fn deleted_queues(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
+        let deleted = self.admin.deleted_queues(vhost);
+        // A name can be deleted many times, and each check may be a request to an external backend.
+        let (mut decisions, mut readable) = (HashMap::new(), Vec::new());
+        for queue in &deleted {
+            let (vhost, name) = (&*queue.spec.vhost, &*queue.spec.name);
+            if !self.caller.can_see(vhost) || is_internal_queue(name) {
+                continue;
+            }
+            let may_read = match decisions.get(&(vhost, name)) {
+                Some(known) => *known,
+                None => {
+                    let target = Target::queue(vhost, name);
+                    self.caller.require_permission(self.admin, Permission::Read, target).await.is_ok()
+                }
+            };
+            decisions.insert((vhost, name), may_read);
+            if may_read {
+                readable.push(to_value(&describe_deleted(queue)));
+            }
+        }
+        Ok(Reply::List(readable))
+    }
+
+    /// Adds a change to the audit log. A request that was interrupted may have taken effect, so it is logged too.
+    fn audit_count(&self, result: Result<u64, &AdminError>, action: &str) {
+        match result {
+            Ok(count) => self.details.add(format!("{count} {action}")),
+            Err(AdminError::Unavailable(_)) => {
+                self.details.add(format!("failed; unknown number of {action}"))
+            }
+            Err(AdminError::NotFound | AdminError::Refused(_)) => {}
+        }
+    }
+}
+
+/// Describes a filter for the audit log. It omits the search text, which may be personal data.
+fn audit_filter(filter: &HistoryFilter) -> String {
+    let HistoryFilter { since, until, reasons, search } = filter;
+    let parts = [
+        (*reasons != Reasons::ALL).then(|| format!("; reason {}", reason_names(*reasons).join(","))),
+        since.map(|time| format!("; since {}", time.0)),
+        until.map(|time| format!("; until {}", time.0)),
+        (!search.is_empty()).then(|| "; with a search".to_owned()),
+    ];
+    parts.into_iter().flatten().collect()
+}
+
+fn describe_entry(entry: &HistoryEntry) -> warren_api::HistoryEntry {
+    let HistoryEntry { number, queue, message, cause, arrived_at, removed_at } = entry;
+    warren_api::HistoryEntry {
+        message: warren_api::BrowsedMessage {
+            position: *number,
+            state: "removed".to_owned(),
+            ..describe_message(message)
+        },
+        reason: cause.reason.as_str().to_owned(),
+        arrived_at: arrived_at.0,
+        removed_at: removed_at.0,
+        deliveries: cause.deliveries.into(),
+        user: non_empty(&cause.actor.user),
+        consumer: non_empty(&cause.actor.consumer),
+        dead_letter_exchange: cause.dead_letter_exchange.as_deref().map(str::to_owned),
+        original_position: message.number,
+        queue_id: queue.0,
+    }
+}
+
+/// Adds up the counts of an interval whose reasons have the same name. `counts` is ordered by time.
+fn describe_removals(counts: &[RemovalCount]) -> Vec<HistoryRemovals> {
+    let mut removals: Vec<HistoryRemovals> = Vec::new();
+    for count in counts {
+        let (time, reason, messages) = (count.time.0, count.reason.as_str(), count.messages);
+        match removals.iter_mut().rev().take_while(|one| one.time == time).find(|one| one.reason == reason) {
+            Some(known) => known.messages += messages,
+            None => removals.push(HistoryRemovals { time, reason: reason.to_owned(), messages }),
+        }
+    }
+    removals
+}
+
+fn describe_replay(progress: ReplayProgress) -> HistoryReplayResult {
+    let ReplayProgress { replayed, skipped, left, is_full, next, until } = progress;
+    let (refused, left) = if is_full { (left, 0) } else { (0, left) };
+    let next = next.map(|cursor| cursor.to_string());
+    HistoryReplayResult { replayed, skipped, refused, left, next, until: until.0 }
+}
+
+fn describe_lost_binding(binding: BindingInfo) -> LostBinding {
+    let arguments = field_table::to_map(&binding.arguments);
+    LostBinding { source: binding.source, routing_key: binding.routing_key, arguments }
+}
+
+fn describe_deleted(queue: &DeletedQueue) -> warren_api::DeletedQueue {
+    let DeletedQueue { spec, bindings, deletion } = queue;
+    warren_api::DeletedQueue {
+        vhost: spec.vhost.to_string(),
+        name: spec.name.to_string(),
+        queue_id: spec.id.0,
+        kind: queue_type(spec),
+        arguments: field_table::to_map(&spec.arguments),
+        bindings: bindings.len() as u64,
+        deleted_at: deletion.time.0,
+        deleted_by: non_empty(&deletion.user),
+        expires_at: deletion.expires_at.0,
+    }
+}
+
+fn non_empty(name: &str) -> Option<String> {
+    (!name.is_empty()).then(|| name.to_owned())
+}
