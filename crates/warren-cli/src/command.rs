@@ -21,7 +21,7 @@ enum Operator {
     /// Hold or finalize an upgrade, and show whether a downgrade is possible.
     #[command(subcommand)]
     Upgrade(operator::Upgrade),
-    /// List, declare, bind, pause, resume, purge and delete queues.
+    /// List, declare, bind, pause, resume, purge, delete and undelete queues.
     #[command(alias = "queue")]
     Queues(operator::QueuesArguments),
     /// List, declare, bind and delete exchanges.
@@ -67,6 +67,9 @@ enum Operator {
     Browse(operator::BrowseArguments),
     /// Move messages to another queue, or return dead letters to their original queue.
     Move(operator::MoveArguments),
+    /// List, replay and erase the messages that have left a queue.
+    #[command(subcommand)]
+    History(operator::History),
     /// Migrate from another broker without downtime.
     #[command(subcommand)]
     Migrate(operator::Migrate),
@@ -113,6 +116,7 @@ impl Command {
             },
             Operator::Browse(arguments) => operator::browse(&arguments),
             Operator::Move(arguments) => operator::move_messages(&arguments),
+            Operator::History(command) => operator::history(&command),
             Operator::Migrate(command) => operator::migrate(&command),
             Operator::Check(arguments) => operator::check(&arguments),
             Operator::Backup(arguments) => operator::backup(&arguments, store),

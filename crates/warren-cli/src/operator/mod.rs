@@ -11,6 +11,7 @@ mod doctor;
 pub(crate) mod explain_access;
 mod failure;
 mod groups;
+mod history;
 pub(crate) mod local;
 mod manage;
 mod messages;
@@ -47,6 +48,7 @@ pub(crate) use self::doctor::{DoctorArguments, doctor};
 pub(crate) use self::explain_access::{ExplainAccessArguments, explain_access};
 pub use self::failure::Failure;
 pub(crate) use self::groups::{Groups, groups};
+pub(crate) use self::history::{History, history};
 pub(crate) use self::manage::{
     Definitions, Permissions, Policies, Users, Vhosts, definitions, permissions, policies, read_text,
     split_tags, users, vhosts, write_private,

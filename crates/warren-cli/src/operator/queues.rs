@@ -1,4 +1,4 @@
-//! `warren queues`: lists, declares, binds, pauses, resumes, purges and deletes queues.
+//! `warren queues`: lists, declares, binds, pauses, resumes, purges, deletes and restores queues.
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -6,6 +6,7 @@ use warren_api::{PurgeRequest, PurgeResult, Queue};
 
 use super::Connection;
 use super::api::{Failure, WriteMethod, encode};
+use super::history::{DeletedArguments, UndeleteArguments, list_deleted, undelete};
 use super::manage::VhostOption;
 use super::messages::{self, delayed_note};
 use super::table::{Table, or_dash};
@@ -50,6 +51,13 @@ enum Queues {
         #[command(flatten)]
         target: QueueTarget,
     },
+    /// List the deleted queues that can be restored, because they had a history.
+    Deleted(DeletedArguments),
+    /// Restore a deleted queue with its arguments, bindings and messages.
+    ///
+    /// The queue must have had a history, and its history-ttl must not have passed. If an application has declared the
+    /// queue again, the bindings and messages are added to the new queue. Repeating the command duplicates nothing.
+    Undelete(UndeleteArguments),
     /// Stop a queue's deliveries until it is resumed.
     ///
     /// The queue still accepts messages and acknowledgements, and its consumers stay subscribed. The pause survives
@@ -97,6 +105,11 @@ impl QueueTarget {
         format!("{}/{resource}", self.own_path())
     }
 
+    /// Like [`Self::path`], for a resource below `/api/warren`.
+    pub(super) fn extension_path(&self, resource: &str) -> String {
+        format!("{}/{resource}", messages::path(&self.location, &self.queue))
+    }
+
     fn own_path(&self) -> String {
         self.location.path("queues", &self.queue)
     }
@@ -127,6 +140,8 @@ pub(crate) fn queues(arguments: &QueuesArguments) -> Result<(), Failure> {
             let path = format!("{}?if-empty={if_empty}&if-unused={if_unused}", target.own_path());
             target.connection.api()?.delete(&path)
         }
+        Some(Queues::Deleted(arguments)) => list_deleted(arguments),
+        Some(Queues::Undelete(arguments)) => undelete(arguments),
         Some(Queues::Purge { target, include_delayed }) => purge(target, *include_delayed),
         Some(Queues::Pause(target)) => control(target, "pause"),
         Some(Queues::Resume(target)) => control(target, "resume"),
@@ -134,7 +149,7 @@ pub(crate) fn queues(arguments: &QueuesArguments) -> Result<(), Failure> {
 }
 
 fn purge(target: &QueueTarget, include_delayed: bool) -> Result<(), Failure> {
-    let path = format!("{}/purge", messages::path(&target.location, &target.queue));
+    let path = target.extension_path("purge");
     let request = PurgeRequest { include_delayed: Some(include_delayed) };
     let response = target.connection.api()?.request(WriteMethod::Post, &path, &json!(request))?;
     target.connection.print(response, |result: PurgeResult| {

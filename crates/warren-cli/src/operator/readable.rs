@@ -22,7 +22,8 @@ pub(super) fn object_at(path: &str, reason: &str) -> Option<String> {
     let (vhost, object) = match segments.as_slice() {
         ["users" | "user-limits", user, ..] => return Some(format!("user '{user}'")),
         ["global-parameters", name] => return Some(format!("global parameter '{name}'")),
-        ["vhosts" | "vhost-limits", vhost, ..] | ["queues" | "exchanges" | "definitions", vhost] => {
+        ["vhosts" | "vhost-limits", vhost, ..]
+        | ["queues" | "deleted-queues" | "exchanges" | "definitions", vhost] => {
             return Some(format!("vhost '{vhost}'"));
         }
         ["queues", vhost, queue, "messages", position] => {
@@ -31,6 +32,7 @@ pub(super) fn object_at(path: &str, reason: &str) -> Option<String> {
         ["queues", vhost, queue, "scheduled", position, ..] => {
             (vhost, format!("scheduled message {position} of queue '{queue}'"))
         }
+        ["queues", vhost, queue, "undelete"] => (vhost, format!("deleted queue '{queue}'")),
         ["queues", vhost, queue, ..] => (vhost, format!("queue '{queue}'")),
         ["exchanges", vhost, exchange, ..] => (vhost, format!("exchange '{exchange}'")),
         ["bindings", vhost, "e", source, _, destination, ..] => {

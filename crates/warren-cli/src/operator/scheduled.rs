@@ -87,7 +87,7 @@ fn table(messages: &[BrowsedMessage]) -> Table {
 }
 
 /// Formats a Unix time in UTC, to the second. A time after the year 9999 is shown in milliseconds.
-fn format_time(unix_ms: u64) -> String {
+pub(super) fn format_time(unix_ms: u64) -> String {
     let time = i64::try_from(unix_ms / 1000).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
     time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_else(|| unix_ms.to_string())
 }

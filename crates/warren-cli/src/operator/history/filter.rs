@@ -1,0 +1,139 @@
+//! The options that select entries of a history.
+
+use clap::Args;
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use warren_api::{HistoryReasons, HistoryReplayRequest, HistoryTime, parse_age};
+use warren_types::history::RemovalReason;
+
+use crate::operator::api::encode;
+
+/// The filters of `warren history`.
+#[derive(Debug, Args)]
+pub(crate) struct Filter {
+    // An unset shell variable must not turn an erasure by search into one of the whole history.
+    /// Select only messages that contain this text.
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    search: Option<String>,
+    /// Select only messages that were removed at or after this time: an age such as 30m, 2h or 7d, an RFC 3339 time,
+    /// or Unix time in milliseconds.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    since: Option<Time>,
+    /// Select only messages that were removed at or before this time [default: now]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    until: Option<Time>,
+    /// Select only messages that were removed for one of these comma-separated reasons. Can be repeated.
+    #[arg(long, value_name = "REASON", value_delimiter = ',', value_parser = reason_parser())]
+    reason: Vec<String>,
+}
+
+/// A time on the command line, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Time {
+    Unix(u64),
+    Age(u64),
+}
+
+/// A filter with absolute times, so that all requests of a command select the same entries.
+pub(super) struct Selection<'a> {
+    filter: &'a Filter,
+    since: Option<u64>,
+    until: Option<u64>,
+}
+
+impl Filter {
+    /// Resolves the ages against the node's clock.
+    pub(super) fn at(&self, now_ms: u64) -> Selection<'_> {
+        let resolve = |time| match time {
+            Time::Unix(ms) => ms,
+            Time::Age(ms) => now_ms.saturating_sub(ms),
+        };
+        Selection { filter: self, since: self.since.map(resolve), until: self.until.map(resolve) }
+    }
+}
+
+impl Selection<'_> {
+    /// Excludes later removals. Otherwise a retry could replay a message again that a consumer has just removed.
+    pub(super) fn up_to(self, now_ms: u64) -> Self {
+        Self { until: Some(self.until.map_or(now_ms, |until| until.min(now_ms))), ..self }
+    }
+
+    /// Returns the query parameters, each preceded by `&`.
+    pub(super) fn query(&self) -> String {
+        let Filter { search, reason, .. } = self.filter;
+        let parts = [
+            search.as_ref().map(|text| format!("&search={}", encode(text))),
+            self.since.map(|ms| format!("&since={ms}")),
+            self.until.map(|ms| format!("&until={ms}")),
+            (!reason.is_empty()).then(|| format!("&reason={}", reason.join(","))),
+        ];
+        parts.into_iter().flatten().collect()
+    }
+
+    pub(super) fn replay_request(&self) -> HistoryReplayRequest {
+        let Filter { search, reason, .. } = self.filter;
+        HistoryReplayRequest {
+            search: search.clone(),
+            since: self.since.map(HistoryTime::Millis),
+            until: self.until.map(HistoryTime::Millis),
+            reason: (!reason.is_empty()).then(|| HistoryReasons::List(reason.clone())),
+            ..HistoryReplayRequest::default()
+        }
+    }
+}
+
+fn parse_time(text: &str) -> Result<Time, &'static str> {
+    let date = || {
+        let nanos = OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos();
+        Some(u64::try_from(nanos / 1_000_000).unwrap_or_default())
+    };
+    let time = parse_age(text).map(Time::Age).or_else(|| text.parse().ok().or_else(date).map(Time::Unix));
+    time.ok_or("expected an age such as 30m, 2h or 7d, a time such as 2026-12-22T02:00:00Z, or Unix time in milliseconds")
+}
+
+fn reason_parser() -> PossibleValuesParser {
+    // `QueueDeleted` has the same name as `Deleted`.
+    let reasons = RemovalReason::ALL.into_iter().filter(|reason| *reason != RemovalReason::QueueDeleted);
+    PossibleValuesParser::new(reasons.map(RemovalReason::as_str))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use serde_json::json;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        filter: Filter,
+    }
+
+    fn parse(line: &str) -> Result<Filter, clap::Error> {
+        Line::try_parse_from(std::iter::once("history").chain(line.split(' '))).map(|line| line.filter)
+    }
+
+    #[test]
+    fn ages_are_resolved_once_and_a_change_never_reaches_into_the_future() {
+        let filter = parse("--since 2s --search a&b --reason acked,purged --reason maxlen").unwrap();
+        assert_eq!(filter.at(9000).query(), "&search=a%26b&since=7000&reason=acked,purged,maxlen");
+        assert_eq!(
+            json!(filter.at(9000).up_to(9000).replay_request()),
+            json!({ "search": "a&b", "since": 7000, "until": 9000, "reason": ["acked", "purged", "maxlen"] })
+        );
+        for (until, expected) in [("1970-01-01T01:00:01.5+01:00", 1500), ("17", 17), ("99999", 9000)] {
+            let filter = parse(&format!("--until {until}")).unwrap();
+            assert_eq!(filter.at(9000).up_to(9000).query(), format!("&until={expected}"), "{until}");
+        }
+    }
+
+    #[test]
+    fn malformed_and_empty_filters_are_usage_errors() {
+        for line in ["--search=", "--since=", "--since yesterday", "--until 2w", "--reason lost", "--reason="]
+        {
+            assert!(parse(line).is_err(), "{line}");
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! `warren history`: lists, replays and erases the messages that have left a queue.
+
+mod batches;
+mod deleted;
+mod filter;
+
+use clap::Subcommand;
+use clap::builder::NonEmptyStringValueParser;
+use serde_json::{Value, json};
+use warren_api::{
+    HistoryEntry, HistoryEraseResult, HistoryPage, HistoryReplayRequest, HistoryReplayResult, HistorySummary,
+    ReplayDestination,
+};
+
+use self::batches::{Progress, retry};
+pub(super) use self::deleted::{DeletedArguments, UndeleteArguments, list_deleted, undelete};
+use self::filter::Filter;
+use super::api::{Api, Failure, WriteMethod, decode};
+use super::messages::payload_preview;
+use super::queues::QueueTarget;
+use super::scheduled::format_time;
+use super::table::{Table, or_dash};
+use super::{Connection, Output, pluralize, print_json, print_stdout};
+use crate::escape::escaped;
+
+/// The command line of `warren history`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum History {
+    /// List the messages that have left a queue, oldest first, with the time and the reason.
+    List {
+        #[command(flatten)]
+        filter: Filter,
+        /// Start at this entry [default: the oldest entry]
+        #[arg(long, value_name = "POSITION")]
+        from: Option<u64>,
+        /// Maximum number of entries to show.
+        #[arg(long, value_name = "NUMBER", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
+        count: u64,
+        #[command(flatten)]
+        queue: QueueTarget,
+    },
+    /// Append removed messages to the queue again, in their original order.
+    ///
+    /// The entries stay in the history. A queue receives each entry at most once, so you can repeat a replay that was
+    /// interrupted. The command exits with 1 if the destination reaches its length limit.
+    Replay {
+        #[command(flatten)]
+        filter: Filter,
+        /// Append the messages to this queue instead.
+        #[arg(long, value_name = "QUEUE", value_parser = NonEmptyStringValueParser::new())]
+        to: Option<String>,
+        /// Only count the messages.
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        queue: QueueTarget,
+    },
+    /// Permanently erase entries from a queue's history.
+    ///
+    /// Without a filter, the command erases the whole history. Messages that are still in the queue are not affected.
+    Erase {
+        #[command(flatten)]
+        filter: Filter,
+        /// Only count the entries.
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        queue: QueueTarget,
+    },
+}
+
+/// Runs `warren history`.
+pub(crate) fn history(command: &History) -> Result<(), Failure> {
+    match command {
+        History::List { filter, from, count, queue } => list(queue, filter, *from, *count),
+        History::Replay { filter, to, dry_run, queue } => replay(queue, filter, to.as_deref(), *dry_run),
+        History::Erase { filter, dry_run, queue } => erase(queue, filter, *dry_run),
+    }
+}
+
+/// The state of a history at the start of a command.
+struct Status {
+    /// The node's time, which this machine's clock may differ from.
+    now_ms: u64,
+    /// A message that says that the queue has no history, if that is the case.
+    absence: Option<String>,
+}
+
+impl Status {
+    fn fetch(api: &Api, queue: &QueueTarget) -> Result<Self, Failure> {
+        // The only interval of this summary is the node's current millisecond.
+        let summary: HistorySummary =
+            api.get_as(&queue.extension_path("history/summary?interval=1&intervals=1"))?;
+        let absence = (!summary.enabled && summary.messages == 0).then(|| {
+            format!("{} keeps no history: it must be durable and have a history-ttl", queue.description())
+        });
+        Ok(Self { now_ms: summary.since, absence })
+    }
+
+    fn note_absence(&self) {
+        if let Some(text) = &self.absence {
+            eprintln!("{}", escaped(text));
+        }
+    }
+}
+
+fn list(queue: &QueueTarget, filter: &Filter, from: Option<u64>, count: u64) -> Result<(), Failure> {
+    let api = queue.connection.api()?;
+    let status = Status::fetch(&api, queue)?;
+    status.note_absence();
+    let query = filter.at(status.now_ms).query();
+    let mut all = HistoryPage { next: Some(from.unwrap_or_default()), ..HistoryPage::default() };
+    let mut progress = Progress::new();
+    // A request examines a limited number of entries, so a search may return empty pages.
+    while let Some(from) = all.next.filter(|_| (all.messages.len() as u64) < count) {
+        if all.searched > 0 {
+            progress.update(format!("{} searched, {} found", all.searched, all.messages.len()));
+        }
+        let missing = count - all.messages.len() as u64;
+        let page: HistoryPage =
+            api.get_as(&queue.extension_path(&format!("history?from={from}&count={missing}{query}")))?;
+        all.messages.extend(page.messages);
+        (all.next, all.searched) = (page.next, all.searched + page.searched);
+    }
+    if queue.connection.output == Output::Json {
+        return print_json(&json!(all));
+    }
+    print_stdout(&table(&all.messages).to_string());
+    if let Some(next) = all.next {
+        eprintln!("more entries may follow: continue with --from {next}");
+    }
+    Ok(())
+}
+
+fn table(entries: &[HistoryEntry]) -> Table {
+    let columns = [
+        "position",
+        "removed",
+        "reason",
+        "deliveries",
+        "user",
+        "consumer",
+        "routing key",
+        "bytes",
+        "payload",
+    ];
+    let mut table = Table::new(&columns, columns.len());
+    for entry in entries {
+        table.row([
+            entry.message.position.to_string(),
+            format_time(entry.removed_at),
+            entry.reason.clone(),
+            entry.deliveries.to_string(),
+            or_dash(entry.user.as_ref()),
+            or_dash(entry.consumer.as_ref()),
+            entry.message.routing_key.clone(),
+            entry.message.payload_bytes.to_string(),
+            payload_preview(&entry.message),
+        ]);
+    }
+    table
+}
+
+fn replay(queue: &QueueTarget, filter: &Filter, to: Option<&str>, dry_run: bool) -> Result<(), Failure> {
+    let (api, path) = (queue.connection.api()?, queue.extension_path("history/replay"));
+    let Status { now_ms, absence } = retry(&api, || Status::fetch(&api, queue))?;
+    if let Some(text) = absence {
+        return Err(Failure::Failed(text));
+    }
+    let mut request = HistoryReplayRequest {
+        to: to.map(|name| ReplayDestination::Queue(name.to_owned())),
+        dry_run: dry_run.then_some(true),
+        ..filter.at(now_ms).up_to(now_ms).replay_request()
+    };
+    let verb = if dry_run { "would be replayed" } else { "replayed" };
+    let (mut replayed, mut skipped, mut progress) = (0, 0, Progress::new());
+    loop {
+        let batch: HistoryReplayResult = progress.send(&api, || api.post(&path, &request))?;
+        (replayed, skipped) = (replayed + batch.replayed, skipped + batch.skipped);
+        let HistoryReplayResult { refused, left, next, .. } = batch;
+        let summary = replay_summary(verb, [replayed, skipped, refused, left]);
+        if next.is_none() {
+            let result =
+                json!({ "replayed": replayed, "skipped": skipped, "refused": refused, "left": left });
+            print_result(&queue.connection, &result, &summary)?;
+            return check_all_fit(
+                refused,
+                &to.map_or_else(|| queue.description(), |name| format!("queue '{name}'")),
+            );
+        }
+        progress.update(summary);
+        request.from = next;
+    }
+}
+
+fn erase(queue: &QueueTarget, filter: &Filter, dry_run: bool) -> Result<(), Failure> {
+    let api = queue.connection.api()?;
+    let status = retry(&api, || Status::fetch(&api, queue))?;
+    status.note_absence();
+    let query = filter.at(status.now_ms).up_to(status.now_ms).query();
+    let verb = if dry_run { "would be erased" } else { "erased" };
+    let (mut erased, mut searched, mut from, mut progress) = (0, 0, 0, Progress::new());
+    loop {
+        let path = queue.extension_path(&format!("history?from={from}&dry_run={dry_run}{query}"));
+        let batch: HistoryEraseResult =
+            decode(progress.send(&api, || api.request(WriteMethod::Delete, &path, &Value::Null))?)?;
+        (erased, searched) = (erased + batch.erased, searched + batch.searched);
+        let Some(next) = batch.next else {
+            let result = json!({ "erased": erased, "searched": searched });
+            return print_result(&queue.connection, &result, &format!("{erased} {verb}"));
+        };
+        progress.update(format!("{erased} {verb}, {searched} searched"));
+        from = next;
+    }
+}
+
+fn replay_summary(verb: &str, [replayed, skipped, refused, left]: [u64; 4]) -> String {
+    let mut text = format!("{replayed} {verb}");
+    for (count, state) in [(skipped, "skipped (already replayed)"), (refused, "did not fit")] {
+        if count > 0 {
+            text += &format!(", {count} {state}");
+        }
+    }
+    format!("{text}, {left} left")
+}
+
+fn print_result(connection: &Connection, result: &Value, summary: &str) -> Result<(), Failure> {
+    match connection.output {
+        Output::Json => print_json(result)?,
+        Output::Table => print_stdout(&format!("{summary}\n")),
+    }
+    Ok(())
+}
+
+/// Fails if messages did not fit, so that a script does not take the replay for complete.
+fn check_all_fit(refused: u64, destination: &str) -> Result<(), Failure> {
+    if refused == 0 {
+        return Ok(());
+    }
+    let text =
+        format!("failed to replay {}: {destination} is at its length limit", pluralize(refused, "message"));
+    Err(Failure::Failed(text)
+        .with_hint("consume messages or raise the limit, and then run the command again"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_is_shown_on_one_line_with_its_reason() {
+        let page = json!({ "messages": [{ "position": 3, "state": "removed", "routing_key": "q", "payload": "a\nb",
+            "payload_bytes": 3, "reason": "acked", "removed_at": 1_797_904_800_999_u64, "deliveries": 2,
+            "user": "ann", "consumer": null }] });
+        let page: HistoryPage = decode(page).unwrap();
+        assert_eq!(
+            table(&page.messages).plain().lines().nth(1),
+            Some("3\t2026-12-22T02:00:00Z\tacked\t2\tann\t-\tq\t3\ta\u{fffd}b")
+        );
+    }
+}
