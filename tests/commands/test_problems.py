@@ -202,6 +202,25 @@ def test_a_full_vhost_is_reported_until_its_limit_is_raised(nodes):
     problems.fix(other, "vhost_blocked", "full", LIMIT="max-bytes", VALUE="1000", VHOST="full")
 
 
+def test_a_history_that_yields_to_a_vhost_limit_is_reported_until_the_limit_is_raised(nodes):
+    first, other, _ = nodes
+    put(first, "/vhosts/small", {})
+    put(first, "/vhost-limits/small/max-bytes", {"value": 100_000})
+    put(first, "/queues/small/kept", {"durable": True, "arguments": {"x-history-ttl": 600_000}})
+    message = {"routing_key": "kept", "properties": {}, "payload": "x" * 20_000, "payload_encoding": "string"}
+
+    def publish_and_purge():
+        http(first, "POST", "/exchanges/small/amq.default/publish", message)
+        http(first, "DELETE", "/queues/small/kept/contents")
+
+    with problems.while_repeating(publish_and_purge):
+        problems.fix(other, "history_dropped", "max-bytes", VALUE="1000000000", VHOST="small")
+    pages = "".join(metrics.fetch(node, "/metrics") for node in nodes)
+    causes = re.findall(r'warren_history_entries_dropped_total{cause="(\w+)"} [1-9]', pages)
+    assert set(causes) == {"max_bytes"}
+    http(first, "DELETE", "/vhosts/small")
+
+
 def test_forgotten_maintenance_is_reported(nodes, shell):
     first, other, _ = nodes
     problems.run(first, ["warren", "upgrade", "hold"])

@@ -211,7 +211,8 @@ fn cluster_metrics(page: &mut Page, admin: &dyn Admin) {
     );
 }
 
-/// Writes counters of the messages that this node dropped while dead-lettering or at a delivery limit.
+/// Writes counters of the messages that this node dropped while dead-lettering, at a delivery limit or from a
+/// history.
 fn loss_metrics(page: &mut Page, done: &Traffic) {
     for (name, help, count) in [
         (
@@ -237,6 +238,16 @@ fn loss_metrics(page: &mut Page, done: &Traffic) {
     ] {
         page.single(&format!("warren_{name}_total"), help, count);
     }
+    let causes = [
+        ("disk", done.drop_history_disk),
+        ("max_bytes", done.drop_history_max_bytes),
+        ("index_size", done.drop_history_index_size),
+    ];
+    page.rows(
+        "warren_history_entries_dropped_total",
+        "History entries dropped before their queue's limits, by cause: disk, max_bytes or index_size.",
+        causes.into_iter().map(|(cause, count)| (format!("cause=\"{cause}\""), count)),
+    );
 }
 
 fn quota_metrics(page: &mut Page, admin: &dyn Admin) {

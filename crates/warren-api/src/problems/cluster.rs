@@ -31,6 +31,19 @@ pub struct ClusterFacts {
     pub held_format: Option<u32>,
     /// Unroutable messages per second.
     pub unroutable_rate: f64,
+    /// The history entries that were recently dropped early.
+    pub history_drops: HistoryDrops,
+}
+
+/// Numbers of history entries that were dropped before their queues' limits, by cause.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HistoryDrops {
+    /// A node was low on disk space.
+    pub disk: u64,
+    /// Their virtual host had reached `max-bytes`.
+    pub max_bytes: u64,
+    /// Their index needed too much memory.
+    pub index_size: u64,
 }
 
 impl ClusterFacts {
@@ -50,6 +63,7 @@ impl ClusterFacts {
         self.check_size(findings);
         self.check_replication(findings);
         standby::check(&self.standby, findings);
+        check_history(self.history_drops, findings);
         if let Some(format) = self.held_format {
             findings.add(kinds::UPGRADE_HOLD, format.to_string());
         }
@@ -125,6 +139,30 @@ impl ClusterFacts {
 #[must_use]
 pub fn is_majority_lost(running: usize, voters: usize) -> bool {
     voters > 0 && running * 2 <= voters
+}
+
+fn check_history(drops: HistoryDrops, findings: &mut Findings) {
+    for (entries, cause, remedy) in [
+        (drops.disk, "a node is low on disk space", "Add disk space, or let consumers drain the queues"),
+        (
+            drops.max_bytes,
+            "a virtual host has reached max-bytes",
+            "Raise the limit with `warren limits set max-bytes VALUE -p VHOST`",
+        ),
+        (drops.index_size, "their index needs too much memory", "Raise the queue's history-max-bytes"),
+    ] {
+        if entries > 0 {
+            let remedy = format!(
+                "{remedy}. The warning \"dropped history entries early\" in the logs names the queues"
+            );
+            findings.add_with_remedy(
+                kinds::HISTORY_DROPPED,
+                None,
+                format!("{entries} because {cause}"),
+                &remedy,
+            );
+        }
+    }
 }
 
 fn check_membership(node: &Node, findings: &mut Findings) {

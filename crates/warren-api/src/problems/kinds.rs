@@ -266,6 +266,8 @@ kinds! {
         .summary("Clients are publishing unroutable messages: {} per second")
         .remedy("Compare their exchanges and routing keys with `rabbitmqctl list_bindings`, or capture the \
             messages with an alternate exchange");
+    HISTORY_DROPPED = warning("history_dropped", "history entries are being dropped early")
+        .summary("Queue history entries were dropped early, and can no longer be replayed: {}");
     LOW_FILE_LIMIT = warning("low_file_limit", "{} has a low open file limit")
         .summary("The open file limit is low, which limits connections: {}")
         .remedy("Raise it with LimitNOFILE=1048576 for systemd, or --ulimit nofile=1048576 for Docker, and \

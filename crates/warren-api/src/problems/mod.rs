@@ -12,7 +12,7 @@ mod standby;
 #[cfg(test)]
 mod tests;
 
-pub use self::cluster::{ClusterFacts, is_majority_lost};
+pub use self::cluster::{ClusterFacts, HistoryDrops, is_majority_lost};
 pub use self::findings::{Finding, Findings};
 pub use self::kinds::{Kind, Severity};
 pub use self::objects::{CERTIFICATE_WARNING_DAYS, DeadLetterTarget, QueueFacts};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use warren_api::problems::{ClusterFacts, Findings};
+use warren_api::problems::{ClusterFacts, Findings, HistoryDrops};
 use warren_api::{HealthIssue, Node, Shard, StandbyPeer, StandbyStatus};
 use warren_broker::admin::{
     Admin, HealthReport, NodeInfo, NodeStatus, ProcessStats, ShardInfo, UPGRADE_HOLD,
@@ -36,6 +36,11 @@ pub(super) async fn collect(admin: Arc<dyn Admin>) -> Findings {
         standby: standby_facts(standby),
         held_format: admin.global_parameter(UPGRADE_HOLD).map(|_| admin.log_formats().enabled),
         unroutable_rate: per_second(unroutable, flow.recent_ms),
+        history_drops: HistoryDrops {
+            disk: flow.recent.drop_history_disk,
+            max_bytes: flow.recent.drop_history_max_bytes,
+            index_size: flow.recent.drop_history_index_size,
+        },
     };
     let mut findings = Findings::default();
     facts.check(&mut findings);
