@@ -96,6 +96,8 @@ pub enum InjectedBug {
     ServeUncommitted,
     /// A standby's cut omits the second sample, so it can contain a message's ack without the publish that preceded it.
     TornCut,
+    /// A replica that is restored from a checkpoint returns the archived messages to their queues.
+    ForgetArchived,
 }
 
 /// Enables the bug on this thread.

@@ -36,8 +36,11 @@ Workloads (any number):
     --mqtt            MQTT and STOMP clients
     --streams         stream protocol clients
     --groups          clients of queues with message groups
+    --history         clients and a careless operator of a queue with a history
     --standby         a standby cluster with planned promotions, and with forced ones if it is the only workload;
                       it needs --dense faults
+History:
+    --history-policy  a policy enables history for the queues of the other workloads
 Upgrade:
     --hold            the cluster starts under an upgrade hold, which is finalized during the faults
 BUG: skip-sync, confirm-early, forget-sequence, serve-early, count-untaken, close-early
@@ -45,6 +48,7 @@ BUG: skip-sync, confirm-early, forget-sequence, serve-early, count-untaken, clos
     stale-retained, retain-unauthorized
     with --streams: forget-producers, forget-stored-offsets, serve-uncommitted
     with --groups: release-group-early
+    with --history: forget-archived
     with --standby: torn-cut";
 
 /// The CPU time after which a run counts as hung. Wall-clock time would fail runs on a busy machine.
@@ -83,6 +87,7 @@ fn arguments() -> Option<Arguments> {
             "--jobs" => found.jobs = Some(usize::try_from(number()?).ok()?),
             "--keep-going" => found.keep_going = true,
             "--hold" => found.selection.has_hold = true,
+            "--history-policy" => found.selection.has_history_policy = true,
             "--plant" => found.plant = Some(given.next()?),
             option => match Theme::ALL.into_iter().find(|theme| theme.option() == option) {
                 Some(theme) => found.selection.theme = Some(theme),
@@ -362,6 +367,7 @@ fn plant(bug: Option<&str>) -> Result<(), String> {
         Some("forget-stored-offsets") => InjectedBug::ForgetStoredOffsets,
         Some("serve-uncommitted") => InjectedBug::ServeUncommitted,
         Some("release-group-early") => InjectedBug::ReleaseGroupEarly,
+        Some("forget-archived") => InjectedBug::ForgetArchived,
         Some("torn-cut") => InjectedBug::TornCut,
         Some(other) => return Err(format!("unknown bug: {other}")),
     });

@@ -239,6 +239,11 @@ impl Machine {
         self.process.is_some()
     }
 
+    /// Whether the node is in a graceful shutdown.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.stopped.is_some())
+    }
+
     pub(crate) fn store(&self) -> Option<&Store> {
         self.process.as_ref().map(|process| &process.store)
     }

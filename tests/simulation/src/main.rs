@@ -13,6 +13,7 @@ mod machine;
 mod mix;
 mod network;
 mod protocols;
+mod queue_history;
 mod queue_settings;
 mod rng;
 mod runtime;

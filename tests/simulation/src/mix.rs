@@ -19,11 +19,13 @@ pub(crate) enum Workload {
     Groups,
     /// A second cluster that replicates the first one and is promoted, and clients that check the promotions.
     Standby,
+    /// AMQP 0-9-1 clients and a careless operator of a queue with a history.
+    History,
 }
 
 impl Workload {
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Amqp, Self::Amqp10, Self::Mqtt, Self::Streams, Self::Groups, Self::Standby];
+    pub(crate) const ALL: [Self; 7] =
+        [Self::Amqp, Self::Amqp10, Self::Mqtt, Self::Streams, Self::Groups, Self::Standby, Self::History];
 
     /// Returns the command-line option that selects this workload.
     pub(crate) fn option(self) -> &'static str {
@@ -34,6 +36,7 @@ impl Workload {
             Self::Streams => "--streams",
             Self::Groups => "--groups",
             Self::Standby => "--standby",
+            Self::History => "--history",
         }
     }
 }
@@ -44,6 +47,7 @@ pub(crate) struct Selection {
     pub(crate) theme: Option<Theme>,
     pub(crate) workloads: BTreeSet<Workload>,
     pub(crate) has_hold: bool,
+    pub(crate) has_history_policy: bool,
 }
 
 impl Selection {
@@ -55,7 +59,9 @@ impl Selection {
     /// Returns the command-line options that repeat this selection.
     pub(crate) fn options(&self) -> impl Iterator<Item = &'static str> {
         let workloads = self.workloads.iter().map(|workload| workload.option());
-        self.theme.map(Theme::option).into_iter().chain(workloads).chain(self.has_hold.then_some("--hold"))
+        let flags =
+            [self.has_hold.then_some("--hold"), self.has_history_policy.then_some("--history-policy")];
+        self.theme.map(Theme::option).into_iter().chain(workloads).chain(flags.into_iter().flatten())
     }
 
     pub(crate) fn draw(&self, mut rng: Rng) -> Mix {
@@ -75,14 +81,23 @@ impl Selection {
         {
             workloads.insert(Workload::Amqp);
         }
-        Mix { theme, workloads, has_hold }
+        // These draws come last, so that they do not change the rest of a seed's mix.
+        let has_faults = !theme.degrades_network() && theme != Theme::MovingLeaders;
+        if rng.chance_permille(350) && self.workloads.is_empty() && has_faults {
+            workloads.insert(Workload::History);
+        }
+        let has_history_policy = rng.chance_permille(300) || self.has_history_policy;
+        Mix { theme, workloads, has_hold, has_history_policy, history_seed: rng.next() }
     }
 }
 
 fn random_workloads(theme: Theme, rng: &mut Rng) -> BTreeSet<Workload> {
     // A run's cost grows with its duration and with its clients.
     let count = if theme == Theme::Dense { rng.of([2, 2, 2, 3, 3, 3, 4, 5]) } else { rng.of([1, 2]) };
-    let mut candidates: Vec<_> = Workload::ALL.into_iter().filter(|one| *one != Workload::Standby).collect();
+    let mut candidates: Vec<_> = Workload::ALL
+        .into_iter()
+        .filter(|one| !matches!(one, Workload::Standby | Workload::History))
+        .collect();
     let mut workloads: BTreeSet<_> =
         (0..count).map(|_| candidates.remove(rng.index(candidates.len()))).collect();
     if theme == Theme::Dense && rng.chance_permille(150) {
@@ -98,6 +113,10 @@ pub(crate) struct Mix {
     pub(crate) workloads: BTreeSet<Workload>,
     /// Whether the cluster starts in the previous log format under an upgrade hold, which is released midway.
     pub(crate) has_hold: bool,
+    /// Whether a policy enables history for the queues of the other workloads.
+    pub(crate) has_history_policy: bool,
+    /// The seed of all choices of the history workload and the history policy.
+    pub(crate) history_seed: u64,
 }
 
 impl Mix {

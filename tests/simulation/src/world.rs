@@ -9,6 +9,7 @@ mod moves;
 mod mqtt;
 mod new_shards;
 mod policies;
+mod queue_history;
 mod queues;
 mod standby;
 mod streams;
@@ -24,6 +25,7 @@ use std::time::Duration;
 
 use self::groups::GroupRun;
 use self::policies::Rollout;
+use self::queue_history::HistoryRun;
 use self::streams::StreamRun;
 use self::upgrade::Upgrade;
 use crate::clients::{ClientContext, Controls};
@@ -72,6 +74,7 @@ struct World {
     mqtt: Option<MqttWorkload>,
     streams: Option<StreamRun>,
     groups: Option<GroupRun>,
+    queue_history: HistoryRun,
     policies: Vec<Rollout>,
     upgrade: Upgrade,
     clients: NodeRuntime,
@@ -162,6 +165,7 @@ impl World {
         // An accident takes long, and a few messages are enough to show a loss.
         let is_light = is_short || (mix.theme == Theme::Careless && rng.chance_permille(850));
         let context = ClientContext { net, history, trace, queues, is_light, controls };
+        let clients = NodeRuntime::new()?;
         Ok(Self {
             trace: context.trace.clone(),
             net: context.net.clone(),
@@ -171,11 +175,12 @@ impl World {
             groups: mix
                 .has(Workload::Groups)
                 .then(|| GroupRun::new(GroupWorkload::new(context.clone(), &mut rng))),
+            queue_history: HistoryRun::new(&mix, &context, &clients),
             policies: Vec::new(),
             upgrade: Upgrade::begin(mix.has_hold),
             context,
             mix,
-            clients: NodeRuntime::new()?,
+            clients,
             machines: Vec::new(),
             serving: 0..=0,
             rng,
@@ -317,6 +322,7 @@ impl World {
                 }
             }
         }
+        self.poll_queue_history(now);
         if self.clients.has_work(now) {
             self.clients.run_until_idle(now);
         }

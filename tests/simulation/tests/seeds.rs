@@ -186,6 +186,28 @@ fn a_group_that_is_released_before_the_ack_is_committed_loses_its_order() {
 }
 
 #[test]
+fn a_history_keeps_its_guarantees() {
+    let counters = [
+        "ArchivedAcked",
+        "ArchivedRejected",
+        "ArchivedPurged",
+        "HistoryErased",
+        "HistoryReplayed",
+        "HistoryCopied",
+        "HistoryRestored",
+        "HistorySkipped",
+        "HistoryOrdered",
+    ];
+    pass_until_counted("--history", &counters);
+    pass_until_counted("--amqp --history-policy", &["HistoryPolicies"]);
+}
+
+#[test]
+fn a_restart_that_forgets_the_archived_messages_duplicates_them() {
+    find("forget-archived", "--history", "duplicate:");
+}
+
+#[test]
 fn a_standby_keeps_its_guarantees() {
     pass_until_counted(
         "--standby",

@@ -7,6 +7,7 @@ use super::apply::ShardState;
 use super::journal::Journal;
 use super::queue::{Queue, QueueMeta};
 use super::runs::Run;
+use crate::simulated::{InjectedBug, is_bug_injected};
 
 /// Builds a [`ShardState`]. Each step returns false for input that no replica could have written.
 pub(crate) struct Restore {
@@ -78,7 +79,9 @@ impl Restore {
     }
 
     pub(crate) fn finish(mut self) -> ShardState {
-        self.state.restore_archived();
+        if !is_bug_injected(InjectedBug::ForgetArchived) {
+            self.state.restore_archived();
+        }
         self.state.journal.prune_moved();
         self.state
     }

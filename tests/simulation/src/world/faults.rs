@@ -80,6 +80,10 @@ impl World {
         self.trace.record(format_args!("{fault:?}"));
         self.faults += 1;
         self.streams.iter_mut().for_each(|run| run.record_fault(&fault));
+        self.queue_history.has_disk_pressure |= matches!(
+            fault,
+            Fault::FullDisk { .. } | Fault::Shortage { of: Shortage::Disk | Shortage::WholeDisk, .. }
+        );
         let now = self.trace.now_ms();
         match fault {
             Fault::Crash { hosts, crash, restart_after_ms } => {

@@ -58,6 +58,7 @@ impl World {
         if let Some(run) = &self.streams {
             run.workload.start(&self.clients, &mut self.rng);
         }
+        self.queue_history.start(&self.clients);
         self.schedule_finalization();
     }
 
@@ -67,6 +68,7 @@ impl World {
             + self.mqtt.as_ref().map_or(0, |workload| workload.ledger().published_count())
             + self.streams.as_ref().map_or(0, |run| run.workload.ledger().published_count())
             + self.groups.as_ref().map_or(0, |run| run.workload.ledger().published_count())
+            + self.queue_history.workload.as_ref().map_or(0, |workload| workload.ledger().activity())
     }
 
     /// Runs each workload's final checks. The faults must have ended. The workloads wind down at the same time, because a
@@ -95,6 +97,7 @@ impl World {
         self.finish_streams();
         self.finish_mqtt();
         self.finish_groups();
+        self.finish_queue_history();
     }
 
     fn await_operator(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
@@ -119,6 +122,7 @@ impl World {
         let mut counters: Vec<_> = self.mix.counters().collect();
         counters.extend(streams.iter().flat_map(|workload| workload.ledger().counters()));
         counters.extend(groups.iter().flat_map(|workload| workload.ledger().counters()));
+        counters.extend(self.queue_history.counters());
         for (name, count) in counters {
             self.count(&name, count);
         }
