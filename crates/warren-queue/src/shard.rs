@@ -75,9 +75,7 @@ pub struct HostLeader {
     proposals: record::Proposals,
     catalogue: refresh::CatalogueSync,
     expiry_checks: expiry::ExpiryChecks,
-    migrations: backlog::Migrations,
     histories: history::Histories,
-    receipts: replay::Receipts,
     flow: transit::FlowControl,
     metrics: totals::Metrics,
 }
@@ -152,7 +150,10 @@ impl HostLeader {
         }
         let mut leader = Self {
             phase: Phase::TakingOver(Takeover::new(nodes, now)),
-            admission: lifecycle::Admission::new(queues.values().any(|queue| queue.message_keys.is_some())),
+            admission: lifecycle::Admission::new(
+                queues.values().any(|queue| queue.message_keys.is_some()),
+                receipts,
+            ),
             sessions,
             queues,
             idle,
@@ -162,9 +163,7 @@ impl HostLeader {
             proposals: record::Proposals::new(config.publish_delay_ms, now),
             catalogue: refresh::CatalogueSync::new(used_settings),
             expiry_checks: expiry::ExpiryChecks::new(config.claim_deadline(now, now)),
-            migrations: backlog::Migrations::default(),
             histories,
-            receipts,
             flow: transit::FlowControl::default(),
             metrics: totals::Metrics::default(),
             config,
@@ -212,7 +211,7 @@ impl HostLeader {
             Input::Loaded { queue, mut messages, end } => {
                 let (queue, lane) = LaneId::split(queue);
                 if lane == LaneId::RECEIPTS {
-                    self.receipts.on_loaded(queue, &messages, end);
+                    self.admission.receipts_mut().on_loaded(queue, &messages, end, outputs);
                 } else if lane.is_bucket() {
                     self.on_delayed_loaded(now, (queue, lane), messages, end);
                 } else if let Some(stream) =

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use warren_proto::shard::StoredMessage;
+use warren_types::history::Cause;
 use warren_types::{Message, Position, PositionRange, QueueId, QueueSettings};
 
 use super::size_of;
@@ -32,8 +33,8 @@ pub(crate) struct DeadLetters {
     next: u64,
     /// Dead letters to pass to the broker in this flush, with their failed deliveries.
     due: VecDeque<(Position, DeathReason, u32, Message)>,
-    /// Dead letters that the broker is publishing, with their reasons and sizes.
-    in_flight: BTreeMap<Position, (DeathReason, u64)>,
+    /// Dead letters that the broker is publishing.
+    in_flight: BTreeMap<Position, InFlight>,
     bytes: u64,
     /// The deaths that have yet to be written to the state lane.
     unstored: Vec<Death>,
@@ -60,6 +61,15 @@ struct Unread {
     failures: u32,
     /// Whether a rejection adds a failure that neither count includes.
     has_failed: bool,
+}
+
+/// A dead letter that is being published.
+#[derive(Debug)]
+struct InFlight {
+    reason: DeathReason,
+    size: u64,
+    /// A policy may change the queue's exchange before the publish is confirmed.
+    exchange: Option<Arc<str>>,
 }
 
 impl DeadLetters {
@@ -141,7 +151,7 @@ impl DeadLetters {
     /// Returns why a message is being dead-lettered, if it is.
     pub(super) fn reason(&self, position: Position) -> Option<DeathReason> {
         let due = || self.due.iter().find(|(other, ..)| *other == position).map(|(_, reason, ..)| *reason);
-        let in_flight = || self.in_flight.get(&position).map(|(reason, _)| *reason);
+        let in_flight = || self.in_flight.get(&position).map(|letter| letter.reason);
         self.unread.get(&position).map(|unread| unread.reason).or_else(in_flight).or_else(due)
     }
 
@@ -199,7 +209,8 @@ impl DeadLetters {
     ) -> impl Iterator<Item = Box<DeadLetter>> + use<> {
         let due = std::mem::take(&mut self.due);
         for (position, reason, _, message) in &due {
-            self.in_flight.insert(*position, (*reason, size_of(message)));
+            let exchange = settings.dead_letter_exchange.clone();
+            self.in_flight.insert(*position, InFlight { reason: *reason, size: size_of(message), exchange });
         }
         let settings = Arc::clone(settings);
         due.into_iter().map(move |(position, reason, failures, message)| {
@@ -216,10 +227,10 @@ impl DeadLetters {
 
     /// Removes a dead letter that its destination queues have stored. Returns why it died, or `None` if no dead
     /// letter is in flight at this position.
-    pub(crate) fn complete(&mut self, position: Position) -> Option<DeathReason> {
-        let (reason, size) = self.in_flight.remove(&position)?;
+    pub(crate) fn complete(&mut self, position: Position) -> Option<Cause> {
+        let InFlight { reason, size, exchange } = self.in_flight.remove(&position)?;
         self.bytes = self.bytes.saturating_sub(size);
-        Some(reason)
+        Some(Cause { dead_letter_exchange: exchange, ..Cause::new(reason.removal_reason()) })
     }
 
     pub(crate) fn is_empty(&self) -> bool {

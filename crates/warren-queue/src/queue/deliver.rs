@@ -153,7 +153,9 @@ impl Queue {
         if let Some(get) = self.consumers.pop_get() {
             self.inventory.hold(position, holder(get.session, None, get.auto_ack));
             if self.settings.history.is_some() {
-                self.removals.set_actor(position, Actor { user: get.user.clone(), ..Actor::default() });
+                self.redeliveries
+                    .removals_mut()
+                    .set_actor(position, Actor { user: get.user.clone(), ..Actor::default() });
             }
             self.usage.record_fetch(now);
             let total = self.meter.total_mut();

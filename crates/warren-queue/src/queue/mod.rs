@@ -100,7 +100,6 @@ use self::hosting::Hosting;
 use self::inventory::{Inventory, MessageState};
 use self::lane::Lanes;
 use self::redeliveries::Redeliveries;
-use self::removals::Removals;
 use self::schedule::Schedule;
 use self::settings::Settings;
 use self::usage::Usage;
@@ -165,7 +164,6 @@ pub(crate) struct Queue {
     pub(crate) schedule: Schedule,
     pub(crate) consumers: Consumers,
     pub(crate) redeliveries: Redeliveries,
-    pub(crate) removals: Removals,
     deadlines: Deadlines,
     pub(crate) usage: Usage,
     pub(crate) hosting: Hosting,
@@ -196,7 +194,6 @@ impl Queue {
             schedule: Schedule::default(),
             consumers: Consumers::new(in_flight_limit),
             redeliveries: Redeliveries::default(),
-            removals: Removals::default(),
             deadlines: Deadlines::default(),
             usage: Usage::new(false, now),
             hosting: Hosting::new(now),

@@ -29,7 +29,7 @@ impl Queue {
             self.keep_ttl_of_backlog();
         }
         if settings.history.is_none() {
-            self.removals = Removals::default();
+            *self.redeliveries.removals_mut() = Removals::default();
         }
         self.settings.replace(settings);
         self.configure_hold();
@@ -61,12 +61,15 @@ impl Queue {
     /// messages that are not applied yet count towards the limit, unless consumers are about to receive them.
     /// So do scheduled messages, which cannot be refused when they are due. They are in no group until then.
     pub(crate) fn refuses(&self, message: &Message, is_scheduled: bool) -> bool {
-        self.settings.overflow != Overflow::DropHead && self.is_full_for(message, is_scheduled)
+        self.settings.overflow != Overflow::DropHead
+            && self.lacks_capacity(message, is_scheduled, self.inventory.delayed())
     }
 
-    /// Like [`Self::refuses`], whatever the queue's overflow behaviour is.
+    /// Like [`Self::refuses`], whatever the queue's overflow behaviour is. A group must have space without the help of
+    /// consumers, because other groups compete for them.
     pub(crate) fn is_full_for(&self, message: &Message, is_scheduled: bool) -> bool {
         self.lacks_capacity(message, is_scheduled, self.inventory.delayed())
+            || (!is_scheduled && self.is_group_full(message))
     }
 
     /// Whether a publish must wait, because claims or reads that are about to arrive decide whether and where it fits.
@@ -269,10 +272,8 @@ impl Queue {
         self.deadlines.untrack_expiry(ready.position);
         self.inventory.remove_ready(ready.position, body_size(&ready.message));
         if self.settings.history.is_some() {
-            self.removals.raise_deliveries(
-                ready.position,
-                self.redeliveries.deliveries(ready.position).max(ready.delivery_count),
-            );
+            let deliveries = self.redeliveries.deliveries(ready.position).max(ready.delivery_count);
+            self.redeliveries.removals_mut().raise_deliveries(ready.position, deliveries);
         }
         self.redeliveries.forget(ready.position);
         self.report_failure(ready.position, reason);

@@ -6,6 +6,7 @@ use warren_types::Position;
 
 use super::EVERYTHING;
 use super::annotations::Annotations;
+use super::removals::Removals;
 use crate::PositionSet;
 
 #[derive(Debug, Default)]
@@ -17,6 +18,7 @@ pub(crate) struct Redeliveries {
     returns: BTreeMap<Position, u32>,
     annotations: Annotations,
     seen_to: Position,
+    removals: Removals,
 }
 
 impl Redeliveries {
@@ -73,6 +75,10 @@ impl Redeliveries {
 
     pub(crate) fn annotations_mut(&mut self) -> &mut Annotations {
         &mut self.annotations
+    }
+
+    pub(crate) fn removals_mut(&mut self) -> &mut Removals {
+        &mut self.removals
     }
 
     /// The highest position that a client is known to have received from this leader.

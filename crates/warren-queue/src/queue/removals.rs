@@ -120,17 +120,13 @@ impl Queue {
                 reason: cause.reason,
             }
         };
-        if !self.removals.settled.is_empty() {
-            return self
-                .removals
-                .settled
-                .drain(..)
-                .map(|settled| (with(settled.note), settled.range))
-                .collect();
+        let removals = self.redeliveries.removals_mut();
+        if !removals.settled.is_empty() {
+            return removals.settled.drain(..).map(|settled| (with(settled.note), settled.range)).collect();
         }
         let mut described = Vec::new();
         for &PositionRange { mut first, last } in ranges.iter().filter(|range| range.count() > 0) {
-            for (position, note) in self.removals.notes.extract_if(first..=last, |_, _| true) {
+            for (position, note) in removals.notes.extract_if(first..=last, |_, _| true) {
                 described.extend(
                     (first < position)
                         .then(|| (cause.clone(), PositionRange { first, last: super::before(position) })),
@@ -152,19 +148,15 @@ impl Queue {
         for (position, _) in
             self.inventory.unacked().iter().filter(|(_, holder)| holder.consumer() == Some(key))
         {
-            self.removals.set_actor(position, actor.clone());
+            self.redeliveries.removals_mut().set_actor(position, actor.clone());
         }
     }
 
     /// Counts the deliveries that clients hold when the queue is deleted.
     pub(crate) fn end_deliveries(&mut self) {
         for (position, holder) in self.inventory.unacked().iter() {
-            self.removals.on_returned(
-                position,
-                holder,
-                self.redeliveries.deliveries(position),
-                &self.consumers,
-            );
+            let earlier = self.redeliveries.deliveries(position);
+            self.redeliveries.removals_mut().on_returned(position, holder, earlier, &self.consumers);
         }
     }
 }

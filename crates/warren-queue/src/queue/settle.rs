@@ -59,12 +59,8 @@ impl Queue {
                 run.1 += 1;
                 self.meter.total_mut().ack += u64::from(acked && !holder.auto_ack);
                 if has_history {
-                    self.removals.on_settled(
-                        position,
-                        &holder,
-                        self.redeliveries.deliveries(position),
-                        &self.consumers,
-                    );
+                    let earlier = self.redeliveries.deliveries(position);
+                    self.redeliveries.removals_mut().on_settled(position, &holder, earlier, &self.consumers);
                 }
                 if !keeps_counts {
                     self.redeliveries.forget(position);
@@ -206,12 +202,8 @@ impl Queue {
     /// reached the delivery limit. It stays unacknowledged if another client holds it too.
     pub(crate) fn requeue(&mut self, position: Position, holder: Holder, mode: ReturnMode) {
         if self.settings.history.is_some() && mode.seen {
-            self.removals.on_returned(
-                position,
-                &holder,
-                self.redeliveries.deliveries(position),
-                &self.consumers,
-            );
+            let earlier = self.redeliveries.deliveries(position);
+            self.redeliveries.removals_mut().on_returned(position, &holder, earlier, &self.consumers);
         }
         if mode.failed {
             let count = self.redeliveries.failures(position).saturating_add(1);
@@ -222,7 +214,7 @@ impl Queue {
                 return;
             }
         }
-        self.removals.clear_actor(position);
+        self.redeliveries.removals_mut().clear_actor(position);
         if let Some(stored) = &mut self.stored {
             stored.recheck_if_replaced(position);
         }

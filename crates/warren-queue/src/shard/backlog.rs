@@ -30,8 +30,9 @@ impl HostLeader {
         let queue = self.queues.get_mut(&id)?;
         // The id must be unique across leaders, because an earlier leader's snapshot is meaningless
         // here.
-        self.migrations.last_snapshot = now.0.max(self.migrations.last_snapshot + 1);
-        let state = queue.release(snapshot, self.migrations.last_snapshot, now);
+        let migrations = self.admission.migrations_mut();
+        migrations.last_snapshot = now.0.max(migrations.last_snapshot + 1);
+        let state = queue.release(snapshot, migrations.last_snapshot, now);
         self.worklist.touch(queue);
         Some(state)
     }
@@ -65,9 +66,11 @@ impl HostLeader {
         directory: &dyn QueueDirectory,
         outputs: &mut Vec<Output>,
     ) {
-        for id in std::mem::take(&mut self.migrations.deferred_auto_deletes) {
+        for id in std::mem::take(&mut self.admission.migrations_mut().deferred_auto_deletes) {
             match self.queues.get(&id) {
-                Some(queue) if !queue.inventory.is_empty() => self.migrations.defer_auto_delete(id),
+                Some(queue) if !queue.inventory.is_empty() => {
+                    self.admission.migrations_mut().defer_auto_delete(id)
+                }
                 Some(_) => self.auto_delete(now, directory, id, outputs),
                 None => {}
             }

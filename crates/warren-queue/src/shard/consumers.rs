@@ -174,7 +174,7 @@ impl HostLeader {
         }
         if directory.queue(id).is_some_and(|spec| spec.auto_delete) && !has_moved_away {
             if queue.settings.is_linked {
-                self.migrations.defer_auto_delete(id);
+                self.admission.migrations_mut().defer_auto_delete(id);
                 return;
             }
             queue.usage.start_deletion(now);

@@ -1,7 +1,9 @@
 //! Detects duplicate publishes by the deduplication keys of their queues.
 
 use bytes::Bytes;
+use warren_message::Properties;
 use warren_proto::shard::{Op, SettleReason, StoredMessage};
+use warren_types::history::REPLAYED_HEADER;
 use warren_types::{
     Deduplication, DeduplicationScope, Message, Position, PositionRange, QueueId, UnixMillis,
 };
@@ -76,6 +78,10 @@ pub(super) enum DueCheck {
 pub(super) fn check_due(queue: &Queue, message: &Message, now: UnixMillis) -> DueCheck {
     let settings = queue.queue_scoped_deduplication().filter(|_| !queue.is_loading_keys());
     let Some(key) = settings.and_then(|settings| key(message, settings)) else { return DueCheck::NoKey };
+    // A replay bypasses deduplication.
+    if Properties::new(&message.properties).header(REPLAYED_HEADER).is_some() {
+        return DueCheck::NoKey;
+    }
     match queue.key_owner(&key, now) {
         None => DueCheck::New(key),
         // This message is already confirmed, while the other one with its key could still be lost.

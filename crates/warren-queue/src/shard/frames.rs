@@ -228,7 +228,7 @@ impl HostLeader {
             if reason == RemovalReason::Rejected
                 && (queue.has_dead_letter_exchange() || queue.schedule.is_grouped())
             {
-                queue.removals.keep_settled();
+                queue.redeliveries.removals_mut().keep_settled();
                 for position in settled.iter().flat_map(|range| range.iter()) {
                     queue.discard_unread(position, 0, DeathReason::Rejected);
                     if failed {

@@ -11,7 +11,9 @@ use warren_types::{
 };
 
 use super::HostLeader;
+use super::backlog::Migrations;
 use super::deduplication::{self, KeyLookup};
+use super::replay::Receipts;
 use crate::batcher::PublishExtras;
 use crate::lane::LaneId;
 use crate::queue::Queue;
@@ -22,7 +24,7 @@ use crate::{DeadLetter, DeathReason, Output, QueueDirectory};
 /// Maximum number of refused publishes being dead-lettered at a time; further ones are dropped.
 const REFUSED_IN_FLIGHT_MAX: usize = 1024;
 
-/// The host-wide state for admitting publishes.
+/// The host-wide state for admitting publishes, and replayed and migrated messages.
 #[derive(Debug)]
 pub(super) struct Admission {
     /// Number of refused publishes that are being dead-lettered.
@@ -30,11 +32,28 @@ pub(super) struct Admission {
     has_message_keys: bool,
     should_retry: bool,
     wall_offset: WallOffset,
+    receipts: Receipts,
+    migrations: Migrations,
 }
 
 impl Admission {
-    pub(super) fn new(has_message_keys: bool) -> Self {
-        Self { refused_in_flight: 0, has_message_keys, should_retry: false, wall_offset: WallOffset(0) }
+    pub(super) fn new(has_message_keys: bool, receipts: Receipts) -> Self {
+        Self {
+            refused_in_flight: 0,
+            has_message_keys,
+            should_retry: false,
+            wall_offset: WallOffset(0),
+            receipts,
+            migrations: Migrations::default(),
+        }
+    }
+
+    pub(super) fn receipts_mut(&mut self) -> &mut Receipts {
+        &mut self.receipts
+    }
+
+    pub(super) fn migrations_mut(&mut self) -> &mut Migrations {
+        &mut self.migrations
     }
 
     pub(super) fn wall_offset(&self) -> WallOffset {
@@ -148,13 +167,11 @@ impl HostLeader {
             return;
         }
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        if let Some(reason) = queue.inventory.dead_letters_mut().complete(position) {
+        if let Some(cause) = queue.inventory.dead_letters_mut().complete(position) {
             self.metrics.count_dead_letter_stored(&queue.settings);
             // A new leader relies on the stored death being removed in the same record as its message.
             queue.forget_retries(PositionRange::one(position));
             self.worklist.touch(queue);
-            let dead_letter_exchange = queue.settings.dead_letter_exchange.clone();
-            let cause = Cause { dead_letter_exchange, ..Cause::new(reason.removal_reason()) };
             self.batcher.remove(queue, &cause, vec![PositionRange::one(position)]);
         }
     }

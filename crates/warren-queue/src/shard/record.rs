@@ -295,7 +295,7 @@ impl HostLeader {
                 let Some(position) = positions.next().filter(|position| position.0 > 0) else { continue };
                 let (id, lane) = LaneId::split(id);
                 if let Some(receipt) = message.as_ref().filter(|_| lane == LaneId::RECEIPTS) {
-                    self.receipts.on_stored(id, position, receipt);
+                    self.admission.receipts_mut().on_stored(id, position, receipt);
                 }
                 let Some(queue) = self.queues.get_mut(&id) else { continue };
                 let copy = if at + 1 == count { message.take() } else { message.clone() };

@@ -23,8 +23,8 @@ const READ_BYTES: u64 = 4 << 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Loading {
-    /// The receipts after this position have yet to be requested.
-    Due(Position),
+    /// The receipts of earlier leaders have yet to be requested.
+    Due,
     InFlight,
     #[default]
     Done,
@@ -48,7 +48,7 @@ impl Receipts {
     /// Takes the lanes of receipts out of a replica's state.
     pub(super) fn open(state: &mut OpeningState) -> Self {
         let lanes = state.queues.extract_if(.., |lane| LaneId::split(lane.queue).1 == LaneId::RECEIPTS);
-        let unread = || QueueReceipts { loading: Loading::Due(Position(0)), ..QueueReceipts::default() };
+        let unread = || QueueReceipts { loading: Loading::Due, ..QueueReceipts::default() };
         Self(lanes.map(|lane| (LaneId::split(lane.queue).0, unread())).collect())
     }
 
@@ -63,11 +63,19 @@ impl Receipts {
         receipts.stored.push_back((position, receipt));
     }
 
-    pub(super) fn on_loaded(&mut self, queue: QueueId, messages: &[StoredMessage], is_end: bool) {
+    pub(super) fn on_loaded(
+        &mut self,
+        queue: QueueId,
+        messages: &[StoredMessage],
+        is_end: bool,
+        outputs: &mut Vec<Output>,
+    ) {
         messages.iter().for_each(|stored| self.on_stored(queue, stored.position, &stored.message));
         if let Some(receipts) = self.0.get_mut(&queue) {
-            let last = messages.last().filter(|_| !is_end);
-            receipts.loading = last.map_or(Loading::Done, |last| Loading::Due(last.position));
+            match messages.last().filter(|_| !is_end) {
+                Some(last) => outputs.push(load_receipts(queue, last.position)),
+                None => receipts.loading = Loading::Done,
+            }
         }
     }
 
@@ -91,7 +99,8 @@ impl HostLeader {
         source: QueueId,
         ticket: u64,
     ) -> Result<Vec<PositionRange>, ControlError> {
-        let received = self.receipts.of(id)?.and_then(|receipts| receipts.received.get(&source));
+        let received =
+            self.admission.receipts_mut().of(id)?.and_then(|receipts| receipts.received.get(&source));
         self.batcher.replay(Vec::new(), ticket);
         Ok(received.into_iter().flat_map(PositionSet::ranges).collect())
     }
@@ -118,14 +127,16 @@ impl HostLeader {
         if queue.schedule.is_stream() {
             return Err(ControlError::Stream);
         }
-        let is_loading =
-            queue.is_counting() || queue.message_keys.as_ref().is_some_and(|keys| keys.is_loading());
+        let is_loading = queue.is_counting()
+            || (queue.is_loading_groups() && queue.has_group_length_limit())
+            || queue.message_keys.as_ref().is_some_and(|keys| keys.is_loading());
         if is_loading || !queue.settings.is_known() || (is_taking_over && queue.has_length_limit()) {
             return Err(ControlError::Loading);
         }
-        self.receipts.of(id)?;
+        self.admission.receipts_mut().of(id)?;
         let queue = self.queues.get_mut(&id).ok_or(ControlError::NoQueue)?;
-        let received = self.receipts.0.entry(id).or_default().received.entry(source).or_default();
+        let received =
+            self.admission.receipts_mut().0.entry(id).or_default().received.entry(source).or_default();
         let (mut result, mut accepted, mut enqueued) = (Appended::default(), PositionSet::new(), Vec::new());
         for (position, mut message) in messages {
             if received.contains(position) {
@@ -145,7 +156,7 @@ impl HostLeader {
                 }
                 None => queue.lane_for(&message),
             };
-            queue.admit(lane, &message, now);
+            queue.admit_replayed(lane, &message, now);
             received.insert(position);
             accepted.insert(position);
             enqueued.push(EnqueuedMessage { seq: 0, queues: vec![lane.of(id)], message });
@@ -165,16 +176,10 @@ impl HostLeader {
 
     /// Reads the receipts of earlier leaders, and drops those that have expired.
     pub(super) fn maintain_receipts(&mut self, now: UnixMillis, outputs: &mut Vec<Output>) {
-        for (id, receipts) in &mut self.receipts.0 {
-            if let Loading::Due(after) = receipts.loading {
+        for (id, receipts) in &mut self.admission.receipts_mut().0 {
+            if receipts.loading == Loading::Due {
                 receipts.loading = Loading::InFlight;
-                let queue = LaneId::RECEIPTS.of(*id);
-                outputs.push(Output::Load {
-                    queue,
-                    after,
-                    max_messages: RECEIPTS_PER_READ,
-                    max_bytes: READ_BYTES,
-                });
+                outputs.push(load_receipts(*id, Position(0)));
             }
             while let Some((position, expired)) =
                 receipts.stored.pop_front_if(|(_, receipt)| receipt.expires_at <= now)
@@ -194,8 +199,17 @@ impl HostLeader {
 
     /// Drops the receipts of a deleted queue.
     pub(super) fn drop_receipts(&mut self, id: QueueId) {
-        if self.receipts.0.remove(&id).is_some() {
+        if self.admission.receipts_mut().0.remove(&id).is_some() {
             self.batcher.drop_lane(LaneId::RECEIPTS.of(id));
         }
+    }
+}
+
+fn load_receipts(queue: QueueId, after: Position) -> Output {
+    Output::Load {
+        queue: LaneId::RECEIPTS.of(queue),
+        after,
+        max_messages: RECEIPTS_PER_READ,
+        max_bytes: READ_BYTES,
     }
 }

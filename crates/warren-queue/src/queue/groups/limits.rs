@@ -1,9 +1,10 @@
 //! Length limits and purges in a queue with groups.
 
 use warren_message::scheduling::group_key;
-use warren_types::{Message, Overflow, Position};
+use warren_types::{Message, Overflow, Position, UnixMillis};
 
 use crate::DeathReason;
+use crate::lane::LaneId;
 use crate::queue::{Cache, Queue};
 use crate::scheduler::Status;
 
@@ -23,7 +24,15 @@ impl Queue {
         groups.scheduler.room(&key, capacity).is_some_and(|room| room <= admitted)
     }
 
-    pub(in crate::queue) fn has_group_length_limit(&self) -> bool {
+    /// Whether the message's group is full unless consumers take some of its messages.
+    pub(in crate::queue) fn is_group_full(&self, message: &Message) -> bool {
+        let Some(groups) = self.schedule.groups() else { return false };
+        let key = group_key(message, &groups.grouping.by);
+        let admitted = groups.admitted.get(&key).copied().unwrap_or_default();
+        groups.scheduler.room(&key, 0).is_some_and(|room| room <= admitted)
+    }
+
+    pub(crate) fn has_group_length_limit(&self) -> bool {
         let mut overrides =
             self.stored.iter().flat_map(|stored| stored.groups()).map(|(_, group)| group.overrides);
         self.schedule.groups().is_some_and(|groups| {
@@ -48,9 +57,22 @@ impl Queue {
 
     /// Counts an accepted message towards its group's length until it is applied.
     pub(in crate::queue) fn group_admitted(&mut self, message: &Message) {
-        if let Some(groups) =
-            self.schedule.groups_mut().filter(|_| self.settings.overflow != Overflow::DropHead)
-        {
+        if self.settings.overflow != Overflow::DropHead {
+            self.count_in_group(message);
+        }
+    }
+
+    /// Like [`Self::admit`]. The message also counts towards its group under `drop-head`, because the rest of its
+    /// replay must not displace it.
+    pub(crate) fn admit_replayed(&mut self, lane: LaneId, message: &Message, now: UnixMillis) {
+        self.admit(lane, message, now);
+        if self.settings.overflow == Overflow::DropHead && !lane.is_bucket() {
+            self.count_in_group(message);
+        }
+    }
+
+    fn count_in_group(&mut self, message: &Message) {
+        if let Some(groups) = self.schedule.groups_mut() {
             let key = bytes::Bytes::copy_from_slice(&group_key(message, &groups.grouping.by));
             *groups.admitted.entry(key).or_default() += 1;
         }

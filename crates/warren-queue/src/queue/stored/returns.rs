@@ -147,13 +147,19 @@ impl Queue {
     /// Requeues deliveries, and leaves it to [`Self::store_returns`] to record that.
     pub(crate) fn return_and_store(&mut self, frame: Frame, ranges: &[PositionRange], mode: ReturnMode) {
         let entries = &self.stored.get_or_insert_default().returns.entries;
-        let failed = ranges.iter().filter(|range| mode.failed && range.count() > 0);
-        for (message, (entry, _)) in failed.flat_map(|range| entries.range(range.first..=range.last)) {
+        let valid = ranges.iter().filter(|range| range.count() > 0);
+        for (message, (entry, _)) in valid.flat_map(|range| entries.range(range.first..=range.last)) {
             if entry.includes(frame)
                 && self.inventory.unacked().get(*message).is_some_and(|holder| holder.session == frame.0)
             {
-                // The count includes this failure already, and must not reach the delivery limit early.
-                self.redeliveries.set_failures(*message, entry.failures.saturating_sub(1));
+                // The counts include this return already. It must not reach the delivery limit early, or count twice
+                // in the history.
+                let failures = if mode.failed {
+                    entry.failures.saturating_sub(1)
+                } else {
+                    self.redeliveries.failures(*message)
+                };
+                self.redeliveries.set_counts(*message, failures, entry.returns.saturating_sub(1));
             }
         }
         let returned = self.return_deliveries(frame.0, ranges, mode).into_iter();
