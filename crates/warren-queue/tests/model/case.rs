@@ -6,9 +6,13 @@ use std::fmt;
 use warren_proto::session::DeleteOutcome;
 use warren_queue::DeathReason;
 use warren_types::groups::GroupState;
+use warren_types::history::RemovalReason;
 
 /// The time at which every case starts. Scheduled messages fall on both sides of a time bucket's end.
 pub const START_MS: u64 = (3_400_000 << 19) - 5_250;
+
+/// The maximum number of entries in a replay.
+pub const REPLAY_BATCH: usize = 3;
 
 /// Arguments or policy keys, by their names in the table of arguments.
 pub type Settings = Vec<(&'static str, &'static str)>;
@@ -79,6 +83,9 @@ pub enum Op {
     /// Moves a delayed message to a queue that accepts it, or does not.
     MoveDelayed(usize, bool),
     PurgeScheduled,
+    /// Replays a history entry and the next ones by message number into the same queue. Each copy is a new message.
+    Replay(usize),
+    Erase(usize),
 
     Wait(u64),
     /// The destination of at-least-once dead letters stops accepting them, or accepts them again.
@@ -92,7 +99,7 @@ pub enum Op {
     Crash(u8, u64),
     /// All nodes are down for this many milliseconds.
     Restart(u64),
-    /// The leader crashes during the next operation, if that is a client's or a policy change.
+    /// The leader crashes during the next operation, if that is a client's, a policy change, a replay or an erasure.
     Interrupt(Fault),
 }
 
@@ -183,6 +190,7 @@ pub struct Observation {
     pub dead_letters: BTreeMap<usize, (DeathReason, u32, bool)>,
     /// All messages in the store.
     pub messages: BTreeMap<usize, Listed>,
+    pub history: BTreeMap<usize, Entry>,
     /// The numbers of ready, unacknowledged and delayed messages.
     pub counts: [u64; 3],
     /// The sizes of the ready and of the unacknowledged messages.
@@ -205,6 +213,25 @@ pub enum Response {
     Empty,
     Count(u64),
     Delete(DeleteOutcome),
+    Replayed { appended: u64, skipped: u64 },
+}
+
+/// An entry of the history.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Entry {
+    pub reason: RemovalReason,
+    pub removed_at: u64,
+    pub deliveries: u32,
+    pub by: Option<Remover>,
+    pub is_dead_lettered: bool,
+}
+
+/// The user and the consumer that a history entry names.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Remover {
+    Operator,
+    Consumer(usize),
+    Get,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -251,6 +278,7 @@ impl Observation {
             ("groups", self.groups != other.groups),
             ("deaths", self.deaths != other.deaths),
             ("bytes", self.bytes != other.bytes),
+            ("history", self.history != other.history),
         ];
         parts.into_iter().find_map(|(name, differs)| differs.then_some(name))
     }

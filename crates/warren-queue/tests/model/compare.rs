@@ -112,7 +112,8 @@ fn describe(expected: &Observation, actual: &Observation) -> String {
         counts,
         groups,
         deaths,
-        bytes
+        bytes,
+        history
     );
     lines.into_iter().flatten().take(2).collect()
 }

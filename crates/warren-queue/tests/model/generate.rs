@@ -42,9 +42,14 @@ pub fn generate(seed: u64) -> Case {
     }
     let arguments = settings::arguments(random, kind);
     // Each case omits some operations, so that it uses the others often enough to reach deep states.
-    let enabled: Vec<usize> = (0..100).filter(|number| *number < 12 || random.chance(60)).collect();
+    let enabled: Vec<usize> = (0..106).filter(|number| *number < 12 || random.chance(60)).collect();
     let ops = (0..60).flat_map(|_| match random.pick(&enabled) {
-        96.. => {
+        100.. => {
+            let fault = random.pick(&[Fault::Takeover, Fault::RecordLost, Fault::RecordCommitted]);
+            let op = if random.chance(85) { Op::Replay } else { Op::Erase };
+            random.subset(&[(25, Op::Interrupt(fault))]).into_iter().chain([op(random.below(8))]).collect()
+        }
+        96..100 => {
             let before = random.subset(&[(25, Op::Interrupt(Fault::Takeover))]);
             let after = random.subset(&[(25, Op::Interrupt(Fault::StaleCatalogue))]);
             [before, vec![Op::Policy(settings::policy(random, kind, &arguments))], after].concat()

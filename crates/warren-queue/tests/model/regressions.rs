@@ -9,6 +9,7 @@ const QUORUM: (&str, &str) = ("x-queue-type", "quorum");
 const DEAD_LETTERS: (&str, &str) = ("x-dead-letter-exchange", "failed");
 const AT_LEAST_ONCE: (&str, &str) = ("x-dead-letter-strategy", "at-least-once");
 const REJECT_PUBLISH: (&str, &str) = ("x-overflow", "reject-publish");
+const HISTORY: (&str, &str) = ("x-history-ttl", "1000000");
 
 fn check(case: Case) {
     if let Err(difference) = compare(&case) {
@@ -570,4 +571,67 @@ fn a_new_leader_ignores_priorities_while_a_held_group_outlasts_its_policy() {
         Get(1),
     ];
     check(case([], [QUORUM, ("x-delivery-rate", "0.5")], ops));
+}
+
+#[test]
+fn a_resent_return_counts_as_one_delivery_in_the_history() {
+    for outcome in [Fail, Requeue] {
+        let ops = [
+            Publish(0, vec![]),
+            Consume(1, vec![]),
+            Interrupt(RecordCommitted),
+            Settle(0, outcome),
+            Wait(5000),
+            Settle(0, Ack),
+        ];
+        check(case([], [QUORUM, HISTORY, ("x-delayed-retry-min", "2000")], ops));
+    }
+}
+
+#[test]
+fn a_replay_does_not_drop_the_head_of_a_group() {
+    let ops = [Publish(0, vec![]), Publish(0, vec![]), Purge, Replay(0)];
+    check(case([], [HISTORY, GROUPS, ("x-group-max-length", "1")], ops));
+}
+
+#[test]
+fn a_replay_does_not_count_on_one_consumer_for_two_groups() {
+    for keys in [["a", "b", "b"], ["a", "a", "b"], ["b", "a", "a"]] {
+        let publishes = keys.map(|key| Publish(0, vec![Tenant(key)]));
+        let limit = Policy(vec![("x-group-max-length", "1")]);
+        let ops = [&publishes[..], &[Purge, limit, Consume(0, vec![Prefetch(1)]), Replay(0)]].concat();
+        check(case([], [HISTORY, GROUPS], ops));
+    }
+}
+
+#[test]
+fn a_replayed_message_is_not_a_duplicate_when_it_is_due() {
+    let arguments = [HISTORY, ("x-message-deduplication", "true"), ("x-deduplication-scope", "queue")];
+    let ops = [
+        Publish(0, vec![Id("i"), DeliverIn(1000)]),
+        PurgeScheduled,
+        Replay(0),
+        Publish(0, vec![Id("i")]),
+        Wait(1000),
+    ];
+    check(case([], arguments, ops));
+}
+
+#[test]
+fn the_history_names_the_exchange_of_a_dead_letter_after_its_policy_is_removed() {
+    let ops = [
+        Policy(vec![DEAD_LETTERS, AT_LEAST_ONCE]),
+        DeadLetterOutage(true),
+        Publish(0, vec![]),
+        Get(0),
+        Settle(0, Reject),
+        Policy(vec![]),
+    ];
+    check(case([], [QUORUM, HISTORY, REJECT_PUBLISH], ops));
+}
+
+#[test]
+fn a_new_leader_reads_all_receipts_without_waiting_for_ticks() {
+    let ops = [Publish(0, vec![]), Replay(0), Replay(0), Interrupt(RecordCommitted), Replay(0)];
+    check(case([ShortReads], [HISTORY, ("x-message-ttl", "0")], ops));
 }

@@ -29,6 +29,8 @@ fn values(row: &Argument) -> &'static [&'static str] {
         ("x-group-rate" | "x-delivery-rate", _) => &["2", "0.5", "0.05"],
         ("x-delayed-retry-min", _) => &["1000", "2000"],
         ("x-delayed-retry-multiplier", _) => &["2"],
+        ("x-history-ttl", _) => &["0", "3000", "30000", "1000000"],
+        ("x-history-max-bytes", _) => &["25", "80"],
         ("x-delayed-retry-jitter", _) => &["0.5"],
         (
             "x-overflow"
@@ -70,7 +72,8 @@ fn draw(random: &mut Random, kind: QueueKind, arguments: Option<&Settings>) -> S
     let percent = random.pick(&[8, 20, 45]);
     for row in rows(kind).filter(|row| arguments.is_none() || row.policy.is_some()) {
         let is_set = |name| has(&drawn, name) || arguments.is_some_and(|arguments| has(arguments, name));
-        let is_option = row.requires.is_some() || row.name.starts_with("x-delayed-retry");
+        let is_option =
+            row.requires.is_some() || row.name.starts_with("x-delayed-retry") || row.name == "x-history-ttl";
         if random.chance(if is_option { 45 } else { percent })
             && !ARGUMENTS.iter().any(|other| conflict(row, other) && is_set(other.name))
         {

@@ -87,7 +87,10 @@ fn a_new_leader_groups_a_backlog_from_the_index() {
     assert_eq!(harness.delivered(2, 1), ["a2"]);
 
     let purge = QueueControl::PurgeGroup("a".into());
-    assert_eq!(harness.leader.control(harness.now, &harness.directory, Q, purge, 1).unwrap().purged, 4997);
+    assert_eq!(
+        harness.leader.control(harness.now, &harness.directory, Q, (purge, "ops"), 1).unwrap().purged,
+        4997
+    );
     harness.settle_all(2);
     assert_eq!((harness.store.live(Q), harness.store.live(INDEX_LANE)), (vec![], vec![]));
 }

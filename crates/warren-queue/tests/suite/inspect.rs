@@ -39,6 +39,7 @@ fn remove(harness: &mut Harness, positions: &[u64], ticket: u64) {
     harness.leader.remove(
         Q,
         &positions.iter().map(|position| Position(*position)).collect::<Vec<_>>(),
+        &moved(),
         ticket,
     );
     harness.flush();

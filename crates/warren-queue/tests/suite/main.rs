@@ -25,6 +25,7 @@ mod pair;
 mod planned_handover;
 mod priorities;
 mod publishing;
+mod queue_history;
 mod resent_returns;
 mod sessions;
 mod single_active;

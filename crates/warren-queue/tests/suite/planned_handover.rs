@@ -109,7 +109,9 @@ fn ranked_consumers_and_requeued_messages_prevent_a_handover_only_during_an_upgr
 #[test]
 fn a_handover_does_not_wait_for_a_paused_queue() {
     let mut harness = with_backlog(QueueSettings::default(), consumer(7, 2));
-    assert!(harness.leader.control(harness.now, &harness.directory, Q, QueueControl::Pause, 1).is_ok());
+    assert!(
+        harness.leader.control(harness.now, &harness.directory, Q, (QueueControl::Pause, "ops"), 1).is_ok()
+    );
     harness.flush();
     assert_eq!(advance(&mut harness), Err(HELD_BACK));
 }

@@ -126,7 +126,7 @@ impl Cluster<'_> {
             }
             _ => panic!("{op:?} is not an operator's command"),
         };
-        let controlled = self.leader.control(self.now, &self.directory, Q, control, 0).unwrap();
+        let controlled = self.leader.control(self.now, &self.directory, Q, (control, "ops"), 0).unwrap();
         if matches!(op, Op::PurgeGroup(_) | Op::PurgeScheduled) {
             self.actual.responses.push(Response::Count(controlled.purged));
         }
@@ -139,14 +139,18 @@ impl Cluster<'_> {
             Op::StartMove(_) => assert_eq!(leader.withdraw(self.now, Q, vec![stored]), positions),
             Op::MoveDelayed(_, is_accepted) => {
                 assert_eq!(leader.withdraw_delayed(self.now, Q, vec![stored]), positions);
-                if *is_accepted { leader.remove(Q, &positions, 0) } else { leader.restore(Q, &positions) }
+                if *is_accepted {
+                    leader.remove(Q, &positions, &kit::moved(), 0)
+                } else {
+                    leader.restore(Q, &positions)
+                }
             }
-            Op::FinishMove(_) => leader.remove(Q, &positions, 0),
+            Op::FinishMove(_) => leader.remove(Q, &positions, &kit::moved(), 0),
             Op::AbortMove(_) => leader.restore(Q, &positions),
             Op::Release(_) => {
-                assert!(leader.act_on_scheduled(self.now, Q, stored, ScheduledAction::DeliverNow, 0))
+                assert!(leader.act_on_scheduled(self.now, Q, stored, (ScheduledAction::DeliverNow, "ops"), 0))
             }
-            _ => assert!(leader.act_on_scheduled(self.now, Q, stored, ScheduledAction::Delete, 0)),
+            _ => assert!(leader.act_on_scheduled(self.now, Q, stored, (ScheduledAction::Delete, "ops"), 0)),
         }
     }
 }

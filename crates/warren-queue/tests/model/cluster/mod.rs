@@ -3,15 +3,17 @@
 //! This module replaces the broker: it passes frames, commits records and serves reads until nothing is in flight.
 
 mod clients;
+mod history;
 mod observe;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use warren_proto::history::HistoryStore;
 use warren_proto::shard::Record;
 use warren_queue::{
     DeadLetter, HandoverStage, HomeConfig, HomeOutput, HomeSession, HostLeader, Input, LeaderConfig,
-    MemoryStore, Output, SessionKey, read_ranges,
+    MemoryStore, Output, SessionKey, plan_trim, read_ranges,
 };
 use warren_types::{NodeId, Position, QueueHost, SessionId, UnixMillis};
 
@@ -37,6 +39,8 @@ pub struct Cluster<'a> {
     records: VecDeque<Record>,
     reads: VecDeque<Input>,
     dead_letters: VecDeque<DeadLetter>,
+    /// The last ticket that the leader has reported as committed.
+    committed: u64,
     has_outage: bool,
     fault: Option<Fault>,
     /// The leader change during the current operation.
@@ -94,6 +98,7 @@ impl<'a> Cluster<'a> {
             records: VecDeque::new(),
             reads: VecDeque::new(),
             dead_letters: VecDeque::new(),
+            committed: 0,
             has_outage: false,
             fault: None,
             change: None,
@@ -123,6 +128,15 @@ impl<'a> Cluster<'a> {
                 self.attach(node);
             }
             (Some(_), _) => self.fault = fault,
+            (None, Some(Fault::Takeover)) if matches!(op, Op::Replay(_) | Op::Erase(_)) => {
+                self.crash(0);
+                self.attach(0);
+            }
+            (None, Some(Fault::RecordLost | Fault::RecordCommitted))
+                if matches!(op, Op::Replay(_) | Op::Erase(_)) =>
+            {
+                self.fault = fault
+            }
             (None, _) => {}
         }
         match *op {
@@ -136,6 +150,8 @@ impl<'a> Cluster<'a> {
                 self.step(Input::Tick);
             }
             Op::DeadLetterOutage(has_outage) => self.has_outage = has_outage,
+            Op::Replay(id) => self.replay(id),
+            Op::Erase(id) => self.erase(id),
             Op::Reconnect(node) => {
                 let key = self.homes[usize::from(node)].disconnect().unwrap();
                 self.step(Input::SessionLost(key));
@@ -173,6 +189,11 @@ impl<'a> Cluster<'a> {
             self.run();
         }
         if self.change.is_some() {
+            self.step(Input::Tick);
+            self.run();
+        }
+        // Only a tick enforces a history's limits.
+        if self.store.index(Q).is_some() {
             self.step(Input::Tick);
             self.run();
         }
@@ -308,6 +329,12 @@ impl<'a> Cluster<'a> {
                         read_ranges(&ranges, (max_messages, max_bytes.min(read_limit)), load).unwrap();
                     self.reads.push_back(Input::Read { lane, ticket, messages, end });
                 }
+                Output::TrimHistory(request) => {
+                    let trim = Box::new(plan_trim(&self.store, request));
+                    self.step(Input::TrimPlanned { queue: request.queue, trim });
+                }
+                Output::HistoryDropped { .. } => panic!("entries were dropped without pressure"),
+                Output::Removed(ticket) => self.committed = ticket,
                 Output::DeadLetter(letter) => self.dead_letters.push_back(*letter),
                 Output::Purged { .. } => self.dead_letters.clear(),
                 Output::DeleteQueue { .. } => self.actual.is_deleted = true,

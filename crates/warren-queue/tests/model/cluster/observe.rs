@@ -96,6 +96,7 @@ impl Cluster<'_> {
             };
             seen.messages.insert(id, listed);
         }
+        seen.history = self.history().into_iter().map(|(id, archived)| (id, archived.entry)).collect();
         let (counts, totals) =
             (self.leader.counts(Q).unwrap_or_default(), self.leader.totals(self.now).all());
         seen.counts = [counts.ready, counts.unacked, counts.delayed];
@@ -118,7 +119,7 @@ impl Cluster<'_> {
     }
 }
 
-fn number(message: &Message) -> usize {
+pub(super) fn number(message: &Message) -> usize {
     message.body[0].into()
 }
 

@@ -3,8 +3,10 @@
 //! A message is never taken off the list. It ends in a state that names the reason for its removal, so the comparison
 //! with the store accounts for every accepted message at every step.
 //!
-//! `operations` has the effect of each operation, and `rules` has the changes that a queue makes by itself.
+//! `operations` has the effect of each operation, `rules` has the changes that a queue makes by itself, and `history`
+//! has the entries of removed messages and their replay.
 
+mod history;
 mod operations;
 mod rules;
 
@@ -15,6 +17,7 @@ use warren_queue::DeathReason;
 use warren_types::QueueSettings;
 use warren_types::groups::{GroupBy, GroupLimits, GroupOverrides, GroupState};
 
+use self::history::Trace;
 use crate::case::{
     Case, ConsumerOption, LeaderChange, Listed, Observation, Op, Property, START_MS, Settings, Setup,
     body_size, find,
@@ -44,6 +47,10 @@ pub struct Model {
     leader_since: u64,
     /// When a rate last changed, or a crash interrupted a delivery. The next delivery may wait for one interval.
     rate_since: u64,
+    /// The number of operations so far.
+    step: usize,
+    /// When the last receipt of a replay expires.
+    receipts_until: u64,
     /// The observation of the current operation.
     pub expected: Observation,
 }
@@ -80,6 +87,7 @@ struct Message {
     /// Whether the current operation has put the message back.
     has_returned: bool,
     deduplication_key: Option<&'static str>,
+    trace: Trace,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -106,6 +114,7 @@ enum Reason {
     Died(DeathReason),
     Superseded,
     Purged,
+    Deleted,
     Moved,
 }
 
@@ -176,6 +185,7 @@ impl Model {
         loop {
             let mut next = self.clone();
             next.apply(op, change, &mut choices);
+            next.update_history(change, actual);
             next.observe();
             for (id, (_, failures, _)) in &mut next.expected.dead_letters {
                 let actual = actual.dead_letters.get(id).map_or(*failures, |letter| letter.1);
@@ -215,6 +225,7 @@ impl Model {
             Op::Release(which) | Op::DeleteDelayed(which) | Op::MoveDelayed(which, _) => {
                 (which, self.select(Message::is_delayed))
             }
+            Op::Replay(which) | Op::Erase(which) => (which, self.select(Message::is_in_history)),
             Op::Consume(_, options) if self.settings.is_quorum || self.settings.single_active_consumer => {
                 options.retain(|option| *option != ConsumerOption::Exclusive);
                 return Some(op);

@@ -20,6 +20,7 @@ impl Model {
         if change.is_some() {
             self.leader_since = self.now;
             self.messages.iter_mut().for_each(|message| message.is_inherited = true);
+            self.lose_details();
         }
         if matches!(change, Some(LeaderChange::CrashWithRecordInFlight { .. })) {
             self.rate_since = self.now;
@@ -43,8 +44,11 @@ impl Model {
             for id in self.select(|m| m.state == State::Moving) {
                 self.put_back(id, State::Ready);
             }
+            if !matches!(op, Op::Policy(_)) {
+                self.revive_dead_letters();
+            }
             // The new leader may serve its consumers before it gets a request.
-            if matches!(op, Op::Declare | Op::Purge | Op::DeleteIfEmpty) && choices.either() {
+            if matches!(op, Op::Declare | Op::Purge | Op::DeleteIfEmpty | Op::Replay(_)) && choices.either() {
                 self.run(choices);
             }
         }
@@ -98,11 +102,8 @@ impl Model {
             Op::Policy(ref policy) => {
                 self.policy.clone_from(policy);
                 self.configure();
-                // A new leader has nowhere to send a pending dead letter if the exchange is gone, so the message stays.
-                if has_crashed && self.settings.dead_letter_exchange.is_none() {
-                    for id in self.select(Message::is_dead_letter) {
-                        self.put_back(id, State::Ready);
-                    }
+                if has_crashed {
+                    self.revive_dead_letters();
                 }
             }
             Op::Pause | Op::Resume => self.is_paused = *op == Op::Pause,
@@ -134,7 +135,9 @@ impl Model {
             }
             Op::Release(id) if self.messages[id].is_scheduled() => self.enqueue_due(id, choices),
             Op::Release(id) => self.messages[id].state = State::Ready,
-            Op::DeleteDelayed(id) => self.messages[id].state = State::Removed(Reason::Purged),
+            Op::DeleteDelayed(id) => self.messages[id].state = State::Removed(Reason::Deleted),
+            Op::Replay(id) => self.replay(id, change, choices),
+            Op::Erase(id) => self.messages[id].trace.erase(),
             Op::DeadLetterOutage(has_outage) => self.has_outage = has_outage,
             Op::KillNode(node) => self.lose_clients(|other| other == node, choices),
             Op::Restart(_) => self.lose_clients(|_| true, choices),
@@ -154,10 +157,11 @@ impl Model {
         // Such a crash may follow the operation's deliveries.
         if matches!(change, Some(LeaderChange::CrashWithRecordInFlight { .. })) {
             self.messages.iter_mut().for_each(|message| message.is_inherited = true);
+            self.lose_details();
         }
     }
 
-    fn respond(&mut self, response: Response) {
+    pub(super) fn respond(&mut self, response: Response) {
         self.expected.responses.push(response);
     }
 
@@ -182,7 +186,10 @@ impl Model {
             return true;
         }
         let replaced = if action == Some("replace") { &same_key[..] } else { &[] };
-        if action != Some("cancel") && self.refuses(id, delay.is_some(), replaced, Message::is_waiting) {
+        if action != Some("cancel")
+            && self.settings.overflow != Overflow::DropHead
+            && self.is_full_for(id, delay.is_some(), replaced, Message::is_waiting)
+        {
             self.messages[id].state = State::Removed(Reason::Refused);
             // A refused message is not stored, so a crash may lose its dead letter.
             if self.dead_letters_overflow() && !(has_crashed && choices.either()) {
@@ -202,6 +209,7 @@ impl Model {
             return true;
         }
         self.messages[id].key = key;
+        self.messages[id].trace.on_stored(delay.map(|ms| self.now + ms));
         if let Some(key) = self.deduplication_key(id, DeduplicationScope::Window) {
             self.window.retain(|(other, _)| *other != key);
             self.window.push((key, self.now));
@@ -231,8 +239,8 @@ impl Model {
         }
     }
 
-    /// Whether a length limit refuses a message. A replacement is refused only if it makes the excess larger.
-    fn refuses(
+    /// Whether a message would exceed a length limit. A replacement does so only if it makes the excess larger.
+    pub(super) fn is_full_for(
         &self,
         id: usize,
         is_scheduled: bool,
@@ -247,14 +255,9 @@ impl Model {
         };
         let group = self.group_of(message).filter(|_| !is_scheduled);
         let group_max = group.and_then(|key| self.limits(key).max_length);
-        self.settings.overflow != Overflow::DropHead
-            && (exceeds(self.settings.max_length, &|m| (counts(m) || m.is_dead_letter()).into(), 1)
-                || exceeds(
-                    self.settings.max_length_bytes,
-                    &|m| m.size() * u64::from(counts(m)),
-                    message.size(),
-                )
-                || exceeds(group_max, &|m| (m.is_ready() && self.group_of(m) == group).into(), 1))
+        exceeds(self.settings.max_length, &|m| (counts(m) || m.is_dead_letter()).into(), 1)
+            || exceeds(self.settings.max_length_bytes, &|m| m.size() * u64::from(counts(m)), message.size())
+            || exceeds(group_max, &|m| (m.is_ready() && self.group_of(m) == group).into(), 1)
     }
 
     fn dead_letters_overflow(&self) -> bool {
@@ -284,12 +287,12 @@ impl Model {
 
     pub(super) fn enqueue_due(&mut self, id: usize, choices: &mut Choices) {
         self.messages[id].state = State::Removed(Reason::Duplicate);
-        if self.is_duplicate(id, DeduplicationScope::Queue, choices) {
+        if !self.messages[id].trace.is_replayed && self.is_duplicate(id, DeduplicationScope::Queue, choices) {
             return;
         }
         // Scheduled messages do not displace a due one. Of several that are due, any may be the one that does not fit.
         if self.dead_letters_overflow()
-            && self.refuses(id, false, &[], Message::is_queued)
+            && self.is_full_for(id, false, &[], Message::is_queued)
             && !(self.first_due().is_some() && choices.either())
         {
             return self.kill(id, DeathReason::MaxLength);
@@ -298,9 +301,12 @@ impl Model {
     }
 
     /// Makes a message ready. Its priority and TTL are fixed now, so later policies do not affect them.
-    fn enqueue(&mut self, id: usize) {
+    pub(super) fn enqueue(&mut self, id: usize) {
+        self.messages[id].trace.on_stored(None);
         let arrival = self.messages.iter().map(|m| m.arrival).max().unwrap() + 1;
-        let deduplication_key = self.deduplication_key(id, DeduplicationScope::Queue);
+        let deduplication_key = self
+            .deduplication_key(id, DeduplicationScope::Queue)
+            .filter(|_| !self.messages[id].trace.is_replayed);
         let (message, settings) = (&mut self.messages[id], &self.settings);
         let priority = find!(message.properties, Property::Priority(priority) => i32::from(priority));
         let priority = match settings.max_priority {
@@ -388,8 +394,16 @@ impl Model {
         }
     }
 
+    /// A new leader has nowhere to send a pending dead letter if the exchange is gone, so the message stays.
+    fn revive_dead_letters(&mut self) {
+        for id in self.select(|m| m.is_dead_letter() && self.settings.dead_letter_exchange.is_none()) {
+            self.put_back(id, State::Ready);
+        }
+    }
+
     fn put_back(&mut self, id: usize, state: State) {
         (self.messages[id].state, self.messages[id].has_returned) = (state, true);
+        self.messages[id].trace.is_dead_lettered = false;
     }
 
     /// A message that was replaced meanwhile returns only if the newest value is still delivered after it.

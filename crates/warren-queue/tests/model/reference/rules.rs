@@ -72,9 +72,11 @@ impl Model {
 
     /// Returns the message that `drop-head` removes next.
     fn excess(&self) -> Option<usize> {
-        if self.settings.overflow != Overflow::DropHead {
-            return None;
-        }
+        (self.settings.overflow == Overflow::DropHead).then(|| self.first_over_limit())?
+    }
+
+    /// Returns the first message of a group, or of the queue, that exceeds a length limit.
+    pub(super) fn first_over_limit(&self) -> Option<usize> {
         for key in self.group_keys() {
             let length = self.count(|m| m.is_ready() && self.group_of(m) == Some(key));
             if self.limits(key).max_length.is_some_and(|max| length > max) {
@@ -190,6 +192,7 @@ impl Model {
         });
         message.deliveries += 1;
         message.is_inherited = false;
+        message.trace.on_delivered(consumer, self.settings.history.is_some());
         message.state = State::Unacked { node, consumer };
         Some(id)
     }
@@ -217,6 +220,7 @@ impl Model {
 
     fn dead_letter(&mut self, id: usize, reason: DeathReason) {
         let message = &mut self.messages[id];
+        message.trace.is_dead_lettered = true;
         if self.has_outage && self.settings.keeps_dead_letters {
             message.state = State::DeadLetter(reason);
         } else {

@@ -102,7 +102,7 @@ impl Client {
 
     fn control(&mut self, control: QueueControl) -> u64 {
         let Harness { leader, now, directory, .. } = self.step();
-        leader.control(*now, &*directory, Q, control, 1).unwrap().purged
+        leader.control(*now, &*directory, Q, (control, "ops"), 1).unwrap().purged
     }
 
     fn counts(&mut self) -> Counts {
@@ -200,7 +200,7 @@ fn a_delayed_message_is_either_moved_or_keeps_its_due_time() {
             let positions = leader.withdraw_delayed(*now, Q, messages);
             assert_eq!(positions.len(), 2);
             if is_moved {
-                leader.remove(Q, &positions, 1);
+                leader.remove(Q, &positions, &moved(), 1);
             } else {
                 leader.restore(Q, &positions);
             }
@@ -223,7 +223,7 @@ fn a_released_message_loses_its_delivery_time() {
             client.harness.now,
             Q,
             stored,
-            ScheduledAction::DeliverNow,
+            (ScheduledAction::DeliverNow, "ops"),
             1
         ));
         assert_eq!(delivery_time(&client.get().unwrap().message), None);

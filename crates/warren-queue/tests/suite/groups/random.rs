@@ -219,7 +219,7 @@ impl World {
     fn control(&mut self, control: QueueControl) {
         self.sync();
         let Harness { leader, now, directory, .. } = &mut self.harness;
-        match leader.control(*now, &*directory, Q, control.clone(), 7) {
+        match leader.control(*now, &*directory, Q, (control.clone(), "ops"), 7) {
             Ok(_) => {}
             Err(ControlError::NotGrouped) if self.by.is_none() => return,
             Err(error) => panic!("{control:?}: {error}"),

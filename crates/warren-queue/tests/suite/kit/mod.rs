@@ -13,8 +13,9 @@ use warren_proto::session::{
 };
 use warren_proto::shard::{AppliedRecord, Op, Record};
 use warren_queue::{
-    DeadLetter, HostLeader, Input, LeaderConfig, MemoryStore, Output, QueueDirectory, SessionKey,
+    DeadLetter, HostLeader, Input, LeaderConfig, MemoryStore, Output, QueueDirectory, SessionKey, plan_trim,
 };
+use warren_types::history::{Actor, Cause, HistoryLimits, Pressure, RemovalReason};
 use warren_types::{
     AckMode, FieldTable, Message, NodeId, Position, PositionRange, QueueHost, QueueId, QueueSettings,
     QueueSpec, RequestId, SessionId, SessionPublish, ShardId, SubscriptionId, UnixMillis,
@@ -34,6 +35,8 @@ pub struct Directory {
     /// Whether a node runs release 0.2.0.
     pub has_old_node: bool,
     pub allows_segments: bool,
+    /// The deleted queues that can be restored, and the limits of their histories.
+    pub deleted: BTreeMap<QueueId, HistoryLimits>,
 }
 
 impl Directory {
@@ -74,6 +77,14 @@ impl QueueDirectory for Directory {
     fn settings(&self, id: QueueId) -> Option<Arc<QueueSettings>> {
         self.queue(id)?;
         Some(self.settings.get(&id).cloned().unwrap_or_default())
+    }
+
+    fn history(&self, id: QueueId) -> Option<HistoryLimits> {
+        self.deleted.get(&id).copied().or_else(|| self.settings(id)?.history)
+    }
+
+    fn deleted_by(&self, id: QueueId) -> Option<String> {
+        self.deleted.contains_key(&id).then(|| "ops".to_owned())
     }
 
     fn allows_segments(&self, _: QueueId) -> bool {
@@ -155,6 +166,8 @@ pub struct Harness {
     /// Queues whose in-flight dead letters were cancelled by a purge.
     pub purged: Vec<QueueId>,
     pub delivery_limit_drops: Vec<(QueueId, u64)>,
+    /// The history entries that were dropped early.
+    pub history_drops: Vec<(QueueId, u64, Pressure)>,
     /// The tickets of operator-requested removals that have been recorded.
     pub removed: Vec<u64>,
     /// The sequence numbers of nacked publishes.
@@ -193,6 +206,7 @@ impl Harness {
             dead_letters: VecDeque::new(),
             purged: Vec::new(),
             delivery_limit_drops: Vec::new(),
+            history_drops: Vec::new(),
             removed: Vec::new(),
             nacked: Vec::new(),
             frames: BTreeMap::new(),
@@ -325,6 +339,16 @@ impl Harness {
                     self.delivery_limit_drops.push((queue, messages))
                 }
                 search @ Output::FindHead { .. } => self.head_searches.push_back(search),
+                Output::TrimHistory(request) => {
+                    let trim = Box::new(plan_trim(&self.store, request));
+                    let (planned, mut outputs) =
+                        (Input::TrimPlanned { queue: request.queue, trim }, Vec::new());
+                    self.leader.step(self.now, &self.directory, planned, &mut outputs);
+                    self.handle_outputs(outputs);
+                }
+                Output::HistoryDropped { queue, messages, pressure } => {
+                    self.history_drops.push((queue, messages, pressure))
+                }
                 Output::Purged { queue } => self.purged.push(queue),
                 Output::Removed(ticket) => self.removed.push(ticket),
                 Output::DeleteQueue { queue } => self.deletes.push(queue),
@@ -560,7 +584,13 @@ pub fn consumer(subscription: u64, prefetch: u32) -> Subscribe {
         offset: None,
         filter: None,
         credit: None,
+        actor: Actor { user: "app".into(), consumer: subscription.to_string().into() },
     }
+}
+
+/// The cause with which an operator's move removes a message.
+pub fn moved() -> Cause {
+    Cause::by_user(RemovalReason::Moved, "ops")
 }
 
 pub fn held(subscription: Option<u64>, ranges: &[PositionRange]) -> Held {

@@ -170,6 +170,7 @@ impl World {
                 Output::DeliveryLimitDropped { queue, .. } => panic!("{queue} has no delivery limit"),
                 Output::FindHead { queue, .. } => panic!("{queue} is not a stream"),
                 Output::Purged { queue } => panic!("{queue} has no dead letters"),
+                Output::TrimHistory(_) | Output::HistoryDropped { .. } => panic!("no queue has a history"),
                 Output::Removed(_) => panic!("no operator removes messages"),
                 Output::DeleteQueue { queue } => panic!("{queue} is not auto-delete"),
                 Output::Pace { queue, .. } => panic!("{queue} is not in memory only"),

@@ -1,0 +1,209 @@
+//! The history: an entry for each stored message that is removed, the limits on those entries, and their replay.
+//!
+//! No other rule reads this state, so the model also asserts that a history never changes what clients see.
+
+use warren_queue::DeathReason;
+use warren_types::history::RemovalReason;
+
+use super::{Choices, Message, Model, Reason, State};
+use crate::case::{
+    Entry, LeaderChange, Observation, Property, REPLAY_BATCH, Remover, Response, START_MS, find,
+};
+
+/// The part of a message's state that only the history needs.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Trace {
+    stage: Stage,
+    /// The due time, unless the message has been ready.
+    due: Option<u64>,
+    /// The receiver of the last delivery.
+    holder: Option<Remover>,
+    /// Whether the leader may not know the holder, or the number of deliveries.
+    may_lack_holder: bool,
+    may_lack_deliveries: bool,
+    /// The queue skips a replay of this message until then.
+    received_until: u64,
+    pub(super) is_dead_lettered: bool,
+    pub(super) is_replayed: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+enum Stage {
+    /// The message was never stored, or its entry is gone.
+    #[default]
+    Absent,
+    Stored,
+    /// The message was removed by the operation with the number `step`.
+    Archived {
+        step: usize,
+        entry: Entry,
+    },
+}
+
+impl Trace {
+    pub(super) fn on_stored(&mut self, due: Option<u64>) {
+        (self.stage, self.due) = (Stage::Stored, due);
+    }
+
+    pub(super) fn on_delivered(&mut self, consumer: Option<usize>, has_history: bool) {
+        self.holder = Some(consumer.map_or(Remover::Get, Remover::Consumer));
+        self.may_lack_holder = !has_history;
+        self.may_lack_deliveries |= !has_history;
+    }
+
+    pub(super) fn erase(&mut self) {
+        self.stage = Stage::Absent;
+    }
+
+    fn archived(&self) -> Option<(usize, Entry)> {
+        if let Stage::Archived { step, entry } = self.stage { Some((step, entry)) } else { None }
+    }
+}
+
+impl Message {
+    pub(super) fn is_in_history(&self) -> bool {
+        self.trace.archived().is_some()
+    }
+}
+
+impl Model {
+    /// Allows the loss of the details that a leader keeps in memory.
+    pub(super) fn lose_details(&mut self) {
+        for message in self.messages.iter_mut().filter(|m| m.deliveries > 0 && m.trace.stage == Stage::Stored)
+        {
+            (message.trace.may_lack_holder, message.trace.may_lack_deliveries) = (true, true);
+        }
+    }
+
+    /// Ends an operation: adds the entries of the messages that it has removed, and applies the limits.
+    pub(super) fn update_history(&mut self, change: Option<LeaderChange>, actual: &Observation) {
+        self.step += 1;
+        for id in 0..self.messages.len() {
+            if let (State::Removed(reason), Stage::Stored) =
+                (self.messages[id].state, self.messages[id].trace.stage)
+            {
+                let entry = self.entry(&self.messages[id], reason, change, actual.history.get(&id));
+                self.messages[id].trace.stage = Stage::Archived { step: self.step, entry };
+            }
+        }
+        let (ttl_ms, max_bytes) =
+            self.settings.history.map_or((0, 0), |limits| (limits.ttl_ms, limits.max_bytes));
+        if self.settings.history.is_none() {
+            self.lose_details();
+        }
+        let mut entries = Vec::from_iter(self.messages.iter().enumerate().filter_map(|(id, message)| {
+            let (step, entry) = message.trace.archived()?;
+            Some(((step, actual.history.contains_key(&id), message.size()), id, entry))
+        }));
+        // The oldest entries go first. The leader chooses the order of those that one operation has added.
+        entries.sort_by_key(|(order, ..)| *order);
+        let mut bytes = self.bytes(Message::is_in_history);
+        for ((_, _, size), id, entry) in entries {
+            if bytes > max_bytes || START_MS + entry.removed_at + ttl_ms <= self.now {
+                self.messages[id].trace.erase();
+                bytes -= size;
+            } else {
+                self.expected.history.insert(id, entry);
+            }
+        }
+    }
+
+    fn entry(
+        &self,
+        message: &Message,
+        reason: Reason,
+        change: Option<LeaderChange>,
+        actual: Option<&Entry>,
+    ) -> Entry {
+        let trace = &message.trace;
+        // A new leader gets a consumer's name from its home node, but may record an ack during the takeover without it.
+        let is_claimed = reason == Reason::Acked
+            && change.is_none()
+            && matches!(trace.holder, Some(Remover::Consumer(id)) if self.consumers[id].is_subscribed);
+        let is_lost = trace.may_lack_holder && !is_claimed && actual.is_some_and(|entry| entry.by.is_none());
+        let holder = trace.holder.filter(|_| !is_lost);
+        let (failures, _) = message.failure_bounds();
+        // The store counts each failure that is followed by a requeue.
+        let (reason, by, fewest) = match reason {
+            Reason::Acked => (RemovalReason::Acked, holder, failures.max(1)),
+            Reason::Died(DeathReason::Rejected) => {
+                (RemovalReason::Rejected, holder, failures.saturating_sub(1))
+            }
+            Reason::Died(DeathReason::DeliveryLimit) => {
+                (RemovalReason::DeliveryLimit, holder, failures.saturating_sub(1))
+            }
+            Reason::Died(DeathReason::Expired) => (RemovalReason::Expired, None, failures),
+            Reason::Died(DeathReason::MaxLength) => (RemovalReason::MaxLength, None, failures),
+            Reason::Duplicate | Reason::Superseded => (RemovalReason::Replaced, None, failures),
+            Reason::Purged => (RemovalReason::Purged, Some(Remover::Operator), failures),
+            Reason::Deleted => (RemovalReason::Deleted, Some(Remover::Operator), failures),
+            Reason::Moved => (RemovalReason::Moved, Some(Remover::Operator), failures),
+            Reason::Refused => panic!("a refused message is never stored"),
+        };
+        let deliveries = match actual.filter(|_| trace.may_lack_deliveries) {
+            Some(entry) => entry.deliveries.clamp(fewest, message.deliveries + message.failures_error),
+            None => message.deliveries,
+        };
+        let is_dead_lettered =
+            trace.is_dead_lettered && matches!(message.state, State::Removed(Reason::Died(_)));
+        Entry { reason, removed_at: self.now - START_MS, deliveries, by, is_dead_lettered }
+    }
+
+    /// Appends copies of the entries from `first` on, up to the first one that does not fit.
+    pub(super) fn replay(&mut self, first: usize, change: Option<LeaderChange>, choices: &mut Choices) {
+        let actual = find!(choices.actual.responses, Response::Replayed { appended, .. } => appended);
+        let (mut appended, mut skipped) = (0, 0);
+        let (was_within_limits, drops) = (self.first_over_limit().is_none(), self.drops());
+        let batch =
+            self.select(Message::is_in_history).into_iter().filter(|id| *id >= first).take(REPLAY_BATCH);
+        for source in batch {
+            if self.now < self.messages[source].trace.received_until {
+                skipped += 1;
+                continue;
+            }
+            let (id, due) =
+                (self.messages.len(), self.messages[source].trace.due.filter(|due| *due > self.now));
+            self.messages.push(self.copy_of(source, change));
+            // The leader may count on consumers to take the earlier messages of the batch.
+            let may_pass = appended > 0 && self.subscribed().count() > 0 && Some(appended) < actual;
+            if self.is_full_for(id, due.is_some(), &[], Message::is_waiting) && !may_pass {
+                self.messages.pop();
+                break;
+            }
+            appended += 1;
+            // Receipts expire in the order of their creation.
+            self.receipts_until = self.receipts_until.max(self.now + self.settings.history.unwrap().ttl_ms);
+            self.messages[source].trace.received_until = self.receipts_until;
+            self.messages[id].trace.on_stored(due);
+            match due {
+                Some(due) => self.messages[id].state = State::Scheduled(due),
+                None => self.enqueue(id),
+            }
+            self.messages[id].is_new &=
+                change != Some(LeaderChange::CrashWithRecordInFlight { is_committed: true });
+        }
+        self.respond(Response::Replayed { appended, skipped });
+        self.run(choices);
+        // No observation has this response, so a replay that displaces a message or overfills the queue is a difference.
+        if self.drops() > drops || (was_within_limits && self.first_over_limit().is_some()) {
+            self.respond(Response::Refused);
+        }
+    }
+
+    /// Returns a new message with the same content. It has no effect on other messages with its key.
+    fn copy_of(&self, source: usize, change: Option<LeaderChange>) -> Message {
+        let properties = self.messages[source].properties.clone();
+        Message {
+            state: State::Removed(Reason::Refused),
+            key: find!(properties, Property::Key(key, _) => key).filter(|_| self.settings.has_message_keys),
+            may_be_flagged: change.is_some(),
+            trace: Trace { is_replayed: true, ..Trace::default() },
+            properties,
+            ..Message::default()
+        }
+    }
+
+    fn drops(&self) -> u64 {
+        self.expected.deaths[DeathReason::MaxLength as usize]
+    }
+}
