@@ -79,6 +79,8 @@ fn leader_throughput() {
                     | Output::FindHead { .. }
                     | Output::Purged { .. }
                     | Output::Removed(_)
+                    | Output::TrimHistory(_)
+                    | Output::HistoryDropped { .. }
                     | Output::DeadLetter(_) => {}
                 }
             }
