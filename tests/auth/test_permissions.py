@@ -39,7 +39,9 @@ auth_ldap.queries.topic_access = {{match, {{string, "${{routing_key}}"}}, {{stri
 auth_ldap.queries.tags = [{TAG_QUERIES}]
 """
 # The routes on which even an internal administrator needs read permission.
-MESSAGE_ROUTES = re.compile(r"/(get|move|groups|scheduled|tracking|messages|messages/\{position\})$")
+MESSAGE_ROUTES = re.compile(
+    r"/(get|move|groups|scheduled|tracking|messages(/\{position\})?|history(/\w+)?|undelete)$"
+)
 FOREIGN_QUEUE = "own-in-the-foreign-vhost"
 
 

@@ -53,6 +53,8 @@ objects! {
         pub bytes: u64,
         /// When the oldest entry left the queue, as Unix time in milliseconds. Null if there are no entries.
         pub oldest_at: Option<u64>,
+        /// No entry left the queue later than this, as Unix time in milliseconds. Null if there are no entries.
+        pub newest_at: Option<u64>,
         /// The time of the last purge that still has entries, as Unix time in milliseconds. Null if there is none.
         pub last_purge_at: Option<u64>,
         /// The start of the first interval, as Unix time in milliseconds.
@@ -93,7 +95,7 @@ objects! {
         pub search?: String,
         /// The earliest time of removal.
         pub since?: HistoryTime,
-        /// The latest time of removal. Default: now. To continue, pass the `until` value of the previous response.
+        /// The latest time of removal. Default: that of the newest entry. To continue, pass the `until` value of the previous response.
         pub until?: HistoryTime,
         /// Selects only entries with one of these reasons.
         pub reason?: HistoryReasons,
@@ -113,6 +115,10 @@ objects! {
         pub skipped: u64,
         /// Entries that were not replayed because the destination is at its length limit.
         pub refused: u64,
+        /// Messages that were left out because each exceeds the queue's `max-length-bytes`.
+        pub oversized: u64,
+        /// A lower bound on the selected messages that the history has already dropped or erased.
+        pub missing: u64,
         /// Entries that have not been examined yet.
         pub left: u64,
         /// The value to pass as `from` in the next request. Null when the replay has ended.
@@ -143,6 +149,10 @@ objects! {
         pub skipped: u64,
         /// Messages that were not returned because the queue is at its length limit.
         pub refused: u64,
+        /// Messages that were left out because each exceeds the queue's `max-length-bytes`.
+        pub oversized: u64,
+        /// A lower bound on the selected messages that the history has already dropped or erased.
+        pub missing: u64,
         /// Messages that have not been examined yet.
         pub left: u64,
         /// Null when no further request is needed.

@@ -1,6 +1,7 @@
 //! The deleted queues that had a history. The catalogue keeps their declarations and bindings until the history
 //! expires, so that an operator can restore them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use warren_proto::catalogue::{DeletedQueue, Deletion};
@@ -10,9 +11,9 @@ use warren_types::{Feature, QueueId, QueueSpec, UnixMillis};
 
 use crate::state::Catalogue;
 
-/// Maximum number of deleted queues. Beyond it, the one that was declared first is dropped. Every replica must use the
-/// same value.
+/// Maximum number of deleted queues, and how many are dropped to make room. Every replica must use the same values.
 const DELETED_QUEUES_MAX: usize = 100_000;
+const EVICTED_AT_ONCE: usize = 1000;
 
 impl Catalogue {
     /// Returns the deleted queues that can be restored, in the order of their declaration.
@@ -41,8 +42,18 @@ impl Catalogue {
     /// Returns what to put into the command that deletes a queue, if the queue has a history.
     #[must_use]
     pub fn deletion(&self, id: QueueId, user: &str, time: UnixMillis) -> Option<Deletion> {
-        let expires_at = UnixMillis(time.0.saturating_add(self.history_limits(id)?.ttl_ms));
-        Some(Deletion { user: user.to_owned(), time, expires_at })
+        self.history_limits(id).map(|_| Deletion { user: user.to_owned(), time })
+    }
+
+    /// Returns the time until which a deleted queue can be restored, under the current policies.
+    #[must_use]
+    pub fn restorable_until(&self, deleted: &DeletedQueue) -> UnixMillis {
+        match self.queue_settings(&deleted.spec).history {
+            Some(limits) => UnixMillis(deleted.deletion.time.0.saturating_add(limits.ttl_ms)),
+            None if self.supports(Feature::History) => UnixMillis(0),
+            // The limits are unknown while the feature is suspended.
+            None => UnixMillis(u64::MAX),
+        }
     }
 
     /// Keeps a queue that is about to be deleted.
@@ -50,16 +61,32 @@ impl Catalogue {
         let Some(spec) = self.queue_by_id(id).cloned() else { return };
         let bindings = self.bindings_of_queue(id).collect();
         if self.deleted_queues.len() >= DELETED_QUEUES_MAX {
-            self.deleted_queues.pop_first();
+            self.evict_deleted();
         }
         self.deleted_queues.insert(id, Arc::new(DeletedQueue { spec, bindings, deletion: deletion.clone() }));
     }
 
-    /// Whether there is a deleted queue, or a policy that sets up a history.
+    /// Drops the earliest deletions of the virtual host that has the most, so that one tenant cannot displace another's.
+    fn evict_deleted(&mut self) {
+        let mut by_vhost = BTreeMap::<&str, Vec<(UnixMillis, QueueId)>>::new();
+        for (id, deleted) in &self.deleted_queues {
+            by_vhost.entry(&deleted.spec.vhost).or_default().push((deleted.deletion.time, *id));
+        }
+        let mut deletions = by_vhost.into_values().max_by_key(Vec::len).unwrap_or_default();
+        deletions.sort_unstable();
+        deletions.iter().take(EVICTED_AT_ONCE).for_each(|(_, id)| drop(self.deleted_queues.remove(id)));
+        // This makes the leaders check their histories, and erase those that no queue has any more.
+        self.settings_revision = self.revision.saturating_add(1);
+    }
+
+    /// Whether there is a deleted queue, or a queue or policy that sets up a history.
     pub(crate) fn stores_history(&self) -> bool {
         let mut policies =
             self.vhosts.keys().flat_map(|name| self.policies(name, false).chain(self.policies(name, true)));
+        // Earlier releases store the argument as an unknown one.
+        let knows_argument = || self.common_log_format() >= Feature::History.log_format();
         !self.deleted_queues.is_empty()
+            || (self.queue_index.has_history_argument() && knows_argument())
             || policies.any(|policy| {
                 PolicyKey::all_in(&policy.definition).any(|(_, key)| key.feature == Some(Feature::History))
             })

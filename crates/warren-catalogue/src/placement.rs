@@ -6,6 +6,7 @@ use std::sync::Arc;
 use warren_proto::catalogue::{NodeRecord, ShardRecord};
 use warren_types::{ConnectionId, ExclusiveOwner, NodeId, QueueHost, QueueId, QueueSpec, ShardId};
 
+use crate::settings::HISTORY_TTL;
 use crate::topology::Queues;
 
 /// Indexes of all queues by id, host and owner, and the number of queues on each shard.
@@ -16,6 +17,8 @@ pub(crate) struct QueueIndex {
     by_owner: BTreeMap<ExclusiveOwner, BTreeSet<QueueId>>,
     /// All shards, ordered by their number of queues.
     load: BTreeSet<(usize, ShardId)>,
+    /// The number of queues that were declared with a history.
+    with_history: usize,
 }
 
 impl QueueIndex {
@@ -32,7 +35,8 @@ impl QueueIndex {
     }
 
     pub(crate) fn insert(&mut self, spec: &Arc<QueueSpec>) {
-        self.specs.insert(spec.id, Arc::clone(spec));
+        let replaced = self.specs.insert(spec.id, Arc::clone(spec));
+        self.with_history += usize::from(replaced.is_none() && spec.arguments.contains_key(HISTORY_TTL));
         self.update_host(spec.host, |queues| drop(queues.insert(spec.id, Arc::clone(spec))));
         if let Some(owner) = spec.exclusive {
             self.by_owner.entry(owner).or_default().insert(spec.id);
@@ -41,6 +45,7 @@ impl QueueIndex {
 
     pub(crate) fn remove(&mut self, queue: QueueId) -> Option<Arc<QueueSpec>> {
         let spec = self.specs.remove(&queue)?;
+        self.with_history = self.with_history.saturating_sub(spec.arguments.contains_key(HISTORY_TTL).into());
         self.update_host(spec.host, |queues| drop(queues.remove(&queue)));
         if let Some(owner) = spec.exclusive
             && let Some(owned) = self.by_owner.get_mut(&owner)
@@ -55,6 +60,10 @@ impl QueueIndex {
 
     pub(crate) fn get(&self, queue: QueueId) -> Option<&Arc<QueueSpec>> {
         self.specs.get(&queue)
+    }
+
+    pub(crate) fn has_history_argument(&self) -> bool {
+        self.with_history > 0
     }
 
     pub(crate) fn len(&self) -> usize {

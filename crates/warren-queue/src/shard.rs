@@ -396,7 +396,7 @@ impl HostLeader {
         self.expire_queues(now, directory, outputs);
         self.sweep(now, directory, outputs);
         self.check_histories(now, directory, outputs);
-        self.maintain_receipts(now, outputs);
+        self.maintain_receipts(now, directory, outputs);
     }
 
     /// Returns the queue if it exists. Its full state is created if it is new to this host or idle.

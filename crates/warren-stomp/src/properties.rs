@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use warren_message::{Properties, PropertiesBuilder, with_counts};
+use warren_types::history::REPLAYED_HEADER;
 use warren_types::scalar::parse_integer;
 use warren_types::table::ShortString;
 use warren_types::{AMQPValue, FieldTable, Message, ShortStr};
@@ -136,6 +137,9 @@ pub(crate) fn write_message(delivery: &Delivery, envelope: &Envelope<'_>, out: &
             }
             AMQPValue::LongInt(number) => frame.header(key.as_str(), number.to_string()),
             AMQPValue::LongLongInt(number) => frame.header(key.as_str(), number.to_string()),
+            AMQPValue::Boolean(true) if key.as_str() == REPLAYED_HEADER => {
+                frame.header(REPLAYED_HEADER, "true")
+            }
             // RabbitMQ omits headers of other types.
             _ => frame,
         };

@@ -162,6 +162,6 @@ pub enum Pressure {
     Disk,
     /// Their virtual host has reached `max-bytes`.
     VhostLimit,
-    /// Their index needs more memory than `history-max-bytes` allows.
+    /// Their index needs more memory than `history-max-bytes` or a node allows.
     IndexSize,
 }

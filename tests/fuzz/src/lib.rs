@@ -75,6 +75,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "live-set", seeds: records::live_set_seeds, run: records::live_set },
     Target { name: "key-record", seeds: records::key_record_seeds, run: records::key_record },
     Target { name: "side-lane-entry", seeds: records::side_entry_seeds, run: records::side_entry },
+    Target { name: "history-page", seeds: records::history_seeds, run: records::history },
     Target { name: "home-frame", seeds: records::record_seeds, run: records::home_frame },
     Target { name: "leader-frame", seeds: records::record_seeds, run: records::leader_frame },
     Target { name: "rpc-frames", seeds: rpc::seeds, run: rpc::run },

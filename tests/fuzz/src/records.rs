@@ -4,14 +4,18 @@
 use bytes::Bytes;
 use warren_catalogue::Catalogue;
 use warren_proto::catalogue::Command;
+use warren_proto::history::{HistoryIndex, Page, ReplayReceipt};
 use warren_proto::session::{Counts, HomeFrame, LeaderFrame};
 use warren_proto::shard::{
     Import, ImportedFrame, ImportedMessage, ImportedPlace, ImportedReference, ImportedResume, ImportedStream,
     Op, Record, StreamPoint,
 };
 use warren_store::shard::ShardState;
+use warren_types::history::{Cause, RemovalReason};
 use warren_types::table::AMQPValue;
-use warren_types::{FieldTable, LogIndex, Message, Position, QueueId, Term, UnixMillis, table};
+use warren_types::{
+    FieldTable, LogIndex, Message, Position, PositionRange, QueueId, Term, UnixMillis, table,
+};
 
 use crate::mutate::Rng;
 
@@ -256,4 +260,39 @@ pub fn side_entry(bytes: &[u8], _: &mut Rng) {
     if let Some(encoded) = warren_queue::reencode_side_entry(bytes) {
         assert_eq!(warren_queue::reencode_side_entry(&encoded), Some(encoded));
     }
+}
+
+/// A page of a history's index, and a receipt for replayed messages.
+#[must_use]
+pub fn history_seeds() -> Vec<Vec<u8>> {
+    let (mut index, range) =
+        (HistoryIndex::default(), PositionRange { first: Position(5), last: Position(900) });
+    for (reason, time) in RemovalReason::ALL.into_iter().zip((0..10).rev()) {
+        index.push(UnixMillis(time), QueueId(time % 2), &Cause::by_user(reason, "ops"), range);
+    }
+    let receipt = ReplayReceipt {
+        source: QueueId(3),
+        received_at: UnixMillis(2),
+        expires_at: UnixMillis(9),
+        ranges: vec![range],
+    };
+    index.pages().map(|page| page.encode()).chain([receipt.encode().into()]).collect()
+}
+
+/// Decodes a page and a receipt. Checks that their encodings decode to the same values, and that the page can grow.
+pub fn history(bytes: &[u8], _: &mut Rng) {
+    if let Ok(receipt) = ReplayReceipt::decode(bytes) {
+        assert_eq!(ReplayReceipt::decode(&receipt.encode()), Ok(receipt));
+    }
+    let Ok(page) = Page::decode(bytes) else { return };
+    assert_eq!(Page::decode(&page.encode()).as_ref(), Ok(&page));
+    let (mut index, cause) = (HistoryIndex::default(), Cause::new(RemovalReason::Purged));
+    index.insert(page.into());
+    index.push(UnixMillis(7), QueueId(1), &cause, PositionRange::one(Position(3)));
+    let last = index
+        .pages()
+        .flat_map(|page| page.spans())
+        .last()
+        .map(|span| (span.time, span.range.first, span.cause));
+    assert_eq!(last, Some((UnixMillis(7), Position(3), &cause)));
 }

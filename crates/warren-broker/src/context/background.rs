@@ -1,6 +1,7 @@
 //! The node's long-running background tasks. They start hosts for the shards that this node leads, delete
 //! queues, notify hosts of lost nodes, and keep a session open with every shard.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use tracing::debug;
 use warren_proto::catalogue::Command;
 use warren_raft::ShardLeadership;
 use warren_rpc::{PeerState, PeerTable};
-use warren_types::{NodeId, QueueHost, QueueId};
+use warren_types::{NodeId, QueueHost, QueueId, UnixMillis};
 
 use super::Broker;
 use crate::queues::host;
@@ -74,15 +75,29 @@ pub(super) async fn delete_queues(broker: Arc<Broker>, running: CancellationToke
 
 /// Drops the deleted queues whose history has expired. Each node looks after the shards that it leads.
 pub(super) async fn forget_deleted_queues(broker: Arc<Broker>) {
+    // Matching policies is too slow to repeat for every queue in every round.
+    let (mut known, mut known_revision) = (BTreeMap::<QueueId, UnixMillis>::new(), 0);
     loop {
         tokio::time::sleep(FORGET_INTERVAL).await;
         let (now, hosts) = (crate::clock::now(), broker.hosts.entries());
-        let expired: Vec<QueueId> = {
+        let own: Vec<_> = {
             let catalogue = broker.catalogue().read();
-            let expired = catalogue.deleted_queues().filter(|deleted| deleted.deletion.expires_at <= now);
-            let own = expired.filter(|deleted| hosts.iter().any(|(host, _)| *host == deleted.spec.host));
-            own.map(|deleted| deleted.spec.id).collect()
+            if std::mem::replace(&mut known_revision, catalogue.settings_revision()) != known_revision {
+                known.clear();
+            }
+            let deleted = catalogue.deleted_queues();
+            deleted
+                .filter(|deleted| hosts.iter().any(|(host, _)| *host == deleted.spec.host))
+                .cloned()
+                .collect()
         };
+        let earlier = std::mem::take(&mut known);
+        for deleted in own {
+            let compute = || broker.catalogue().read().restorable_until(&deleted);
+            known.insert(deleted.spec.id, earlier.get(&deleted.spec.id).copied().unwrap_or_else(compute));
+            tokio::task::consume_budget().await;
+        }
+        let expired = Vec::from_iter(known.iter().filter(|(_, until)| **until <= now).map(|(id, _)| *id));
         if !expired.is_empty()
             && let Err(error) = broker.change(Command::ForgetQueues(expired)).await
         {

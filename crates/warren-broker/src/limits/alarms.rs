@@ -83,7 +83,7 @@ pub(crate) struct Alarms {
     /// Whether the standby cluster is further behind than its maximum lag. The lock is held while the blocked
     /// publishers are recomputed, so that an older result cannot overwrite a newer one.
     pub(crate) is_standby_lagging: Mutex<bool>,
-    memory_limit: u64,
+    pub(crate) memory_limit: u64,
     pub(crate) disk_limit: u64,
 }
 

@@ -20,7 +20,7 @@ use crate::context::Broker;
 use crate::limits::alarms::{DiskSpace, POLL_INTERVAL};
 use crate::limits::blocking::refresh;
 use crate::limits::troubles;
-use crate::messages::history::pressure;
+use crate::messages::history::pressure::{self, Verdict};
 use crate::process::{Resources, read, resident_bytes};
 
 /// The free disk space that a node needs to start, in addition to one log segment. This is far below the disk
@@ -32,9 +32,10 @@ const RECLAIM_EVERY: u32 = 25;
 /// about 1 MiB.
 const SHRINK_STEPS: u32 = 256;
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(1);
-/// The interval between checks whether histories must yield disk space, and the number of checks that then reclaim it.
+/// The interval between checks whether histories must yield. It is as short as the alarm's once space is scarce.
 const HISTORY_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-const HISTORY_RECLAIM_ROUNDS: u32 = 2;
+/// For how long the checks reclaim disk space afterwards, because the leaders' erasures take time to arrive.
+const HISTORY_RECLAIM_PERIOD: Duration = Duration::from_millis(500);
 /// Timeout for querying the disk's free space.
 const DISK_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -110,21 +111,23 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
     }
 }
 
-/// Drops old history entries while this node's disk is close to its limit, until the node stops.
+/// Drops old history entries while this node's disk or memory is close to its limit, until the node stops.
 pub(crate) async fn limit_histories(broker: Arc<Broker>, store: Store, running: CancellationToken) {
-    let mut unreclaimed = 0_u32;
-    while running.run_until_cancelled(warren_raft::pause(HISTORY_CHECK_INTERVAL)).await.is_some() {
-        let measured = store.clone();
-        let Ok(Some(disk)) = blocking(move || disk_space(&measured)).await else { continue };
-        let headroom = disk.free.saturating_sub(broker.alarms.disk_limit.saturating_add(disk.reserved));
-        // The leaders erase with their next tick, so the space is reclaimed in the rounds that follow.
-        if unreclaimed > 0 {
-            unreclaimed -= 1;
+    let (mut wait, mut shrunk_at) = (HISTORY_CHECK_INTERVAL, None::<Instant>);
+    while running.run_until_cancelled(warren_raft::pause(wait)).await.is_some() {
+        pressure::relieve_memory(&broker.sessions, memory_used(), broker.alarms.memory_limit).await;
+        if shrunk_at.is_some() {
+            shrunk_at.take_if(|at| at.elapsed() >= HISTORY_RECLAIM_PERIOD);
             reclaim_space(&broker, &store).await;
         }
-        if pressure::relieve(&broker.sessions, headroom).await {
-            unreclaimed = HISTORY_RECLAIM_ROUNDS;
+        let (measured, limit) = (store.clone(), broker.alarms.disk_limit);
+        let Ok(Some(disk)) = blocking(move || disk_space(&measured)).await else { continue };
+        let headroom = disk.free.saturating_sub(limit.saturating_add(disk.reserved));
+        let verdict = pressure::relieve_disk(&broker.sessions, headroom).await;
+        if verdict == Verdict::Shrinking {
+            shrunk_at = Some(Instant::now());
         }
+        wait = if verdict == Verdict::Unconcerned { HISTORY_CHECK_INTERVAL } else { disk.next_poll(limit) };
     }
 }
 

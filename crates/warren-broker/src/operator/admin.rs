@@ -49,7 +49,7 @@ pub use self::groups::Groups;
 pub use self::history::{
     DeletedQueue, Deletion, History, HistoryEntry, HistoryErased, HistoryFilter, HistoryListing,
     HistoryQuery, HistorySummary, Intervals, RemovalCount, ReplayCursor, ReplayProgress, ReplayRequest,
-    Undeleted,
+    Restorable, Undeleted,
 };
 pub use self::links::{LinkReporter, Links, PlannedQueue, settings_under_policy};
 pub use self::logins::{AUTH_CACHE_PARAMETER, Logins};

@@ -18,7 +18,8 @@ use warren_types::{AmqpError, Feature, QueueHost, QueueId, QueueSpec, ReplyCode}
 use super::Operator;
 use super::admin::{
     AdminError, DeletedQueue, History, HistoryErased, HistoryFilter, HistoryListing, HistoryQuery,
-    HistorySummary, Intervals, RemovalCount, ReplayCursor, ReplayProgress, ReplayRequest, Undeleted,
+    HistorySummary, Intervals, RemovalCount, ReplayCursor, ReplayProgress, ReplayRequest, Restorable,
+    Undeleted,
 };
 use super::clients::check_not_locked;
 use super::messages::unexpected;
@@ -51,7 +52,7 @@ impl History for Operator {
             HistoryRequest::List(ListHistory { queue, filter: filter.clone(), from, count, body_max })
         };
         let mut all = HistoryListing::default();
-        for source in self.sources(vhost, queue)? {
+        for source in self.sources(vhost, queue).await? {
             let HistoryReply::Listed(listing) = self.ask_about_history(&source, request(source.id)).await?
             else {
                 return Err(wrong_reply());
@@ -71,10 +72,11 @@ impl History for Operator {
         let request =
             |queue| HistoryRequest::Summarize(SummarizeHistory { queue, since, interval_ms, intervals });
         let (mut all, mut removals) = (HistorySummary::default(), BTreeMap::new());
-        for reply in self.ask_all(self.sources(vhost, queue)?, request).await? {
+        for reply in self.ask_all(self.sources(vhost, queue).await?, request).await? {
             let HistoryReply::Summary(summary) = reply else { return Err(wrong_reply()) };
             (all.messages, all.bytes) = (all.messages + summary.messages, all.bytes + summary.bytes);
             all.oldest = all.oldest.into_iter().chain(summary.oldest).min();
+            all.newest = all.newest.max(summary.newest);
             all.last_purge = all.last_purge.max(summary.last_purge);
             for RemovalCount { time, reason, messages } in summary.removals {
                 *removals.entry((time, reason)).or_default() += messages;
@@ -98,7 +100,7 @@ impl History for Operator {
         let request =
             |queue| HistoryRequest::Erase(EraseHistory { queue, filter: filter.clone(), from, dry_run });
         let mut all = HistoryErased::default();
-        for source in self.sources(vhost, queue)? {
+        for source in self.sources(vhost, queue).await? {
             let HistoryReply::Erased(erased) = self.ask_about_history(&source, request(source.id)).await?
             else {
                 return Err(wrong_reply());
@@ -122,7 +124,7 @@ impl History for Operator {
         request: ReplayRequest,
     ) -> Result<ReplayProgress, AdminError> {
         self.require(user, vhost, Access::Write, Resource::Exchange("")).await?;
-        let sources = self.sources(vhost, queue)?;
+        let sources = self.sources(vhost, queue).await?;
         let destination = match &request.to {
             Some(name) => self.find(vhost, name).map_err(|_| no_queue(vhost, name))?,
             None => self.find(vhost, queue).map_err(|_| {
@@ -132,13 +134,9 @@ impl History for Operator {
         self.replay_to(&destination, sources, request).await
     }
 
-    fn deleted_queues(&self, vhost: Option<&str>) -> Vec<Arc<DeletedQueue>> {
-        let (catalogue, now) = (self.broker.catalogue().read(), clock::now());
-        let is_wanted = |deleted: &&Arc<DeletedQueue>| {
-            deleted.deletion.expires_at > now && vhost.is_none_or(|vhost| *deleted.spec.vhost == *vhost)
-        };
-        let mut found: Vec<_> = catalogue.deleted_queues().filter(is_wanted).cloned().collect();
-        found.sort_by_key(|deleted| Reverse((deleted.deletion.time, deleted.spec.id)));
+    fn deleted_queues(&self, vhost: Option<&str>) -> Vec<Restorable> {
+        let mut found = self.restorable(|spec| vhost.is_none_or(|vhost| *spec.vhost == *vhost));
+        found.sort_by_key(|Restorable { queue, .. }| Reverse((queue.deletion.time, queue.spec.id)));
         found
     }
 
@@ -149,19 +147,25 @@ impl History for Operator {
         queue: &str,
         id: Option<QueueId>,
     ) -> Result<Undeleted, AdminError> {
-        let is_meant = |deleted: &Arc<DeletedQueue>| {
-            *deleted.spec.name == *queue && id.is_none_or(|id| deleted.spec.id == id)
+        let is_meant = |spec: &QueueSpec| {
+            *spec.name == *queue && *spec.vhost == *vhost && id.is_none_or(|id| spec.id == id)
         };
-        let deleted = self
-            .deleted_queues(Some(vhost))
-            .into_iter()
-            .filter(is_meant)
-            .max_by_key(|deleted| deleted.spec.id);
-        self.undelete(user, &*deleted.ok_or(AdminError::NotFound)?).await
+        self.undelete(user, &self.restorable(is_meant).pop().ok_or(AdminError::NotFound)?.queue).await
     }
 }
 
 impl Operator {
+    /// Returns the wanted deleted queues that have not expired, in the order of their declaration.
+    fn restorable(&self, is_wanted: impl Fn(&QueueSpec) -> bool) -> Vec<Restorable> {
+        let (catalogue, now) = (self.broker.catalogue(), clock::now());
+        let wanted: Vec<_> =
+            catalogue.read().deleted_queues().filter(|deleted| is_wanted(&deleted.spec)).cloned().collect();
+        // Matching policies takes time, so the lock is released in between.
+        let with_expiry =
+            |queue: Arc<DeletedQueue>| Restorable { until: catalogue.read().restorable_until(&queue), queue };
+        wanted.into_iter().map(with_expiry).filter(|restorable| restorable.until > now).collect()
+    }
+
     /// Runs one request of a replay from `sources`, oldest first.
     pub(super) async fn replay_to(
         &self,
@@ -193,10 +197,11 @@ impl Operator {
                 return Err(wrong_reply());
             };
             let next = done.next.map(|position| ReplayCursor { source: source.id, position: Some(position) });
-            let skipped = all.skipped + done.skipped;
             all = ReplayProgress {
                 replayed: done.replayed,
-                skipped,
+                skipped: all.skipped + done.skipped,
+                oversized: all.oversized + done.oversized,
+                missing: all.missing + done.missing,
                 left: done.left,
                 is_full: done.is_full,
                 next,
@@ -221,7 +226,7 @@ impl Operator {
         Ok(self.broker.authenticator.authorize(user, &resource_check(vhost, access, resource)).await?)
     }
 
-    fn check_replayable(&self, destination: &QueueSpec, dry_run: bool) -> Result<(), AdminError> {
+    pub(super) fn check_replayable(&self, destination: &QueueSpec, dry_run: bool) -> Result<(), AdminError> {
         let QueueSpec { vhost, name, .. } = destination;
         check_not_locked(destination)?;
         check_not_internal(vhost, name)?;
@@ -254,9 +259,11 @@ impl Operator {
     }
 
     /// Like [`Self::queues_named`], for the queues that keep a history.
-    fn sources(&self, vhost: &str, name: &str) -> Result<Vec<Arc<QueueSpec>>, AdminError> {
+    async fn sources(&self, vhost: &str, name: &str) -> Result<Vec<Arc<QueueSpec>>, AdminError> {
         if !self.broker.is_read_only() {
             self.broker.check_admitting()?;
+            // With an older catalogue, an erasure would miss the name's newest queue and still succeed.
+            self.broker.linearize().await?;
         }
         let mut sources = self.queues_named(vhost, name)?;
         let catalogue = self.broker.catalogue().read();

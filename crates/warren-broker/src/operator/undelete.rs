@@ -27,7 +27,7 @@ impl Operator {
         let created = self.find(vhost, name).is_err()
             && self.declare_queue(vhost, name, *durable, *auto_delete, (**arguments).clone()).await?;
         let queue = self.find(vhost, name)?;
-        super::clients::check_not_locked(&queue)?;
+        self.check_replayable(&queue, false)?;
         let existing: Vec<BindingRecord> =
             self.broker.catalogue().read().bindings_of_queue(queue.id).collect();
         let (mut bindings, mut lost_bindings) = (0, Vec::new());

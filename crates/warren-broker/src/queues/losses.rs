@@ -43,7 +43,7 @@ impl DropReason {
             Self::History(Pressure::Disk) => "a node is low on disk space",
             Self::History(Pressure::VhostLimit) => "the virtual host has reached max-bytes",
             Self::History(Pressure::IndexSize) => {
-                "their index needs more memory than history-max-bytes allows"
+                "their index needs more memory than history-max-bytes or a node allows"
             }
         }
     }

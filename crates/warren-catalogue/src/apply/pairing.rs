@@ -40,7 +40,11 @@ impl Catalogue {
             Kind::Identify(identity) => {
                 Pairing { identity: old.identity.clone().or_else(|| Some(identity.clone())), ..old.clone() }
             }
-            Kind::Accept(offer) => accept(&old, own, offer, self.rejoining(&old, own, offer))?,
+            Kind::Accept(offer) => {
+                // A standby with an older format will be refused, so histories need not pause until it reports.
+                let assumed = if self.stores_history() { Feature::History.log_format() } else { 0 };
+                accept(&old, own, offer, self.rejoining(&old, own, offer), assumed)?
+            }
             Kind::Fence(primary) => match self.keeps_cuts() && replaces_peer(&old, primary) {
                 true => fence(&Pairing { peer: primary.sender.clone(), ..old.clone() }, own, primary)?,
                 false => fence(&old, own, primary)?,
@@ -140,7 +144,13 @@ fn sender(old: &Pairing, own: u64, primary: &Announcement) -> Result<Peer, AmqpE
     }
 }
 
-fn accept(old: &Pairing, own: u64, offer: &Offer, former: Option<Predecessor>) -> Result<Pairing, AmqpError> {
+fn accept(
+    old: &Pairing,
+    own: u64,
+    offer: &Offer,
+    former: Option<Predecessor>,
+    peer_log_format: u32,
+) -> Result<Pairing, AmqpError> {
     let standby = offer.standby.clone().filter(|_| old.identity.is_some() && offer.epoch < COUNTER_MAX);
     let mut standby = standby.ok_or_else(|| refusal("the offer is invalid"))?;
     if standby.cluster == own {
@@ -192,7 +202,7 @@ fn accept(old: &Pairing, own: u64, offer: &Offer, former: Option<Predecessor>) -
         max_lag_ms: if is_same_peer && offer.max_lag_ms == 0 { old.max_lag_ms } else { offer.max_lag_ms },
         succession,
         has_cut: old.has_cut && is_same_peer,
-        peer_log_format: 0,
+        peer_log_format,
         ..old.clone()
     })
 }

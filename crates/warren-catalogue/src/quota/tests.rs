@@ -22,7 +22,10 @@ fn machine(node: NodeId, max_bytes: Option<u64>, max_publish_rate: Option<u64>) 
 }
 
 fn stored(node: usize, shard: Option<u32>, bytes: u64) -> (NodeId, QuotaUsage) {
-    (NODES[node], QuotaUsage { hosts: vec![HostBytes { shard, bytes, history_bytes: 0 }], ..QuotaUsage::default() })
+    (
+        NODES[node],
+        QuotaUsage { hosts: vec![HostBytes { shard, bytes, history_bytes: 0 }], ..QuotaUsage::default() },
+    )
 }
 
 /// The number of batches that a node's publisher tries to send in a given millisecond.

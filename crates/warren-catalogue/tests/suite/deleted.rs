@@ -87,7 +87,7 @@ fn a_deleted_queue_keeps_its_bindings_through_a_snapshot_until_it_is_forgotten()
     let deleted = restored.deleted_queue(id).unwrap();
     assert_eq!(Some(deleted), catalogue.deleted_queue(id));
     assert_eq!(
-        (&deleted.bindings[..], deleted.deletion.expires_at),
+        (&deleted.bindings[..], restored.restorable_until(deleted)),
         (&[to_queue("amq.topic", "q", "a.#")][..], UnixMillis(1005))
     );
     assert!(restored.queue("/", "q").is_none() && restored.history_limits(id).is_some());
@@ -111,4 +111,21 @@ fn history_needs_log_format_10() {
         (cluster(LOG_FORMAT).stored_format_above(9), with_history().stored_format_above(9)),
         (None, Some(10))
     );
+}
+
+#[test]
+fn at_the_limit_the_earliest_deletions_of_the_busiest_virtual_host_are_dropped() {
+    let mut catalogue = with_history();
+    apply(&mut catalogue, Command::CreateVhost { name: "other".to_owned() });
+    let arguments = table([("x-history-ttl", int(7))]);
+    let other = declared(&mut catalogue, DeclareQueue { vhost: "other".into(), arguments, ..queue("q") });
+    let long_lived = declared(&mut catalogue, queue("orders"));
+    delete(&mut catalogue, other);
+    for number in 0..100_001 {
+        let queue = if number == 99_990 { long_lived } else { declared(&mut catalogue, queue("q")) };
+        let deletion = catalogue.deletion(queue, "ops", UnixMillis(10 + number));
+        catalogue.apply(&Command::DeleteQueue { queue, deletion }).unwrap();
+    }
+    assert_eq!(catalogue.deleted_queues().count(), 99_002);
+    assert!([other, long_lived].iter().all(|id| catalogue.deleted_queue(*id).is_some()));
 }

@@ -235,3 +235,18 @@ fn a_held_cluster_changes_nothing_until_it_is_released_or_follows() {
     run(&mut standby, Kind::Follow(acceptance));
     assert!(refusal(&mut standby, Kind::Release(true)).contains("standby"));
 }
+
+#[test]
+fn a_history_continues_while_a_new_standby_has_not_reported_its_format() {
+    let mut primary = identified(world());
+    for node in 1..=3 {
+        let Command::NodeUp(up) = node_up(node, 1, &[]) else { panic!() };
+        apply(&mut primary, Command::NodeUp(NodeUp { log_format: Feature::History.log_format(), ..up }));
+    }
+    let mut declare = queue("q");
+    declare.arguments.insert("x-history-ttl".into(), warren_types::AMQPValue::LongLongInt(7));
+    let id = declared(&mut primary, declare);
+    run(&mut primary, offer(&other_cluster(900, 4)));
+    assert!(primary.history_limits(id).is_some());
+    assert_eq!(primary.stored_format_above(STANDBY_FORMAT), Some(Feature::History.log_format()));
+}

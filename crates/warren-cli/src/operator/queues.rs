@@ -114,6 +114,11 @@ impl QueueTarget {
         self.location.path("queues", &self.queue)
     }
 
+    /// Returns the names of the virtual host and of the queue.
+    pub(super) fn names(&self) -> (&str, &str) {
+        (&self.location.vhost, &self.queue)
+    }
+
     pub(super) fn description(&self) -> String {
         format!("queue '{}' in vhost '{}'", self.queue, self.location.vhost)
     }

@@ -13,6 +13,8 @@ import { path } from "./route.js";
  * @property {number} done messages replayed or erased
  * @property {number} skipped messages that the destination had received from an earlier replay
  * @property {number} refused messages that did not fit into the destination
+ * @property {number} [oversized] messages that exceed the destination's max-length-bytes on their own
+ * @property {number} [missing] a lower bound on the messages that the history no longer has
  * @property {boolean} [hasMore] whether batches are left
  * @property {number} [until] the latest time of removal that is covered
  */
@@ -46,8 +48,8 @@ async function runBatches(request, filter, { signal, onProgress }) {
   /** @type {Progress} */
   let sum = { done: 0, skipped: 0, refused: 0, until: filter.until };
   for (let from; from !== null && !signal?.aborted; ) {
-    const { replayed, erased, skipped = 0, refused = 0, next, until } = await request(from, sum.until);
-    sum = { done: sum.done + (replayed ?? erased), skipped: sum.skipped + skipped, refused, hasMore: next !== null, until };
+    const { replayed, erased, skipped = 0, refused = 0, oversized = 0, missing = 0, next, until } = await request(from, sum.until);
+    sum = { done: sum.done + (replayed ?? erased), skipped: sum.skipped + skipped, refused, oversized: (sum.oversized ?? 0) + oversized, missing: (sum.missing ?? 0) + missing, hasMore: next !== null, until };
     from = next;
     onProgress?.(sum);
   }
@@ -71,12 +73,12 @@ export const erase = (queue, filter, { dryRun, ...options }) =>
 /** Restores a deleted queue with its bindings and messages.
  * @param {DeletedQueue} queue
  * @param {(messages: number) => void} onProgress
- * @returns {Promise<{ done: number, refused: number, lostBindings: { source: string }[] }>} */
+ * @returns {Promise<{ done: number, refused: number, missing: number, lostBindings: { source: string }[] }>} */
 export async function undelete({ vhost, name, queue_id }, onProgress) {
   for (let done = 0; ; ) {
-    const { replayed, refused, lost_bindings, next } = await send("POST", path("warren", "queues", vhost, name, "undelete"), { queue_id });
+    const { replayed, refused, oversized, missing, lost_bindings, next } = await send("POST", path("warren", "queues", vhost, name, "undelete"), { queue_id });
     done += replayed;
-    if (next === null) return { done, refused, lostBindings: lost_bindings };
+    if (next === null) return { done, refused: refused + oversized, missing, lostBindings: lost_bindings };
     onProgress(done);
   }
 }

@@ -15,18 +15,19 @@ const PAGE_SIZE = 10;
  * @param {import("../core/history.js").DeletedQueue[]} queues
  * @param {(messages: number) => void} onProgress */
 export async function restore(queues, onProgress) {
-  let [messages, refused] = [0, 0];
+  let [messages, refused, missing] = [0, 0, 0];
   /** @type {Set<string>} */
   const lost = new Set();
   for (const queue of queues) {
     const result = await undelete(queue, (done) => onProgress(messages + done));
-    [messages, refused] = [messages + result.done, refused + result.refused];
+    [messages, refused, missing] = [messages + result.done, refused + result.refused, missing + result.missing];
     for (const { source } of result.lostBindings) lost.add(source);
   }
   if (lost.size > 0) notify(`Failed to restore bindings from: ${[...lost].join(", ")}`, "bad");
   const text = `${queues.length === 1 ? "Queue" : plural(queues.length, "queue")} restored with ${plural(messages, "message")}`;
   if (refused > 0) throw new Error(`${text}, ${count(refused)} left because the queue is full. Try again when it has capacity.`);
-  notify(text);
+  if (missing > 0) notify(`${text}, at least ${count(missing)} no longer in the history`, "bad");
+  else notify(text);
 }
 
 /** The list follows the name and virtual host filters of the queue list above it. */

@@ -110,9 +110,9 @@ export async function replayDialog(queue, filter) {
     action: "Replay",
     isReady: job.isReady,
     run: async () => {
-      const { done, skipped, refused, hasMore } = await job.run();
-      const parts = [`${plural(done, "message")} replayed`, skipped && `${count(skipped)} already replayed`, refused && `${count(refused)} left because the queue is full`, hasMore && "the rest cancelled"];
-      notify(parts.filter(Boolean).join(", "), refused ? "bad" : "good");
+      const { done, skipped, refused, oversized, hasMore } = await job.run();
+      const parts = [`${plural(done, "message")} replayed`, skipped && `${count(skipped)} already replayed`, refused && `${count(refused)} left because the queue is full`, oversized && `${count(oversized)} larger than max-length-bytes`, hasMore && "the rest cancelled"];
+      notify(parts.filter(Boolean).join(", "), refused || oversized ? "bad" : "good");
     },
   });
   job.stop();

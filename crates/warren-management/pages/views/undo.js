@@ -29,7 +29,7 @@ export function undoPurge(purges, purged = 0) {
       let [restored, refused] = [0, 0];
       for (const { queue, filter } of purges) {
         const result = await replay(queue, filter, { onProgress: ({ done }) => onProgress(restored + done) });
-        [restored, refused] = [restored + result.done + result.skipped, refused + result.refused];
+        [restored, refused] = [restored + result.done + result.skipped, refused + result.refused + (result.oversized ?? 0)];
       }
       const text = `${plural(restored, "message")} restored`;
       if (refused > 0) throw new Error(`${text}, ${count(refused)} left because the queue is full. Undo again when it has capacity.`);

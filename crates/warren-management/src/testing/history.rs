@@ -7,7 +7,7 @@ use warren_broker::Principal;
 use warren_broker::admin::{
     AdminError, BindingInfo, BrowsedMessage, DeletedQueue, Deletion, History, HistoryEntry, HistoryErased,
     HistoryFilter, HistoryListing, HistoryQuery, HistorySummary, Intervals, MessageState, RemovalCount,
-    ReplayCursor, ReplayProgress, ReplayRequest, Undeleted,
+    ReplayCursor, ReplayProgress, ReplayRequest, Restorable, Undeleted,
 };
 use warren_types::history::{Cause, HistoryLimits, RemovalReason};
 use warren_types::{FieldTable, Message, Position, QueueHost, QueueId, QueueSpec, ShardId, UnixMillis};
@@ -33,7 +33,16 @@ fn name(user: Option<&Principal>) -> &str {
 
 fn progress(is_full: bool) -> ReplayProgress {
     let next = (!is_full).then_some(ReplayCursor { source: QueueId(6), position: Some(Position(9)) });
-    ReplayProgress { replayed: 2, skipped: 1, left: 7, is_full, next, until: UnixMillis(5) }
+    ReplayProgress {
+        replayed: 2,
+        skipped: 1,
+        oversized: 3,
+        missing: 4,
+        left: 7,
+        is_full,
+        next,
+        until: UnixMillis(5),
+    }
 }
 
 #[async_trait]
@@ -92,6 +101,7 @@ impl History for FakeBroker {
             messages: 8,
             bytes: 24,
             oldest: Some(UnixMillis(200)),
+            newest: None,
             last_purge: None,
             removals,
         })
@@ -133,7 +143,7 @@ impl History for FakeBroker {
         Ok(progress(to.as_deref() == Some("full")))
     }
 
-    fn deleted_queues(&self, only: Option<&str>) -> Vec<Arc<DeletedQueue>> {
+    fn deleted_queues(&self, only: Option<&str>) -> Vec<Restorable> {
         let deleted = |(vhost, name, id): (&str, &str, u64)| {
             let spec = QueueSpec {
                 id: QueueId(id),
@@ -145,9 +155,9 @@ impl History for FakeBroker {
                 auto_delete: false,
                 arguments: FieldTable::default().into(),
             };
-            let deletion =
-                Deletion { user: "ann".to_owned(), time: UnixMillis(1), expires_at: UnixMillis(2) };
-            Arc::new(DeletedQueue { spec: Arc::new(spec), bindings: Vec::new(), deletion })
+            let deletion = Deletion { user: "ann".to_owned(), time: UnixMillis(1) };
+            let queue = Arc::new(DeletedQueue { spec: Arc::new(spec), bindings: Vec::new(), deletion });
+            Restorable { queue, until: UnixMillis(2) }
         };
         let all = [("/", "gone", 20), ("other", "secret", 21)].into_iter();
         all.filter(|(vhost, ..)| only.is_none_or(|only| only == *vhost)).map(deleted).collect()

@@ -17,8 +17,6 @@ pub struct Deletion {
     pub user: String,
     /// The time of the deletion.
     pub time: UnixMillis,
-    /// The time until which the queue can be restored.
-    pub expires_at: UnixMillis,
 }
 
 /// A deleted queue whose history still exists.
@@ -32,7 +30,7 @@ pub struct DeletedQueue {
     pub deletion: Deletion,
 }
 
-wire_structs! { Deletion <=> pb::Deletion { user, time as time_ms, expires_at as expires_at_ms } }
+wire_structs! { Deletion <=> pb::Deletion { user, time as time_ms } }
 
 impl Wire<pb::DeletedQueue> for Arc<DeletedQueue> {
     fn to_wire(&self) -> pb::DeletedQueue {

@@ -60,7 +60,9 @@ pub struct Archive {
 pub struct ReplayReceipt {
     /// The queue whose history had the messages.
     pub source: QueueId,
-    /// When the receipt may be dropped.
+    /// When the queue received the messages.
+    pub received_at: UnixMillis,
+    /// When the receipt may be dropped, unless the source's `history-ttl` has been raised since.
     pub expires_at: UnixMillis,
     /// The positions of the messages in that queue.
     pub ranges: Vec<PositionRange>,
@@ -105,7 +107,7 @@ wire_oneof! {
 }
 
 wire_structs! {
-    ReplayReceipt <=> wire::ReplayReceipt { source, expires_at as expires_at_ms, ranges }
+    ReplayReceipt <=> wire::ReplayReceipt { source, received_at as received_at_ms, expires_at as expires_at_ms, ranges }
 }
 
 wire_enums! {

@@ -87,7 +87,12 @@ fn history_operations_round_trip_in_a_record_that_older_releases_refuse() {
         assert_eq!(encoded[..2], [8, 10], "the version");
         assert_eq!(Record::decode(encoded), Ok(record));
     }
-    let receipt = ReplayReceipt { source: LANE, expires_at: UnixMillis(9), ranges: vec![range(1, 5)] };
+    let receipt = ReplayReceipt {
+        source: LANE,
+        received_at: UnixMillis(2),
+        expires_at: UnixMillis(9),
+        ranges: vec![range(1, 5)],
+    };
     assert_eq!(ReplayReceipt::decode(&receipt.encode()), Ok(receipt));
 }
 

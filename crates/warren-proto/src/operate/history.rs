@@ -32,12 +32,14 @@ pub enum HistoryRequest {
         /// The queue with the history.
         source: QueueId,
     },
-    /// Drop the oldest entries of a shard's histories, because the requesting node is short of disk space.
+    /// Drop the oldest entries of a shard's histories, because the requesting node is short of disk space or memory.
     Shrink {
         /// The shard.
         shard: ShardId,
-        /// The disk space that the histories may keep.
+        /// The space that the histories may keep.
         keep_bytes: u64,
+        /// Whether that is memory, and not disk space.
+        is_memory: bool,
     },
 }
 
@@ -170,6 +172,10 @@ pub struct HistoryReplayed {
     pub replayed: u64,
     /// Messages that the destination had received before.
     pub skipped: u64,
+    /// Messages that exceed the destination's `max-length-bytes` on their own.
+    pub oversized: u64,
+    /// A lower bound on the selected entries that were dropped or erased. Only the first request counts them.
+    pub missing: u64,
     /// Entries that have not been examined or did not fit.
     pub left: u64,
     /// Whether the replay has ended because the destination is at its length limit.
@@ -200,6 +206,8 @@ pub struct HistorySummary {
     pub bytes: u64,
     /// When the oldest entry was removed from the queue.
     pub oldest: Option<UnixMillis>,
+    /// No entry was removed from the queue later than this, by the clock of the leader that recorded it.
+    pub newest: Option<UnixMillis>,
     /// The time of the last purge that still has entries.
     pub last_purge: Option<UnixMillis>,
     /// The counts that are not 0, ordered by time and reason.
@@ -237,6 +245,8 @@ pub struct Appended {
     pub appended: u64,
     /// Messages that the queue had received before.
     pub skipped: u64,
+    /// Messages that exceed the queue's `max-length-bytes` on their own.
+    pub oversized: u64,
 }
 
 wire_oneof! {
@@ -247,7 +257,7 @@ wire_oneof! {
         Summarize(summarize) <=> Summarize(summarize),
         Append(append) <=> Append(append),
         Receipts { queue, source } <=> Receipts(wire::GetReceipts { queue, source }),
-        Shrink { shard, keep_bytes } <=> Shrink(wire::ShrinkHistories { shard, keep_bytes }),
+        Shrink { shard, keep_bytes, is_memory } <=> Shrink(wire::ShrinkHistories { shard, keep_bytes, is_memory }),
     }
 }
 
@@ -275,14 +285,14 @@ wire_structs! {
     EraseHistory <=> wire::EraseHistory { queue, filter via Required, from, dry_run }
     HistoryErased <=> wire::HistoryErased { erased, searched, next }
     ReplayHistory <=> wire::ReplayHistory { queue, filter via Required, from, to, dry_run }
-    HistoryReplayed <=> wire::HistoryReplayed { replayed, skipped, left, is_full, next }
+    HistoryReplayed <=> wire::HistoryReplayed { replayed, skipped, oversized, missing, left, is_full, next }
     SummarizeHistory <=> wire::SummarizeHistory { queue, since as since_ms, interval_ms, intervals }
     HistorySummary <=> wire::HistorySummary {
-        messages, bytes, oldest as oldest_ms, last_purge as last_purge_ms, removals
+        messages, bytes, oldest as oldest_ms, newest as newest_ms, last_purge as last_purge_ms, removals
     }
     RemovalCount <=> wire::RemovalCount { time as time_ms, reason, messages }
     AppendReplayed <=> wire::AppendReplayed { queue, source, ttl_ms, messages }
-    Appended <=> wire::Appended { appended, skipped }
+    Appended <=> wire::Appended { appended, skipped, oversized }
 }
 
 impl Wire<u32> for Reasons {

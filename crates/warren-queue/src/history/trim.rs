@@ -8,8 +8,6 @@ use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
 use crate::PositionSet;
 
-/// Maximum number of steps in one plan, each of which covers a span or a run. It bounds how long a replica is locked.
-const STEPS_MAX: usize = 1 << 15;
 /// A history may use this fraction of its `history-max-bytes` as memory, and at least [`MEMORY_FLOOR_BYTES`]. Only tiny
 /// messages that arrive one at a time reach that.
 const MEMORY_DIVISOR: u64 = 8;
@@ -26,6 +24,8 @@ pub struct TrimRequest {
     pub max_bytes: u64,
     /// A lower limit on the number and the size of the entries, and the reason for it.
     pub cap: Option<(HistoryUsage, Pressure)>,
+    /// Maximum number of steps in the plan, each of which covers a span or a run.
+    pub steps_max: usize,
 }
 
 /// The entries to erase, and the state of the history before that.
@@ -35,6 +35,8 @@ pub struct Trim {
     pub erase: Vec<(QueueId, Vec<PositionRange>)>,
     /// How many of those entries are within the queue's limits, and why they must go.
     pub early: Option<(u64, Pressure)>,
+    /// Whether the plan has ended because it has used all its steps.
+    pub is_partial: bool,
     /// When the oldest entry that stays was removed from the queue.
     pub oldest: Option<UnixMillis>,
     /// The history's size.
@@ -92,7 +94,7 @@ pub fn plan_trim(store: &dyn HistoryStore, request: TrimRequest) -> Trim {
                     erase.entry(span.lane).or_default().insert_range(range);
                 }
                 (first, early, steps) = (Position(first.0 + taken), early + (taken - due), steps + 1);
-                if taken < available || steps >= STEPS_MAX {
+                if taken < available || steps >= request.steps_max {
                     oldest = Some(span.time);
                     break 'spans;
                 }
@@ -102,6 +104,7 @@ pub fn plan_trim(store: &dyn HistoryStore, request: TrimRequest) -> Trim {
     Trim {
         erase: erase.into_iter().map(|(lane, positions)| (lane, positions.ranges().collect())).collect(),
         early: cap.filter(|_| early > 0).map(|(_, pressure)| (early, pressure)),
+        is_partial: steps >= request.steps_max,
         oldest,
         usage,
         lanes: index.lanes().filter(|lane| store.lane_usage(*lane).messages > 0).collect(),

@@ -54,16 +54,7 @@ impl HistoryView {
 
     /// Returns the entries from number `from` that match a filter's times and reasons, in the order of their removal.
     pub fn select(&self, filter: &HistoryFilter, from: u64) -> impl Iterator<Item = Selected<'_>> + use<'_> {
-        let times = filter.since.unwrap_or(UnixMillis(0))..=filter.until.unwrap_or(UnixMillis(u64::MAX));
-        let (since, until, reasons) = (*times.start(), *times.end(), filter.reasons);
-        let pages = self.pages.iter().filter(move |page| {
-            let is_in_time = *page.times().start() <= until && *page.times().end() >= since;
-            is_in_time && page.numbers().end > from && page.reasons().intersects(reasons)
-        });
-        let matches = move |span: &Span<'_>| {
-            times.contains(&span.time) && reasons.intersects(Reasons::only(span.cause.reason))
-        };
-        pages.flat_map(|page| page.spans()).filter(matches).flat_map(move |span| {
+        self.spans(filter, from).flat_map(move |span| {
             let whole = LaneId::split(span.lane).1.range(span.range);
             let first = Position(whole.first.0.saturating_add(from.saturating_sub(span.number)));
             self.archived.within(PositionRange { first, ..whole }).map(move |range| Selected {
@@ -75,26 +66,55 @@ impl HistoryView {
         })
     }
 
-    /// Returns the history's size, and counts its entries by time and reason.
+    /// Counts the removals that match a filter's times and reasons. This includes erased entries, unless the index has
+    /// dropped their page.
     #[must_use]
-    pub fn summarize(&self, filter: &HistoryFilter, request: &SummarizeHistory) -> HistorySummary {
-        let mut summary = HistorySummary { bytes: self.usage.bytes, ..HistorySummary::default() };
+    pub fn count_recorded(&self, filter: &HistoryFilter) -> u64 {
+        self.spans(filter, 0).map(|span| span.range.count()).sum()
+    }
+
+    /// Returns the size of the history from `unexpired.since`, and counts its entries by time and reason. It reads only
+    /// the pages of the requested intervals, and those with purges or expired entries.
+    #[must_use]
+    pub fn summarize(&self, unexpired: &HistoryFilter, request: &SummarizeHistory) -> HistorySummary {
         let (mut counts, interval) =
             (BTreeMap::<(UnixMillis, RemovalReason), u64>::new(), request.interval_ms.max(1));
-        for Selected { time, range, cause, .. } in self.select(filter, 0) {
-            summary.messages += range.count();
-            summary.oldest.get_or_insert(time);
-            if cause.reason == RemovalReason::Purged {
-                summary.last_purge = Some(time);
-            }
-            let index = time.0.checked_sub(request.since.0).map(|elapsed| elapsed / interval);
-            if let Some(index) = index.filter(|index| *index < request.intervals.into()) {
+        let charted = HistoryFilter { since: unexpired.since.max(Some(request.since)), ..unexpired.clone() };
+        for Selected { time, range, cause, .. } in self.select(&charted, 0) {
+            let index = time.0.saturating_sub(request.since.0) / interval;
+            if index < request.intervals.into() {
                 *counts.entry((UnixMillis(request.since.0 + index * interval), cause.reason)).or_default() +=
                     range.count();
             }
         }
+        let expired = unexpired.since.and_then(|since| since.0.checked_sub(1)).map_or(0, |until| {
+            let expired = HistoryFilter { until: Some(UnixMillis(until)), ..HistoryFilter::default() };
+            self.select(&expired, 0).map(|entries| entries.range.count()).sum()
+        });
+        let purged = HistoryFilter { reasons: Reasons::only(RemovalReason::Purged), ..unexpired.clone() };
         let count = |((time, reason), messages)| RemovalCount { time, reason, messages };
-        HistorySummary { removals: counts.into_iter().map(count).collect(), ..summary }
+        HistorySummary {
+            messages: self.usage.messages.saturating_sub(expired),
+            bytes: self.usage.bytes,
+            oldest: self.select(unexpired, 0).next().map(|entries| entries.time),
+            newest: self.pages.iter().map(|page| *page.times().end()).max(),
+            last_purge: self.select(&purged, 0).last().map(|entries| entries.time),
+            removals: counts.into_iter().map(count).collect(),
+        }
+    }
+
+    /// Returns the spans that match a filter's times and reasons, from the page that has number `from`.
+    fn spans(&self, filter: &HistoryFilter, from: u64) -> impl Iterator<Item = Span<'_>> + use<'_> {
+        let times = filter.since.unwrap_or(UnixMillis(0))..=filter.until.unwrap_or(UnixMillis(u64::MAX));
+        let (since, until, reasons) = (*times.start(), *times.end(), filter.reasons);
+        let pages = self.pages.iter().filter(move |page| {
+            let is_in_time = *page.times().start() <= until && *page.times().end() >= since;
+            is_in_time && page.numbers().end > from && page.reasons().intersects(reasons)
+        });
+        let matches = move |span: &Span<'_>| {
+            times.contains(&span.time) && reasons.intersects(Reasons::only(span.cause.reason))
+        };
+        pages.flat_map(|page| page.spans()).filter(matches)
     }
 }
 

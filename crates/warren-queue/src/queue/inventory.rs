@@ -207,6 +207,11 @@ impl Inventory {
         sizes.other_bytes = sizes.other_bytes.saturating_add(total_bytes.saturating_sub(body_bytes));
     }
 
+    /// Returns the mean size of the recent messages without their bodies.
+    pub(crate) fn mean_other_bytes(&self) -> u64 {
+        self.recent_sizes.other_bytes.checked_div(self.recent_sizes.messages).unwrap_or_default()
+    }
+
     /// Estimates the body size of messages that an earlier leader delivered.
     pub(super) fn estimate_bytes(&self, messages: u64) -> u64 {
         messages.saturating_mul(self.unknown_size_mean)

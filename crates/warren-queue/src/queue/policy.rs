@@ -65,11 +65,17 @@ impl Queue {
             && self.lacks_capacity(message, is_scheduled, self.inventory.delayed())
     }
 
-    /// Like [`Self::refuses`], whatever the queue's overflow behaviour is. A group must have space without the help of
-    /// consumers, because other groups compete for them.
+    /// Whether the queue would refuse the message, or drop another one for it. `drop-head` does not count messages that
+    /// are not due. A group must have space without the help of consumers, because other groups compete for them.
     pub(crate) fn is_full_for(&self, message: &Message, is_scheduled: bool) -> bool {
-        self.lacks_capacity(message, is_scheduled, self.inventory.delayed())
-            || (!is_scheduled && self.is_group_full(message))
+        let would_drop =
+            || self.lacks_capacity(message, false, Amount::default()) || self.is_group_full(message);
+        self.refuses(message, is_scheduled) || (!is_scheduled && would_drop())
+    }
+
+    /// Whether the message would not fit even into the empty queue.
+    pub(crate) fn is_oversized(&self, message: &Message) -> bool {
+        self.settings.max_length_bytes.is_some_and(|max| body_size(message) > max)
     }
 
     /// Whether a publish must wait, because claims or reads that are about to arrive decide whether and where it fits.

@@ -1,11 +1,14 @@
 //! Describes the messages that leave a queue, for its history. A queue without a history keeps nothing here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use warren_types::history::{Actor, Cause, RemovalReason};
 use warren_types::{Position, PositionRange};
 
 use super::{ConsumerKey, Consumers, Holder, Queue};
+
+/// The number of departed consumers below which they are never pruned.
+const DEPARTED_MIN: usize = 64;
 
 /// What is known about a message beyond its position.
 #[derive(Clone, Debug, Default)]
@@ -28,12 +31,19 @@ struct Settled {
 /// The details of removals that are not in the log yet. They are lost with the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Removals {
-    /// Only messages that were returned, fetched or rejected, or that have outlasted their consumer, have a note.
+    /// Only messages that were returned, fetched or rejected have a note.
     notes: BTreeMap<Position, Note>,
     settled: Vec<Settled>,
+    /// The consumers that held deliveries when they left, and how many still did at the last count.
+    departed: BTreeMap<ConsumerKey, Actor>,
+    departed_holders: usize,
 }
 
 impl Removals {
+    fn actor(&self, consumers: &Consumers, key: Option<ConsumerKey>) -> Option<Actor> {
+        consumers.actor(key).or_else(|| self.departed.get(&key?).cloned())
+    }
+
     /// Records who holds a message.
     pub(super) fn set_actor(&mut self, position: Position, actor: Actor) {
         self.notes.entry(position).or_default().actor = Some(actor);
@@ -55,10 +65,11 @@ impl Removals {
         earlier: u32,
         consumers: &Consumers,
     ) {
+        let actor = self.actor(consumers, holder.consumer());
         let note = self.notes.entry(position).or_default();
         note.deliveries = note.deliveries.max(earlier).saturating_add(1);
         // The return may exceed the delivery limit.
-        note.actor = consumers.actor(holder.consumer()).or_else(|| note.actor.take());
+        note.actor = actor.or_else(|| note.actor.take());
     }
 
     /// Drops the actor of a message that stays in the queue after a return.
@@ -86,7 +97,7 @@ impl Removals {
                 last.range.last = position;
             }
             Some(_) | None => {
-                let note = Note { deliveries, actor: note.actor.or_else(|| consumers.actor(consumer)) };
+                let note = Note { deliveries, actor: note.actor.or_else(|| self.actor(consumers, consumer)) };
                 self.settled.push(Settled { range: PositionRange::one(position), consumer, note });
             }
         }
@@ -144,11 +155,13 @@ impl Queue {
         if self.settings.history.is_none() || !self.consumers.holds_deliveries(key) {
             return;
         }
-        let Some(actor) = self.consumers.actor(Some(key)) else { return };
-        for (position, _) in
-            self.inventory.unacked().iter().filter(|(_, holder)| holder.consumer() == Some(key))
-        {
-            self.redeliveries.removals_mut().set_actor(position, actor.clone());
+        let Removals { departed, departed_holders, .. } = self.redeliveries.removals_mut();
+        departed.extend(self.consumers.actor(Some(key)).map(|actor| (key, actor)));
+        if departed.len() > DEPARTED_MIN + 2 * *departed_holders {
+            let holders: BTreeSet<_> =
+                self.inventory.unacked().values().filter_map(Holder::consumer).collect();
+            departed.retain(|key, _| holders.contains(key));
+            *departed_holders = departed.len();
         }
     }
 

@@ -15,8 +15,9 @@ use crate::{Output, PositionSet, QueueDirectory};
 
 /// Maximum number of histories that one tick checks.
 const CHECKS_PER_TICK: usize = 1024;
-/// The time of a check that is due at once.
-const NOW: UnixMillis = UnixMillis(0);
+/// The steps that the plans of one tick share. The histories that are behind share as many again. This bounds how long
+/// a tick holds the host and the replica.
+const STEPS_PER_TICK: usize = 1 << 16;
 
 /// The state of one history.
 #[derive(Debug, Default)]
@@ -25,6 +26,10 @@ struct Tracked {
     due: Option<UnixMillis>,
     /// The size at the last check.
     usage: HistoryUsage,
+    /// The estimated size of the entries' properties and names, which the store does not know.
+    other_bytes: u64,
+    /// Whether the last plan ran out of steps.
+    is_behind: bool,
     /// The lanes that had entries at the last check, or have got some since.
     lanes: BTreeSet<LaneId>,
     /// The queue's `history-ttl` at the last check.
@@ -36,6 +41,20 @@ struct Tracked {
     is_closing: bool,
 }
 
+impl Tracked {
+    /// Records the result of a check. New entries count with `mean_other_bytes`.
+    fn measure(&mut self, usage: HistoryUsage, mean_other_bytes: u64) {
+        let (before, added) = (self.usage.messages, usage.messages.saturating_sub(self.usage.messages));
+        let kept = self.other_bytes.checked_div(before).unwrap_or_default() * before.min(usage.messages);
+        self.other_bytes = kept.saturating_add(added.saturating_mul(mean_other_bytes));
+        self.usage = usage;
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.usage.disk_bytes().max(self.usage.bytes.saturating_add(self.other_bytes))
+    }
+}
+
 /// The histories that have entries, or are about to.
 #[derive(Debug, Default)]
 pub(super) struct Histories {
@@ -43,6 +62,8 @@ pub(super) struct Histories {
     checks: BTreeSet<(UnixMillis, QueueId)>,
     /// The catalogue's settings revision that the scheduled checks are based on.
     settings_revision: u64,
+    /// The time of the last tick. New checks are due then, so they wait behind those that it has left.
+    last_tick: UnixMillis,
 }
 
 impl Histories {
@@ -68,7 +89,7 @@ impl Histories {
                     tracked.is_closing = false;
                 }
             }
-            HistoryOp::Erase { lane, .. } => self.schedule(LaneId::split(*lane).0, Some(NOW)),
+            HistoryOp::Erase { lane, .. } => self.schedule_soon(LaneId::split(*lane).0),
             // Only a standby imports, and it hosts no queues.
             HistoryOp::ImportPage { .. } | HistoryOp::ImportArchived { .. } => {}
         }
@@ -83,8 +104,14 @@ impl Histories {
         });
         tracked.lanes.insert(lane);
         if is_new || tracked.due.is_some() {
-            self.schedule(id, Some(NOW));
+            self.schedule_soon(id);
         }
+    }
+
+    /// Schedules a check for the next tick, unless an earlier one is waiting.
+    fn schedule_soon(&mut self, id: QueueId) {
+        let due = self.tracked.get(&id).and_then(|tracked| tracked.due);
+        self.schedule(id, Some(due.map_or(self.last_tick, |due| due.min(self.last_tick))));
     }
 
     fn schedule(&mut self, id: QueueId, due: Option<UnixMillis>) {
@@ -120,11 +147,11 @@ impl HostLeader {
     #[must_use]
     pub fn history_bytes(&self, queues: &[QueueId]) -> u64 {
         let tracked = queues.iter().filter_map(|id| self.histories.tracked.get(id));
-        tracked.map(|tracked| tracked.usage.disk_bytes()).fold(0, u64::saturating_add)
+        tracked.map(Tracked::disk_bytes).fold(0, u64::saturating_add)
     }
 
-    /// Drops the oldest entries of these queues, or of all, until their histories take at most `keep_bytes` together.
-    /// Each loses the same fraction.
+    /// Drops the oldest entries of these queues, or of all, until their histories take at most `keep_bytes` together,
+    /// in memory for [`Pressure::IndexSize`] and otherwise on disk. Each loses the same fraction.
     pub fn shrink_histories(
         &mut self,
         now: UnixMillis,
@@ -133,7 +160,12 @@ impl HostLeader {
         pressure: Pressure,
     ) {
         let queues = queues.unwrap_or_else(|| self.histories.tracked.keys().copied().collect());
-        let total = self.history_bytes(&queues);
+        let total = match pressure {
+            Pressure::Disk | Pressure::VhostLimit => self.history_bytes(&queues),
+            Pressure::IndexSize => {
+                queues.iter().filter_map(|id| Some(self.histories.tracked.get(id)?.usage.memory)).sum()
+            }
+        };
         if total <= keep_bytes {
             return;
         }
@@ -152,6 +184,7 @@ impl HostLeader {
         directory: &dyn QueueDirectory,
         outputs: &mut Vec<Output>,
     ) {
+        self.histories.last_tick = now;
         // While the feature is suspended, the queues' settings lack the limits.
         if self.histories.tracked.is_empty() || !directory.supports_takeover() {
             return;
@@ -163,7 +196,11 @@ impl HostLeader {
                 .for_each(|id| self.histories.expedite(id, now));
         }
         let due = self.histories.checks.iter().take_while(|(due, _)| *due <= now).take(CHECKS_PER_TICK);
-        for id in Vec::from_iter(due.map(|(_, id)| *id)) {
+        let due = Vec::from_iter(due.map(|(_, id)| *id));
+        let is_behind =
+            |id: &&QueueId| self.histories.tracked.get(id).is_some_and(|tracked| tracked.is_behind);
+        let (all, behind) = (due.len(), due.iter().filter(is_behind).count());
+        for id in due {
             let Some(tracked) = self.histories.tracked.get_mut(&id) else { continue };
             if tracked.is_closing || id > directory.newest() {
                 self.histories.schedule(id, Some(now));
@@ -180,7 +217,8 @@ impl HostLeader {
                 queue: id,
                 expired_to,
                 max_bytes,
-                cap: tracked.cap.take(),
+                cap: tracked.cap,
+                steps_max: STEPS_PER_TICK / if tracked.is_behind { behind } else { all },
             }));
             self.histories.schedule(id, None);
         }
@@ -189,9 +227,12 @@ impl HostLeader {
     pub(super) fn on_trim_planned(&mut self, id: QueueId, trim: Trim, outputs: &mut Vec<Output>) {
         let Some(tracked) = self.histories.tracked.get_mut(&id) else { return };
         if tracked.is_closing {
-            return self.histories.schedule(id, Some(NOW));
+            return self.histories.schedule_soon(id);
         }
-        tracked.usage = trim.usage;
+        tracked
+            .measure(trim.usage, self.queues.get(&id).map_or(0, |queue| queue.inventory.mean_other_bytes()));
+        tracked.is_behind = trim.is_partial;
+        tracked.cap.take_if(|_| !trim.is_partial);
         tracked.lanes = trim.lanes.iter().map(|lane| LaneId::split(*lane).1).collect();
         outputs.extend(trim.early.map(|(messages, pressure)| Output::HistoryDropped {
             queue: id,
@@ -220,8 +261,7 @@ impl HostLeader {
         queue: Option<&mut Queue>,
     ) {
         self.drop_receipts(id);
-        let deletion = directory.deleted_by(id).filter(|_| directory.history(id).is_some());
-        let Some(user) = deletion else {
+        let Some(user) = directory.deleted_by(id) else {
             self.histories.schedule(id, None);
             self.histories.tracked.remove(&id);
             self.batcher.cancel_removals(id);
@@ -243,7 +283,7 @@ impl HostLeader {
         let tracked = self.histories.tracked.entry(id).or_default();
         tracked.remains.get_or_insert_default().extend(remains);
         tracked.is_closing = true;
-        self.histories.schedule(id, Some(NOW));
+        self.histories.schedule_soon(id);
     }
 
     /// Closes the queues with a history that were deleted before this leader started. It must not serve them, because

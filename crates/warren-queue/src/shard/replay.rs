@@ -106,6 +106,7 @@ impl HostLeader {
     }
 
     /// Appends the messages that a queue has not received yet, up to the first one that would exceed a length limit.
+    /// A message that could never fit is left out.
     /// They bypass deduplication, and never displace other messages. Emits [`Output::Removed`] with `ticket` once they
     /// are committed.
     ///
@@ -143,6 +144,10 @@ impl HostLeader {
                 result.skipped += 1;
                 continue;
             }
+            if queue.is_oversized(&message) {
+                result.oversized += 1;
+                continue;
+            }
             let due = delivery_time(&message).map(|due| wall_offset.to_host(due));
             let due = due.filter(|due| *due > now && directory.allows_scheduling(id));
             if queue.is_full_for(&message, due.is_some()) {
@@ -166,7 +171,9 @@ impl HostLeader {
         result.appended = accepted.count();
         if !accepted.is_empty() {
             let expires_at = UnixMillis(now.0.saturating_add(ttl_ms.min(RECEIPT_MAX_MS)));
-            let body = ReplayReceipt { source, expires_at, ranges: accepted.ranges().collect() }.encode();
+            let body =
+                ReplayReceipt { source, received_at: now, expires_at, ranges: accepted.ranges().collect() }
+                    .encode();
             let message = Message { body, ..Message::default() };
             enqueued.push(EnqueuedMessage { seq: 0, queues: vec![LaneId::RECEIPTS.of(id)], message });
         }
@@ -175,14 +182,24 @@ impl HostLeader {
     }
 
     /// Reads the receipts of earlier leaders, and drops those that have expired.
-    pub(super) fn maintain_receipts(&mut self, now: UnixMillis, outputs: &mut Vec<Output>) {
+    pub(super) fn maintain_receipts(
+        &mut self,
+        now: UnixMillis,
+        directory: &dyn QueueDirectory,
+        outputs: &mut Vec<Output>,
+    ) {
+        let has_expired = |ReplayReceipt { source, received_at, expires_at, .. }: &ReplayReceipt| {
+            let current_ttl =
+                || directory.history(*source).map_or(0, |limits| limits.ttl_ms.min(RECEIPT_MAX_MS));
+            *expires_at <= now && received_at.0.saturating_add(current_ttl()) <= now.0
+        };
         for (id, receipts) in &mut self.admission.receipts_mut().0 {
             if receipts.loading == Loading::Due {
                 receipts.loading = Loading::InFlight;
                 outputs.push(load_receipts(*id, Position(0)));
             }
             while let Some((position, expired)) =
-                receipts.stored.pop_front_if(|(_, receipt)| receipt.expires_at <= now)
+                receipts.stored.pop_front_if(|(_, receipt)| has_expired(receipt))
             {
                 if let Some(received) = receipts.received.get_mut(&expired.source) {
                     expired.ranges.iter().for_each(|range| drop(received.take_range(*range)));

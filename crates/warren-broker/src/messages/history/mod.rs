@@ -50,8 +50,9 @@ pub(super) async fn handle_request(
         request @ (HistoryRequest::Append(_) | HistoryRequest::Receipts { .. }) => {
             receive(sessions, &request).await
         }
-        HistoryRequest::Shrink { shard, keep_bytes } => {
-            let shrink = HistoryCommand::Shrink { queues: None, keep_bytes, pressure: Pressure::Disk };
+        HistoryRequest::Shrink { shard, keep_bytes, is_memory } => {
+            let pressure = if is_memory { Pressure::IndexSize } else { Pressure::Disk };
+            let shrink = HistoryCommand::Shrink { queues: None, keep_bytes, pressure };
             let host = sessions.hosts.get(QueueHost::Shard(shard))?;
             host.inputs().send(HostInput::Inspect(Inspection::History(shrink))).await.ok()?;
             Some(HistoryReply::Shrinking)

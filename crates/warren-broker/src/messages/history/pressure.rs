@@ -1,5 +1,6 @@
-//! Keeps histories from filling this node's disk. They may use the disk only while they leave as much space free above
-//! the disk limit as they take themselves, up to [`HEADROOM_BYTES`]. The oldest entries thus go well before the alarm.
+//! Keeps histories from filling this node's disk or memory. They may use the disk only while they leave as much space
+//! free above the disk limit as they take themselves, up to [`HEADROOM_BYTES`]. The oldest entries thus go well before
+//! an alarm.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,28 +17,59 @@ use crate::session::Sessions;
 /// The headroom above the disk limit that is enough for any history. Erased entries leave the disk at a later
 /// checkpoint, and publishers fill it meanwhile.
 const HEADROOM_BYTES: u64 = 4 << 30;
+/// Histories may take this fraction of the memory limit.
+const MEMORY_DIVISOR: u64 = 4;
 /// Timeout for a leader's response. The next measurement repeats the request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Asks the leaders of this node's shards to shrink their histories, if they are too large for `headroom`, which is
-/// the free space above the disk limit. Returns whether they are.
-pub(crate) async fn relieve(sessions: &Arc<Sessions>, headroom: u64) -> bool {
+/// The result of a check of this node's histories.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// There are none, or there is plenty of space.
+    Unconcerned,
+    /// They fit for now.
+    Fitting,
+    /// They are too large, and their leaders have been asked to shrink them.
+    Shrinking,
+}
+
+/// Shrinks the histories if they are too large for `headroom`, which is the free space above the disk limit.
+pub(crate) async fn relieve_disk(sessions: &Arc<Sessions>, headroom: u64) -> Verdict {
+    if headroom >= HEADROOM_BYTES {
+        return Verdict::Unconcerned;
+    }
+    shrink(sessions, false, |total| allowed_bytes(total, headroom)).await
+}
+
+/// Shrinks the histories if they take more than their share of the memory limit, which is 0 if there is none.
+pub(crate) async fn relieve_memory(sessions: &Arc<Sessions>, used: u64, limit: u64) {
+    let share = limit / MEMORY_DIVISOR;
+    if limit > 0 && used > share {
+        shrink(sessions, true, |_| share).await;
+    }
+}
+
+/// Asks the leaders of this node's shards to shrink their histories to what is allowed of their total size, in memory
+/// or on disk.
+async fn shrink(sessions: &Arc<Sessions>, is_memory: bool, allowed: impl FnOnce(u64) -> u64) -> Verdict {
     let cluster = &sessions.cluster;
-    if headroom >= HEADROOM_BYTES || !cluster.is_admitting_clients() {
-        return false;
+    if !cluster.is_admitting_clients() {
+        return Verdict::Unconcerned;
     }
     let shards: Vec<ShardId> = cluster.catalogue().read().shards().map(|shard| shard.shard).collect();
     let replicas: Vec<_> = shards.into_iter().filter_map(|shard| cluster.raft().replica(shard)).collect();
     let measure =
         move || Vec::from_iter(replicas.iter().map(|replica| (replica.shard(), replica.total_history())));
     let sizes: Vec<(ShardId, HistoryUsage)> = blocking(measure).await.unwrap_or_default();
-    let total = sizes.iter().map(|(_, usage)| usage.disk_bytes()).fold(0, u64::saturating_add);
-    let keep = allowed_bytes(total, headroom);
+    let size = |usage: HistoryUsage| if is_memory { usage.memory } else { usage.disk_bytes() };
+    let total = sizes.iter().map(|(_, usage)| size(*usage)).fold(0, u64::saturating_add);
+    let keep = allowed(total);
     if keep >= total {
-        return false;
+        return if total == 0 { Verdict::Unconcerned } else { Verdict::Fitting };
     }
     let shrink = |(shard, usage): (ShardId, HistoryUsage)| async move {
-        let request = HistoryRequest::Shrink { shard, keep_bytes: usage.scaled(keep, total).disk_bytes() };
+        let request =
+            HistoryRequest::Shrink { shard, keep_bytes: size(usage.scaled(keep, total)), is_memory };
         match cluster.leader_of(GroupId::from(shard))? {
             leader if leader == cluster.node() => {
                 super::handle_request(sessions, request).await.map(Reply::History)
@@ -50,7 +82,7 @@ pub(crate) async fn relieve(sessions: &Arc<Sessions>, headroom: u64) -> bool {
         }
     };
     join_all(sizes.into_iter().filter(|(_, usage)| usage.messages > 0).map(shrink)).await;
-    true
+    Verdict::Shrinking
 }
 
 /// Returns how much of `total` the histories may keep. Only half of an excess goes, because it adds to the headroom.

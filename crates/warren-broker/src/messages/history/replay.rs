@@ -45,8 +45,12 @@ struct Batch {
 }
 
 impl Unread {
-    /// Selects the entries that the destination lacks. Also returns the number of the others.
-    fn select(history: &History, request: &ReplayHistory, received: &[PositionRange]) -> (Self, u64) {
+    /// Selects the entries that the destination lacks. Also counts those that it has, and those that are gone.
+    fn select(
+        history: &History,
+        request: &ReplayHistory,
+        received: &[PositionRange],
+    ) -> (Self, HistoryReplayed) {
         let mut positions: PositionSet =
             history.select(&request.filter, 0).map(|entries| entries.range).collect();
         if let Some(from) = request.from {
@@ -64,7 +68,13 @@ impl Unread {
         received.iter().for_each(|range| drop(positions.take_range(*range)));
         let mut ranges = Vec::from_iter(positions.ranges());
         ranges.sort_by_key(|range| replay_order(range.first));
-        (Self(ranges.into()), before - positions.count())
+        let mut counts = HistoryReplayed::default();
+        // Later requests would count the same entries again.
+        if request.from.is_none() && request.filter.search.is_empty() {
+            counts.skipped = before - positions.count();
+            counts.missing = history.count_recorded(&request.filter).saturating_sub(before);
+        }
+        (Self(ranges.into()), counts)
     }
 
     fn count(&self) -> u64 {
@@ -143,11 +153,7 @@ impl Replay<'_> {
             return Err(unexpected());
         };
         let select = self.source.read(move |history| Ok(Unread::select(history, &request, &received)));
-        let (mut unread, skipped) = select.await.ok_or(Stop::NotServed)?;
-        // Later requests would count the same entries again.
-        let skipped =
-            if self.request.from.is_none() && self.request.filter.search.is_empty() { skipped } else { 0 };
-        let mut progress = HistoryReplayed { skipped, ..HistoryReplayed::default() };
+        let (mut unread, mut progress) = select.await.ok_or(Stop::NotServed)?;
         if self.request.dry_run && self.request.filter.search.is_empty() {
             return Ok(HistoryReplayed { replayed: unread.count(), ..progress });
         }
@@ -190,15 +196,17 @@ impl Replay<'_> {
         let mut refusals = 0;
         while !messages.is_empty() {
             let batch = AppendReplayed { queue, source, ttl_ms, messages: messages.clone() };
-            let HistoryReply::Appended(Appended { appended, skipped }) =
+            let HistoryReply::Appended(Appended { appended, skipped, oversized }) =
                 self.ask(HistoryRequest::Append(batch)).await?
             else {
                 return Err(unexpected());
             };
             (progress.replayed, progress.skipped) =
                 (progress.replayed + appended, progress.skipped + skipped);
-            messages.drain(..usize::try_from(appended + skipped).unwrap_or(usize::MAX).min(messages.len()));
-            refusals = if appended + skipped == 0 { refusals + 1 } else { 0 };
+            progress.oversized += oversized;
+            let taken = usize::try_from(appended + skipped + oversized).unwrap_or(usize::MAX);
+            messages.drain(..taken.min(messages.len()));
+            refusals = if taken == 0 { refusals + 1 } else { 0 };
             progress.is_full = refusals >= FULL_ATTEMPTS;
             if progress.is_full || (refusals == 0 && Instant::now() >= deadline) {
                 break;

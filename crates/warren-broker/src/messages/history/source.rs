@@ -35,6 +35,11 @@ impl History {
         self.view.summarize(&self.unexpired(&HistoryFilter::default()), request)
     }
 
+    /// See [`HistoryView::count_recorded`].
+    pub(super) fn count_recorded(&self, filter: &HistoryFilter) -> u64 {
+        self.view.count_recorded(&self.unexpired(filter))
+    }
+
     /// Reads messages by their positions in the queue, lane by lane, and skips those that have been erased. If they
     /// exceed `max_bytes`, it returns the first ones, at least one, and false.
     pub(super) fn load(

@@ -70,7 +70,7 @@ impl FromStr for ReplayCursor {
 /// A request to append the messages of entries to a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplayRequest {
-    /// The entries. Without `until`, the replay covers those that exist now.
+    /// The entries. Without `until`, the replay covers those that were removed by now, on this node's clock.
     pub filter: HistoryFilter,
     /// The destination, in the same virtual host; `None` for the queue itself.
     pub to: Option<String>,
@@ -88,6 +88,10 @@ pub struct ReplayProgress {
     pub replayed: u64,
     /// Messages that the destination had received from an earlier replay. A search leaves most of them uncounted.
     pub skipped: u64,
+    /// Messages that were left out because each exceeds the destination's `max-length-bytes`.
+    pub oversized: u64,
+    /// A lower bound on the selected entries that the history has dropped or erased. A search leaves them uncounted.
+    pub missing: u64,
     /// Entries that have not been examined yet, or did not fit.
     pub left: u64,
     /// Whether the replay has ended because the destination is at its length limit.
@@ -95,6 +99,15 @@ pub struct ReplayProgress {
     /// Where to continue; `None` when the replay has ended.
     pub next: Option<ReplayCursor>,
     /// The latest time of removal that the replay covers.
+    pub until: UnixMillis,
+}
+
+/// A deleted queue that can be restored.
+#[derive(Clone, Debug)]
+pub struct Restorable {
+    /// The queue.
+    pub queue: Arc<DeletedQueue>,
+    /// When its history expires.
     pub until: UnixMillis,
 }
 
@@ -155,7 +168,7 @@ pub trait History: Send + Sync {
         request: ReplayRequest,
     ) -> Result<ReplayProgress, AdminError>;
     /// Returns the deleted queues that can be restored, most recent deletion first.
-    fn deleted_queues(&self, vhost: Option<&str>) -> Vec<Arc<DeletedQueue>>;
+    fn deleted_queues(&self, vhost: Option<&str>) -> Vec<Restorable>;
     /// Restores the deleted queue with this `id`, or the last one with this name. The user needs the permissions to
     /// declare it, to bind it and to replay to it.
     async fn undelete_queue(

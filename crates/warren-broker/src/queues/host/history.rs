@@ -42,6 +42,8 @@ impl HostTask {
             }
             HistoryCommand::Shrink { queues, keep_bytes, pressure } => {
                 self.machine.shrink_histories(self.clock.now(), queues, keep_bytes, pressure);
+                // A small disk may be full before the next tick.
+                self.step(Input::Tick);
             }
         }
     }

@@ -30,7 +30,7 @@ pub(super) fn retry<T>(api: &Api, mut request: impl FnMut() -> Result<T, Failure
     }
 }
 
-fn is_transient(api: &Api, failure: &Failure) -> bool {
+pub(super) fn is_transient(api: &Api, failure: &Failure) -> bool {
     matches!(failure, Failure::Refused { status: 503, .. } | Failure::Timeout { .. })
         || (matches!(failure, Failure::Unreachable { .. }) && !failure.is_unknown_ca())
         // This is how the admin socket reports a node that stopped during the request.

@@ -5,9 +5,10 @@ use serde_json::json;
 use warren_api::{DeletedQueue, UndeleteRequest, UndeleteResult};
 
 use super::batches::Progress;
-use super::{check_all_fit, print_result, replay_summary};
+use super::counts::Counts;
+use super::print_result;
 use crate::escape::escaped;
-use crate::operator::api::{Failure, encode};
+use crate::operator::api::{Api, Failure, encode};
 use crate::operator::queues::QueueTarget;
 use crate::operator::scheduled::format_time;
 use crate::operator::table::{Table, or_dash};
@@ -78,15 +79,31 @@ pub(crate) fn undelete(arguments: &UndeleteArguments) -> Result<(), Failure> {
         let (source, key) = (escaped(&lost.source), escaped(&lost.routing_key));
         eprintln!("warning: failed to restore the binding from exchange '{source}' with routing key '{key}'");
     }
-    let UndeleteResult {
-        queue_id, created, bindings, lost_bindings, replayed, skipped, refused, left, ..
-    } = &total;
-    let result = json!({
-        "queue_id": queue_id, "created": created, "bindings": bindings, "lost_bindings": lost_bindings,
-        "replayed": replayed, "skipped": skipped, "refused": refused, "left": left,
-    });
+    let mut result = json!(total);
+    result.as_object_mut().map(|fields| fields.remove("next"));
     print_result(&target.connection, &result, &summary(&total))?;
-    check_all_fit(total.refused, &target.description())
+    if id.is_none() {
+        note_other_deletions(&api, target, total.queue_id);
+    }
+    counts(&total).check(&target.description(), "run the command again")
+}
+
+/// An application may have redeclared the queue between two deletions, so that the last one has no messages.
+fn note_other_deletions(api: &Api, target: &QueueTarget, restored: u64) {
+    let (vhost, name) = target.names();
+    let path = format!("/api/warren/deleted-queues/{}", encode(vhost));
+    let deleted: Vec<DeletedQueue> = api.get_as(&path).unwrap_or_default();
+    if let Some(other) = deleted.iter().find(|other| other.name == name && other.queue_id != restored) {
+        let (time, id) = (format_time(other.deleted_at), other.queue_id);
+        eprintln!(
+            "a queue with this name was also deleted at {time}; to restore its messages, add --id {id}"
+        );
+    }
+}
+
+fn counts(total: &UndeleteResult) -> Counts {
+    let UndeleteResult { replayed, skipped, refused, oversized, missing, left, .. } = *total;
+    Counts { replayed, skipped, refused, oversized, missing, left }
 }
 
 fn add(total: &UndeleteResult, batch: UndeleteResult) -> UndeleteResult {
@@ -105,7 +122,7 @@ fn summary(total: &UndeleteResult) -> String {
         "{}, {} restored; {}",
         if total.created { "queue declared" } else { "queue already exists" },
         pluralize(total.bindings, "binding"),
-        replay_summary("replayed", [total.replayed, total.skipped, total.refused, total.left])
+        counts(total).summary("replayed")
     )
 }
 

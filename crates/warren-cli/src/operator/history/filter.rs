@@ -20,7 +20,7 @@ pub(crate) struct Filter {
     /// or Unix time in milliseconds.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     since: Option<Time>,
-    /// Select only messages that were removed at or before this time [default: now]
+    /// Select only messages that were removed at or before this time [default: that of the newest entry]
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     until: Option<Time>,
     /// Select only messages that were removed for one of these comma-separated reasons. Can be repeated.
@@ -55,8 +55,15 @@ impl Filter {
 
 impl Selection<'_> {
     /// Excludes later removals. Otherwise a retry could replay a message again that a consumer has just removed.
-    pub(super) fn up_to(self, now_ms: u64) -> Self {
-        Self { until: Some(self.until.map_or(now_ms, |until| until.min(now_ms))), ..self }
+    pub(super) fn up_to(self, newest_ms: u64) -> Self {
+        Self { until: Some(self.until.map_or(newest_ms, |until| until.min(newest_ms))), ..self }
+    }
+
+    /// Returns the options with which a later command selects the same times.
+    pub(super) fn time_options(&self) -> String {
+        let option = |(name, time): (&str, Option<u64>)| Some(format!("--{name} {}", time?));
+        Vec::from_iter([("since", self.since), ("until", self.until)].into_iter().filter_map(option))
+            .join(" ")
     }
 
     /// Returns the query parameters, each preceded by `&`.

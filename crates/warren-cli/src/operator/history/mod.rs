@@ -1,8 +1,11 @@
 //! `warren history`: lists, replays and erases the messages that have left a queue.
 
 mod batches;
+mod counts;
 mod deleted;
 mod filter;
+
+use std::sync::Once;
 
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
@@ -12,7 +15,8 @@ use warren_api::{
     ReplayDestination,
 };
 
-use self::batches::{Progress, retry};
+use self::batches::{Progress, is_transient, retry};
+use self::counts::Counts;
 pub(super) use self::deleted::{DeletedArguments, UndeleteArguments, list_deleted, undelete};
 use self::filter::Filter;
 use super::api::{Api, Failure, WriteMethod, decode};
@@ -20,7 +24,7 @@ use super::messages::payload_preview;
 use super::queues::QueueTarget;
 use super::scheduled::format_time;
 use super::table::{Table, or_dash};
-use super::{Connection, Output, pluralize, print_json, print_stdout};
+use super::{Connection, Output, print_json, print_stdout};
 use crate::escape::escaped;
 
 /// The command line of `warren history`.
@@ -42,7 +46,7 @@ pub(crate) enum History {
     /// Append removed messages to the queue again, in their original order.
     ///
     /// The entries stay in the history. A queue receives each entry at most once, so you can repeat a replay that was
-    /// interrupted. The command exits with 1 if the destination reaches its length limit.
+    /// interrupted, with the --until that it has printed. The command exits with 1 if the destination reaches its length limit.
     Replay {
         #[command(flatten)]
         filter: Filter,
@@ -82,6 +86,8 @@ pub(crate) fn history(command: &History) -> Result<(), Failure> {
 struct Status {
     /// The node's time, which this machine's clock may differ from.
     now_ms: u64,
+    /// No entry was removed later than this.
+    newest_ms: u64,
     /// A message that says that the queue has no history, if that is the case.
     absence: Option<String>,
 }
@@ -94,7 +100,7 @@ impl Status {
         let absence = (!summary.enabled && summary.messages == 0).then(|| {
             format!("{} keeps no history: it must be durable and have a history-ttl", queue.description())
         });
-        Ok(Self { now_ms: summary.since, absence })
+        Ok(Self { now_ms: summary.since, newest_ms: summary.newest_at.unwrap_or(summary.since), absence })
     }
 
     fn note_absence(&self) {
@@ -163,33 +169,49 @@ fn table(entries: &[HistoryEntry]) -> Table {
 
 fn replay(queue: &QueueTarget, filter: &Filter, to: Option<&str>, dry_run: bool) -> Result<(), Failure> {
     let (api, path) = (queue.connection.api()?, queue.extension_path("history/replay"));
-    let Status { now_ms, absence } = retry(&api, || Status::fetch(&api, queue))?;
+    let Status { now_ms, newest_ms, absence } = retry(&api, || Status::fetch(&api, queue))?;
     if let Some(text) = absence {
         return Err(Failure::Failed(text));
     }
+    let selection = filter.at(now_ms).up_to(newest_ms);
     let mut request = HistoryReplayRequest {
         to: to.map(|name| ReplayDestination::Queue(name.to_owned())),
         dry_run: dry_run.then_some(true),
-        ..filter.at(now_ms).up_to(now_ms).replay_request()
+        ..selection.replay_request()
+    };
+    // Without the times, a second command would also replay the copies that consumers have removed meanwhile.
+    let again = format!("run the command again with {}", selection.time_options());
+    let explain_resumption = Once::new();
+    let explain = || {
+        if !dry_run {
+            explain_resumption.call_once(|| eprintln!("to continue an interrupted replay, {again}"));
+        }
     };
     let verb = if dry_run { "would be replayed" } else { "replayed" };
-    let (mut replayed, mut skipped, mut progress) = (0, 0, Progress::new());
+    let (mut total, mut progress) = (Counts::default(), Progress::new());
     loop {
-        let batch: HistoryReplayResult = progress.send(&api, || api.post(&path, &request))?;
-        (replayed, skipped) = (replayed + batch.replayed, skipped + batch.skipped);
-        let HistoryReplayResult { refused, left, next, .. } = batch;
-        let summary = replay_summary(verb, [replayed, skipped, refused, left]);
-        if next.is_none() {
-            let result =
-                json!({ "replayed": replayed, "skipped": skipped, "refused": refused, "left": left });
-            print_result(&queue.connection, &result, &summary)?;
-            return check_all_fit(
-                refused,
-                &to.map_or_else(|| queue.description(), |name| format!("queue '{name}'")),
-            );
+        let sent = progress.send(&api, || api.post(&path, &request));
+        let batch: HistoryReplayResult = sent.inspect_err(|failure| {
+            if is_transient(&api, failure) {
+                explain();
+            }
+        })?;
+        total = Counts {
+            replayed: total.replayed + batch.replayed,
+            skipped: total.skipped + batch.skipped,
+            refused: batch.refused,
+            oversized: total.oversized + batch.oversized,
+            missing: total.missing + batch.missing,
+            left: batch.left,
+        };
+        if batch.next.is_none() {
+            print_result(&queue.connection, &json!(total), &total.summary(verb))?;
+            return total
+                .check(&to.map_or_else(|| queue.description(), |name| format!("queue '{name}'")), &again);
         }
-        progress.update(summary);
-        request.from = next;
+        explain();
+        progress.update(total.summary(verb));
+        request.from = batch.next;
     }
 }
 
@@ -197,7 +219,7 @@ fn erase(queue: &QueueTarget, filter: &Filter, dry_run: bool) -> Result<(), Fail
     let api = queue.connection.api()?;
     let status = retry(&api, || Status::fetch(&api, queue))?;
     status.note_absence();
-    let query = filter.at(status.now_ms).up_to(status.now_ms).query();
+    let query = filter.at(status.now_ms).up_to(status.newest_ms).query();
     let verb = if dry_run { "would be erased" } else { "erased" };
     let (mut erased, mut searched, mut from, mut progress) = (0, 0, 0, Progress::new());
     loop {
@@ -214,33 +236,12 @@ fn erase(queue: &QueueTarget, filter: &Filter, dry_run: bool) -> Result<(), Fail
     }
 }
 
-fn replay_summary(verb: &str, [replayed, skipped, refused, left]: [u64; 4]) -> String {
-    let mut text = format!("{replayed} {verb}");
-    for (count, state) in [(skipped, "skipped (already replayed)"), (refused, "did not fit")] {
-        if count > 0 {
-            text += &format!(", {count} {state}");
-        }
-    }
-    format!("{text}, {left} left")
-}
-
 fn print_result(connection: &Connection, result: &Value, summary: &str) -> Result<(), Failure> {
     match connection.output {
         Output::Json => print_json(result)?,
         Output::Table => print_stdout(&format!("{summary}\n")),
     }
     Ok(())
-}
-
-/// Fails if messages did not fit, so that a script does not take the replay for complete.
-fn check_all_fit(refused: u64, destination: &str) -> Result<(), Failure> {
-    if refused == 0 {
-        return Ok(());
-    }
-    let text =
-        format!("failed to replay {}: {destination} is at its length limit", pluralize(refused, "message"));
-    Err(Failure::Failed(text)
-        .with_hint("consume messages or raise the limit, and then run the command again"))
 }
 
 #[cfg(test)]

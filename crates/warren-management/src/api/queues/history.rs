@@ -13,11 +13,11 @@ use warren_api::{
 };
 use warren_broker::admin::{
     AdminError, BindingInfo, DeletedQueue, HistoryEntry, HistoryErased, HistoryFilter, HistoryQuery,
-    RemovalCount, ReplayProgress, ReplayRequest, Undeleted, is_internal_queue,
+    Intervals, RemovalCount, ReplayProgress, ReplayRequest, Restorable, Undeleted, is_internal_queue,
 };
 use warren_broker::auth::Permission;
-use warren_types::QueueId;
 use warren_types::history::Reasons;
+use warren_types::{QueueId, UnixMillis};
 
 use self::parameters::{Parameters, reason_names};
 use super::browse::{body_permit, describe_message, page_size};
@@ -58,6 +58,7 @@ impl ApiRequest<'_> {
             messages: summary.messages,
             bytes: summary.bytes,
             oldest_at: summary.oldest.map(|time| time.0),
+            newest_at: summary.newest.map(|time| time.0),
             last_purge_at: summary.last_purge.map(|time| time.0),
             since: intervals.since.0,
             interval: intervals.interval_ms,
@@ -70,8 +71,9 @@ impl ApiRequest<'_> {
         let parameters = Parameters::new(self.query, self.body);
         parameters.deny_unknown(&["search", "since", "until", "reason", "from", "dry_run"])?;
         let (mut filter, dry_run) = (parameters.filter()?, parameters.is_dry_run()?);
-        let until = filter.until.get_or_insert(parameters.now).0;
-        let (from, selection) = (parameters.number("from")?.unwrap_or_default(), audit_filter(&filter));
+        let from = parameters.number("from")?.unwrap_or_default();
+        let until = self.limit_to_existing(vhost, queue, &mut filter, parameters.now).await?.0;
+        let selection = audit_filter(&filter);
         let user = self.broker_user();
         let result = self.admin.erase_history(user.as_ref(), vhost, queue, filter, from, dry_run).await;
         if !dry_run {
@@ -84,16 +86,19 @@ impl ApiRequest<'_> {
     pub(crate) async fn replay_history(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
         let parameters = Parameters::new(self.query, self.body);
         parameters.deny_unknown(&["search", "since", "until", "reason", "to", "from", "dry_run"])?;
-        let (filter, to, dry_run) =
+        let (mut filter, to, dry_run) =
             (parameters.filter()?, parameters.destination()?, parameters.is_dry_run()?);
+        let (from, not_found) =
+            (parameters.cursor()?, |error| ApiError::from_put_error(error, "queue_not_found"));
+        self.limit_to_existing(vhost, queue, &mut filter, parameters.now).await.map_err(not_found)?;
         let action =
             format!("messages replayed to '{}'{}", to.as_deref().unwrap_or(queue), audit_filter(&filter));
-        let request = ReplayRequest { filter, to, from: parameters.cursor()?, dry_run };
+        let request = ReplayRequest { filter, to, from, dry_run };
         let result = self.admin.replay_history(self.broker_user().as_ref(), vhost, queue, request).await;
         if !dry_run {
             self.audit_count(result.as_ref().map(|done| done.replayed), &action);
         }
-        let progress = result.map_err(|error| ApiError::from_put_error(error, "queue_not_found"))?;
+        let progress = result.map_err(not_found)?;
         Ok(Reply::document(&describe_replay(progress)))
     }
 
@@ -105,7 +110,8 @@ impl ApiRequest<'_> {
         self.audit_count(result.as_ref().map(|done| done.messages.replayed), "messages restored");
         let Undeleted { deleted, created, bindings, lost_bindings, messages } =
             result.map_err(|error| ApiError::from_put_error(error, "deleted_queue_not_found"))?;
-        let HistoryReplayResult { replayed, skipped, refused, left, next, .. } = describe_replay(messages);
+        let HistoryReplayResult { replayed, skipped, refused, oversized, missing, left, next, .. } =
+            describe_replay(messages);
         Ok(Reply::document(&UndeleteResult {
             queue_id: deleted.0,
             created,
@@ -114,6 +120,8 @@ impl ApiRequest<'_> {
             replayed,
             skipped,
             refused,
+            oversized,
+            missing,
             left,
             next,
         }))
@@ -124,8 +132,8 @@ impl ApiRequest<'_> {
         let deleted = self.admin.deleted_queues(vhost);
         // A name can be deleted many times, and each check may be a request to an external backend.
         let (mut decisions, mut readable) = (HashMap::new(), Vec::new());
-        for queue in &deleted {
-            let (vhost, name) = (&*queue.spec.vhost, &*queue.spec.name);
+        for restorable in &deleted {
+            let (vhost, name) = (&*restorable.queue.spec.vhost, &*restorable.queue.spec.name);
             if !self.caller.can_see(vhost) || is_internal_queue(name) {
                 continue;
             }
@@ -138,10 +146,24 @@ impl ApiRequest<'_> {
             };
             decisions.insert((vhost, name), may_read);
             if may_read {
-                readable.push(to_value(&describe_deleted(queue)));
+                readable.push(to_value(&describe_deleted(restorable)));
             }
         }
         Ok(Reply::List(readable))
+    }
+
+    /// Ends a filter at the newest entry, so that a replayed message that is removed again cannot join the same replay.
+    /// This node's time would not do, because it differs from the leader's and precedes the latest acks.
+    async fn limit_to_existing(
+        &self,
+        vhost: &str,
+        queue: &str,
+        filter: &mut HistoryFilter,
+        now: UnixMillis,
+    ) -> Result<UnixMillis, AdminError> {
+        let none = Intervals { since: UnixMillis(u64::MAX), interval_ms: 1, count: 0 };
+        let newest = self.admin.summarize_history(vhost, queue, none).await?.newest.unwrap_or(now);
+        Ok(*filter.until.insert(filter.until.map_or(newest, |until| until.min(newest))))
     }
 
     /// Adds a change to the audit log. A request that was interrupted may have taken effect, so it is logged too.
@@ -202,10 +224,10 @@ fn describe_removals(counts: &[RemovalCount]) -> Vec<HistoryRemovals> {
 }
 
 fn describe_replay(progress: ReplayProgress) -> HistoryReplayResult {
-    let ReplayProgress { replayed, skipped, left, is_full, next, until } = progress;
+    let ReplayProgress { replayed, skipped, oversized, missing, left, is_full, next, until } = progress;
     let (refused, left) = if is_full { (left, 0) } else { (0, left) };
     let next = next.map(|cursor| cursor.to_string());
-    HistoryReplayResult { replayed, skipped, refused, left, next, until: until.0 }
+    HistoryReplayResult { replayed, skipped, refused, oversized, missing, left, next, until: until.0 }
 }
 
 fn describe_lost_binding(binding: BindingInfo) -> LostBinding {
@@ -213,8 +235,8 @@ fn describe_lost_binding(binding: BindingInfo) -> LostBinding {
     LostBinding { source: binding.source, routing_key: binding.routing_key, arguments }
 }
 
-fn describe_deleted(queue: &DeletedQueue) -> warren_api::DeletedQueue {
-    let DeletedQueue { spec, bindings, deletion } = queue;
+fn describe_deleted(restorable: &Restorable) -> warren_api::DeletedQueue {
+    let DeletedQueue { spec, bindings, deletion } = &*restorable.queue;
     warren_api::DeletedQueue {
         vhost: spec.vhost.to_string(),
         name: spec.name.to_string(),
@@ -224,7 +246,7 @@ fn describe_deleted(queue: &DeletedQueue) -> warren_api::DeletedQueue {
         bindings: bindings.len() as u64,
         deleted_at: deletion.time.0,
         deleted_by: non_empty(&deletion.user),
-        expires_at: deletion.expires_at.0,
+        expires_at: restorable.until.0,
     }
 }
 

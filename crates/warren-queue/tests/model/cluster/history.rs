@@ -62,7 +62,8 @@ impl Cluster<'_> {
             }
             mark_replayed(&mut message, self.now);
             // The copy has a number of its own. An entry that must be skipped keeps the number of a removed message.
-            if !before.contains(position) {
+            let max_bytes = self.directory.settings[&Q].max_length_bytes;
+            if !before.contains(position) && max_bytes.is_none_or(|max| message.body.len() as u64 <= max) {
                 message.body = vec![u8::try_from(next).unwrap(); message.body.len()].into();
                 next += 1;
             }
@@ -75,8 +76,8 @@ impl Cluster<'_> {
             }
             Some(LeaderChange::CrashWithRecordInFlight { is_committed: true }) => {
                 let skipped = result.appended + result.skipped;
-                batch.truncate(skipped as usize);
-                assert_eq!(self.append(batch), Appended { appended: 0, skipped });
+                batch.truncate((skipped + result.oversized) as usize);
+                assert_eq!(self.append(batch), Appended { appended: 0, skipped, ..result });
             }
             _ => {}
         }

@@ -3,6 +3,7 @@
 //! No other rule reads this state, so the model also asserts that a history never changes what clients see.
 
 use warren_queue::DeathReason;
+use warren_types::Overflow;
 use warren_types::history::RemovalReason;
 
 use super::{Choices, Message, Model, Reason, State};
@@ -21,10 +22,16 @@ pub(super) struct Trace {
     /// Whether the leader may not know the holder, or the number of deliveries.
     may_lack_holder: bool,
     may_lack_deliveries: bool,
-    /// The queue skips a replay of this message until then.
-    received_until: u64,
     pub(super) is_dead_lettered: bool,
     pub(super) is_replayed: bool,
+}
+
+/// The queue skips a replay of `source` while it has this.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Receipt {
+    source: usize,
+    received_at: u64,
+    ttl_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -91,6 +98,10 @@ impl Model {
         if self.settings.history.is_none() {
             self.lose_details();
         }
+        // Receipts expire in the order of their creation. A raised TTL extends them.
+        let expired =
+            self.receipts.iter().take_while(|it| it.received_at + it.ttl_ms.max(ttl_ms) <= self.now).count();
+        self.receipts.drain(..expired);
         let mut entries = Vec::from_iter(self.messages.iter().enumerate().filter_map(|(id, message)| {
             let (step, entry) = message.trace.archived()?;
             Some(((step, actual.history.contains_key(&id), message.size()), id, entry))
@@ -157,8 +168,11 @@ impl Model {
         let batch =
             self.select(Message::is_in_history).into_iter().filter(|id| *id >= first).take(REPLAY_BATCH);
         for source in batch {
-            if self.now < self.messages[source].trace.received_until {
+            if self.receipts.iter().any(|receipt| receipt.source == source) {
                 skipped += 1;
+                continue;
+            }
+            if self.settings.max_length_bytes.is_some_and(|max| self.messages[source].size() > max) {
                 continue;
             }
             let (id, due) =
@@ -166,14 +180,17 @@ impl Model {
             self.messages.push(self.copy_of(source, change));
             // The leader may count on consumers to take the earlier messages of the batch.
             let may_pass = appended > 0 && self.subscribed().count() > 0 && Some(appended) < actual;
-            if self.is_full_for(id, due.is_some(), &[], Message::is_waiting) && !may_pass {
+            let is_full = match self.settings.overflow {
+                Overflow::DropHead => due.is_none() && self.is_full_for(id, false, &[], Message::is_ready),
+                _ => self.is_full_for(id, due.is_some(), &[], Message::is_waiting),
+            };
+            if is_full && !may_pass {
                 self.messages.pop();
                 break;
             }
             appended += 1;
-            // Receipts expire in the order of their creation.
-            self.receipts_until = self.receipts_until.max(self.now + self.settings.history.unwrap().ttl_ms);
-            self.messages[source].trace.received_until = self.receipts_until;
+            let ttl_ms = self.settings.history.unwrap().ttl_ms;
+            self.receipts.push(Receipt { source, received_at: self.now, ttl_ms });
             self.messages[id].trace.on_stored(due);
             match due {
                 Some(due) => self.messages[id].state = State::Scheduled(due),

@@ -50,7 +50,7 @@ pub struct Model {
     /// The number of operations so far.
     step: usize,
     /// When the last receipt of a replay expires.
-    receipts_until: u64,
+    receipts: Vec<history::Receipt>,
     /// The observation of the current operation.
     pub expected: Observation,
 }

@@ -110,8 +110,13 @@ impl HistoryStore for Heavy<'_> {
 fn a_history_may_use_an_eighth_of_its_maximum_size_as_memory_and_at_least_16_mib() {
     let harness = two_histories();
     for (mib_each, max_mib, erased) in [(1, 1, 0), (3, 1, 3), (3, 160, 2), (3, 200, 0)] {
-        let request =
-            TrimRequest { queue: Q, expired_to: UnixMillis(0), max_bytes: max_mib << 20, cap: None };
+        let request = TrimRequest {
+            queue: Q,
+            expired_to: UnixMillis(0),
+            max_bytes: max_mib << 20,
+            cap: None,
+            steps_max: 1 << 16,
+        };
         let trim = plan_trim(&Heavy(&harness.store, mib_each << 20), request);
         let expected = (erased > 0).then(|| (Q, vec![range(1, erased)]));
         assert_eq!(trim.erase, Vec::from_iter(expected), "{mib_each} {max_mib}");

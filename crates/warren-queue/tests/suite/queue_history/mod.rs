@@ -5,6 +5,7 @@
 mod deletion;
 mod limits;
 mod replay;
+mod scale;
 
 use warren_message::PropertiesBuilder;
 use warren_message::scheduling::DELIVERY_TIME;

@@ -31,9 +31,15 @@ impl<'a> Parameters<'a> {
         Self { query, body, now: unix_millis(OffsetDateTime::now_utc()) }
     }
 
-    /// Fails on any other parameter, because a misspelled filter would select the whole history.
+    /// Fails on any other parameter and on an empty filter, because either would select the whole history.
     pub(super) fn deny_unknown(&self, known: &[&str]) -> Result<(), ApiError> {
         self.body.deny_unknown_keys(known)?;
+        let is_empty = |key: &&str| {
+            self.body.get(key).is_some_and(|value| value == "") || self.query_values(key).any(str::is_empty)
+        };
+        if let Some(key) = ["search", "since", "until", "reason"].into_iter().find(is_empty) {
+            return Err(ApiError::BadRequest(format!("invalid {key}: the value is empty")));
+        }
         let Some((key, _)) = self.query.iter().find(|(key, _)| !known.contains(&key.as_str())) else {
             return Ok(());
         };

@@ -1,0 +1,50 @@
+//! Many histories, many entries and many consumers on one host.
+
+use std::sync::Arc;
+
+use warren_types::history::Pressure;
+
+use super::*;
+
+fn many_histories(count: u64, limits: HistoryLimits) -> (Harness, Vec<QueueId>) {
+    let (mut directory, queues) = (Directory::with(1..=count), Vec::from_iter((1..=count).map(QueueId)));
+    let settings = Arc::new(QueueSettings { history: Some(limits), max_length: Some(0), ..with_history() });
+    directory.settings = queues.iter().map(|id| (*id, Arc::clone(&settings))).collect();
+    let mut harness = Harness::with(config(), directory);
+    harness.attach(1, 1, 1);
+    (harness, queues)
+}
+
+#[test]
+fn busy_histories_do_not_keep_the_others_from_being_trimmed() {
+    let (mut harness, queues) = many_histories(1100, HistoryLimits { max_bytes: 1, ..LIMITS });
+    for _ in 0..6 {
+        harness.publish_to(1, &queues, &["a"]);
+        harness.wait(250);
+    }
+    let longest = queues.iter().map(|id| bodies(&harness, *id).len()).max();
+    assert!((Some(1)..=Some(2)).contains(&longest), "{longest:?}");
+}
+
+#[test]
+fn a_tick_erases_a_limited_number_of_runs_and_pressure_lasts_until_it_is_met() {
+    let (mut harness, queues) = many_histories(1000, LIMITS);
+    for _ in 0..80 {
+        harness.publish_to(1, &queues, &["a"]);
+    }
+    harness.wait(250);
+    harness.leader.shrink_histories(harness.now, None, 0, Pressure::IndexSize);
+    for left in [15, 0] {
+        harness.wait(250);
+        assert_eq!(bodies(&harness, Q).len(), left);
+    }
+}
+
+#[test]
+fn the_size_for_a_quota_includes_large_headers() {
+    let (mut harness, _) = many_histories(1, LIMITS);
+    let heavy = with_header("", "note", AMQPValue::LongString(vec![b'x'; 10_000].into()));
+    harness.publish_messages(1, vec![heavy; 10]);
+    harness.wait(250);
+    assert!((100_000..110_000).contains(&harness.leader.history_bytes(&[Q])));
+}
