@@ -149,7 +149,11 @@ fn check_history(drops: HistoryDrops, findings: &mut Findings) {
             "a virtual host has reached max-bytes",
             "Raise the limit with `warren limits set max-bytes VALUE -p VHOST`",
         ),
-        (drops.index_size, "their index needs too much memory", "Raise the queue's history-max-bytes"),
+        (
+            drops.index_size,
+            "their index needs too much memory",
+            "Raise the queue's history-max-bytes, or give the nodes more memory",
+        ),
     ] {
         if entries > 0 {
             let remedy = format!(

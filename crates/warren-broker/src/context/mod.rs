@@ -37,7 +37,7 @@ use crate::limits::publish_memory::PublishMemory;
 use crate::limits::quota::Quotas;
 use crate::link_reports::LinkReports;
 use crate::mailbox::Mailbox;
-use crate::messages::browse;
+use crate::messages::requests;
 use crate::process;
 use crate::queues::host::HostContext;
 use crate::queues::hosts::Hosts;
@@ -156,7 +156,7 @@ impl Broker {
         request: OperatorRequest,
     ) -> BoxFuture<'a, Result<Reply, AdminError>> {
         Box::pin(async move {
-            let local = || browse::handle_request(&self.sessions, request.clone());
+            let local = || requests::handle_request(&self.sessions, request.clone());
             self.ask_host(spec.host, &request, local).await
         })
     }

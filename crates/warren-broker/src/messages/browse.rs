@@ -1,12 +1,10 @@
-//! Answers operators' requests to browse, delete and move the messages in this node's queues.
+//! Answers operators' requests to browse and delete the messages in this node's queues.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use warren_proto::operate::{
-    Browse, Browsed, BrowsedMessage, MessageState, OperatorRequest, Released, Removal, Reply, Taken,
-};
+use warren_proto::operate::{Browse, Browsed, BrowsedMessage, MessageState, Released, Removal, Taken};
 use warren_proto::shard::StoredMessage;
 use warren_queue::{BacklogState, MessageStatus};
 use warren_types::history::{Cause, RemovalReason};
@@ -14,7 +12,6 @@ use warren_types::{QueueHost, QueueId, UnixMillis};
 
 use super::scan::{CHUNK_MESSAGES, Inspector, MessageSource, Scan, ScannedMessage, WorkLimit, search};
 use super::stored::ReplicaSource;
-use super::{control, history, transfer};
 use crate::queues::inspection::{Inspection, Uncommitted};
 use crate::session::Sessions;
 
@@ -24,53 +21,7 @@ pub(super) const WORK_LIMIT: WorkLimit =
 /// Maximum total body size of a response.
 pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-/// Handles a request about a queue's messages.
-pub(crate) async fn handle_request(sessions: &Arc<Sessions>, question: OperatorRequest) -> Reply {
-    let handle_request = match question {
-        OperatorRequest::Browse(question) => browse(sessions, question).await.map(Reply::Browsed),
-        OperatorRequest::Remove { queue, number, user } => {
-            remove(sessions, queue, number, &user).await.map(Reply::Removed)
-        }
-        OperatorRequest::Release { queue, snapshot, migration, taken } => {
-            release(sessions, queue, snapshot, migration, taken).await.map(Reply::Released)
-        }
-        OperatorRequest::Move(moving) => {
-            // The operation completes even if the caller stops waiting.
-            match sessions.cluster.spawn_serving(transfer::run(Arc::clone(sessions), moving)) {
-                Some(task) => task.await.ok().flatten().map(Reply::Moved),
-                None => None,
-            }
-        }
-        OperatorRequest::Control { queue, control, user } => {
-            control::execute(sessions, queue, control, user).await
-        }
-        OperatorRequest::History(request) => {
-            Box::pin(history::handle_request(sessions, request)).await.map(Reply::History)
-        }
-        OperatorRequest::Groups { queue, query } => control::list_groups(sessions, queue, query).await,
-        OperatorRequest::ActOnScheduled { queue, number, action, user } => {
-            control::act_on_scheduled(sessions, queue, number, action, user).await.map(Reply::Removed)
-        }
-        OperatorRequest::List { .. }
-        | OperatorRequest::Count { .. }
-        | OperatorRequest::Close { .. }
-        | OperatorRequest::CloseAll { .. }
-        | OperatorRequest::Revision(_)
-        | OperatorRequest::Flow
-        | OperatorRequest::ProcessStats
-        | OperatorRequest::Vhosts
-        | OperatorRequest::Quotas
-        | OperatorRequest::Exchanges
-        | OperatorRequest::Claims(_)
-        | OperatorRequest::Links
-        | OperatorRequest::NodeStatus
-        | OperatorRequest::Unshipped(_)
-        | OperatorRequest::Attempts { .. } => None,
-    };
-    handle_request.unwrap_or(Reply::NotServed)
-}
-
-async fn release(
+pub(super) async fn release(
     sessions: &Arc<Sessions>,
     queue: QueueId,
     snapshot: u64,
@@ -89,7 +40,7 @@ async fn release(
     Some(Released { snapshot, holds, waiting, is_used, ready, unacked, tally })
 }
 
-async fn browse(sessions: &Arc<Sessions>, request: Browse) -> Option<Browsed> {
+pub(super) async fn browse(sessions: &Arc<Sessions>, request: Browse) -> Option<Browsed> {
     let cluster = &sessions.cluster;
     if !cluster.is_read_only() {
         return browse_source(Inspector::new(sessions, request.queue)?, request).await;
@@ -173,7 +124,12 @@ pub(super) fn to_browsed(found: ScannedMessage, place: MessageStatus, body_max: 
     BrowsedMessage { number: found.number, state, redelivered, message, body_bytes, due_at: None }
 }
 
-async fn remove(sessions: &Arc<Sessions>, queue: QueueId, number: u64, user: &str) -> Option<Removal> {
+pub(super) async fn remove(
+    sessions: &Arc<Sessions>,
+    queue: QueueId,
+    number: u64,
+    user: &str,
+) -> Option<Removal> {
     let mut scan = Scan::begin(Inspector::new(sessions, queue)?, number, WORK_LIMIT).await?;
     let found = scan.read(1).await?.into_iter().find(|found| found.number == number);
     let Some(ScannedMessage { stored, .. }) = found else { return Some(Removal::Gone) };

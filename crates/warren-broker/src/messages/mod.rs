@@ -1,8 +1,9 @@
 //! Operations on the messages of a queue that this node leads: browse, search, delete and move.
 
-pub(crate) mod browse;
+mod browse;
 mod control;
 pub(crate) mod history;
+pub(crate) mod requests;
 mod scan;
 mod stored;
 mod transfer;

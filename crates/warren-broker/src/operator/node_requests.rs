@@ -15,7 +15,7 @@ use super::admin::AdminError;
 use crate::cluster::requests::{CATALOGUE_SYNC_TIMEOUT, NODE_TIMEOUT};
 use crate::connections::registry::ClientEvent;
 use crate::context::{Broker, quota_rounds};
-use crate::messages::browse;
+use crate::messages::requests;
 
 /// How long to wait for a connection to report its channels. A connection that times out is listed without
 /// channels.
@@ -64,7 +64,7 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
         | OperatorRequest::Control { .. }
         | OperatorRequest::Groups { .. }
         | OperatorRequest::ActOnScheduled { .. }
-        | OperatorRequest::Release { .. } => browse::handle_request(&broker.sessions, question).await,
+        | OperatorRequest::Release { .. } => requests::handle_request(&broker.sessions, question).await,
     }
 }
 

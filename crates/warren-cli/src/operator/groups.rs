@@ -10,7 +10,7 @@ use warren_api::{Group, GroupLimitsRequest, GroupList, GroupPurgeResult, GroupRe
 use warren_types::groups::Rate;
 
 use super::api::{Api, Failure, WriteMethod, decode, encode};
-use super::queues::QueueTarget;
+use super::queue_target::QueueTarget;
 use super::table::{Table, or_dash};
 use super::{Output, pluralize, print_json, print_stdout};
 use crate::escape::{escaped, is_unprintable};

@@ -17,6 +17,7 @@ mod manage;
 mod messages;
 mod migrate;
 mod nodes;
+mod queue_target;
 mod queues;
 mod readable;
 mod restore;

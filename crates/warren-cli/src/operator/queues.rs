@@ -7,8 +7,8 @@ use warren_api::{PurgeRequest, PurgeResult, Queue};
 use super::Connection;
 use super::api::{Failure, WriteMethod, encode};
 use super::history::{DeletedArguments, UndeleteArguments, list_deleted, undelete};
-use super::manage::VhostOption;
-use super::messages::{self, delayed_note};
+use super::messages::delayed_note;
+use super::queue_target::QueueTarget;
 use super::table::{Table, or_dash};
 use super::topology::{BindingArguments, Destination, OptionalArguments};
 
@@ -85,43 +85,6 @@ struct ListArguments {
     wide: bool,
     #[command(flatten)]
     connection: Connection,
-}
-
-/// The queue that a command applies to, and the node to send the command to.
-#[derive(Debug, Args)]
-pub(crate) struct QueueTarget {
-    /// The queue's name.
-    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    queue: String,
-    #[command(flatten)]
-    location: VhostOption,
-    #[command(flatten)]
-    pub(super) connection: Connection,
-}
-
-impl QueueTarget {
-    /// Returns the path of one of the queue's resources, such as `groups`.
-    pub(super) fn path(&self, resource: &str) -> String {
-        format!("{}/{resource}", self.own_path())
-    }
-
-    /// Like [`Self::path`], for a resource below `/api/warren`.
-    pub(super) fn extension_path(&self, resource: &str) -> String {
-        format!("{}/{resource}", messages::path(&self.location, &self.queue))
-    }
-
-    fn own_path(&self) -> String {
-        self.location.path("queues", &self.queue)
-    }
-
-    /// Returns the names of the virtual host and of the queue.
-    pub(super) fn names(&self) -> (&str, &str) {
-        (&self.location.vhost, &self.queue)
-    }
-
-    pub(super) fn description(&self) -> String {
-        format!("queue '{}' in vhost '{}'", self.queue, self.location.vhost)
-    }
 }
 
 /// Runs `warren queues`.

@@ -8,7 +8,7 @@ use warren_api::{BrowseResult, BrowsedMessage};
 
 use super::api::{Failure, WriteMethod, decode};
 use super::messages::payload_preview;
-use super::queues::QueueTarget;
+use super::queue_target::QueueTarget;
 use super::table::{Table, or_dash};
 use super::{Output, print_json, print_stdout};
 

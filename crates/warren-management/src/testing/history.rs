@@ -86,7 +86,7 @@ impl History for FakeBroker {
         intervals: Intervals,
     ) -> Result<HistorySummary, AdminError> {
         let count = |(interval, reason): (u64, _)| RemovalCount {
-            time: UnixMillis(intervals.since.0 + interval * intervals.interval_ms),
+            time: UnixMillis(intervals.since.0.saturating_add(interval * intervals.interval_ms)),
             reason,
             messages: 2,
         };

@@ -54,6 +54,7 @@ async fn a_summary_counts_each_reason_once_per_interval() {
     let reply = client.get(&format!("{HISTORY}/summary?since=100&interval=10&intervals=5000")).await;
     let expected = json!({
         "enabled": true, "ttl": 60_000, "max_bytes": 1000, "messages": 8, "bytes": 24, "oldest_at": 200,
+        "newest_at": null,
         "last_purge_at": null, "since": 100, "interval": 10, "intervals": 1000,
         "removals": [
             { "time": 100, "reason": "deleted", "messages": 4 },
@@ -114,11 +115,11 @@ async fn a_replay_reports_its_progress_and_the_entries_that_did_not_fit() {
         r#"{"until":5,"from":"6-9","reason":["acked","purged"],"to":{"exchange":"","routing_key":"q"}}"#;
     assert_eq!(
         client.send("POST", &format!("{REPLAY}?since=3&until=1h"), body).await.body,
-        json!({ "replayed": 2, "skipped": 1, "refused": 0, "left": 7, "next": "6-9", "until": 5 })
+        json!({ "replayed": 2, "skipped": 1, "oversized": 3, "missing": 4, "refused": 0, "left": 7, "next": "6-9", "until": 5 })
     );
     assert_eq!(
         client.send("POST", REPLAY, r#"{"to":"full","reason":[]}"#).await.body,
-        json!({ "replayed": 2, "skipped": 1, "refused": 7, "left": 0, "next": null, "until": 5 })
+        json!({ "replayed": 2, "skipped": 1, "oversized": 3, "missing": 4, "refused": 7, "left": 0, "next": null, "until": 5 })
     );
     let expected = [
         r#"replay guest hello Some(3) Some(5) 21 b"" Some("q") Some("6-9")"#,
@@ -160,7 +161,7 @@ async fn a_deleted_queue_is_restored_by_its_id() {
     let expected = json!({
         "queue_id": 20, "created": true, "bindings": 1,
         "lost_bindings": [{ "source": "logs", "routing_key": "k", "arguments": {} }],
-        "replayed": 2, "skipped": 1, "refused": 0, "left": 7, "next": "6-9",
+        "replayed": 2, "skipped": 1, "oversized": 3, "missing": 4, "refused": 0, "left": 7, "next": "6-9",
     });
     assert_eq!(reply.body, expected);
     assert_eq!(client.changes(), ["undelete guest gone Some(20)"]);

@@ -65,12 +65,11 @@ impl Queue {
             && self.lacks_capacity(message, is_scheduled, self.inventory.delayed())
     }
 
-    /// Whether the queue would refuse the message, or drop another one for it. `drop-head` does not count messages that
-    /// are not due. A group must have space without the help of consumers, because other groups compete for them.
+    /// Whether the queue would refuse the message, or drop another one for it. `drop-head` does not count scheduled
+    /// messages. A group must have space without the help of consumers, because other groups compete for them.
     pub(crate) fn is_full_for(&self, message: &Message, is_scheduled: bool) -> bool {
-        let would_drop =
-            || self.lacks_capacity(message, false, Amount::default()) || self.is_group_full(message);
-        self.refuses(message, is_scheduled) || (!is_scheduled && would_drop())
+        self.refuses(message, is_scheduled)
+            || (!is_scheduled && (self.refuses_due(message) || self.is_group_full(message)))
     }
 
     /// Whether the message would not fit even into the empty queue.

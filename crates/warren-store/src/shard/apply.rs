@@ -8,7 +8,7 @@ use warren_proto::shard::{Op, Record};
 use warren_types::{LogIndex, Position, QueueId, SessionId, Term};
 
 use super::enqueue::OpenRuns;
-use super::history::Histories;
+use super::histories::Histories;
 use super::journal::Journal;
 use super::queue::{Queue, QueueMeta};
 use super::stream::Stream;

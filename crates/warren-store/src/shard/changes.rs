@@ -117,7 +117,10 @@ impl ShardState {
                 }
             }
         }
-        changes.extend(self.histories.take_changes());
+        changes.extend(self.histories.take_changes().map(|(queue, key, page)| match page {
+            Some(page) => Change::PutPage { queue, page },
+            None => Change::DeletePage { queue, key },
+        }));
         for session in std::mem::take(&mut self.changed_sessions) {
             changes.push(match self.sessions.get(&session) {
                 Some(last_seq) => {
@@ -150,7 +153,9 @@ impl ShardState {
             std::iter::once(meta).chain(runs)
         });
         let sessions = self.sessions.iter();
-        queues.chain(self.histories.as_changes()).chain(sessions.map(|(id, seq)| {
+        let pages =
+            self.histories.pages().map(|(queue, page)| Change::PutPage { queue, page: Arc::clone(page) });
+        queues.chain(pages).chain(sessions.map(|(id, seq)| {
             let refused = self.refused_sequences(*id);
             Change::PutSession { session: *id, last_seq: *seq, refused }
         }))

@@ -1,54 +1,19 @@
-//! The `History` operations, which archive and erase messages, and the indexes that describe them.
+//! The `History` operations, which archive and erase messages.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use warren_proto::history::{Archive, HistoryIndex, HistoryOp, HistoryStore, HistoryUsage, Page, queue_of};
+use warren_proto::history::{
+    Archive, HistoryIndex, HistoryOp, HistoryStore, HistoryUsage, Page, Span, queue_of,
+};
 use warren_types::history::Cause;
 use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
 use super::apply::ShardState;
-use super::changes::Change;
 use super::ranges::RangeSet;
 
 /// The memory that a replica needs for a run and for the location of its log entry, in bytes.
 const RUN_MEMORY: u64 = 64;
-
-/// The indexes of a shard's histories.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Histories {
-    indexes: BTreeMap<QueueId, HistoryIndex>,
-    /// The pages that have changed or were removed since the last checkpoint.
-    changed: BTreeSet<(QueueId, u64)>,
-}
-
-impl Histories {
-    /// Adds a page of a checkpoint.
-    pub(super) fn restore(&mut self, queue: QueueId, page: Page) {
-        self.indexes.entry(queue).or_default().insert(Arc::new(page));
-    }
-
-    pub(super) fn take_changes(&mut self) -> impl Iterator<Item = Change> {
-        std::mem::take(&mut self.changed).into_iter().map(|(queue, key)| {
-            match self.indexes.get(&queue).and_then(|index| index.page(key)) {
-                Some(page) => Change::PutPage { queue, page: Arc::clone(page) },
-                None => Change::DeletePage { queue, key },
-            }
-        })
-    }
-
-    pub(super) fn as_changes(&self) -> impl Iterator<Item = Change> {
-        self.pages().map(|(queue, page)| Change::PutPage { queue, page: Arc::clone(page) })
-    }
-
-    fn pages(&self) -> impl Iterator<Item = (QueueId, &Arc<Page>)> {
-        self.indexes.iter().flat_map(|(queue, index)| index.pages().map(|page| (*queue, page)))
-    }
-
-    fn record_changes(&mut self, queue: QueueId, keys: impl IntoIterator<Item = u64>) {
-        keys.into_iter().for_each(|key| _ = self.changed.insert((queue, key)));
-    }
-}
 
 impl ShardState {
     pub(super) fn change_history(&mut self, change: &HistoryOp, time: UnixMillis) {
@@ -60,8 +25,7 @@ impl ShardState {
                 self.prune_history(queue_of(*lane));
             }
             HistoryOp::ImportPage { queue, page } => {
-                let key = self.histories.indexes.entry(*queue).or_default().insert(Arc::clone(page));
-                self.histories.record_changes(*queue, [key]);
+                self.histories.change(*queue, |index| [index.insert(Arc::clone(page))]);
             }
             HistoryOp::ImportArchived { lane, ranges } => {
                 if self.queues.contains_key(lane) {
@@ -77,36 +41,35 @@ impl ShardState {
             return;
         }
         self.queue_mut(*lane);
-        let (Some(queue), id) = (self.queues.get_mut(lane), queue_of(*lane)) else { return };
-        let mut changed = Vec::new();
-        for (cause, range) in spans {
-            let Some(cause) = causes.get(*cause as usize) else { continue };
-            for (first, last, failures) in queue.archive(range.first.0, range.last.0) {
-                let raised =
-                    (failures > cause.deliveries).then(|| Cause { deliveries: failures, ..cause.clone() });
-                let (index, range) = (self.histories.indexes.entry(id).or_default(), to_range((first, last)));
-                let key = index.push(time, *lane, raised.as_ref().unwrap_or(cause), range);
-                changed.extend((changed.last() != Some(&key)).then_some(key));
+        let Some(queue) = self.queues.get_mut(lane) else { return };
+        self.histories.change(queue_of(*lane), |index| {
+            let mut changed = Vec::new();
+            for (cause, range) in spans {
+                let Some(cause) = causes.get(*cause as usize) else { continue };
+                for (first, last, failures) in queue.archive(range.first.0, range.last.0) {
+                    let raised = (failures > cause.deliveries)
+                        .then(|| Cause { deliveries: failures, ..cause.clone() });
+                    let key =
+                        index.push(time, *lane, raised.as_ref().unwrap_or(cause), to_range((first, last)));
+                    changed.extend((changed.last() != Some(&key)).then_some(key));
+                }
             }
-        }
-        self.histories.record_changes(id, changed);
+            changed
+        });
     }
 
     /// Removes the spans of a lane that was dropped, because its positions start again.
     pub(super) fn drop_history_lane(&mut self, lane: QueueId) {
         let queue = queue_of(lane);
-        let changed = self.histories.indexes.get_mut(&queue).map(|index| index.drop_lane(lane));
-        if let Some(changed) = changed.filter(|changed| !changed.is_empty()) {
-            self.histories.record_changes(queue, changed);
+        if self.histories.get(queue).is_some_and(|index| index.lanes().any(|other| other == lane)) {
+            self.histories.change(queue, |index| index.drop_lane(lane));
             self.prune_history(queue);
         }
     }
 
     /// Removes all indexes, and returns the archived messages to their queues. An import then archives them again.
     pub(super) fn clear_histories(&mut self) {
-        let keys = Vec::from_iter(self.histories.pages().map(|(queue, page)| (queue, page.numbers().start)));
-        self.histories.changed.extend(keys);
-        self.histories.indexes.clear();
+        self.histories.clear();
         self.queues.values_mut().for_each(|queue| queue.archived = Default::default());
     }
 
@@ -131,30 +94,28 @@ impl ShardState {
     /// Returns the total size of the shard's histories. The cost is linear in their number.
     pub(crate) fn total_history(&self) -> HistoryUsage {
         self.histories
-            .indexes
-            .keys()
-            .map(|queue| self.usage(*queue))
+            .queues()
+            .map(|queue| self.usage(queue))
             .fold(HistoryUsage::default(), HistoryUsage::saturating_add)
     }
 
     pub(super) fn prune_history(&mut self, queue: QueueId) {
-        let Some(index) = self.histories.indexes.get_mut(&queue) else { return };
-        let removed = index.prune(|span| {
+        if self.histories.get(queue).is_none() {
+            return;
+        }
+        let has_archived = |span: &Span<'_>| {
             let lane = self.queues.get(&span.lane);
             lane.is_some_and(|lane| {
                 lane.archived.positions().in_range(span.range.first.0, span.range.last.0).next().is_some()
             })
-        });
-        if index.is_empty() {
-            self.histories.indexes.remove(&queue);
-        }
-        self.histories.record_changes(queue, removed);
+        };
+        self.histories.change(queue, |index| index.prune(has_archived));
     }
 }
 
 impl HistoryStore for ShardState {
     fn index(&self, queue: QueueId) -> Option<&HistoryIndex> {
-        self.histories.indexes.get(&queue)
+        self.histories.get(queue)
     }
 
     fn lane_usage(&self, lane: QueueId) -> HistoryUsage {

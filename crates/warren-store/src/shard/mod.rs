@@ -13,6 +13,7 @@ mod enqueue;
 mod filed;
 mod fingerprint;
 mod give_back;
+mod histories;
 mod history;
 mod import;
 mod journal;

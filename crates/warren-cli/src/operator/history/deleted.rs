@@ -9,7 +9,7 @@ use super::counts::Counts;
 use super::print_result;
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, encode};
-use crate::operator::queues::QueueTarget;
+use crate::operator::queue_target::QueueTarget;
 use crate::operator::scheduled::format_time;
 use crate::operator::table::{Table, or_dash};
 use crate::operator::{Connection, pluralize};

@@ -21,7 +21,7 @@ pub(super) use self::deleted::{DeletedArguments, UndeleteArguments, list_deleted
 use self::filter::Filter;
 use super::api::{Api, Failure, WriteMethod, decode};
 use super::messages::payload_preview;
-use super::queues::QueueTarget;
+use super::queue_target::QueueTarget;
 use super::scheduled::format_time;
 use super::table::{Table, or_dash};
 use super::{Connection, Output, print_json, print_stdout};

@@ -181,7 +181,7 @@ impl Model {
             // The leader may count on consumers to take the earlier messages of the batch.
             let may_pass = appended > 0 && self.subscribed().count() > 0 && Some(appended) < actual;
             let is_full = match self.settings.overflow {
-                Overflow::DropHead => due.is_none() && self.is_full_for(id, false, &[], Message::is_ready),
+                Overflow::DropHead => due.is_none() && self.is_full_for(id, false, &[], Message::is_queued),
                 _ => self.is_full_for(id, due.is_some(), &[], Message::is_waiting),
             };
             if is_full && !may_pass {
