@@ -221,9 +221,11 @@ impl Batcher {
         self.history.erasures.push(Op::History(HistoryOp::Erase { lane, ranges }));
     }
 
-    /// Stores messages in one record, after those of earlier calls, and completes `ticket` with it.
-    pub(crate) fn replay(&mut self, messages: Vec<EnqueuedMessage>, ticket: u64) {
-        self.history.replays.push_back(PendingReplay { messages, ticket });
+    /// Stores each list of messages in one record, after those of earlier calls, and completes `ticket` with the last.
+    pub(crate) fn replay(&mut self, mut records: Vec<Vec<EnqueuedMessage>>, ticket: u64) {
+        let last = PendingReplay { messages: records.pop().unwrap_or_default(), ticket: Some(ticket) };
+        let others = records.into_iter().map(|messages| PendingReplay { messages, ticket: None });
+        self.history.replays.extend(others.chain([last]));
     }
 
     /// Removes stored entries without a history: those of the leader's own lanes.
@@ -532,10 +534,10 @@ impl Batcher {
         bytes
     }
 
-    /// Takes the next batch of replayed messages, and returns their total size.
+    /// Takes the next record of replayed messages, and returns their total size.
     fn take_replay(&mut self, ops: &mut Vec<Op>) -> usize {
         while let Some(PendingReplay { mut messages, ticket }) = self.history.replays.pop_front() {
-            self.completions.removals.push(ticket);
+            self.completions.removals.extend(ticket);
             if !messages.is_empty() {
                 self.internal_seq = self.internal_seq.saturating_add(1);
                 messages.iter_mut().for_each(|enqueued| enqueued.seq = self.internal_seq);

@@ -53,11 +53,11 @@ impl Archives {
     }
 }
 
-/// A batch of replayed messages and their receipt, which must share a record.
+/// Replayed messages and their receipt, which must share a record.
 #[derive(Debug)]
 pub(super) struct PendingReplay {
     pub(super) messages: Vec<EnqueuedMessage>,
-    pub(super) ticket: u64,
+    pub(super) ticket: Option<u64>,
 }
 
 #[derive(Debug, Default)]

@@ -1,6 +1,6 @@
 //! Appends messages from a history to a queue of this host.
 //!
-//! Each batch is stored in one record with a *receipt*, which names its messages' positions in the source. A queue
+//! Each record of replayed messages also has a *receipt*, which names their positions in the source. A queue
 //! refuses the messages for which it has a receipt, so a replay can be repeated after any failure.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -18,6 +18,8 @@ use crate::{Output, PositionSet, QueueDirectory};
 /// A receipt lasts as long as its entries may, but at most 90 days. The positions of scheduled messages can recur
 /// after 148 days.
 const RECEIPT_MAX_MS: u64 = 90 * 86_400_000;
+/// The size at which a record is full. A batch takes several, so that one is replicated while another is synced.
+const RECORD_BYTES: usize = 1 << 20;
 const RECEIPTS_PER_READ: u32 = 1024;
 const READ_BYTES: u64 = 4 << 20;
 
@@ -138,7 +140,7 @@ impl HostLeader {
         let queue = self.queues.get_mut(&id).ok_or(ControlError::NoQueue)?;
         let received =
             self.admission.receipts_mut().0.entry(id).or_default().received.entry(source).or_default();
-        let (mut result, mut accepted, mut enqueued) = (Appended::default(), PositionSet::new(), Vec::new());
+        let (mut result, mut accepted) = (Appended::default(), Vec::new());
         for (position, mut message) in messages {
             if received.contains(position) {
                 result.skipped += 1;
@@ -163,21 +165,14 @@ impl HostLeader {
             };
             queue.admit_replayed(lane, &message, now);
             received.insert(position);
-            accepted.insert(position);
-            enqueued.push(EnqueuedMessage { seq: 0, queues: vec![lane.of(id)], message });
+            accepted.push((position, EnqueuedMessage { seq: 0, queues: vec![lane.of(id)], message }));
         }
         self.admission.expect_message_keys(queue.settings.has_message_keys);
         self.worklist.touch(queue);
-        result.appended = accepted.count();
-        if !accepted.is_empty() {
-            let expires_at = UnixMillis(now.0.saturating_add(ttl_ms.min(RECEIPT_MAX_MS)));
-            let body =
-                ReplayReceipt { source, received_at: now, expires_at, ranges: accepted.ranges().collect() }
-                    .encode();
-            let message = Message { body, ..Message::default() };
-            enqueued.push(EnqueuedMessage { seq: 0, queues: vec![LaneId::RECEIPTS.of(id)], message });
-        }
-        self.batcher.replay(enqueued, ticket);
+        result.appended = accepted.len() as u64;
+        let expires_at = UnixMillis(now.0.saturating_add(ttl_ms.min(RECEIPT_MAX_MS)));
+        let receipt = ReplayReceipt { source, received_at: now, expires_at, ranges: Vec::new() };
+        self.batcher.replay(into_records(id, accepted, &receipt), ticket);
         Ok(result)
     }
 
@@ -220,6 +215,28 @@ impl HostLeader {
             self.batcher.drop_lane(LaneId::RECEIPTS.of(id));
         }
     }
+}
+
+/// Divides a batch into records, and ends each with a copy of `receipt` for its messages.
+fn into_records(
+    queue: QueueId,
+    accepted: Vec<(Position, EnqueuedMessage)>,
+    receipt: &ReplayReceipt,
+) -> Vec<Vec<EnqueuedMessage>> {
+    let (mut accepted, mut records) = (accepted.into_iter().peekable(), Vec::new());
+    while accepted.peek().is_some() {
+        let (mut positions, mut record, mut bytes) = (PositionSet::new(), Vec::new(), 0);
+        while let Some((position, enqueued)) = accepted.next_if(|_| bytes < RECORD_BYTES) {
+            bytes += enqueued.message.size();
+            positions.insert(position);
+            record.push(enqueued);
+        }
+        let body = ReplayReceipt { ranges: positions.ranges().collect(), ..*receipt }.encode();
+        let message = Message { body, ..Message::default() };
+        record.push(EnqueuedMessage { seq: 0, queues: vec![LaneId::RECEIPTS.of(queue)], message });
+        records.push(record);
+    }
+    records
 }
 
 fn load_receipts(queue: QueueId, after: Position) -> Output {

@@ -23,9 +23,11 @@ use crate::messages::scan::ScannedMessage;
 use crate::messages::transfer::keep_due_time;
 use crate::session::Sessions;
 
-/// The limits of a batch, which is stored in one record.
-const BATCH_MESSAGES: u64 = 4096;
-const BATCH_BYTES: usize = 2 << 20;
+/// The limits of a batch, which is committed before the next one is sent.
+const BATCH_MESSAGES: u64 = 16_384;
+const BATCH_BYTES: usize = 16 << 20;
+/// The fewest messages that are offered to a queue that is nearly full.
+const OFFER_MIN: usize = 16;
 /// The limits of one request. Alarms are checked between requests.
 const REQUEST_TIME: Duration = Duration::from_secs(1);
 const REQUEST_BYTES: usize = 128 << 20;
@@ -193,9 +195,14 @@ impl Replay<'_> {
             return Ok(Vec::new());
         }
         let (queue, source, ttl_ms) = (self.request.to, self.request.queue, self.source.history.ttl_ms);
-        let mut refusals = 0;
+        let (mut refusals, mut offer) = (0, messages.len());
         while !messages.is_empty() {
-            let batch = AppendReplayed { queue, source, ttl_ms, messages: messages.clone() };
+            let batch = AppendReplayed {
+                queue,
+                source,
+                ttl_ms,
+                messages: messages.iter().take(offer).cloned().collect(),
+            };
             let HistoryReply::Appended(Appended { appended, skipped, oversized }) =
                 self.ask(HistoryRequest::Append(batch)).await?
             else {
@@ -206,6 +213,7 @@ impl Replay<'_> {
             progress.oversized += oversized;
             let taken = usize::try_from(appended + skipped + oversized).unwrap_or(usize::MAX);
             messages.drain(..taken.min(messages.len()));
+            offer = taken.saturating_mul(2).max(OFFER_MIN);
             refusals = if taken == 0 { refusals + 1 } else { 0 };
             progress.is_full = refusals >= FULL_ATTEMPTS;
             if progress.is_full || (refusals == 0 && Instant::now() >= deadline) {

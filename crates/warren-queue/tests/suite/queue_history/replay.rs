@@ -103,3 +103,21 @@ fn a_replay_waits_until_the_lengths_of_the_groups_are_known() {
     }
     assert_eq!(append(&mut harness, &[1, 2], HOUR_MS, 1), Ok((1, 0)));
 }
+
+#[test]
+fn a_large_batch_that_is_partly_committed_continues_where_it_ended() {
+    let mut harness = harness_with(QueueSettings::default());
+    let large = message(&"x".repeat(600_000));
+    let messages = (1..=5).map(|at| (Position(at), large.clone())).collect();
+    let batch = AppendReplayed { queue: Q, source: SOURCE, ttl_ms: HOUR_MS, messages };
+    harness.hold = true;
+    harness.leader.append_replayed(harness.now, &harness.directory, batch, 1).unwrap();
+    harness.flush();
+    harness.commit(1);
+    assert!(harness.removed.is_empty());
+    harness.fail_over(0, &[]);
+    harness.hold = false;
+    harness.attach(1, 2, 1);
+    harness.wait(0);
+    assert_eq!((received(&mut harness), harness.counts().0), (vec![range(1, 2)], 2));
+}
