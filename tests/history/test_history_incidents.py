@@ -1,4 +1,4 @@
-"""What an operator is told when a recovery cannot be complete, and what happens when settings change meanwhile."""
+"""What an operator is told about an incomplete recovery, and what happens when settings change meanwhile."""
 
 import re
 
