@@ -212,5 +212,6 @@ class Queue:
         """Returns the first response, once the messages are back."""
         first = step = self.vhost.api("POST", f"{self.path}/undelete", request)
         while step["next"] is not None:
-            step = self.vhost.api("POST", f"{self.path}/undelete", {"queue_id": first["queue_id"]})
+            request = {"queue_id": first["queue_id"], "from": step["next"]}
+            step = self.vhost.api("POST", f"{self.path}/undelete", request)
         return first

@@ -84,6 +84,9 @@ def test_an_invalid_request_names_its_mistake_and_changes_nothing(vhost, queue):
         # Ignoring a misspelt or empty filter would select every entry.
         ("DELETE", "history?serach=bob", None, 400, "serach"),
         ("DELETE", "history?search=", None, 400, "search"),
+        ("DELETE", "history", {"search": None}, 400, "search"),
+        ("DELETE", "history", {"reason": [""]}, 400, "reason"),
+        ("POST", "history/replay", {"to": ""}, 400, "to"),
         ("POST", "history/replay", {"reasons": "acked"}, 400, "reasons"),
         ("POST", "history/replay", {"reason": ["acked", "eaten"]}, 400, "eaten"),
         ("POST", "history/replay", {"from": "start"}, 400, "from"),

@@ -46,6 +46,28 @@ def test_a_message_that_can_never_fit_does_not_stop_a_replay(vhost):
     assert small.drain() == ["a", "b"]
 
 
+def test_undelete_gets_past_oversized_messages_that_fill_a_request(vhost):
+    queue = vhost.declare()
+    for _ in range(11):
+        queue.publish("x" * 14_000_000)
+    queue.publish("small")
+    queue.delete()
+    vhost.declare(max_length_bytes=1000)
+    done = vhost.run("queues", "undelete", "jobs")
+    assert done.returncode == 1 and "failed to replay 11 messages" in done.stderr, done
+    assert queue.drain() == ["small"]
+
+
+def test_unix_seconds_are_not_taken_for_1970(vhost):
+    queue, soon = vhost.declare(), now_ms() // 1000 + 60
+    queue.publish_and_purge("job")
+    assert (
+        queue.erase(since=soon),
+        vhost.succeed("history", "erase", "jobs", "--since", soon)["erased"],
+    ) == (0, 0)
+    assert queue.erase(until=soon) == 1
+
+
 def test_a_drop_head_queue_gets_all_its_scheduled_messages_back(vhost):
     queue = vhost.declare(max_length=2)
     queue.publish(*numbered(5), headers={"x-opt-delivery-time": now_ms() + HOUR_MS})
@@ -71,6 +93,9 @@ def test_undelete_points_to_an_earlier_deletion(vhost):
     vhost.declare().delete()
     earlier = re.search(r"add (--id \d+)", vhost.run("queues", "undelete", "jobs").stderr)[1].split()
     assert vhost.succeed("queues", "undelete", "jobs", *earlier)["replayed"] == 1
+    # The earlier deletion is restored, so its messages would be duplicates.
+    queue.delete()
+    assert "--id" not in vhost.run("queues", "undelete", "jobs").stderr
 
 
 def test_a_refused_undelete_does_not_bind_the_stream_that_has_the_name(vhost):

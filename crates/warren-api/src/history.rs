@@ -131,9 +131,11 @@ objects! {
     pub struct UndeleteRequest {
         /// The ID of the deleted queue. Default: the last deleted queue with this name.
         pub queue_id?: u64,
+        /// Where to continue. Pass the `next` value of the previous response.
+        pub from?: String,
     }
 
-    /// The progress of restoring a queue. The client repeats the request, with `queue_id`, until `next` is null.
+    /// The progress of restoring a queue. The client repeats the request, with `queue_id` and `from`, until `next` is null.
     pub struct UndeleteResult {
         /// The ID of the deleted queue.
         pub queue_id: u64,
@@ -145,7 +147,7 @@ objects! {
         pub lost_bindings: Vec<LostBinding>,
         /// Messages that this request returned to the queue.
         pub replayed: u64,
-        /// Messages that an earlier request had returned.
+        /// Messages that an earlier restoration had returned.
         pub skipped: u64,
         /// Messages that were not returned because the queue is at its length limit.
         pub refused: u64,
@@ -155,7 +157,7 @@ objects! {
         pub missing: u64,
         /// Messages that have not been examined yet.
         pub left: u64,
-        /// Null when no further request is needed.
+        /// The value to pass as `from` in the next request. Null when no further request is needed.
         pub next: Option<String>,
     }
 
@@ -236,6 +238,12 @@ pub fn parse_age(text: &str) -> Option<u64> {
         _ => return None,
     };
     number.parse::<u64>().ok()?.checked_mul(unit_ms)
+}
+
+/// Returns a Unix time in milliseconds. A number that would be before 1974 is taken for seconds if that is after 2001.
+#[must_use]
+pub fn unix_time_ms(number: u64) -> u64 {
+    if (1_000_000_000..100_000_000_000).contains(&number) { number * 1000 } else { number }
 }
 
 #[cfg(test)]

@@ -146,11 +146,12 @@ impl History for Operator {
         vhost: &str,
         queue: &str,
         id: Option<QueueId>,
+        from: Option<ReplayCursor>,
     ) -> Result<Undeleted, AdminError> {
         let is_meant = |spec: &QueueSpec| {
             *spec.name == *queue && *spec.vhost == *vhost && id.is_none_or(|id| spec.id == id)
         };
-        self.undelete(user, &self.restorable(is_meant).pop().ok_or(AdminError::NotFound)?.queue).await
+        self.undelete(user, &self.restorable(is_meant).pop().ok_or(AdminError::NotFound)?.queue, from).await
     }
 }
 

@@ -10,7 +10,7 @@ use warren_types::{AMQPValue, QueueSpec, ReplyCode, UnixMillis};
 
 use super::Operator;
 use super::admin::{
-    Admin as _, AdminError, BindingInfo, DeletedQueue, HistoryFilter, ReplayRequest, Undeleted,
+    Admin as _, AdminError, BindingInfo, DeletedQueue, HistoryFilter, ReplayCursor, ReplayRequest, Undeleted,
 };
 use crate::access::Principal;
 
@@ -19,6 +19,7 @@ impl Operator {
         &self,
         user: Option<&Principal>,
         deleted: &DeletedQueue,
+        from: Option<ReplayCursor>,
     ) -> Result<Undeleted, AdminError> {
         let QueueSpec { id, vhost, name, durable, auto_delete, arguments, .. } = &*deleted.spec;
         self.authorize_undelete(user, deleted).await?;
@@ -54,7 +55,7 @@ impl Operator {
         // The leader archives the messages a little after the deletion.
         let (reasons, until) = (Reasons::only(RemovalReason::QueueDeleted), Some(UnixMillis(u64::MAX)));
         let filter = HistoryFilter { reasons, until, ..HistoryFilter::default() };
-        let request = ReplayRequest { filter, to: None, from: None, dry_run: false };
+        let request = ReplayRequest { filter, to: None, from, dry_run: false };
         let messages = self.replay_to(&queue, vec![Arc::clone(&deleted.spec)], request).await?;
         Ok(Undeleted { deleted: *id, created, bindings, lost_bindings, messages })
     }

@@ -75,11 +75,15 @@ export const erase = (queue, filter, { dryRun, ...options }) =>
  * @param {(messages: number) => void} onProgress
  * @returns {Promise<{ done: number, refused: number, missing: number, lostBindings: { source: string }[] }>} */
 export async function undelete({ vhost, name, queue_id }, onProgress) {
-  for (let done = 0; ; ) {
-    const { replayed, refused, oversized, missing, lost_bindings, next } = await send("POST", path("warren", "queues", vhost, name, "undelete"), { queue_id });
-    done += replayed;
-    if (next === null) return { done, refused: refused + oversized, missing, lostBindings: lost_bindings };
-    onProgress(done);
+  const total = { done: 0, refused: 0, missing: 0 };
+  for (let from; ; ) {
+    const { replayed, refused, oversized, missing, lost_bindings, next } = await send("POST", path("warren", "queues", vhost, name, "undelete"), { queue_id, from });
+    total.done += replayed;
+    total.refused += refused + oversized;
+    total.missing += missing;
+    if (next === null) return { ...total, lostBindings: lost_bindings };
+    from = next;
+    onProgress(total.done);
   }
 }
 

@@ -110,9 +110,12 @@ export async function replayDialog(queue, filter) {
     action: "Replay",
     isReady: job.isReady,
     run: async () => {
-      const { done, skipped, refused, oversized, hasMore } = await job.run();
-      const parts = [`${plural(done, "message")} replayed`, skipped && `${count(skipped)} already replayed`, refused && `${count(refused)} left because the queue is full`, oversized && `${count(oversized)} larger than max-length-bytes`, hasMore && "the rest cancelled"];
-      notify(parts.filter(Boolean).join(", "), refused || oversized ? "bad" : "good");
+      const { done, skipped, refused, oversized, missing, hasMore } = await job.run();
+      const parts = [`${plural(done, "message")} replayed`, skipped && `${count(skipped)} already replayed`, refused && `${count(refused)} left because the queue is full`, oversized && `${count(oversized)} larger than max-length-bytes`, missing && `at least ${count(missing)} no longer in the history`, hasMore && "the rest cancelled"];
+      const text = parts.filter(Boolean).join(", ");
+      // The dialog stays open, because a new one would also select the copies that consumers remove meanwhile.
+      if (refused) throw new Error(`${text}. Replay again when it has capacity.`);
+      notify(text, oversized || missing ? "bad" : "good");
     },
   });
   job.stop();

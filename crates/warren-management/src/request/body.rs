@@ -230,6 +230,10 @@ impl Object {
         self.members.get(key).filter(|value| !value.is_null())
     }
 
+    pub(crate) fn is_null(&self, key: &str) -> bool {
+        self.members.get(key).is_some_and(Value::is_null)
+    }
+
     pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut Value> {
         self.members.get_mut(key)
     }

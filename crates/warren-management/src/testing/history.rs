@@ -169,9 +169,10 @@ impl History for FakeBroker {
         vhost: &str,
         queue: &str,
         id: Option<QueueId>,
+        from: Option<ReplayCursor>,
     ) -> Result<Undeleted, AdminError> {
         find(queue)?;
-        self.record_change(format!("undelete {} {queue} {:?}", name(user), id.map(|id| id.0)));
+        self.record_change(format!("undelete {} {queue} {:?} {from:?}", name(user), id.map(|id| id.0)));
         let lost = BindingInfo {
             vhost: vhost.to_owned(),
             source: "logs".to_owned(),

@@ -164,7 +164,7 @@ async fn a_deleted_queue_is_restored_by_its_id() {
         "replayed": 2, "skipped": 1, "oversized": 3, "missing": 4, "refused": 0, "left": 7, "next": "6-9",
     });
     assert_eq!(reply.body, expected);
-    assert_eq!(client.changes(), ["undelete guest gone Some(20)"]);
+    assert_eq!(client.changes(), ["undelete guest gone Some(20) None"]);
 }
 
 #[tokio::test]

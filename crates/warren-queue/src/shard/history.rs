@@ -28,6 +28,8 @@ struct Tracked {
     usage: HistoryUsage,
     /// The estimated size of the entries' properties and names, which the store does not know.
     other_bytes: u64,
+    /// The mean of that for new entries. It outlasts the queue.
+    mean_other_bytes: u64,
     /// Whether the last plan ran out of steps.
     is_behind: bool,
     /// The lanes that had entries at the last check, or have got some since.
@@ -42,11 +44,11 @@ struct Tracked {
 }
 
 impl Tracked {
-    /// Records the result of a check. New entries count with `mean_other_bytes`.
-    fn measure(&mut self, usage: HistoryUsage, mean_other_bytes: u64) {
+    /// Records the result of a check.
+    fn measure(&mut self, usage: HistoryUsage) {
         let (before, added) = (self.usage.messages, usage.messages.saturating_sub(self.usage.messages));
         let kept = self.other_bytes.checked_div(before).unwrap_or_default() * before.min(usage.messages);
-        self.other_bytes = kept.saturating_add(added.saturating_mul(mean_other_bytes));
+        self.other_bytes = kept.saturating_add(added.saturating_mul(self.mean_other_bytes));
         self.usage = usage;
     }
 
@@ -160,12 +162,17 @@ impl HostLeader {
         pressure: Pressure,
     ) {
         let queues = queues.unwrap_or_else(|| self.histories.tracked.keys().copied().collect());
-        let total = match pressure {
-            Pressure::Disk | Pressure::VhostLimit => self.history_bytes(&queues),
-            Pressure::IndexSize => {
-                queues.iter().filter_map(|id| Some(self.histories.tracked.get(id)?.usage.memory)).sum()
-            }
+        // A replica asks in terms of what its store knows.
+        let size = |tracked: &Tracked| match pressure {
+            Pressure::VhostLimit => tracked.disk_bytes(),
+            Pressure::Disk => tracked.usage.disk_bytes(),
+            Pressure::IndexSize => tracked.usage.memory,
         };
+        let total = queues
+            .iter()
+            .filter_map(|id| self.histories.tracked.get(id))
+            .map(size)
+            .fold(0, u64::saturating_add);
         if total <= keep_bytes {
             return;
         }
@@ -229,8 +236,10 @@ impl HostLeader {
         if tracked.is_closing {
             return self.histories.schedule_soon(id);
         }
-        tracked
-            .measure(trim.usage, self.queues.get(&id).map_or(0, |queue| queue.inventory.mean_other_bytes()));
+        if let Some(queue) = self.queues.get(&id) {
+            tracked.mean_other_bytes = queue.inventory.mean_other_bytes();
+        }
+        tracked.measure(trim.usage);
         tracked.is_behind = trim.is_partial;
         tracked.cap.take_if(|_| !trim.is_partial);
         tracked.lanes = trim.lanes.iter().map(|lane| LaneId::split(*lane).1).collect();
@@ -271,6 +280,7 @@ impl HostLeader {
         others.into_iter().for_each(|lane| self.batcher.drop_lane(lane.of(id)));
         let cause = Cause::by_user(RemovalReason::QueueDeleted, &user);
         let ranges = Vec::from_iter(remains.iter().map(|lane| lane.all()));
+        let mean_other_bytes = queue.as_ref().map(|queue| queue.inventory.mean_other_bytes());
         let described = match queue {
             Some(queue) => {
                 queue.end_deliveries();
@@ -283,6 +293,7 @@ impl HostLeader {
         let tracked = self.histories.tracked.entry(id).or_default();
         tracked.remains.get_or_insert_default().extend(remains);
         tracked.is_closing = true;
+        tracked.mean_other_bytes = mean_other_bytes.unwrap_or(tracked.mean_other_bytes);
         self.histories.schedule_soon(id);
     }
 

@@ -154,7 +154,7 @@ impl Operator {
         }
         loop {
             let undelete = move |admin: Arc<dyn Admin>| async move {
-                let undeleted = admin.undelete_queue(None, "/", QUEUE, Some(id)).await?;
+                let undeleted = admin.undelete_queue(None, "/", QUEUE, Some(id), None).await?;
                 Ok((undeleted.messages, find(&*admin, QUEUE)?))
             };
             let (progress, restored) = self.request("undelete", undelete).await;

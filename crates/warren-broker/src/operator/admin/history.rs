@@ -111,7 +111,8 @@ pub struct Restorable {
     pub until: UnixMillis,
 }
 
-/// The result of one request to restore a queue. The caller repeats the request, with the id, until the replay has ended.
+/// The result of one request to restore a queue. The caller repeats the request, with the id and the cursor, until the
+/// replay has ended.
 #[derive(Clone, Debug)]
 pub struct Undeleted {
     /// The id of the deleted queue.
@@ -177,5 +178,6 @@ pub trait History: Send + Sync {
         vhost: &str,
         queue: &str,
         id: Option<QueueId>,
+        from: Option<ReplayCursor>,
     ) -> Result<Undeleted, AdminError>;
 }

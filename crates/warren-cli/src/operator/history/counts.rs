@@ -40,7 +40,7 @@ impl Counts {
         let (cause, remedy) = match (self.refused, self.oversized) {
             (0, 0) => return Ok(()),
             (0, _) => ("has a max-length-bytes below their size", "raise the limit"),
-            _ => ("is at its length limit", "consume messages or raise the limit"),
+            _ => ("is at its length limit, or at that of a group", "consume messages or raise the limit"),
         };
         let messages = pluralize(self.refused + self.oversized, "message");
         Err(Failure::Failed(format!(

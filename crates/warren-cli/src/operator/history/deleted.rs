@@ -64,11 +64,11 @@ fn table(queues: &[DeletedQueue]) -> Table {
 pub(crate) fn undelete(arguments: &UndeleteArguments) -> Result<(), Failure> {
     let UndeleteArguments { id, target } = arguments;
     let (api, path) = (target.connection.api()?, target.extension_path("undelete"));
-    let (mut request, mut total) = (UndeleteRequest { queue_id: *id }, UndeleteResult::default());
+    let (mut request, mut total) = (UndeleteRequest { queue_id: *id, from: None }, UndeleteResult::default());
     let mut progress = Progress::new();
     loop {
         let batch: UndeleteResult = progress.send(&api, || api.post(&path, &request))?;
-        request.queue_id = Some(batch.queue_id);
+        request = UndeleteRequest { queue_id: Some(batch.queue_id), from: batch.next.clone() };
         total = add(&total, batch);
         if total.next.is_none() {
             break;
@@ -82,7 +82,7 @@ pub(crate) fn undelete(arguments: &UndeleteArguments) -> Result<(), Failure> {
     let mut result = json!(total);
     result.as_object_mut().map(|fields| fields.remove("next"));
     print_result(&target.connection, &result, &summary(&total))?;
-    if id.is_none() {
+    if id.is_none() && total.replayed + total.skipped + total.refused + total.oversized == 0 {
         note_other_deletions(&api, target, total.queue_id);
     }
     counts(&total).check(&target.description(), "run the command again")
@@ -96,7 +96,7 @@ fn note_other_deletions(api: &Api, target: &QueueTarget, restored: u64) {
     if let Some(other) = deleted.iter().find(|other| other.name == name && other.queue_id != restored) {
         let (time, id) = (format_time(other.deleted_at), other.queue_id);
         eprintln!(
-            "a queue with this name was also deleted at {time}; to restore its messages, add --id {id}"
+            "a queue with this name was also deleted at {time}; unless you have restored that one already, add --id {id}"
         );
     }
 }
@@ -111,8 +111,9 @@ fn add(total: &UndeleteResult, batch: UndeleteResult) -> UndeleteResult {
         created: total.created || batch.created,
         bindings: total.bindings + batch.bindings,
         replayed: total.replayed + batch.replayed,
-        // Every request starts at the first message, and skips those that the previous requests have returned.
-        skipped: batch.skipped.saturating_sub(total.replayed),
+        skipped: total.skipped + batch.skipped,
+        oversized: total.oversized + batch.oversized,
+        missing: total.missing + batch.missing,
         ..batch
     }
 }
@@ -131,10 +132,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_of_earlier_requests_do_not_count_as_skipped() {
+    fn the_summary_adds_up_all_requests() {
         let none = UndeleteResult::default();
         let first = UndeleteResult { created: true, bindings: 2, replayed: 10, skipped: 1, ..none.clone() };
-        let second = UndeleteResult { replayed: 5, skipped: 11, refused: 3, ..none.clone() };
+        let second = UndeleteResult { replayed: 5, refused: 3, ..none.clone() };
         assert_eq!(
             summary(&add(&add(&none, first), second)),
             "queue declared, 2 bindings restored; 15 replayed, 1 skipped (already replayed), 3 did not fit, 0 left"

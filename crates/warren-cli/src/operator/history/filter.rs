@@ -4,10 +4,12 @@ use clap::Args;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use warren_api::{HistoryReasons, HistoryReplayRequest, HistoryTime, parse_age};
+use warren_api::{HistoryReasons, HistoryReplayRequest, HistoryTime, parse_age, unix_time_ms};
 use warren_types::history::RemovalReason;
 
 use crate::operator::api::encode;
+
+const EARLIEST_MS: u64 = 1_000_000_000;
 
 /// The filters of `warren history`.
 #[derive(Debug, Args)]
@@ -95,7 +97,9 @@ fn parse_time(text: &str) -> Result<Time, &'static str> {
         let nanos = OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos();
         Some(u64::try_from(nanos / 1_000_000).unwrap_or_default())
     };
-    let time = parse_age(text).map(Time::Age).or_else(|| text.parse().ok().or_else(date).map(Time::Unix));
+    // A small number is probably an age without its unit, and would select the whole history.
+    let number = || text.parse().ok().map(unix_time_ms).filter(|ms| *ms == 0 || *ms >= EARLIEST_MS);
+    let time = parse_age(text).map(Time::Age).or_else(|| number().or_else(date).map(Time::Unix));
     time.ok_or("expected an age such as 30m, 2h or 7d, a time such as 2026-12-22T02:00:00Z, or Unix time in milliseconds")
 }
 
@@ -130,7 +134,7 @@ mod tests {
             json!(filter.at(9000).up_to(9000).replay_request()),
             json!({ "search": "a&b", "since": 7000, "until": 9000, "reason": ["acked", "purged", "maxlen"] })
         );
-        for (until, expected) in [("1970-01-01T01:00:01.5+01:00", 1500), ("17", 17), ("99999", 9000)] {
+        for (until, expected) in [("1970-01-01T01:00:01.5+01:00", 1500), ("0", 0), ("1798580524544", 9000)] {
             let filter = parse(&format!("--until {until}")).unwrap();
             assert_eq!(filter.at(9000).up_to(9000).query(), format!("&until={expected}"), "{until}");
         }
@@ -138,8 +142,15 @@ mod tests {
 
     #[test]
     fn malformed_and_empty_filters_are_usage_errors() {
-        for line in ["--search=", "--since=", "--since yesterday", "--until 2w", "--reason lost", "--reason="]
-        {
+        for line in [
+            "--search=",
+            "--since=",
+            "--since yesterday",
+            "--since 3600",
+            "--until 2w",
+            "--reason lost",
+            "--reason=",
+        ] {
             assert!(parse(line).is_err(), "{line}");
         }
     }

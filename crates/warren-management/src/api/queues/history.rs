@@ -70,6 +70,7 @@ impl ApiRequest<'_> {
     pub(crate) async fn erase_history(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
         let parameters = Parameters::new(self.query, self.body);
         parameters.deny_unknown(&["search", "since", "until", "reason", "from", "dry_run"])?;
+        parameters.deny_null_filters()?;
         let (mut filter, dry_run) = (parameters.filter()?, parameters.is_dry_run()?);
         let from = parameters.number("from")?.unwrap_or_default();
         let until = self.limit_to_existing(vhost, queue, &mut filter, parameters.now).await?.0;
@@ -104,9 +105,9 @@ impl ApiRequest<'_> {
 
     pub(crate) async fn undelete_queue(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
         let parameters = Parameters::new(self.query, self.body);
-        parameters.deny_unknown(&["queue_id"])?;
-        let id = parameters.number("queue_id")?.map(QueueId);
-        let result = self.admin.undelete_queue(self.broker_user().as_ref(), vhost, queue, id).await;
+        parameters.deny_unknown(&["queue_id", "from"])?;
+        let (id, from) = (parameters.number("queue_id")?.map(QueueId), parameters.cursor()?);
+        let result = self.admin.undelete_queue(self.broker_user().as_ref(), vhost, queue, id, from).await;
         self.audit_count(result.as_ref().map(|done| done.messages.replayed), "messages restored");
         let Undeleted { deleted, created, bindings, lost_bindings, messages } =
             result.map_err(|error| ApiError::from_put_error(error, "deleted_queue_not_found"))?;

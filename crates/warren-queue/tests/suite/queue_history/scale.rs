@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use warren_proto::history::HistoryStore as _;
 use warren_types::history::Pressure;
 
 use super::*;
@@ -41,10 +42,21 @@ fn a_tick_erases_a_limited_number_of_runs_and_pressure_lasts_until_it_is_met() {
 }
 
 #[test]
-fn the_size_for_a_quota_includes_large_headers() {
-    let (mut harness, _) = many_histories(1, LIMITS);
-    let heavy = with_header("", "note", AMQPValue::LongString(vec![b'x'; 10_000].into()));
-    harness.publish_messages(1, vec![heavy; 10]);
-    harness.wait(250);
-    assert!((100_000..110_000).contains(&harness.leader.history_bytes(&[Q])));
+fn large_headers_count_towards_a_quota_but_do_not_multiply_the_loss_to_disk_pressure() {
+    for is_deleted in [false, true] {
+        let mut harness = harness_with(with_history());
+        let heavy = with_header("", "note", AMQPValue::LongString(vec![b'x'; 10_000].into()));
+        harness.publish_messages(1, vec![heavy; 10]);
+        if is_deleted {
+            delete(&mut harness)
+        } else {
+            purge(&mut harness, Q)
+        }
+        harness.wait(250);
+        assert!((100_000..110_000).contains(&harness.leader.history_bytes(&[Q])));
+        let keep = harness.store.usage(Q).scaled(9, 10).disk_bytes();
+        harness.leader.shrink_histories(harness.now, None, keep, Pressure::Disk);
+        harness.wait(250);
+        assert_eq!(bodies(&harness, Q).len(), 9);
+    }
 }

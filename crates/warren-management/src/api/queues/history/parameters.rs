@@ -3,7 +3,7 @@
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use warren_api::parse_age;
+use warren_api::{parse_age, unix_time_ms};
 use warren_broker::admin::{HistoryFilter, Intervals, ReplayCursor};
 use warren_types::UnixMillis;
 use warren_types::history::{Reasons, RemovalReason};
@@ -12,6 +12,7 @@ use warren_types::scalar::parse_boolean;
 use crate::error::ApiError;
 use crate::request::body::{Object, integer};
 
+const FILTERS: [&str; 4] = ["search", "since", "until", "reason"];
 /// The period that a summary covers by default.
 const SUMMARY_PERIOD_MS: u64 = 3_600_000;
 /// The default and the maximum number of intervals in a summary.
@@ -35,15 +36,23 @@ impl<'a> Parameters<'a> {
     pub(super) fn deny_unknown(&self, known: &[&str]) -> Result<(), ApiError> {
         self.body.deny_unknown_keys(known)?;
         let is_empty = |key: &&str| {
-            self.body.get(key).is_some_and(|value| value == "") || self.query_values(key).any(str::is_empty)
+            let has_empty =
+                |value: &Value| value == "" || value.as_array().is_some_and(|all| all.contains(&"".into()));
+            self.body.get(key).is_some_and(has_empty) || self.query_values(key).any(str::is_empty)
         };
-        if let Some(key) = ["search", "since", "until", "reason"].into_iter().find(is_empty) {
+        if let Some(key) = FILTERS.into_iter().chain(["to"]).find(is_empty) {
             return Err(ApiError::BadRequest(format!("invalid {key}: the value is empty")));
         }
         let Some((key, _)) = self.query.iter().find(|(key, _)| !known.contains(&key.as_str())) else {
             return Ok(());
         };
         Err(ApiError::BadRequest(format!("unknown parameter '{key}'; expected {}", known.join(", "))))
+    }
+
+    /// Fails on a filter that is null, because an erasure cannot be undone.
+    pub(super) fn deny_null_filters(&self) -> Result<(), ApiError> {
+        let null = FILTERS.into_iter().find(|key| self.body.is_null(key));
+        null.map_or(Ok(()), |key| Err(ApiError::BadRequest(format!("invalid {key}: the value is null"))))
     }
 
     pub(super) fn filter(&self) -> Result<HistoryFilter, ApiError> {
@@ -105,7 +114,7 @@ impl<'a> Parameters<'a> {
         self.read(key, expected, |value| {
             let age = || parse_age(value.as_str()?).map(|age_ms| self.now.0.saturating_sub(age_ms));
             let date = || OffsetDateTime::parse(value.as_str()?, &Rfc3339).ok().map(unix_millis);
-            unsigned(value).or_else(age).map(UnixMillis).or_else(date)
+            unsigned(value).map(unix_time_ms).or_else(age).map(UnixMillis).or_else(date)
         })
     }
 
