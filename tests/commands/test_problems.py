@@ -216,7 +216,7 @@ def test_a_history_that_yields_to_a_vhost_limit_is_reported_until_the_limit_is_r
     with problems.while_repeating(publish_and_purge):
         problems.fix(other, "history_dropped", "max-bytes", VALUE="1000000000", VHOST="small")
     pages = "".join(metrics.fetch(node, "/metrics") for node in nodes)
-    causes = re.findall(r'warren_history_entries_dropped_total{cause="(\w+)"} [1-9]', pages)
+    causes = re.findall(r'warren_history_evictions_total{cause="(\w+)"} [1-9]', pages)
     assert set(causes) == {"max_bytes"}
     http(first, "DELETE", "/vhosts/small")
 

@@ -135,7 +135,7 @@ def test_histories_keep_to_a_quarter_of_the_memory_limit(binary, tmp_path):
         for body in bodies:
             publisher.publish_confirmed(1, "amq.fanout", "", body.encode())
         eventually(
-            lambda: metrics.total(node, "warren_history_entries_dropped_total", cause="index_size"),
+            lambda: metrics.total(node, "warren_history_evictions_total", cause="index_size"),
             "entries are dropped",
         )
         kept = payloads(queue.entries())

@@ -16,9 +16,7 @@ def padded(count, size):
 
 
 def counted_drops(cluster, cause):
-    return sum(
-        metrics.total(node, "warren_history_entries_dropped_total", cause=cause) for node in cluster.nodes
-    )
+    return sum(metrics.total(node, "warren_history_evictions_total", cause=cause) for node in cluster.nodes)
 
 
 @pytest.mark.parametrize(

@@ -244,7 +244,7 @@ fn loss_metrics(page: &mut Page, done: &Traffic) {
         ("index_size", done.drop_history_index_size),
     ];
     page.rows(
-        "warren_history_entries_dropped_total",
+        "warren_history_evictions_total",
         "History entries dropped before their queue's limits, by cause: disk, max_bytes or index_size.",
         causes.into_iter().map(|(cause, count)| (format!("cause=\"{cause}\""), count)),
     );
