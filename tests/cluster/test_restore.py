@@ -53,6 +53,11 @@ def test_killed_nodes_become_a_new_cluster_with_the_best_copy_of_each_shard(bina
         client.declare(1, "orders", durable=True)
         client.publish_confirmed(1, "", "orders", *early)
         assert_refused(binary, tmp_path / "new", first.data_path, cause="a running node is using it")
+        # A node proves nothing about a shard of which it has no copy yet.
+        eventually(
+            lambda: all(shard["applied"] for shard in outdated.http("/api/warren/shards")),
+            "it has every shard",
+        )
         outdated.kill()
         # Every majority now includes both other nodes.
         eventually(lambda: http(first, "PUT", "/queues/%2F/later", {"durable": True})[0] < 300, "a leader")
