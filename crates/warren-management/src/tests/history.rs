@@ -118,12 +118,12 @@ async fn a_replay_reports_its_progress_and_the_entries_that_did_not_fit() {
         json!({ "replayed": 2, "skipped": 1, "oversized": 3, "missing": 4, "refused": 0, "left": 7, "next": "6-9", "until": 5 })
     );
     assert_eq!(
-        client.send("POST", REPLAY, r#"{"to":"full","reason":[]}"#).await.body,
+        client.send("POST", REPLAY, r#"{"to":"full","reason":[],"until":7}"#).await.body,
         json!({ "replayed": 2, "skipped": 1, "oversized": 3, "missing": 4, "refused": 7, "left": 0, "next": null, "until": 5 })
     );
     let expected = [
         r#"replay guest hello Some(3) Some(5) 21 b"" Some("q") Some("6-9")"#,
-        r#"replay guest hello None None 0 b"" Some("full") None"#,
+        r#"replay guest hello None Some(7) 0 b"" Some("full") None"#,
     ];
     assert_eq!(client.changes(), expected);
 }
