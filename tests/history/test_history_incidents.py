@@ -122,7 +122,6 @@ def test_a_deleted_queue_follows_changes_of_its_policy(vhost):
 def test_histories_keep_to_a_quarter_of_the_memory_limit(binary, tmp_path):
     cluster = small_cluster(binary, tmp_path, 1)
     [node] = cluster.nodes
-    node.options += ["--memory-high-watermark", "260MB"]
     with cluster:
         vhost = Vhost(node, "memory").create()
         for name in numbered(300, "q"):
@@ -130,13 +129,15 @@ def test_histories_keep_to_a_quarter_of_the_memory_limit(binary, tmp_path):
             vhost.client.call(1, "queue.bind", queue=name, exchange="amq.fanout")
         # Each message has a log entry of its own, and takes about 20 kB in the indexes of all queues.
         bodies = numbered(3500)
-        # A checkpoint of so many new runs can block the publisher briefly, which it need not be told.
-        publisher = vhost.connect(capabilities={})
         for body in bodies:
-            publisher.publish_confirmed(1, "amq.fanout", "", body.encode())
+            vhost.client.publish_confirmed(1, "amq.fanout", "", body.encode())
+        assert queue.summary()["messages"] == len(bodies)
+        # The limit comes later, because a checkpoint of a million new runs needs more memory than they do.
+        node.restart("--memory-high-watermark", "260MB")
         eventually(
             lambda: metrics.total(node, "warren_history_evictions_total", cause="index_size"),
             "entries are dropped",
         )
+        eventually(lambda: queue.summary()["messages"] < len(bodies), "the last queue loses entries too")
         kept = payloads(queue.entries())
-        assert len(kept) > 2500 and kept == bodies[-len(kept) :]
+        assert 2500 < len(kept) < len(bodies) and kept == bodies[-len(kept) :]
