@@ -78,26 +78,24 @@ def depth(entries: int) -> Iterator[Row]:
         assert len(page["messages"]) == 100, f"the page has {len(page['messages'])} entries"
         yield ["Listing a time range among them", "1 s", f"{seconds * 1000:.0f} ms", verdict(seconds < 1)]
 
-        purged = entries // 10
-        seconds = replay_purged(cluster, purged)
-        yield [
-            f"Replaying {purged:,} purged messages of 1 KiB",
-            "10 s",
-            f"{seconds:.1f} s",
-            verdict(seconds <= 10),
-        ]
+        for size in (100, 1024):
+            seconds = replay_purged(cluster, entries // 10, size)
+            name = f"Replaying {entries // 10:,} purged messages of {size:,} bytes"
+            yield [name, "10 s", f"{seconds:.1f} s", verdict(seconds <= 10)]
 
 
-def replay_purged(cluster: Cluster, messages: int) -> float:
+def replay_purged(cluster: Cluster, messages: int, size: int) -> float:
     """Fills and purges the queue, and returns how long the command takes to bring the messages back."""
     leader = cluster.leader_of(QUEUE, TIMEOUT_S)
-    run_load(cluster, [leader], f"--publish-only --append --size 1024 --messages {messages} {UNLIMITED}")
+    run_load(cluster, [leader], f"--publish-only --append --size {size} --messages {messages} {UNLIMITED}")
     client = connect(leader)
     assert client.call(1, "queue.purge", queue=QUEUE).message_count == messages
     _, seconds = timed(
         lambda: leader.ask("history", "replay", QUEUE, "--reason", "purged", timeout_s=TIMEOUT_S)
     )
     assert client.ready(1, QUEUE) == messages
+    # Acknowledged copies are not selected by a later replay of purged messages.
+    run_load(cluster, [leader], f"--consume-only --keep --messages {messages} {UNLIMITED}")
     return seconds
 
 
