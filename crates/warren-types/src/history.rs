@@ -135,7 +135,7 @@ pub struct Cause {
     pub reason: RemovalReason,
     /// How many times it had been delivered.
     pub deliveries: u32,
-    /// Who removed it.
+    /// The client or operator that removed it.
     pub actor: Actor,
     /// The exchange that it was dead-lettered to.
     pub dead_letter_exchange: Option<Arc<str>>,

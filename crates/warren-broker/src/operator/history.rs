@@ -215,7 +215,7 @@ impl Operator {
         Ok(all)
     }
 
-    /// Checks a permission. A local operator, for whom `user` is `None`, has all.
+    /// Checks a permission. A local operator, for whom `user` is `None`, has every permission.
     pub(super) async fn require(
         &self,
         user: Option<&Principal>,

@@ -10,7 +10,7 @@ use crate::DecodeError;
 use crate::convert::{Codec, Context, Required, Wire};
 use crate::generated::catalogue as pb;
 
-/// Who deleted a queue, and when.
+/// The user and the time of a queue deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
     /// The user; empty if the broker deleted an unused queue.
@@ -26,7 +26,7 @@ pub struct DeletedQueue {
     pub spec: Arc<QueueSpec>,
     /// The bindings that it had.
     pub bindings: Vec<BindingRecord>,
-    /// Who deleted it, and when.
+    /// The user and the time of the deletion.
     pub deletion: Deletion,
 }
 
