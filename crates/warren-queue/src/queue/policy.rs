@@ -92,6 +92,7 @@ impl Queue {
     pub(crate) fn is_counting(&self) -> bool {
         self.is_loading_stored_state()
             || self.is_briefly_loading()
+            || self.awaits_group_limits()
             || (self.settings.max_length_bytes.is_some()
                 && self.inventory.has_unknown_sizes()
                 && !self.is_loading_groups())
@@ -159,7 +160,8 @@ impl Queue {
     /// Drops loaded messages from the head while the queue exceeds a length limit. Messages that consumers
     /// will receive as soon as the delivered mark is committed do not count.
     pub(crate) fn enforce_limits(&mut self, cache: &mut Cache) {
-        if self.lanes.waits_for_mark() {
+        // The stored state may show groups, whose own limits apply first.
+        if self.lanes.waits_for_mark() || self.is_loading_stored_state() {
             return;
         }
         if self.schedule.is_grouped() {

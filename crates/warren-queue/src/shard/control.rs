@@ -144,14 +144,17 @@ impl HostLeader {
     /// Lists a queue's groups, along with the oldest ready message of each. The cost is linear in the number of groups.
     ///
     /// # Errors
-    /// Returns [`ControlError::NoQueue`] if this host has not used the queue, and [`ControlError::NotGrouped`] if it
-    /// has no groups.
+    /// Returns [`ControlError::NoQueue`] if this host has not used the queue, [`ControlError::Loading`] until its
+    /// stored state has been read, and [`ControlError::NotGrouped`] if it has no groups.
     pub fn groups(
         &self,
         id: QueueId,
         query: &GroupQuery,
     ) -> Result<(GroupList, Vec<Option<StoredAt>>), ControlError> {
         let queue = self.queues.get(&id).ok_or(ControlError::NoQueue)?;
+        if queue.is_loading_stored_state() {
+            return Err(ControlError::Loading);
+        }
         let groups = queue.schedule.groups().ok_or(ControlError::NotGrouped)?;
         if !groups.has_started() {
             return Err(ControlError::Loading);

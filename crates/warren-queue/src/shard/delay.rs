@@ -28,6 +28,10 @@ impl HostLeader {
             // Due messages need the keys. The queue is served again once they are loaded.
             return;
         }
+        if queue.is_loading_stored_state() {
+            // A hold may have outlasted its policy. The groups then decide a due message's lane, and whether it fits.
+            return;
+        }
         if queue.settings.overflow == Overflow::RejectPublishDeadLetter
             && queue.has_length_limit()
             && (self.phase.is_taking_over() || queue.is_counting())

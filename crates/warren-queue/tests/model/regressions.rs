@@ -1,6 +1,8 @@
 //! Shrunk cases of defects that are fixed.
 
-use crate::case::{Case, ConsumerOption::*, Fault::*, Op::*, Outcome::*, Property::*, Setup::*, case};
+use crate::case::{
+    Case, ConsumerOption::*, Fault::*, Op, Op::*, Outcome::*, Property::*, Settings, Setup::*, case,
+};
 use crate::compare::compare;
 
 const GROUPS: (&str, &str) = ("x-group-by", "header:tenant");
@@ -634,4 +636,44 @@ fn the_history_names_the_exchange_of_a_dead_letter_after_its_policy_is_removed()
 fn a_new_leader_reads_all_receipts_without_waiting_for_ticks() {
     let ops = [Publish(0, vec![]), Replay(0), Replay(0), Interrupt(RecordCommitted), Replay(0)];
     check(case([ShortReads], [HISTORY, ("x-message-ttl", "0")], ops));
+}
+
+/// Returns the operations after which the group `b` is held, has a message and has outlasted its policy.
+fn hold_that_outlasts(next_policy: Settings) -> Vec<Op> {
+    vec![
+        Policy(vec![GROUPS, ("x-group-on-failure", "hold")]),
+        Publish(0, vec![Tenant("b")]),
+        Publish(0, vec![Tenant("b")]),
+        Get(0),
+        Settle(0, Reject),
+        LimitGroup("b", None, Some(1)),
+        Policy(next_policy),
+    ]
+}
+
+#[test]
+fn a_new_leader_refuses_a_publish_to_a_full_group_that_outlasts_its_policy() {
+    let ops = vec![Interrupt(StaleCatalogue), Publish(0, vec![Tenant("b")])];
+    check(case([], [], [hold_that_outlasts(vec![REJECT_PUBLISH]), ops].concat()));
+}
+
+#[test]
+fn a_new_leader_dead_letters_a_due_message_of_a_full_group_that_outlasts_its_policy() {
+    let policy = vec![DEAD_LETTERS, ("x-overflow", "reject-publish-dlx")];
+    let ops = vec![Publish(0, vec![Tenant("b"), DeliverIn(4000)]), Restart(5000)];
+    check(case([ShortReads], [], [hold_that_outlasts(policy), ops].concat()));
+}
+
+#[test]
+fn a_new_leader_ignores_the_priority_of_a_due_message_while_a_held_group_outlasts_its_policy() {
+    let ops = [
+        Publish(1, vec![Tenant("b")]),
+        Publish(1, vec![Tenant("b")]),
+        Policy(vec![GROUPS, ("x-group-max-length", "1"), ("x-group-on-failure", "hold")]),
+        Policy(vec![("x-message-ttl", "1000")]),
+        Publish(0, vec![Priority(1), DeliverIn(4000)]),
+        Restart(5000),
+        Publish(1, vec![Large]),
+    ];
+    check(case([ShortReads], [QUORUM, ("x-max-length-bytes", "25")], ops));
 }

@@ -5,6 +5,7 @@
 mod combinations;
 mod random;
 mod steps;
+mod stored_state;
 
 use std::sync::Arc;
 

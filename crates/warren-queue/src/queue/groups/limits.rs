@@ -40,11 +40,20 @@ impl Queue {
         })
     }
 
+    /// Whether a group may have a maximum length that the scheduler has not been given yet.
+    pub(in crate::queue) fn awaits_group_limits(&self) -> bool {
+        self.schedule.groups().is_some_and(|groups| !groups.has_started()) && self.has_group_length_limit()
+    }
+
     /// Whether the message's group would be full with this many messages, or its limit has not been read yet.
     pub(in crate::queue) fn group_may_be_full(&self, message: &Message, messages: u64) -> bool {
+        if self.is_loading_stored_state() {
+            // Even if the settings have no groups, a hold may have outlasted its policy.
+            return true;
+        }
         let (Some(groups), Some(stored)) = (self.schedule.groups(), &self.stored) else { return false };
         let own = stored.group(&group_key(message, &groups.grouping.by)).overrides.max_length;
-        stored.is_loading() || own.or(groups.grouping.limits.max_length).is_some_and(|max| messages >= max)
+        own.or(groups.grouping.limits.max_length).is_some_and(|max| messages >= max)
     }
 
     /// Whether the message at `position` is known to be in another group than `message`.
