@@ -5,13 +5,15 @@
 
 use warren_store::LogEntry;
 
-use crate::types::{AppendRequest, Entry, Kind, LogId};
+use crate::types::{AppendRequest, Entry, Kind, LogId, Vote};
 
 /// The last entry that a replica knows to be committed, and its term at that time or later.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Committed {
     pub(crate) term: u64,
     pub(crate) last: Option<LogId>,
+    /// The vote of the last leader that the replica has followed or been.
+    pub(crate) leader: Option<Vote>,
 }
 
 impl Committed {
@@ -30,9 +32,14 @@ impl Committed {
         all.take_while(|(id, _)| id.index < last.index).last()
     }
 
-    /// Whether the request proves that its sender's log lacks the committed entry.
+    /// Whether the request proves that its sender's log lacks the committed entry, or that a term has had two leaders.
+    /// Their entries have the same ids, and Raft would reject the second leader for as long as it leads.
     pub(crate) fn is_contradicted_by(self, request: &AppendRequest) -> bool {
         let Some(last) = self.required_of(request) else { return false };
+        let sender = request.vote.leader_id;
+        if self.leader.is_some_and(|vote| vote.leader_id.term == sender.term && vote.leader_id != sender) {
+            return true;
+        }
         // Terms never decrease along a log.
         let contradicts = |other: &LogId| {
             (other.index <= last.index && *other.leader_id > *last.leader_id)
@@ -59,7 +66,8 @@ mod tests {
     fn contradicts(leader_term: u64, previous: (u64, u64), terms: &[u64]) -> bool {
         let entry =
             |(index, term): (u64, &u64)| Entry { log_id: log_id(*term, index), payload: Payload::blank() };
-        Committed { term: 5, last: Some(log_id(3, 10)) }.is_contradicted_by(&AppendRequest {
+        let leader = Some(Vote::new_committed(5, 1));
+        Committed { term: 5, last: Some(log_id(3, 10)), leader }.is_contradicted_by(&AppendRequest {
             vote: Vote::new_committed(leader_term, 1),
             prev_log_id: Some(log_id(previous.0, previous.1)),
             leader_commit: None,
@@ -73,5 +81,19 @@ mod tests {
         assert!(contradicts(6, (2, 8), &[3, 6]) && contradicts(6, (6, 9), &[]));
         assert!(contradicts(6, (2, 12), &[]), "its older entries extend past the committed one");
         assert!(!contradicts(4, (2, 8), &[4]), "it was deposed");
+    }
+
+    #[test]
+    fn a_second_leader_of_a_term_contradicts_the_first() {
+        let committed =
+            Committed { term: 5, last: Some(log_id(5, 10)), leader: Some(Vote::new_committed(5, 1)) };
+        let is_contradicted_by = |term, node| {
+            let vote = Vote::new_committed(term, node);
+            let heartbeat =
+                AppendRequest { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() };
+            committed.is_contradicted_by(&heartbeat)
+        };
+        assert!(is_contradicted_by(5, 2));
+        assert!(!is_contradicted_by(5, 1) && !is_contradicted_by(6, 2) && !is_contradicted_by(4, 2));
     }
 }

@@ -113,6 +113,9 @@ impl LogStore {
     fn on_vote(&self, vote: &Vote) {
         let mut committed = self.shared.committed.lock();
         committed.term = committed.term.max(vote.leader_id.term);
+        if vote.committed {
+            committed.leader = Some(*vote);
+        }
     }
 
     /// Returns the number of payload bytes appended since startup.
