@@ -101,7 +101,8 @@ class Consumer(threading.Thread):
                         got = client.recv(timeout_s=0.2)
                     except TimeoutError:
                         if unacked:
-                            client.send(1, "basic.ack", delivery_tag=0, multiple=True)
+                            # Tag 0 would also cover deliveries in transit, which are then acknowledged twice.
+                            client.send(1, "basic.ack", delivery_tag=got.delivery_tag, multiple=True)
                             unacked = 0
                         continue
                     if got.name == "connection.close":
