@@ -677,3 +677,15 @@ fn a_new_leader_ignores_the_priority_of_a_due_message_while_a_held_group_outlast
     ];
     check(case([ShortReads], [QUORUM, ("x-max-length-bytes", "25")], ops));
 }
+
+#[test]
+fn a_full_group_refuses_the_replacement_of_a_message_that_waits_for_a_retry() {
+    let ops = [
+        Publish(0, vec![Tenant("a"), Key("k", "")]),
+        Get(0),
+        Publish(0, vec![Tenant("a")]),
+        Settle(0, Modify(1500)),
+        Publish(0, vec![Tenant("a"), Key("k", "replace")]),
+    ];
+    check(case([], [GROUPS, KEYS, REJECT_PUBLISH, ("x-group-max-length", "1")], ops));
+}
