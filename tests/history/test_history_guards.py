@@ -48,6 +48,38 @@ def test_each_operation_needs_its_permissions(vhost, queue, permissions, allowed
     assert len(vhost.deleted_queues(user=user)) == ("list" in allowed)
 
 
+@pytest.mark.parametrize("tag", ["impersonator", "administrator"])
+def test_another_users_user_id_reaches_another_queue_only_with_a_tag(vhost, tag):
+    queue, other, user = vhost.declare(), vhost.declare("other"), vhost.add_user("operator")
+    queue.publish("anonymous")
+    vhost.connect(user=user, password="secret").publish_confirmed(1, "", "jobs", b"own", user_id=user)
+    queue.publish("signed", user_id="guest")
+    queue.purge()
+
+    def replay(**request):
+        return http(vhost.node, "POST", f"{queue.path}/history/replay", request, user=f"{user}:secret")
+
+    for dry_run in (True, False):
+        status, response = replay(to="other", dry_run=dry_run)
+        assert status == 400 and "user_id 'guest'" in response["reason"], response
+    assert other.ready() == 0
+    assert (replay(to="other", search="own")[1]["replayed"], replay(to="jobs")[1]["replayed"]) == (1, 3)
+    vhost.api("PUT", f"/users/{user}", {"password": "secret", "tags": f"management,{tag}"})
+    assert replay(to="other")[0] == 200
+    assert other.drain() == ["own", "anonymous", "signed"]
+
+
+def test_a_replay_reports_the_batches_before_a_forbidden_user_id(vhost):
+    queue, other, user = vhost.declare(), vhost.declare("other"), vhost.add_user("operator")
+    # Each priority is a batch of its own.
+    queue.publish("first", priority=9)
+    queue.publish("signed", user_id="guest")
+    queue.purge()
+    done = vhost.run("history", "replay", "jobs", "--to", "other", "--user", f"{user}:secret")
+    assert done.returncode == 1 and "before the error: 1 replayed" in done.stderr, done
+    assert "impersonator" in done.stderr and other.drain() == ["first"]
+
+
 def test_changes_are_audited_without_the_search_text_of_an_erasure(vhost, queue):
     user = vhost.add_user("operator")
 
@@ -111,6 +143,7 @@ def test_the_commands_refuse_invalid_arguments(vhost, queue):
         (["history", "replay", "jobs", "--to", "missing"], (4,), "missing"),
         (["history", "replay", "jobs", "--reason", "eaten"], (1, 2), "eaten"),
         (["history", "erase", "jobs", "--since", "yesterday"], (1, 2), "yesterday"),
+        (["history", "erase", "jobs", "--since", "1m", "--until", "2h"], (1,), "later than"),
         # This is what an unset shell variable looks like.
         (["history", "erase", "jobs", "--search", ""], (1, 2), "search"),
     ]

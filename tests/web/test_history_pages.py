@@ -248,6 +248,25 @@ def test_undo_continues_once_a_full_queue_has_capacity(desk: Window, orders: Ord
     assert orders.drain("small") == ["b"]
 
 
+def test_undo_reports_oversized_and_superseded_messages(desk: Window, orders: Orders) -> None:
+    orders.declare("keyed", {"x-history-ttl": HOUR_MS, "x-message-keys": True})
+    key = {"x-message-key": "doc"}
+    orders.client.publish_confirmed(1, "", "keyed", b"old", headers=key)
+    orders.publish("a", "x" * 11, queue="keyed")
+    page = desk.open(f"queues/{orders.vhost}/keyed", "keyed")
+    expect(page.locator(".facts")).to_be_visible()
+    button(page, "Purge …").click()
+    confirm(page, "Purge")
+    orders.client.publish_confirmed(1, "", "keyed", b"new", headers=key)
+    policy = {"pattern": "^keyed$", "definition": {"max-length-bytes": 10}}
+    assert http(orders.node, "PUT", f"/policies/{orders.vhost}/small", policy)[0] == 201
+    button(page, "Undo").click()
+    expect(page.get_by_role("alert")).to_contain_text(
+        "1 message restored, 1 larger than max-length-bytes, 1 superseded by a newer message"
+    )
+    assert orders.drain("keyed") == ["new", "a"]
+
+
 def test_undo_restores_a_deleted_queue(desk: Window, orders: Orders) -> None:
     orders.client.call(1, "queue.bind", queue="orders", exchange="amq.direct", routing_key="key")
     orders.publish("kept")

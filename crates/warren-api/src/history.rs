@@ -99,7 +99,7 @@ objects! {
         pub until?: HistoryTime,
         /// Selects only entries with one of these reasons.
         pub reason?: HistoryReasons,
-        /// The destination, in the same virtual host. Default: the queue itself.
+        /// The destination, in the same virtual host. Default: the queue itself. For another queue, another user's `user_id` needs the `impersonator` or `administrator` tag.
         pub to?: ReplayDestination,
         /// Whether to only count the messages.
         pub dry_run?: bool,
@@ -117,6 +117,8 @@ objects! {
         pub refused: u64,
         /// Messages that were left out because each exceeds the queue's `max-length-bytes`.
         pub oversized: u64,
+        /// Messages that were left out because the queue had a newer one with their `x-message-key`.
+        pub superseded: u64,
         /// A lower bound on the selected messages that the history has already dropped or erased.
         pub missing: u64,
         /// Entries that have not been examined yet.
@@ -153,6 +155,8 @@ objects! {
         pub refused: u64,
         /// Messages that were left out because each exceeds the queue's `max-length-bytes`.
         pub oversized: u64,
+        /// Messages that were left out because the queue had a newer one with their `x-message-key`.
+        pub superseded: u64,
         /// A lower bound on the selected messages that the history has already dropped or erased.
         pub missing: u64,
         /// Messages that have not been examined yet.

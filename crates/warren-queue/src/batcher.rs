@@ -222,10 +222,23 @@ impl Batcher {
     }
 
     /// Stores each list of messages in one record, after those of earlier calls, and completes `ticket` with the last.
-    pub(crate) fn replay(&mut self, mut records: Vec<Vec<EnqueuedMessage>>, ticket: u64) {
-        let last = PendingReplay { messages: records.pop().unwrap_or_default(), ticket: Some(ticket) };
-        let others = records.into_iter().map(|messages| PendingReplay { messages, ticket: None });
+    /// Publishes with a message key to `keyed_queue` follow all of them.
+    pub(crate) fn replay(
+        &mut self,
+        mut records: Vec<Vec<EnqueuedMessage>>,
+        ticket: u64,
+        keyed_queue: Option<QueueId>,
+    ) {
+        let last =
+            PendingReplay { messages: records.pop().unwrap_or_default(), ticket: Some(ticket), keyed_queue };
+        let others =
+            records.into_iter().map(|messages| PendingReplay { messages, ticket: None, keyed_queue });
         self.history.replays.extend(others.chain([last]));
+    }
+
+    /// Whether replayed messages with message keys have yet to be proposed for this queue.
+    pub(crate) fn has_keyed_replay(&self, queue: QueueId) -> bool {
+        self.history.has_keyed_replay(queue)
     }
 
     /// Removes stored entries without a history: those of the leader's own lanes.
@@ -460,7 +473,8 @@ impl Batcher {
         let (mut bytes, mut messages) = (0, 0);
         while let Some(PendingPublish { session, message, extras }) = self.publishes.pop_front() {
             let size = message.message.size();
-            if messages > 0 && (bytes + size > limits.bytes || messages >= limits.messages) {
+            let is_full = messages > 0 && (bytes + size > limits.bytes || messages >= limits.messages);
+            if is_full || self.history.holds_back(&message) {
                 self.publishes.push_front(PendingPublish { session, message, extras });
                 break;
             }
@@ -536,7 +550,7 @@ impl Batcher {
 
     /// Takes the next record of replayed messages, and returns their total size.
     fn take_replay(&mut self, ops: &mut Vec<Op>) -> usize {
-        while let Some(PendingReplay { mut messages, ticket }) = self.history.replays.pop_front() {
+        while let Some(PendingReplay { mut messages, ticket, .. }) = self.history.replays.pop_front() {
             self.completions.removals.extend(ticket);
             if !messages.is_empty() {
                 self.internal_seq = self.internal_seq.saturating_add(1);

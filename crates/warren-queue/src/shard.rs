@@ -31,6 +31,7 @@ mod readers;
 mod record;
 mod refresh;
 mod replay;
+mod replayed_keys;
 mod request;
 mod serve;
 mod sweep;

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use warren_catalogue::Catalogue;
 use warren_proto::catalogue::Command;
-use warren_proto::history::{HistoryIndex, Page, ReplayReceipt};
+use warren_proto::history::{HistoryIndex, KeyedCopy, Page, ReplayReceipt};
 use warren_proto::session::{Counts, HomeFrame, LeaderFrame};
 use warren_proto::shard::{
     Import, ImportedFrame, ImportedMessage, ImportedPlace, ImportedReference, ImportedResume, ImportedStream,
@@ -275,6 +275,8 @@ pub fn history_seeds() -> Vec<Vec<u8>> {
         received_at: UnixMillis(2),
         expires_at: UnixMillis(9),
         ranges: vec![range],
+        superseded: vec![range],
+        keyed: vec![KeyedCopy { position: Position(8), original: Position(5), arrived_at: UnixMillis(1) }],
     };
     index.pages().map(|page| page.encode()).chain([receipt.encode().into()]).collect()
 }

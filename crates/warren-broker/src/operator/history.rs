@@ -131,7 +131,11 @@ impl History for Operator {
                 refused(format!("queue '{queue}' in vhost '{vhost}' has been deleted; undelete it, or replay to another queue"))
             })?,
         };
-        self.replay_to(&destination, sources, request).await
+        // The queue itself has accepted each `user_id` before.
+        let restricted =
+            user.filter(|user| *destination.name != *queue && !self.may_replay_any_user_id(user));
+        let user_id = restricted.map(Principal::name);
+        self.replay_to(&destination, sources, request, user_id).await
     }
 
     fn deleted_queues(&self, vhost: Option<&str>) -> Vec<Restorable> {
@@ -167,12 +171,13 @@ impl Operator {
         wanted.into_iter().map(with_expiry).filter(|restorable| restorable.until > now).collect()
     }
 
-    /// Runs one request of a replay from `sources`, oldest first.
+    /// Runs one request of a replay from `sources`, oldest first. If `user_id` is set, no message may have another.
     pub(super) async fn replay_to(
         &self,
         destination: &QueueSpec,
         sources: Vec<Arc<QueueSpec>>,
         request: ReplayRequest,
+        user_id: Option<&str>,
     ) -> Result<ReplayProgress, AdminError> {
         let ReplayRequest { filter, from, dry_run, to: _ } = request;
         self.check_replayable(destination, dry_run)?;
@@ -190,18 +195,33 @@ impl Operator {
                 });
             }
             let from = from.filter(|from| from.source == source.id).and_then(|from| from.position);
-            let replay =
-                ReplayHistory { queue: source.id, filter: filter.clone(), from, to: destination.id, dry_run };
+            let replay = ReplayHistory {
+                queue: source.id,
+                filter: filter.clone(),
+                from,
+                to: destination.id,
+                dry_run,
+                user_id: user_id.map(str::to_owned),
+            };
             let HistoryReply::Replayed(done) =
                 self.ask_about_history(source, HistoryRequest::Replay(replay)).await?
             else {
                 return Err(wrong_reply());
             };
+            // A request that has had an effect reports it, and the next one is refused.
+            let has_effect = done.replayed + done.superseded + all.superseded > 0;
+            if let Some((other, user)) = done.forbidden_user_id.zip(user_id).filter(|_| !has_effect) {
+                return Err(refused(format!(
+                    "a message has the user_id '{other}', but the user is '{user}'; replaying it to another queue needs \
+                     the impersonator or administrator tag"
+                )));
+            }
             let next = done.next.map(|position| ReplayCursor { source: source.id, position: Some(position) });
             all = ReplayProgress {
                 replayed: done.replayed,
                 skipped: all.skipped + done.skipped,
                 oversized: all.oversized + done.oversized,
+                superseded: all.superseded + done.superseded,
                 missing: all.missing + done.missing,
                 left: done.left,
                 is_full: done.is_full,
@@ -213,6 +233,14 @@ impl Operator {
             }
         }
         Ok(all)
+    }
+
+    /// Publishing needs the tag `impersonator`, but an administrator can grant themselves that.
+    fn may_replay_any_user_id(&self, user: &Principal) -> bool {
+        let catalogue = self.broker.catalogue().read();
+        let stored = catalogue.user(user.name()).filter(|_| user.is_internal());
+        let tags = stored.map_or_else(|| user.tags(), |stored| stored.tags.to_vec());
+        user.may_impersonate(&catalogue) || tags.iter().any(|tag| tag == "administrator")
     }
 
     /// Checks a permission. A local operator, for whom `user` is `None`, has every permission.

@@ -56,7 +56,7 @@ impl Operator {
         let (reasons, until) = (Reasons::only(RemovalReason::QueueDeleted), Some(UnixMillis(u64::MAX)));
         let filter = HistoryFilter { reasons, until, ..HistoryFilter::default() };
         let request = ReplayRequest { filter, to: None, from, dry_run: false };
-        let messages = self.replay_to(&queue, vec![Arc::clone(&deleted.spec)], request).await?;
+        let messages = self.replay_to(&queue, vec![Arc::clone(&deleted.spec)], request, None).await?;
         Ok(Undeleted { deleted: *id, created, bindings, lost_bindings, messages })
     }
 

@@ -2,6 +2,7 @@
 // Requests about a queue's history. The server replays or erases one batch per request, so these functions repeat them.
 
 import { get, send } from "./api.js";
+import { count } from "./format.js";
 import { path } from "./route.js";
 
 /** @typedef {{ vhost: string, name: string }} QueueName */
@@ -14,6 +15,7 @@ import { path } from "./route.js";
  * @property {number} skipped messages that the destination had received from an earlier replay
  * @property {number} refused messages that did not fit into the destination
  * @property {number} [oversized] messages that exceed the destination's max-length-bytes on their own
+ * @property {number} [superseded] messages for which the destination had a newer one with the same key
  * @property {number} [missing] a lower bound on the messages that the history no longer has
  * @property {boolean} [hasMore] whether batches are left
  * @property {number} [until] the latest time of removal that is covered
@@ -48,8 +50,8 @@ async function runBatches(request, filter, { signal, onProgress }) {
   /** @type {Progress} */
   let sum = { done: 0, skipped: 0, refused: 0, until: filter.until };
   for (let from; from !== null && !signal?.aborted; ) {
-    const { replayed, erased, skipped = 0, refused = 0, oversized = 0, missing = 0, next, until } = await request(from, sum.until);
-    sum = { done: sum.done + (replayed ?? erased), skipped: sum.skipped + skipped, refused, oversized: (sum.oversized ?? 0) + oversized, missing: (sum.missing ?? 0) + missing, hasMore: next !== null, until };
+    const { replayed, erased, skipped = 0, refused = 0, oversized = 0, superseded = 0, missing = 0, next, until } = await request(from, sum.until);
+    sum = { done: sum.done + (replayed ?? erased), skipped: sum.skipped + skipped, refused, oversized: (sum.oversized ?? 0) + oversized, superseded: (sum.superseded ?? 0) + superseded, missing: (sum.missing ?? 0) + missing, hasMore: next !== null, until };
     from = next;
     onProgress?.(sum);
   }
@@ -68,18 +70,25 @@ export const replay = (queue, filter, { to, dryRun, ...options }) =>
 export const erase = (queue, filter, { dryRun, ...options }) =>
   runBatches((from, until) => send("DELETE", `${historyPath(queue)}?${queryOf({ ...filter, dry_run: dryRun, from, until })}`), filter, options);
 
+/** Describes the messages that a replay has left out. Each part starts with a comma.
+ * @param {{ refused: number, oversized?: number, superseded?: number }} totals */
+export const describeLeftOut = ({ refused, oversized, superseded }) =>
+  [refused && `, ${count(refused)} left because the queue is full`, oversized && `, ${count(oversized)} larger than max-length-bytes`, superseded && `, ${count(superseded)} superseded by a newer message with the same key`].filter(Boolean).join("");
+
 /** @typedef {QueueName & { queue_id: number }} DeletedQueue */
 
 /** Restores a deleted queue with its bindings and messages.
  * @param {DeletedQueue} queue
  * @param {(messages: number) => void} onProgress
- * @returns {Promise<{ done: number, refused: number, missing: number, lostBindings: { source: string }[] }>} */
+ * @returns {Promise<{ done: number, refused: number, oversized: number, superseded: number, missing: number, lostBindings: { source: string }[] }>} */
 export async function undelete({ vhost, name, queue_id }, onProgress) {
-  const total = { done: 0, refused: 0, missing: 0 };
+  const total = { done: 0, refused: 0, oversized: 0, superseded: 0, missing: 0 };
   for (let from; ; ) {
-    const { replayed, refused, oversized, missing, lost_bindings, next } = await send("POST", path("warren", "queues", vhost, name, "undelete"), { queue_id, from });
+    const { replayed, refused, oversized, superseded, missing, lost_bindings, next } = await send("POST", path("warren", "queues", vhost, name, "undelete"), { queue_id, from });
     total.done += replayed;
-    total.refused += refused + oversized;
+    total.refused += refused;
+    total.oversized += oversized;
+    total.superseded += superseded;
     total.missing += missing;
     if (next === null) return { ...total, lostBindings: lost_bindings };
     from = next;

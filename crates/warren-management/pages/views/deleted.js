@@ -3,7 +3,7 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { UNKNOWN, count, plural, time } from "../core/format.js";
-import { queryOf, undelete } from "../core/history.js";
+import { describeLeftOut, queryOf, undelete } from "../core/history.js";
 import { href, path } from "../core/route.js";
 import { notify, openDialog } from "../ui/dialog.js";
 import { card, pairs } from "../ui/parts.js";
@@ -15,19 +15,21 @@ const PAGE_SIZE = 10;
  * @param {import("../core/history.js").DeletedQueue[]} queues
  * @param {(messages: number) => void} onProgress */
 export async function restore(queues, onProgress) {
-  let [messages, refused, missing] = [0, 0, 0];
+  let [messages, refused, oversized, superseded, missing] = [0, 0, 0, 0, 0];
   /** @type {Set<string>} */
   const lost = new Set();
   for (const queue of queues) {
     const result = await undelete(queue, (done) => onProgress(messages + done));
     [messages, refused, missing] = [messages + result.done, refused + result.refused, missing + result.missing];
+    [oversized, superseded] = [oversized + result.oversized, superseded + result.superseded];
     for (const { source } of result.lostBindings) lost.add(source);
   }
   if (lost.size > 0) notify(`Failed to restore bindings from: ${[...lost].join(", ")}`, "bad");
-  const text = `${queues.length === 1 ? "Queue" : plural(queues.length, "queue")} restored with ${plural(messages, "message")}`;
-  if (refused > 0) throw new Error(`${text}, ${count(refused)} left because the queue is full. Try again when it has capacity.`);
+  const text = `${queues.length === 1 ? "Queue" : plural(queues.length, "queue")} restored with ${plural(messages, "message")}${describeLeftOut({ refused, oversized, superseded })}`;
+  if (refused > 0) throw new Error(`${text}. Try again when it has capacity.`);
+  if (oversized > 0) throw new Error(`${text}. Raise the limit and try again.`);
   if (missing > 0) notify(`${text}, at least ${count(missing)} no longer in the history`, "bad");
-  else notify(text);
+  else notify(text, superseded > 0 ? "bad" : "good");
 }
 
 /** The list follows the name and virtual host filters of the queue list above it. */

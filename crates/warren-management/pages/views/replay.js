@@ -3,7 +3,7 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { count, escapeInvisible, plural, time } from "../core/format.js";
-import { erase, queryOf, replay } from "../core/history.js";
+import { describeLeftOut, erase, queryOf, replay } from "../core/history.js";
 import { errorMessage, notify, openDialog } from "../ui/dialog.js";
 import { bar } from "../ui/parts.js";
 
@@ -110,12 +110,12 @@ export async function replayDialog(queue, filter) {
     action: "Replay",
     isReady: job.isReady,
     run: async () => {
-      const { done, skipped, refused, oversized, missing, hasMore } = await job.run();
-      const parts = [`${plural(done, "message")} replayed`, skipped && `${count(skipped)} already replayed`, refused && `${count(refused)} left because the queue is full`, oversized && `${count(oversized)} larger than max-length-bytes`, missing && `at least ${count(missing)} no longer in the history`, hasMore && "the rest cancelled"];
-      const text = parts.filter(Boolean).join(", ");
+      const { done, skipped, refused, oversized, superseded, missing, hasMore } = await job.run();
+      const parts = [`${plural(done, "message")} replayed`, skipped && `, ${count(skipped)} already replayed`, describeLeftOut({ refused, oversized, superseded }), missing && `, at least ${count(missing)} no longer in the history`, hasMore && ", the rest cancelled"];
+      const text = parts.filter(Boolean).join("");
       // The dialog stays open, because a new one would also select the copies that consumers remove meanwhile.
       if (refused) throw new Error(`${text}. Replay again when it has capacity.`);
-      notify(text, oversized || missing ? "bad" : "good");
+      notify(text, oversized || superseded || missing ? "bad" : "good");
     },
   });
   job.stop();

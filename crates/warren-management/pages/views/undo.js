@@ -3,7 +3,7 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { count, plural } from "../core/format.js";
-import { replay } from "../core/history.js";
+import { describeLeftOut, replay } from "../core/history.js";
 import { errorMessage, notify } from "../ui/dialog.js";
 import { state } from "../ui/parts.js";
 import { restore } from "./deleted.js";
@@ -26,15 +26,18 @@ export function undoPurge(purges, purged = 0) {
     title: "Purged",
     text: `You can restore the messages of ${describe(purges.map(({ queue }) => queue))}.`,
     run: async (onProgress) => {
-      let [restored, refused] = [0, 0];
+      let [restored, refused, oversized, superseded] = [0, 0, 0, 0];
       for (const { queue, filter } of purges) {
         const result = await replay(queue, filter, { onProgress: ({ done }) => onProgress(restored + done) });
-        [restored, refused] = [restored + result.done + result.skipped, refused + result.refused + (result.oversized ?? 0)];
+        [restored, refused] = [restored + result.done + result.skipped, refused + result.refused];
+        [oversized, superseded] = [oversized + (result.oversized ?? 0), superseded + (result.superseded ?? 0)];
       }
-      const text = `${plural(restored, "message")} restored`;
-      if (refused > 0) throw new Error(`${text}, ${count(refused)} left because the queue is full. Undo again when it has capacity.`);
-      if (restored < purged) notify(`${text}, ${count(purged - restored)} no longer in the history`, "bad");
-      else notify(text);
+      const text = `${plural(restored, "message")} restored${describeLeftOut({ refused, oversized, superseded })}`;
+      if (refused > 0) throw new Error(`${text}. Undo again when it has capacity.`);
+      if (oversized > 0) throw new Error(`${text}. Raise the limit and undo again.`);
+      const missing = purged - restored - superseded;
+      if (missing > 0) notify(`${text}, ${count(missing)} no longer in the history`, "bad");
+      else notify(text, superseded > 0 ? "bad" : "good");
     },
   };
 }

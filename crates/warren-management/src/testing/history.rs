@@ -37,6 +37,7 @@ fn progress(is_full: bool) -> ReplayProgress {
         replayed: 2,
         skipped: 1,
         oversized: 3,
+        superseded: 8,
         missing: 4,
         left: 7,
         is_full,

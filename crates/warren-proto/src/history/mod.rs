@@ -13,7 +13,7 @@ mod tests;
 use warren_types::{Position, PositionRange, QueueId};
 
 pub use self::index::HistoryIndex;
-pub use self::op::{Archive, HistoryOp, ReplayReceipt};
+pub use self::op::{Archive, HistoryOp, KeyedCopy, ReplayReceipt};
 pub use self::page::{Page, Span};
 
 /// The number of bits in the id of a queue. Those above it select one of the queue's lanes.

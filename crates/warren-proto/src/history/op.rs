@@ -66,6 +66,21 @@ pub struct ReplayReceipt {
     pub expires_at: UnixMillis,
     /// The positions of the messages in that queue.
     pub ranges: Vec<PositionRange>,
+    /// The positions of the messages that were left out, because the queue had a newer message with their key.
+    pub superseded: Vec<PositionRange>,
+    /// The received messages that have a message key, in their order.
+    pub keyed: Vec<KeyedCopy>,
+}
+
+/// Links a replayed message that has a message key to its original, whose age it has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyedCopy {
+    /// The position in the queue that has received the message.
+    pub position: Position,
+    /// The position in the source.
+    pub original: Position,
+    /// When the original entered the source.
+    pub arrived_at: UnixMillis,
 }
 
 impl ReplayReceipt {
@@ -107,7 +122,10 @@ wire_oneof! {
 }
 
 wire_structs! {
-    ReplayReceipt <=> wire::ReplayReceipt { source, received_at as received_at_ms, expires_at as expires_at_ms, ranges }
+    ReplayReceipt <=> wire::ReplayReceipt {
+        source, received_at as received_at_ms, expires_at as expires_at_ms, ranges, superseded, keyed
+    }
+    KeyedCopy <=> wire::KeyedCopy { position, original, arrived_at as arrived_at_ms }
 }
 
 wire_enums! {

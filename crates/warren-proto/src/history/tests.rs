@@ -3,7 +3,7 @@ use std::sync::Arc;
 use warren_types::history::{Actor, Cause, RemovalReason};
 use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
-use super::{Archive, HistoryIndex, HistoryOp, Page, ReplayReceipt, Span};
+use super::{Archive, HistoryIndex, HistoryOp, KeyedCopy, Page, ReplayReceipt, Span};
 use crate::shard::{Op, Record};
 
 const LANE: QueueId = QueueId(7);
@@ -92,6 +92,8 @@ fn history_operations_round_trip_in_a_record_that_older_releases_refuse() {
         received_at: UnixMillis(2),
         expires_at: UnixMillis(9),
         ranges: vec![range(1, 5)],
+        superseded: vec![range(6, 7)],
+        keyed: vec![KeyedCopy { position: Position(8), original: Position(3), arrived_at: UnixMillis(1) }],
     };
     assert_eq!(ReplayReceipt::decode(&receipt.encode()), Ok(receipt));
 }

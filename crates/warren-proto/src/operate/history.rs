@@ -163,10 +163,12 @@ pub struct ReplayHistory {
     pub to: QueueId,
     /// Whether to only count the messages.
     pub dry_run: bool,
+    /// The only `user_id` that a message may have; `None` allows any.
+    pub user_id: Option<String>,
 }
 
 /// The progress of a replay.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HistoryReplayed {
     /// Messages appended.
     pub replayed: u64,
@@ -174,6 +176,8 @@ pub struct HistoryReplayed {
     pub skipped: u64,
     /// Messages that exceed the destination's `max-length-bytes` on their own.
     pub oversized: u64,
+    /// Messages that were left out because the destination had a newer one with their key.
+    pub superseded: u64,
     /// A lower bound on the selected entries that were dropped or erased. Only the first request counts them.
     pub missing: u64,
     /// Entries that have not been examined or did not fit.
@@ -182,6 +186,8 @@ pub struct HistoryReplayed {
     pub is_full: bool,
     /// The position to continue from; `None` when the replay has ended.
     pub next: Option<Position>,
+    /// A `user_id` that the request does not allow. The replay has stopped before the batch that has it.
+    pub forbidden_user_id: Option<String>,
 }
 
 /// A request for a history's size, and for its removals in consecutive intervals.
@@ -234,8 +240,29 @@ pub struct AppendReplayed {
     pub source: QueueId,
     /// How long the source keeps an entry.
     pub ttl_ms: u64,
-    /// The messages in order, each with its position in the source.
-    pub messages: Vec<(Position, Message)>,
+    /// The messages in order.
+    pub messages: Vec<ReplayedMessage>,
+}
+
+/// A message of an [`AppendReplayed`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplayedMessage {
+    /// The position in the source.
+    pub position: Position,
+    /// When the message entered the source.
+    pub arrived_at: UnixMillis,
+    /// A message with the same key that entered another lane of the source at or after this time supersedes this one.
+    pub outdated_at: UnixMillis,
+    /// The message.
+    pub message: Message,
+}
+
+impl ReplayedMessage {
+    /// Returns a message that every later arrival with its key supersedes.
+    #[must_use]
+    pub fn new(position: Position, arrived_at: UnixMillis, message: Message) -> Self {
+        Self { position, arrived_at, outdated_at: UnixMillis(arrived_at.0.saturating_add(1)), message }
+    }
 }
 
 /// The result of an [`AppendReplayed`]. The messages after these did not fit into the queue.
@@ -247,6 +274,8 @@ pub struct Appended {
     pub skipped: u64,
     /// Messages that exceed the queue's `max-length-bytes` on their own.
     pub oversized: u64,
+    /// Messages that were left out because the destination had a newer one with their key.
+    pub superseded: u64,
 }
 
 wire_oneof! {
@@ -284,15 +313,16 @@ wire_structs! {
     }
     EraseHistory <=> wire::EraseHistory { queue, filter via Required, from, dry_run }
     HistoryErased <=> wire::HistoryErased { erased, searched, next }
-    ReplayHistory <=> wire::ReplayHistory { queue, filter via Required, from, to, dry_run }
-    HistoryReplayed <=> wire::HistoryReplayed { replayed, skipped, oversized, missing, left, is_full, next }
+    ReplayHistory <=> wire::ReplayHistory { queue, filter via Required, from, to, dry_run, user_id }
+    HistoryReplayed <=> wire::HistoryReplayed {
+        replayed, skipped, oversized, superseded, missing, left, is_full, next, forbidden_user_id
+    }
     SummarizeHistory <=> wire::SummarizeHistory { queue, since as since_ms, interval_ms, intervals }
     HistorySummary <=> wire::HistorySummary {
         messages, bytes, oldest as oldest_ms, newest as newest_ms, last_purge as last_purge_ms, removals
     }
     RemovalCount <=> wire::RemovalCount { time as time_ms, reason, messages }
-    AppendReplayed <=> wire::AppendReplayed { queue, source, ttl_ms, messages }
-    Appended <=> wire::Appended { appended, skipped, oversized }
+    Appended <=> wire::Appended { appended, skipped, oversized, superseded }
 }
 
 impl Wire<u32> for Reasons {
@@ -305,13 +335,33 @@ impl Wire<u32> for Reasons {
     }
 }
 
-impl Wire<wire::Message> for (Position, Message) {
-    fn to_wire(&self) -> wire::Message {
-        let (number, message, state) = (self.0.0, self.1.clone(), MessageState::Ready);
-        BrowsedMessage { number, state, redelivered: false, message, body_bytes: 0, due_at: None }.to_wire()
+impl Wire<wire::AppendReplayed> for AppendReplayed {
+    fn to_wire(&self) -> wire::AppendReplayed {
+        let encode = |replayed: &ReplayedMessage| {
+            let (number, message, state) =
+                (replayed.position.0, replayed.message.clone(), MessageState::Ready);
+            BrowsedMessage { number, state, redelivered: false, message, body_bytes: 0, due_at: None }
+                .to_wire()
+        };
+        wire::AppendReplayed {
+            queue: self.queue.0,
+            source: self.source.0,
+            ttl_ms: self.ttl_ms,
+            messages: self.messages.iter().map(encode).collect(),
+            arrived_at_ms: self.messages.iter().map(|replayed| replayed.arrived_at.0).collect(),
+            outdated_at_ms: self.messages.iter().map(|replayed| replayed.outdated_at.0).collect(),
+        }
     }
 
-    fn from_wire(wire: wire::Message, at: Context) -> Result<Self, DecodeError> {
-        BrowsedMessage::from_wire(wire, at).map(|browsed| (Position(browsed.number), browsed.message))
+    fn from_wire(wire: wire::AppendReplayed, at: Context) -> Result<Self, DecodeError> {
+        let wire::AppendReplayed { queue, source, ttl_ms, messages, arrived_at_ms, outdated_at_ms } = wire;
+        let decode = |(index, message): (usize, wire::Message)| {
+            let BrowsedMessage { number, message, .. } = BrowsedMessage::from_wire(message, at)?;
+            let time = |times: &[u64]| UnixMillis(times.get(index).copied().unwrap_or_default());
+            let (arrived_at, outdated_at) = (time(&arrived_at_ms), time(&outdated_at_ms));
+            Ok(ReplayedMessage { position: Position(number), arrived_at, outdated_at, message })
+        };
+        let messages = messages.into_iter().enumerate().map(decode).collect::<Result<_, DecodeError>>()?;
+        Ok(Self { queue: QueueId(queue), source: QueueId(source), ttl_ms, messages })
     }
 }

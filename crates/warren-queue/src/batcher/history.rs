@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use warren_message::scheduling::message_key_text;
 use warren_proto::history::{Archive, HistoryOp};
 use warren_proto::shard::{EnqueuedMessage, Op};
 use warren_types::history::Cause;
@@ -58,6 +59,8 @@ impl Archives {
 pub(super) struct PendingReplay {
     pub(super) messages: Vec<EnqueuedMessage>,
     pub(super) ticket: Option<u64>,
+    /// The destination, if the batch has message keys.
+    pub(super) keyed_queue: Option<QueueId>,
 }
 
 #[derive(Debug, Default)]
@@ -70,6 +73,17 @@ pub(super) struct PendingHistory {
 impl PendingHistory {
     pub(super) fn is_empty(&self) -> bool {
         self.archives.0.is_empty() && !self.is_urgent()
+    }
+
+    pub(super) fn has_keyed_replay(&self, queue: QueueId) -> bool {
+        self.replays.iter().any(|replay| replay.keyed_queue == Some(queue))
+    }
+
+    /// Whether a publish must wait for a replay, which would otherwise put an old value behind it.
+    pub(super) fn holds_back(&self, publish: &EnqueuedMessage) -> bool {
+        !self.replays.is_empty()
+            && publish.queues.iter().any(|lane| self.has_keyed_replay(LaneId::split(*lane).0))
+            && message_key_text(&publish.message).is_some()
     }
 
     /// An archive is as urgent as the settlement that it accompanies.

@@ -79,6 +79,11 @@ impl MessageKeys {
         self.lane.is_loading()
     }
 
+    /// Returns the number of messages that have a key.
+    pub(crate) fn count(&self) -> usize {
+        self.by_message.len()
+    }
+
     pub(crate) fn lane_mut(&mut self) -> &mut SideLane {
         &mut self.lane
     }

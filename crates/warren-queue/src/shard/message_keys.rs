@@ -101,22 +101,29 @@ impl HostLeader {
 
     fn decide_publishes(&mut self, now: UnixMillis, enqueue: &mut Enqueue, decisions: &mut Decisions) {
         let is_internal = enqueue.session == INTERNAL_SESSION;
-        let mut copies = Vec::new();
+        let (mut copies, mut replayed) = (Vec::new(), Vec::new());
         for (index, enqueued) in enqueue.messages.iter_mut().enumerate() {
             let EnqueuedMessage { seq, queues, message } = enqueued;
             let mut acted_on = Vec::new();
             queues.retain(|stored| {
                 let (id, lane) = LaneId::split(*stored);
+                if lane == LaneId::RECEIPTS {
+                    self.admission.receipts_mut().on_proposed(id, message, &replayed);
+                }
                 let Some(queue) = self.queues.get(&id).filter(|_| lane.holds_messages()) else { return true };
                 if is_internal {
                     // A scheduled message that is due has had its effect already, and keeps the key that it had. So does
                     // a replayed one.
-                    let hash = match self.batcher.origin_of(*seq) {
+                    let origin = self.batcher.origin_of(*seq);
+                    let hash = match origin {
                         Some(origin) => queue.scheduled_key(origin, message),
                         None => hash_of(message).filter(|_| queue.settings.has_message_keys),
                     };
                     if queue.settings.has_message_keys || queue.message_keys.is_some() {
-                        self.assign_key(now, *stored, hash, message, decisions);
+                        match (self.assign_key(now, *stored, hash, message, decisions), origin) {
+                            (Some(to), Some(from)) => self.admission.receipts_mut().on_moved(id, from, to),
+                            (position, _) => replayed.extend(position),
+                        }
                     }
                     return true;
                 }
@@ -182,7 +189,7 @@ impl HostLeader {
         action == OnDuplicate::Replace
     }
 
-    /// Predicts the position of a message that is stored, and adds its key if it has one.
+    /// Predicts the position of a message that is stored, and adds its key if it has one. Returns the position if so.
     fn assign_key(
         &mut self,
         now: UnixMillis,
@@ -190,9 +197,9 @@ impl HostLeader {
         hash: Option<[u8; 16]>,
         message: &Message,
         decisions: &mut Decisions,
-    ) {
+    ) -> Option<Position> {
         let (id, lane) = LaneId::split(stored);
-        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let queue = self.queues.get_mut(&id)?;
         let position = match decisions.last.get(&stored) {
             Some(last) => last.next(),
             None if lane.is_bucket() => *queue.inventory.scheduled_or_default().predicted(lane),
@@ -209,6 +216,7 @@ impl HostLeader {
             queue.message_keys.get_or_insert_default().add(position, key);
             decisions.queues.push(id);
         }
+        hash.map(|_| position)
     }
 }
 
@@ -275,6 +283,6 @@ impl Queue {
     }
 }
 
-fn hash_of(message: &Message) -> Option<[u8; 16]> {
+pub(super) fn hash_of(message: &Message) -> Option<[u8; 16]> {
     message_key(message).map(u128::to_be_bytes)
 }

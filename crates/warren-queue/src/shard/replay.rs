@@ -2,15 +2,20 @@
 //!
 //! Each record of replayed messages also has a *receipt*, which names their positions in the source. A queue
 //! refuses the messages for which it has a receipt, so a replay can be repeated after any failure.
+//!
+//! A receipt also names the messages that were left out for a newer one with their key (`replayed_keys`). Otherwise a
+//! repeated replay would append them once a consumer has taken the newer one.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use warren_message::scheduling::{delivery_time, remove_exchange_delay};
-use warren_proto::history::ReplayReceipt;
-use warren_proto::operate::history::{AppendReplayed, Appended};
+use warren_proto::history::{KeyedCopy, ReplayReceipt};
+use warren_proto::operate::history::{AppendReplayed, Appended, ReplayedMessage};
 use warren_proto::shard::{EnqueuedMessage, OpeningState, SettleReason, StoredMessage};
 use warren_types::{Message, Position, PositionRange, QueueId, UnixMillis};
 
+use super::message_keys::hash_of;
+use super::replayed_keys::{NewestValues, Origins};
 use super::{ControlError, HostLeader};
 use crate::lane::LaneId;
 use crate::{Output, PositionSet, QueueDirectory};
@@ -38,6 +43,9 @@ struct QueueReceipts {
     loading: Loading,
     /// The positions that the queue has accepted from each source, including those that are not committed yet.
     received: BTreeMap<QueueId, PositionSet>,
+    /// Likewise for the positions that it has left out because of their keys.
+    superseded: BTreeMap<QueueId, PositionSet>,
+    origins: Origins,
     /// The committed receipts, each with its position in their lane.
     stored: VecDeque<(Position, ReplayReceipt)>,
 }
@@ -56,13 +64,37 @@ impl Receipts {
 
     /// Accepts a receipt that has been committed or read.
     pub(super) fn on_stored(&mut self, queue: QueueId, position: Position, message: &Message) {
-        let (Some(receipts), Ok(receipt)) = (self.0.get_mut(&queue), ReplayReceipt::decode(&message.body))
+        let (Some(receipts), Ok(mut receipt)) =
+            (self.0.get_mut(&queue), ReplayReceipt::decode(&message.body))
         else {
             return;
         };
         let received = receipts.received.entry(receipt.source).or_default();
         receipt.ranges.iter().for_each(|range| _ = received.insert_range(*range));
+        let superseded = receipts.superseded.entry(receipt.source).or_default();
+        receipt.superseded.iter().for_each(|range| _ = superseded.insert_range(*range));
+        receipts.origins.add(receipt.source, &std::mem::take(&mut receipt.keyed));
         receipts.stored.push_back((position, receipt));
+    }
+
+    /// Completes a receipt with the positions that its record assigns to the messages with a key.
+    pub(super) fn on_proposed(&mut self, queue: QueueId, message: &mut Message, positions: &[Position]) {
+        let (Some(receipts), Ok(mut receipt)) =
+            (self.0.get_mut(&queue), ReplayReceipt::decode(&message.body))
+        else {
+            return;
+        };
+        let place = |(copy, position): (KeyedCopy, &Position)| KeyedCopy { position: *position, ..copy };
+        receipt.keyed = receipt.keyed.into_iter().zip(positions).map(place).collect();
+        receipts.origins.add(receipt.source, &receipt.keyed);
+        message.body = receipt.encode();
+    }
+
+    /// Follows a scheduled message that has a key into its queue.
+    pub(super) fn on_moved(&mut self, queue: QueueId, from: Position, to: Position) {
+        if let Some(receipts) = self.0.get_mut(&queue) {
+            receipts.origins.on_moved(from, to);
+        }
     }
 
     pub(super) fn on_loaded(
@@ -103,12 +135,12 @@ impl HostLeader {
     ) -> Result<Vec<PositionRange>, ControlError> {
         let received =
             self.admission.receipts_mut().of(id)?.and_then(|receipts| receipts.received.get(&source));
-        self.batcher.replay(Vec::new(), ticket);
+        self.batcher.replay(Vec::new(), ticket, None);
         Ok(received.into_iter().flat_map(PositionSet::ranges).collect())
     }
 
     /// Appends the messages that a queue has not received yet, up to the first one that would exceed a length limit.
-    /// A message that could never fit is left out.
+    /// A message is left out if it could never fit, or if the queue has a newer one with its key.
     /// They bypass deduplication, and never displace other messages. Emits [`Output::Removed`] with `ticket` once they
     /// are committed.
     ///
@@ -136,16 +168,36 @@ impl HostLeader {
         if is_loading || !queue.settings.is_known() || (is_taking_over && queue.has_length_limit()) {
             return Err(ControlError::Loading);
         }
+        // The keys of a concurrent replay are added when its records are proposed.
+        if self.batcher.has_keyed_replay(id) {
+            return Err(ControlError::Loading);
+        }
         self.admission.receipts_mut().of(id)?;
         let queue = self.queues.get_mut(&id).ok_or(ControlError::NoQueue)?;
-        let received =
-            self.admission.receipts_mut().0.entry(id).or_default().received.entry(source).or_default();
-        let (mut result, mut accepted) = (Appended::default(), Vec::new());
-        for (position, mut message) in messages {
+        let QueueReceipts { received, superseded, origins, .. } =
+            self.admission.receipts_mut().0.entry(id).or_default();
+        let (received, superseded) =
+            (received.entry(source).or_default(), superseded.entry(source).or_default());
+        let (mut result, mut decided, mut newest) =
+            (Appended::default(), Vec::new(), NewestValues::new(source, origins));
+        for replayed in messages {
+            let position = replayed.position;
             if received.contains(position) {
                 result.skipped += 1;
                 continue;
             }
+            if superseded.contains(position) {
+                result.superseded += 1;
+                continue;
+            }
+            let hash = Some(&replayed.message).filter(|_| queue.settings.has_message_keys).and_then(hash_of);
+            if hash.is_some_and(|hash| newest.supersede(queue, hash, &replayed)) {
+                result.superseded += 1;
+                superseded.insert(position);
+                decided.push((position, Decision::Superseded));
+                continue;
+            }
+            let ReplayedMessage { arrived_at, mut message, .. } = replayed;
             if queue.is_oversized(&message) {
                 result.oversized += 1;
                 continue;
@@ -165,14 +217,20 @@ impl HostLeader {
             };
             queue.admit_replayed(lane, &message, now);
             received.insert(position);
-            accepted.push((position, EnqueuedMessage { seq: 0, queues: vec![lane.of(id)], message }));
+            result.appended += 1;
+            // The record's proposal assigns the position.
+            let keyed = hash.map(|_| KeyedCopy { position: Position(0), original: position, arrived_at });
+            hash.into_iter().for_each(|hash| newest.add(hash, position, arrived_at));
+            let enqueued = EnqueuedMessage { seq: 0, queues: vec![lane.of(id)], message };
+            decided.push((position, Decision::Append(enqueued, keyed)));
         }
+        let keyed_queue = newest.has_keys().then_some(id);
         self.admission.expect_message_keys(queue.settings.has_message_keys);
         self.worklist.touch(queue);
-        result.appended = accepted.len() as u64;
         let expires_at = UnixMillis(now.0.saturating_add(ttl_ms.min(RECEIPT_MAX_MS)));
-        let receipt = ReplayReceipt { source, received_at: now, expires_at, ranges: Vec::new() };
-        self.batcher.replay(into_records(id, accepted, &receipt), ticket);
+        let (ranges, superseded, keyed) = (Vec::new(), Vec::new(), Vec::new());
+        let receipt = ReplayReceipt { source, received_at: now, expires_at, ranges, superseded, keyed };
+        self.batcher.replay(into_records(id, decided, &receipt), ticket, keyed_queue);
         Ok(result)
     }
 
@@ -196,15 +254,25 @@ impl HostLeader {
             while let Some((position, expired)) =
                 receipts.stored.pop_front_if(|(_, receipt)| has_expired(receipt))
             {
-                if let Some(received) = receipts.received.get_mut(&expired.source) {
-                    expired.ranges.iter().for_each(|range| drop(received.take_range(*range)));
+                for (by_source, ranges) in
+                    [(&mut receipts.received, expired.ranges), (&mut receipts.superseded, expired.superseded)]
+                {
+                    if let Some(positions) = by_source.get_mut(&expired.source) {
+                        ranges.iter().for_each(|range| drop(positions.take_range(*range)));
+                    }
+                    by_source.retain(|_, positions| !positions.is_empty());
                 }
-                receipts.received.retain(|_, received| !received.is_empty());
+                if receipts.received.is_empty() {
+                    receipts.origins = Origins::default();
+                }
                 self.batcher.settle(
                     *id,
                     SettleReason::Expired,
                     vec![PositionRange::one(LaneId::RECEIPTS.position(position))],
                 );
+            }
+            if let Some(queue) = self.queues.get(id) {
+                receipts.origins.prune(queue);
             }
         }
     }
@@ -217,21 +285,35 @@ impl HostLeader {
     }
 }
 
+/// What becomes of a message that the queue has not seen before.
+enum Decision {
+    Append(EnqueuedMessage, Option<KeyedCopy>),
+    Superseded,
+}
+
 /// Divides a batch into records, and ends each with a copy of `receipt` for its messages.
 fn into_records(
     queue: QueueId,
-    accepted: Vec<(Position, EnqueuedMessage)>,
+    decided: Vec<(Position, Decision)>,
     receipt: &ReplayReceipt,
 ) -> Vec<Vec<EnqueuedMessage>> {
-    let (mut accepted, mut records) = (accepted.into_iter().peekable(), Vec::new());
-    while accepted.peek().is_some() {
-        let (mut positions, mut record, mut bytes) = (PositionSet::new(), Vec::new(), 0);
-        while let Some((position, enqueued)) = accepted.next_if(|_| bytes < RECORD_BYTES) {
-            bytes += enqueued.message.size();
-            positions.insert(position);
-            record.push(enqueued);
+    let (mut decided, mut records) = (decided.into_iter().peekable(), Vec::new());
+    while decided.peek().is_some() {
+        let (mut appended, mut superseded) = (PositionSet::new(), PositionSet::new());
+        let (mut record, mut keyed, mut bytes) = (Vec::new(), Vec::new(), 0);
+        while let Some((position, decision)) = decided.next_if(|_| bytes < RECORD_BYTES) {
+            match decision {
+                Decision::Append(enqueued, copy) => {
+                    bytes += enqueued.message.size();
+                    appended.insert(position);
+                    record.push(enqueued);
+                    keyed.extend(copy);
+                }
+                Decision::Superseded => _ = superseded.insert(position),
+            }
         }
-        let body = ReplayReceipt { ranges: positions.ranges().collect(), ..*receipt }.encode();
+        let (ranges, superseded) = (appended.ranges().collect(), superseded.ranges().collect());
+        let body = ReplayReceipt { ranges, superseded, keyed, ..*receipt }.encode();
         let message = Message { body, ..Message::default() };
         record.push(EnqueuedMessage { seq: 0, queues: vec![LaneId::RECEIPTS.of(queue)], message });
         records.push(record);

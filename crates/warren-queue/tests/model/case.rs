@@ -213,7 +213,7 @@ pub enum Response {
     Empty,
     Count(u64),
     Delete(DeleteOutcome),
-    Replayed { appended: u64, skipped: u64 },
+    Replayed { appended: u64, skipped: u64, superseded: u64 },
 }
 
 /// An entry of the history.

@@ -1,21 +1,21 @@
 //! Replays entries of a history, on the node that leads its shard. It sends the messages to the destination's leader in
 //! batches, and reads the next batch meanwhile. The destination's receipts make every step safe to repeat.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join;
 use tokio::time::Instant;
-use warren_message::{contains_text, mark_replayed};
+use warren_message::{Properties, contains_text, mark_replayed};
 use warren_proto::operate::history::{
-    AppendReplayed, Appended, HistoryReplayed, HistoryReply, HistoryRequest, ReplayHistory,
+    AppendReplayed, Appended, HistoryReplayed, HistoryReply, HistoryRequest, ReplayHistory, ReplayedMessage,
 };
 use warren_proto::operate::{OperatorRequest, Reply};
-use warren_queue::{PositionSet, replay_order};
+use warren_queue::{PositionSet, Selected, replay_order};
 use warren_store::StoreError;
-use warren_types::{Message, Position, PositionRange, QueueHost};
+use warren_types::history::RemovalReason;
+use warren_types::{Position, PositionRange, QueueHost, UnixMillis};
 
 use super::source::{History, HistorySource};
 use crate::clock;
@@ -35,13 +35,51 @@ const REQUEST_BYTES: usize = 128 << 20;
 const FULL_ATTEMPTS: u32 = 10;
 const FULL_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The positions that have yet to be read, in the order of the replay. No range spans lanes.
+/// The entries that have yet to be read.
+struct Unread {
+    /// Their positions, in the order of the replay. No range spans lanes.
+    ranges: VecDeque<PositionRange>,
+    removals: Removals,
+}
+
+/// The removals that decide which later messages with the same key supersede an entry.
 #[derive(Default)]
-struct Unread(VecDeque<PositionRange>);
+struct Removals {
+    replaced: PositionSet,
+    /// The undelivered messages that a purge or the queue's deletion has removed: for the first position of each
+    /// range, the last one and the time.
+    cleared: BTreeMap<Position, (Position, UnixMillis)>,
+}
+
+impl Removals {
+    fn add(&mut self, entries: &Selected<'_>) {
+        let cause = &entries.cause;
+        if cause.reason == RemovalReason::Replaced {
+            self.replaced.insert_range(entries.range);
+        } else if cause.deliveries == 0
+            && matches!(cause.reason, RemovalReason::Purged | RemovalReason::QueueDeleted)
+        {
+            self.cleared.insert(entries.range.first, (entries.range.last, entries.time));
+        }
+    }
+
+    fn set_outdated_at(&self, entry: &mut ReplayedMessage) {
+        let cleared = self.cleared.range(..=entry.position).next_back();
+        if let Some((_, (_, time))) = cleared.filter(|(_, (last, _))| entry.position <= *last) {
+            // Messages that were waiting together, such as several reminders with one key, all return.
+            entry.outdated_at = UnixMillis(time.0.saturating_add(1));
+        } else if self.replaced.contains(entry.position) {
+            // Its replacement may have arrived in the same millisecond.
+            entry.outdated_at = entry.arrived_at;
+        }
+    }
+}
 
 #[derive(Default)]
 struct Batch {
-    messages: Vec<(Position, Message)>,
+    messages: Vec<ReplayedMessage>,
+    /// A `user_id` in the batch that the request does not allow.
+    forbidden_user_id: Option<String>,
     /// The size of the messages that were read, including those that the search has excluded.
     read_bytes: usize,
 }
@@ -53,8 +91,9 @@ impl Unread {
         request: &ReplayHistory,
         received: &[PositionRange],
     ) -> (Self, HistoryReplayed) {
-        let mut positions: PositionSet =
-            history.select(&request.filter, 0).map(|entries| entries.range).collect();
+        let mut removals = Removals::default();
+        let selected = history.select(&request.filter, 0).inspect(|entries| removals.add(entries));
+        let mut positions: PositionSet = selected.map(|entries| entries.range).collect();
         if let Some(from) = request.from {
             let is_done = |range: &PositionRange| replay_order(range.first) < replay_order(from);
             for range in Vec::from_iter(positions.ranges().filter(is_done)) {
@@ -76,18 +115,19 @@ impl Unread {
             counts.skipped = before - positions.count();
             counts.missing = history.count_recorded(&request.filter).saturating_sub(before);
         }
-        (Self(ranges.into()), counts)
+        (Self { ranges: ranges.into(), removals }, counts)
     }
 
     fn count(&self) -> u64 {
-        self.0.iter().map(|range| range.count()).sum()
+        self.ranges.iter().map(|range| range.count()).sum()
     }
 
-    /// Reads the next messages of one lane, and prepares those that contain `search` for their destination.
-    fn read(&mut self, history: &History, search: &Bytes) -> Result<Batch, StoreError> {
+    /// Reads the next messages of one lane, and prepares those that match the search for their destination.
+    fn read(&mut self, history: &History, request: &ReplayHistory) -> Result<Batch, StoreError> {
+        let (search, allowed) = (&request.filter.search, request.user_id.as_deref());
         let (mut positions, lane) =
-            (PositionSet::new(), self.0.front().map(|range| replay_order(range.first).0));
-        for range in self.0.iter().take_while(|range| Some(replay_order(range.first).0) == lane) {
+            (PositionSet::new(), self.ranges.front().map(|range| replay_order(range.first).0));
+        for range in self.ranges.iter().take_while(|range| Some(replay_order(range.first).0) == lane) {
             let Some(more) = (BATCH_MESSAGES - positions.count()).checked_sub(1) else { break };
             positions.insert_range(PositionRange {
                 last: range.last.min(Position(range.first.0 + more)),
@@ -96,21 +136,34 @@ impl Unread {
         }
         let (found, is_complete) = history.load(&positions, BATCH_BYTES)?;
         let read_to = if is_complete { positions.last() } else { found.keys().next_back().copied() };
-        while let Some(range) =
-            self.0.front_mut().filter(|range| positions.contains(range.first) && Some(range.first) <= read_to)
+        while let Some(range) = self
+            .ranges
+            .front_mut()
+            .filter(|range| positions.contains(range.first) && Some(range.first) <= read_to)
         {
             range.first = read_to.map_or(range.last, |last| last.min(range.last)).next();
-            self.0.pop_front_if(|range| range.count() == 0);
+            self.ranges.pop_front_if(|range| range.count() == 0);
         }
         let (mut batch, now) = (Batch::default(), clock::now());
         for (position, found) in found {
             batch.read_bytes += found.stored.message.size();
             if search.is_empty() || contains_text(&found.stored.message, search) {
+                let user_id = Properties::new(&found.stored.message.properties).user_id_bytes();
+                if let Some(other) =
+                    user_id.filter(|id| allowed.is_some_and(|allowed| *id != allowed.as_bytes()))
+                {
+                    batch
+                        .forbidden_user_id
+                        .get_or_insert_with(|| String::from_utf8_lossy(other).into_owned());
+                }
+                let arrived_at = found.stored.time;
                 let mut message =
                     keep_due_time(ScannedMessage { due_at: found.due_at.filter(|due| *due > now), ..found })
                         .message;
                 mark_replayed(&mut message, now);
-                batch.messages.push((position, message));
+                let mut entry = ReplayedMessage::new(position, arrived_at, message);
+                self.removals.set_outdated_at(&mut entry);
+                batch.messages.push(entry);
             }
         }
         Ok(batch)
@@ -156,28 +209,32 @@ impl Replay<'_> {
         };
         let select = self.source.read(move |history| Ok(Unread::select(history, &request, &received)));
         let (mut unread, mut progress) = select.await.ok_or(Stop::NotServed)?;
-        if self.request.dry_run && self.request.filter.search.is_empty() {
+        if self.request.dry_run && self.request.filter.search.is_empty() && self.request.user_id.is_none() {
             return Ok(HistoryReplayed { replayed: unread.count(), ..progress });
         }
         let (mut batch, mut bytes, deadline) = (Batch::default(), 0, Instant::now() + REQUEST_TIME);
         loop {
-            let is_last =
-                unread.0.is_empty() || (bytes > 0 && (bytes >= REQUEST_BYTES || Instant::now() >= deadline));
-            let search = self.request.filter.search.clone();
+            let is_last = unread.ranges.is_empty()
+                || (bytes > 0 && (bytes >= REQUEST_BYTES || Instant::now() >= deadline));
+            let request = self.request.clone();
             let read = self.source.read(move |history| {
-                let next = if is_last { Batch::default() } else { unread.read(history, &search)? };
+                let next = if is_last { Batch::default() } else { unread.read(history, &request)? };
                 Ok((unread, next))
             });
             let (unsent, read) = join(self.send(batch.messages, &mut progress, deadline), read).await;
             (unread, batch) = read.ok_or(Stop::NotServed)?;
             let unsent = unsent?;
             bytes += batch.read_bytes;
-            if is_last || !unsent.is_empty() {
+            if unsent.is_empty() {
+                progress.forbidden_user_id = batch.forbidden_user_id.take();
+            }
+            if is_last || !unsent.is_empty() || progress.forbidden_user_id.is_some() {
                 progress.left = unread.count() + (unsent.len() + batch.messages.len()) as u64;
                 let next = unsent
                     .first()
-                    .map(|(position, _)| *position)
-                    .or(unread.0.front().map(|range| range.first));
+                    .or(batch.messages.first())
+                    .map(|entry| entry.position)
+                    .or(unread.ranges.front().map(|range| range.first));
                 return Ok(HistoryReplayed { next: next.filter(|_| !progress.is_full), ..progress });
             }
         }
@@ -186,10 +243,10 @@ impl Replay<'_> {
     /// Appends a batch. Returns the messages that a full queue has not taken in time.
     async fn send(
         &self,
-        mut messages: Vec<(Position, Message)>,
+        mut messages: Vec<ReplayedMessage>,
         progress: &mut HistoryReplayed,
         deadline: Instant,
-    ) -> Result<Vec<(Position, Message)>, Stop> {
+    ) -> Result<Vec<ReplayedMessage>, Stop> {
         if self.request.dry_run {
             progress.replayed += messages.len() as u64;
             return Ok(Vec::new());
@@ -203,7 +260,7 @@ impl Replay<'_> {
                 ttl_ms,
                 messages: messages.iter().take(offer).cloned().collect(),
             };
-            let HistoryReply::Appended(Appended { appended, skipped, oversized }) =
+            let HistoryReply::Appended(Appended { appended, skipped, oversized, superseded }) =
                 self.ask(HistoryRequest::Append(batch)).await?
             else {
                 return Err(unexpected());
@@ -211,7 +268,8 @@ impl Replay<'_> {
             (progress.replayed, progress.skipped) =
                 (progress.replayed + appended, progress.skipped + skipped);
             progress.oversized += oversized;
-            let taken = usize::try_from(appended + skipped + oversized).unwrap_or(usize::MAX);
+            progress.superseded += superseded;
+            let taken = usize::try_from(appended + skipped + oversized + superseded).unwrap_or(usize::MAX);
             messages.drain(..taken.min(messages.len()));
             offer = taken.saturating_mul(2).max(OFFER_MIN);
             refusals = if taken == 0 { refusals + 1 } else { 0 };

@@ -90,6 +90,8 @@ pub struct ReplayProgress {
     pub skipped: u64,
     /// Messages that were left out because each exceeds the destination's `max-length-bytes`.
     pub oversized: u64,
+    /// Messages that were left out because the destination had a newer one with their key.
+    pub superseded: u64,
     /// A lower bound on the selected entries that the history has dropped or erased. A search leaves them uncounted.
     pub missing: u64,
     /// Entries that have not been examined yet, or did not fit.
@@ -160,7 +162,8 @@ pub trait History: Send + Sync {
         from: u64,
         dry_run: bool,
     ) -> Result<HistoryErased, AdminError>;
-    /// Replays entries. The user needs write permission on the default exchange.
+    /// Replays entries. The user needs write permission on the default exchange. Only an impersonator or an
+    /// administrator may replay another user's `user_id` to another queue.
     async fn replay_history(
         &self,
         user: Option<&Principal>,

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use crate::escape::escaped;
 use crate::operator::api::Failure;
 use crate::operator::pluralize;
 
@@ -12,6 +13,7 @@ pub(super) struct Counts {
     pub(super) skipped: u64,
     pub(super) refused: u64,
     pub(super) oversized: u64,
+    pub(super) superseded: u64,
     pub(super) missing: u64,
     pub(super) left: u64,
 }
@@ -19,9 +21,11 @@ pub(super) struct Counts {
 impl Counts {
     pub(super) fn summary(self, verb: &str) -> String {
         let mut text = format!("{} {verb}", self.replayed);
-        for (count, state) in
-            [(self.skipped, "skipped (already replayed)"), (self.refused + self.oversized, "did not fit")]
-        {
+        for (count, state) in [
+            (self.skipped, "skipped (already replayed)"),
+            (self.superseded, "superseded"),
+            (self.refused + self.oversized, "did not fit"),
+        ] {
             if count > 0 {
                 text += &format!(", {count} {state}");
             }
@@ -29,12 +33,19 @@ impl Counts {
         format!("{text}, {} left", self.left)
     }
 
-    /// Warns of messages that are gone. Fails if any did not fit, so that a script does not take the replay for complete.
+    /// Warns of messages that are gone or superseded. Fails if any did not fit, so that a script does not take the replay for complete.
     pub(super) fn check(self, destination: &str, again: &str) -> Result<(), Failure> {
         if self.missing > 0 {
             let missing = pluralize(self.missing, "message");
             eprintln!(
                 "warning: the history no longer has at least {missing}, because of its limits or an erasure"
+            );
+        }
+        if self.superseded > 0 {
+            let superseded = pluralize(self.superseded, "message");
+            eprintln!(
+                "warning: left out {superseded}, because {} had a newer one with the same key",
+                escaped(destination)
             );
         }
         let (cause, remedy) = match (self.refused, self.oversized) {

@@ -82,7 +82,9 @@ pub(crate) fn undelete(arguments: &UndeleteArguments) -> Result<(), Failure> {
     let mut result = json!(total);
     result.as_object_mut().map(|fields| fields.remove("next"));
     print_result(&target.connection, &result, &summary(&total))?;
-    if id.is_none() && total.replayed + total.skipped + total.refused + total.oversized == 0 {
+    if id.is_none()
+        && total.replayed + total.skipped + total.refused + total.oversized + total.superseded == 0
+    {
         note_other_deletions(&api, target, total.queue_id);
     }
     counts(&total).check(&target.description(), "run the command again")
@@ -102,8 +104,8 @@ fn note_other_deletions(api: &Api, target: &QueueTarget, restored: u64) {
 }
 
 fn counts(total: &UndeleteResult) -> Counts {
-    let UndeleteResult { replayed, skipped, refused, oversized, missing, left, .. } = *total;
-    Counts { replayed, skipped, refused, oversized, missing, left }
+    let UndeleteResult { replayed, skipped, refused, oversized, superseded, missing, left, .. } = *total;
+    Counts { replayed, skipped, refused, oversized, superseded, missing, left }
 }
 
 fn add(total: &UndeleteResult, batch: UndeleteResult) -> UndeleteResult {
@@ -113,6 +115,7 @@ fn add(total: &UndeleteResult, batch: UndeleteResult) -> UndeleteResult {
         replayed: total.replayed + batch.replayed,
         skipped: total.skipped + batch.skipped,
         oversized: total.oversized + batch.oversized,
+        superseded: total.superseded + batch.superseded,
         missing: total.missing + batch.missing,
         ..batch
     }

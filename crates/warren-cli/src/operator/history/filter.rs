@@ -58,7 +58,9 @@ impl Filter {
 impl Selection<'_> {
     /// Excludes later removals. Otherwise a retry could replay a message again that a consumer has just removed.
     pub(super) fn up_to(self, newest_ms: u64) -> Self {
-        Self { until: Some(self.until.map_or(newest_ms, |until| until.min(newest_ms))), ..self }
+        // The node refuses a range that ends before it starts, which only the user's own times may cause.
+        let end = newest_ms.max(self.since.unwrap_or_default());
+        Self { until: Some(self.until.map_or(end, |until| until.min(end))), ..self }
     }
 
     /// Returns the options with which a later command selects the same times.

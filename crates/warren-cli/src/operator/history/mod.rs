@@ -201,6 +201,7 @@ fn replay(queue: &QueueTarget, filter: &Filter, to: Option<&str>, dry_run: bool)
             skipped: total.skipped + batch.skipped,
             refused: batch.refused,
             oversized: total.oversized + batch.oversized,
+            superseded: total.superseded + batch.superseded,
             missing: total.missing + batch.missing,
             left: batch.left,
         };

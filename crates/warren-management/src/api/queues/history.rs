@@ -31,6 +31,8 @@ use crate::response::reply::{Deferred, Reply, to_value};
 impl ApiRequest<'_> {
     pub(crate) async fn list_history(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
         let parameters = Parameters::new(self.query, self.body);
+        let known = ["search", "since", "until", "reason", "from", "count", "truncate", "columns"];
+        parameters.deny_unknown_in_query(&known)?;
         let query = HistoryQuery {
             filter: parameters.filter()?,
             from: parameters.number("from")?.unwrap_or_default(),
@@ -111,8 +113,17 @@ impl ApiRequest<'_> {
         self.audit_count(result.as_ref().map(|done| done.messages.replayed), "messages restored");
         let Undeleted { deleted, created, bindings, lost_bindings, messages } =
             result.map_err(|error| ApiError::from_put_error(error, "deleted_queue_not_found"))?;
-        let HistoryReplayResult { replayed, skipped, refused, oversized, missing, left, next, .. } =
-            describe_replay(messages);
+        let HistoryReplayResult {
+            replayed,
+            skipped,
+            refused,
+            oversized,
+            superseded,
+            missing,
+            left,
+            next,
+            ..
+        } = describe_replay(messages);
         Ok(Reply::document(&UndeleteResult {
             queue_id: deleted.0,
             created,
@@ -122,6 +133,7 @@ impl ApiRequest<'_> {
             skipped,
             refused,
             oversized,
+            superseded,
             missing,
             left,
             next,
@@ -225,10 +237,21 @@ fn describe_removals(counts: &[RemovalCount]) -> Vec<HistoryRemovals> {
 }
 
 fn describe_replay(progress: ReplayProgress) -> HistoryReplayResult {
-    let ReplayProgress { replayed, skipped, oversized, missing, left, is_full, next, until } = progress;
+    let ReplayProgress { replayed, skipped, oversized, superseded, missing, left, is_full, next, until } =
+        progress;
     let (refused, left) = if is_full { (left, 0) } else { (0, left) };
     let next = next.map(|cursor| cursor.to_string());
-    HistoryReplayResult { replayed, skipped, refused, oversized, missing, left, next, until: until.0 }
+    HistoryReplayResult {
+        replayed,
+        skipped,
+        refused,
+        oversized,
+        superseded,
+        missing,
+        left,
+        next,
+        until: until.0,
+    }
 }
 
 fn describe_lost_binding(binding: BindingInfo) -> LostBinding {

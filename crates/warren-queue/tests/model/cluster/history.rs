@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use warren_message::scheduling::DELIVERY_TIME;
+use warren_message::scheduling::{DELIVERY_TIME, message_key};
 use warren_message::{mark_replayed, with_header};
-use warren_proto::operate::history::{AppendReplayed, Appended, HistoryFilter};
+use warren_proto::operate::history::{AppendReplayed, Appended, HistoryFilter, ReplayedMessage};
 use warren_proto::shard::StoredMessage;
 use warren_queue::{ControlError, HistoryView, Input, PositionSet, QueueLane, stored_ranges};
 use warren_types::history::Actor;
@@ -18,6 +18,7 @@ use crate::kit::Q;
 pub(super) struct Archived {
     pub(super) entry: Entry,
     position: Position,
+    arrived_at: UnixMillis,
     due: Option<UnixMillis>,
     message: Message,
 }
@@ -38,8 +39,13 @@ impl Cluster<'_> {
             };
             for position in selected.range.iter() {
                 let (lane, stored) = self.read_archived(position);
-                let archived =
-                    Archived { entry, position, due: lane.due_time(&stored), message: stored.message };
+                let archived = Archived {
+                    entry,
+                    position,
+                    arrived_at: stored.time,
+                    due: lane.due_time(&stored),
+                    message: stored.message,
+                };
                 assert!(
                     all.insert(number(&archived.message), archived).is_none(),
                     "a message has two entries"
@@ -55,7 +61,7 @@ impl Cluster<'_> {
         let before = self.received();
         let mut next = self.published;
         let mut batch = Vec::new();
-        for Archived { position, due, mut message, .. } in entries {
+        for Archived { position, arrived_at, due, mut message, .. } in entries {
             if let Some(due) = due.filter(|due| *due > self.now) {
                 let time = AMQPValue::LongLongInt(due.0 as i64);
                 message.properties = with_header(&message.properties, DELIVERY_TIME, Some(&time));
@@ -67,7 +73,12 @@ impl Cluster<'_> {
                 message.body = vec![u8::try_from(next).unwrap(); message.body.len()].into();
                 next += 1;
             }
-            batch.push((position, message));
+            // The leader may leave this one out, so the number of the next copy is unknown.
+            let is_last = message_key(&message).is_some();
+            batch.push(ReplayedMessage::new(position, arrived_at, message));
+            if is_last {
+                break;
+            }
         }
         let mut result = self.append(batch.clone());
         match self.change {
@@ -76,14 +87,15 @@ impl Cluster<'_> {
             }
             Some(LeaderChange::CrashWithRecordInFlight { is_committed: true }) => {
                 let skipped = result.appended + result.skipped;
-                batch.truncate((skipped + result.oversized) as usize);
+                batch.truncate((skipped + result.oversized + result.superseded) as usize);
                 assert_eq!(self.append(batch), Appended { appended: 0, skipped, ..result });
             }
             _ => {}
         }
         assert_eq!(self.received().count(), before.count() + result.appended);
         self.published += result.appended as usize;
-        self.actual.responses.push(Response::Replayed { appended: result.appended, skipped: result.skipped });
+        let Appended { appended, skipped, superseded, .. } = result;
+        self.actual.responses.push(Response::Replayed { appended, skipped, superseded });
     }
 
     pub(super) fn erase(&mut self, id: usize) {
@@ -110,7 +122,7 @@ impl Cluster<'_> {
         self.command(|cluster, ticket| cluster.leader.replayed(Q, Q, ticket)).into_iter().collect()
     }
 
-    fn append(&mut self, messages: Vec<(Position, Message)>) -> Appended {
+    fn append(&mut self, messages: Vec<ReplayedMessage>) -> Appended {
         let ttl_ms = self.directory.settings[&Q].history.unwrap().ttl_ms;
         let batch = AppendReplayed { queue: Q, source: Q, ttl_ms, messages };
         self.command(|cluster, ticket| {

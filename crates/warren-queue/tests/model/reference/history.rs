@@ -32,6 +32,8 @@ pub(super) struct Receipt {
     source: usize,
     received_at: u64,
     ttl_ms: u64,
+    /// Whether the entry was left out for a newer message with its key.
+    is_superseded: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -163,13 +165,28 @@ impl Model {
     /// Appends copies of the entries from `first` on, up to the first one that does not fit.
     pub(super) fn replay(&mut self, first: usize, change: Option<LeaderChange>, choices: &mut Choices) {
         let actual = find!(choices.actual.responses, Response::Replayed { appended, .. } => appended);
-        let (mut appended, mut skipped) = (0, 0);
+        let was_superseded =
+            find!(choices.actual.responses, Response::Replayed { superseded, .. } => superseded) == Some(1);
+        let (mut appended, mut skipped, mut superseded) = (0, 0, 0);
+        let ttl_ms = self.settings.history.unwrap().ttl_ms;
         let (was_within_limits, drops) = (self.first_over_limit().is_none(), self.drops());
-        let batch =
-            self.select(Message::is_in_history).into_iter().filter(|id| *id >= first).take(REPLAY_BATCH);
+        let mut batch = self.select(Message::is_in_history);
+        batch.retain(|id| *id >= first);
+        // A batch ends with its first message that has a key.
+        let has_key =
+            |id: &usize| find!(self.messages[*id].properties, Property::Key(key, _) => key).is_some();
+        batch.truncate(
+            batch.iter().position(has_key).map_or(REPLAY_BATCH, |index| REPLAY_BATCH.min(index + 1)),
+        );
         for source in batch {
-            if self.receipts.iter().any(|receipt| receipt.source == source) {
-                skipped += 1;
+            if let Some(receipt) = self.receipts.iter().find(|receipt| receipt.source == source) {
+                *if receipt.is_superseded { &mut superseded } else { &mut skipped } += 1;
+                continue;
+            }
+            let receipt = Receipt { source, received_at: self.now, ttl_ms, is_superseded: false };
+            if self.is_superseded(source).unwrap_or(was_superseded) {
+                superseded += 1;
+                self.receipts.push(Receipt { is_superseded: true, ..receipt });
                 continue;
             }
             if self.settings.max_length_bytes.is_some_and(|max| self.messages[source].size() > max) {
@@ -189,8 +206,7 @@ impl Model {
                 break;
             }
             appended += 1;
-            let ttl_ms = self.settings.history.unwrap().ttl_ms;
-            self.receipts.push(Receipt { source, received_at: self.now, ttl_ms });
+            self.receipts.push(receipt);
             self.messages[id].trace.on_stored(due);
             match due {
                 Some(due) => self.messages[id].state = State::Scheduled(due),
@@ -199,11 +215,30 @@ impl Model {
             self.messages[id].is_new &=
                 change != Some(LeaderChange::CrashWithRecordInFlight { is_committed: true });
         }
-        self.respond(Response::Replayed { appended, skipped });
+        self.respond(Response::Replayed { appended, skipped, superseded });
         self.run(choices);
         // No observation has this response, so a replay that displaces a message or overfills the queue is a difference.
         if self.drops() > drops || (was_within_limits && self.first_over_limit().is_some()) {
             self.respond(Response::Refused);
+        }
+    }
+
+    /// Whether the queue has a newer message with an entry's key. Returns `None` if it has one whose age the leader may
+    /// not know.
+    fn is_superseded(&self, source: usize) -> Option<bool> {
+        let (entry, key) = (&self.messages[source], self.copy_of(source, None).key);
+        let same_key =
+            self.select(|m| key.is_some() && m.key == key && !matches!(m.state, State::Removed(_)));
+        let is_newer = |m: &Message| {
+            !m.trace.is_replayed
+                && !m.is_dead_letter()
+                && entry.trace.due.is_none()
+                && m.arrival > entry.arrival
+        };
+        if same_key.iter().any(|id| is_newer(&self.messages[*id])) {
+            Some(true)
+        } else {
+            same_key.is_empty().then_some(false)
         }
     }
 

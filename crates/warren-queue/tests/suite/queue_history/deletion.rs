@@ -5,7 +5,7 @@ use warren_proto::operate::history::AppendReplayed;
 use warren_proto::session::HomeFrame;
 use warren_queue::LeaderConfig;
 use warren_types::history::{Actor, RemovalReason};
-use warren_types::{Position, SubscriptionId, UnixMillis};
+use warren_types::{SubscriptionId, UnixMillis};
 
 use super::*;
 
@@ -181,7 +181,7 @@ fn a_deletion_drops_the_receipts_and_a_replay_that_is_not_proposed() {
     let mut harness = harness_with(with_history());
     for position in [1, 2] {
         harness.flush();
-        let messages = vec![(Position(position), message(&position.to_string()))];
+        let messages = vec![entry(position, message(&position.to_string()))];
         let batch = AppendReplayed { queue: Q, source: QueueId(7), ttl_ms: YEAR_MS, messages };
         harness.leader.append_replayed(harness.now, &harness.directory, batch, position).unwrap();
     }

@@ -5,15 +5,18 @@
 mod deletion;
 mod limits;
 mod replay;
+mod replayed_keys;
 mod scale;
 
 use warren_message::PropertiesBuilder;
 use warren_message::scheduling::DELIVERY_TIME;
-use warren_proto::operate::history::HistoryFilter;
+use warren_proto::operate::history::{HistoryFilter, ReplayedMessage};
 use warren_proto::session::SessionRequest;
 use warren_queue::{HistoryView, Input, PositionSet, stored_ranges};
 use warren_types::history::{Cause, HistoryLimits};
-use warren_types::{AMQPValue, FieldTable, Message, PositionRange, QueueId, QueueSettings};
+use warren_types::{
+    AMQPValue, FieldTable, Message, Position, PositionRange, QueueId, QueueSettings, UnixMillis,
+};
 
 use crate::kit::*;
 
@@ -36,6 +39,11 @@ fn with_header(text: &str, name: &str, value: AMQPValue) -> Message {
     headers.insert(name.into(), value);
     let properties = PropertiesBuilder { headers: Some(headers), ..PropertiesBuilder::default() }.build();
     Message { properties, ..message(text) }
+}
+
+/// Returns a message to replay, which has arrived at the time `position`.
+fn entry(position: u64, message: Message) -> ReplayedMessage {
+    ReplayedMessage::new(Position(position), UnixMillis(position), message)
 }
 
 fn schedule(harness: &mut Harness, text: &str, delay_ms: u64) {

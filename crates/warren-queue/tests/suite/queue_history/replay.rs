@@ -2,7 +2,6 @@
 
 use warren_proto::operate::history::AppendReplayed;
 use warren_queue::ControlError;
-use warren_types::Position;
 use warren_types::groups::{GroupBy, GroupLimits, Grouping};
 
 use super::*;
@@ -16,7 +15,7 @@ fn append(
     ttl_ms: u64,
     ticket: u64,
 ) -> Result<(u64, u64), ControlError> {
-    let messages = positions.iter().map(|at| (Position(*at), message(&at.to_string()))).collect();
+    let messages = positions.iter().map(|at| entry(*at, message(&at.to_string()))).collect();
     let batch = AppendReplayed { queue: Q, source: SOURCE, ttl_ms, messages };
     let result = harness.leader.append_replayed(harness.now, &harness.directory, batch, ticket)?;
     Ok((result.appended, result.skipped))
@@ -108,7 +107,7 @@ fn a_replay_waits_until_the_lengths_of_the_groups_are_known() {
 fn a_large_batch_that_is_partly_committed_continues_where_it_ended() {
     let mut harness = harness_with(QueueSettings::default());
     let large = message(&"x".repeat(600_000));
-    let messages = (1..=5).map(|at| (Position(at), large.clone())).collect();
+    let messages = (1..=5).map(|at| entry(at, large.clone())).collect();
     let batch = AppendReplayed { queue: Q, source: SOURCE, ttl_ms: HOUR_MS, messages };
     harness.hold = true;
     harness.leader.append_replayed(harness.now, &harness.directory, batch, 1).unwrap();

@@ -43,6 +43,11 @@ impl<'a> Parameters<'a> {
         if let Some(key) = FILTERS.into_iter().chain(["to"]).find(is_empty) {
             return Err(ApiError::BadRequest(format!("invalid {key}: the value is empty")));
         }
+        self.deny_unknown_in_query(known)
+    }
+
+    /// Fails on any other query parameter, because a misspelt filter would select the whole history.
+    pub(super) fn deny_unknown_in_query(&self, known: &[&str]) -> Result<(), ApiError> {
         let Some((key, _)) = self.query.iter().find(|(key, _)| !known.contains(&key.as_str())) else {
             return Ok(());
         };
@@ -57,9 +62,13 @@ impl<'a> Parameters<'a> {
 
     pub(super) fn filter(&self) -> Result<HistoryFilter, ApiError> {
         let search = self.read("search", "a string", |value| value.as_str().map(str::to_owned))?;
+        let (since, until) = (self.time("since")?, self.time("until")?);
+        if since.zip(until).is_some_and(|(since, until)| since > until) {
+            return Err(ApiError::BadRequest("invalid time range: since is later than until".to_owned()));
+        }
         Ok(HistoryFilter {
-            since: self.time("since")?,
-            until: self.time("until")?,
+            since,
+            until,
             reasons: self.reasons()?,
             search: search.unwrap_or_default().into(),
         })

@@ -1,0 +1,108 @@
+//! Decides whether a queue has a newer message with the key of one that is being replayed.
+//!
+//! A published message counts as newer, unless it precedes the entry in the same queue and lane. A replayed one has the
+//! age of its original, so several entries with one key return in their order, however the replay is divided.
+
+use std::collections::BTreeMap;
+
+use warren_proto::history::KeyedCopy;
+use warren_proto::operate::history::ReplayedMessage;
+use warren_types::{Position, QueueId, UnixMillis};
+
+use crate::lane::LaneId;
+use crate::queue::Queue;
+
+/// Where and when a message was published.
+#[derive(Clone, Copy, Debug)]
+struct Origin {
+    queue: QueueId,
+    position: Position,
+    /// `None` unless the message was replayed, because the leader does not keep the times of its messages.
+    arrived_at: Option<UnixMillis>,
+}
+
+impl Origin {
+    fn supersedes(self, source: QueueId, entry: &ReplayedMessage) -> bool {
+        if self.queue != source {
+            self.arrived_at.is_none_or(|time| (time, self.queue) > (entry.arrived_at, source))
+        } else if LaneId::at(self.position) == LaneId::at(entry.position) {
+            self.position > entry.position
+        } else {
+            self.arrived_at.is_none_or(|time| time >= entry.outdated_at)
+        }
+    }
+}
+
+/// The origins of a queue's replayed messages that have a key, by position. Receipts store them.
+#[derive(Debug, Default)]
+pub(super) struct Origins(BTreeMap<Position, Origin>);
+
+impl Origins {
+    pub(super) fn add(&mut self, source: QueueId, copies: &[KeyedCopy]) {
+        for copy in copies {
+            let origin = Origin { queue: source, position: copy.original, arrived_at: Some(copy.arrived_at) };
+            self.0.insert(copy.position, origin);
+        }
+    }
+
+    /// No receipt has the new position, so the next leader takes the message for a published one.
+    pub(super) fn on_moved(&mut self, from: Position, to: Position) {
+        if let Some(origin) = self.0.remove(&from) {
+            self.0.insert(to, origin);
+        }
+    }
+
+    /// Drops the origins of removed messages once they are the majority, so that the cost per message is constant.
+    pub(super) fn prune(&mut self, queue: &Queue) {
+        let keys = queue.message_keys.as_deref();
+        if keys.is_none_or(|keys| !keys.is_loading() && self.0.len() > 2 * keys.count()) {
+            self.0.retain(|position, _| keys.is_some_and(|keys| keys.hash_at(*position).is_some()));
+        }
+    }
+}
+
+/// The last message of each queue and lane of origin, separately for published and replayed ones.
+type LastByLane = BTreeMap<(QueueId, LaneId, bool), Origin>;
+
+/// The newest messages with the keys of one batch. A key may have many messages, which are examined once per batch.
+pub(super) struct NewestValues<'a> {
+    source: QueueId,
+    origins: &'a Origins,
+    by_key: BTreeMap<[u8; 16], LastByLane>,
+}
+
+impl<'a> NewestValues<'a> {
+    pub(super) fn new(source: QueueId, origins: &'a Origins) -> Self {
+        Self { source, origins, by_key: BTreeMap::new() }
+    }
+
+    /// Whether the queue has a newer message with the key `hash`. A message that a consumer holds counts too.
+    pub(super) fn supersede(&mut self, queue: &Queue, hash: [u8; 16], entry: &ReplayedMessage) -> bool {
+        let newest = self.by_key.entry(hash).or_insert_with(|| {
+            let mut newest = LastByLane::new();
+            for (position, _) in queue.message_keys.iter().flat_map(|keys| keys.find(hash)) {
+                let published = Origin { queue: queue.id, position, arrived_at: None };
+                keep_last(&mut newest, self.origins.0.get(&position).copied().unwrap_or(published));
+            }
+            newest
+        });
+        newest.values().any(|origin| origin.supersedes(self.source, entry))
+    }
+
+    /// Adds a message of the batch that the queue has accepted.
+    pub(super) fn add(&mut self, hash: [u8; 16], position: Position, arrived_at: UnixMillis) {
+        let origin = Origin { queue: self.source, position, arrived_at: Some(arrived_at) };
+        keep_last(self.by_key.entry(hash).or_default(), origin);
+    }
+
+    pub(super) fn has_keys(&self) -> bool {
+        !self.by_key.is_empty()
+    }
+}
+
+fn keep_last(newest: &mut LastByLane, origin: Origin) {
+    let lane = (origin.queue, LaneId::at(origin.position), origin.arrived_at.is_some());
+    if newest.get(&lane).is_none_or(|last| last.position < origin.position) {
+        newest.insert(lane, origin);
+    }
+}
