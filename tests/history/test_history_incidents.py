@@ -132,7 +132,7 @@ def test_histories_keep_to_a_quarter_of_the_memory_limit(binary, tmp_path):
         for body in bodies:
             vhost.client.publish_confirmed(1, "amq.fanout", "", body.encode())
         assert queue.summary()["messages"] == len(bodies)
-        # The limit comes later, because a checkpoint of a million new runs needs more memory than they do.
+        # The limit comes later, because a debug binary with this history comes close to raising the alarm.
         node.restart("--memory-high-watermark", "260MB")
         eventually(
             lambda: metrics.total(node, "warren_history_evictions_total", cause="index_size"),

@@ -76,6 +76,14 @@ impl Machine {
         }
     }
 
+    /// Returns the number of runs that were added since the last checkpoint.
+    pub(crate) fn new_runs(&self) -> u64 {
+        match self {
+            Self::Catalogue(_) => 0,
+            Self::Shard(machine) => machine.replica().new_runs(),
+        }
+    }
+
     /// Returns the data that a checkpoint must write before the log can be purged up to `purge_up_to`, and
     /// the progress that this data covers. Returns `None` if nothing has changed. Blocks the calling thread.
     pub(crate) fn checkpoint_part(

@@ -39,6 +39,9 @@ const ABSENCE_GRACE: Duration = Duration::from_secs(120);
 /// Maximum bytes of message bodies that one checkpoint copies out of the log, across all groups. They
 /// are held in memory up to three times. If more must be moved, another checkpoint follows immediately.
 const MOVE_BYTES: usize = 16 << 20;
+/// Number of new runs, across all groups, at which a checkpoint is due. Writing one takes about 250 bytes of memory,
+/// and a fanout adds many of them for few bytes of log.
+const NEW_RUNS_MAX: u64 = 100_000;
 
 /// Writes checkpoints whenever they are due, until the node stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -60,8 +63,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let groups = shared.groups.all();
         let bytes: u64 = groups.iter().map(|group| group.log.appended_bytes()).sum();
         let is_requested = groups.iter().any(|group| group.machine.is_checkpoint_due());
+        let new_runs: u64 = groups.iter().map(|group| group.machine.new_runs()).sum();
         let frees_space = groups.into_iter().any(|group| group.machine.has_unneeded_segments());
         let due = bytes.saturating_sub(last_bytes) >= shared.options.checkpoint_bytes
+            || new_runs >= NEW_RUNS_MAX
             || is_requested
             || last.elapsed() >= shared.options.checkpoint_interval
             || (frees_space && last.elapsed() >= FREE_SPACE_INTERVAL);

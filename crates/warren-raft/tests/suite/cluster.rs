@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use crate::kit::{TIMEOUT, TestCluster, last_seq, record, wait_for};
 use warren_proto::catalogue::Command;
-use warren_types::{GroupId, ShardId};
+use warren_proto::shard::Op;
+use warren_types::{GroupId, QueueId, ShardId};
 
 const SHARD: ShardId = ShardId(1);
 
@@ -207,6 +208,25 @@ fn a_catalogue_in_pieces_survives_a_crash_and_is_joined_at_shutdown() {
     assert!(!store.has_blob_in_pieces());
     drop(store);
     restart(&mut world);
+}
+
+#[test]
+fn a_wide_fanout_is_checkpointed_before_its_runs_need_much_memory() {
+    let mut world = TestCluster::new(1);
+    world.options.checkpoint_interval = Duration::from_secs(3600);
+    world.start(0);
+    world.wait_ready();
+    let node = world.node(world.leader(SHARD));
+    let proposer = node.hosted.lock().now[&SHARD].proposer.clone();
+    for seq in 1..=100 {
+        let mut fanout = record(3, seq, 10);
+        let Op::Enqueue(enqueue) = &mut fanout.ops[0] else { panic!("not an enqueue") };
+        enqueue.messages[0].queues = (1..=1000).map(QueueId).collect();
+        assert!(proposer.propose(&fanout).is_ok());
+    }
+    let replica = node.store.replica(SHARD).unwrap();
+    wait_for("a checkpoint has the runs", || replica.durable_applied().0 > 100);
+    assert_eq!(replica.new_runs(), 0);
 }
 
 #[test]

@@ -154,6 +154,12 @@ impl Replica {
         !self.locked().sparse.is_empty()
     }
 
+    /// Returns the number of runs that were added since the last checkpoint.
+    #[must_use]
+    pub fn new_runs(&self) -> u64 {
+        self.locked().state.new_runs
+    }
+
     /// Returns the state that a new leader starts from.
     #[must_use]
     pub fn opening_state(&self) -> OpeningState {

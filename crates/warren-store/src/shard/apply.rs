@@ -46,6 +46,8 @@ pub struct ShardState {
     pub(super) journal: Journal,
     pub(super) histories: Histories,
     pub(super) changed_queues: BTreeSet<QueueId>,
+    /// Number of runs that were added since the last checkpoint.
+    pub(crate) new_runs: u64,
     pub(super) dropped_queues: BTreeSet<QueueId>,
     /// Whether an import has reset the shard since the last checkpoint.
     pub(super) is_reset: bool,

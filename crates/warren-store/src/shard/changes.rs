@@ -102,6 +102,7 @@ impl ShardState {
     /// this method again.
     pub fn take_changes(&mut self) -> Vec<Change> {
         let mut changes = Vec::from_iter(std::mem::take(&mut self.is_reset).then_some(Change::Reset));
+        self.new_runs = 0;
         for queue in std::mem::take(&mut self.dropped_queues) {
             changes.push(Change::DropQueue { queue });
         }
