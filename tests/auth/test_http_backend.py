@@ -382,10 +382,11 @@ def test_a_stream_publisher_survives_an_outage_but_not_a_revocation(node):
     kept, revoked = map(client.publisher, names)
     verdicts.update(zip(names, (503, (401, "deny")), strict=True))
     before = len(node.service.calls(user, "resource"))
-    eventually(
-        lambda: revoked.send(b"a") and revoked.outcomes(1)[0][1] != Code.OK, "the publisher is revoked"
-    )
-    client.expect(Key.METADATA_UPDATE)
+    # A message that is in flight at the revocation gets no outcome of its own.
+    eventually(lambda: revoked.send(b"a") and client.expect(Key.METADATA_UPDATE, 0.2), "the revocation")
+    [late] = revoked.send(b"a")
+    refusal = late, Code.NO_PUBLISHER
+    client.wait(lambda one: one.key == Key.PUBLISH_ERROR and refusal in one.outcomes)
     assert {sent["name"] for sent in node.service.calls(user, "resource")[before:]} == set(names)
     kept.store(b"b")
 
