@@ -151,9 +151,12 @@ def test_retries_for_a_full_queue_cause_one_duplicate_in_other_queues(connect, c
     for body, rejections in [(b"second", 2), (b"third", 4)]:
         number = client.publish(name, body, qos=1)
         eventually(lambda count=rejections: channel.ready(1, rejected) >= count, "the retry is rejected")
+        if body == b"second":
+            time.sleep(1.5)  # Another retry is rejected.
         channel.get(1, full, no_ack=True)
         assert client.expect(mqtt.PUBACK).id == number
     assert channel.get_all(1, full) == [b"third"]
+    assert channel.get_all(1, rejected) == [b"second", b"second", b"third", b"third"]
     assert channel.get_all(1, other) == [b"first", b"second", b"second", b"third", b"third"]
 
 

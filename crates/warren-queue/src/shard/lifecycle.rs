@@ -13,6 +13,7 @@ use warren_types::{
 use super::HostLeader;
 use super::backlog::Migrations;
 use super::deduplication::{self, KeyLookup};
+use super::publish_ids::RefusedIds;
 use super::replay::Receipts;
 use crate::batcher::PublishExtras;
 use crate::lane::LaneId;
@@ -29,6 +30,7 @@ const REFUSED_IN_FLIGHT_MAX: usize = 1024;
 pub(super) struct Admission {
     /// Number of refused publishes that are being dead-lettered.
     refused_in_flight: usize,
+    refused_ids: RefusedIds,
     has_message_keys: bool,
     should_retry: bool,
     wall_offset: WallOffset,
@@ -40,6 +42,7 @@ impl Admission {
     pub(super) fn new(has_message_keys: bool, receipts: Receipts) -> Self {
         Self {
             refused_in_flight: 0,
+            refused_ids: RefusedIds::default(),
             has_message_keys,
             should_retry: false,
             wall_offset: WallOffset(0),
@@ -293,7 +296,10 @@ impl HostLeader {
                 let dead_letters = queue.settings.overflow == Overflow::RejectPublishDeadLetter
                     && queue.has_dead_letter_exchange();
                 let settings = std::sync::Arc::clone(&queue.settings);
-                if dead_letters && self.admission.refused_in_flight < REFUSED_IN_FLIGHT_MAX {
+                if dead_letters
+                    && self.admission.refused_in_flight < REFUSED_IN_FLIGHT_MAX
+                    && publish_id.is_none_or(|publish_id| self.admission.refused_ids.insert(*id, publish_id))
+                {
                     self.admission.refused_in_flight += 1;
                     self.metrics.count_deaths(&settings, DeathReason::MaxLength, 1);
                     outputs.push(Output::DeadLetter(Box::new(DeadLetter {

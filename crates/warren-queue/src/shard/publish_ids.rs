@@ -4,6 +4,8 @@
 //! catalogue never assigns. The stream's own key lane cannot be used, because a leader of an older release
 //! never loads it, and would block publishes forever waiting for it.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use warren_message::PublishId;
 use warren_types::{QueueId, UnixMillis};
@@ -19,6 +21,23 @@ const COMPANION_FLAG: u64 = 1 << 47;
 /// Returns the stream that a companion queue belongs to. Any other id is returned unchanged.
 pub(super) fn owner(id: QueueId) -> QueueId {
     QueueId(id.0 & !COMPANION_FLAG)
+}
+
+/// Maximum number of refused publishes that a host remembers.
+const REFUSED_IDS_MAX: usize = 1 << 16;
+
+/// The publishes that a full queue has dead-lettered. MQTT retries them every second, until the queue accepts them.
+#[derive(Debug, Default)]
+pub(super) struct RefusedIds(BTreeSet<(QueueId, u64, u32, u64)>);
+
+impl RefusedIds {
+    /// Returns whether the queue refuses this publish for the first time.
+    pub(super) fn insert(&mut self, queue: QueueId, id: PublishId) -> bool {
+        if self.0.len() == REFUSED_IDS_MAX {
+            self.0.clear();
+        }
+        self.0.insert((queue, id.connection, id.slot, id.sequence))
+    }
 }
 
 impl HostLeader {
