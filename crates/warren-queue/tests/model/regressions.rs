@@ -689,3 +689,22 @@ fn a_full_group_refuses_the_replacement_of_a_message_that_waits_for_a_retry() {
     ];
     check(case([], [GROUPS, KEYS, REJECT_PUBLISH, ("x-group-max-length", "1")], ops));
 }
+
+#[test]
+fn a_due_message_with_a_ttl_of_0_is_delivered_after_an_expired_retry_of_its_group() {
+    let ops = [
+        Policy(vec![("x-group-by", "routing-key"), ("x-group-on-failure", "hold")]),
+        Publish(0, vec![Tenant("a"), DeliverIn(4000)]),
+        Publish(1, vec![RoutingKey("a"), Redrive]),
+        PauseGroup("a"),
+        Publish(0, vec![Tenant("a"), Delay(1000)]),
+        Consume(1, vec![]),
+        Crash(1, 1000),
+        Settle(0, Requeue),
+        Policy(vec![GROUPS]),
+        Crash(0, 5000),
+    ];
+    let arguments =
+        [("x-message-ttl", "0"), ("x-delayed-retry-jitter", "0.5"), ("x-delayed-retry-min", "2000")];
+    check(case([], arguments, ops));
+}

@@ -49,6 +49,8 @@ pub(super) struct Loading {
     pub(super) unplaced: PositionSet,
     /// The messages in `unplaced` whose group must be held.
     pub(super) failed: PositionSet,
+    /// The messages in `unplaced` that have expired. Their groups do not wait for the settlement.
+    pub(super) expired: PositionSet,
     /// The messages that were added ahead of their turn, because they were in `unplaced`.
     early: PositionSet,
     /// The messages whose settlement is committed. The index, or a read in flight, may still have them.
@@ -69,6 +71,7 @@ impl Loading {
     pub(super) fn settled(&mut self, range: PositionRange) {
         self.unplaced.take_range(range);
         self.failed.take_range(range);
+        self.expired.take_range(range);
         if self.stage == Stage::Reading && (self.is_to_come(range.first) || self.is_to_come(range.last)) {
             self.gone.insert_range(range);
         }

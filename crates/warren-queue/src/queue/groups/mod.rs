@@ -75,6 +75,9 @@ impl Groups {
             && let Some(loading) = &mut self.loading
         {
             loading.unplaced.insert(position);
+            if status == Status::Expired {
+                loading.expired.insert(position);
+            }
         }
     }
 
@@ -218,6 +221,10 @@ impl Queue {
 
     /// Returns the status of a message that has left the queue, and whose settlement is not committed.
     fn leaving_status(&self, position: Position) -> Status {
+        let loading = self.schedule.groups().and_then(|groups| groups.loading.as_deref());
+        if loading.is_some_and(|loading| loading.expired.contains(position)) {
+            return Status::Expired;
+        }
         self.inventory.dead_letters().reason(position).map_or(Status::Settling, status_after)
     }
 
