@@ -48,7 +48,9 @@ impl Model {
                 self.revive_dead_letters();
             }
             // The new leader may serve its consumers before it gets a request.
-            if matches!(op, Op::Declare | Op::Purge | Op::DeleteIfEmpty | Op::Replay(_)) && choices.either() {
+            if matches!(op, Op::Publish(..) | Op::Declare | Op::Purge | Op::DeleteIfEmpty | Op::Replay(_))
+                && choices.either()
+            {
                 self.run(choices);
             }
         }
@@ -152,6 +154,9 @@ impl Model {
             if std::mem::take(&mut self.messages[id].has_returned) && self.is_stale(id) {
                 self.messages[id].state = State::Removed(Reason::Superseded);
             }
+        }
+        if change == Some(LeaderChange::CrashWithRecordInFlight { is_committed: false }) {
+            self.duplicate_excess(choices);
         }
         self.run(choices);
         // Such a crash may follow the operation's deliveries.
@@ -367,7 +372,8 @@ impl Model {
 
     fn settle(&mut self, id: usize, outcome: Outcome, choices: &mut Choices) {
         let message = &mut self.messages[id];
-        message.failures += u32::from(matches!(outcome, Outcome::Reject | Outcome::Fail));
+        let has_failed = matches!(outcome, Outcome::Reject | Outcome::Fail);
+        message.failures += u32::from(has_failed);
         message.returns += 1;
         message.is_annotated |= matches!(outcome, Outcome::Modify(_));
         if outcome == Outcome::Fail {
@@ -376,8 +382,8 @@ impl Model {
                 && settings.delivery_limit.is_none()
                 && settings.delayed_retry.is_none()
                 && settings.dead_letter_exchange.is_none();
-            message.failures_error += u32::from(message.has_plain_failure && message.is_inherited);
         }
+        message.failures_error += u32::from(has_failed && message.has_plain_failure && message.is_inherited);
         let (lowest, highest) = message.failure_bounds();
         let exceeds =
             |failures| self.settings.delivery_limit.is_some_and(|limit| u64::from(failures) > limit);

@@ -75,6 +75,19 @@ impl Model {
         (self.settings.overflow == Overflow::DropHead).then(|| self.first_over_limit())?
     }
 
+    /// A leader that could not deliver may have dead-lettered the excess, and crashed before it recorded the removal.
+    /// The message then stays if the next leader can deliver.
+    pub(super) fn duplicate_excess(&mut self, choices: &Choices) {
+        if let Some(id) = self.excess()
+            && self.settings.dead_letter_exchange.is_some()
+            && self.deliverable(true).is_empty()
+            && choices.actual.dead_letters.contains_key(&id)
+        {
+            let Message { failures, is_annotated, .. } = self.messages[id];
+            self.expected.dead_letters.insert(id, (DeathReason::MaxLength, failures, is_annotated));
+        }
+    }
+
     /// Returns the first message of a group, or of the queue, that exceeds a length limit.
     pub(super) fn first_over_limit(&self) -> Option<usize> {
         for key in self.group_keys() {
