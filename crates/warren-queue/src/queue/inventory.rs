@@ -71,6 +71,8 @@ struct RecentSizes {
     body_bytes: u64,
     /// The size of the names and properties.
     other_bytes: u64,
+    /// The number of older messages that the queue held at the last admission. Their sizes are unknown.
+    unsampled: u64,
 }
 
 impl RecentSizes {
@@ -80,7 +82,7 @@ impl RecentSizes {
             return self;
         }
         let share = |bytes: u64| bytes / self.messages * messages;
-        Self { messages, body_bytes: share(self.body_bytes), other_bytes: share(self.other_bytes) }
+        Self { messages, body_bytes: share(self.body_bytes), other_bytes: share(self.other_bytes), ..self }
     }
 }
 
@@ -202,14 +204,17 @@ impl Inventory {
         if sizes.messages > held.saturating_mul(2) {
             *sizes = sizes.limited_to(held);
         }
+        sizes.unsampled = held.saturating_sub(sizes.messages);
         sizes.messages += 1;
         sizes.body_bytes = sizes.body_bytes.saturating_add(body_bytes);
         sizes.other_bytes = sizes.other_bytes.saturating_add(total_bytes.saturating_sub(body_bytes));
     }
 
-    /// Returns the mean size of the recent messages without their bodies.
+    /// Returns the mean size of the messages without their bodies. Inherited ones count as empty, because an
+    /// overestimate would drop history.
     pub(crate) fn mean_other_bytes(&self) -> u64 {
-        self.recent_sizes.other_bytes.checked_div(self.recent_sizes.messages).unwrap_or_default()
+        let RecentSizes { messages, other_bytes, unsampled, .. } = self.recent_sizes;
+        other_bytes.checked_div(messages + unsampled).unwrap_or_default()
     }
 
     /// Estimates the body size of messages that an earlier leader delivered.

@@ -47,7 +47,11 @@ impl Tracked {
     /// Records the result of a check.
     fn measure(&mut self, usage: HistoryUsage) {
         let (before, added) = (self.usage.messages, usage.messages.saturating_sub(self.usage.messages));
-        let kept = self.other_bytes.checked_div(before).unwrap_or_default() * before.min(usage.messages);
+        let removed = before.saturating_sub(usage.messages);
+        let kept = match usage.messages {
+            0 => 0,
+            _ => self.other_bytes - self.other_bytes.checked_div(before).unwrap_or_default() * removed,
+        };
         self.other_bytes = kept.saturating_add(added.saturating_mul(self.mean_other_bytes));
         self.usage = usage;
     }

@@ -60,3 +60,18 @@ fn large_headers_count_towards_a_quota_but_do_not_multiply_the_loss_to_disk_pres
         assert_eq!(bodies(&harness, Q).len(), 9);
     }
 }
+
+#[test]
+fn one_large_header_is_not_extrapolated_to_inherited_messages() {
+    let mut harness = harness_with(with_history());
+    harness.publish(1, &["a"; 100]);
+    harness.fail_over(0, &[1]);
+    harness.attach(1, 1, 2);
+    harness.set_last_publish_seq(1, 100);
+    let heavy = with_header("", "note", AMQPValue::LongString(vec![b'x'; 100_000].into()));
+    harness.publish_messages(1, vec![heavy]);
+    purge(&mut harness, Q);
+    harness.wait(250);
+    assert_eq!(bodies(&harness, Q).len(), 101);
+    assert!((99_000..110_000).contains(&harness.leader.history_bytes(&[Q])));
+}
