@@ -112,6 +112,8 @@ def test_an_invalid_request_names_its_mistake_and_changes_nothing(vhost, queue):
         ("GET", "history/summary?interval=0", None, 400, "interval"),
         ("DELETE", "history?until=2026-13-01T00:00:00Z", None, 400, "until"),
         ("DELETE", "history?since=-5m", None, 400, "since"),
+        ("DELETE", "history?since=3600", None, 400, "unit"),
+        ("DELETE", "history", {"dry_run": None}, 400, "dry_run"),
         ("DELETE", "history?dry_run=perhaps", None, 400, "dry_run"),
         # Ignoring a misspelt or empty filter would select every entry.
         ("DELETE", "history?serach=bob", None, 400, "serach"),

@@ -72,7 +72,7 @@ impl ApiRequest<'_> {
     pub(crate) async fn erase_history(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
         let parameters = Parameters::new(self.query, self.body);
         parameters.deny_unknown(&["search", "since", "until", "reason", "from", "dry_run"])?;
-        parameters.deny_null_filters()?;
+        parameters.deny_likely_mistakes()?;
         let (mut filter, dry_run) = (parameters.filter()?, parameters.is_dry_run()?);
         let from = parameters.number("from")?.unwrap_or_default();
         let until = self.limit_to_existing(vhost, queue, &mut filter, parameters.now).await?.0;

@@ -13,6 +13,8 @@ use crate::error::ApiError;
 use crate::request::body::{Object, integer};
 
 const FILTERS: [&str; 4] = ["search", "since", "until", "reason"];
+/// A smaller number is more likely an age than a time in January 1970.
+const PLAUSIBLE_TIME_MIN_MS: u64 = 1_000_000_000;
 /// The period that a summary covers by default.
 const SUMMARY_PERIOD_MS: u64 = 3_600_000;
 /// The default and the maximum number of intervals in a summary.
@@ -54,10 +56,15 @@ impl<'a> Parameters<'a> {
         Err(ApiError::BadRequest(format!("unknown parameter '{key}'; expected {}", known.join(", "))))
     }
 
-    /// Fails on a filter that is null, because an erasure cannot be undone.
-    pub(super) fn deny_null_filters(&self) -> Result<(), ApiError> {
-        let null = FILTERS.into_iter().find(|key| self.body.is_null(key));
-        null.map_or(Ok(()), |key| Err(ApiError::BadRequest(format!("invalid {key}: the value is null"))))
+    /// Fails on a null value, and on an age without a unit, because an erasure cannot be undone.
+    pub(super) fn deny_likely_mistakes(&self) -> Result<(), ApiError> {
+        if let Some(key) = FILTERS.into_iter().chain(["dry_run"]).find(|key| self.body.is_null(key)) {
+            return Err(ApiError::BadRequest(format!("invalid {key}: the value is null")));
+        }
+        if self.time("since")?.is_some_and(|since| (1..PLAUSIBLE_TIME_MIN_MS).contains(&since.0)) {
+            return Err(ApiError::BadRequest("invalid since: an age needs a unit, as in 30m".to_owned()));
+        }
+        Ok(())
     }
 
     pub(super) fn filter(&self) -> Result<HistoryFilter, ApiError> {
