@@ -87,6 +87,17 @@ def test_a_large_queue_returns_in_order_without_its_erased_messages(vhost):
     assert payloads(queue.browse()) == bodies[:7] + bodies[8:]
 
 
+def test_a_restoration_starts_again_if_the_queue_is_deleted_meanwhile(vhost):
+    queue, bodies = vhost.declare(), numbered(10)
+    queue.publish(*bodies)
+    queue.delete()
+    deleted = queue.undelete()["queue_id"]
+    queue.delete()
+    # This is the cursor that a first response would have returned after five messages.
+    queue.undelete(queue_id=deleted, **{"from": f"{deleted}-6"})
+    assert payloads(queue.browse()) == bodies
+
+
 def test_a_queue_cannot_be_restored_after_its_history_ttl(vhost):
     queue = vhost.declare(history_ttl=1500)
     queue.publish("job")
