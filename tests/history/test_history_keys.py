@@ -35,6 +35,17 @@ def test_values_return_in_their_order_and_an_older_one_never_follows(vhost, clus
         assert (ordered.drain(), reverse.drain()) == (["v1", "v2", "v3"], ["v3"])
 
 
+def test_a_consumed_copy_keeps_the_age_of_its_original(vhost):
+    queue = vhost.declare(message_keys=True)
+    queue.publish("v1", "v2", headers=key())
+    queue.delete()
+    queue.undelete()
+    assert vhost.client.get(1, "jobs", no_ack=True).body == b"v1"
+    queue.wait_for_entries(3)
+    totals = vhost.succeed("history", "replay", "jobs", "--reason", "acked")
+    assert (totals["replayed"], totals["superseded"], queue.drain()) == (0, 1, ["v2"])
+
+
 def test_a_replaced_schedule_does_not_follow_its_replacement(vhost):
     queue = vhost.declare(message_keys=True)
     queue.publish("later", headers=key(opt_delivery_time=now_ms() + HOUR_MS))

@@ -73,7 +73,7 @@ impl Receipts {
         receipt.ranges.iter().for_each(|range| _ = received.insert_range(*range));
         let superseded = receipts.superseded.entry(receipt.source).or_default();
         receipt.superseded.iter().for_each(|range| _ = superseded.insert_range(*range));
-        receipts.origins.add(receipt.source, &std::mem::take(&mut receipt.keyed));
+        receipts.origins.add(queue, receipt.source, &std::mem::take(&mut receipt.keyed));
         receipts.stored.push_back((position, receipt));
     }
 
@@ -86,7 +86,7 @@ impl Receipts {
         };
         let place = |(copy, position): (KeyedCopy, &Position)| KeyedCopy { position: *position, ..copy };
         receipt.keyed = receipt.keyed.into_iter().zip(positions).map(place).collect();
-        receipts.origins.add(receipt.source, &receipt.keyed);
+        receipts.origins.add(queue, receipt.source, &receipt.keyed);
         message.body = receipt.encode();
     }
 
@@ -220,7 +220,7 @@ impl HostLeader {
             result.appended += 1;
             // The record's proposal assigns the position.
             let keyed = hash.map(|_| KeyedCopy { position: Position(0), original: position, arrived_at });
-            hash.into_iter().for_each(|hash| newest.add(hash, position, arrived_at));
+            hash.into_iter().for_each(|hash| newest.add(id, hash, position, arrived_at));
             let enqueued = EnqueuedMessage { seq: 0, queues: vec![lane.of(id)], message };
             decided.push((position, Decision::Append(enqueued, keyed)));
         }

@@ -1,7 +1,8 @@
 //! Decides whether a queue has a newer message with the key of one that is being replayed.
 //!
 //! A published message counts as newer, unless it precedes the entry in the same queue and lane. A replayed one has the
-//! age of its original, so several entries with one key return in their order, however the replay is divided.
+//! age of its original, so several entries with one key return in their order, however the replay is divided. It keeps that
+//! age when it becomes an entry itself.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +12,9 @@ use warren_types::{Position, QueueId, UnixMillis};
 
 use crate::lane::LaneId;
 use crate::queue::Queue;
+
+/// Number of origins that a queue may keep for copies that have left it.
+const REMOVED_ORIGINS_MAX: usize = 1 << 16;
 
 /// Where and when a message was published.
 #[derive(Clone, Copy, Debug)]
@@ -22,13 +26,13 @@ struct Origin {
 }
 
 impl Origin {
-    fn supersedes(self, source: QueueId, entry: &ReplayedMessage) -> bool {
-        if self.queue != source {
-            self.arrived_at.is_none_or(|time| (time, self.queue) > (entry.arrived_at, source))
+    fn supersedes(self, entry: Self, outdated_at: UnixMillis) -> bool {
+        if self.queue != entry.queue {
+            self.arrived_at.is_none_or(|time| (Some(time), self.queue) > (entry.arrived_at, entry.queue))
         } else if LaneId::at(self.position) == LaneId::at(entry.position) {
             self.position > entry.position
         } else {
-            self.arrived_at.is_none_or(|time| time >= entry.outdated_at)
+            self.arrived_at.is_none_or(|time| time >= outdated_at)
         }
     }
 }
@@ -38,11 +42,22 @@ impl Origin {
 pub(super) struct Origins(BTreeMap<Position, Origin>);
 
 impl Origins {
-    pub(super) fn add(&mut self, source: QueueId, copies: &[KeyedCopy]) {
+    pub(super) fn add(&mut self, queue: QueueId, source: QueueId, copies: &[KeyedCopy]) {
         for copy in copies {
-            let origin = Origin { queue: source, position: copy.original, arrived_at: Some(copy.arrived_at) };
-            self.0.insert(copy.position, origin);
+            self.0.insert(copy.position, self.of_entry(queue, source, copy.original, copy.arrived_at));
         }
+    }
+
+    /// Returns the origin of an entry that is replayed to `queue`, whose origins these are.
+    fn of_entry(
+        &self,
+        queue: QueueId,
+        source: QueueId,
+        position: Position,
+        arrived_at: UnixMillis,
+    ) -> Origin {
+        let original = self.0.get(&position).filter(|_| source == queue).copied();
+        original.unwrap_or(Origin { queue: source, position, arrived_at: Some(arrived_at) })
     }
 
     /// No receipt has the new position, so the next leader takes the message for a published one.
@@ -55,7 +70,8 @@ impl Origins {
     /// Drops the origins of removed messages once they are the majority, so that the cost per message is constant.
     pub(super) fn prune(&mut self, queue: &Queue) {
         let keys = queue.message_keys.as_deref();
-        if keys.is_none_or(|keys| !keys.is_loading() && self.0.len() > 2 * keys.count()) {
+        let has_majority = keys.is_none_or(|keys| !keys.is_loading() && self.0.len() > 2 * keys.count());
+        if has_majority && self.0.len() > REMOVED_ORIGINS_MAX {
             self.0.retain(|position, _| keys.is_some_and(|keys| keys.hash_at(*position).is_some()));
         }
     }
@@ -86,12 +102,13 @@ impl<'a> NewestValues<'a> {
             }
             newest
         });
-        newest.values().any(|origin| origin.supersedes(self.source, entry))
+        let original = self.origins.of_entry(queue.id, self.source, entry.position, entry.arrived_at);
+        newest.values().any(|origin| origin.supersedes(original, entry.outdated_at))
     }
 
     /// Adds a message of the batch that the queue has accepted.
-    pub(super) fn add(&mut self, hash: [u8; 16], position: Position, arrived_at: UnixMillis) {
-        let origin = Origin { queue: self.source, position, arrived_at: Some(arrived_at) };
+    pub(super) fn add(&mut self, queue: QueueId, hash: [u8; 16], position: Position, arrived_at: UnixMillis) {
+        let origin = self.origins.of_entry(queue, self.source, position, arrived_at);
         keep_last(self.by_key.entry(hash).or_default(), origin);
     }
 

@@ -44,7 +44,7 @@ impl Counts {
         if self.superseded > 0 {
             let superseded = pluralize(self.superseded, "message");
             eprintln!(
-                "warning: left out {superseded}, because {} had a newer one with the same key",
+                "warning: left out {superseded}, because {} had one with the same key that may be newer",
                 escaped(destination)
             );
         }
