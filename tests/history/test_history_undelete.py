@@ -93,8 +93,10 @@ def test_a_restoration_starts_again_if_the_queue_is_deleted_meanwhile(vhost):
     queue.delete()
     deleted = queue.undelete()["queue_id"]
     queue.delete()
+    [restored] = {one["queue_id"] for one in vhost.deleted_queues()} - {deleted}
+    vhost.declare()
     # This is the cursor that a first response would have returned after five messages.
-    queue.undelete(queue_id=deleted, **{"from": f"{deleted}-6"})
+    queue.undelete(queue_id=deleted, **{"from": f"{deleted}-6-{restored}"})
     assert payloads(queue.browse()) == bodies
 
 

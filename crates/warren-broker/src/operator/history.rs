@@ -187,12 +187,12 @@ impl Operator {
             HistoryFilter { until: Some(until), ..filter },
             ReplayProgress { until, ..ReplayProgress::default() },
         );
+        // A destination that was deleted and declared again has none of the messages before the cursor.
+        let from = from.filter(|from| from.destination == destination.id);
         for source in sources.iter().filter(|source| from.is_none_or(|from| source.id >= from.source)) {
+            let cursor = |position| ReplayCursor { source: source.id, position, destination: destination.id };
             if all.replayed > 0 {
-                return Ok(ReplayProgress {
-                    next: Some(ReplayCursor { source: source.id, position: None }),
-                    ..all
-                });
+                return Ok(ReplayProgress { next: Some(cursor(None)), ..all });
             }
             let from = from.filter(|from| from.source == source.id).and_then(|from| from.position);
             let replay = ReplayHistory {
@@ -216,7 +216,7 @@ impl Operator {
                      the impersonator or administrator tag"
                 )));
             }
-            let next = done.next.map(|position| ReplayCursor { source: source.id, position: Some(position) });
+            let next = done.next.map(|position| cursor(Some(position)));
             all = ReplayProgress {
                 replayed: done.replayed,
                 skipped: all.skipped + done.skipped,

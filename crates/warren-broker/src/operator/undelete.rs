@@ -55,8 +55,6 @@ impl Operator {
         // The leader archives the messages a little after the deletion.
         let (reasons, until) = (Reasons::only(RemovalReason::QueueDeleted), Some(UnixMillis(u64::MAX)));
         let filter = HistoryFilter { reasons, until, ..HistoryFilter::default() };
-        // If the queue was deleted again between two requests, the new one has none of the messages.
-        let from = from.filter(|_| !created);
         let request = ReplayRequest { filter, to: None, from, dry_run: false };
         let messages = self.replay_to(&queue, vec![Arc::clone(&deleted.spec)], request, None).await?;
         Ok(Undeleted { deleted: *id, created, bindings, lost_bindings, messages })

@@ -32,7 +32,11 @@ fn name(user: Option<&Principal>) -> &str {
 }
 
 fn progress(is_full: bool) -> ReplayProgress {
-    let next = (!is_full).then_some(ReplayCursor { source: QueueId(6), position: Some(Position(9)) });
+    let next = (!is_full).then_some(ReplayCursor {
+        source: QueueId(6),
+        position: Some(Position(9)),
+        destination: QueueId(7),
+    });
     ReplayProgress {
         replayed: 2,
         skipped: 1,

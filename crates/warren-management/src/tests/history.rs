@@ -117,17 +117,17 @@ async fn an_erasure_ends_at_the_current_time_and_takes_filters_from_the_body_too
 async fn a_replay_reports_its_progress_and_the_entries_that_did_not_fit() {
     let client = Client::of("guest");
     let body =
-        r#"{"until":5,"from":"6-9","reason":["acked","purged"],"to":{"exchange":"","routing_key":"q"}}"#;
+        r#"{"until":5,"from":"6-9-7","reason":["acked","purged"],"to":{"exchange":"","routing_key":"q"}}"#;
     assert_eq!(
         client.send("POST", &format!("{REPLAY}?since=3&until=1h"), body).await.body,
-        json!({ "replayed": 2, "skipped": 1, "oversized": 3, "superseded": 8, "missing": 4, "refused": 0, "left": 7, "next": "6-9", "until": 5 })
+        json!({ "replayed": 2, "skipped": 1, "oversized": 3, "superseded": 8, "missing": 4, "refused": 0, "left": 7, "next": "6-9-7", "until": 5 })
     );
     assert_eq!(
         client.send("POST", REPLAY, r#"{"to":"full","reason":[],"until":7}"#).await.body,
         json!({ "replayed": 2, "skipped": 1, "oversized": 3, "superseded": 8, "missing": 4, "refused": 7, "left": 0, "next": null, "until": 5 })
     );
     let expected = [
-        r#"replay guest hello Some(3) Some(5) 21 b"" Some("q") Some("6-9")"#,
+        r#"replay guest hello Some(3) Some(5) 21 b"" Some("q") Some("6-9-7")"#,
         r#"replay guest hello None Some(7) 0 b"" Some("full") None"#,
     ];
     assert_eq!(client.changes(), expected);
@@ -166,7 +166,7 @@ async fn a_deleted_queue_is_restored_by_its_id() {
     let expected = json!({
         "queue_id": 20, "created": true, "bindings": 1,
         "lost_bindings": [{ "source": "logs", "routing_key": "k", "arguments": {} }],
-        "replayed": 2, "skipped": 1, "oversized": 3, "superseded": 8, "missing": 4, "refused": 0, "left": 7, "next": "6-9",
+        "replayed": 2, "skipped": 1, "oversized": 3, "superseded": 8, "missing": 4, "refused": 0, "left": 7, "next": "6-9-7",
     });
     assert_eq!(reply.body, expected);
     assert_eq!(client.changes(), ["undelete guest gone Some(20) None"]);

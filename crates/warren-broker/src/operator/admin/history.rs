@@ -46,11 +46,14 @@ pub struct ReplayCursor {
     pub source: QueueId,
     /// The next message; `None` for the first one.
     pub position: Option<Position>,
+    /// The queue that has received the messages before it.
+    pub destination: QueueId,
 }
 
 impl fmt::Display for ReplayCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.source.0, self.position.map_or(0, |position| position.0))
+        let position = self.position.map_or(0, |position| position.0);
+        write!(f, "{}-{position}-{}", self.source.0, self.destination.0)
     }
 }
 
@@ -59,9 +62,14 @@ impl FromStr for ReplayCursor {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parse = || {
-            let (source, position) = text.split_once('-')?;
+            let (source, rest) = text.split_once('-')?;
+            let (position, destination) = rest.split_once('-')?;
             let position = Some(Position(position.parse().ok()?)).filter(|position| position.0 > 0);
-            Some(Self { source: QueueId(source.parse().ok()?), position })
+            Some(Self {
+                source: QueueId(source.parse().ok()?),
+                position,
+                destination: QueueId(destination.parse().ok()?),
+            })
         };
         parse().ok_or("expected the value of `next` from the previous response")
     }
