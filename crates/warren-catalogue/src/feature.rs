@@ -114,11 +114,19 @@ impl Catalogue {
     /// Returns the log format that a node of this build must announce.
     #[must_use]
     pub fn log_format_to_announce(&self) -> u32 {
-        let hold = self.global_parameter(UPGRADE_HOLD).filter(|_| !self.has_obsolete_definitions());
+        // A primary that has enabled a format ships nothing to a standby below it, not even the end of the hold.
+        let standby = self.pairing.as_ref().filter(|pairing| pairing.role() == Role::Standby);
+        let enabled = self.enabled_log_format().max(standby.map_or(0, |pairing| pairing.peer_log_format));
         let current = || lowest_format(self.nodes()).map(|own| own.min(self.peer_log_format()));
-        let held = hold.and_then(|format| format.parse().ok().or_else(current));
+        let held = self.upgrade_hold().and_then(|format| format.parse().ok().or_else(current));
         // A hold never disables a format, whatever an operator has written to the parameter.
-        held.map_or(LOG_FORMAT, |held| held.max(self.enabled_log_format()).min(LOG_FORMAT))
+        held.map_or(LOG_FORMAT, |held| held.max(enabled).min(LOG_FORMAT))
+    }
+
+    /// Returns the value of the upgrade hold, if one applies to this cluster.
+    #[must_use]
+    pub fn upgrade_hold(&self) -> Option<&str> {
+        self.global_parameter(UPGRADE_HOLD).filter(|_| !self.has_obsolete_definitions())
     }
 
     /// A standby that starts or rejoins has its former definitions until it copies the primary's. A hold among them

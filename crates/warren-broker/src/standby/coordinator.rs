@@ -274,6 +274,7 @@ impl Coordinator {
         let mut fetch = Fetch {
             digests: if self.verifying.is_some() { random_u64() | 1 } else { 0 },
             log_format: self.standby.broker.catalogue().read().common_log_format(),
+            is_held: self.standby.broker.catalogue().read().upgrade_hold().is_some(),
             addresses: self.standby.broker.as_peer().addresses,
             ..self.follower.fetch(self.now())
         };
@@ -288,6 +289,10 @@ impl Coordinator {
 
     async fn on_response(&mut self, requested: Timestamp, response: Response) -> Result<(), String> {
         self.follower.on_request_ended(self.now().ms_since(requested));
+        let response = match response {
+            Ok((Fetched { needed_log_format: needed @ 1.., .. }, _)) => Err(self.lift_hold(needed).await),
+            response => response,
+        };
         let (fetched, items) = match response {
             Ok(response) => response,
             Err(error) => {
@@ -315,6 +320,18 @@ impl Coordinator {
         self.start_verification(&fetched).await;
         self.update_addresses(fetched.addresses).await;
         Ok(())
+    }
+
+    /// Lets the nodes announce a format that the primary enabled before it learned that they follow its hold. Returns the
+    /// error to report until they have.
+    async fn lift_hold(&self, log_format: u32) -> String {
+        if self.standby.broker.pairing().peer_log_format < log_format {
+            let update = Change::Update(PeerUpdate { log_format, ..PeerUpdate::default() });
+            if let Err(error) = self.standby.broker.change_pairing(self.epoch, update).await {
+                return error.text;
+            }
+        }
+        format!("the primary uses log format {log_format}; upgrade every node of the standby")
     }
 
     /// If the primary has computed digests at this cut, applies it and does the same here.

@@ -48,6 +48,11 @@ pub(super) async fn respond(standby: &Arc<StandbyNode>, request: Bytes) -> Resul
 }
 
 async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, String> {
+    check_primary(standby, &fetch)?;
+    let enabled = standby.broker.catalogue().read().enabled_log_format();
+    if fetch.is_held && fetch.log_format < enabled {
+        return Ok(Fetched { needed_log_format: enabled, ..Fetched::default() });
+    }
     admit(standby, &fetch).await?;
     send_notice(standby, &fetch);
     let refusal = check_callback(standby, &fetch).await.err().unwrap_or_default();
@@ -105,8 +110,8 @@ async fn check_callback(standby: &StandbyNode, fetch: &Fetch) -> Result<(), Stri
     ))
 }
 
-/// Checks that this cluster is the standby's primary, and records what the request shows about the standby.
-async fn admit(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
+/// Checks that this cluster is the standby's primary.
+fn check_primary(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
     let pairing = standby.broker.pairing();
     if !matches!(pairing.role(), Role::Primary | Role::Yielding) || pairing.epoch != fetch.epoch {
         let (role, epoch) = (pairing.role().as_str(), pairing.epoch);
@@ -118,11 +123,17 @@ async fn admit(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
     if !standby.broker.raft().has_majority() {
         return Err("the primary's node is not in contact with a majority of its cluster".to_owned());
     }
+    Ok(())
+}
+
+/// Checks that the standby can read the definitions, and records what the request shows about it.
+async fn admit(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
     if let Some(needed) = standby.broker.catalogue().read().stored_format_above(fetch.log_format) {
         return Err(format!(
             "the primary's definitions need log format {needed}; upgrade every node of the standby"
         ));
     }
+    let pairing = standby.broker.pairing();
     let has_cut = fetch.report.as_ref().is_some_and(|report| report.cut_ms != 0);
     let has_moved = |pairing: &Pairing| {
         pairing

@@ -41,9 +41,7 @@ impl Catalogue {
                 Pairing { identity: old.identity.clone().or_else(|| Some(identity.clone())), ..old.clone() }
             }
             Kind::Accept(offer) => {
-                // A standby with an older format will be refused, so histories need not pause until it reports.
-                let assumed = if self.stores_history() { Feature::History.log_format() } else { 0 };
-                accept(&old, own, offer, self.rejoining(&old, own, offer), assumed)?
+                accept(&old, own, offer, self.rejoining(&old, own, offer), self.assumed_peer_format())?
             }
             Kind::Fence(primary) => match self.keeps_cuts() && replaces_peer(&old, primary) {
                 true => fence(&Pairing { peer: primary.sender.clone(), ..old.clone() }, own, primary)?,
@@ -77,6 +75,12 @@ impl Catalogue {
         effect.changed |= new != old;
         self.pairing = Some(new);
         Ok(effect)
+    }
+
+    /// Returns the format of a standby that has not reported its own. No feature may pause until it does, because
+    /// some protect messages. Releases before log format 10 assume none.
+    fn assumed_peer_format(&self) -> u32 {
+        if self.supports(Feature::History) || self.stores_history() { self.enabled_log_format() } else { 0 }
     }
 
     fn follow(&self, old: &Pairing, own: u64, primary: &Announcement) -> Result<Pairing, AmqpError> {
@@ -278,8 +282,8 @@ fn update_peer(old: &Pairing, update: &PeerUpdate) -> Pairing {
     if matches!(old.role(), Role::Primary | Role::Yielding) {
         new.succession = None;
         new.has_cut |= update.has_cut;
-        new.peer_log_format = if update.log_format == 0 { old.peer_log_format } else { update.log_format };
     }
+    new.peer_log_format = if update.log_format == 0 { old.peer_log_format } else { update.log_format };
     new
 }
 

@@ -1,8 +1,8 @@
 //! Pairing two clusters, mirroring the primary's definitions, and changes of role.
 
 use proptest::prelude::*;
-use warren_catalogue::{Catalogue, Feature};
-use warren_proto::catalogue::{Command, Form, NodeUp};
+use warren_catalogue::{Catalogue, Feature, LOG_FORMAT, UPGRADE_HOLD};
+use warren_proto::catalogue::{Command, Form, NodeUp, ParameterRecord};
 use warren_proto::standby::change::Kind;
 use warren_proto::standby::{
     Announcement, Change, Identity, Item, Items, Offer, Peer, PeerUpdate, Role, Succession,
@@ -234,6 +234,33 @@ fn a_held_cluster_changes_nothing_until_it_is_released_or_follows() {
     let acceptance = announcement(&primary, &standby, true);
     run(&mut standby, Kind::Follow(acceptance));
     assert!(refusal(&mut standby, Kind::Release(true)).contains("standby"));
+}
+
+#[test]
+fn no_feature_pauses_until_a_new_standby_reports_an_older_format() {
+    let mut primary = identified(world());
+    for node in 1..=3 {
+        let Command::NodeUp(up) = node_up(node, 1, &[]) else { panic!() };
+        apply(&mut primary, Command::NodeUp(NodeUp { log_format: LOG_FORMAT, ..up }));
+    }
+    let standby = other_cluster(900, 4);
+    run(&mut primary, offer(&standby));
+    assert_eq!(primary.usable_log_format(), LOG_FORMAT);
+    run(&mut primary, Kind::Update(PeerUpdate { log_format: STANDBY_FORMAT, ..PeerUpdate::default() }));
+    run(&mut primary, offer(&standby));
+    assert_eq!(primary.usable_log_format(), STANDBY_FORMAT);
+}
+
+#[test]
+fn a_copied_hold_ends_when_the_primary_has_enabled_a_newer_format() {
+    let (mut primary, mut standby) = pair(4);
+    let (name, value) = (UPGRADE_HOLD.to_owned(), STANDBY_FORMAT.to_string());
+    let hold = ParameterRecord { vhost: None, component: String::new(), name, value };
+    apply(&mut primary, Command::SetParameter(hold));
+    copy(&primary, &mut standby);
+    assert_eq!(standby.log_format_to_announce(), STANDBY_FORMAT);
+    run(&mut standby, Kind::Update(PeerUpdate { log_format: LOG_FORMAT, ..PeerUpdate::default() }));
+    assert_eq!(standby.log_format_to_announce(), LOG_FORMAT);
 }
 
 #[test]
