@@ -40,6 +40,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
 const DECISION_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a verification waits for a cut.
 const VERIFY_START_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the nodes get to announce their log format after a hold has ended.
+const ANNOUNCE_TIME: Duration = Duration::from_secs(5);
 
 /// A validated response and its items.
 type Response = Result<(Fetched, Vec<Item>), String>;
@@ -61,6 +63,10 @@ struct Coordinator {
     /// The operator that waits for a verification to start, and until when.
     verifying: Option<(Reply, Instant)>,
     errors: Throttle,
+    /// The last time at which a hold may have applied. A cluster drops its own when it becomes a standby.
+    held_at: Instant,
+    /// The earliest time at which a hold is lifted again.
+    next_lift: Instant,
 }
 
 /// Coordinates until this cluster is promoted or this node no longer leads.
@@ -92,6 +98,8 @@ pub(super) async fn run(
         promoting: Vec::new(),
         verifying: None,
         errors: Throttle::default(),
+        held_at: started,
+        next_lift: started,
     };
     coordinator.publish_report();
     *coordinator.standby.state.orders.lock() = Some(inbox);
@@ -274,7 +282,7 @@ impl Coordinator {
         let mut fetch = Fetch {
             digests: if self.verifying.is_some() { random_u64() | 1 } else { 0 },
             log_format: self.standby.broker.catalogue().read().common_log_format(),
-            is_held: self.standby.broker.catalogue().read().upgrade_hold().is_some(),
+            is_held: self.has_hold() || self.held_at.elapsed() < ANNOUNCE_TIME,
             addresses: self.standby.broker.as_peer().addresses,
             ..self.follower.fetch(self.now())
         };
@@ -289,6 +297,9 @@ impl Coordinator {
 
     async fn on_response(&mut self, requested: Timestamp, response: Response) -> Result<(), String> {
         self.follower.on_request_ended(self.now().ms_since(requested));
+        if self.has_hold() {
+            self.held_at = Instant::now();
+        }
         let response = match response {
             Ok((Fetched { needed_log_format: needed @ 1.., .. }, _)) => Err(self.lift_hold(needed).await),
             response => response,
@@ -322,16 +333,25 @@ impl Coordinator {
         Ok(())
     }
 
+    fn has_hold(&self) -> bool {
+        self.standby.broker.catalogue().read().upgrade_hold().is_some()
+    }
+
     /// Lets the nodes announce a format that the primary enabled before it learned that they follow its hold. Returns the
     /// error to report until they have.
-    async fn lift_hold(&self, log_format: u32) -> String {
-        if self.standby.broker.pairing().peer_log_format < log_format {
+    async fn lift_hold(&mut self, log_format: u32) -> String {
+        // It is repeated for nodes that have ignored it, because they still ran an older release.
+        if self.has_hold() && self.next_lift <= Instant::now() {
+            self.next_lift = Instant::now() + ANNOUNCE_TIME;
             let update = Change::Update(PeerUpdate { log_format, ..PeerUpdate::default() });
             if let Err(error) = self.standby.broker.change_pairing(self.epoch, update).await {
                 return error.text;
             }
         }
-        format!("the primary uses log format {log_format}; upgrade every node of the standby")
+        format!(
+            "the primary uses log format {log_format}; start, upgrade or remove the nodes of the standby for which \
+             `warren upgrade status` shows an older one"
+        )
     }
 
     /// If the primary has computed digests at this cut, applies it and does the same here.

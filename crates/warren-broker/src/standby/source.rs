@@ -126,13 +126,17 @@ fn check_primary(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that the standby can read the definitions, and records what the request shows about it.
+/// Checks that the standby can read the definitions.
+fn check_format(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
+    let needed = standby.broker.catalogue().read().stored_format_above(fetch.log_format);
+    needed.map_or(Ok(()), |needed| {
+        Err(format!("the primary's definitions need log format {needed}; upgrade every node of the standby"))
+    })
+}
+
+/// Records what the request shows about the standby, unless its format is too old.
 async fn admit(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
-    if let Some(needed) = standby.broker.catalogue().read().stored_format_above(fetch.log_format) {
-        return Err(format!(
-            "the primary's definitions need log format {needed}; upgrade every node of the standby"
-        ));
-    }
+    check_format(standby, fetch)?;
     let pairing = standby.broker.pairing();
     let has_cut = fetch.report.as_ref().is_some_and(|report| report.cut_ms != 0);
     let has_moved = |pairing: &Pairing| {
@@ -149,6 +153,8 @@ async fn admit(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
             .change_pairing(fetch.epoch, Change::Update(update))
             .await
             .map_err(|error| error.text)?;
+        // Newer definitions were allowed until that change.
+        check_format(standby, fetch)?;
     }
     Ok(())
 }
