@@ -5,7 +5,9 @@
 //! operations of dropped queues and closed sessions are removed first. Only a message's move to its history must come
 //! before its settlement, which the store then ignores.
 
+mod completions;
 mod history;
+mod removals;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,41 +18,13 @@ use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, SettleReason};
 use warren_types::history::{Cause, RemovalReason};
 use warren_types::{Message, MessageFormat, Position, PositionRange, QueueId, RequestId, SessionId};
 
+pub(crate) use self::completions::Completions;
 pub(crate) use self::history::Archives;
 use self::history::{PendingHistory, PendingReplay};
-use crate::lane::{LaneId, stored, stored_range};
-use crate::positions::PositionSet;
+pub(crate) use self::removals::{group_by_lane, purged_ranges};
+use self::removals::{merge_ranges, rank, settle_reason};
+use crate::lane::{LaneId, stored};
 use crate::queue::{Queue, SideChanges};
-
-/// The responses that are sent to home nodes once a record is applied.
-#[derive(Debug, Default)]
-pub(crate) struct Completions {
-    /// For each session, the sequence number of the last settlement or return in the record.
-    pub(crate) settled: BTreeMap<SessionId, u64>,
-    /// Responses to requests, which must not be sent until the record is applied.
-    pub(crate) responses: Vec<(SessionId, RequestId, SessionResponse)>,
-    /// The tickets that identify the operator-requested message removals in the record.
-    pub(crate) removals: Vec<u64>,
-    /// Total size of the messages in the record, in bytes.
-    pub(crate) bytes: usize,
-}
-
-impl Completions {
-    fn is_empty(&self) -> bool {
-        self.settled.is_empty() && self.responses.is_empty() && self.removals.is_empty()
-    }
-
-    /// Merges `more` into these completions.
-    pub(crate) fn add(&mut self, more: Self) {
-        for (session, seq) in more.settled {
-            let mark = self.settled.entry(session).or_default();
-            *mark = seq.max(*mark);
-        }
-        self.responses.extend(more.responses);
-        self.removals.extend(more.removals);
-        self.bytes += more.bytes;
-    }
-}
 
 /// Data that is recorded together with a publish.
 #[derive(Debug, Default)]
@@ -570,69 +544,5 @@ impl Batcher {
     fn recount(&mut self) {
         let settles: usize = self.settles.values().map(|(_, ranges)| ranges.len()).sum();
         self.ranges = settles + self.returns.values().map(Vec::len).sum::<usize>();
-    }
-}
-
-/// Groups ranges by lane, and pairs each group with the lane's id in the log. A range never spans
-/// lanes.
-pub(crate) fn group_by_lane(
-    queue: QueueId,
-    ranges: Vec<PositionRange>,
-) -> impl Iterator<Item = (QueueId, Vec<PositionRange>)> {
-    let plain = ranges.iter().all(|range| LaneId::at(range.last) == LaneId::DEFAULT);
-    let mut lanes = Vec::new();
-    if plain {
-        lanes.push((queue, ranges));
-    } else {
-        for range in ranges {
-            let lane = LaneId::at(range.first).of(queue);
-            match lanes.last_mut() {
-                Some((last, ranges)) if *last == lane => ranges.push(stored_range(range)),
-                Some(_) | None => lanes.push((lane, vec![stored_range(range)])),
-            }
-        }
-    }
-    lanes.into_iter()
-}
-
-/// Returns the positions in the queue that a purge covers.
-pub(crate) fn purged_ranges(purge: &Op) -> Vec<PositionRange> {
-    let Op::Purge { queue, up_to, keep } = purge else { return Vec::new() };
-    let mut purged = PositionSet::from_iter([PositionRange { first: Position(1), last: *up_to }]);
-    keep.iter().for_each(|kept| drop(purged.take_range(*kept)));
-    purged.ranges().map(|range| LaneId::split(*queue).1.range(range)).collect()
-}
-
-fn settle_reason(cause: &Cause) -> SettleReason {
-    match cause.reason {
-        _ if cause.dead_letter_exchange.is_some() => SettleReason::DeadLettered,
-        RemovalReason::Acked => SettleReason::Acked,
-        RemovalReason::Rejected => SettleReason::Rejected,
-        RemovalReason::Expired => SettleReason::Expired,
-        RemovalReason::DeliveryLimit => SettleReason::DeliveryLimit,
-        RemovalReason::MaxLength
-        | RemovalReason::Purged
-        | RemovalReason::Deleted
-        | RemovalReason::Moved
-        | RemovalReason::Replaced
-        | RemovalReason::QueueDeleted => SettleReason::Dropped,
-    }
-}
-
-fn merge_ranges(ranges: Vec<PositionRange>) -> Vec<PositionRange> {
-    if ranges.len() < 2 {
-        return ranges;
-    }
-    ranges.into_iter().collect::<PositionSet>().ranges().collect()
-}
-
-fn rank(reason: SettleReason) -> u8 {
-    match reason {
-        SettleReason::Acked => 0,
-        SettleReason::Rejected => 1,
-        SettleReason::Expired => 2,
-        SettleReason::Dropped => 3,
-        SettleReason::DeliveryLimit => 4,
-        SettleReason::DeadLettered => 5,
     }
 }
