@@ -35,6 +35,8 @@ FLOOD_SHARE_MIN = 0.85
 CHURN_CYCLES, CHURN_SAMPLES, CHURN_CHANNELS = 1_000_000, 10, 16
 # Warren needs two seconds to move a leader to its clients.
 LEADER_MOVE_S = 2
+# An idle disk syncs a page within this time.
+IDLE_SYNC_S = 0.03
 
 Runs = dict[str, list[Report]]
 
@@ -278,6 +280,22 @@ def back_up(cluster: Cluster, warmup_s: int, seconds: int) -> None:
         assert status == 0, output
 
 
+def wait_for_idle_disk(directory: Path) -> None:
+    """A disk discards the files of an earlier case for a while, which would spoil a baseline."""
+
+    def syncs_quickly(file: int) -> bool:
+        began = time.monotonic()
+        os.pwrite(file, bytes(4096), 0)
+        os.fdatasync(file)
+        is_quick = time.monotonic() - began < IDLE_SYNC_S
+        time.sleep(IDLE_SYNC_S)
+        return is_quick
+
+    os.sync()
+    with tempfile.TemporaryFile(dir=directory) as file:
+        eventually(lambda: all(syncs_quickly(file.fileno()) for _ in range(100)), "the disk is idle", 600)
+
+
 @dataclass
 class Neighbour:
     """Measures a publisher of 200 messages per second, alone and beside a load."""
@@ -302,6 +320,7 @@ class Neighbour:
                     os.sync()
 
             for _ in range(1 if self.backlog else options.runs):
+                wait_for_idle_disk(cluster.directory)
                 run: Report = {"alone": run_load(cluster, [node], arguments)}
                 if self.has_throughput:
                     refill()
