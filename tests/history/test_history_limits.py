@@ -132,11 +132,19 @@ def test_a_nearly_full_disk_drops_history_instead_of_blocking_a_publisher(binary
     with cluster:
         vhost = Vhost(node, "disk").create()
         queue, count = vhost.declare(), 400
-        for body in numbered(count):
-            # `connection.blocked` would fail the publish.
-            queue.publish_and_purge(body.ljust(2**20, "."))
-        kept = payloads(queue.entries(truncate=5))
-        assert kept and kept == numbered(count)[-len(kept) :]
+        # Without a pause, these bursts outrun the erasures. `connection.blocked` would fail the publish.
+        for bodies in zip(*[iter(numbered(count))] * 8, strict=True):
+            queue.publish_and_purge(*(body.ljust(2**20, ".") for body in bodies))
+
+        def keeps_a_new_entry():
+            nonlocal count
+            count += 1
+            queue.publish_and_purge(numbered(count)[-1])
+            return payloads(queue.entries(truncate=5))
+
+        # The last burst may have cost the whole history.
+        kept = eventually(keeps_a_new_entry, "the history resumes")
+        assert kept == numbered(count)[-len(kept) :]
         assert vhost.log_lines("WARN", DROPPED, "low on disk space", "jobs")
         eventually(
             lambda: counted_drops(cluster, "disk") == count - queue.summary()["messages"], "drops are counted"

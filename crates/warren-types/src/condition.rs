@@ -33,6 +33,8 @@ pub enum Condition {
     ClockSkew = 1 << 11,
     /// One of the node's replicas has stopped at a record that it cannot apply.
     HaltedShard = 1 << 12,
+    /// The node's disk is close to its limit, and the space of dropped history is not free yet.
+    DropsHistory = 1 << 13,
 }
 
 /// The set of a node's conditions.

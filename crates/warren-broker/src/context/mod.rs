@@ -331,7 +331,7 @@ impl Broker {
     pub fn set_standby_lag_exceeded(&self, is_exceeded: bool) {
         let before = std::mem::replace(&mut *self.alarms.is_standby_lagging.lock(), is_exceeded);
         if before != is_exceeded {
-            blocking::refresh(self, &self.alarms, &self.clients);
+            blocking::refresh(self, &self.alarms, &self.admission, &self.clients);
         }
     }
 

@@ -76,6 +76,8 @@ pub(crate) type IssueStartTimes = BTreeMap<(NodeId, Condition), UnixMillis>;
 pub(crate) struct Alarms {
     pub(crate) own: AtomicU32,
     pub(crate) disk_free: AtomicU64,
+    /// Whether histories, or entries that they have just dropped, take space on a disk that has little to spare.
+    pub(crate) has_history_on_disk: AtomicBool,
     /// Whether any publisher is blocked.
     any_blocked: AtomicBool,
     blocked: RwLock<Arc<Blocked>>,
@@ -103,6 +105,7 @@ impl Alarms {
         Self {
             own: AtomicU32::new(0),
             disk_free: AtomicU64::new(0),
+            has_history_on_disk: AtomicBool::new(false),
             any_blocked: AtomicBool::new(false),
             blocked: RwLock::default(),
             since: Mutex::default(),
@@ -182,10 +185,15 @@ impl DiskSpace {
         self.free >= (limit / 2).saturating_add(self.reserved).saturating_add(CATCH_UP_BURST_BYTES)
     }
 
+    /// Returns how many bytes can be written before the alarm.
+    pub(crate) fn headroom(self, limit: u64) -> u64 {
+        self.free.saturating_sub(limit.saturating_add(self.reserved))
+    }
+
     /// Returns the delay until the next measurement. It is short enough that a disk cannot fill up between
     /// measurements.
     pub(crate) fn next_poll(self, limit: u64) -> Duration {
-        let left = self.free.saturating_sub(limit.saturating_add(self.reserved));
+        let left = self.headroom(limit);
         if limit == 0 || left == 0 {
             return POLL_INTERVAL;
         }

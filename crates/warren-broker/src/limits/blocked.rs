@@ -79,6 +79,20 @@ impl Blocked {
     }
 }
 
+/// Returns whether bulk publishers should wait for dropped history to leave the disks, because disk alarms on those
+/// nodes would block a shard.
+pub(super) fn awaits_dropped_history(nodes: &[NodeView], shards: &[ShardView]) -> bool {
+    let drops = |node: &NodeView| node.is_connected && node.conditions.has(Condition::DropsHistory);
+    let with_alarm = |node: &NodeView| NodeView {
+        conditions: node
+            .conditions
+            .set(Condition::LowDisk, drops(node) || node.conditions.has(Condition::LowDisk)),
+        ..node.clone()
+    };
+    let feared: Vec<NodeView> = nodes.iter().map(with_alarm).collect();
+    shards.iter().any(|shard| blocking_nodes(&feared, shard).into_iter().any(drops))
+}
+
 /// Returns the nodes whose alarms block a shard's publishers.
 fn blocking_nodes<'a>(nodes: &'a [NodeView], shard: &ShardView) -> Vec<&'a NodeView> {
     let replicas = nodes.iter().filter(|node| shard.replicas.contains(&node.node));
@@ -169,6 +183,16 @@ mod tests {
         assert_eq!(blocked.all_publishers.as_deref(), Some("low on disk: n1"));
         apart[0].conditions = Conditions::default();
         assert!(!Blocked::new(&apart, &[shard(1, &[1, 2, 3], 3)]).is_some());
+    }
+
+    #[test]
+    fn publishers_wait_for_dropped_history_only_if_its_alarm_would_block_them() {
+        const DROPS: &[Condition] = &[Condition::DropsHistory];
+        let waits = |conditions: &[&[Condition]]| {
+            awaits_dropped_history(&nodes(conditions), &[shard(1, &[1, 2, 3], 1)])
+        };
+        assert!(waits(&[DROPS, DROPS, &[]]) && waits(&[DROPS, DISK, &[]]));
+        assert!(!waits(&[DROPS, &[], &[]]) && !waits(&[DISK, DISK, &[]]));
     }
 
     #[test]

@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use tracing::{info, warn};
 use warren_proto::catalogue::{NodeState, ShardRecord};
-use warren_types::{GroupId, QueueHost};
+use warren_types::{Condition, GroupId, QueueHost};
 
+use super::admission::Admission;
 use super::alarms::{Alarms, STANDBY_LAG_REASON};
-use super::blocked::{Blocked, NodeView, ShardView};
+use super::blocked::{Blocked, NodeView, ShardView, awaits_dropped_history};
 use super::troubles::{self, conditions_of};
 use crate::cluster::Cluster;
 use crate::connections::registry::{ClientEvent, Clients};
 
 /// Recomputes the blocked publishers from the nodes' health, and unblocks the connections that no longer need
 /// to wait.
-pub(crate) fn refresh(cluster: &Cluster, alarms: &Alarms, clients: &Clients) {
+pub(crate) fn refresh(cluster: &Cluster, alarms: &Alarms, admission: &Arc<Admission>, clients: &Clients) {
     let is_standby_lagging = alarms.is_standby_lagging.lock();
     let of_node = |node: &NodeState| NodeView {
         node: node.id,
@@ -24,8 +25,10 @@ pub(crate) fn refresh(cluster: &Cluster, alarms: &Alarms, clients: &Clients) {
     };
     let nodes: Vec<NodeView> = cluster.catalogue().read().nodes().map(of_node).collect();
     troubles::track(&mut alarms.since.lock(), nodes.iter().map(|node| (node.node, node.conditions)));
-    // Shards matter only while some node is unhealthy.
-    let shards = if nodes.iter().all(|node| node.conditions.is_healthy()) {
+    // Shards matter only while some node is unhealthy, or about to be.
+    let is_well =
+        |node: &NodeView| node.conditions.is_healthy() && !node.conditions.has(Condition::DropsHistory);
+    let shards = if nodes.iter().all(is_well) {
         Vec::new()
     } else {
         let catalogue = cluster.catalogue().read();
@@ -36,6 +39,7 @@ pub(crate) fn refresh(cluster: &Cluster, alarms: &Alarms, clients: &Clients) {
         };
         catalogue.shards().map(of_shard).collect()
     };
+    admission.set_paused(awaits_dropped_history(&nodes, &shards));
     let mut now = Blocked::new(&nodes, &shards);
     if *is_standby_lagging {
         now.all_publishers.get_or_insert_with(|| Arc::from(STANDBY_LAG_REASON));

@@ -53,7 +53,9 @@ pub(crate) fn of_node(cluster: &Cluster, alarms: &Alarms, node: NodeId) -> Vec<H
 fn kind(condition: Condition) -> &'static str {
     match condition {
         Condition::LowMemory | Condition::BlocksPublishers => "low_memory",
-        Condition::LowDisk | Condition::RefusesEntries | Condition::LocalAlarms => "low_disk",
+        Condition::LowDisk | Condition::RefusesEntries | Condition::LocalAlarms | Condition::DropsHistory => {
+            "low_disk"
+        }
         Condition::SlowDisk => "slow_disk",
         Condition::SlowNode => "slow_node",
         Condition::Partitioned => "cut_off",
@@ -69,7 +71,9 @@ fn kind(condition: Condition) -> &'static str {
 pub(crate) fn cleared_text(condition: Condition) -> &'static str {
     match condition {
         Condition::LowMemory | Condition::BlocksPublishers => "memory alarm cleared",
-        Condition::LowDisk | Condition::RefusesEntries | Condition::LocalAlarms => "disk alarm cleared",
+        Condition::LowDisk | Condition::RefusesEntries | Condition::LocalAlarms | Condition::DropsHistory => {
+            "disk alarm cleared"
+        }
         Condition::SlowDisk => "disk latency has recovered; this node may lead again",
         Condition::SlowNode => "response times have recovered; this node may lead again",
         Condition::Partitioned => "reconnected to the cluster; accepting clients again",
@@ -130,7 +134,10 @@ impl IssueContext {
             Condition::LowMemory | Condition::BlocksPublishers => {
                 ("low on memory", "let consumers drain its transient queues, or give it more memory")
             }
-            Condition::LowDisk | Condition::RefusesEntries | Condition::LocalAlarms => (
+            Condition::LowDisk
+            | Condition::RefusesEntries
+            | Condition::LocalAlarms
+            | Condition::DropsHistory => (
                 "low on disk",
                 "free space on the disk of its data directory, or let consumers drain the queues",
             ),

@@ -25,6 +25,8 @@ const CATCH_UP_DURATION: Duration = Duration::from_secs(10);
 /// How long memory must stay above the watermark, with no leadership left to transfer, before publishers to this node's
 /// shards are blocked.
 const LOW_MEMORY_GRACE: Duration = Duration::from_secs(3);
+/// How long publishers may wait for dropped history to leave the disk. If that frees too little, the alarm must decide.
+const HISTORY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long a node may be without a quorum before it disconnects its clients, so that they reconnect to
 /// another node.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,6 +42,8 @@ pub(super) struct Sample {
     pub(super) low_memory: bool,
     /// Whether free disk space is below its limit.
     pub(super) low_disk: bool,
+    /// Whether free disk space is close to its limit while history still takes some.
+    pub(super) drops_history: bool,
     /// Whether there is enough free space for a catch-up attempt, which shows whether the local replicas
     /// would shrink.
     pub(super) can_catch_up: bool,
@@ -141,6 +145,8 @@ pub(super) struct Health {
     slow_node: HealthIssue,
     /// How long memory has been low.
     low_memory: Duration,
+    /// How long history has kept the disk close to its limit.
+    drops_history: Duration,
     /// How long the node has been partitioned.
     partitioned: Duration,
     /// How long the clock has been skewed.
@@ -160,6 +166,9 @@ impl Health {
         let accumulate =
             |before: Duration, is_on: bool| if is_on { before + elapsed } else { Duration::ZERO };
         self.low_memory = accumulate(self.low_memory, sample.low_memory);
+        self.drops_history = accumulate(self.drops_history, sample.drops_history);
+        let awaits_history =
+            sample.drops_history && !sample.low_disk && self.drops_history < HISTORY_WAIT_MAX;
         self.partitioned = accumulate(self.partitioned, sample.is_partitioned);
         self.clock_skewed = accumulate(self.clock_skewed, sample.is_clock_skewed);
         let stops = sample.low_memory && (!sample.has_healthy_peer || self.low_memory >= LOW_MEMORY_GRACE);
@@ -168,6 +177,7 @@ impl Health {
             (Condition::LowDisk, sample.low_disk),
             (Condition::RefusesEntries, matches!(self.catch_up, CatchUpState::Closed { .. })),
             (Condition::BlocksPublishers, stops),
+            (Condition::DropsHistory, awaits_history),
             (Condition::SlowDisk, slow_disk),
             (Condition::SlowNode, slow_node),
             (Condition::Partitioned, self.partitioned >= PARTITION_TIMEOUT),
@@ -186,6 +196,7 @@ mod tests {
         elapsed: Duration::from_millis(200),
         low_memory: false,
         low_disk: false,
+        drops_history: false,
         can_catch_up: true,
         log_delay: Duration::from_millis(2),
         responds_late: false,
@@ -277,5 +288,14 @@ mod tests {
         assert!(seconds(&mut health, partitioned, 9, Condition::Partitioned) < 0.1);
         assert!(seconds(&mut health, partitioned, 10, Condition::Partitioned) > 8.0);
         assert!(health.update(&HEALTHY).is_healthy());
+    }
+
+    #[test]
+    fn the_wait_for_dropped_history_is_bounded() {
+        let (mut health, full) = (Health::default(), Sample { drops_history: true, ..HEALTHY });
+        for _episode in 0..2 {
+            assert!((4.0..=5.0).contains(&seconds(&mut health, full, 60, Condition::DropsHistory)));
+            assert!(!health.update(&HEALTHY).has(Condition::DropsHistory));
+        }
     }
 }

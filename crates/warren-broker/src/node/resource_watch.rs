@@ -83,6 +83,8 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
             elapsed,
             low_memory: short.memory,
             low_disk: short.disk,
+            drops_history: alarms.has_history_on_disk.load(Ordering::Relaxed)
+                && disk.is_some_and(|disk| disk.headroom(alarms.disk_limit) < pressure::MARGIN_BYTES),
             can_catch_up: disk.is_some_and(|disk| disk.allows_catch_up(alarms.disk_limit)),
             log_delay: store.log_delay(),
             responds_late: responds_late(&broker),
@@ -98,7 +100,7 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
             alarms.own.store(now.bits(), Ordering::Relaxed);
             broker.raft().set_conditions(now);
             broker.peers().set_alarms(now.bits());
-            refresh(&broker, &broker.alarms, &broker.clients);
+            refresh(&broker, &broker.alarms, &broker.admission, &broker.clients);
             log_changes(&broker, before, now, memory_used);
             if now.has(Condition::Partitioned) && !before.has(Condition::Partitioned) {
                 broker.disconnect_all_clients();
@@ -122,12 +124,13 @@ pub(crate) async fn limit_histories(broker: Arc<Broker>, store: Store, running: 
         }
         let (measured, limit) = (store.clone(), broker.alarms.disk_limit);
         let Ok(Some(disk)) = blocking(move || disk_space(&measured)).await else { continue };
-        let headroom = disk.free.saturating_sub(limit.saturating_add(disk.reserved));
-        let verdict = pressure::relieve_disk(&broker.sessions, headroom).await;
+        let verdict = pressure::relieve_disk(&broker.sessions, disk.headroom(limit)).await;
         if verdict == Verdict::Shrinking {
             shrunk_at = Some(Instant::now());
         }
-        wait = if verdict == Verdict::Unconcerned { HISTORY_CHECK_INTERVAL } else { disk.next_poll(limit) };
+        let has_history = verdict != Verdict::Unconcerned || shrunk_at.is_some();
+        broker.alarms.has_history_on_disk.store(has_history, Ordering::Relaxed);
+        wait = if has_history { disk.next_poll(limit) } else { HISTORY_CHECK_INTERVAL };
     }
 }
 
@@ -172,7 +175,7 @@ pub(crate) async fn watch_peer_health(broker: Arc<Broker>, running: Cancellation
         }
         peers.mark_unchanged();
         leaders.mark_unchanged();
-        refresh(&broker, &broker.alarms, &broker.clients);
+        refresh(&broker, &broker.alarms, &broker.admission, &broker.clients);
     }
 }
 

@@ -243,7 +243,7 @@ impl Operator {
         user.may_impersonate(&catalogue) || tags.iter().any(|tag| tag == "administrator")
     }
 
-    /// Checks a permission. A local operator, for whom `user` is `None`, has every permission.
+    /// Checks a permission. Without a `user`, the caller is a local operator and has all of them.
     pub(super) async fn require(
         &self,
         user: Option<&Principal>,

@@ -9,7 +9,7 @@ mod window;
 use std::collections::VecDeque;
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -31,6 +31,8 @@ const FREE_BYTES: u64 = 64 << 10;
 const AHEAD_MAX_BYTES: u64 = 2 * TURN_BYTES as u64;
 /// The number of waiting connections that may fill their batches. It bounds their memory, and the time of a round.
 const FILLING_MAX: usize = 32;
+/// The interval at which the timer for overdue leases checks whether a pause has ended.
+const PAUSED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the cost of storing `bytes` of messages as `entries` entries in queues.
 pub(crate) fn cost(bytes: usize, entries: usize) -> usize {
@@ -49,6 +51,8 @@ pub(crate) struct Admission {
     light_publishers: Arc<LightPublishers>,
     /// The bytes that one connection's fair share amounts to since the start, as in start-time fair queueing.
     fair_bytes: AtomicU64,
+    /// While this is set, nobody gets a turn.
+    is_paused: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -87,8 +91,19 @@ impl Waiting {
 
 impl Admission {
     pub(crate) fn new(light_publishers: Arc<LightPublishers>) -> Arc<Self> {
-        let (fair_bytes, state) = Default::default();
-        Arc::new(Self { start: Instant::now(), light_publishers, fair_bytes, state })
+        let (fair_bytes, is_paused, state) = Default::default();
+        Arc::new(Self { start: Instant::now(), light_publishers, fair_bytes, is_paused, state })
+    }
+
+    /// Starts or ends a pause for all publishers that exceed their share.
+    pub(crate) fn set_paused(self: &Arc<Self>, is_paused: bool) {
+        if self.is_paused.swap(is_paused, Ordering::Relaxed) && !is_paused {
+            self.admit_waiting(self.state.lock());
+        }
+    }
+
+    fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Relaxed)
     }
 
     fn start_turn(self: &Arc<Self>, state: &mut State, now: Duration, bytes: usize) -> Turn {
@@ -97,7 +112,7 @@ impl Admission {
 
     /// Gives turns to the waiting connections while the window has room.
     fn admit_waiting(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
-        if state.waiting.is_empty() {
+        if state.waiting.is_empty() || self.is_paused() {
             return;
         }
         let (now, mut turns) = (self.start.elapsed(), Vec::new());
@@ -124,7 +139,11 @@ impl Admission {
                 if !state.has_timer {
                     return;
                 }
-                state.window.next_expiry().unwrap_or_default()
+                if self.is_paused() {
+                    self.start.elapsed() + PAUSED_POLL_INTERVAL
+                } else {
+                    state.window.next_expiry().unwrap_or_default()
+                }
             };
             tokio::time::sleep_until(self.start + expiry).await;
             self.admit_waiting(self.state.lock());
@@ -222,12 +241,12 @@ impl Share {
         if ahead + cost as u64 <= FREE_BYTES {
             return Stage::Admitted(None);
         }
-        if !admission.light_publishers.exist(std::time::Instant::now()) {
+        if !admission.is_paused() && !admission.light_publishers.exist(std::time::Instant::now()) {
             self.used_until = fair_bytes;
             return Stage::Admitted(None);
         }
         let (mut state, now) = (admission.state.lock(), admission.start.elapsed());
-        if state.window.has_room(now, cost) && state.waiting.is_empty() {
+        if state.window.has_room(now, cost) && state.waiting.is_empty() && !admission.is_paused() {
             if state.window.is_empty() {
                 // Capacity that no other connection wants is not counted against this one.
                 self.used_until = fair_bytes;

@@ -36,6 +36,19 @@ async fn a_flood_is_not_limited_without_a_light_publisher() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pause_holds_back_publishers_that_exceed_their_share() {
+    let (admission, mut bulk, mut light) =
+        (Admission::new(Arc::default()), Share::default(), Share::default());
+    admission.set_paused(true);
+    assert_eq!(bulk.ask(&admission, TURN_BYTES), Verdict::Fill);
+    assert_eq!(light.ask(&admission, SMALL), Verdict::Send);
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert!(!has_turn(&mut bulk));
+    admission.set_paused(false);
+    assert!(has_turn(&mut bulk));
+}
+
+#[tokio::test(start_paused = true)]
 async fn floods_take_turns_and_a_light_publisher_never_waits() {
     let admission = with_light_publisher();
     let (mut floods, mut light): ([Share; 3], Share) = Default::default();

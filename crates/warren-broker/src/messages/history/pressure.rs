@@ -1,6 +1,6 @@
 //! Keeps histories from filling this node's disk or memory. They may use the disk only while they leave as much space
-//! free above the disk limit as they take themselves, up to [`HEADROOM_BYTES`]. The oldest entries thus go well before
-//! an alarm.
+//! free above the disk limit and [`MARGIN_BYTES`] as they take themselves, up to [`HEADROOM_BYTES`]. The oldest entries
+//! thus go well before an alarm.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,8 @@ use crate::session::Sessions;
 /// The headroom above the disk limit that is enough for any history. Erased entries leave the disk at a later
 /// checkpoint, and publishers fill it meanwhile.
 const HEADROOM_BYTES: u64 = 4 << 30;
+/// Histories get none of this space above the disk limit. If publishers outrun the erasures and reach it, they wait.
+pub(crate) const MARGIN_BYTES: u64 = 64 << 20;
 /// Histories may take this fraction of the memory limit.
 const MEMORY_DIVISOR: u64 = 4;
 /// Timeout for a leader's response. The next measurement repeats the request.
@@ -35,6 +37,7 @@ pub(crate) enum Verdict {
 
 /// Shrinks the histories if they are too large for `headroom`, which is the free space above the disk limit.
 pub(crate) async fn relieve_disk(sessions: &Arc<Sessions>, headroom: u64) -> Verdict {
+    let headroom = headroom.saturating_sub(MARGIN_BYTES);
     if headroom >= HEADROOM_BYTES {
         return Verdict::Unconcerned;
     }
