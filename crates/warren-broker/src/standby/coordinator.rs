@@ -279,9 +279,12 @@ impl Coordinator {
     /// Returns a future that sends the next request when it is due.
     fn fetch(&self) -> impl Future<Output = (Timestamp, Response)> + use<> {
         let (client, primary, due) = (Arc::clone(&self.client), self.primary(), self.next_fetch);
+        // In a field below, the guard would last until the end of the statement. A second read then deadlocks with a
+        // waiting writer.
+        let log_format = self.standby.broker.catalogue().read().common_log_format();
         let mut fetch = Fetch {
             digests: if self.verifying.is_some() { random_u64() | 1 } else { 0 },
-            log_format: self.standby.broker.catalogue().read().common_log_format(),
+            log_format,
             is_held: self.has_hold() || self.held_at.elapsed() < ANNOUNCE_TIME,
             addresses: self.standby.broker.as_peer().addresses,
             ..self.follower.fetch(self.now())
