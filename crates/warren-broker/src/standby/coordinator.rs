@@ -23,6 +23,7 @@ use warren_standby::{Decision, Follower, Timestamp, items};
 use warren_types::Condition;
 
 use super::batches::Batches;
+use super::hold::HoldTimer;
 use super::state::{PendingOrder, StandbyNode, TimedReport};
 use super::writer::ShardWriter;
 use super::{promotion, sampling, verify};
@@ -40,8 +41,6 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(120);
 const DECISION_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a verification waits for a cut.
 const VERIFY_START_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long the nodes get to announce their log format after a hold has ended.
-const ANNOUNCE_TIME: Duration = Duration::from_secs(5);
 
 /// A validated response and its items.
 type Response = Result<(Fetched, Vec<Item>), String>;
@@ -63,10 +62,7 @@ struct Coordinator {
     /// The operator that waits for a verification to start, and until when.
     verifying: Option<(Reply, Instant)>,
     errors: Throttle,
-    /// The last time at which a hold may have applied. A cluster drops its own when it becomes a standby.
-    held_at: Instant,
-    /// The earliest time at which a hold is lifted again.
-    next_lift: Instant,
+    hold: HoldTimer,
 }
 
 /// Coordinates until this cluster is promoted or this node no longer leads.
@@ -98,8 +94,7 @@ pub(super) async fn run(
         promoting: Vec::new(),
         verifying: None,
         errors: Throttle::default(),
-        held_at: started,
-        next_lift: started,
+        hold: HoldTimer::new(started),
     };
     coordinator.publish_report();
     *coordinator.standby.state.orders.lock() = Some(inbox);
@@ -285,7 +280,7 @@ impl Coordinator {
         let mut fetch = Fetch {
             digests: if self.verifying.is_some() { random_u64() | 1 } else { 0 },
             log_format,
-            is_held: self.has_hold() || self.held_at.elapsed() < ANNOUNCE_TIME,
+            is_held: self.hold.is_held(self.has_hold(), Instant::now()),
             addresses: self.standby.broker.as_peer().addresses,
             ..self.follower.fetch(self.now())
         };
@@ -300,9 +295,7 @@ impl Coordinator {
 
     async fn on_response(&mut self, requested: Timestamp, response: Response) -> Result<(), String> {
         self.follower.on_request_ended(self.now().ms_since(requested));
-        if self.has_hold() {
-            self.held_at = Instant::now();
-        }
+        self.hold.observe(self.has_hold(), Instant::now());
         let response = match response {
             Ok((Fetched { needed_log_format: needed @ 1.., .. }, _)) => Err(self.lift_hold(needed).await),
             response => response,
@@ -343,9 +336,7 @@ impl Coordinator {
     /// Lets the nodes announce a format that the primary enabled before it learned that they follow its hold. Returns the
     /// error to report until they have.
     async fn lift_hold(&mut self, log_format: u32) -> String {
-        // It is repeated for nodes that have ignored it, because they still ran an older release.
-        if self.has_hold() && self.next_lift <= Instant::now() {
-            self.next_lift = Instant::now() + ANNOUNCE_TIME;
+        if self.hold.start_lift(self.has_hold(), Instant::now()) {
             let update = Change::Update(PeerUpdate { log_format, ..PeerUpdate::default() });
             if let Err(error) = self.standby.broker.change_pairing(self.epoch, update).await {
                 return error.text;

@@ -6,7 +6,7 @@
 //! | the primary's node that the standby calls | `source`, `sampling`, `history` |
 //! | the primary's leaders | `reads`, `transfers` |
 //! | the standby's shard leaders | `writer` |
-//! | the leader of the standby's first shard | `coordinator`, `batches`, `promotion`, `verify` |
+//! | the leader of the standby's first shard | `coordinator`, `hold`, `batches`, `promotion`, `verify` |
 
 mod batches;
 pub(crate) mod calls;
@@ -14,6 +14,7 @@ pub(crate) mod confirmation;
 mod contact;
 mod coordinator;
 mod history;
+mod hold;
 mod node_service;
 pub(crate) mod offline;
 mod promotion;
