@@ -46,16 +46,20 @@ pub(super) async fn act_on_scheduled(
     number: u64,
     action: ScheduledAction,
     user: String,
-) -> Option<Removal> {
+) -> Option<Reply> {
     let mut scan = Scan::begin(Inspector::new(sessions, queue)?, number, WORK_LIMIT).await?;
     let found = scan.read(1).await?.into_iter().find(|found| found.number == number);
-    let Some(message) = found.map(|found| found.stored) else { return Some(Removal::Gone) };
-    let Uncommitted { result: was_delayed, committed } = scan
+    let Some(message) = found.map(|found| found.stored) else { return Some(Reply::Removed(Removal::Gone)) };
+    let Uncommitted { result, committed } = scan
         .inspector
         .request(|answer| Inspection::ActOnScheduled { queue, message, action, user, answer })
         .await?;
     committed.await.ok()?;
-    Some(if was_delayed { Removal::Done } else { Removal::Gone })
+    Some(match result {
+        Ok(true) => Reply::Removed(Removal::Done),
+        Ok(false) => Reply::Removed(Removal::Gone),
+        Err(error) => refused(error),
+    })
 }
 
 fn refused(error: ControlError) -> Reply {

@@ -33,7 +33,7 @@ pub(crate) async fn handle_request(sessions: &Arc<Sessions>, question: OperatorR
         }
         OperatorRequest::Groups { queue, query } => control::list_groups(sessions, queue, query).await,
         OperatorRequest::ActOnScheduled { queue, number, action, user } => {
-            control::act_on_scheduled(sessions, queue, number, action, user).await.map(Reply::Removed)
+            control::act_on_scheduled(sessions, queue, number, action, user).await
         }
         OperatorRequest::List { .. }
         | OperatorRequest::Count { .. }

@@ -102,7 +102,7 @@ impl Groups for Operator {
         self.check_all_nodes_upgraded()?;
         let request =
             OperatorRequest::ActOnScheduled { queue: spec.id, number, action, user: Actor::current_user() };
-        match self.broker.ask_server(&spec, request).await? {
+        match self.ask_leader(&spec, request).await? {
             Reply::Removed(Removal::Done) => Ok(()),
             Reply::Removed(Removal::Held | Removal::Gone) => Err(AdminError::NotFound),
             other => Err(unexpected(&other)),

@@ -73,7 +73,7 @@ pub(crate) enum Inspection {
         message: StoredMessage,
         action: ScheduledAction,
         user: String,
-        answer: oneshot::Sender<Uncommitted<bool>>,
+        answer: oneshot::Sender<Uncommitted<Result<bool, ControlError>>>,
     },
     /// Returns the total body size of the messages in these queues, and the size of their histories.
     StoredBytes { queues: Vec<QueueId>, answer: oneshot::Sender<(u64, u64)> },

@@ -196,6 +196,9 @@ impl HostLeader {
     /// Deletes or releases a message that is scheduled or waits for a retry, and emits
     /// [`Output::Removed`](crate::Output::Removed) with `ticket` once that is committed. Returns false, and emits
     /// nothing, if the message is no longer waiting.
+    ///
+    /// # Errors
+    /// Returns [`ControlError::Loading`] until the queue's retries, groups and counts are known. No output is emitted then.
     pub fn act_on_scheduled(
         &mut self,
         now: UnixMillis,
@@ -203,8 +206,11 @@ impl HostLeader {
         stored: StoredMessage,
         (action, user): (ScheduledAction, &str),
         ticket: u64,
-    ) -> bool {
-        let Some(queue) = self.queues.get_mut(&id) else { return false };
+    ) -> Result<bool, ControlError> {
+        let Some(queue) = self.queues.get_mut(&id) else { return Ok(false) };
+        if queue.defers_due_messages(self.phase.is_taking_over()) {
+            return Err(ControlError::Loading);
+        }
         let position = stored.position;
         let is_scheduled = LaneId::at(position).is_bucket();
         let is_waiting = match queue.inventory.scheduled_mut().filter(|_| is_scheduled) {
@@ -212,7 +218,7 @@ impl HostLeader {
             None => queue.inventory.retries().contains(position),
         };
         if !is_waiting {
-            return false;
+            return Ok(false);
         }
         self.worklist.touch(queue);
         let mut message = stored.message;
@@ -235,6 +241,6 @@ impl HostLeader {
             ScheduledAction::DeliverNow => queue.end_retry_delay(position),
         }
         self.batcher.defer_removal(ticket);
-        true
+        Ok(true)
     }
 }

@@ -8,7 +8,7 @@ use warren_types::{Message, Overflow, Position, PositionRange, QueueId, UnixMill
 use super::HostLeader;
 use super::deduplication::{self, DueCheck};
 use crate::lane::{self, LaneId};
-use crate::queue::KeyOwner;
+use crate::queue::{KeyOwner, Queue};
 use crate::wall_offset::WallOffset;
 use crate::{DeathReason, Output};
 
@@ -28,15 +28,7 @@ impl HostLeader {
             // Due messages need the keys. The queue is served again once they are loaded.
             return;
         }
-        if queue.is_loading_stored_state() {
-            // A hold may have outlasted its policy. The groups then decide a due message's lane, and whether it fits.
-            return;
-        }
-        if queue.settings.overflow == Overflow::RejectPublishDeadLetter
-            && queue.has_length_limit()
-            && (self.phase.is_taking_over() || queue.is_counting())
-        {
-            // The counts decide whether a due message is dead-lettered.
+        if queue.defers_due_messages(self.phase.is_taking_over()) {
             return;
         }
         let Some(delayed) = queue.inventory.scheduled_mut() else { return };
@@ -110,5 +102,17 @@ impl HostLeader {
             message,
             key,
         );
+    }
+}
+
+impl Queue {
+    /// Whether the leader cannot decide yet which lane a due message enters, or whether it fits.
+    pub(super) fn defers_due_messages(&self, is_taking_over: bool) -> bool {
+        // A hold may have outlasted its policy, which only the stored state shows.
+        self.is_loading_stored_state()
+            // The counts decide whether a due message is dead-lettered.
+            || (self.settings.overflow == Overflow::RejectPublishDeadLetter
+                && self.has_length_limit()
+                && (is_taking_over || self.is_counting()))
     }
 }

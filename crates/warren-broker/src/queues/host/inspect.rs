@@ -85,7 +85,7 @@ impl HostTask {
                     (action, &user),
                     ticket,
                 );
-                if !result {
+                if result != Ok(true) {
                     self.removals.done(ticket);
                 }
                 let _gone = answer.send(Uncommitted { result, committed });

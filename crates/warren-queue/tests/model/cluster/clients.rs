@@ -148,9 +148,15 @@ impl Cluster<'_> {
             Op::FinishMove(_) => leader.remove(Q, &positions, &kit::moved(), 0),
             Op::AbortMove(_) => leader.restore(Q, &positions),
             Op::Release(_) => {
-                assert!(leader.act_on_scheduled(self.now, Q, stored, (ScheduledAction::DeliverNow, "ops"), 0))
+                assert!(
+                    leader
+                        .act_on_scheduled(self.now, Q, stored, (ScheduledAction::DeliverNow, "ops"), 0)
+                        .unwrap()
+                )
             }
-            _ => assert!(leader.act_on_scheduled(self.now, Q, stored, (ScheduledAction::Delete, "ops"), 0)),
+            _ => assert!(
+                leader.act_on_scheduled(self.now, Q, stored, (ScheduledAction::Delete, "ops"), 0).unwrap()
+            ),
         }
     }
 }

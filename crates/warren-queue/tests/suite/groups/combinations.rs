@@ -219,13 +219,11 @@ fn a_released_message_loses_its_delivery_time() {
     run(&keyed(), |client| {
         client.publish("a", &[IN_AN_HOUR]);
         let stored = client.browse().remove(0);
-        assert!(client.harness.leader.act_on_scheduled(
-            client.harness.now,
-            Q,
-            stored,
-            (ScheduledAction::DeliverNow, "ops"),
-            1
-        ));
+        let Harness { leader, now, .. } = &mut client.harness;
+        assert_eq!(
+            leader.act_on_scheduled(*now, Q, stored, (ScheduledAction::DeliverNow, "ops"), 1),
+            Ok(true)
+        );
         assert_eq!(delivery_time(&client.get().unwrap().message), None);
     });
 }

@@ -1,11 +1,13 @@
 //! A new leader that has yet to read a queue's stored state, which has the holds and overrides of its groups.
 
+use warren_message::scheduling::DELIVERY_TIME;
 use warren_proto::session::HomeFrame;
+use warren_proto::shard::StoredMessage;
 use warren_queue::ControlError;
-use warren_types::groups::{GroupLimits, GroupOverrides, GroupQuery, QueueControl};
+use warren_types::groups::{GroupLimits, GroupOverrides, GroupQuery, QueueControl, ScheduledAction};
 use warren_types::{Overflow, Position, QueueSettings};
 
-use super::{grouping, publish};
+use super::{grouping, publish, with_headers};
 use crate::kit::*;
 
 /// Returns a new leader whose reads are pending. Its queue is empty, group `h` is held, and group `b` has a maximum
@@ -66,4 +68,35 @@ fn a_listing_of_groups_can_be_retried_until_the_holds_are_known() {
     assert_eq!(list(&harness), Err(ControlError::Loading));
     finish_reads(&mut harness);
     assert_eq!(list(&harness), Ok(()));
+}
+
+#[test]
+fn an_operator_cannot_release_a_scheduled_message_until_the_limit_of_its_group_is_known() {
+    let mut harness = new_leader(QueueSettings {
+        overflow: Overflow::RejectPublishDeadLetter,
+        dead_letter_exchange: Some("dlx".into()),
+        ..QueueSettings::default()
+    });
+    finish_reads(&mut harness);
+    harness.hold_reads = false;
+    harness.publish_messages(1, vec![with_headers("b2", &[("tenant", "b"), (DELIVERY_TIME, "4600000")])]);
+    publish(&mut harness, &["b1"]);
+    let scheduled = harness.leader.parts(Q).into_iter().find_map(|part| {
+        let (messages, _) = harness.store.load(part.stored, Position(0), 100, u64::MAX);
+        let found = messages.into_iter().find(|stored| text(&stored.message) == "b2")?;
+        Some(StoredMessage { position: part.position(found.position), ..found })
+    });
+    let release = |harness: &mut Harness| {
+        let action = (ScheduledAction::DeliverNow, "ops");
+        harness.leader.act_on_scheduled(harness.now, Q, scheduled.clone().unwrap(), action, 2)
+    };
+    harness.hold_reads = true;
+    harness.fail_over(0, &[1]);
+    harness.attach(1, 1, 3);
+    assert_eq!(release(&mut harness), Err(ControlError::Loading));
+    finish_reads(&mut harness);
+    harness.hold_reads = false;
+    assert_eq!(release(&mut harness), Ok(true));
+    harness.wait(0);
+    assert_eq!((harness.counts(), harness.dead_letters.len()), ((1, 0), 1));
 }
