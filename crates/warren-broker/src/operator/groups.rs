@@ -146,12 +146,16 @@ impl Operator {
         }
         // A queue with a held group keeps its groups after their policy is gone.
         let query = GroupQuery { state: Some(GroupState::Held), ..GroupQuery::default() };
-        let reply = self.broker.ask_server(spec, OperatorRequest::Groups { queue: spec.id, query }).await?;
-        if let Reply::Groups(list) = reply
-            && list.matching > 0
-            && let Ok(by) = list.group_by.parse()
-        {
-            return Ok(by);
+        let request = OperatorRequest::Groups { queue: spec.id, query };
+        let deadline = Instant::now() + RETRY_TIMEOUT;
+        loop {
+            let reply = self.broker.ask_server(spec, request.clone()).await?;
+            match held_group_by(reply) {
+                Ok(Some(by)) => return Ok(by),
+                Ok(None) => break,
+                Err(refusal) if Instant::now() >= deadline => return Err(refusal_error(spec, refusal)),
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
+            }
         }
         Err(match self.broker.catalogue().read().policy_conflict(spec) {
             Some(conflict) => refused(format!("{} has no message groups. {conflict}", describe(spec))),
@@ -208,6 +212,15 @@ pub(super) fn group_by(catalogue: &Catalogue, spec: &QueueSpec) -> Option<GroupB
     catalogue.queue_settings(spec).grouping.map(|grouping| grouping.by)
 }
 
+/// Returns the grouping that a listing of held groups shows, or a refusal that the caller should retry.
+fn held_group_by(reply: Reply) -> Result<Option<GroupBy>, Refusal> {
+    match reply {
+        Reply::Groups(list) if list.matching > 0 => Ok(list.group_by.parse().ok()),
+        Reply::Refused(Refusal::Loading) => Err(Refusal::Loading),
+        _ => Ok(None),
+    }
+}
+
 fn refusal_error(spec: &QueueSpec, refusal: Refusal) -> AdminError {
     let queue = describe(spec);
     match refusal {
@@ -239,4 +252,24 @@ fn refused(reason: String) -> AdminError {
 
 fn describe(spec: &QueueSpec) -> String {
     format!("queue '{}' in vhost '{}'", spec.name, spec.vhost)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_that_is_loading_may_have_a_held_group() {
+        let list = |matching| {
+            Reply::Groups(GroupList {
+                group_by: "header:tenant".to_owned(),
+                matching,
+                ..GroupList::default()
+            })
+        };
+        assert_eq!(held_group_by(list(1)), Ok(Some(GroupBy::Header("tenant".into()))));
+        assert_eq!(held_group_by(list(0)), Ok(None));
+        assert_eq!(held_group_by(Reply::Refused(Refusal::NotGrouped)), Ok(None));
+        assert_eq!(held_group_by(Reply::Refused(Refusal::Loading)), Err(Refusal::Loading));
+    }
 }
