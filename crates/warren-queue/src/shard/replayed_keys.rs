@@ -26,6 +26,15 @@ struct Origin {
 }
 
 impl Origin {
+    /// Returns the `outdated_at` of an entry with this origin. It follows the original's arrival instead of the copy's,
+    /// unless it is the later time of a purge or a deletion.
+    fn outdated_at(self, entry: &ReplayedMessage) -> UnixMillis {
+        match (entry.outdated_at.0.checked_sub(entry.arrived_at.0), self.arrived_at) {
+            (Some(margin @ 0..=1), Some(time)) => UnixMillis(time.0.saturating_add(margin)),
+            _ => entry.outdated_at,
+        }
+    }
+
     fn supersedes(self, entry: Self, outdated_at: UnixMillis) -> bool {
         if self.queue != entry.queue {
             self.arrived_at.is_none_or(|time| (Some(time), self.queue) > (entry.arrived_at, entry.queue))
@@ -103,7 +112,7 @@ impl<'a> NewestValues<'a> {
             newest
         });
         let original = self.origins.of_entry(queue.id, self.source, entry.position, entry.arrived_at);
-        newest.values().any(|origin| origin.supersedes(original, entry.outdated_at))
+        newest.values().any(|origin| origin.supersedes(original, original.outdated_at(entry)))
     }
 
     /// Adds a message of the batch that the queue has accepted.

@@ -105,3 +105,16 @@ fn a_replayed_message_keeps_its_age_when_it_becomes_due() {
     assert_eq!(harness.counts(), (1, 0));
     assert_eq!(replay(&mut harness, SOURCE, &[2]), (1, 0));
 }
+
+#[test]
+fn a_consumed_copy_does_not_follow_the_copy_of_a_later_value_from_another_lane() {
+    let mut harness = keyed_queue();
+    let later = ReplayedMessage::new(Position(1 << 48 | 1), UnixMillis(20), keyed("v2"));
+    assert_eq!(offer(&mut harness, SOURCE, vec![entry(10, keyed("v1")), later]), Ok((2, 0)));
+    harness.flush();
+    let copy = ReplayedMessage::new(Position(1), harness.now, keyed("v1"));
+    assert_eq!(consume(&mut harness), ["v1", "v2"]);
+    harness.settle(1, &[range(1, 1)]);
+    harness.wait(100);
+    assert_eq!(offer(&mut harness, Q, vec![copy]), Ok((0, 1)));
+}
