@@ -106,6 +106,16 @@ def test_modified_merges_annotations(declare):
     assert [annotations.get(f"x-{key}") for key in "abcd"] == [1, 2, [2], 3]
 
 
+@pytest.mark.warren_only("Warren limits the annotations that consumers add")
+def test_a_message_reports_annotations_that_exceeded_the_limit(declare):
+    link = declare("quorum").store(message()).receiver(3)
+    link.receive().settle("modified", message_annotations={f"x-{number}": 1 for number in range(128)})
+    complete = link.receive().settle("modified", message_annotations={"x-extra": 1}).message.annotations
+    assert "x-annotations-dropped" not in complete
+    annotations = link.receive().message.annotations
+    assert [annotations.get(f"x-{key}") for key in ("127", "extra", "annotations-dropped")] == [1, None, True]
+
+
 def test_a_delivery_time_delays_the_redelivery(declare):
     queue = declare("quorum")
     queue.fill(2)

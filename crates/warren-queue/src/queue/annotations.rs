@@ -1,7 +1,7 @@
 //! The annotations that consumers add to messages with the `modified` outcome. They are applied when a message is
 //! delivered again or dead-lettered. `stored::returns` keeps them for the next leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use warren_message::amqp10::{annotate, merge_annotations};
@@ -11,25 +11,32 @@ use warren_types::{Message, Position, PositionRange};
 const TOTAL_MAX_BYTES: usize = 64 << 20;
 /// The memory overhead of one annotated message.
 const ENTRY_BYTES: usize = 64;
+/// The encoded map `{x-annotations-dropped: true}`.
+const DROPPED_MARK: &[u8] = b"\xc1\x19\x02\xa3\x15x-annotations-dropped\x41";
 
 /// The added annotations of a queue's messages.
 #[derive(Debug, Default)]
 pub(crate) struct Annotations {
     by_position: BTreeMap<Position, Bytes>,
     bytes: usize,
+    /// The messages that lack annotations because of a limit. An outcome has no response, so the message reports it.
+    incomplete: BTreeSet<Position>,
 }
 
 impl Annotations {
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_position.is_empty()
+        self.by_position.is_empty() && self.incomplete.is_empty()
     }
 
     /// Merges an encoded map into a message's annotations. If the result exceeds a limit, the message keeps those
-    /// that it has.
+    /// that it has, and is marked.
     pub(crate) fn add(&mut self, position: Position, added: &[u8]) {
         let known = self.by_position.get(&position).map_or(&[][..], |known| known);
         let fits = |merged: &Bytes| self.bytes + merged.len() <= TOTAL_MAX_BYTES;
-        let Some(merged) = merge_annotations(known, added).ok().filter(fits) else { return };
+        let Some(merged) = merge_annotations(known, added).ok().filter(fits) else {
+            self.incomplete.insert(position);
+            return;
+        };
         self.bytes += merged.len() + ENTRY_BYTES;
         self.bytes -= self.by_position.insert(position, merged).map_or(0, |old| old.len() + ENTRY_BYTES);
     }
@@ -50,11 +57,17 @@ impl Annotations {
         if let Some(added) = self.by_position.get(&position) {
             annotate(message, added);
         }
+        if self.incomplete.contains(&position) {
+            annotate(message, DROPPED_MARK);
+        }
     }
 
     /// Drops the annotations of the messages in `range` for which `is_gone` returns true.
     pub(crate) fn remove(&mut self, range: PositionRange, is_gone: impl Fn(Position) -> bool) {
-        if !self.by_position.is_empty() && range.count() > 0 {
+        if !self.is_empty() && range.count() > 0 {
+            self.incomplete
+                .extract_if(range.first..=range.last, |position| is_gone(*position))
+                .for_each(drop);
             let removed =
                 self.by_position.extract_if(range.first..=range.last, |position, _| is_gone(*position));
             self.bytes -= removed.map(|(_, added)| added.len() + ENTRY_BYTES).sum::<usize>();
