@@ -231,6 +231,14 @@ class TestStoredOffsets:
         assert stored_offset(client, "c", client.create(name())) is None
         assert client.sequence("c", stream) == 0
 
+    @pytest.mark.warren_only("Warren refuses a name that it cannot store")
+    def test_querying_a_name_that_is_too_long_is_refused(self, client, stream):
+        for reference in "c" * 255, "c" * 256:
+            client.store_offset(reference, stream, 7)
+        assert client.query_offset("c" * 255, stream) == 7
+        with refused(Code.PRECONDITION_FAILED):
+            client.query_offset("c" * 256, stream)
+
     def test_storing_for_a_missing_stream_is_ignored(self, client, name):
         client.store_offset("c", name(), 1)
         assert_usable(client)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use warren_catalogue::{Access, Resource};
 use warren_proto::stream::status_request::Extra;
+use warren_types::chunk::REFERENCE_MAX_BYTES;
 use warren_types::stream::{StreamError, StreamReply, StreamRequest, StreamStats, Subscription};
 use warren_types::{AmqpError, QueueSpec};
 
@@ -44,6 +45,10 @@ pub(super) async fn perform(
         }
         StreamRequest::QueryOffset { reference, stream } => {
             let spec = find(caller, Access::Read, &stream).await?;
+            // StoreOffset has no response, so this is the only place to refuse the name.
+            if reference.len() > REFERENCE_MAX_BYTES {
+                return Err(Refusal::invalid("an offset's name is longer than 255 bytes"));
+            }
             let status = status(&broker.streams, &spec, Some(Extra::StoredOffset(reference.into()))).await?;
             StreamReply::Number(status.found.ok_or(StreamError::NoOffset)?)
         }
