@@ -128,6 +128,14 @@ def test_a_delivery_time_delays_the_redelivery(declare):
     assert link.silent()
 
 
+@pytest.mark.warren_only("Warren converts the time")
+def test_a_fractional_delivery_time_delays_the_redelivery(declare):
+    link = declare("quorum").store(message()).receiver(2)
+    due = int(time.time() * 1000) + 3_600_000.5
+    link.receive().settle("modified", message_annotations={"x-opt-delivery-time": due})
+    assert link.silent()
+
+
 def test_only_failures_count_towards_the_delivery_limit(dead_lettering):
     queue, dead = dead_lettering("quorum", delivery_limit=1)
     link = queue.store(message()).receiver(10)

@@ -155,6 +155,7 @@ fn modification(modified: &Modified) -> Result<(Settlement, Option<Modification>
     let annotations = Value::Map(annotations);
     let not_before = annotations.get("x-opt-delivery-time").and_then(|time| match time {
         Value::Timestamp(ms) => u64::try_from(*ms).ok(),
+        Value::Double(ms) => u64::try_from(Value::Double(ms.ceil()).to_integer()?).ok(),
         other => u64::try_from(other.to_integer()?).ok(),
     });
     let annotations = merge_annotations(&[], &annotations.to_bytes())

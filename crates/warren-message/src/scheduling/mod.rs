@@ -10,7 +10,7 @@ mod text;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use warren_types::groups::{GROUP_KEY_MAX_BYTES, GroupBy};
-use warren_types::scalar::{double_to_integer, parse_integer};
+use warren_types::scalar::parse_integer;
 use warren_types::{AmqpError, Message, ReplyCode, UnixMillis};
 
 use crate::amqp10::{Value, lookup};
@@ -127,30 +127,42 @@ pub fn remove_exchange_delay(message: &mut Message) {
 
 /// Returns the time in `x-opt-delivery-time`, or `None` if the header is absent, negative or malformed.
 ///
-/// Integers, decimal strings and AMQP 1.0 timestamps are in milliseconds, and AMQP 0-9-1 timestamps are in seconds.
+/// Numbers, decimal strings and AMQP 1.0 timestamps are in milliseconds, and AMQP 0-9-1 timestamps are in seconds.
 /// The result is at most `i64::MAX`.
 #[must_use]
 #[inline]
 pub fn delivery_time(message: &Message) -> Option<UnixMillis> {
     let (tag, value) = text::encoded_header(message, DELIVERY_TIME)?;
-    parse_time(message, tag, value).map(|ms| UnixMillis(ms.min(i64::MAX.cast_unsigned())))
+    u64::try_from(parse_time(message, tag, value)?).ok().map(UnixMillis)
 }
 
-fn parse_time(message: &Message, tag: u8, value: &[u8]) -> Option<u64> {
+fn parse_time(message: &Message, tag: u8, value: &[u8]) -> Option<i64> {
     match tag {
         b'T' => match lookup::header(message, DELIVERY_TIME) {
             // The header of an AMQP 1.0 message is rounded down to seconds.
-            Some(Value::Timestamp(ms)) => u64::try_from(ms).ok(),
-            _ => Some(u64::from_be_bytes(value.try_into().ok()?).saturating_mul(1000)),
+            Some(Value::Timestamp(ms)) => Some(ms),
+            _ => {
+                let seconds = u64::from_be_bytes(value.try_into().ok()?);
+                Some(i64::try_from(seconds.saturating_mul(1000)).unwrap_or(i64::MAX))
+            }
         },
         b'S' | b'x' => {
             let digits = value.get(4..).map(<[u8]>::trim_ascii).filter(|digits| !digits.is_empty())?;
             let is_too_large = || digits.iter().all(u8::is_ascii_digit);
-            parse_integer(digits).or_else(|| is_too_large().then_some(u64::MAX))
+            parse_integer(digits)
+                .or_else(|| is_too_large().then_some(i64::MAX))
+                .or_else(|| round_up(str::from_utf8(digits).ok()?.parse().ok()?))
         }
-        b'd' => u64::try_from(double_to_integer(f64::from_be_bytes(value.try_into().ok()?).ceil())?).ok(),
-        _ => u64::try_from(text::integer(tag, value)?).ok(),
+        b'f' => round_up(f32::from_be_bytes(value.try_into().ok()?).into()),
+        b'd' => round_up(f64::from_be_bytes(value.try_into().ok()?)),
+        _ => text::integer(tag, value),
     }
+}
+
+/// Rounds a finite time up, so that its message is never early.
+#[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
+fn round_up(ms: f64) -> Option<i64> {
+    ms.is_finite().then_some(ms.ceil() as i64)
 }
 
 /// Sets `x-group-sequence`, and replaces any value that the publisher has set. AMQP 1.0 consumers receive it as a

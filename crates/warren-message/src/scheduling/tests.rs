@@ -195,8 +195,13 @@ fn a_delivery_time_is_in_milliseconds_except_for_an_amqp_091_timestamp() {
         (AMQPValue::LongLongInt(-1), None),
         (AMQPValue::Double(1.7e12), Some(1_700_000_000_000)),
         (text("-1"), None),
-        (text("1.5"), None),
+        (AMQPValue::Double(1e300), Some(latest)),
+        (AMQPValue::Float(1_048_576.0), Some(1_048_576)),
+        (text("1700000000122.5"), Some(1_700_000_000_123)),
+        (text("1.7E12"), Some(1_700_000_000_000)),
         (text(""), None),
+        (text("NaN"), None),
+        (AMQPValue::Void, None),
     ] {
         let message = with_headers(&[(DELIVERY_TIME, value.clone())]);
         assert_eq!(delivery_time(&message), expected.map(UnixMillis), "{value:?}");
