@@ -22,13 +22,9 @@ def cluster(binary, tmp_path_factory):
 @pytest.fixture
 def vhost(cluster):
     vhost = Vhost(cluster.nodes[0], f"v{uuid.uuid4().hex[:10]}").create()
+    vhost.wait_for_catalogues()
     yield vhost
-    vhost.close()
-    for node in cluster.nodes:
-        if not node.running:
-            node.start()
-    cluster.wait_ready()
-    vhost.api("DELETE", f"/vhosts/{vhost.name}")
+    vhost.destroy()
 
 
 @pytest.fixture(params=["quorum", "classic"])

@@ -54,6 +54,21 @@ class Vhost:
         self.api("PUT", f"/permissions/{self.name}/guest", EVERYTHING)
         return self
 
+    def destroy(self):
+        """Also restarts the nodes that a test has left stopped."""
+        self.close()
+        for node in self.node.cluster.nodes:
+            if not node.running:
+                node.start()
+        self.node.cluster.wait_ready()
+        self.api("DELETE", f"/vhosts/{self.name}")
+
+    def wait_for_catalogues(self):
+        """The broker waits only 300 ms for the other nodes to apply a change."""
+        for node in self.node.cluster.running():
+            # This route waits for the node's catalogue.
+            assert http(node, "GET", "/warren/upgrade")[0] == 200
+
     def use(self, node):
         self.node, self._client = node, None
 
@@ -97,12 +112,14 @@ class Vhost:
         user = f"{self.name}-{role}"
         self.api("PUT", f"/users/{user}", {"password": "secret", "tags": "management"})
         self.api("PUT", f"/permissions/{self.name}/{user}", EVERYTHING | permissions)
+        self.wait_for_catalogues()
         return user
 
     def set_policy(self, queue, definition, kind="policies"):
         """Sets the policy of one queue, or removes it."""
         policy = definition and {"pattern": f"^{queue}$", "apply-to": "queues", "definition": definition}
         self.api("PUT" if policy else "DELETE", f"/{kind}/{self.name}/{queue}", policy)
+        self.wait_for_catalogues()
 
     def declare(self, name="jobs", durable=True, **arguments):
         """Arguments are named without `x-`, and with underscores. `history_ttl=None` omits the history."""
@@ -209,9 +226,11 @@ class Queue:
             query |= {"from": step["next"], "until": step["until"]}
 
     def undelete(self, **request):
-        """Returns the first response, once the messages are back."""
+        """Returns the first response with the message counts of all, because a request ends after 1 s."""
         first = step = self.vhost.api("POST", f"{self.path}/undelete", request)
         while step["next"] is not None:
             request = {"queue_id": first["queue_id"], "from": step["next"]}
             step = self.vhost.api("POST", f"{self.path}/undelete", request)
+            for count in "replayed", "skipped", "refused", "oversized", "superseded", "missing":
+                first[count] += step[count]
         return first

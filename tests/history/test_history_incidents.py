@@ -13,6 +13,7 @@ def test_following_the_advice_at_a_length_limit_replays_each_message_once(vhost)
     for body in bodies:
         queue.publish(body)
         queue.get()
+    queue.wait_for_entries(len(bodies))
     for status in (1, 1, 0):
         done = vhost.run("history", "replay", "jobs", "--reason", "acked", *times)
         assert done.returncode == status, done

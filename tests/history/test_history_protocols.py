@@ -2,6 +2,7 @@
 
 import time
 
+from history_stalls import repeat_if_stalled, within
 from history_vhost import HOUR_MS, Queue
 from kit import amqp10, mqtt, stomp
 from kit.amqp10 import message, queue_address
@@ -52,17 +53,21 @@ def test_stomp_acks_are_recorded_and_replayed(vhost):
     assert (replayed.body, replayed["customer"], replayed["x-replayed"]) == (b"bad", "alice", "true")
 
 
+@repeat_if_stalled
 def test_an_mqtt_subscriber_gets_a_replay_after_the_message_expiry_has_passed(vhost):
     vhost.set_policy("mqtt-subscription-.+", {"history-ttl": HOUR_MS})
     with mqtt.Client(("127.0.0.1", vhost.node.mqtt_port), client_id="sensor") as client:
         client.open(user=f"{vhost.name}:guest", session_expiry=60).subscribe("plant/+", qos=1)
-        assert client.store("plant/a", "21", message_expiry=2, user=[("unit", "C")]) == 0
-        assert client.message().payload == b"21"
+        with within(2000):
+            assert client.store("plant/a", "21", message_expiry=2, user=[("unit", "C")]) == 0
+            assert client.message(timeout_s=2).payload == b"21"
         queue = Queue(vhost, "mqtt-subscription-sensorqos1")
         assert causes(queue.wait_for_entries(1)) == [("acked", "guest", 1)]
         time.sleep(2.1)
-        assert queue.replay() == (1, 0, 0)
-        replayed = client.message()
+        # The remaining expiry is rounded to the nearest second.
+        with within(1499):
+            assert queue.replay() == (1, 0, 0)
+            replayed = client.message(timeout_s=2)
         assert (replayed.topic, replayed.payload) == ("plant/a", b"21")
         assert 1 <= replayed.properties["message_expiry"] <= 2
         assert dict(replayed.properties["user"]) == {"unit": "C", "x-replayed": "true"}

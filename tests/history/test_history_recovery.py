@@ -3,6 +3,7 @@
 import subprocess
 
 import pytest
+from history_stalls import Stalled, repeat_if_stalled
 from history_vhost import Vhost, numbered, payloads, small_cluster
 from kit import standby
 from kit.programs import Program
@@ -46,6 +47,7 @@ def wait_for_shards(cluster, condition, what):
 
 
 @pytest.mark.parametrize("victim", ["source", "destination"])
+@repeat_if_stalled
 def test_a_replay_continues_after_its_leader_is_killed(vhost, cluster, victim):
     wait_for_shards(
         cluster, lambda shard: shard["leader"] == shard["preferred"], "no leader is about to move"
@@ -66,6 +68,8 @@ def test_a_replay_continues_after_its_leader_is_killed(vhost, cluster, victim):
     replay = Program(command)
     try:
         while len(received) < len(bodies):
+            if replay.process.poll():
+                replay.finish()
             [delivery] = consumer.deliveries(1)
             consumer.send(1, "basic.ack", delivery_tag=delivery.delivery_tag)
             received.append(delivery.body.decode())
@@ -76,6 +80,11 @@ def test_a_replay_continues_after_its_leader_is_killed(vhost, cluster, victim):
                 assert appended >= 500 and left >= len(bodies) - 500 - prefetch - limit
                 leaders[victim].kill()
         replay.finish()
+    except (AssertionError, TimeoutError) as error:
+        # A replay stops if the consumer frees no space for 1 s.
+        if replay.count(".*is at its length limit.*"):
+            raise Stalled("the consumer paused, and the replay stopped") from error
+        raise
     finally:
         replay.kill()
     assert received == bodies

@@ -3,6 +3,7 @@
 import time
 
 import pytest
+from history_stalls import repeat_if_stalled, within
 from history_vhost import HOUR_MS, headers, now_ms, numbered, payloads
 from kit.http import http
 from kit.programs import Program
@@ -62,12 +63,14 @@ def test_a_repeated_replay_skips_what_the_queue_has_received(vhost):
     assert headers(queue.get()) == {"x-replayed": True}
 
 
+@repeat_if_stalled
 def test_a_raised_history_ttl_does_not_let_a_replay_repeat(vhost):
     queue = vhost.declare(history_ttl=None)
     vhost.set_policy("jobs", {"history-ttl": 2000})
-    queue.publish_and_purge("once")
-    assert queue.replay() == (1, 0, 0)
-    vhost.set_policy("jobs", {"history-ttl": HOUR_MS})
+    with within(2000):
+        queue.publish_and_purge("once")
+        assert queue.replay() == (1, 0, 0)
+        vhost.set_policy("jobs", {"history-ttl": HOUR_MS})
     time.sleep(2.5)
     assert queue.replay() == (0, 1, 0)
 

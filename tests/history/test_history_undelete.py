@@ -1,5 +1,6 @@
 """Restoring deleted queues."""
 
+from history_stalls import repeat_if_stalled, within
 from history_vhost import HOUR_MS, now_ms, numbered, payloads
 from kit.http import http
 from kit.wait import eventually
@@ -100,11 +101,13 @@ def test_a_restoration_starts_again_if_the_queue_is_deleted_meanwhile(vhost):
     assert payloads(queue.browse()) == bodies
 
 
+@repeat_if_stalled
 def test_a_queue_cannot_be_restored_after_its_history_ttl(vhost):
     queue = vhost.declare(history_ttl=1500)
     queue.publish("job")
-    queue.delete()
-    assert vhost.deleted_queues()
+    with within(1500):
+        queue.delete()
+        assert vhost.deleted_queues()
     eventually(lambda: not vhost.deleted_queues(), "the deleted queue expires")
     assert vhost.run("queues", "undelete", "jobs").returncode == 4
     assert vhost.declare().entries() == []

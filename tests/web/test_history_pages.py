@@ -13,6 +13,7 @@ import pytest
 from conftest import PHONE, Window
 from kit import amqp
 from kit.http import http
+from kit.wait import eventually
 from playwright.sync_api import Locator, Page, Route, expect
 
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -51,6 +52,9 @@ class Orders:
         self.client.send(1, "basic.ack", delivery_tag=first.delivery_tag)
         self.client.send(1, "basic.reject", delivery_tag=second.delivery_tag, requeue=False)
         self.client.call(1, "basic.cancel", consumer_tag=tag)
+        # A rejected message is recorded once it has been dead-lettered, and the page loads its list once.
+        summary = f"/warren/{self.route}/history/summary"
+        eventually(lambda: http(self.node, "GET", summary)[1].get("messages") == 2, "both are recorded")
 
     def drain(self, queue: str = "orders") -> list[str]:
         return [body.decode() for body in self.client.get_all(1, queue)]
@@ -70,7 +74,8 @@ def button(scope: Page | Locator, name: str) -> Locator:
 
 def confirm(page: Page, action: str) -> None:
     button(page.get_by_role("dialog"), action).click()
-    expect(page.get_by_role("dialog")).to_be_hidden()
+    # A dialog is hidden at once, but its `close` handler runs later. That removes it and cancels its job.
+    expect(page.locator("dialog")).to_have_count(0)
 
 
 def payloads(page: Page) -> Locator:
@@ -248,7 +253,9 @@ def test_undo_continues_once_a_full_queue_has_capacity(desk: Window, orders: Ord
     assert orders.drain("small") == ["b"]
 
 
-def test_undo_reports_oversized_and_superseded_messages(desk: Window, orders: Orders) -> None:
+def test_undo_reports_oversized_and_superseded_messages(
+    desk: Window, nodes: list[Any], orders: Orders
+) -> None:
     orders.declare("keyed", {"x-history-ttl": HOUR_MS, "x-message-keys": True})
     key = {"x-message-key": "doc"}
     orders.client.publish_confirmed(1, "", "keyed", b"old", headers=key)
@@ -260,6 +267,8 @@ def test_undo_reports_oversized_and_superseded_messages(desk: Window, orders: Or
     orders.client.publish_confirmed(1, "", "keyed", b"new", headers=key)
     policy = {"pattern": "^keyed$", "definition": {"max-length-bytes": 10}}
     assert http(orders.node, "PUT", f"/policies/{orders.vhost}/small", policy)[0] == 201
+    # The queue's leader may apply the policy later. This route waits for the node's catalogue.
+    assert all(http(node, "GET", "/warren/upgrade")[0] == 200 for node in nodes)
     button(page, "Undo").click()
     expect(page.get_by_role("alert")).to_contain_text(
         "1 message restored, 1 larger than max-length-bytes, 1 superseded by a newer message"
