@@ -85,6 +85,10 @@ impl HistorySource {
     /// Takes a view of the history that includes every removal which the leader has decided so far.
     pub(super) async fn open(sessions: &Sessions, queue: QueueId) -> Option<Self> {
         let cluster = &sessions.cluster;
+        if !cluster.is_read_only() {
+            // A leader that has not applied the queue's deletion yet would leave out the deleted messages.
+            cluster.linearize().await.ok()?;
+        }
         let (host, limits) = {
             let catalogue = cluster.catalogue().read();
             (catalogue.current_or_deleted_queue(queue)?.host, catalogue.history_limits(queue))
