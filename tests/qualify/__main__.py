@@ -1,7 +1,6 @@
 """Builds the packages and runs the long suites on them. A rerun repeats only the parts that did not pass."""
 
 import argparse
-import fcntl
 import os
 import sys
 from pathlib import Path
@@ -19,17 +18,11 @@ def main() -> int:
             print(part.name + (" (only on request)" if part.on_request else ""))
             print(*(f"    {command.line}" for command in part.commands), sep="\n")
         return 0
-    cache = Path(os.environ["WARREN_CACHE"], "qualify")
-    runner = Runner(ROOT, cache, parts.ALL)
+    runner = Runner(ROOT, Path(os.environ["WARREN_CACHE"], "qualify"), parts.ALL)
     names = options.parts or [part.name for part in parts.ALL if not part.on_request]
     selected = [part for part in parts.ALL if part.name in names]
     if not options.status:
-        with (cache / "lock").open("w") as lock:
-            try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                raise Refused("another qualification is running") from None
-            runner.run(selected)
+        runner.run(selected)
     print(runner.table())
     return int(not all(map(runner.has_passed, selected)) or (not options.parts and bool(runner.open_parts())))
 

@@ -1,9 +1,11 @@
 """Runs the parts that have not passed on the checked-out commit, and prints the table."""
 
+import fcntl
 import os
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from .parts import PACKAGE, Command, Part
@@ -32,7 +34,7 @@ def clean_commit(root: Path) -> str:
 class Runner:
     def __init__(self, root: Path, cache: Path, parts: Sequence[Part]) -> None:
         self.root, self.parts, self.commit = root, parts, clean_commit(root)
-        self.state = State(cache / self.commit)
+        self.cache, self.state = cache, State(cache / self.commit)
 
     def run(self, selected: Sequence[Part]) -> None:
         """Also builds the packages if a selected part needs them."""
@@ -40,7 +42,8 @@ class Runner:
         for part in self.parts:
             is_needed = part.name == PACKAGE.name and any(one.uses_package for one in selected)
             if (is_needed and is_package_missing) or (part in selected and not self.has_passed(part)):
-                self._run_part(part)
+                with self._lock(part):
+                    self._run_part(part)
 
     def has_passed(self, part: Part) -> bool:
         return self.state.result(part).status is Status.PASSED
@@ -64,6 +67,21 @@ class Runner:
         names = ", ".join(part.name for part in self.open_parts())
         lines.append(f"NOT QUALIFIED: {names}" if names else "qualified")
         return "\n".join(line.rstrip() for line in lines)
+
+    @contextmanager
+    def _lock(self, part: Part) -> Iterator[None]:
+        """Different parts may run at once, but the packages are not rebuilt while a part tests them."""
+        with (
+            (self.cache / f"{part.name}.lock").open("w") as own,
+            (self.cache / "package.lock").open("w") as package,
+        ):
+            try:
+                fcntl.flock(own, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                if part.uses_package:
+                    fcntl.flock(package, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise Refused(f"another qualification is in the way of {part.name}") from None
+            yield
 
     def _run_part(self, part: Part) -> None:
         state, began_s = self.state, time.monotonic()

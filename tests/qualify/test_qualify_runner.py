@@ -10,6 +10,7 @@ import pytest
 from . import __main__ as command_line
 from . import parts
 from .parts import Command, Part
+from .runner import Refused, Runner
 from .verdict import Status, judge
 
 NAME = f"warren-1.2.3-{platform.machine()}-linux"
@@ -146,10 +147,22 @@ def test_a_pass_does_not_count_for_packages_that_were_built_later(repository):
 
 def test_a_dirty_tree_is_refused_before_and_after_a_part(repository):
     repository.script(plain="touch new")
-    with pytest.raises(command_line.Refused, match="uncommitted"):
+    with pytest.raises(Refused, match="uncommitted"):
         repository.qualify()
-    with pytest.raises(command_line.Refused, match="uncommitted"):
+    with pytest.raises(Refused, match="uncommitted"):
         repository.qualify("--status")
     repository.shell("rm new")
     repository.script(plain="")
     assert repository.qualify() == (0, ["plain"])
+
+
+def test_different_parts_may_run_at_once_but_not_beside_a_new_package(repository):
+    assert repository.qualify("package") == (0, ["package"])
+    runner = Runner(repository.root, repository.directory / "cache/qualify", parts.ALL)
+    package, binary, _plain, _extra = parts.ALL
+    with runner._lock(binary):
+        assert repository.qualify("extra") == (0, ["extra"])
+        with pytest.raises(Refused, match="in the way of binary"):
+            repository.qualify("binary")
+        with pytest.raises(Refused, match="in the way of package"), runner._lock(package):
+            pass
