@@ -1,8 +1,11 @@
 """The parts of a qualification, in the order in which they run."""
 
 import os
+import platform
 from dataclasses import dataclass
 
+# Only this machine's packages can be tested here.
+ARCHITECTURE = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
 PYTEST_PASSED = r"\b\d+ passed\b"
 
 
@@ -29,7 +32,9 @@ def chaos(arguments: str, count: str = r"[1-9]\d*") -> Command:
     return Command(line, rf"^{count} kept every promise, 0 did not")
 
 
-PACKAGE = Part("package", (Command("./warren.sh package", PYTEST_PASSED),), uses_package=False)
+PACKAGE = Part(
+    "package", (Command(f"./warren.sh package {ARCHITECTURE}", PYTEST_PASSED),), uses_package=False
+)
 PREVIOUS_RELEASE = Command('tests/upgrade/release.sh "$PREVIOUS_RELEASE"')
 # A chaos scenario needs about a quarter of a core. Most of the machine is left for the peaks.
 CHAOS_JOBS = len(os.sched_getaffinity(0))

@@ -9,7 +9,7 @@ import tarfile
 import tomllib
 from pathlib import Path
 
-from .parts import Part
+from .parts import ARCHITECTURE, Part
 from .verdict import Status
 
 
@@ -60,12 +60,10 @@ class State:
     def keep_package(self, root: Path) -> None:
         """Copies this machine's binary and Debian package from dist/, which another commit may overwrite."""
         version = tomllib.loads((root / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-        machine = platform.machine()
-        name = f"warren-{version}-{machine}-linux"
+        name = f"warren-{version}-{platform.machine()}-linux"
         with tarfile.open(root / f"dist/{name}.tar.gz") as archive:
             binary = archive.extractfile(f"{name}/bin/warren")
             assert binary, "bin/warren is not a file"
             self.binary.write_bytes(binary.read())
         self.binary.chmod(0o755)
-        architecture = {"x86_64": "amd64", "aarch64": "arm64"}.get(machine, machine)
-        shutil.copy(root / f"dist/warren_{version}_{architecture}.deb", self.deb)
+        shutil.copy(root / f"dist/warren_{version}_{ARCHITECTURE}.deb", self.deb)
