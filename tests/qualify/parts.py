@@ -36,8 +36,8 @@ PACKAGE = Part(
     "package", (Command(f"./warren.sh package {ARCHITECTURE}", PYTEST_PASSED),), uses_package=False
 )
 PREVIOUS_RELEASE = Command('tests/upgrade/release.sh "$PREVIOUS_RELEASE"')
-# A chaos scenario needs about a quarter of a core. Most of the machine is left for the peaks.
-CHAOS_JOBS = len(os.sched_getaffinity(0))
+# A chaos scenario needs about a quarter of a core. Half of the machine is left for the peaks.
+CORES = len(os.sched_getaffinity(0))
 
 ALL = (
     PACKAGE,
@@ -54,13 +54,18 @@ ALL = (
     Part("compare", (Command("./warren.sh compare", PYTEST_PASSED),)),
     Part("kubernetes", (Command("./warren.sh kubernetes", PYTEST_PASSED),)),
     Part("overload", (Command("./warren.sh overload --full", PYTEST_PASSED),)),
-    Part("chaos", (PREVIOUS_RELEASE, chaos(f"--jobs {CHAOS_JOBS}"))),
+    Part("chaos", (PREVIOUS_RELEASE, chaos(f"--jobs {2 * CORES}"))),
     Part("fuzz", (Command("./warren.sh fuzz --seconds 600", r"^\S+: [1-9]\d* rounds"),), uses_package=False),
+    # With random seeds, a rerun could pass without the fix for a failed one.
     Part(
         "simulation",
-        (Command("./warren.sh simulate --seeds 2000", r"^2000 seeds from .*: nothing found$"),),
+        (Command("./warren.sh simulate --seed 1 --seeds 2000", r"^2000 seeds from .*: nothing found$"),),
         uses_package=False,
     ),
     Part("soak", (Command("./warren.sh soak", r"^soak passed$"),)),
-    Part("narrow-link", (chaos("narrow-link --seed 1 --rounds 100", "100"),), on_request=True),
+    Part(
+        "narrow-link",
+        (chaos(f"narrow-link --seed 1 --rounds 100 --timed-jobs {CORES}", "100"),),
+        on_request=True,
+    ),
 )
