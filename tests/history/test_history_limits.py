@@ -1,12 +1,12 @@
 """When a queue has a history, and when its entries are dropped."""
 
-import subprocess
 import time
 
 import pytest
 from history_stalls import repeat_if_stalled, within
 from history_vhost import HOUR_MS, Vhost, numbered, payloads, small_cluster
 from kit import metrics
+from kit.private_disk import use_private_disk
 from kit.wait import eventually
 
 DROPPED = "dropped history entries early"
@@ -125,15 +125,9 @@ def test_max_bytes_drops_history_instead_of_blocking_a_publisher(vhost, cluster)
 
 
 def test_a_nearly_full_disk_drops_history_instead_of_blocking_a_publisher(binary, tmp_path):
-    # A private file system keeps the free space independent of other processes.
-    unshare = ["unshare", "--map-root-user", "--mount"]
-    if subprocess.run([*unshare, "true"], capture_output=True, check=False).returncode:
-        pytest.skip("needs a mount namespace")
     cluster = small_cluster(binary, tmp_path, 1)
     [node] = cluster.nodes
-    node.data_path.mkdir()
-    script = 'mount -t tmpfs -o size=300m,mode=700 tmpfs "$0" && exec "$@"'
-    node.wrapper = [*unshare, "sh", "-c", script, str(node.data_path)]
+    use_private_disk(node, 300)
     with cluster:
         vhost = Vhost(node, "disk").create()
         queue, count = vhost.declare(), 400
@@ -148,8 +142,14 @@ def test_a_nearly_full_disk_drops_history_instead_of_blocking_a_publisher(binary
             return payloads(queue.entries(truncate=5))
 
         # The last burst may have cost the whole history.
-        kept = eventually(keeps_a_new_entry, "the history resumes")
-        assert kept == numbered(count)[-len(kept) :]
+        eventually(keeps_a_new_entry, "the history resumes")
+
+        def keeps_the_newest():
+            kept = payloads(queue.entries(truncate=5))
+            return kept == numbered(count)[count - len(kept) :]
+
+        # A listing has a gap if entries are dropped between its pages.
+        eventually(keeps_the_newest, "only the oldest entries are gone")
         assert vhost.log_lines("WARN", DROPPED, "low on disk space", "jobs")
         eventually(
             lambda: counted_drops(cluster, "disk") == count - queue.summary()["messages"], "drops are counted"

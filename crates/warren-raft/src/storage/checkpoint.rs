@@ -129,6 +129,7 @@ pub(crate) async fn write_checkpoint(
     // The lock serializes checkpoints.
     let mut retention = shared.checkpoint_lock.lock().await;
     let started = Instant::now();
+    let moves_stragglers = reason == Reason::LowDisk && has_room_to_move(shared).await;
     let surplus = shared.store.log_surplus();
     let targets: Vec<(Arc<Group>, LogIndex, bool)> = shared
         .groups
@@ -136,7 +137,7 @@ pub(crate) async fn write_checkpoint(
         .into_iter()
         .map(|group| {
             let surplus = surplus.get(&group.id).copied().unwrap_or(LogIndex(0));
-            let target = purge_target(shared, &group, surplus, reason);
+            let target = purge_target(shared, &group, surplus, reason, moves_stragglers);
             // The changes of a deferred group stay in the log.
             let durable = group.machine.durable().index();
             let is_deferred = defer(shared, &group.machine, reason, surplus > durable);
@@ -217,6 +218,12 @@ pub(crate) async fn write_checkpoint(
     Ok(moved)
 }
 
+/// Returns whether the disk can take a checkpoint's copies of bodies. A failed write would stop the node.
+async fn has_room_to_move(shared: &Shared) -> bool {
+    let store = shared.store.clone();
+    matches!(blocking(move || store.free_bytes()).await, Ok(Ok(free)) if free / 2 >= MOVE_BYTES as u64)
+}
+
 /// Returns whether a checkpoint leaves out a group. If a routine checkpoint leaves out a large catalogue that is worth
 /// writing, this starts a background checkpoint.
 fn defer(shared: &Arc<Shared>, machine: &Machine, reason: Reason, must_shrink_log: bool) -> bool {
@@ -239,8 +246,19 @@ fn defer(shared: &Arc<Shared>, machine: &Machine, reason: Reason, must_shrink_lo
 /// Returns the index of the last entry to purge. This normally covers the entries that no follower, standby or
 /// queue needs. If the node's log is too long, the range extends to `surplus`, and the bodies that queues
 /// still need are moved out of it.
-fn purge_target(shared: &Shared, group: &Group, surplus: LogIndex, reason: Reason) -> LogIndex {
-    let unneeded = unneeded_by_followers(shared, group, reason).min(group.machine.purgeable_index());
+fn purge_target(
+    shared: &Shared,
+    group: &Group,
+    surplus: LogIndex,
+    reason: Reason,
+    moves_stragglers: bool,
+) -> LogIndex {
+    let purgeable = match group.machine.replica() {
+        // One old message, or a queue's stored state, would keep all of the log behind it on the disk.
+        Some(replica) if moves_stragglers => replica.releasable_past_stragglers(),
+        Some(_) | None => group.machine.purgeable_index(),
+    };
+    let unneeded = unneeded_by_followers(shared, group, reason).min(purgeable);
     match reason {
         Reason::Routine | Reason::Shutdown => {
             unneeded.min(shared.standby.unneeded(&shared.catalogue.read(), group.id)).max(surplus)

@@ -110,6 +110,12 @@ impl Replica {
         self.locked().state.releasable_up_to()
     }
 
+    /// Returns the highest index up to which the log holds at most a few small bodies that live messages still need.
+    #[must_use]
+    pub fn releasable_past_stragglers(&self) -> LogIndex {
+        self.locked().state.releasable_past_stragglers()
+    }
+
     /// Returns the highest index up to which all bodies have left the log, or will have once the current
     /// checkpoint completes.
     #[must_use]

@@ -93,11 +93,13 @@ impl Journal {
 
     /// Returns the entries at or below `up_to` that still hold needed bodies.
     pub(crate) fn unmoved(&self, up_to: u64) -> Vec<UnmovedEntry> {
-        self.entries
-            .range(self.moved.saturating_add(1)..=up_to.max(self.moved.saturating_add(1)))
-            .filter(|(index, _)| **index <= up_to)
-            .map(|(index, entry)| UnmovedEntry { entry: *index, runs: entry.runs.clone() })
-            .collect()
+        self.all_unmoved().take_while(|unmoved| unmoved.entry <= up_to).collect()
+    }
+
+    /// Iterates over all entries that still hold needed bodies.
+    pub(crate) fn all_unmoved(&self) -> impl Iterator<Item = UnmovedEntry> {
+        let entries = self.entries.range(self.moved.saturating_add(1)..);
+        entries.map(|(index, entry)| UnmovedEntry { entry: *index, runs: entry.runs.clone() })
     }
 
     /// Returns the first entry with needed bodies that have not left the log.
