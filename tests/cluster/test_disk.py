@@ -315,7 +315,9 @@ def test_a_node_whose_disk_fails_stops_and_confirms_nothing_more(sick, mode):
     # RocksDB tries to go on by itself when there is no space,
     # and ends on an assertion if it is quicker than we.
     assert node.process.wait(timeout=30) in (1, -6)
-    assert "the node cannot continue: the store has failed" in node.log_tail(100)
+    # RocksDB's assertion has no timestamp.
+    logged = [line for line in node.log_tail(100).splitlines() if line[:4].isdigit()]
+    assert "the node cannot continue: the store has failed" in logged[-1]
     node.start()
     node.wait_ready()
     assert contents(node)[0] == b"safe"

@@ -1,7 +1,8 @@
 //! Writes log lines to stderr, as text or JSON. stdout is reserved for command output.
 
 use std::fmt::{Debug, Write as _};
-use std::io::IsTerminal;
+use std::io::{IsTerminal, StderrLock};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tracing::Level;
 use tracing::field::Field;
@@ -9,14 +10,17 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
+use tracing_subscriber::fmt::writer::OptionalWriter;
 
 use warren_cli::EscapingWriter;
 use warren_config::{LogFormat, ServerConfig};
 
+static HAS_ENDED: AtomicBool = AtomicBool::new(false);
+
 /// Installs the global subscriber. The level was validated with the configuration; `info` is the fallback.
 pub(crate) fn start(config: &ServerConfig) {
     let filter = EnvFilter::try_new(directives(&config.log_level)).unwrap_or_else(|_| EnvFilter::new("info"));
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(output);
     // A line that cannot be written, for example to a full disk, is dropped. Reporting that on stderr would panic
     // the logging thread, which may be the write-ahead log's.
     let lines = lines.log_internal_errors(false);
@@ -28,6 +32,19 @@ pub(crate) fn start(config: &ServerConfig) {
             lines.json().flatten_event(true).with_current_span(true).with_span_list(false).init()
         }
     }
+}
+
+/// Ends the log with the lines of `last_lines`. Other threads keep running until the process exits, and their errors would
+/// bury its cause.
+pub(crate) fn end_with(last_lines: impl FnOnce()) {
+    let _exclusive = std::io::stderr().lock();
+    last_lines();
+    HAS_ENDED.store(true, Ordering::Relaxed);
+}
+
+fn output() -> OptionalWriter<StderrLock<'static>> {
+    let stderr = std::io::stderr().lock();
+    (!HAS_ENDED.load(Ordering::Relaxed)).then_some(stderr).into()
 }
 
 /// Formats fields as `message name=value ...` and escapes control characters. Clients control some values, such

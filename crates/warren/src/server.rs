@@ -84,10 +84,12 @@ fn start(loaded: LoadedConfig, arguments: &Arguments) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            tracing::error!("{failure}");
-            if matches!(&failure, Failure::Start(error) if error.is_retryable()) {
-                restart();
-            }
+            crate::logging::end_with(|| {
+                tracing::error!("{failure}");
+                if matches!(&failure, Failure::Start(error) if error.is_retryable()) {
+                    restart();
+                }
+            });
             ExitCode::FAILURE
         }
     }
@@ -325,13 +327,15 @@ async fn exit_on_fatal_error(node: &Node) -> Infallible {
     let reason = reason.unwrap_or_else(|| "replication stopped unexpectedly".to_owned());
     let is_corruption = node.record_fatal_error(&reason);
     let is_rebuild_request = warren_broker::is_rebuild_request(&reason);
-    tracing::error!("{}", Failure::Fatal(reason));
-    if is_rebuild_request {
-        // The node limits the rate of these restarts itself.
-        reexecute();
-    } else if is_corruption {
-        restart();
-    }
+    crate::logging::end_with(|| {
+        tracing::error!("{}", Failure::Fatal(reason));
+        if is_rebuild_request {
+            // The node limits the rate of these restarts itself.
+            reexecute();
+        } else if is_corruption {
+            restart();
+        }
+    });
     // Exit immediately. Closing the store would retry the failed write, and RocksDB would then abort with an
     // assertion. The log on disk already contains everything that was confirmed.
     std::process::exit(1);
