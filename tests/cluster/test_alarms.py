@@ -139,3 +139,18 @@ def test_a_blocked_worker_without_heartbeats_releases_its_deliveries_when_it_dis
     worker.abort()
     eventually(lambda: other.ready(1, QUEUE) == 1, "the job is requeued", timeout_s=20)
     assert other.get_all(1, QUEUE) == [b"job"]
+
+
+def test_an_idle_node_returns_freed_memory(single):
+    """The memory alarm watches resident memory. Other activity may return it by chance, so this repeats."""
+    (node,) = single.nodes
+    client = connect(node)
+    client.call(1, "tx.select")
+    limit = node.resident_bytes() + (100 << 20)
+    for _ in range(3):
+        for _ in range(25):
+            client.publish(1, "", "nowhere", bytes(8 << 20))
+        assert node.resident_bytes() > limit
+        client.call(1, "tx.rollback")
+        eventually(lambda: node.resident_bytes() < limit, "the memory is returned", timeout_s=6)
+    client.close()

@@ -1,6 +1,7 @@
 //! The `warren` binary. `server` runs the broker; most other commands call a running node's HTTP API.
 
 mod admin_socket;
+mod allocator;
 mod arguments;
 mod check_config;
 mod definitions;
@@ -21,11 +22,6 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use warren_cli::{Tool, admin, manual};
-
-// RocksDB, frames and message bodies cause many allocations of all sizes in many threads. glibc's allocator would
-// not return that memory after a peak.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The version, followed by the commit if it was known at build time.
 const VERSION: &str = env!("WARREN_VERSION");

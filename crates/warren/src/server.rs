@@ -77,6 +77,7 @@ fn start(loaded: LoadedConfig, arguments: &Arguments) -> ExitCode {
         }
     };
     let spare = SpareWorkers::start(runtime.handle());
+    runtime.spawn(crate::allocator::return_freed_memory());
     let outcome = runtime.block_on(run_node(loaded, arguments, &spare));
     drop(spare);
     // A blocking task that hangs on a failed disk must not prevent the exit.
