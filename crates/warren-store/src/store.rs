@@ -292,10 +292,16 @@ impl Store {
     /// Returns [`StoreError::Disk`] if the database size cannot be queried.
     pub fn reserved_bytes(&self) -> Result<u64, StoreError> {
         let unflushed = self.0.core.rocks.unflushed_bytes()?;
+        let streams = self.logged_stream_bytes();
+        Ok(unflushed.saturating_add(self.0.log_segment_bytes).saturating_mul(2).saturating_add(streams))
+    }
+
+    /// Returns the size of the messages that streams will copy from the log.
+    #[must_use]
+    pub fn logged_stream_bytes(&self) -> u64 {
         let replicas: Vec<_> =
             self.0.replicas.lock().values().map(|replica| Replica(Arc::clone(replica))).collect();
-        let streams: u64 = replicas.iter().map(Replica::logged_stream_bytes).sum();
-        Ok(unflushed.saturating_add(self.0.log_segment_bytes).saturating_mul(2).saturating_add(streams))
+        replicas.iter().map(Replica::logged_stream_bytes).sum()
     }
 
     /// Returns the free space on the log's disk, in bytes. May block for a long time.

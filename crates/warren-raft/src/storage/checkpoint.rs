@@ -129,7 +129,7 @@ pub(crate) async fn write_checkpoint(
     // The lock serializes checkpoints.
     let mut retention = shared.checkpoint_lock.lock().await;
     let started = Instant::now();
-    let moves_stragglers = reason == Reason::LowDisk && has_room_to_move(shared).await;
+    let mut room_bytes = if reason == Reason::LowDisk { Some(room_to_move(shared).await) } else { None };
     let surplus = shared.store.log_surplus();
     let targets: Vec<(Arc<Group>, LogIndex, bool)> = shared
         .groups
@@ -137,7 +137,7 @@ pub(crate) async fn write_checkpoint(
         .into_iter()
         .map(|group| {
             let surplus = surplus.get(&group.id).copied().unwrap_or(LogIndex(0));
-            let target = purge_target(shared, &group, surplus, reason, moves_stragglers);
+            let target = purge_target(shared, &group, surplus, reason, room_bytes.as_mut());
             // The changes of a deferred group stay in the log.
             let durable = group.machine.durable().index();
             let is_deferred = defer(shared, &group.machine, reason, surplus > durable);
@@ -218,10 +218,14 @@ pub(crate) async fn write_checkpoint(
     Ok(moved)
 }
 
-/// Returns whether the disk can take a checkpoint's copies of bodies. A failed write would stop the node.
-async fn has_room_to_move(shared: &Shared) -> bool {
+/// Returns how many bytes of bodies a checkpoint may copy on a nearly full disk, where a failed write would stop the
+/// node. Streams have the first claim on the free space. The rest has a margin, because the weights of messages omit
+/// their properties.
+async fn room_to_move(shared: &Shared) -> u64 {
     let store = shared.store.clone();
-    matches!(blocking(move || store.free_bytes()).await, Ok(Ok(free)) if free / 2 >= MOVE_BYTES as u64)
+    let room =
+        blocking(move || store.free_bytes().map(|free| free.saturating_sub(store.logged_stream_bytes())));
+    room.await.ok().and_then(Result::ok).unwrap_or(0).saturating_sub(MOVE_BYTES as u64) / 2
 }
 
 /// Returns whether a checkpoint leaves out a group. If a routine checkpoint leaves out a large catalogue that is worth
@@ -251,12 +255,12 @@ fn purge_target(
     group: &Group,
     surplus: LogIndex,
     reason: Reason,
-    moves_stragglers: bool,
+    room_bytes: Option<&mut u64>,
 ) -> LogIndex {
-    let purgeable = match group.machine.replica() {
+    let purgeable = match group.machine.replica().zip(room_bytes) {
         // One old message, or a queue's stored state, would keep all of the log behind it on the disk.
-        Some(replica) if moves_stragglers => replica.releasable_past_stragglers(),
-        Some(_) | None => group.machine.purgeable_index(),
+        Some((replica, room_bytes)) => replica.releasable_past_stragglers(room_bytes),
+        None => group.machine.purgeable_index(),
     };
     let unneeded = unneeded_by_followers(shared, group, reason).min(purgeable);
     match reason {

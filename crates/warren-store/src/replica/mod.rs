@@ -13,6 +13,7 @@ pub(crate) mod salvage;
 pub(crate) mod segment_store;
 pub(crate) mod snapshot;
 pub(crate) mod state;
+mod stragglers;
 pub(crate) mod streams;
 
 use std::collections::BTreeMap;
@@ -108,12 +109,6 @@ impl Replica {
     #[must_use]
     pub fn releasable_up_to(&self) -> LogIndex {
         self.locked().state.releasable_up_to()
-    }
-
-    /// Returns the highest index up to which the log holds at most a few small bodies that live messages still need.
-    #[must_use]
-    pub fn releasable_past_stragglers(&self) -> LogIndex {
-        self.locked().state.releasable_past_stragglers()
     }
 
     /// Returns the highest index up to which all bodies have left the log, or will have once the current

@@ -13,11 +13,6 @@ use super::journal::UnmovedEntry;
 use super::queue::{Queue, QueueChanges, QueueMeta};
 use super::runs::Run;
 
-/// The most that a shard's stragglers may weigh. Their copies take space before the log frees any.
-const STRAGGLER_BYTES_MAX: u64 = 1 << 20;
-/// Live entries that are denser than this are a backlog, whose copies would free nothing.
-const ENTRIES_PER_STRAGGLER: u64 = 4;
-
 /// A change that a checkpoint writes to RocksDB.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
@@ -184,22 +179,9 @@ impl ShardState {
         self.journal.first_unmoved().map_or(self.applied, |first| LogIndex(first.saturating_sub(1)))
     }
 
-    /// Like [`Self::releasable_up_to`], but passes stragglers: a few small entries among many that are settled.
-    pub(crate) fn releasable_past_stragglers(&self) -> LogIndex {
-        let start = self.releasable_up_to().0;
-        let mut entries = self.journal.all_unmoved().peekable();
-        let (mut up_to, mut count, mut weight) = (start, 0, 0);
-        while let Some(entry) = entries.next() {
-            (count, weight) = (count + 1, weight + self.weight_of(&entry));
-            if weight > STRAGGLER_BYTES_MAX {
-                break;
-            }
-            let end = entries.peek().map_or(self.applied.0, |next| next.entry - 1);
-            if count * ENTRIES_PER_STRAGGLER <= end.saturating_sub(start) {
-                up_to = end;
-            }
-        }
-        LogIndex(up_to)
+    /// Iterates over the log entries that hold needed bodies, with the weight of those.
+    pub(crate) fn unmoved_weights(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.journal.all_unmoved().map(|unmoved| (unmoved.entry, self.weight_of(&unmoved)))
     }
 
     pub(crate) fn filed(&self) -> &FiledWeights {

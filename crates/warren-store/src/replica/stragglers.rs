@@ -1,0 +1,73 @@
+//! Finds stragglers: live messages that are small beside the log that they keep on the disk.
+
+use warren_types::LogIndex;
+
+use super::Replica;
+
+/// Moving messages is worth it if it releases this many times their size. Anything denser is a backlog.
+const GAIN_MIN: u64 = 4;
+
+impl Replica {
+    /// Like [`Self::releasable_up_to`], but passes stragglers. Their copies take space before the log frees any, so
+    /// they must fit into `room_bytes`, which is reduced by their size. The cost is linear in the log's entries.
+    pub fn releasable_past_stragglers(&self, room_bytes: &mut u64) -> LogIndex {
+        let (start, applied) = (self.releasable_up_to(), self.locked().state.applied());
+        let closed = self.0.log.closed_entries(start.0 + 1..applied.0 + 1);
+        let sizes: Vec<_> = closed.into_iter().map(|(index, (_, at))| (index, at.end - at.start)).collect();
+        let locked = self.locked();
+        let Some((up_to, bytes)) = pass(locked.state.unmoved_weights(), &sizes, *room_bytes) else {
+            return start;
+        };
+        *room_bytes -= bytes;
+        LogIndex(up_to)
+    }
+}
+
+/// Returns the last entry of the longest prefix of `log` that is worth moving, and the weight of its live entries. Both
+/// lists are pairs of a log index and a size, in ascending order.
+fn pass(live: impl Iterator<Item = (u64, u64)>, log: &[(u64, u64)], room_bytes: u64) -> Option<(u64, u64)> {
+    let weight_max = room_bytes.min(log.iter().map(|(_, bytes)| bytes).sum::<u64>() / GAIN_MIN);
+    let mut live = live.peekable();
+    let (mut best, mut weight, mut released) = (None, 0, 0);
+    for (index, bytes) in log {
+        while let Some((_, more)) = live.next_if(|(entry, _)| entry <= index) {
+            weight += more;
+        }
+        if weight > weight_max {
+            break;
+        }
+        released += bytes;
+        if weight * GAIN_MIN <= released {
+            best = Some((*index, weight));
+        }
+    }
+    best
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Passes the live entries of a log of 100 entries, which have 1,000 bytes each.
+    fn passed(live: impl IntoIterator<Item = (u64, u64)>, room_bytes: u64) -> Option<(u64, u64)> {
+        let log: Vec<_> = (1..=100).map(|index| (index, 1000)).collect();
+        pass(live.into_iter(), &log, room_bytes)
+    }
+
+    #[test]
+    fn small_messages_are_passed_even_if_every_entry_has_one() {
+        assert_eq!(passed((1..=100).map(|index| (index, 10)), 1000), Some((100, 1000)));
+    }
+
+    #[test]
+    fn stragglers_are_passed_only_while_they_fit() {
+        assert_eq!(passed([(1, 600), (50, 600)], 1000), Some((49, 600)));
+        assert_eq!(passed([(1, 600)], 599), None);
+    }
+
+    #[test]
+    fn a_backlog_stays_in_the_log() {
+        assert_eq!(passed((1..=26).map(|index| (index, 1000)), u64::MAX), None);
+        assert_eq!(passed((1..=25).map(|index| (index, 1000)), u64::MAX), Some((100, 25_000)));
+    }
+}
