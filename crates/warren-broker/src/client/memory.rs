@@ -18,7 +18,7 @@ use crate::cluster::abandoned::AbandonedPublishes;
 use crate::connections::registry::ClientEvent;
 use crate::context::Broker;
 use crate::limits::alarms::POLL_INTERVAL;
-use crate::limits::publish_memory::{BLOCKED_BUFFER_TIMEOUT, EXEMPT_BYTES, MemoryPermit, PROGRESS_BYTES};
+use crate::limits::publish_memory::{BLOCKED_BUFFER_TIMEOUT, EXEMPT_BYTES, MemoryPermit, Progress};
 use crate::limits::quota::Quota;
 use crate::limits::troubles::conditions_of;
 use crate::session::handle::SessionInput;
@@ -320,7 +320,7 @@ impl Client {
     /// Stores the permit returned by [`Self::memory_permit`].
     pub(super) fn take_memory_permit(&mut self, mut permit: Option<MemoryPermit>) {
         if let Some(permit) = &mut permit {
-            permit.last_checked_bytes = self.buffered_bytes();
+            permit.progress = Progress::new(self.buffered_bytes(), self.entry.flow.totals().received);
         }
         self.memory.permit = permit;
     }
@@ -336,13 +336,12 @@ impl Client {
             return true;
         }
         let Some(permit) = &mut self.memory.permit else { return false };
-        let uses_it = buffered >= permit.last_checked_bytes.saturating_add(PROGRESS_BYTES)
-            || buffered < permit.last_checked_bytes;
-        if waits || !self.outbox.0.is_empty() || uses_it {
-            permit.last_checked_bytes = buffered;
+        let received = self.entry.flow.totals().received;
+        if waits || !self.outbox.0.is_empty() {
+            permit.progress = Progress::new(buffered, received);
             return false;
         }
-        true
+        !permit.progress.check(buffered, received)
     }
 
     /// Releases the connection's share of publish memory when it closes.

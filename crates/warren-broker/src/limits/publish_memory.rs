@@ -27,7 +27,7 @@ pub(crate) const BLOCKED_BUFFER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a connection with a permit is checked for progress.
 const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of bytes that must arrive between two checks to count as progress.
-pub(crate) const PROGRESS_BYTES: u64 = 1 << 20;
+const PROGRESS_BYTES: u64 = 1 << 20;
 
 /// Tracks the total size of the messages that all connections hold.
 #[derive(Debug)]
@@ -43,8 +43,34 @@ pub(crate) struct PublishMemory {
 pub(crate) struct MemoryPermit {
     _permit: OwnedSemaphorePermit,
     _cancel_checks: oneshot::Sender<()>,
-    /// The bytes that the connection held at the last check.
-    pub(crate) last_checked_bytes: u64,
+    pub(crate) progress: Progress,
+}
+
+/// Decides whether a connection uses its permit, from the bytes that it holds and the total that it has received.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    held: u64,
+    received: u64,
+    /// The total that had been received when `held` was recorded.
+    received_earlier: u64,
+}
+
+impl Progress {
+    pub(crate) fn new(held: u64, received: u64) -> Self {
+        Self { held, received, received_earlier: received }
+    }
+
+    /// Returns whether the connection has made progress since the last check.
+    pub(crate) fn check(&mut self, held: u64, received: u64) -> bool {
+        if held < self.held || held - self.held >= PROGRESS_BYTES {
+            *self = Self::new(held, received);
+            return true;
+        }
+        // A message's buffer grows in large steps, between which the input fills it. Input beyond its size is
+        // other traffic.
+        let previous = std::mem::replace(&mut self.received, received);
+        received - previous >= PROGRESS_BYTES && received - self.received_earlier <= held
+    }
 }
 
 impl PublishMemory {
@@ -80,13 +106,26 @@ impl PublishMemory {
                 }
             }
         });
-        Some(MemoryPermit { _permit: permit, _cancel_checks: over, last_checked_bytes: 0 })
+        Some(MemoryPermit { _permit: permit, _cancel_checks: over, progress: Progress::default() })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn input_is_progress_only_while_it_can_be_filling_the_buffers() {
+        const MIB: u64 = 1 << 20;
+        let mut progress = Progress::new(5 * MIB, 0);
+        assert!(progress.check(5 * MIB, 2 * MIB));
+        assert!(progress.check(5 * MIB, 4 * MIB));
+        assert!(progress.check(10 * MIB, 6 * MIB));
+        assert!(progress.check(10 * MIB, 16 * MIB));
+        assert!(!progress.check(10 * MIB, 18 * MIB), "the input is other traffic");
+        assert!(!Progress::new(5 * MIB, 0).check(5 * MIB, MIB - 1), "the input is too slow");
+        assert!(Progress::new(5 * MIB, 0).check(4 * MIB, 1), "a message is complete");
+    }
 
     #[tokio::test]
     async fn third_connection_waits_for_a_permit_above_the_limit() {
