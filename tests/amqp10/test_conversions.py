@@ -282,3 +282,12 @@ def test_messages_convert_from_stomp(queue, stomp_client):
     assert (got.data, got.header.durable) == ([b"body"], True)
     assert (got.application["k"], got.annotations["x-k"]) == ("v", "w")
     assert (got.properties.content_type, got.properties.correlation_id) == ("text/plain", "c")
+
+
+@pytest.mark.warren_only("deduplication is a plugin in RabbitMQ")
+def test_timestamps_within_one_second_are_different_deduplication_keys(declare, channel):
+    queue = declare("quorum", message_deduplication=True)
+    for ms in 0, 1, 2, 1, 0:
+        key = {"x-deduplication-header": Timestamp(1_700_000_000_000 + ms)}
+        queue.store(message(b"%d" % ms, annotations=key))
+    assert channel.get_all(1, queue.name) == [b"0", b"1", b"2"]

@@ -27,6 +27,13 @@ pub(crate) fn header(message: &Message, name: &str) -> Option<Value> {
     decode(&mut value).ok()
 }
 
+/// Returns the milliseconds that the AMQP 0-9-1 translation of a timestamp header lacks, if any.
+#[must_use]
+pub fn lost_milliseconds(message: &Message, name: &str) -> Option<u16> {
+    let Value::Timestamp(ms) = header(message, name)? else { return None };
+    u16::try_from(ms % 1000).ok().filter(|lost| *lost > 0)
+}
+
 fn find<'a>(map: Option<&'a [u8]>, name: &str) -> Option<&'a [u8]> {
     raw_entries(map?).find(|(key, _)| raw_bytes(key) == Some(name.as_bytes())).map(|(_, value)| value)
 }

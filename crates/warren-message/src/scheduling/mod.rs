@@ -59,10 +59,17 @@ fn shorten(key: &[u8]) -> Bytes {
 
 /// Returns a hash of [`message_key_text`]. It is stored, so it must never change.
 ///
-/// The hash is cryptographic, because a collision would let a publish remove a message with another key.
+/// The hash is cryptographic, because a collision would let a publish remove a message with another key. For the
+/// same reason, a timestamp whose text lacks its milliseconds has none.
 #[must_use]
 pub fn message_key(message: &Message) -> Option<u128> {
-    Sha256::digest(message_key_text(message)?).first_chunk().copied().map(u128::from_be_bytes)
+    let text = message_key_text(message).filter(|_| !has_rounded_key(message))?;
+    Sha256::digest(text).first_chunk().copied().map(u128::from_be_bytes)
+}
+
+fn has_rounded_key(message: &Message) -> bool {
+    matches!(text::encoded_header(message, MESSAGE_KEY), Some((b'T', _)))
+        && lookup::lost_milliseconds(message, MESSAGE_KEY).is_some()
 }
 
 /// Returns `x-message-key`, unless it is empty. Numbers and booleans are converted to text.
@@ -88,12 +95,17 @@ pub fn on_duplicate(message: &Message) -> Option<OnDuplicate> {
 /// Checks that a queue with message keys can act on the message's `x-on-duplicate` header, if it has one.
 ///
 /// # Errors
-/// Returns a 406 error if the action is unknown or the message has no key.
+/// Returns a 406 error if the action is unknown, or if the message has no key or one that would match different keys.
 pub fn check_on_duplicate(message: &Message) -> Result<(), AmqpError> {
     if text::encoded_header(message, ON_DUPLICATE).is_none() {
         return Ok(());
     }
     let cause = match (on_duplicate(message), message_key_text(message)) {
+        (Some(_), Some(_)) if has_rounded_key(message) => {
+            format!(
+                "header '{MESSAGE_KEY}' is a timestamp with milliseconds: send it as a number or a string"
+            )
+        }
         (Some(_), Some(_)) => return Ok(()),
         (Some(_), None) => format!("header '{ON_DUPLICATE}' requires a non-empty '{MESSAGE_KEY}' header"),
         (None, _) => format!("invalid header '{ON_DUPLICATE}': expected drop, replace or cancel"),

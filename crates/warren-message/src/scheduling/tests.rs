@@ -164,6 +164,17 @@ fn an_action_must_be_known_and_needs_a_key() {
 }
 
 #[test]
+fn an_action_is_refused_if_its_key_would_lose_its_milliseconds() {
+    for (ms, is_refused) in [(1_700_000_000_001, true), (1_700_000_000_000, false)] {
+        let headers = [(MESSAGE_KEY, Value::Timestamp(ms)), (ON_DUPLICATE, Value::string("replace"))];
+        for message in in_both_sections(&headers) {
+            assert_eq!(check_on_duplicate(&message).is_err(), is_refused, "{ms}");
+            assert_eq!(message_key(&message).is_none(), is_refused, "{ms}");
+        }
+    }
+}
+
+#[test]
 fn removing_the_action_leaves_the_rest_of_the_message() {
     let (kept, action) = ((MESSAGE_KEY, text("k")), (ON_DUPLICATE, text("drop")));
     let mut message = with_headers(&[action.clone(), kept.clone(), action]);

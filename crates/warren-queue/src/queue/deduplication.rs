@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use warren_message::Properties;
+use warren_message::amqp10::lost_milliseconds;
 use warren_proto::shard::{QueueState, StoredMessage};
 use warren_types::{AMQPValue, Deduplication, Message, Position, UnixMillis};
 
@@ -65,7 +66,10 @@ pub(crate) fn key(message: &Message, settings: &Deduplication) -> Option<Bytes> 
         AMQPValue::LongLongInt(v) => number(b'i', v),
         AMQPValue::Float(v) => [b"d", &f64::from(v).to_bits().to_be_bytes()[..]].concat(),
         AMQPValue::Double(v) => [b"d", &v.to_bits().to_be_bytes()[..]].concat(),
-        AMQPValue::Timestamp(v) => [b"T", &v.to_be_bytes()[..]].concat(),
+        AMQPValue::Timestamp(v) => {
+            let milliseconds = lost_milliseconds(message, &settings.header).map(u16::to_be_bytes);
+            b"T".iter().copied().chain(v.to_be_bytes()).chain(milliseconds.into_iter().flatten()).collect()
+        }
         AMQPValue::DecimalValue(_)
         | AMQPValue::FieldArray(_)
         | AMQPValue::FieldTable(_)
