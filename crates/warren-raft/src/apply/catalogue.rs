@@ -228,7 +228,7 @@ impl CatalogueMachine {
             (inner.progress.snapshot_meta(), self.handle.read().freeze())
         };
         let bytes = blocking(move || frozen.encode()).await.map_err(io::Error::other)?;
-        let snapshot = SnapshotData::InMemory(bytes.into());
+        let snapshot = SnapshotData::InMemory(Box::new(bytes.into()));
         Ok(Some(alias::SnapshotOf::<Types, SnapshotData> { meta, snapshot }))
     }
 }

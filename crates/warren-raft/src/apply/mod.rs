@@ -166,7 +166,7 @@ pub(crate) fn fatal(error: impl std::error::Error + Send + Sync + 'static) -> io
 /// Returns the bytes of a snapshot that is held in memory.
 pub(crate) fn into_bytes(data: SnapshotData) -> Result<Bytes, io::Error> {
     match data {
-        SnapshotData::InMemory(bytes) => Ok(bytes),
+        SnapshotData::InMemory(bytes) => Ok(*bytes),
         SnapshotData::Empty | SnapshotData::Outgoing(_) | SnapshotData::Incoming(_) => {
             Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected snapshot type for this group"))
         }

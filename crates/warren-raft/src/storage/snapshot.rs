@@ -31,8 +31,9 @@ const LAST_CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) enum SnapshotData {
     /// No content. A checkpoint needs only the snapshot's metadata.
     Empty,
-    /// An encoded catalogue, held in memory.
-    InMemory(Bytes),
+    /// An encoded catalogue, held in memory. It is boxed because each of the 4,096 slots in openraft's command queue
+    /// has room for this type.
+    InMemory(Box<Bytes>),
     /// A shard snapshot that is about to be sent.
     Outgoing(Box<SnapshotReader>),
     /// A shard snapshot that has been fully received but not installed yet.
@@ -132,7 +133,7 @@ enum Source {
 impl Source {
     fn new(data: SnapshotData) -> Result<Self, Malformed> {
         match data {
-            SnapshotData::InMemory(bytes) => Ok(Self::InMemory(bytes)),
+            SnapshotData::InMemory(bytes) => Ok(Self::InMemory(*bytes)),
             SnapshotData::Outgoing(reader) => Ok(Self::Shard(Some(reader))),
             SnapshotData::Empty | SnapshotData::Incoming(_) => Err(Malformed("snapshot to send")),
         }
@@ -233,7 +234,7 @@ impl Incoming {
             return Ok(ChunkOutcome::More);
         }
         let data = match transfer.content {
-            Content::InMemory(whole) => SnapshotData::InMemory(whole.into()),
+            Content::InMemory(whole) => SnapshotData::InMemory(Box::new(whole.into())),
             Content::Shard(shard) => SnapshotData::Incoming(shard),
         };
         Ok(ChunkOutcome::Complete { vote: chunk.vote, meta: chunk.meta, data })
