@@ -363,7 +363,7 @@ def test_with_few_descriptors_those_who_are_in_are_served_and_others_come_in_whe
         eventually(comes_in, "a client comes in again", timeout_s=60)
         assert node.running
         log = node.log_path.read_text()
-        assert log.count("connection refused") + log.count("cannot accept") < 20, log[-3000:]
+        assert log.count("connection refused") + log.count("failed to accept") < 20, log[-3000:]
 
 
 def _ends_or_goes_on(client):

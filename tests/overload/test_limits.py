@@ -30,7 +30,7 @@ def test_few_descriptors(own_lab):
             fill(client, "few", b"x" * 256 * KIB, lab.size(200, 2000))
         delete(node, "few")
     log = node.log_path.read_text()
-    assert log.count("cannot accept") + log.count("connection refused") < 20, log[-3000:]
+    assert log.count("failed to accept") + log.count("connection refused") < 20, log[-3000:]
 
 
 def crowd_at(port, most):

@@ -180,6 +180,8 @@ def test_publishers_while_no_majority_is_there(lab):
             together(*[lambda c=c: pour(c, one, lab.size(8, 30)) for c in clients])
             for node in nodes[1:]:
                 node.resume()
+            # A node that has been cut off for long refuses clients until it sees a quorum again.
+            lab.cluster.wait_ready()
             delete(nodes[0], "stuck")
 
 
