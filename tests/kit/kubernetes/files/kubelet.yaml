@@ -11,6 +11,9 @@ failCgroupV1: false
 syncFrequency: 10s
 failSwapOn: false
 localStorageCapacityIsolation: false
+# The default thresholds are percentages of the machine's disk, which other programs may have filled.
+evictionHard: { nodefs.available: "0%", imagefs.available: "0%" }
+imageGCHighThresholdPercent: 100
 # Without groups for pods, kubelet 1.34 fails in it.
 featureGates: { InPlacePodVerticalScaling: false }
 address: 10.55.0.1
