@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use crate::congestion::QueueingDelay;
+
 /// The cap on a round-trip sample, which lets the estimate recover within a minute.
 const SAMPLE_MAX: Duration = Duration::from_secs(2);
 /// Latency that the fixed timeouts already allow for.
@@ -14,7 +16,7 @@ const NORMAL_LATENCY: Duration = Duration::from_millis(50);
 /// link often loses the retransmission too.
 const EXTRA_ROUND_TRIPS: u32 = 6;
 /// Upper bound of [`extra_timeout`]. It stays below the HTTP/2 keepalive, which closes a silent connection.
-const EXTRA_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+pub(crate) const EXTRA_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// The latency of the link to one peer.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,6 +26,7 @@ pub(crate) struct Latency {
     smoothed: Duration,
     standing: Duration,
     min: Option<Duration>,
+    queueing: QueueingDelay,
 }
 
 impl Latency {
@@ -36,6 +39,7 @@ impl Latency {
     /// Ends a heartbeat interval and updates the estimate. The estimate rises within a second but takes about
     /// five to halve, because the queue of a saturated link drains occasionally.
     pub(crate) fn tick(&mut self) {
+        self.queueing.tick(self.sample);
         if let Some(sample) = self.sample.take() {
             self.smoothed = (self.smoothed * 3 + sample.min(SAMPLE_MAX)) / 4;
         }
@@ -45,6 +49,10 @@ impl Latency {
     /// Returns the standing latency, which is the round-trip time of the fastest recent responses.
     pub(crate) fn standing(&self) -> Duration {
         self.standing
+    }
+
+    pub(crate) fn queueing(&self) -> QueueingDelay {
+        self.queueing
     }
 
     /// Returns the fastest round trip ever measured, or zero if there is no measurement yet.

@@ -7,6 +7,7 @@
 mod batch;
 mod bulk;
 mod clock;
+mod congestion;
 mod contacts;
 mod dial;
 mod error;

@@ -11,7 +11,6 @@ use warren_types::NodeId;
 
 use crate::dial::{BULK_KEEPALIVE_TIMEOUT, KEEPALIVE_TIMEOUT, client, dial};
 use crate::generated::Beat;
-use crate::latency::extra_timeout;
 use crate::lateness::Lateness;
 use crate::relay::Route;
 use crate::response_time::ResponseTime;
@@ -327,9 +326,10 @@ async fn exchange_heartbeats(shared: &Arc<Shared>, link: &Link, established: &mu
                     detector.discard_pending(now);
                 }
                 checked = now;
-                link.latency.lock().tick();
-                let baseline = shared.network_latency(Some(link.node));
-                let extra = extra_timeout(shared.network_latency(None));
+                shared.tick_latency(link, now);
+                let queueing = shared.congestion.lock().delay(now);
+                let baseline = shared.network_latency(Some(link.node)).max(queueing);
+                let extra = shared.extra_timeout();
                 detector.set_baseline(baseline);
                 shared.set_suspicion(link.node, detector.update(now));
                 let is_late = elapsed <= SUSPECT_AFTER && response_time.is_late(now, baseline);

@@ -71,6 +71,7 @@ impl Peers {
             contacts: Mutex::default(),
             avoided: Mutex::default(),
             clocks: Mutex::default(),
+            congestion: Mutex::default(),
             remote: Registry::default(),
         });
         let guard = Arc::new(ShutdownGuard(Arc::downgrade(&shared)));
@@ -208,14 +209,21 @@ impl Peers {
         self.shared.network_latency(None)
     }
 
-    /// Returns the time to add to a timeout when all peers are slow. This is zero on a normal network, and at
-    /// most five seconds.
+    /// Returns the time to add to a timeout when all peers are slow, or the network was recently congested. This
+    /// is zero on a normal network, and at most five seconds.
     #[must_use]
     pub fn extra_timeout(&self) -> Duration {
-        latency::extra_timeout(self.network_latency())
+        self.shared.extra_timeout()
     }
 
-    /// Like [`Self::extra_timeout`], for the link to one peer.
+    /// Like [`Self::extra_timeout`], but only for congestion. It is zero unless all responding peers were behind
+    /// standing queues so recently that connections may still be stalled.
+    #[must_use]
+    pub fn congestion_timeout(&self) -> Duration {
+        self.shared.congestion_timeout()
+    }
+
+    /// Like [`Self::extra_timeout`], but only for the latency of the link to one peer.
     #[must_use]
     pub fn extra_timeout_for(&self, node: NodeId) -> Duration {
         let standing = self.shared.links.lock().get(&node).map(|link| link.latency.lock().standing());

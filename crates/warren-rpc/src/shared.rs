@@ -19,11 +19,12 @@ use warren_types::{NodeId, QueueHost, ShardId};
 use crate::batch::PendingCalls;
 use crate::bulk;
 use crate::clock::{self, Clocks};
+use crate::congestion::Congestion;
 use crate::contacts::Contacts;
 use crate::generated::Beat;
 use crate::generated::member_client::MemberClient;
 use crate::inbound::Inbound;
-use crate::latency::Latency;
+use crate::latency::{self, Latency};
 use crate::light_publishers::LightPublishers;
 use crate::remote::registry::Registry;
 use crate::rope::Rope;
@@ -51,6 +52,7 @@ pub(crate) struct Shared {
     /// See [`Peers::avoid`](crate::Peers::avoid).
     pub(crate) avoided: Mutex<BTreeSet<String>>,
     pub(crate) clocks: Mutex<Clocks>,
+    pub(crate) congestion: Mutex<Congestion>,
     pub(crate) remote: Registry,
 }
 
@@ -121,6 +123,25 @@ impl Shared {
         let open =
             links.values().filter(|link| Some(link.node) != except && link.connection.borrow().is_some());
         open.map(|link| link.latency.lock().standing()).min().unwrap_or_default()
+    }
+
+    /// Ends a heartbeat interval of one link, and checks all open links for congestion.
+    pub(crate) fn tick_latency(&self, link: &Link, now: Instant) {
+        link.latency.lock().tick();
+        let links = self.links.lock();
+        let open = links.values().filter(|link| link.connection.borrow().is_some());
+        let delays: Vec<_> = open.map(|link| link.latency.lock().queueing()).collect();
+        self.congestion.lock().observe(&delays, now);
+    }
+
+    /// See [`Peers::extra_timeout`](crate::Peers::extra_timeout).
+    pub(crate) fn extra_timeout(&self) -> Duration {
+        latency::extra_timeout(self.network_latency(None)).max(self.congestion_timeout())
+    }
+
+    /// See [`Peers::congestion_timeout`](crate::Peers::congestion_timeout).
+    pub(crate) fn congestion_timeout(&self) -> Duration {
+        self.congestion.lock().extra_timeout(Instant::now())
     }
 
     /// Streams frames and returns the responses. Dropping the responses also ends the request, because HTTP/2 would let

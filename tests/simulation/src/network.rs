@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use warren_rpc::network::{Network, Wire};
 
 use self::bottleneck::Bottlenecks;
+pub(crate) use self::bottleneck::retransmission_timeout_ms;
 use self::endpoint::Endpoint;
 use crate::rng::Rng;
 use crate::trace::Trace;

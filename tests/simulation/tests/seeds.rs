@@ -84,7 +84,7 @@ fn a_careless_operator_loses_nothing() {
 #[test]
 fn degraded_network_causes_no_elections_or_redeliveries() {
     pass(1, "--slow-network --amqp");
-    pass(1, "--narrow-link --amqp");
+    assert!(pass(5, "--narrow-link --amqp").contains("StalledNodes"), "choose a seed that stalls a node");
 }
 
 #[test]

@@ -36,10 +36,13 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(4);
 /// successor.
 pub(crate) const NO_NODE: u64 = 0;
 
-fn is_gone(peer: &PeerStatus) -> bool {
+fn is_gone(shared: &Shared, peer: &PeerStatus) -> bool {
     match peer.state {
         PeerState::Dead => true,
-        PeerState::Suspect { silent_since } => silent_since.elapsed() >= SILENCE_TIMEOUT,
+        // Congestion may be detected only after the peer became suspect.
+        PeerState::Suspect { silent_since } => {
+            silent_since.elapsed() >= SILENCE_TIMEOUT + shared.peers.congestion_timeout()
+        }
         PeerState::Connecting | PeerState::Connected => false,
     }
 }
@@ -51,7 +54,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         let table = liveness.borrow_and_update().clone();
         for (node, peer) in table.iter() {
-            if !is_gone(peer) {
+            if !is_gone(&shared, peer) {
                 gone.remove(node);
             } else if gone.insert(*node) {
                 let groups: Vec<Arc<Group>> = shared.groups.all();
@@ -99,7 +102,7 @@ impl LeaderLoss {
     /// Whether the group has another leader, or the lost one is back.
     fn is_resolved(self, shared: &Shared, group: &Group, vote: &Vote) -> bool {
         let is_back = match self {
-            Self::Gone(node) => shared.peers.table().get(&node).is_some_and(|peer| !is_gone(peer)),
+            Self::Gone(node) => shared.peers.table().get(&node).is_some_and(|peer| !is_gone(shared, peer)),
             Self::Ignored(node) => !shared.step_down_requests.ignores(node),
             Self::SteppedDown(released) => vote.committed && *vote != released,
         };
@@ -166,8 +169,8 @@ pub(crate) async fn replace(shared: Arc<Shared>, group: Arc<Group>, lost: Leader
 pub(crate) fn vote_rejection(shared: &Shared, group: &Group, request: &VoteRequest) -> Option<VoteResponse> {
     let vote = group.vote();
     let leader = NodeId(vote.leader_id.voted_for);
-    let is_alive =
-        leader == shared.options.node || shared.peers.table().get(&leader).is_some_and(|peer| !is_gone(peer));
+    let is_alive = leader == shared.options.node
+        || shared.peers.table().get(&leader).is_some_and(|peer| !is_gone(shared, peer));
     if request.leadership_transfer || !vote.committed || !is_alive {
         return None;
     }

@@ -127,7 +127,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             shared.options.node,
             Instant::now(),
             is_cooling_down,
-            |witness| shared.peers.extra_timeout_for(witness),
+            // Allow one congestion timeout before a relay is tried, and another for it to connect.
+            |witness| shared.peers.extra_timeout_for(witness).max(2 * shared.peers.congestion_timeout()),
         );
         let should_transfer = !better_connected.is_empty() && backoff.allows(Instant::now());
         if should_transfer && transfer_to(&shared, &better_connected).await {

@@ -95,8 +95,11 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 
 /// Whether this node and the peers that respond quickly form a majority without `suspect`. When the whole
 /// network slows down, the delay is not detected on all links at the same moment, and the first node to be
-/// suspected is not at fault.
+/// suspected is not at fault. Nor is the last one whose connections recover from congestion.
 async fn others_respond_quickly(shared: &Shared, suspect: NodeId) -> bool {
+    if !shared.peers.congestion_timeout().is_zero() {
+        return false;
+    }
     let table = shared.peers.table();
     let probes = table.keys().filter(|node| **node != suspect).map(|node| {
         let timeout = PROBE_TIMEOUT.max(2 * shared.peers.min_round_trip(*node));

@@ -17,6 +17,11 @@ const LOSS_PERMILLE: u64 = 30;
 /// Linux's minimum retransmission timeout, which is added to the round trip.
 const RTO_MIN_MS: u64 = 200;
 
+/// How long a dropped packet stalls its connection, with a queue of `queue_ms` in each direction.
+pub(crate) fn retransmission_timeout_ms(queue_ms: u64) -> u64 {
+    RTO_MIN_MS + 2 * queue_ms
+}
+
 pub(super) struct Bottlenecks {
     bits_per_s: u64,
     queue_ms: u64,
@@ -68,7 +73,7 @@ impl Bottlenecks {
                 let bits = 8 * (length + HEADER_BYTES) as u64;
                 *empty_at_us = (*empty_at_us).max(now * 1000) + bits * 1_000_000 / self.bits_per_s;
                 let is_dropped = queued_ms * 10 >= self.queue_ms * 9 && rng.chance_permille(LOSS_PERMILLE);
-                let retransmission = if is_dropped { RTO_MIN_MS + 2 * self.queue_ms } else { 0 };
+                let retransmission = if is_dropped { retransmission_timeout_ms(self.queue_ms) } else { 0 };
                 pipe.last_due = pipe.last_due.max(*empty_at_us / 1000 + 1 + retransmission);
                 pipe.in_flight.push_back((pipe.last_due, packet));
                 self.packets += 1;

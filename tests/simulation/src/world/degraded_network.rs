@@ -8,13 +8,15 @@ use warren_types::ShardId;
 use super::World;
 use crate::faults::{Fault, Theme};
 use crate::machine::Machine;
+use crate::network::retransmission_timeout_ms;
 
 /// How long the network is degraded.
 const DEGRADED_MS: u64 = 20_000;
 /// How long the leaders may take to move to their preferred nodes before the network is degraded.
 const BALANCE_TIMEOUT_MS: u64 = 60_000;
-/// How long leaders are still watched after the network has recovered.
-const RECOVERY_MS: u64 = 3000;
+/// How long leaders are still watched after the network has recovered. It exceeds the 12 s for which nodes
+/// remember congestion.
+const RECOVERY_MS: u64 = 15_000;
 
 impl World {
     /// Starts the clients, degrades the network for a while, and checks that no leader changes.
@@ -35,10 +37,10 @@ impl World {
         // Clients alone may saturate only the link of the busiest leader. That node is indistinguishable from
         // one with a bad link, and may be asked to step down. Cross traffic makes all nodes equally slow.
         let is_equally_slow = !is_narrow || self.rng.chance_permille(500);
-        if is_narrow {
-            self.narrow_links(is_equally_slow);
-        } else {
-            self.delay_links();
+        let queue_ms = is_narrow.then(|| self.rng.of([100, 400, 400]));
+        match queue_ms {
+            Some(queue_ms) => self.narrow_links(queue_ms, is_equally_slow),
+            None => self.delay_links(),
         }
         // A new leader has to wait for claims that queue behind bulk data.
         let transfers = if is_equally_slow { 0 } else { 2 };
@@ -53,6 +55,9 @@ impl World {
         }
         self.context.controls.saturate.store(false, Ordering::Relaxed);
         self.net.heal();
+        if let Some(queue_ms) = queue_ms.filter(|_| is_equally_slow) {
+            self.stall_connections(queue_ms);
+        }
         self.until(RECOVERY_MS, |_| false);
         if is_equally_slow && self.terms() != terms {
             self.history
@@ -71,12 +76,29 @@ impl World {
         }
     }
 
-    fn narrow_links(&mut self, has_cross_traffic: bool) {
-        let queue_ms = self.rng.of([100, 400, 400]);
+    fn narrow_links(&mut self, queue_ms: u64, has_cross_traffic: bool) {
         self.trace.record(format_args!(
             "every node sends 1 Mbit/s, behind a queue of {queue_ms} ms; cross traffic: {has_cross_traffic}"
         ));
         self.net.limit_bandwidth(1_000_000, queue_ms, has_cross_traffic);
+    }
+
+    /// Stalls one node's connections to one peer or to all, while the others are fast again. They have lost a
+    /// packet and its retransmission just before the congestion ended, and TCP doubles its timeout.
+    fn stall_connections(&mut self, queue_ms: u64) {
+        let nodes = self.machines.len();
+        let (first, peers) = (self.rng.index(nodes), self.rng.of([1, nodes - 1]));
+        let stall_ms = 3 * retransmission_timeout_ms(queue_ms);
+        let host = 1 + first;
+        self.trace
+            .record(format_args!("the connections of n{host} to {peers} peers stall for {stall_ms} ms"));
+        for peer in (1..=peers).map(|offset| 1 + (first + offset) % nodes) {
+            self.net.cut(host, peer);
+            self.net.cut(peer, host);
+        }
+        self.count(if peers == 1 { "StalledLinks" } else { "StalledNodes" }, 1);
+        self.until(stall_ms, |_| false);
+        self.net.heal();
     }
 
     fn is_balanced(&self) -> bool {
