@@ -47,7 +47,8 @@ pub use queue::{BacklogState, MessageStatus, reencode_key_record, reencode_side_
 pub use read::{ReadTicket, read_ranges};
 pub use session::home::{HomeOutput, HomeSession};
 pub use shard::{
-    ControlError, Controlled, HandoverStage, HostLeader, LeaderStats, StoredAt, Totals, TotalsByType,
+    ControlError, Controlled, HandoverStage, HostLeader, LeaderStats, RECEIPT_GRACE_MS, StoredAt, Totals,
+    TotalsByType,
 };
 pub use store::MemoryStore;
 pub use stored_counts::stored_counts;

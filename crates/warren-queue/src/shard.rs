@@ -43,6 +43,7 @@ mod worklist;
 
 pub use control::{ControlError, Controlled, StoredAt};
 pub use phase::HandoverStage;
+pub use replay::RECEIPT_GRACE_MS;
 pub use totals::{Totals, TotalsByType};
 
 use std::collections::BTreeMap;

@@ -23,6 +23,9 @@ use crate::{Output, PositionSet, QueueDirectory};
 /// A receipt lasts as long as its entries may, but at most 90 days. The positions of scheduled messages can recur
 /// after 148 days.
 const RECEIPT_MAX_MS: u64 = 90 * 86_400_000;
+/// How long a receipt outlasts its entries. A request still sends the entries that expire while it runs, and the
+/// source's clock may be behind.
+pub const RECEIPT_GRACE_MS: u64 = 600_000;
 /// The size at which a record is full. A batch takes several, so that one is replicated while another is synced.
 const RECORD_BYTES: usize = 1 << 20;
 const RECEIPTS_PER_READ: u32 = 1024;
@@ -244,7 +247,8 @@ impl HostLeader {
         let has_expired = |ReplayReceipt { source, received_at, expires_at, .. }: &ReplayReceipt| {
             let current_ttl =
                 || directory.history(*source).map_or(0, |limits| limits.ttl_ms.min(RECEIPT_MAX_MS));
-            *expires_at <= now && received_at.0.saturating_add(current_ttl()) <= now.0
+            let is_over = |end_ms: u64| end_ms.saturating_add(RECEIPT_GRACE_MS) <= now.0;
+            is_over(expires_at.0) && is_over(received_at.0.saturating_add(current_ttl()))
         };
         for (id, receipts) in &mut self.admission.receipts_mut().0 {
             if receipts.loading == Loading::Due {

@@ -2,7 +2,7 @@
 //!
 //! No other rule reads this state, so the model also asserts that a history never changes what clients see.
 
-use warren_queue::DeathReason;
+use warren_queue::{DeathReason, RECEIPT_GRACE_MS};
 use warren_types::Overflow;
 use warren_types::history::RemovalReason;
 
@@ -101,8 +101,8 @@ impl Model {
             self.lose_details();
         }
         // Receipts expire in the order of their creation. A raised TTL extends them.
-        let expired =
-            self.receipts.iter().take_while(|it| it.received_at + it.ttl_ms.max(ttl_ms) <= self.now).count();
+        let expires_at = |it: &Receipt| it.received_at + it.ttl_ms.max(ttl_ms) + RECEIPT_GRACE_MS;
+        let expired = self.receipts.iter().take_while(|it| expires_at(it) <= self.now).count();
         self.receipts.drain(..expired);
         let mut entries = Vec::from_iter(self.messages.iter().enumerate().filter_map(|(id, message)| {
             let (step, entry) = message.trace.archived()?;

@@ -1,7 +1,7 @@
 //! The receipts of replays, and replays that overlap with other work.
 
 use warren_proto::operate::history::AppendReplayed;
-use warren_queue::ControlError;
+use warren_queue::{ControlError, RECEIPT_GRACE_MS};
 use warren_types::groups::{GroupBy, GroupLimits, Grouping};
 
 use super::*;
@@ -30,7 +30,7 @@ fn stored_receipts(harness: &Harness) -> usize {
 }
 
 #[test]
-fn a_receipt_expires_with_the_ttl_of_its_source_or_after_90_days() {
+fn a_receipt_expires_after_the_ttl_of_its_source_or_after_90_days() {
     for (ttl_ms, lasts_ms, fails_over) in [(HOUR_MS, HOUR_MS, false), (YEAR_MS, 90 * 24 * HOUR_MS, true)] {
         let mut harness = harness_with(QueueSettings::default());
         assert_eq!(append(&mut harness, &[1, 2], ttl_ms, 1), Ok((2, 0)));
@@ -40,7 +40,7 @@ fn a_receipt_expires_with_the_ttl_of_its_source_or_after_90_days() {
         if fails_over {
             harness.fail_over(0, &[]);
         }
-        harness.wait(lasts_ms - 2);
+        harness.wait(lasts_ms + RECEIPT_GRACE_MS - 2);
         assert_eq!((received(&mut harness), stored_receipts(&harness)), (vec![range(1, 3)], 2));
         harness.wait(1);
         assert_eq!((received(&mut harness), stored_receipts(&harness)), (vec![range(3, 3)], 1));
@@ -48,6 +48,17 @@ fn a_receipt_expires_with_the_ttl_of_its_source_or_after_90_days() {
         assert_eq!((received(&mut harness), stored_receipts(&harness)), (vec![], 0));
         assert_eq!(append(&mut harness, &[1, 2, 3], ttl_ms, 3), Ok((3, 0)));
     }
+}
+
+#[test]
+fn an_entry_that_expires_on_its_way_is_not_appended_again() {
+    let mut harness = harness_with(QueueSettings::default());
+    assert_eq!(append(&mut harness, &[1], HOUR_MS, 1), Ok((1, 0)));
+    harness.flush();
+    // A second replay selects the entry in its last millisecond, and takes a minute to send it.
+    harness.wait(HOUR_MS - 1);
+    harness.wait(60_000);
+    assert_eq!(append(&mut harness, &[1], HOUR_MS, 2), Ok((0, 1)));
 }
 
 #[test]
