@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use warren_catalogue::Feature;
 use warren_rpc::PeerStatus;
-use warren_store::{Pace, StoreError};
+use warren_store::{Pace, Replica, StoreError};
 use warren_types::{Condition, LogIndex, NodeId};
 
 use crate::apply::Machine;
@@ -39,6 +39,8 @@ const ABSENCE_GRACE: Duration = Duration::from_secs(120);
 /// Maximum bytes of message bodies that one checkpoint copies out of the log, across all groups. They
 /// are held in memory up to three times. If more must be moved, another checkpoint follows immediately.
 const MOVE_BYTES: usize = 16 << 20;
+/// While the disk has space, moving stragglers is worth it if it releases this many times their size.
+const ROUTINE_GAIN_MIN: u64 = 64;
 /// Number of new runs, across all groups, at which a checkpoint is due. Writing one takes about 250 bytes of memory,
 /// and a fanout adds many of them for few bytes of log.
 const NEW_RUNS_MAX: u64 = 100_000;
@@ -257,10 +259,11 @@ fn purge_target(
     reason: Reason,
     room_bytes: Option<&mut u64>,
 ) -> LogIndex {
-    let purgeable = match group.machine.replica().zip(room_bytes) {
-        // One old message, or a queue's stored state, would keep all of the log behind it on the disk.
-        Some((replica, room_bytes)) => replica.releasable_past_stragglers(room_bytes),
-        None => group.machine.purgeable_index(),
+    // One old message, or a queue's stored state, would keep all of the log behind it on the disk.
+    let purgeable = match (group.machine.replica(), room_bytes) {
+        (Some(replica), Some(room_bytes)) => replica.releasable_past_stragglers(room_bytes),
+        (Some(replica), None) => past_small_stragglers(group, replica, shared.options.checkpoint_bytes),
+        (None, _) => group.machine.purgeable_index(),
     };
     let unneeded = unneeded_by_followers(shared, group, reason).min(purgeable);
     match reason {
@@ -269,6 +272,19 @@ fn purge_target(
         }
         Reason::LowDisk => unneeded.max(surplus),
     }
+}
+
+/// The index up to which no queue needs the log, after moving the oldest bodies if they keep `released_min` bytes of
+/// it and are tiny in comparison.
+fn past_small_stragglers(group: &Group, replica: &Replica, released_min: u64) -> LogIndex {
+    let before = replica.releasable_up_to();
+    let is_worth_it = |up_to: &LogIndex| group.log.bytes_between(before, *up_to) >= released_min;
+    if !is_worth_it(&group.log.last_index()) {
+        return before;
+    }
+    Some(replica.releasable_past_oldest(released_min / ROUTINE_GAIN_MIN))
+        .filter(is_worth_it)
+        .unwrap_or(before)
 }
 
 /// The index up to which no follower needs the log.

@@ -130,6 +130,13 @@ impl LogStore {
         marks.list.iter().rev().find(|(at, _)| at + bytes <= total).map(|(_, index)| *index)
     }
 
+    /// Estimates the size of the entries after `first`, up to `last`. It omits those from before the node's start.
+    pub(crate) fn bytes_between(&self, first: LogIndex, last: LogIndex) -> u64 {
+        let marks = self.shared.marks.lock();
+        let mut totals = marks.list.iter().filter(|(_, index)| (first..=last).contains(index));
+        totals.next().zip(totals.next_back()).map_or(0, |((start, _), (end, _))| end - start)
+    }
+
     /// Returns the index of the last entry in Warren's 1-based numbering, or 0 if there is none.
     pub(crate) fn last_index(&self) -> LogIndex {
         self.log.first_last().map_or_else(|| self.purged_index(), |(_, last)| last)

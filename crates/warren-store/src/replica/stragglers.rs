@@ -6,8 +6,22 @@ use super::Replica;
 
 /// Moving messages is worth it if it releases this many times their size. Anything denser is a backlog.
 const GAIN_MIN: u64 = 4;
+/// The most runs that a routine search visits, because it holds the replica's lock. This also limits a backlog of
+/// empty messages, whose weights omit their properties.
+const SEARCH_RUNS_MAX: usize = 4096;
 
 impl Replica {
+    /// Like [`Self::releasable_up_to`], but passes the first few live entries, up to a total weight of `weight_max`.
+    /// The cost does not depend on the length of the log.
+    #[must_use]
+    pub fn releasable_past_oldest(&self, weight_max: u64) -> LogIndex {
+        let locked = self.locked();
+        let state = &locked.state;
+        let live = state.all_unmoved().map(|live| (live.entry, live.runs.len(), state.weight_of(&live)));
+        let kept = first_kept(live, weight_max);
+        kept.map_or(state.applied(), |entry| LogIndex(entry.saturating_sub(1)))
+    }
+
     /// Like [`Self::releasable_up_to`], but passes stragglers. Their copies take space before the log frees any, so
     /// they must fit into `room_bytes`, which is reduced by their size. The cost is linear in the log's entries.
     pub fn releasable_past_stragglers(&self, room_bytes: &mut u64) -> LogIndex {
@@ -21,6 +35,16 @@ impl Replica {
         *room_bytes -= bytes;
         LogIndex(up_to)
     }
+}
+
+/// Returns the first live entry at which the totals exceed `weight_max` or [`SEARCH_RUNS_MAX`]. Each item is an entry's
+/// index, number of runs and weight.
+fn first_kept(mut live: impl Iterator<Item = (u64, usize, u64)>, weight_max: u64) -> Option<u64> {
+    let (mut total_runs, mut total_weight) = (0, 0);
+    live.find_map(|(entry, runs, weight)| {
+        (total_runs, total_weight) = (total_runs + runs, total_weight + weight);
+        (total_weight > weight_max || total_runs > SEARCH_RUNS_MAX).then_some(entry)
+    })
 }
 
 /// Returns the last entry of the longest prefix of `log` that is worth moving, and the weight of its live entries. Both
@@ -63,6 +87,13 @@ mod tests {
     fn stragglers_are_passed_only_while_they_fit() {
         assert_eq!(passed([(1, 600), (50, 600)], 1000), Some((49, 600)));
         assert_eq!(passed([(1, 600)], 599), None);
+    }
+
+    #[test]
+    fn the_oldest_entries_are_limited_by_weight_and_by_runs() {
+        assert_eq!(first_kept([(1, 1, 600), (50, 1, 400)].into_iter(), 1000), None);
+        assert_eq!(first_kept([(1, 1, 600), (50, 1, 401)].into_iter(), 1000), Some(50));
+        assert_eq!(first_kept((1..).map(|index| (index, 1024, 0)), 1000), Some(5));
     }
 
     #[test]

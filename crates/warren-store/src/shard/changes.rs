@@ -179,7 +179,12 @@ impl ShardState {
         self.journal.first_unmoved().map_or(self.applied, |first| LogIndex(first.saturating_sub(1)))
     }
 
-    /// Iterates over the log entries that hold needed bodies, with the weight of those.
+    /// Iterates over the log entries that hold needed bodies.
+    pub(crate) fn all_unmoved(&self) -> impl Iterator<Item = UnmovedEntry> {
+        self.journal.all_unmoved()
+    }
+
+    /// Like [`Self::all_unmoved`], with the weight of those bodies.
     pub(crate) fn unmoved_weights(&self) -> impl Iterator<Item = (u64, u64)> {
         self.journal.all_unmoved().map(|unmoved| (unmoved.entry, self.weight_of(&unmoved)))
     }
