@@ -35,7 +35,13 @@ pub fn merge_annotations(older: &[u8], newer: &[u8]) -> Result<Bytes, MessageErr
             return Err(too_many);
         }
     }
-    Some(Value::Map(merged).to_bytes()).filter(|merged| merged.len() <= ADDED_MAX_BYTES).ok_or(too_many)
+    let merged = Value::Map(merged).to_bytes();
+    if merged.len() > ADDED_MAX_BYTES {
+        return Err(too_many);
+    }
+    // Both maps were within the decoder's limit on values, but the result may not be.
+    decode_map(Some(&merged))?;
+    Ok(merged)
 }
 
 /// Whether the broker acts on this annotation. A consumer needs only read permission, so it must not influence where

@@ -3,7 +3,7 @@
 use warren_amqp10::address::Address;
 use warren_amqp10::{Described, Descriptor, Value};
 use warren_message::amqp10::uri::{queue_address, unescape};
-use warren_message::amqp10::{DEPTH_MAX, VALUES_MAX, decode};
+use warren_message::amqp10::{DEPTH_MAX, EMPTY_VALUES_MAX, VALUES_MAX, decode};
 use warren_types::uri::escape;
 
 use crate::mutate::Rng;
@@ -54,18 +54,25 @@ pub fn value_seeds() -> Vec<Vec<u8>> {
     ];
     // An array of more nulls than the limit, in ten bytes.
     let nulls = vec![0xf0, 0, 0, 0, 5, 0, 1, 0, 1, 0x40];
-    values.iter().map(|value| value.to_bytes().to_vec()).chain([nulls]).collect()
+    // These nulls are within the limit only because of the bytes that follow them.
+    let padded =
+        [&Value::Array(vec![Value::Null; 2 * EMPTY_VALUES_MAX]).to_bytes()[..], &[0; EMPTY_VALUES_MAX]]
+            .concat();
+    values.iter().map(|value| value.to_bytes().to_vec()).chain([nulls, padded]).collect()
 }
 
 /// Decodes a value, which must be within the limits and survive a round trip.
 pub fn value(mut bytes: &[u8], _: &mut Rng) {
+    let input_bytes = bytes.len();
     let Ok(value) = decode(&mut bytes) else { return };
     let count = count_descendants(&value, 0);
-    assert!(count <= VALUES_MAX, "{count} values");
+    assert!(count <= VALUES_MAX.min(input_bytes + EMPTY_VALUES_MAX), "{count} values in {input_bytes} bytes");
     let written = value.to_bytes();
-    let mut rest = &written[..];
+    // The limit on values depends on the size of the input, which the shortest encoding may not reach.
+    let padding = vec![0; input_bytes.saturating_sub(written.len())];
+    let mut rest = &[&written[..], &padding].concat()[..];
     let again = decode(&mut rest).expect("an encoded value must decode");
-    assert!(rest.is_empty(), "{} bytes are left over", rest.len());
+    assert_eq!(rest.len(), padding.len(), "the decoder must consume exactly the encoded value");
     // NaN is not equal to itself, so the encoded bytes are compared.
     assert_eq!(again.to_bytes(), written);
 }

@@ -14,8 +14,8 @@ use crate::amqp10::descriptor::{
     SEQUENCE, VALUE,
 };
 use crate::amqp10::{
-    DEPTH_MAX, History, MessageError, MessageProperties, Published, Value, annotate, from_field,
-    merge_annotations, to_amqp_091, to_field,
+    DEPTH_MAX, DecodeError, EMPTY_VALUES_MAX, History, MessageError, MessageProperties, Published, Value,
+    annotate, from_field, merge_annotations, to_amqp_091, to_field,
 };
 use crate::{Death, Properties, PropertiesBuilder, check, dead_letter};
 
@@ -344,6 +344,14 @@ fn messages() -> impl Strategy<Value = Vec<Value>> {
             ]
         },
     )
+}
+
+#[test]
+fn merged_annotations_that_could_not_be_applied_are_refused() {
+    let nulls = |key| symbol_map(&[(key, Value::Array(vec![Value::Null; EMPTY_VALUES_MAX]))]).to_bytes();
+    let older = merge_annotations(&[], &nulls("x-a")).unwrap();
+    assert!(merge_annotations(&older, &nulls("x-a")).is_ok());
+    assert_eq!(merge_annotations(&older, &nulls("x-b")), Err(DecodeError::TooMany.into()));
 }
 
 proptest! {
