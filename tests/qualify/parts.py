@@ -55,8 +55,12 @@ ALL = (
     Part("kubernetes", (Command("./warren.sh kubernetes", PYTEST_PASSED),)),
     Part("overload", (Command("./warren.sh overload --full", PYTEST_PASSED),)),
     Part("chaos", (PREVIOUS_RELEASE, chaos(f"--jobs {2 * CORES}"))),
-    Part("fuzz", (Command("./warren.sh fuzz --seconds 600", r"^\S+: [1-9]\d* rounds"),), uses_package=False),
-    # With random seeds, a rerun could pass without the fix for a failed one.
+    # With random seeds, a rerun of these two could pass without the fix for a failed one.
+    Part(
+        "fuzz",
+        (Command("./warren.sh fuzz --seed 1 --seconds 600", r"^\S+: [1-9]\d* rounds"),),
+        uses_package=False,
+    ),
     Part(
         "simulation",
         (Command("./warren.sh simulate --seed 1 --seeds 2000", r"^2000 seeds from .*: nothing found$"),),
