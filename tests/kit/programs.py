@@ -29,6 +29,9 @@ class Program:
 
     def _read(self):
         for line in self.process.stdout:
+            # A kill can cut the last line short.
+            if not line.endswith("\n") and self.process.wait() == -signal.SIGKILL:
+                break
             with self._news:
                 self.lines.append(line.rstrip("\n"))
                 self._news.notify_all()
