@@ -9,6 +9,7 @@ import rabbitmq
 from kit import cluster as clusters
 from kit import rabbitmq as rabbitmq43
 from kit.certificates import Authority
+from kit.stream import speak_streams
 from migration_brokers import IS_LIVE, Migration, as_side, warren
 from sides import Side
 
@@ -17,7 +18,7 @@ collect_ignore = [] if IS_LIVE else ["test_migration_seeds.py"]
 
 @pytest.fixture(scope="session")
 def here(binary, tmp_path_factory):
-    with clusters.Cluster(binary, tmp_path_factory.mktemp("here")) as made:
+    with speak_streams(clusters.Cluster(binary, tmp_path_factory.mktemp("here"))) as made:
         yield Side(made)
 
 
@@ -31,7 +32,7 @@ def there(binary, tmp_path_factory):
         "--amqps-listen", f"127.0.0.1:{port}", "--tls-cert", str(certificate), "--tls-key", str(key),
         "--tls-ca", str(authority.path), "--tls-verify-peer", "true", "--tls-login-from", "common_name",
     ]  # fmt: skip
-    with made:
+    with speak_streams(made):
         side = Side(made)
         side.authority, side.tls_port = authority, port
         yield side

@@ -9,6 +9,7 @@ import pytest
 from kit.amqp10_codec import message
 from kit.http import http
 from kit.wait import eventually
+from migration_brokers import stream_client
 from places import end
 from relay import Relay
 
@@ -208,3 +209,41 @@ def test_offsets_in_the_messages_of_a_queue_are_not_a_position(near, source, pro
         shovel.start()
         shovel.expect(body)
         shovel.interrupt()
+
+
+@pytest.mark.parametrize("ack_mode", ["on-confirm", "no-ack"])
+def test_a_shovel_does_not_skip_a_message_that_it_cannot_parse(near, source, ack_mode):
+    shovel = Shovel(near, source, "amqp10", src_consumer_args={"x-stream-offset": "first"}, ack_mode=ack_mode)
+    with stream_client(shovel.far) as client:
+        publisher = client.publisher(client.create("out"))
+        for payload in message(b"a"), message(b"b", annotations={"colour": "red"}), message(b"c"):
+            publisher.store(payload)
+
+    def report():
+        reason = near.side.states()[shovel.name].get("reason", "")
+        return "invalid message" in reason and reason
+
+    for bodies in [b"a"], []:
+        shovel.start()
+        shovel.expect(*bodies)
+        reason = eventually(report, "the shovel reports the message")
+        shovel.interrupt()
+        assert near.ready("in") == 0
+        assert "at offset 1 " in reason
+
+    shovel.source = end(shovel.source["uri"], "out", "amqp091")
+    shovel.options = {"src_consumer_args": {"x-stream-offset": 1}}
+    shovel.start()
+    shovel.expect(b"b", b"c")
+
+
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_an_invalid_message_before_the_start_does_not_stall_a_shovel(near, source):
+    shovel = Shovel(near, source, "amqp10")
+    with stream_client(shovel.far) as client:
+        client.publisher(client.create("out")).store(message(annotations={"colour": "red"}), message(b"old"))
+    shovel.start()
+    shovel.interrupt()
+    shovel.publish(b"a")
+    shovel.start()
+    shovel.expect(b"a")

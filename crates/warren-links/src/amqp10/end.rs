@@ -22,13 +22,40 @@ pub(crate) struct Amqp10End {
     refusal: String,
     /// The error in the last delivery that could not be parsed.
     invalid: Option<MessageError>,
+    /// The offset of that delivery, if it has stalled the link. A stream does not deliver an unsettled message again,
+    /// so forwarding a later one would move the reader's position past it.
+    stalled_at: Option<i128>,
+    can_stall: bool,
     /// The values of `user-id` that were sent on this link.
     sent_users: Vec<Value>,
 }
 
 impl Amqp10End {
     pub(crate) fn new(connection: Connection, is_queue: bool) -> Self {
-        Self { connection, is_queue, refusal: String::new(), invalid: None, sent_users: Vec::new() }
+        Self {
+            connection,
+            is_queue,
+            refusal: String::new(),
+            invalid: None,
+            stalled_at: None,
+            can_stall: true,
+            sent_users: Vec::new(),
+        }
+    }
+
+    /// Reads past a stream's invalid messages, for a reader that forwards nothing.
+    pub(crate) fn skipping_invalid(self) -> Self {
+        Self { can_stall: false, ..self }
+    }
+
+    fn on_invalid(&mut self, tag: u64, payload: &[u8], error: MessageError) {
+        // Rejecting the message could discard it, and releasing it would deliver it again at once.
+        self.connection.client.hold(tag);
+        self.invalid = Some(error);
+        self.stalled_at = message::stream_offset(payload).filter(|_| self.can_stall);
+        if self.stalled_at.is_some() {
+            self.connection.client.stop_receiving();
+        }
     }
 
     fn on_outcome(&mut self, number: u64, state: Option<DeliveryState>) -> Result<Event, ClientError> {
@@ -59,13 +86,10 @@ impl LinkEnd for Amqp10End {
         use client::Event::{Attached, Closed, Delivery, Opened, Outcome, Stopped};
         while let Some(event) = self.connection.take()? {
             match event {
+                Delivery { tag, .. } if self.stalled_at.is_some() => self.connection.client.hold(tag),
                 Delivery { tag, payload } => match message::parse(tag, &payload) {
                     Ok(delivery) => return Ok(Some(Event::Delivered(delivery))),
-                    // Rejecting the message could discard it, and releasing it would deliver it again at once.
-                    Err(error) => {
-                        self.connection.client.hold(tag);
-                        self.invalid = Some(error);
-                    }
+                    Err(error) => self.on_invalid(tag, &payload, error),
                 },
                 Outcome { number, state } => return self.on_outcome(number, state).map(Some),
                 Opened | Attached | Stopped | Closed => {}
@@ -115,6 +139,7 @@ impl LinkEnd for Amqp10End {
                 "a message of {size_bytes} bytes exceeds the broker's limit of {max_bytes} bytes"
             ));
         }
-        self.invalid.as_ref().map(|error| format!("an invalid message cannot be forwarded: {error}"))
+        let place = self.stalled_at.map(|offset| format!(" at offset {offset}")).unwrap_or_default();
+        self.invalid.as_ref().map(|error| format!("an invalid message{place} cannot be forwarded: {error}"))
     }
 }

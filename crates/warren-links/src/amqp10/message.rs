@@ -1,7 +1,9 @@
 //! Converts between the payloads of transfers and the messages that the pump moves.
 
 use bytes::{Bytes, BytesMut};
-use warren_message::amqp10::{History, MessageError, Published, Sections, Value, decode, encode_delivery};
+use warren_message::amqp10::{
+    History, MessageError, Published, Sections, Value, annotation, decode, encode_delivery,
+};
 use warren_types::{Message, MessageFormat, ShortStr};
 
 use crate::client::Delivery;
@@ -26,6 +28,11 @@ pub(crate) fn parse(tag: u64, payload: &Bytes) -> Result<Delivery, MessageError>
     );
     let message = published.into_message(exchange, routing_key);
     Ok(Delivery { channel: 0, consumer_tag: ShortStr::default(), tag, redelivered: !is_first, message })
+}
+
+/// Returns the offset of a message from a stream, even if [`parse`] refuses the message.
+pub(super) fn stream_offset(payload: &[u8]) -> Option<i128> {
+    annotation(payload, "x-stream-offset")?.as_integer()
 }
 
 /// Encodes a message of any format in two parts. The second one is not copied.

@@ -93,7 +93,7 @@ impl Probe<'_> {
             Source::Address(address) => {
                 let attachment =
                     Attachment::source(definition, &identity.name, address, PREFETCH, &arguments);
-                Protocol::Amqp10(Box::new(attachment.open(cluster, identity).await?.0))
+                Protocol::Amqp10(Box::new(attachment.open(cluster, identity).await?.0.skipping_invalid()))
             }
             Source::Queue(queue) | Source::Exchange(queue, _) => {
                 let (mut connection, _) = cluster.connect(&definition.source_uris, identity).await?;

@@ -27,6 +27,12 @@ pub(crate) fn header(message: &Message, name: &str) -> Option<Value> {
     decode(&mut value).ok()
 }
 
+/// Returns one message annotation of an encoded message. The other annotations may be invalid.
+#[must_use]
+pub fn annotation(payload: &[u8], name: &str) -> Option<Value> {
+    decode(&mut find(Sections::parse(payload).ok()?.annotations, name)?).ok()
+}
+
 /// Returns the milliseconds that the AMQP 0-9-1 translation of a timestamp header lacks, if any.
 #[must_use]
 pub fn lost_milliseconds(message: &Message, name: &str) -> Option<u16> {

@@ -27,7 +27,7 @@ pub use self::annotate::{annotate, merge_annotations};
 pub use self::decode::{DEPTH_MAX, DecodeError, EMPTY_VALUES_MAX, VALUES_MAX, decode};
 pub use self::deliver::{ENCODED_CONTENT_TYPE, History, encode_delivery};
 pub use self::fields::{from_field, from_table, to_field};
-pub use self::lookup::lost_milliseconds;
+pub use self::lookup::{annotation, lost_milliseconds};
 pub use self::publish::{ENCODED_BODY_TYPE, Published, to_amqp_091};
 pub use self::sections::{BodyKind, MessageError, MessageProperties, Sections};
 pub use self::value::{Described, Descriptor, Value};
