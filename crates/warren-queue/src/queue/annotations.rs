@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use warren_message::amqp10::{annotate, merge_annotations};
+use warren_message::amqp10::{annotate, decode, merge_annotations};
 use warren_types::{Message, Position, PositionRange};
 
 /// The maximum memory for one queue's annotations. Beyond it, messages are returned without new annotations.
@@ -41,13 +41,23 @@ impl Annotations {
         self.bytes -= self.by_position.insert(position, merged).map_or(0, |old| old.len() + ENTRY_BYTES);
     }
 
-    /// Returns a message's annotations, which are empty if it has none.
-    pub(super) fn get(&self, position: Position) -> Bytes {
+    /// Returns a message's annotations as they are stored, which is empty if it has none. The mark follows them as a
+    /// second map, because it may not fit into the first. Earlier versions read only the first.
+    pub(super) fn to_stored(&self, position: Position) -> Bytes {
+        let added = self.get(position);
+        if self.incomplete.contains(&position) { [&added, DROPPED_MARK].concat().into() } else { added }
+    }
+
+    fn get(&self, position: Position) -> Bytes {
         self.by_position.get(&position).cloned().unwrap_or_default()
     }
 
     /// Adds the annotations that an earlier leader stored. Those that were added since then take precedence.
     pub(super) fn restore(&mut self, position: Position, stored: &[u8]) {
+        let mut rest = stored;
+        if stored.ends_with(DROPPED_MARK) && decode(&mut rest).is_ok() && rest == DROPPED_MARK {
+            self.incomplete.insert(position);
+        }
         let newer = self.get(position);
         [stored, &newer].into_iter().filter(|map| !map.is_empty()).for_each(|map| self.add(position, map));
     }

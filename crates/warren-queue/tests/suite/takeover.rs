@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
+use warren_message::Properties;
+use warren_message::amqp10::Value;
 use warren_proto::session::SubscribeOutcome::{ExclusiveUse, Subscribed};
 use warren_proto::session::{DeleteOutcome, Held, HomeFrame, SessionRequest, SessionResponse, Subscribe};
 use warren_queue::{HandoverStage, HomeConfig, HomeOutput, HomeSession, Input, SessionKey};
@@ -297,6 +299,34 @@ fn annotations_survive() {
     assert_ne!(before[0].message, before[1].message);
     change_leader(&mut harness, 1, &[]);
     assert_eq!(harness.take_deliveries(1, 1), before[1..]);
+}
+
+#[test]
+fn the_mark_for_dropped_annotations_survives() {
+    let map = |count: usize| {
+        let entries = (0..count).map(|number| (Value::symbol(format!("x-{number}")), Value::Bool(true)));
+        Value::Map(entries.collect()).to_bytes()
+    };
+    // A message has room for 128.
+    for counts in [&[129][..], &[128, 129]] {
+        let mut harness = with(QueueSettings { is_quorum: true, ..QueueSettings::default() });
+        harness.subscribe(1, 1, 1);
+        harness.publish_messages(1, vec![with_headers("a", &[])]);
+        for (seq, count) in (1..).zip(counts) {
+            let modification = Modification {
+                outcome: Settlement::Requeue { failed: false },
+                annotations: map(*count),
+                not_before: UnixMillis(0),
+            };
+            harness.frame(1, HomeFrame::Modify { seq, queue: Q, ranges: vec![range(1, 1)], modification });
+        }
+        let before = harness.take_deliveries(1, 1);
+        assert_eq!(before.len(), counts.len() + 1);
+        let properties = Properties::new(&before[counts.len()].message.properties);
+        assert!(properties.has_any_header(&["x-annotations-dropped"]));
+        change_leader(&mut harness, 1, &[]);
+        assert_eq!(harness.take_deliveries(1, 1), before[counts.len()..]);
+    }
 }
 
 #[test]

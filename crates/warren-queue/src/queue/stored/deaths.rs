@@ -44,7 +44,7 @@ impl Queue {
                     failures: death.failures.max(before.failures).saturating_add(death.has_failed.into()),
                     returns: before.returns.saturating_add(is_by_consumer(death.reason).into()),
                     death: Some((death.reason, death.size)),
-                    annotations: self.redeliveries.annotations().get(death.position),
+                    annotations: self.redeliveries.annotations().to_stored(death.position),
                     ..before
                 };
                 stored.set_return(death.position, entry);

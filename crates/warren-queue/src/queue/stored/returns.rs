@@ -246,7 +246,7 @@ impl Queue {
             failures: failures.max(before.failures.saturating_add(failed.into())),
             returns: returns.max(before.returns.saturating_add(1)),
             death: None,
-            annotations: self.redeliveries.annotations().get(message),
+            annotations: self.redeliveries.annotations().to_stored(message),
         };
         self.redeliveries.set_counts(message, entry.failures.max(counted.0), entry.returns.max(counted.1));
         // The message may have been returned before its earlier failures were read.
