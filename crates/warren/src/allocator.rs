@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-// RocksDB, frames and message bodies cause many allocations of all sizes in many threads. glibc's allocator would
-// not return that memory after a peak.
+// Frames and message bodies cause many allocations of all sizes in many threads. glibc's allocator, which RocksDB
+// still uses, would not return that memory after a peak.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
