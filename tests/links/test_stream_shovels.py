@@ -1,6 +1,7 @@
 """Shovels whose source is a stream continue at their position."""
 
 import contextlib
+import functools
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -9,11 +10,12 @@ import pytest
 from kit.amqp10_codec import message
 from kit.http import http
 from kit.wait import eventually
-from migration_brokers import stream_client
+from migration_brokers import amqp_client, stream_client
 from places import end
 from relay import Relay
 
 STREAM = {"x-queue-type": "stream"}
+UNPARSABLE = message(b"b", annotations={"colour": "red"})
 each_protocol = pytest.mark.parametrize("protocol", ["amqp091", "amqp10"])
 
 
@@ -54,6 +56,13 @@ class Shovel:
         self.near.delete("parameters/shovel", self.name)
         path, nodes = f"/parameters/shovel/{self.name}/{self.name}", self.near.side.cluster.nodes
         eventually(lambda: all(http(node, "GET", path)[0] == 404 for node in nodes), "no node has the shovel")
+
+    def wait_for_invalid(self):
+        def report():
+            reason = self.near.side.states()[self.name].get("reason", "")
+            return "invalid message" in reason and reason
+
+        return eventually(report, "the shovel reports an invalid message")
 
     def publish(self, *bodies, **options):
         self.far.fill("out", *(message(body, **options) for body in bodies))
@@ -216,17 +225,13 @@ def test_a_shovel_does_not_skip_a_message_that_it_cannot_parse(near, source, ack
     shovel = Shovel(near, source, "amqp10", src_consumer_args={"x-stream-offset": "first"}, ack_mode=ack_mode)
     with stream_client(shovel.far) as client:
         publisher = client.publisher(client.create("out"))
-        for payload in message(b"a"), message(b"b", annotations={"colour": "red"}), message(b"c"):
+        for payload in message(b"a"), UNPARSABLE, message(b"c"):
             publisher.store(payload)
-
-    def report():
-        reason = near.side.states()[shovel.name].get("reason", "")
-        return "invalid message" in reason and reason
 
     for bodies in [b"a"], []:
         shovel.start()
         shovel.expect(*bodies)
-        reason = eventually(report, "the shovel reports the message")
+        reason = shovel.wait_for_invalid()
         shovel.interrupt()
         assert near.ready("in") == 0
         assert "at offset 1 " in reason
@@ -237,13 +242,38 @@ def test_a_shovel_does_not_skip_a_message_that_it_cannot_parse(near, source, ack
     shovel.expect(b"b", b"c")
 
 
+@pytest.mark.parametrize("start", ["1h", "last"])
+def test_a_shovel_that_stalls_at_its_first_message_stays_there(near, source, start):
+    shovel = Shovel(near, source, "amqp10", src_consumer_args={"x-stream-offset": start})
+    with stream_client(shovel.far) as client:
+        client.publisher(client.create("out")).store(UNPARSABLE, message(b"c"))
+    for _ in range(2):
+        shovel.start()
+        assert "at offset 0 " in shovel.wait_for_invalid()
+        shovel.interrupt()
+
+
 @pytest.mark.parametrize("source", ["remote"], indirect=True)
-def test_an_invalid_message_before_the_start_does_not_stall_a_shovel(near, source):
+@pytest.mark.parametrize("chunk", [[UNPARSABLE, message(b"old")], [message(b"old"), UNPARSABLE]], ids="01")
+def test_an_invalid_message_before_the_start_does_not_stall_a_shovel(near, source, chunk):
     shovel = Shovel(near, source, "amqp10")
     with stream_client(shovel.far) as client:
-        client.publisher(client.create("out")).store(message(annotations={"colour": "red"}), message(b"old"))
+        client.publisher(client.create("out")).store(*chunk)
     shovel.start()
     shovel.interrupt()
     shovel.publish(b"a")
     shovel.start()
     shovel.expect(b"a")
+
+
+def test_an_invalid_message_with_an_offset_does_not_stall_the_shovel_of_a_queue(near, source):
+    shovel = Shovel(near, source, "amqp10")
+    shovel.far.declare("out")
+    nested = functools.reduce(lambda inner, _: {"k": inner}, range(40), {})
+    client = amqp_client(shovel.far)
+    client.publish_confirmed(1, "", "out", b"deep", headers={"x-stream-offset": 7, "x-nested": nested})
+    client.close()
+    shovel.publish(b"a")
+    shovel.start()
+    shovel.expect(b"a")
+    shovel.wait_for_invalid()

@@ -22,9 +22,8 @@ pub(crate) struct Amqp10End {
     refusal: String,
     /// The error in the last delivery that could not be parsed.
     invalid: Option<MessageError>,
-    /// The offset of that delivery, if it has stalled the link. A stream does not deliver an unsettled message again,
-    /// so forwarding a later one would move the reader's position past it.
-    stalled_at: Option<i128>,
+    /// The first and the last stream offset of such deliveries.
+    invalid_offsets: Option<(u64, u64)>,
     can_stall: bool,
     /// The values of `user-id` that were sent on this link.
     sent_users: Vec<Value>,
@@ -37,23 +36,35 @@ impl Amqp10End {
             is_queue,
             refusal: String::new(),
             invalid: None,
-            stalled_at: None,
+            invalid_offsets: None,
             can_stall: true,
             sent_users: Vec::new(),
         }
     }
 
-    /// Reads past a stream's invalid messages, for a reader that forwards nothing.
-    pub(crate) fn skipping_invalid(self) -> Self {
-        Self { can_stall: false, ..self }
+    /// Reads past every invalid message, for a reader that has no position to keep.
+    pub(crate) fn never_stall(&mut self) {
+        self.can_stall = false;
+    }
+
+    pub(crate) fn invalid_offsets(&self) -> Option<(u64, u64)> {
+        self.invalid_offsets
+    }
+
+    /// The offset of the invalid message at which the link has stopped. A stream does not deliver an unsettled
+    /// message again, so forwarding a later one would move the reader's position past it.
+    pub(crate) fn stalled_at(&self) -> Option<u64> {
+        self.invalid_offsets.filter(|_| self.can_stall).map(|(first, _)| first)
     }
 
     fn on_invalid(&mut self, tag: u64, payload: &[u8], error: MessageError) {
         // Rejecting the message could discard it, and releasing it would deliver it again at once.
         self.connection.client.hold(tag);
         self.invalid = Some(error);
-        self.stalled_at = message::stream_offset(payload).filter(|_| self.can_stall);
-        if self.stalled_at.is_some() {
+        if let Some(offset) = message::stream_offset(payload) {
+            self.invalid_offsets = Some((self.invalid_offsets.map_or(offset, |(first, _)| first), offset));
+        }
+        if self.stalled_at().is_some() {
             self.connection.client.stop_receiving();
         }
     }
@@ -86,7 +97,7 @@ impl LinkEnd for Amqp10End {
         use client::Event::{Attached, Closed, Delivery, Opened, Outcome, Stopped};
         while let Some(event) = self.connection.take()? {
             match event {
-                Delivery { tag, .. } if self.stalled_at.is_some() => self.connection.client.hold(tag),
+                Delivery { tag, .. } if self.stalled_at().is_some() => self.connection.client.hold(tag),
                 Delivery { tag, payload } => match message::parse(tag, &payload) {
                     Ok(delivery) => return Ok(Some(Event::Delivered(delivery))),
                     Err(error) => self.on_invalid(tag, &payload, error),
@@ -139,7 +150,7 @@ impl LinkEnd for Amqp10End {
                 "a message of {size_bytes} bytes exceeds the broker's limit of {max_bytes} bytes"
             ));
         }
-        let place = self.stalled_at.map(|offset| format!(" at offset {offset}")).unwrap_or_default();
+        let place = self.stalled_at().map(|offset| format!(" at offset {offset}")).unwrap_or_default();
         self.invalid.as_ref().map(|error| format!("an invalid message{place} cannot be forwarded: {error}"))
     }
 }

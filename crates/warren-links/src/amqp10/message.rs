@@ -31,8 +31,8 @@ pub(crate) fn parse(tag: u64, payload: &Bytes) -> Result<Delivery, MessageError>
 }
 
 /// Returns the offset of a message from a stream, even if [`parse`] refuses the message.
-pub(super) fn stream_offset(payload: &[u8]) -> Option<i128> {
-    annotation(payload, "x-stream-offset")?.as_integer()
+pub(super) fn stream_offset(payload: &[u8]) -> Option<u64> {
+    annotation(payload, "x-stream-offset")?.as_integer()?.try_into().ok()
 }
 
 /// Encodes a message of any format in two parts. The second one is not copied.

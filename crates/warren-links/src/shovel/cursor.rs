@@ -124,6 +124,13 @@ impl Cursor {
         Ok(true)
     }
 
+    /// Handles a message that cannot be forwarded. If it is the first one, the position may still be the stream's end.
+    pub(super) fn on_stall(&mut self, offset: u64) {
+        if self.requested.is_none() && !std::mem::replace(&mut self.has_delivered, true) {
+            self.set(Resume::At(offset));
+        }
+    }
+
     /// Advances the position up to the oldest delivery that has not been forwarded.
     pub(super) fn on_ack(&mut self, acked: u64, multiple: bool) {
         let end = self.pending.partition_point(|(tag, ..)| *tag <= acked);

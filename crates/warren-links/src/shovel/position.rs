@@ -14,7 +14,7 @@ use warren_amqp10::address::Address;
 use warren_broker::StreamOwner;
 use warren_types::{AMQPValue, FieldTable};
 
-use super::cursor::{Anchor, Cursor, Progress, Resume, STREAM_OFFSET};
+use super::cursor::{Cursor, Progress, Resume, STREAM_OFFSET};
 use super::definition::{Definition, DeleteAfter, Source};
 use super::probe::Probe;
 use super::protocol::ShovelEnd;
@@ -189,6 +189,7 @@ impl<'a> Position<'a> {
         probe: &Probe<'_>,
     ) -> Result<(), ClientError> {
         if !self.may_be_stream {
+            source.never_stall();
             return Ok(());
         }
         let (definition, requested) = (self.definition, self.progress.borrow().resume);
@@ -200,6 +201,9 @@ impl<'a> Position<'a> {
         let description = if needs_start || !is_stream { probe.describe(source).await? } else { None };
         self.record.is_stream = description.map_or(self.record.is_stream, |source| source.is_stream);
         let is_stream = is_stream || self.record.is_stream;
+        if !is_stream && description.is_some() {
+            source.never_stall();
+        }
         if needs_start && is_stream {
             let start =
                 self.find_start(source, probe, description.is_some_and(|source| source.is_empty)).await?;
@@ -243,14 +247,13 @@ impl<'a> Position<'a> {
         };
         let tail = tokio::select! {
             biased;
-            first = source.peek_delivery() => return Ok(Anchor::of(&first?.message).map(Resume::With)),
+            start = source.peek_start() => return start,
             tail = read_tail => tail,
         };
         // A source that refuses the offset is a queue, although it has reported no consumers.
         let Ok(tail) = tail else { return Ok(None) };
         let Some((first, last)) = tail else { return Ok(Some(Resume::At(0))) };
-        let resume =
-            if self.configured_start() == Start::Last { Resume::With(first) } else { Resume::After(last) };
+        let resume = if self.configured_start() == Start::Last { first } else { last };
         // A consumer with a filter may never receive the message, so it cannot verify the position.
         let has_filter =
             self.definition.consumer_arguments.inner().keys().any(|key| key.as_str() != STREAM_OFFSET);

@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use warren_types::{AMQPValue, FieldTable};
 
 use super::addresses::Attachment;
-use super::cursor::{Anchor, STREAM_OFFSET};
+use super::cursor::{Anchor, Resume, STREAM_OFFSET};
 use super::definition::{Definition, Source};
 use super::protocol::{Protocol, ShovelEnd};
 use crate::client::{ClientError, Connection, Consume, QueueInfo};
@@ -65,13 +65,14 @@ impl Probe<'_> {
         }
     }
 
-    /// Returns the first message of the stream's last chunk, and the stream's last message, unless it is empty.
-    pub(super) async fn read_tail(&self, is_empty: bool) -> Result<Option<(Anchor, Anchor)>, ClientError> {
+    /// Returns the positions before and after the stream's last chunk, unless the stream is empty.
+    pub(super) async fn read_tail(&self, is_empty: bool) -> Result<Option<(Resume, Resume)>, ClientError> {
         let mut reader = self.open().await?;
+        reader.never_stall();
         let mut deadline = Instant::now() + if is_empty { QUIET } else { FIRST_DELIVERY_TIMEOUT };
         let (mut tail, mut stop_at) = (None, None);
         while let Ok(delivery) = timeout_at(deadline, reader.next_delivery()).await {
-            let delivery = delivery?;
+            let Some(delivery) = delivery? else { break };
             let Some(last) = Anchor::of(&delivery.message) else { break };
             reader.ack(delivery.tag, false);
             tail = Some((tail.map_or(last, |(first, _)| first), last));
@@ -81,8 +82,13 @@ impl Probe<'_> {
                 break;
             }
         }
+        let valid = tail.map(|(first, last)| (Resume::With(first), Resume::After(last)));
+        let invalid = reader
+            .invalid_offsets()
+            .map(|(first, last)| (Resume::At(first), Resume::At(last.saturating_add(1))));
         reader.close().await;
-        Ok(tail)
+        let ends = || [valid, invalid].into_iter().flatten().flat_map(<[Resume; 2]>::from);
+        Ok(ends().min_by_key(|end| end.next()).zip(ends().rev().max_by_key(|end| end.next())))
     }
 
     async fn open(&self) -> Result<ShovelEnd, ClientError> {
@@ -93,7 +99,7 @@ impl Probe<'_> {
             Source::Address(address) => {
                 let attachment =
                     Attachment::source(definition, &identity.name, address, PREFETCH, &arguments);
-                Protocol::Amqp10(Box::new(attachment.open(cluster, identity).await?.0.skipping_invalid()))
+                Protocol::Amqp10(Box::new(attachment.open(cluster, identity).await?.0))
             }
             Source::Queue(queue) | Source::Exchange(queue, _) => {
                 let (mut connection, _) = cluster.connect(&definition.source_uris, identity).await?;

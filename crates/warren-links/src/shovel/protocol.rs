@@ -2,7 +2,7 @@
 
 use warren_types::Message;
 
-use super::cursor::Cursor;
+use super::cursor::{Anchor, Cursor, Resume};
 use crate::amqp10::Amqp10End;
 use crate::client::{ClientError, Delivery, Event};
 use crate::pump::{End, LinkEnd};
@@ -14,7 +14,7 @@ pub(super) struct ShovelEnd {
     pub(super) cursor: Option<Cursor>,
     /// The last tag that was acknowledged after its position had been committed. A second ack would close the channel.
     acked: Option<u64>,
-    /// The result of [`Self::peek_delivery`].
+    /// The delivery that [`Self::peek_start`] has seen.
     peeked: Option<Delivery>,
 }
 
@@ -38,24 +38,52 @@ impl ShovelEnd {
         Self { protocol, cursor: None, acked: None, peeked: None }
     }
 
-    /// Waits for the next delivery. This method is cancel safe.
-    pub(super) async fn next_delivery(&mut self) -> Result<Delivery, ClientError> {
+    /// Waits for the next delivery. Returns `None` if the source has stalled. This method is cancel safe.
+    pub(super) async fn next_delivery(&mut self) -> Result<Option<Delivery>, ClientError> {
         loop {
             match self.take()?.map(Event::into_delivery) {
                 Some(delivery) => {
                     if let Some(delivery) = delivery? {
-                        return Ok(delivery);
+                        return Ok(Some(delivery));
                     }
                 }
+                None if self.stalled_at().is_some() => return Ok(None),
                 None => self.wait(true).await?,
             }
         }
     }
 
-    /// Waits for the next delivery without taking it. The cursor must not be set yet. This method is cancel safe.
-    pub(super) async fn peek_delivery(&mut self) -> Result<&Delivery, ClientError> {
-        let delivery = self.next_delivery().await?;
-        Ok(self.peeked.insert(delivery))
+    /// Waits for the first delivery without taking it, and returns its position if it has one. The cursor must not be
+    /// set yet. This method is cancel safe.
+    pub(super) async fn peek_start(&mut self) -> Result<Option<Resume>, ClientError> {
+        self.peeked = self.next_delivery().await?;
+        Ok(match &self.peeked {
+            Some(first) => Anchor::of(&first.message).map(Resume::With),
+            None => self.stalled_at().map(Resume::At),
+        })
+    }
+
+    /// See [`Amqp10End::never_stall`].
+    pub(super) fn never_stall(&mut self) {
+        if let Protocol::Amqp10(end) = &mut self.protocol {
+            end.never_stall();
+        }
+    }
+
+    /// The first and the last offset of the messages that could not be parsed.
+    pub(super) fn invalid_offsets(&self) -> Option<(u64, u64)> {
+        self.amqp10()?.invalid_offsets()
+    }
+
+    fn stalled_at(&self) -> Option<u64> {
+        self.amqp10()?.stalled_at()
+    }
+
+    fn amqp10(&self) -> Option<&Amqp10End> {
+        match &self.protocol {
+            Protocol::Amqp091(_) => None,
+            Protocol::Amqp10(end) => Some(end),
+        }
     }
 
     pub(super) async fn close(self) {
@@ -70,6 +98,9 @@ impl LinkEnd for ShovelEnd {
             Some(delivery) => Some(Event::Delivered(delivery)),
         };
         self.cursor.take_if(|cursor| !cursor.is_needed());
+        if let (None, Some(offset), Some(cursor)) = (&event, self.stalled_at(), &mut self.cursor) {
+            cursor.on_stall(offset);
+        }
         if let (Some(Event::Delivered(delivery)), Some(cursor)) = (&event, &mut self.cursor)
             && !cursor.on_delivery(delivery)?
         {
