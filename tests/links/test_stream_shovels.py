@@ -254,6 +254,23 @@ def test_a_shovel_that_stalls_at_its_first_message_stays_there(near, source, sta
 
 
 @pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_a_stalled_shovel_recognizes_that_its_stream_was_replaced(near, source):
+    shovel = Shovel(near, source, "amqp10")
+    with stream_client(shovel.far) as client:
+        publisher = client.publisher(client.create("out"))
+        publisher.store(message(b"old"))
+        shovel.start()
+        publisher.store(UNPARSABLE)
+    shovel.wait_for_invalid()
+    shovel.interrupt()
+    shovel.far.delete("queues", "out")
+    shovel.far.declare("out", STREAM)
+    shovel.publish(b"c", b"d")
+    shovel.start()
+    shovel.expect(b"c", b"d")
+
+
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
 @pytest.mark.parametrize("chunk", [[UNPARSABLE, message(b"old")], [message(b"old"), UNPARSABLE]], ids="01")
 def test_an_invalid_message_before_the_start_does_not_stall_a_shovel(near, source, chunk):
     shovel = Shovel(near, source, "amqp10")

@@ -74,3 +74,13 @@ async fn an_invalid_message_is_reported_and_stays_at_the_source() {
     });
     assert_eq!(Vec::from_iter(settled), [(1, 1, DeliveryState::Accepted), (0, 0, DeliveryState::Released)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_malformed_message_of_a_stream_stalls_the_source() {
+    let offset = Value::Map(vec![(Value::symbol("x-stream-offset"), Value::Long(7))]);
+    let annotations = Value::described(descriptor::MESSAGE_ANNOTATIONS, offset).to_bytes();
+    let body = Value::described(descriptor::VALUE, Value::Null).to_bytes();
+    let (mut end, _broker) = source(&[&[&annotations[..], &body, &body].concat(), &body]).await;
+    assert!(end.take().unwrap().is_none());
+    assert_eq!(end.stalled_at(), Some(7));
+}

@@ -61,6 +61,11 @@ impl Resume {
 }
 
 impl Anchor {
+    /// Stands for any message at this offset that cannot be parsed.
+    pub(super) fn invalid(offset: u64) -> Self {
+        Self { offset, digest: 0 }
+    }
+
     /// Returns `None` unless the message has an offset.
     pub(super) fn of(message: &Message) -> Option<Self> {
         let properties = Properties::new(&message.properties);
@@ -105,8 +110,25 @@ impl Cursor {
 
     /// Tracks a delivery. Returns false if an earlier connection has forwarded it.
     pub(super) fn on_delivery(&mut self, delivery: &Delivery) -> Result<bool, ClientError> {
+        if !self.verify_start(|| Anchor::of(&delivery.message))? {
+            return Ok(false);
+        }
+        self.pending.push_back((delivery.tag, delivery.message.clone(), false));
+        if self.is_settled {
+            self.on_ack(delivery.tag, true);
+        }
+        Ok(true)
+    }
+
+    /// Handles a message that cannot be parsed, at which the source has stopped.
+    pub(super) fn on_stall(&mut self, offset: u64) -> Result<(), ClientError> {
+        self.verify_start(|| Some(Anchor::invalid(offset))).map(drop)
+    }
+
+    /// Makes a connection's first message the position. Returns false if an earlier connection has forwarded it.
+    fn verify_start(&mut self, message: impl FnOnce() -> Option<Anchor>) -> Result<bool, ClientError> {
         if !std::mem::replace(&mut self.has_delivered, true)
-            && let Some(first) = Anchor::of(&delivery.message)
+            && let Some(first) = message()
         {
             match self.requested.and_then(Resume::anchor) {
                 // Retention may have removed the message, but it does not change it.
@@ -117,18 +139,7 @@ impl Cursor {
                 Some(_) | None => self.set(Resume::With(first)),
             }
         }
-        self.pending.push_back((delivery.tag, delivery.message.clone(), false));
-        if self.is_settled {
-            self.on_ack(delivery.tag, true);
-        }
         Ok(true)
-    }
-
-    /// Handles a message that cannot be forwarded. If it is the first one, the position may still be the stream's end.
-    pub(super) fn on_stall(&mut self, offset: u64) {
-        if self.requested.is_none() && !std::mem::replace(&mut self.has_delivered, true) {
-            self.set(Resume::At(offset));
-        }
     }
 
     /// Advances the position up to the oldest delivery that has not been forwarded.

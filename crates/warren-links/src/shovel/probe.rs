@@ -85,7 +85,7 @@ impl Probe<'_> {
         let valid = tail.map(|(first, last)| (Resume::With(first), Resume::After(last)));
         let invalid = reader
             .invalid_offsets()
-            .map(|(first, last)| (Resume::At(first), Resume::At(last.saturating_add(1))));
+            .map(|(first, last)| (Resume::With(Anchor::invalid(first)), Resume::At(last.saturating_add(1))));
         reader.close().await;
         let ends = || [valid, invalid].into_iter().flatten().flat_map(<[Resume; 2]>::from);
         Ok(ends().min_by_key(|end| end.next()).zip(ends().rev().max_by_key(|end| end.next())))

@@ -57,10 +57,11 @@ impl ShovelEnd {
     /// set yet. This method is cancel safe.
     pub(super) async fn peek_start(&mut self) -> Result<Option<Resume>, ClientError> {
         self.peeked = self.next_delivery().await?;
-        Ok(match &self.peeked {
-            Some(first) => Anchor::of(&first.message).map(Resume::With),
-            None => self.stalled_at().map(Resume::At),
-        })
+        let first = match &self.peeked {
+            Some(first) => Anchor::of(&first.message),
+            None => self.stalled_at().map(Anchor::invalid),
+        };
+        Ok(first.map(Resume::With))
     }
 
     /// See [`Amqp10End::never_stall`].
@@ -99,7 +100,7 @@ impl LinkEnd for ShovelEnd {
         };
         self.cursor.take_if(|cursor| !cursor.is_needed());
         if let (None, Some(offset), Some(cursor)) = (&event, self.stalled_at(), &mut self.cursor) {
-            cursor.on_stall(offset);
+            cursor.on_stall(offset)?;
         }
         if let (Some(Event::Delivered(delivery)), Some(cursor)) = (&event, &mut self.cursor)
             && !cursor.on_delivery(delivery)?

@@ -7,7 +7,7 @@ use warren_types::{Message, MessageFormat};
 use super::decode::{decode, raw_bytes, raw_entries};
 use super::descriptor::{APPLICATION_PROPERTIES, MESSAGE_ANNOTATIONS, PROPERTIES};
 use super::encode;
-use super::sections::{MessageProperties, Sections};
+use super::sections::{MessageProperties, Sections, leading_annotations};
 use super::value::Value;
 
 fn sections(message: &Message) -> Option<Sections<'_>> {
@@ -27,10 +27,10 @@ pub(crate) fn header(message: &Message, name: &str) -> Option<Value> {
     decode(&mut value).ok()
 }
 
-/// Returns one message annotation of an encoded message. The other annotations may be invalid.
+/// Returns one message annotation of an encoded message. The other annotations and the later sections may be invalid.
 #[must_use]
 pub fn annotation(payload: &[u8], name: &str) -> Option<Value> {
-    decode(&mut find(Sections::parse(payload).ok()?.annotations, name)?).ok()
+    decode(&mut find(leading_annotations(payload), name)?).ok()
 }
 
 /// Returns the milliseconds that the AMQP 0-9-1 translation of a timestamp header lacks, if any.

@@ -185,6 +185,12 @@ impl MessageProperties {
     }
 }
 
+/// Returns the map of message annotations, without reading the sections after it.
+pub(super) fn leading_annotations(mut rest: &[u8]) -> Option<&[u8]> {
+    let mut sections = std::iter::from_fn(|| next_section(&mut rest).ok());
+    sections.find(|(code, _)| *code == MESSAGE_ANNOTATIONS).map(|(_, map)| map)
+}
+
 fn next_section<'a>(rest: &mut &'a [u8]) -> Result<(u64, &'a [u8]), MessageError> {
     *rest = rest.strip_prefix(&[0]).ok_or(MessageError::UnexpectedSection)?;
     let code = decode::descriptor(rest)?.code().ok_or(MessageError::UnexpectedSection)?;
