@@ -180,6 +180,21 @@ def test_an_oversized_message_is_reported_and_stays_at_the_source(binary, tmp_pa
         assert bodies(near.take("out", 1)) == [bytes(5000)]
 
 
+def test_an_oversized_message_does_not_duplicate_earlier_ones_forever(binary, tmp_path, near, name):
+    fill(near, "out", [b"a", b"b", bytes(5000), b"c"])
+    cluster = Cluster(binary, tmp_path, size=1)
+    cluster.nodes[0].options = ["--max-message-size-bytes", "4096"]
+    with cluster, places.vhost(Side(cluster), name) as strict:
+        # An AMQP 0-9-1 broker does not announce its limit, and closes the channel instead.
+        near.shovel(name, end(near.local, "out"), end(strict.uri, "in", "amqp091"))
+        wait_reason(near, name, "406")
+        near.wait_ready("out", 2)
+        near.delete("parameters/shovel", name)
+        moved = bodies(strict.take("in", strict.ready("in")))
+        assert set(moved) == {b"a", b"b"} and len(moved) <= 6
+        assert bodies(near.take("out", 2)) == [bytes(5000), b"c"]
+
+
 @warren_only
 def test_a_cut_connection_loses_nothing(near, far, name):
     fill(near, "out", [])

@@ -251,6 +251,7 @@ impl Supervisor {
             changes: self.cluster.admin.changes(),
             lease: Arc::clone(&self.lease),
             deleted: deleted.clone(),
+            starts_slowly: false,
         };
         let fingerprint = link.fingerprint;
         let future = link.run(self.cluster.clone(), Arc::clone(&status), context);

@@ -29,6 +29,11 @@ impl Default for Backoff {
 }
 
 impl Backoff {
+    /// Starts with one message in flight, without a pause.
+    pub(crate) fn slow_start() -> Self {
+        Self { window: 1, ..Self::default() }
+    }
+
     /// Records a rejected publish. `published` is the sequence number of the last publish.
     pub(crate) fn refused(&mut self, number: u64, published: u64) {
         if number <= self.ignore_up_to {

@@ -5,6 +5,8 @@
 mod backoff;
 mod end;
 mod ledger;
+#[cfg(test)]
+mod poison_tests;
 mod rules;
 mod stall;
 #[cfg(test)]
@@ -77,6 +79,9 @@ pub(crate) struct LinkContext {
     pub(crate) lease: Arc<Lease>,
     /// Cancelled if the link was deleted. This happens before `stop` is cancelled.
     pub(crate) deleted: CancellationToken,
+    /// Whether the destination has failed before. A broker that refuses a message by closing the channel also drops the
+    /// confirms of earlier ones. Without a slow start, the link would duplicate those on every attempt.
+    pub(crate) starts_slowly: bool,
 }
 
 impl LinkContext {
@@ -154,7 +159,7 @@ pub(crate) async fn run<R: Rules<E>, E: LinkEnd>(
         status,
         lease: &context.lease,
         ledger: InFlightTracker::default(),
-        backoff: Backoff::default(),
+        backoff: if context.starts_slowly { Backoff::slow_start() } else { Backoff::default() },
         stalls: StallTracker::default(),
         published: 0,
         unwritten: None,
@@ -171,6 +176,7 @@ pub(crate) async fn run<R: Rules<E>, E: LinkEnd>(
         Err((side, error)) => {
             if side == Side::Destination {
                 pump.requeue().await;
+                context.starts_slowly = true;
             }
             Exit::Failed(side, error)
         }

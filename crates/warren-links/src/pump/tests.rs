@@ -63,7 +63,8 @@ impl Link {
         tokio::spawn(async move {
             let (_sender, changes) = watch::channel(0);
             let (stop, deleted) = Default::default();
-            let mut context = LinkContext { stop, changes, lease: Arc::new(Lease::for_test()), deleted };
+            let lease = Arc::new(Lease::for_test());
+            let mut context = LinkContext { stop, changes, lease, deleted, starts_slowly: false };
             run((&mut from, &mut to), mode, &mut PassThroughRules, &reported, &mut context).await;
             from.connection.close().await;
         });
