@@ -294,3 +294,75 @@ def test_an_invalid_message_with_an_offset_does_not_stall_the_shovel_of_a_queue(
     shovel.start()
     shovel.expect(b"a")
     shovel.wait_for_invalid()
+
+
+@each_protocol
+@pytest.mark.parametrize("arguments", [{}, {"x-stream-offset": "first"}], ids=["next", "first"])
+def test_a_shovel_waits_for_its_deleted_stream(near, source, protocol, arguments):
+    shovel = Shovel(near, source, protocol, src_consumer_args=arguments)
+    shovel.far.declare("out", STREAM)
+    shovel.start()
+    shovel.publish(b"a")
+    shovel.expect(b"a")
+    # A shovel that has restarted knows the stream only from its record.
+    shovel.interrupt()
+    shovel.far.delete("queues", "out")
+    near.shovel(shovel.name, shovel.source, end(f"amqp:///{shovel.name}", "in"), **shovel.options)
+    eventually(lambda: near.side.states()[shovel.name].get("reason", "").startswith("source"), "it fails")
+    assert shovel.far.ready("out") is None
+
+    shovel.far.declare("out", STREAM)
+    shovel.publish(b"b", b"c")
+    shovel.expect(b"b", b"c")
+
+
+def test_a_shovel_declares_its_deleted_stream_if_it_has_the_type(near, source):
+    shovel = Shovel(near, source, "amqp091", src_queue_args=STREAM)
+    shovel.start()
+    shovel.publish(b"a")
+    shovel.expect(b"a")
+    shovel.far.delete("queues", "out")
+    shovel.far.wait_ready("out", 0)
+    shovel.publish(b"b")
+    shovel.expect(b"b")
+
+
+@each_protocol
+@pytest.mark.parametrize("source", ["local"], indirect=True)
+def test_a_shovel_declares_a_queue_that_has_replaced_its_stream(near, source, protocol):
+    shovel = Shovel(near, source, protocol)
+    near.declare("out", STREAM)
+    shovel.start()
+    shovel.interrupt()
+    near.delete("queues", "out")
+    near.declare("out")
+    shovel.start()
+    near.delete("queues", "out")
+    near.wait_ready("out", 0)
+
+
+@each_protocol
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_a_filter_does_not_hide_that_a_stream_was_replaced(near, source, protocol):
+    def publish(**colours):
+        for body, colour in colours.items():
+            shovel.publish(body.encode(), annotations={"x-stream-filter-value": colour})
+
+    shovel = Shovel(near, source, protocol, src_consumer_args={"x-stream-filter": "red"})
+    shovel.far.declare("out", STREAM)
+    shovel.start()
+    publish(a="red", b="red")
+    shovel.expect(b"a", b"b")
+    shovel.interrupt()
+    shovel.far.delete("queues", "out")
+    shovel.far.declare("out", STREAM)
+    publish(c="red", d="blue", e="red")
+    shovel.start()
+    shovel.expect(b"c", b"e")
+
+    # Another filter may hide the last message of the same stream.
+    shovel.interrupt()
+    publish(f="blue")
+    shovel.options["src_consumer_args"] = {"x-stream-filter": "blue"}
+    shovel.start()
+    shovel.expect(b"f")

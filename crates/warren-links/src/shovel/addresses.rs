@@ -32,6 +32,7 @@ impl<'a> Attachment<'a> {
         address: &str,
         prefetch: u16,
         arguments: &FieldTable,
+        is_stream: bool,
     ) -> Self {
         let arguments = arguments.inner();
         let priority = arguments.get(PRIORITY).and_then(integer).and_then(|number| number.try_into().ok());
@@ -53,7 +54,9 @@ impl<'a> Attachment<'a> {
             max_message_size: BODY_MAX_BYTES,
             filter: Some(filters).filter(|filters| !filters.is_empty()),
         });
-        Self { uris: &definition.source_uris, link, receiver, is_predeclared: definition.source_predeclared }
+        // A missing stream would be declared as a queue.
+        let is_predeclared = definition.source_predeclared || is_stream;
+        Self { uris: &definition.source_uris, link, receiver, is_predeclared }
     }
 
     pub(super) fn destination(definition: &'a Definition, name: &str, address: &str) -> Self {

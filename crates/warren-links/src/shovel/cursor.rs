@@ -94,6 +94,8 @@ pub(super) struct Cursor {
     pub(super) committed: Option<watch::Receiver<u64>>,
     /// The position that the consumer has requested, if the source is certain to be a stream.
     pub(super) requested: Option<Resume>,
+    /// Whether the consumer has a filter, and the requested message has passed it.
+    pub(super) has_same_filter: bool,
     /// Whether the source expects no acks.
     pub(super) is_settled: bool,
     /// Each delivery's tag, its message, and whether it has been forwarded.
@@ -131,8 +133,11 @@ impl Cursor {
             && let Some(first) = message()
         {
             match self.requested.and_then(Resume::anchor) {
-                // Retention may have removed the message, but it does not change it.
-                Some(anchor) if first.offset <= anchor.offset && first != anchor => {
+                // Retention may have removed the message, but it does not change it. A filter could also hide a new
+                // stream's message at that offset. If retention was the cause, a restart repeats nothing.
+                Some(anchor)
+                    if first != anchor && (first.offset <= anchor.offset || self.has_same_filter) =>
+                {
                     return Err(self.rewind(anchor));
                 }
                 _ if self.requested == Some(Resume::After(first)) => return Ok(false),

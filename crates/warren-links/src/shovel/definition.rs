@@ -3,9 +3,11 @@
 use serde_json::{Map, Value};
 use warren_types::FieldTable;
 
+use super::cursor::STREAM_OFFSET;
 use crate::fields::{Field, FieldType, UriParser, parse_uris, validate_object};
 use crate::json::table_at;
 use crate::pump::AckMode;
+use crate::records::Id;
 use crate::uri::AmqpUri;
 
 /// The default prefetch count.
@@ -131,6 +133,8 @@ pub(crate) struct Definition {
     pub(crate) consumer_arguments: FieldTable,
     /// The consumer argument `x-stream-offset` as JSON, or empty.
     pub(crate) stream_offset: String,
+    /// A hash of the other consumer arguments, any of which may filter a stream.
+    pub(crate) filter: Option<String>,
     pub(crate) prefetch: u16,
     pub(crate) delete_after: DeleteAfter,
     pub(crate) delete_after_s: Option<u64>,
@@ -243,6 +247,7 @@ impl Definition {
                 .pointer("/src-consumer-args/x-stream-offset")
                 .map(Value::to_string)
                 .unwrap_or_default(),
+            filter: object.get("src-consumer-args").and_then(Value::as_object).and_then(hash_filter),
             consumer_arguments: table_at(object, "src-consumer-args"),
             prefetch: prefetch.map_or(DEFAULT_PREFETCH, |count| u16::try_from(count).unwrap_or(u16::MAX)),
             delete_after,
@@ -258,6 +263,12 @@ impl Definition {
             reconnect_delay_s: number(object.get("reconnect-delay")).unwrap_or(RECONNECT_DELAY_S),
         })
     }
+}
+
+fn hash_filter(arguments: &Map<String, Value>) -> Option<String> {
+    let mut filter = arguments.clone();
+    filter.remove(STREAM_OFFSET);
+    (!filter.is_empty()).then(|| Id::of(&[&Value::Object(filter).to_string()]).to_string())
 }
 
 #[cfg(test)]

@@ -57,7 +57,9 @@ pub(super) async fn open_source(
     let (queue, ready) = match &definition.source {
         // The caller attaches an address with AMQP 1.0 instead.
         Source::Queue(queue) | Source::Address(queue) => {
-            let arguments = (!definition.source_predeclared).then_some(&definition.source_arguments);
+            let has_type = definition.source_arguments.contains_key("x-queue-type");
+            let may_declare = !definition.source_predeclared && (has_type || !position.has_read_stream());
+            let arguments = may_declare.then_some(&definition.source_arguments);
             let ready;
             (channel, ready) = ensure_queue(&mut connection, channel, queue, arguments).await?;
             (queue.clone(), ready)

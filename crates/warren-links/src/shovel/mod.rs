@@ -229,6 +229,7 @@ impl Shovel {
                 address,
                 definition.prefetch_for(needed),
                 &arguments,
+                position.has_read_stream(),
             );
             let (end, uri) = attachment.open(cluster, &self.identity).await?;
             count.initialize(definition.delete_after, 0);

@@ -43,6 +43,9 @@ struct Record {
     /// Whether the source was a stream when its broker last described it.
     #[serde(default)]
     is_stream: bool,
+    /// A hash of the filter with which the shovel reached its position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    filter: Option<String>,
     resume: Option<Resume>,
 }
 
@@ -67,6 +70,8 @@ pub(super) struct Position<'a> {
     /// Set if the stream records the position.
     owner: Option<StreamOwner>,
     may_be_stream: bool,
+    /// Whether the source was a queue of this cluster when it last existed.
+    is_local_queue: bool,
     progress: watch::Sender<Progress>,
     committed: watch::Sender<u64>,
 }
@@ -117,6 +122,7 @@ impl<'a> Position<'a> {
                 ),
                 stream: None,
                 is_stream: false,
+                filter: None,
                 resume: None,
             },
         };
@@ -129,8 +135,19 @@ impl<'a> Position<'a> {
             record,
             owner: None,
             may_be_stream: true,
+            is_local_queue: false,
             committed: watch::Sender::default(),
         }
+    }
+
+    /// Whether the shovel has had a position in its source. It must not declare that source again as a queue, because
+    /// the application could then not declare the stream.
+    pub(super) fn has_read_stream(&self) -> bool {
+        // A queue's messages may have offsets too.
+        let is_stream =
+            self.record.is_stream || self.definition.consumer_arguments.contains_key(STREAM_OFFSET);
+        (self.record.stream.is_some() && !self.is_local_queue)
+            || (is_stream && self.may_be_stream && self.progress.borrow().resume.is_some())
     }
 
     /// Returns the arguments with which a new connection must consume.
@@ -146,8 +163,16 @@ impl<'a> Position<'a> {
         };
         self.may_be_stream &= queue.is_some();
         if let Some((vhost, queue)) = self.local_vhost.zip(queue) {
+            let exists = self.cluster.admin.spec(vhost, &queue).is_some();
+            // If the stream were declared before the shovel attaches, the shovel would read it without a position.
+            if !exists && self.has_read_stream() {
+                return Err(ClientError::AddressNotFound(format!("no stream '{queue}' in vhost '{vhost}'")));
+            }
             let owner =
                 StreamOwner::shovel(self.cluster.local.broker().streams(), vhost, &queue, &self.record.owner);
+            if exists {
+                self.is_local_queue = owner.is_none();
+            }
             if let Some(owner) = &owner {
                 // If the stream was deleted and declared again, all of its messages are new to the shovel.
                 if let Some(spec) = self.cluster.admin.spec(vhost, &queue)
@@ -212,6 +237,7 @@ impl<'a> Position<'a> {
         let mut cursor = Cursor::default();
         cursor.progress = self.progress.clone();
         cursor.requested = requested.filter(|_| is_stream);
+        cursor.has_same_filter = definition.filter.is_some() && definition.filter == self.record.filter;
         cursor.is_settled = definition.ack_mode == AckMode::NoAck;
         if let Some(owner) = &self.owner {
             owner.claim().await.map_err(failed)?;
@@ -255,9 +281,7 @@ impl<'a> Position<'a> {
         let Some((first, last)) = tail else { return Ok(Some(Resume::At(0))) };
         let resume = if self.configured_start() == Start::Last { first } else { last };
         // A consumer with a filter may never receive the message, so it cannot verify the position.
-        let has_filter =
-            self.definition.consumer_arguments.inner().keys().any(|key| key.as_str() != STREAM_OFFSET);
-        Ok(Some(if has_filter { Resume::At(resume.next()) } else { resume }))
+        Ok(Some(if self.definition.filter.is_some() { Resume::At(resume.next()) } else { resume }))
     }
 
     /// Stores the position whenever it changes.
@@ -289,7 +313,7 @@ impl<'a> Position<'a> {
     }
 
     async fn write_record(&mut self, resume: Option<Resume>) -> Result<(), ClientError> {
-        let record = Record { resume, ..self.record.clone() };
+        let record = Record { resume, filter: self.definition.filter.clone(), ..self.record.clone() };
         self.cluster
             .admin
             .set_parameter(records::position(&self.link, &json!(record)))

@@ -98,7 +98,7 @@ impl Probe<'_> {
         let protocol = match &definition.source {
             Source::Address(address) => {
                 let attachment =
-                    Attachment::source(definition, &identity.name, address, PREFETCH, &arguments);
+                    Attachment::source(definition, &identity.name, address, PREFETCH, &arguments, true);
                 Protocol::Amqp10(Box::new(attachment.open(cluster, identity).await?.0))
             }
             Source::Queue(queue) | Source::Exchange(queue, _) => {
