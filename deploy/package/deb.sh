@@ -9,6 +9,8 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 root=$work/root
 cp -a "$tree" "$root"
+needrestart=/etc/needrestart/conf.d/warren.conf
+install -D -m 0644 "$here/needrestart.conf" "$root$needrestart"
 # Unlike du, this does not depend on the file system.
 size_kib=$(find "$root" -type f -printf '%s\n' | awk '{ sum += int(($1 + 1023) / 1024) } END { print sum }')
 
@@ -25,7 +27,7 @@ Installed-Size: $size_kib
 Depends: libc6 (>= $glibc), passwd, procps
 Description: $(sed '2,$s/^/ /' "$here/description.txt")
 TEXT
-echo /etc/warren/warren.toml >"$root/DEBIAN/conffiles"
+printf '%s\n' "$needrestart" /etc/warren/warren.toml >"$root/DEBIAN/conffiles"
 install -m 0644 "$here/triggers" "$root/DEBIAN/"
 for script in preinst postinst prerm postrm; do
     sed -e "/^#LIFECYCLE#$/{r $here/lifecycle.sh" -e 'd}' "$here/$script" >"$root/DEBIAN/$script"

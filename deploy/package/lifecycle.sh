@@ -9,8 +9,10 @@ reload_units() {
 }
 
 create_user() {
-    getent passwd warren >/dev/null ||
-        useradd --system --user-group --home-dir /var/lib/warren --no-create-home --shell /usr/sbin/nologin warren
+    if getent passwd warren >/dev/null; then return; fi
+    # userdel keeps a group that has other members, and --user-group fails if the group exists.
+    if getent group warren >/dev/null; then group=--gid=warren; else group=--user-group; fi
+    useradd --system "$group" --home-dir /var/lib/warren --no-create-home --shell /usr/sbin/nologin warren
 }
 
 update_links() { /usr/lib/warren/link-commands update; }

@@ -25,6 +25,19 @@ report() {
   done | xargs
 }
 """
+# Evaluates a configuration file as needrestart 3.6 does, and prints whether it restarts each unit.
+NEEDRESTART = r"""
+use strict;
+our %nrconf = (override_rc => {qr(^dbus) => 0});
+my ($file, @units) = @ARGV;
+eval do { local (@ARGV, $/) = $file; <> };
+die $@ if $@;
+print join(" ", map {
+  my $unit = $_;
+  my ($pattern) = grep { $unit =~ /$_/ } keys %{$nrconf{override_rc}};
+  "$unit=" . ($pattern ? $nrconf{override_rc}{$pattern} : 1)
+} @units), "\n";
+"""
 
 
 def put(path, text, mode=0o755):
@@ -50,6 +63,17 @@ def pack_warren(directory):
     subprocess.run([PACKAGE / "deb.sh", tree, "1", "all", "2.28", directory / "warren.deb"], check=True)
 
 
+def check(directory, steps):
+    """Runs each command, and compares the line that it prints."""
+    script = PRELUDE + "".join(f"{command}\n" for command, _ in steps)
+    (directory / "layers").mkdir()
+    command = ["unshare", "--mount", "sh", "-c", OVERLAY, script]
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+    if done.returncode == 77 or done.stderr.startswith("unshare:"):
+        pytest.skip("needs root and the overlay file system")
+    assert done.stdout.splitlines() == [expected for _, expected in steps], done.stderr
+
+
 @pytest.mark.skipif(not shutil.which("dpkg"), reason="needs dpkg")
 def test_the_commands_are_on_the_path_unless_rabbitmq_is_installed(tmp_path):
     pack_warren(tmp_path)
@@ -65,10 +89,33 @@ def test_the_commands_are_on_the_path_unless_rabbitmq_is_installed(tmp_path):
         ("dpkg -P warren", "none none"),
         ("cp /rabbitmqctl /usr/local/bin; dpkg -i warren.deb", "rabbitmq none"),
     ]
-    script = PRELUDE + "".join(f"{command} >&2; report\n" for command, _ in steps)
-    (tmp_path / "layers").mkdir()
-    command = ["unshare", "--mount", "sh", "-c", OVERLAY, script]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-    if done.returncode == 77 or done.stderr.startswith("unshare:"):
-        pytest.skip("needs root and the overlay file system")
-    assert done.stdout.splitlines() == [expected for _, expected in steps], done.stderr
+    check(tmp_path, [(f"{command} >&2; report", expected) for command, expected in steps])
+
+
+@pytest.mark.skipif(not shutil.which("dpkg"), reason="needs dpkg")
+def test_an_installation_uses_the_group_that_a_purge_has_left(tmp_path):
+    pack_warren(tmp_path)
+    forget = "rm -rf /var/lib/warren; sed -i /^warren:/d /etc/passwd /etc/group /etc/shadow /etc/gshadow"
+    steps = [
+        (f"{forget}; dpkg -i warren.deb >&2; id -gn warren", "warren"),
+        ("usermod -aG warren nobody; dpkg -P warren >&2; getent passwd warren || echo none", "none"),
+        ("dpkg -i warren.deb >&2; id -gn warren", "warren"),
+        ("getent group warren | cut -d: -f4", "nobody"),
+    ]
+    check(tmp_path, steps)
+
+
+@pytest.mark.skipif(not shutil.which("dpkg"), reason="needs dpkg")
+def test_needrestart_does_not_restart_the_service(tmp_path):
+    pack_warren(tmp_path)
+    file = "/etc/needrestart/conf.d/warren.conf"
+    units = "$(ls /usr/lib/systemd/system | grep ^warren) dbus.service vaultwarren.service"
+    steps = [
+        (
+            f"dpkg -i warren.deb >&2; perl -e '{NEEDRESTART}' {file} {units}",
+            "warren.service=0 dbus.service=0 vaultwarren.service=1",
+        ),
+        (f"echo '# mine' >{file}; dpkg -i warren.deb >&2; cat {file}", "# mine"),
+        (f"dpkg -P warren >&2; ls {file} || echo none", "none"),
+    ]
+    check(tmp_path, steps)

@@ -123,10 +123,16 @@ def test_the_commands_are_on_the_path_unless_rabbitmq_is_installed(packages):
     check(packages, steps)
 
 
+def test_an_installation_uses_an_existing_group(packages):
+    check(packages, [("groupadd --gid 54321 warren; run -i next.rpm; id -g warren", "54321")])
+
+
 def test_the_rpm_has_the_files_of_the_debian_package(packages, release):
     debian = next(path for path in release if path.suffix == ".deb")
     listed = subprocess.check_output(["dpkg-deb", "--contents", debian], text=True).splitlines()
     expected = {(row[0], row[5][1:]) for row in map(str.split, listed) if row[0][0] != "d"}
+    # Only the Debian package configures needrestart.
+    expected.remove(("-rw-r--r--", "/etc/needrestart/conf.d/warren.conf"))
     query = ["rpm", f"--dbpath={packages}/database", "-qp", "--qf=[%{FILEMODES:perms} %{FILENAMES}\n]"]
     listed = subprocess.check_output([*query, packages / "warren.rpm"], text=True)
     listed = listed.replace("zsh/site-functions", "zsh/vendor-completions").splitlines()
