@@ -90,6 +90,22 @@ def test_a_new_node_refuses_a_root_owned_volume_until_the_remedy_is_applied(crea
     assert [visit(create(mounts)) for _ in range(2)] == [0, 1]
 
 
+@pytest.mark.parametrize("earlier_starts", [0, 1])
+def test_a_start_as_root_works_and_the_owners_next_start_names_the_remedy(create, volume, earlier_starts):
+    mounts, remedy = {SYSTEM: volume()}, f"chown -R 999 '{SYSTEM}'"
+    for _ in range(earlier_starts):
+        visit(create(mounts))
+    as_root = create(mounts, user="0:0")
+    assert visit(as_root) == earlier_starts and remedy in as_root.log()
+    assert remedy in output(create(mounts), 1)
+    # Another user must not be advised to change the owner.
+    log = output(create({"/disk": mounts[SYSTEM]}, {"WARREN_DATA_DIR": "/disk"}, user="1000:1000"), 1)
+    assert "Permission denied" in log and "chown" not in log
+    subprocess.run(["chown", "-R", "999", mounts[SYSTEM]], check=True)
+    as_owner = create(mounts)
+    assert visit(as_owner) == earlier_starts + 1 and "chown" not in as_owner.log()
+
+
 def test_rabbitmqs_own_data_is_reported_and_its_writable_directory_is_used(create, volume):
     home = volume(owner=0)
     (home / "mnesia/rabbit@old/msg_stores").mkdir(parents=True)

@@ -4,6 +4,7 @@ mod admin_socket;
 mod allocator;
 mod arguments;
 mod check_config;
+mod data_owner;
 mod definitions;
 mod detach;
 mod discovery;

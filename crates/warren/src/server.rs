@@ -23,6 +23,7 @@ use warren_tls::server::{ServerTls, TlsError};
 
 use crate::admin_socket;
 use crate::arguments::Arguments;
+use crate::data_owner;
 use crate::definitions::{self, ImportError, RequiredDefinitions};
 use crate::detach::{self, PidFile};
 use crate::file_budget;
@@ -68,6 +69,8 @@ fn start(loaded: LoadedConfig, arguments: &Arguments) -> ExitCode {
     for warning in &loaded.warnings {
         tracing::warn!("{warning}");
     }
+    let data_dir = loaded.config.broker.data_dir.clone();
+    data_owner::warn_if_root(&data_dir);
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("warren").build()
     {
         Ok(runtime) => runtime,
@@ -85,8 +88,9 @@ fn start(loaded: LoadedConfig, arguments: &Arguments) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
+            let text = failure.with_remedy(&data_dir);
             crate::logging::end_with(|| {
-                tracing::error!("{failure}");
+                tracing::error!("{text}");
                 if matches!(&failure, Failure::Start(error) if error.is_retryable()) {
                     restart();
                 }
@@ -139,6 +143,21 @@ enum Failure {
     Signals(std::io::Error),
     #[error("the node cannot continue: {0}")]
     Fatal(String),
+}
+
+impl Failure {
+    /// Returns the error message, followed by the remedy if the node was denied access to its own files.
+    fn with_remedy(&self, data_dir: &Path) -> String {
+        let text = self.to_string();
+        let is_about_data = matches!(
+            self,
+            Self::Start(StartError::Identity(_) | StartError::Store { .. }) | Self::DataDirectory(_)
+        );
+        if is_about_data && let Some(remedy) = data_owner::remedy(data_dir, &text) {
+            return format!("{text}; {remedy}");
+        }
+        text
+    }
 }
 
 /// Runs the node until SIGTERM, SIGINT or a failure.
