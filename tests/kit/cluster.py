@@ -175,13 +175,17 @@ class Node:
         self.paused = True
         # The signal takes each thread when it next runs: until then it may still answer.
         tasks = Path(f"/proc/{self.process.pid}/task")
-        eventually(
-            lambda: all(
-                (task / "stat").read_text().rsplit(")", 1)[1].split()[0] == "T" for task in tasks.iterdir()
-            ),
-            f"{self.name} has stopped",
-            every_s=0.001,
-        )
+
+        def has_stopped():
+            try:
+                states = [
+                    (task / "stat").read_text().rsplit(")", 1)[1].split()[0] for task in tasks.iterdir()
+                ]
+            except (FileNotFoundError, ProcessLookupError):
+                return False  # a thread has exited
+            return set(states) == {"T"}
+
+        eventually(has_stopped, f"{self.name} has stopped", every_s=0.001)
 
     def resume(self):
         if self.paused and self.running:

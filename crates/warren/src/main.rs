@@ -13,6 +13,7 @@ mod kubernetes;
 mod logging;
 mod pipe;
 mod plugin_listeners;
+mod runtime;
 mod server;
 mod spare_workers;
 mod supervisor;

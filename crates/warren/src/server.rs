@@ -71,8 +71,7 @@ fn start(loaded: LoadedConfig, arguments: &Arguments) -> ExitCode {
     }
     let data_dir = loaded.config.broker.data_dir.clone();
     data_owner::warn_if_root(&data_dir);
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("warren").build()
-    {
+    let runtime = match crate::runtime::build() {
         Ok(runtime) => runtime,
         Err(error) => {
             tracing::error!(%error, "failed to start the runtime");
