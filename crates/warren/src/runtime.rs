@@ -11,11 +11,23 @@ use tokio::runtime::{Builder, Runtime};
 const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
 
 pub(crate) fn build() -> std::io::Result<Runtime> {
-    Builder::new_multi_thread()
+    let runtime = Builder::new_multi_thread()
         .enable_all()
         .thread_name("warren")
         .thread_keep_alive(THREAD_KEEP_ALIVE)
-        .build()
+        .build()?;
+    runtime.spawn_blocking(keep_pool_alive);
+    Ok(runtime)
+}
+
+/// Keeps a thread in the blocking pool until the runtime shuts down.
+///
+/// If the system refuses a new thread, tokio queues the task for a running one, but panics if the pool is empty.
+/// This task queues its successor instead of looping, so that its thread also runs those tasks.
+fn keep_pool_alive() {
+    // Shorter than the keep-alive, so the successor finds an idle thread instead of creating one.
+    std::thread::sleep(THREAD_KEEP_ALIVE / 2);
+    tokio::task::spawn_blocking(keep_pool_alive);
 }
 
 #[cfg(test)]
