@@ -1,11 +1,11 @@
 """Keeps what a build stores and offers, for the tests of later builds:
 
-    WARREN_BIN=.../warren python -m upgrade NAME [--only stored|paired|surface]      (in tests/)
+    WARREN_BIN=.../warren python -m upgrade NAME [--only stored|backlog|paired|surface]      (in tests/)
 
 writes NAME/stored.tar.xz (a data directory with one of everything), NAME/backup.tar.xz (the same as `warren
-backup` copies it), NAME/paired.tar.xz (a primary and its standby) and NAME/surface.json (commands, flags,
-settings, routes, fields, metrics). A build whose format is new also gets a line in `FORMATS` of
-`test_stored.py`."""
+backup` copies it), NAME/backlog.tar.xz (body files), NAME/paired.tar.xz (a primary and its standby) and
+NAME/surface.json (commands, flags, settings, routes, fields, metrics). A build whose format is new also gets
+a line in `FORMATS` of `test_stored.py`."""
 
 import argparse
 import contextlib
@@ -22,9 +22,11 @@ from . import (
     single,
     stored,
     stored_amqp10,
+    stored_backlog,
     stored_deduplication,
     stored_events,
     stored_groups,
+    stored_history,
     stored_links,
     stored_protocols,
     stored_shards,
@@ -48,6 +50,7 @@ PARTS = (
     stored_groups,
     stored_shards,
     stored_takeover,
+    stored_history,
     stored_timers,
     stored_protocols,
 )
@@ -70,6 +73,7 @@ def keep_stored(binary: Path, name: str) -> None:
         stored_streams.fill_log(node)
         stored_groups.fill_log(node)
         stored_shards.fill_log(node)
+        stored_history.fill_log(node)
         backup = Path(directory) / "backup"
         status, said = node.ask("backup", str(backup))
         assert status == 0, said
@@ -78,6 +82,18 @@ def keep_stored(binary: Path, name: str) -> None:
         for path, kept in ((node.data_path, "stored"), (backup, "backup")):
             with tarfile.open(FOLDER / name / f"{kept}.tar.xz", "w:xz") as archive:
                 archive.add(path, name)
+
+
+def keep_backlog(binary: Path, name: str) -> None:
+    with tempfile.TemporaryDirectory() as directory, single(binary, directory) as cluster:
+        node = cluster.nodes[0]
+        stored_backlog.fill(node)
+        # The restart frees the log, which would add over a gigabyte to the archive.
+        node.restart(*node.options)
+        stored_backlog.wait_until_small(node)
+        node.kill()
+        with tarfile.open(FOLDER / name / "backlog.tar.xz", "w:xz") as archive:
+            archive.add(node.data_path, name)
 
 
 def keep_paired(binary: Path, name: str) -> None:
@@ -104,13 +120,14 @@ def main() -> None:
         prog="upgrade", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
     parser.add_argument("name", help="of the build, as its commit begins")
-    parser.add_argument("--only", choices=["stored", "paired", "surface"])
+    kinds = {"stored": keep_stored, "backlog": keep_backlog, "paired": keep_paired, "surface": keep_surface}
+    parser.add_argument("--only", choices=kinds)
     given = parser.parse_args()
     binary = find_binary()
     if binary is None:
         sys.exit("no warren binary: set WARREN_BIN")
     (FOLDER / given.name).mkdir(exist_ok=True)
-    for kind, keep in (("stored", keep_stored), ("paired", keep_paired), ("surface", keep_surface)):
+    for kind, keep in kinds.items():
         if given.only in (None, kind):
             keep(binary, given.name)
 

@@ -13,9 +13,11 @@ from . import (
     single,
     stored,
     stored_amqp10,
+    stored_backlog,
     stored_deduplication,
     stored_events,
     stored_groups,
+    stored_history,
     stored_links,
     stored_protocols,
     stored_routing,
@@ -74,13 +76,14 @@ FORMATS = {
     "96cff3b": {
         stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
         stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
-        stored_shards: 3, stored_takeover: 10,
+        stored_shards: 3, stored_takeover: 10, stored_history: 12,
     },
 }  # fmt: skip
 
 
 # The builds that have left a backup besides.
 BACKUPS = sorted(path.parent.name for path in FOLDER.glob("*/backup.tar.xz"))
+BACKLOGS = sorted(path.parent.name for path in FOLDER.glob("*/backlog.tar.xz"))
 
 
 @pytest.fixture
@@ -112,6 +115,12 @@ def test_all_that_the_build_stored_is_still_there(opened, build, parts):
         assert len(findings) == things
 
 
+@pytest.mark.parametrize("build", BACKLOGS)
+def test_a_backlog_in_body_files_is_still_there(opened, build):
+    findings = stored_backlog.inspect(opened(build, "backlog"))
+    assert [(name, seen) for name, right, seen in findings if not right] == []
+
+
 @pytest.mark.parametrize("build", BACKUPS)
 def test_a_backup_of_the_build_is_restored(opened, build):
     assert_restored(opened(build, "backup"), build)
@@ -135,6 +144,7 @@ def assert_restored(node, build):
         *(stored_shards.inspect(node) if stored_shards in FORMATS[build] else ()),
         *(stored_routing.inspect(node) if stored_routing in FORMATS[build] else ()),
         *(stored_takeover.inspect(node) if stored_takeover in FORMATS[build] else ()),
+        *(stored_history.inspect(node) if stored_history in FORMATS[build] else ()),
     ]
     assert [(name, seen) for name, right, seen in findings if not right] == []
 
