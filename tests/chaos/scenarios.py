@@ -359,9 +359,12 @@ def eio_read(world):
         fault = world.fault("reads fail", [victim])
         victim.disk("read-eio")
         time.sleep(6)
-        died = not victim.running
         victim.disk("well")
-        if died:
+        # A node whose read has just failed may still be stopping.
+        eventually(
+            lambda node=victim: node.is_ready() or not node.running, f"{victim} is ready or has stopped", 120
+        )
+        if not victim.running:
             world.note(f"{victim} stopped")
             _restart(world, [victim])
         victim.wait_ready()
