@@ -18,6 +18,8 @@ from .sequence import LONG_MS, Fields
 TIMEOUT_S = 20
 JSON = {"Content-Type": "application/json"}
 BARRIER_QUEUE = "compare-barrier"
+# No queue counts a dead letter in transit, and a short TTL may send it through several queues.
+EQUAL_POLLS_WITH_TTL = 8
 
 
 class Run:
@@ -168,15 +170,17 @@ class Run:
         return True
 
     def wait_until_idle(self) -> None:
-        """Polls until all confirms have arrived, short TTLs have elapsed, and two polls agree."""
-        deadline, before = time.monotonic() + TIMEOUT_S, None
+        """Polls until all confirms have arrived, short TTLs have elapsed, and the polls agree."""
+        deadline, before, equal_polls = time.monotonic() + TIMEOUT_S, None, 0
+        required = EQUAL_POLLS_WITH_TTL if self.expiring else 2
         while before is None or time.monotonic() < deadline:
             self.wait_for_log()
             seen = self.poll()
             is_busy = any(channel.unconfirmed for channel in self.clients.channels.values()) or any(
                 seen.get(f"ready in {queue}") for queue in self.expiring
             )
-            if not is_busy and (seen == before or "skipped" in seen):
+            equal_polls = equal_polls + 1 if seen == before else 1
+            if not is_busy and (equal_polls >= required or "skipped" in seen):
                 return
             before = copy.deepcopy(seen)
 
