@@ -53,7 +53,7 @@ pub(crate) fn desired_links(
         let Some(vhost) = &parameter.vhost else { continue };
         let id = parameter_id(shovel::COMPONENT, vhost, &parameter.name);
         let owner = records.owners.get(&id).cloned();
-        let generation = records.generations.get(&id).copied().unwrap_or_default();
+        let generation = records.generation(&id);
         let fingerprint = fingerprint((&parameter.value, &owner, records.restarts.get(&id), generation));
         let (vhost, name, value) = (vhost.clone(), parameter.name.clone(), parameter.value.clone());
         links.insert(
@@ -146,16 +146,16 @@ impl DesiredLink {
         };
         match self.spec {
             LinkSpec::Shovel { vhost, name, value, generation } => {
-                let value: Value = serde_json::from_str(&value).unwrap_or_default();
-                let Some(definition) = Definition::parse(&value) else {
-                    let errors = shovel::definition::validate(&name, &value).join("; ");
+                let parsed: Value = serde_json::from_str(&value).unwrap_or_default();
+                let Some(definition) = Definition::parse(&parsed) else {
+                    let errors = shovel::definition::validate(&name, &parsed).join("; ");
                     status.set_failed(&format!("invalid definition: {errors}"));
                     return context.stop.cancelled().await;
                 };
                 let identity =
                     Identity { owner, name: format!("Shovel {name}"), vhost: DEFAULT_VHOST.to_owned() };
                 let id = parameter_id(shovel::COMPONENT, &vhost, &name);
-                Shovel { id, generation, identity, vhost, name, definition }
+                Shovel { id, generation, identity, vhost, name, value, definition }
                     .run(&cluster, &status, context)
                     .await;
             }

@@ -245,6 +245,11 @@ impl Records {
         records
     }
 
+    /// Returns a shovel's generation, which is 0 unless it was created again.
+    pub(crate) fn generation(&self, link: &Id) -> u64 {
+        self.generations.get(link).copied().unwrap_or_default()
+    }
+
     /// Whether the assigned node may start the link without the takeover delay. This is the case if the node
     /// already runs the link, if the link has never run, or if the previous node has stopped it.
     pub(crate) fn can_start_immediately(&self, link: &Id, assignment: &Assignment) -> bool {

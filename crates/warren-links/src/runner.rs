@@ -173,17 +173,21 @@ impl Supervisor {
         renewal.iter().for_each(JoinHandle::abort);
     }
 
+    /// Returns this node's current metadata, or `None` if the runtime is shutting down.
+    async fn read_metadata(&mut self) -> Option<Arc<LinkMetadata>> {
+        if self.metadata.revision != self.cluster.admin.revision() {
+            // With a federation policy for queues, this scans all queues of the virtual host.
+            let reader = Arc::clone(&self.cluster.admin);
+            let read = tokio::task::spawn_blocking(move || LinkMetadata::read(reader.as_ref()));
+            self.metadata = Arc::new(read.await.ok()?);
+        }
+        Some(Arc::clone(&self.metadata))
+    }
+
     /// Starts and stops links on this node to match the cluster's metadata.
     async fn reconcile(&mut self) {
         let admin = Arc::clone(&self.cluster.admin);
-        if self.metadata.revision != admin.revision() {
-            // With a federation policy for queues, this scans all queues of the virtual host.
-            let reader = Arc::clone(&admin);
-            let read = tokio::task::spawn_blocking(move || LinkMetadata::read(reader.as_ref()));
-            let Ok(metadata) = read.await else { return };
-            self.metadata = Arc::new(metadata);
-        }
-        let metadata = Arc::clone(&self.metadata);
+        let Some(metadata) = self.read_metadata().await else { return };
         let LinkMetadata { records, desired, .. } = metadata.as_ref();
         if metadata.is_idle() && self.running.is_empty() {
             return;
@@ -213,7 +217,7 @@ impl Supervisor {
             }
         }
         let mut first_seen = HashMap::new();
-        for (id, link) in desired {
+        for id in desired.keys() {
             let Some(assignment) = own_assignment(id) else { continue };
             let token = &assignment.token;
             let since = self.first_seen.get(token).copied().unwrap_or_else(Instant::now);
@@ -223,18 +227,21 @@ impl Supervisor {
             }
             let runner = RunnerState { token: token.clone(), has_stopped: false };
             if records.runners.get(id) == Some(&runner) {
-                starts.push((id.clone(), token.clone(), link.clone()));
+                starts.push((id, token));
             } else if records.can_start_immediately(id, assignment) || since.elapsed() >= TAKEOVER_DELAY {
                 updates.push(records::runner(id, &runner));
             }
         }
         self.first_seen = first_seen;
         if !starts.is_empty() && (self.lease.is_valid() || self.lease.renew(admin.as_ref()).await) {
-            // The assignments may have changed before the lease was granted, so they are read again.
-            let fresh = Records::read(&admin.parameters());
-            for (id, token, link) in starts {
-                if fresh.assignments.get(&id).is_some_and(|now| now.node == this && now.token == token) {
-                    self.start_link(id, token, link);
+            // Meanwhile, a link may have been reassigned, changed or deleted. One that finishes deletes itself.
+            let Some(fresh) = self.read_metadata().await else { return };
+            for (id, token) in starts {
+                let assignment = fresh.records.assignments.get(id);
+                if assignment.is_some_and(|now| now.node == this && now.token == *token)
+                    && let Some(link) = fresh.desired.get(id)
+                {
+                    self.start_link(id.clone(), token.clone(), link.clone());
                 }
             }
         }

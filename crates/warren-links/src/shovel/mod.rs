@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 use tokio::time::Instant;
-use warren_broker::admin::Admin;
+use warren_broker::admin::{Admin, AdminError};
 pub(crate) use warren_broker::interfaces::links::SHOVEL as COMPONENT;
 
 use self::addresses::Attachment;
@@ -29,7 +29,7 @@ use crate::cluster::{Cluster, Identity};
 use crate::login::LocalEnd;
 use crate::pump::{self, Exit, LinkContext, Side};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
-use crate::records::Id;
+use crate::records::{Id, Records};
 use crate::status::Status;
 use crate::uri::AmqpUri;
 
@@ -70,6 +70,8 @@ pub(crate) struct Shovel {
     pub(crate) identity: Identity,
     pub(crate) vhost: String,
     pub(crate) name: String,
+    /// The parameter's stored value.
+    pub(crate) value: String,
     pub(crate) definition: Definition,
 }
 
@@ -102,17 +104,32 @@ impl Shovel {
         }
     }
 
-    /// Removes the parameter of a finished shovel, unless it has been set again meanwhile.
+    /// Removes the parameter of a finished shovel. A stopping shovel tries once too, or it would run again.
     async fn delete(&self, cluster: &Cluster, status: &Status, context: &LinkContext) {
         let (vhost, name) = (self.vhost.as_str(), self.name.as_str());
         tracing::info!(vhost, name, "shovel finished; deleting it");
-        while !context.stop.is_cancelled() {
-            let Err(error) = cluster.admin.clear_parameter(Some(vhost), COMPONENT, name).await else {
-                return;
-            };
+        while let Err(error) = self.clear_own_parameter(cluster.admin.as_ref()).await {
             status.set_failed(&format!("failed to delete the finished shovel: {error}"));
-            context.stop.run_until_cancelled(tokio::time::sleep(DELETE_RETRY_DELAY)).await;
+            if context.stop.run_until_cancelled(tokio::time::sleep(DELETE_RETRY_DELAY)).await.is_none() {
+                return;
+            }
         }
+    }
+
+    /// Keeps a parameter that has been changed or created again, which the supervisor may not have noticed yet.
+    async fn clear_own_parameter(&self, admin: &dyn Admin) -> Result<(), AdminError> {
+        admin.linearize().await?;
+        let (vhost, parameters) = (Some(self.vhost.as_str()), admin.parameters());
+        let is_unchanged = parameters.iter().any(|one| {
+            one.component == COMPONENT
+                && one.vhost.as_deref() == vhost
+                && one.name == self.name
+                && one.value == self.value
+        });
+        if is_unchanged && Records::read(&parameters).generation(&self.id) == self.generation {
+            admin.clear_parameter(vhost, COMPONENT, &self.name).await?;
+        }
+        Ok(())
     }
 
     async fn run_once(
