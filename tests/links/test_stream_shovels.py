@@ -10,7 +10,7 @@ import pytest
 from kit.amqp10_codec import message
 from kit.http import http
 from kit.wait import eventually
-from migration_brokers import amqp_client, stream_client
+from migration_brokers import IS_LIVE, amqp_client, stream_client
 from places import end
 from relay import Relay
 
@@ -66,6 +66,10 @@ class Shovel:
 
     def publish(self, *bodies, **options):
         self.far.fill("out", *(message(body, **options) for body in bodies))
+
+    def publish_colours(self, **colours):
+        for body, colour in colours.items():
+            self.publish(body.encode(), annotations={"x-stream-filter-value": colour})
 
     def expect(self, *bodies):
         assert tuple(one.body for one in self.near.take("in", len(bodies))) == bodies
@@ -344,25 +348,119 @@ def test_a_shovel_declares_a_queue_that_has_replaced_its_stream(near, source, pr
 @each_protocol
 @pytest.mark.parametrize("source", ["remote"], indirect=True)
 def test_a_filter_does_not_hide_that_a_stream_was_replaced(near, source, protocol):
-    def publish(**colours):
-        for body, colour in colours.items():
-            shovel.publish(body.encode(), annotations={"x-stream-filter-value": colour})
-
     shovel = Shovel(near, source, protocol, src_consumer_args={"x-stream-filter": "red"})
     shovel.far.declare("out", STREAM)
     shovel.start()
-    publish(a="red", b="red")
+    shovel.publish_colours(a="red", b="red")
     shovel.expect(b"a", b"b")
     shovel.interrupt()
     shovel.far.delete("queues", "out")
     shovel.far.declare("out", STREAM)
-    publish(c="red", d="blue", e="red")
+    shovel.publish_colours(c="red", d="blue", e="red")
     shovel.start()
     shovel.expect(b"c", b"e")
 
     # Another filter may hide the last message of the same stream.
     shovel.interrupt()
-    publish(f="blue")
+    shovel.publish_colours(f="blue")
     shovel.options["src_consumer_args"] = {"x-stream-filter": "blue"}
     shovel.start()
     shovel.expect(b"f")
+
+
+def pass_unread_messages(shovel, cause):
+    """Leaves an interrupted shovel with a position after two messages that its consumer cannot receive."""
+    with stream_client(shovel.far) as client:
+        last = UNPARSABLE if cause == "invalid message" else message(b"old")
+        client.publisher(client.create("out")).store(message(b"old"), last)
+    red = {"x-stream-filter": "red"}
+    shovel.options["src_consumer_args"] = red if cause == "filter" else {}
+    shovel.start()
+    shovel.interrupt()
+    if cause == "new filter":
+        shovel.options["src_consumer_args"] = red
+
+
+each_unread_position = pytest.mark.parametrize(
+    ("protocol", "cause"), [("amqp091", "filter"), ("amqp10", "new filter"), ("amqp10", "invalid message")]
+)
+
+
+@each_unread_position
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_a_replaced_stream_is_recognized_before_the_first_delivery(near, source, protocol, cause):
+    shovel = Shovel(near, source, protocol, reconnect_delay=1)
+    pass_unread_messages(shovel, cause)
+    shovel.far.delete("queues", "out")
+    shovel.far.declare("out", STREAM)
+    shovel.publish_colours(a="red", b="blue", c="red")
+    shovel.start()
+    shovel.expect(b"a", *[b"b"] * (cause == "invalid message"), b"c")
+
+
+@each_unread_position
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_a_new_address_keeps_the_position_before_the_first_delivery(near, source, protocol, cause):
+    shovel = Shovel(near, source, protocol)
+    pass_unread_messages(shovel, cause)
+    shovel.publish_colours(a="red")
+    with contextlib.closing(Relay(shovel.far.side.cluster.nodes[0].address)) as relay:
+        shovel.source["uri"] = f"amqp://guest:guest@127.0.0.1:{relay.port}/{shovel.name}"
+        shovel.start()
+        shovel.expect(b"a")
+
+
+@each_protocol
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_a_new_filter_needs_only_one_connection(near, source, protocol):
+    shovel = Shovel(near, source, protocol, reconnect_delay=1)
+    pass_unread_messages(shovel, "new filter")
+    shovel.publish_colours(a="red")
+    shovel.far.put("vhost-limits", "max-connections", {"value": 1})
+    shovel.start()
+    shovel.expect(b"a")
+
+
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_a_stalled_connection_is_not_a_replaced_stream(near, source):
+    shovel = Shovel(near, source, "amqp091", src_consumer_args={"x-stream-filter": "red"})
+    shovel.far.declare("out", STREAM)
+    shovel.publish_colours(old="red")
+    # The relay stalls in the middle of this message, after the consumer has been accepted.
+    shovel.publish(bytes(200_000) + b"newest")
+    with contextlib.closing(Relay(shovel.far.side.cluster.nodes[0].address)) as relay:
+        shovel.source["uri"] = f"amqp://guest:guest@127.0.0.1:{relay.port}/{shovel.name}"
+        shovel.start()
+        shovel.interrupt()
+        shovel.publish_colours(a="red")
+        relay.stall_at = b"newest"
+        shovel.start()
+        assert relay.stalled
+        shovel.expect(b"a")
+
+
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_a_shorter_stream_is_recognized_despite_a_filter(near, source):
+    shovel = Shovel(near, source, "amqp091", reconnect_delay=1)
+    pass_unread_messages(shovel, "filter")
+    shovel.far.delete("queues", "out")
+    shovel.far.declare("out", STREAM)
+    shovel.publish_colours(a="red")
+    shovel.start()
+    shovel.expect(b"a")
+
+
+@pytest.mark.parametrize("broker", ["there", "rabbit43"] if IS_LIVE else ["there"])
+def test_checking_a_stream_that_has_become_a_queue_consumes_nothing(request, near, name, broker):
+    with places.vhost(request.getfixturevalue(broker), name) as far:
+        shovel = Shovel(near, (far, far.uri), "amqp10", ack_mode="no-ack", reconnect_delay=1)
+        far.declare("out", STREAM)
+        shovel.publish(b"old")
+        shovel.start()
+        shovel.interrupt()
+        far.delete("queues", "out")
+        far.declare("out")
+        shovel.publish(b"a", b"b", b"c")
+        shovel.options["src_consumer_args"] = {"x-priority": 1}
+        shovel.start()
+        shovel.expect(b"a", b"b", b"c")

@@ -1,5 +1,8 @@
 //! The AMQP client's error type.
 
+/// The reply code for a queue or exchange that does not exist.
+pub(crate) const NOT_FOUND: u16 = 404;
+
 /// An error returned by a [`Connection`](super::Connection). Only [`ClientError::Channel`] leaves the
 /// connection usable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

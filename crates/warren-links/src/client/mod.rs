@@ -58,6 +58,7 @@ use warren_types::{ChannelNumber, MessageFormat};
 
 pub use self::calls::{Consume, Outcome};
 pub use self::error::ClientError;
+pub(crate) use self::error::NOT_FOUND;
 pub use self::event::{Delivery, Event};
 pub use self::handshake::Login;
 pub use self::topology::{ExchangeDeclare, QueueDeclare, QueueInfo};

@@ -59,6 +59,12 @@ impl<'a> Attachment<'a> {
         Self { uris: &definition.source_uris, link, receiver, is_predeclared }
     }
 
+    /// Makes the source keep every message that is not acknowledged, whatever the shovel's `ack-mode`.
+    pub(super) fn unsettled(mut self) -> Self {
+        self.link.is_settled = false;
+        self
+    }
+
     pub(super) fn destination(definition: &'a Definition, name: &str, address: &str) -> Self {
         let link = LinkOptions {
             name: format!("{name}-sender"),

@@ -66,6 +66,14 @@ impl Anchor {
         Self { offset, digest: 0 }
     }
 
+    /// Returns the error of a shovel that has not found this message.
+    pub(super) fn missing_error(self) -> ClientError {
+        ClientError::Protocol(format!(
+            "the stream no longer has the shovel's message at offset {}; restarting at its first message",
+            self.offset
+        ))
+    }
+
     /// Returns `None` unless the message has an offset.
     pub(super) fn of(message: &Message) -> Option<Self> {
         let properties = Properties::new(&message.properties);
@@ -94,8 +102,8 @@ pub(super) struct Cursor {
     pub(super) committed: Option<watch::Receiver<u64>>,
     /// The position that the consumer has requested, if the source is certain to be a stream.
     pub(super) requested: Option<Resume>,
-    /// Whether the consumer has a filter, and the requested message has passed it.
-    pub(super) has_same_filter: bool,
+    /// Whether the consumer has a filter. The requested message has then passed it.
+    pub(super) has_filter: bool,
     /// Whether the source expects no acks.
     pub(super) is_settled: bool,
     /// Each delivery's tag, its message, and whether it has been forwarded.
@@ -135,9 +143,7 @@ impl Cursor {
             match self.requested.and_then(Resume::anchor) {
                 // Retention may have removed the message, but it does not change it. A filter could also hide a new
                 // stream's message at that offset. If retention was the cause, a restart repeats nothing.
-                Some(anchor)
-                    if first != anchor && (first.offset <= anchor.offset || self.has_same_filter) =>
-                {
+                Some(anchor) if first != anchor && (first.offset <= anchor.offset || self.has_filter) => {
                     return Err(self.rewind(anchor));
                 }
                 _ if self.requested == Some(Resume::After(first)) => return Ok(false),
@@ -174,10 +180,7 @@ impl Cursor {
 
     fn rewind(&self, missing: Anchor) -> ClientError {
         self.set(Resume::At(0));
-        ClientError::Protocol(format!(
-            "the stream no longer has the shovel's message at offset {}; restarting at its first message",
-            missing.offset
-        ))
+        missing.missing_error()
     }
 
     fn set(&self, resume: Resume) {

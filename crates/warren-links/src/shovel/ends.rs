@@ -5,11 +5,10 @@ use warren_types::{FieldTable, ShortStr};
 use super::definition::{Definition, Destination, Source};
 use super::position::Position;
 use super::rules::Countdown;
-use crate::client::{ClientError, Connection, Consume, QueueDeclare};
+use crate::client::{ClientError, Connection, Consume, NOT_FOUND, QueueDeclare};
 use crate::pump::{AckMode, End};
 
 const ACCESS_REFUSED: u16 = 403;
-const NOT_FOUND: u16 = 404;
 
 /// Declares or checks the shovel's destination, before any message is consumed from the source.
 pub(super) async fn open_destination(

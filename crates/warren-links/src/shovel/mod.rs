@@ -189,6 +189,9 @@ impl Shovel {
         let destination = status.track_request(Side::Destination, self.open_destination(cluster)).await;
         let (destination, destination_uri) = destination.map_err(|error| (Side::Destination, error))?;
         let opening = async {
+            let probe = Probe { cluster, identity: &self.identity, definition: &self.definition };
+            // This precedes the shovel's own connection, because the broker may allow only one.
+            let missing = Box::pin(position.find_missing_marker(&probe)).await?;
             let mut opened = self.open_source(cluster, count, position).await;
             if opened.as_ref().is_err_and(|error| position.forget_if_refused(error)) {
                 opened = self.open_source(cluster, count, position).await;
@@ -196,8 +199,7 @@ impl Shovel {
             let (mut source, queue, uri) = opened?;
             // A shovel that has nothing left to move has no consumer.
             if count.remaining() != Some(0) {
-                let probe = Probe { cluster, identity: &self.identity, definition: &self.definition };
-                Box::pin(position.start(&mut source, &probe)).await?;
+                Box::pin(position.start(&mut source, &probe, missing)).await?;
             }
             Ok((source, queue, uri))
         };

@@ -14,11 +14,11 @@ use warren_amqp10::address::Address;
 use warren_broker::StreamOwner;
 use warren_types::{AMQPValue, FieldTable};
 
-use super::cursor::{Cursor, Progress, Resume, STREAM_OFFSET};
+use super::cursor::{Anchor, Cursor, Progress, Resume, STREAM_OFFSET};
 use super::definition::{Definition, DeleteAfter, Source};
 use super::probe::Probe;
 use super::protocol::ShovelEnd;
-use crate::client::ClientError;
+use crate::client::{ClientError, NOT_FOUND};
 use crate::cluster::Cluster;
 use crate::pump::AckMode;
 use crate::records::{self, Id};
@@ -47,6 +47,22 @@ struct Record {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     filter: Option<String>,
     resume: Option<Resume>,
+    /// The message that identifies the stream while `resume` is a bare offset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    marker: Option<Anchor>,
+}
+
+impl Record {
+    /// Returns the bare offset of a position whose message the consumer may not receive. That becomes the marker.
+    fn resume_by_offset(&mut self, resume: Resume) -> Resume {
+        self.marker = resume.anchor().or(self.marker);
+        Resume::At(resume.next())
+    }
+
+    /// Returns the marker if it applies to this position. A stream of this cluster is identified by its id.
+    fn marker_at(&self, resume: Option<Resume>) -> Option<Anchor> {
+        self.marker.filter(|_| self.stream.is_none() && matches!(resume, Some(Resume::At(1..))))
+    }
 }
 
 /// The `x-stream-offset` of a shovel's definition.
@@ -105,13 +121,15 @@ impl<'a> Position<'a> {
             // A broker with a new address is recognized by its message.
             let is_portable = local.is_none()
                 && record.stream.is_none()
-                && record.resume.is_some_and(|resume| resume.anchor().is_some() || resume == Resume::At(0));
+                && record.resume.is_some_and(|resume| {
+                    resume.anchor().or(record.marker).is_some() || resume == Resume::At(0)
+                });
             record.source == source
                 && (is_portable || !record.places.is_disjoint(&places))
                 && definition.delete_after != DeleteAfter::QueueLength
         };
         let stored = cluster.admin.global_parameter(&records::position(&link, &json!(null)).name);
-        let record = match stored.and_then(|text| serde_json::from_str(&text).ok()).filter(is_valid) {
+        let mut record = match stored.and_then(|text| serde_json::from_str(&text).ok()).filter(is_valid) {
             Some(record) => Record { places, ..record },
             None => Record {
                 source,
@@ -124,8 +142,12 @@ impl<'a> Position<'a> {
                 is_stream: false,
                 filter: None,
                 resume: None,
+                marker: None,
             },
         };
+        if definition.filter.is_some() && definition.filter != record.filter {
+            record.resume = record.resume.map(|resume| record.resume_by_offset(resume));
+        }
         Self {
             cluster,
             definition,
@@ -206,23 +228,47 @@ impl<'a> Position<'a> {
         is_refused
     }
 
+    /// Returns the marker if the source no longer has it.
+    pub(super) async fn find_missing_marker(&self, probe: &Probe<'_>) -> Result<Option<Anchor>, ClientError> {
+        let resume = self.progress.borrow().resume;
+        let is_stream = self.record.is_stream || self.only_a_stream_accepts(resume);
+        let Some(marker) = self.record.marker_at(resume).filter(|_| is_stream) else { return Ok(None) };
+        match probe.verify(marker).await {
+            Ok(is_found) => Ok((!is_found).then_some(marker)),
+            Err(ClientError::AddressNotFound(_)) => Ok(Some(marker)),
+            Err(error) if error.is_channel_error(NOT_FOUND) || refuses_offset(&error) => Ok(Some(marker)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether a source that accepts the consumer must be a stream.
+    fn only_a_stream_accepts(&self, requested: Option<Resume>) -> bool {
+        // An AMQP 0-9-1 queue refuses an offset, but one that is read with AMQP 1.0 may ignore it.
+        self.definition.consumer_arguments.contains_key(STREAM_OFFSET)
+            || self.record.stream.is_some()
+            || (requested.is_some() && matches!(self.definition.source, Source::Queue(_)))
+    }
+
     /// Stores the start of a connection, and gives the source its cursor. The source must have accepted the consumer,
     /// which authorizes the shovel.
     pub(super) async fn start(
         &mut self,
         source: &mut ShovelEnd,
         probe: &Probe<'_>,
+        missing_marker: Option<Anchor>,
     ) -> Result<(), ClientError> {
         if !self.may_be_stream {
             source.never_stall();
             return Ok(());
         }
+        // Only now is it certain that the source exists, and was not just unavailable.
+        if let Some(marker) = missing_marker {
+            self.progress.send_modify(|progress| progress.resume = Some(Resume::At(0)));
+            return Err(marker.missing_error());
+        }
         let (definition, requested) = (self.definition, self.progress.borrow().resume);
         let needs_start = requested.is_none() && self.configured_start() != Start::Fixed;
-        // An AMQP 0-9-1 queue refuses an offset, but one that is read with AMQP 1.0 may ignore it.
-        let is_stream = definition.consumer_arguments.contains_key(STREAM_OFFSET)
-            || self.record.stream.is_some()
-            || (requested.is_some() && matches!(definition.source, Source::Queue(_)));
+        let is_stream = self.only_a_stream_accepts(requested);
         let description = if needs_start || !is_stream { probe.describe(source).await? } else { None };
         self.record.is_stream = description.map_or(self.record.is_stream, |source| source.is_stream);
         let is_stream = is_stream || self.record.is_stream;
@@ -237,7 +283,7 @@ impl<'a> Position<'a> {
         let mut cursor = Cursor::default();
         cursor.progress = self.progress.clone();
         cursor.requested = requested.filter(|_| is_stream);
-        cursor.has_same_filter = definition.filter.is_some() && definition.filter == self.record.filter;
+        cursor.has_filter = definition.filter.is_some();
         cursor.is_settled = definition.ack_mode == AckMode::NoAck;
         if let Some(owner) = &self.owner {
             owner.claim().await.map_err(failed)?;
@@ -254,7 +300,7 @@ impl<'a> Position<'a> {
 
     /// Returns the position of the consumer's first delivery, or the stream's end if none arrives.
     async fn find_start(
-        &self,
+        &mut self,
         source: &mut ShovelEnd,
         probe: &Probe<'_>,
         is_empty: bool,
@@ -280,8 +326,10 @@ impl<'a> Position<'a> {
         let Ok(tail) = tail else { return Ok(None) };
         let Some((first, last)) = tail else { return Ok(Some(Resume::At(0))) };
         let resume = if self.configured_start() == Start::Last { first } else { last };
-        // A consumer with a filter may never receive the message, so it cannot verify the position.
-        Ok(Some(if self.definition.filter.is_some() { Resume::At(resume.next()) } else { resume }))
+        // A filter may hide the message, and an invalid one would stall the consumer.
+        let is_unreadable =
+            self.definition.filter.is_some() || resume == Resume::After(Anchor::invalid(resume.requested()));
+        Ok(Some(if is_unreadable { self.record.resume_by_offset(resume) } else { resume }))
     }
 
     /// Stores the position whenever it changes.
@@ -313,7 +361,8 @@ impl<'a> Position<'a> {
     }
 
     async fn write_record(&mut self, resume: Option<Resume>) -> Result<(), ClientError> {
-        let record = Record { resume, filter: self.definition.filter.clone(), ..self.record.clone() };
+        let (filter, marker) = (self.definition.filter.clone(), self.record.marker_at(resume));
+        let record = Record { resume, filter, marker, ..self.record.clone() };
         self.cluster
             .admin
             .set_parameter(records::position(&self.link, &json!(record)))

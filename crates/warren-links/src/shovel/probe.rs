@@ -1,5 +1,5 @@
-//! Finds out whether a shovel's source is a stream, and where that stream ends. AMQP reveals an offset only with a
-//! delivery, so a shovel that waits for its first message would otherwise have no position.
+//! Finds out whether a shovel's source is a stream, where that stream ends, and whether it was replaced. AMQP reveals
+//! an offset only with a delivery, so a shovel that waits for its first message would otherwise have no position.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ impl Probe<'_> {
 
     /// Returns the positions before and after the stream's last chunk, unless the stream is empty.
     pub(super) async fn read_tail(&self, is_empty: bool) -> Result<Option<(Resume, Resume)>, ClientError> {
-        let mut reader = self.open().await?;
+        let mut reader = self.open(AMQPValue::LongString("last".into())).await?;
         reader.never_stall();
         let mut deadline = Instant::now() + if is_empty { QUIET } else { FIRST_DELIVERY_TIMEOUT };
         let (mut tail, mut stop_at) = (None, None);
@@ -83,22 +83,45 @@ impl Probe<'_> {
             }
         }
         let valid = tail.map(|(first, last)| (Resume::With(first), Resume::After(last)));
-        let invalid = reader
-            .invalid_offsets()
-            .map(|(first, last)| (Resume::With(Anchor::invalid(first)), Resume::At(last.saturating_add(1))));
+        let invalid = reader.invalid_offsets().map(|(first, last)| {
+            (Resume::With(Anchor::invalid(first)), Resume::After(Anchor::invalid(last)))
+        });
         reader.close().await;
         let ends = || [valid, invalid].into_iter().flatten().flat_map(<[Resume; 2]>::from);
         Ok(ends().min_by_key(|end| end.next()).zip(ends().rev().max_by_key(|end| end.next())))
     }
 
-    async fn open(&self) -> Result<ShovelEnd, ClientError> {
+    /// Whether the stream has this message, or begins after it because of retention. While the stream is empty, this
+    /// waits for its first message.
+    pub(super) async fn verify(&self, expected: Anchor) -> Result<bool, ClientError> {
+        let mut patience = FIRST_DELIVERY_TIMEOUT;
+        loop {
+            let mut reader = self.open(AMQPValue::LongLongInt(expected.offset.cast_signed())).await?;
+            let first = timeout(patience, reader.peek_start()).await;
+            reader.close().await;
+            if let Ok(first) = first {
+                let first = first?.and_then(Resume::anchor);
+                return Ok(first.is_some_and(|first| first == expected || first.offset > expected.offset));
+            }
+            // Silence alone may be due to a slow link.
+            if self.read_tail(false).await?.is_some_and(|(_, end)| end.next() <= expected.offset) {
+                return Ok(false);
+            }
+            patience = patience.saturating_mul(2);
+        }
+    }
+
+    /// Starts a consumer without the shovel's filter.
+    async fn open(&self, offset: AMQPValue) -> Result<ShovelEnd, ClientError> {
         let Self { cluster, identity, definition } = self;
         let mut arguments = FieldTable::default();
-        arguments.insert(STREAM_OFFSET.into(), AMQPValue::LongString("last".into()));
+        arguments.insert(STREAM_OFFSET.into(), offset);
         let protocol = match &definition.source {
             Source::Address(address) => {
+                // The source may have become a queue that ignores the offset.
                 let attachment =
-                    Attachment::source(definition, &identity.name, address, PREFETCH, &arguments, true);
+                    Attachment::source(definition, &identity.name, address, PREFETCH, &arguments, true)
+                        .unsettled();
                 Protocol::Amqp10(Box::new(attachment.open(cluster, identity).await?.0))
             }
             Source::Queue(queue) | Source::Exchange(queue, _) => {
