@@ -90,25 +90,59 @@ def test_consumer_without_prefetch_that_never_acknowledges(lab):
         delete(lab.nodes[0], "hoard")
 
 
+def hold_on_many_channels(lab, consumer, channels, each):
+    """Has each channel's consumer take `each` messages from the queue `hoard`, and acknowledge none."""
+    for number in range(2, channels + 2):
+        consumer.channel(number)
+        consumer.call(number, "basic.qos", prefetch_count=each)
+    for number in range(2, channels + 2):
+        consumer.send(number, "basic.consume", queue="hoard")
+
+    def all_are_held():
+        # The broker stops delivering to a client that does not read.
+        while drop_input(consumer, 1.0):
+            pass
+        return lab.cluster.queue("hoard").get("messages_unacknowledged") == channels * each
+
+    eventually(all_are_held, "all are held", timeout_s=60)
+
+
 def test_unacknowledged_messages_on_many_channels(lab):
     channels, each = lab.size((200, 100), (1000, 100))
     with lab.watch(grows_mib=300, what=f"{channels} x {each}"):
         with closing([login(lab.nodes[0]), login(lab.nodes[1])]) as (publisher, consumer):
             publisher.declare(1, "hoard", durable=True)
             fill(publisher, "hoard", b"x" * 100, channels * each)
-            for number in range(2, channels + 2):
-                consumer.channel(number)
-                consumer.call(number, "basic.qos", prefetch_count=each)
-            for number in range(2, channels + 2):
-                consumer.send(number, "basic.consume", queue="hoard")
-            while drop_input(consumer, 1.0):
-                pass
-            eventually(
-                lambda: lab.cluster.queue("hoard")["messages_unacknowledged"] == channels * each,
-                "all are held",
-                timeout_s=60,
-            )
+            hold_on_many_channels(lab, consumer, channels, each)
         delete(lab.nodes[0], "hoard")
+
+
+def test_a_takeover_does_not_count_all_deliveries_for_each_consumer(own_lab):
+    lab, channels, each = own_lab(3, WARREN_LEADER_LOCALITY="false"), 2000, 50
+
+    def cpu_seconds():
+        return sum(node.cpu_seconds() for node in survivors)
+
+    with closing([login(lab.nodes[0])]) as (client,):
+        client.declare(1, "hoard", durable=True)
+    leader = lab.cluster.stable_leader_of("hoard")
+    survivors = [node for node in lab.nodes if node is not leader]
+    with closing([login(node) for node in (leader, *survivors)]) as (publisher, consumer, observer):
+        start = cpu_seconds()
+        fill(publisher, "hoard", b"x" * 100, channels * each)
+        hold_on_many_channels(lab, consumer, channels, each)
+        delivery_s = cpu_seconds() - start
+        assert lab.cluster.leader_of("hoard") is leader
+        start = cpu_seconds()
+        leader.kill()
+        eventually(
+            lambda: observer.declare(1, "hoard", passive=True).consumer_count == channels,
+            "the new leader has all consumers",
+            timeout_s=120,
+        )
+        takeover_s = cpu_seconds() - start
+    print(f"CPU time of the survivors: delivery {delivery_s:.1f} s, takeover {takeover_s:.1f} s")
+    assert takeover_s < 2 * delivery_s
 
 
 def test_gets_without_end(lab):

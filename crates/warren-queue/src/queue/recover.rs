@@ -1,5 +1,7 @@
 //! Recovers a queue after a leader change, including the deliveries that home nodes claim when they attach.
 
+use std::collections::BTreeMap;
+
 use warren_proto::shard::{QueueState, StoredMessage};
 use warren_types::{Position, PositionRange, SessionId, SubscriptionId, UnixMillis};
 
@@ -7,7 +9,7 @@ use super::cache::enqueued_at;
 use super::policy::NO_EXPIRY;
 use super::settings::TtlMark;
 use super::ungranted::Claimant;
-use super::{Cache, EVERYTHING, Holder, Lane, Queue, ReturnMode, before, size_of, stored_size};
+use super::{Cache, ConsumerKey, EVERYTHING, Holder, Lane, Queue, ReturnMode, before, size_of, stored_size};
 use crate::held::RETURNING_SUBSCRIPTION;
 use crate::lane::LaneId;
 use crate::positions::PositionSet;
@@ -169,10 +171,19 @@ impl Queue {
     /// a client, so they are requeued.
     fn reconcile(&mut self, session: SessionId, held: &[(Option<SubscriptionId>, PositionSet)]) {
         let mode = ReturnMode { delay_ms: None, failed: false, seen: false, maybe_redelivered: false };
+        let deliveries = self.inventory.take_unacked(EVERYTHING, |of, _| of == session);
+        let mut unreported: PositionSet =
+            deliveries.iter().map(|(position, _)| PositionRange::one(*position)).collect();
+        // If two consumers report a delivery, the first gets it.
+        let mut reported = BTreeMap::new();
+        for (subscription, positions) in held {
+            for found in positions.ranges().flat_map(|range| unreported.take_range(range)) {
+                reported.extend(found.iter().map(|position| (position, *subscription)));
+            }
+        }
         let mut lost = Vec::new();
-        for (position, holder) in self.inventory.take_unacked(EVERYTHING, |of, _| of == session) {
-            if let Some(&(subscription, _)) = held.iter().find(|(_, positions)| positions.contains(position))
-            {
+        for (position, holder) in deliveries {
+            if let Some(&subscription) = reported.get(&position) {
                 self.inventory.hold(position, Holder { subscription, ..holder });
             } else {
                 self.requeue(position, holder, mode);
@@ -188,20 +199,29 @@ impl Queue {
         if self.schedule.is_stream() {
             return;
         }
-        let mut counts: std::collections::BTreeMap<super::ConsumerKey, u32> =
-            self.consumers.iter().filter(|((of, _), _)| *of == session).map(|(key, _)| (*key, 0)).collect();
-        if counts.is_empty() {
+        let keys =
+            Vec::from_iter(self.consumers.iter().map(|(key, _)| *key).filter(|(of, _)| *of == session));
+        if keys.is_empty() {
             return;
         }
+        let counts = self.delivery_counts(|(of, _)| of == session);
+        for key in keys {
+            self.consumers
+                .update(key, |consumer| consumer.unacked = counts.get(&key).copied().unwrap_or_default());
+        }
+    }
+
+    /// Counts the deliveries of each wanted consumer, even if it has not been added yet.
+    pub(crate) fn delivery_counts(&self, wanted: impl Fn(ConsumerKey) -> bool) -> BTreeMap<ConsumerKey, u32> {
+        let mut counts: BTreeMap<ConsumerKey, u32> = BTreeMap::new();
         let granted = self.inventory.unacked().values().filter_map(|holder| Some((holder.consumer()?, 1)));
-        for (key, messages) in granted.chain(self.inventory.ungranted().counts()) {
-            if let Some(count) = counts.get_mut(&key) {
-                *count = count.saturating_add(messages);
-            }
+        for (key, messages) in
+            granted.chain(self.inventory.ungranted().counts()).filter(|(key, _)| wanted(*key))
+        {
+            let count = counts.entry(key).or_default();
+            *count = count.saturating_add(messages);
         }
-        for (key, count) in counts {
-            self.consumers.update(key, |consumer| consumer.unacked = count);
-        }
+        counts
     }
 
     /// Requeues the messages that an earlier leader may have delivered, once no home node can claim them any

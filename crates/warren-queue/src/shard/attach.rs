@@ -7,6 +7,7 @@ use warren_proto::session::{Attach, LeaderFrame};
 use warren_types::{NodeId, QueueId, SessionId, SubscriptionId, UnixMillis};
 
 use super::HostLeader;
+use super::delivery_counter::DeliveryCounter;
 use super::phase::Phase;
 use crate::positions::PositionSet;
 use crate::queue::ReturnMode;
@@ -226,8 +227,9 @@ impl HostLeader {
         for subscription in gone {
             self.unsubscribe(now, directory, id, subscription, outputs);
         }
+        let mut counter = DeliveryCounter::batch();
         for subscribe in &attach.subscriptions {
-            self.subscribe(now, directory, id, subscribe, outputs);
+            self.subscribe(now, directory, id, subscribe, &mut counter, outputs);
         }
         let queues: std::collections::BTreeSet<QueueId> = named.into_values().collect();
         for queue in queues {

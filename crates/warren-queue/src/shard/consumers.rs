@@ -4,6 +4,7 @@ use warren_proto::session::{LeaderFrame, Subscribe, SubscribeOutcome};
 use warren_types::{QueueId, SessionId, SubscriptionId, UnixMillis};
 
 use super::HostLeader;
+use super::delivery_counter::DeliveryCounter;
 use super::phase::Phase;
 use crate::lane::LaneId;
 use crate::queue::{Consumer, ConsumerKey, Consumers, SubscribeContext};
@@ -43,10 +44,11 @@ impl HostLeader {
         directory: &dyn QueueDirectory,
         session: SessionId,
         subscribe: &Subscribe,
+        counter: &mut DeliveryCounter,
         outputs: &mut Vec<Output>,
     ) {
         if !self.postpone_subscription(session, subscribe) {
-            self.decide_subscription(now, directory, session, subscribe, outputs);
+            self.decide_subscription(now, directory, session, subscribe, counter, outputs);
         }
     }
 
@@ -56,9 +58,10 @@ impl HostLeader {
         directory: &dyn QueueDirectory,
         session: SessionId,
         subscribe: &Subscribe,
+        counter: &mut DeliveryCounter,
         outputs: &mut Vec<Output>,
     ) {
-        let outcome = self.try_subscribe(now, directory, session, subscribe);
+        let outcome = self.try_subscribe(now, directory, session, subscribe, counter);
         let subscription = subscribe.subscription;
         let mut next_offset = None;
         if let Some(offset) = subscribe.offset
@@ -81,6 +84,7 @@ impl HostLeader {
         directory: &dyn QueueDirectory,
         session: SessionId,
         subscribe: &Subscribe,
+        counter: &mut DeliveryCounter,
     ) -> SubscribeOutcome {
         let key = (session, subscribe.subscription);
         let spec = directory.queue(subscribe.queue);
@@ -109,9 +113,11 @@ impl HostLeader {
         // A queue that is not in this node's catalogue yet might be auto-delete.
         let record_use = !queue.usage.had_consumer() && spec.is_none_or(|spec| spec.auto_delete);
         queue.usage.record_consumer(record_use);
-        if !known {
-            // The consumer may hold deliveries from an earlier stream.
-            queue.recount(session);
+        if !known && !queue.schedule.is_stream() {
+            // The consumer may hold deliveries from before its session reattached. They are counted now, so that a
+            // higher-priority consumer does not replace it too early.
+            let unacked = counter.count(queue, key);
+            queue.consumers.update(key, |consumer| consumer.unacked = unacked);
         }
         let id = subscribe.queue;
         self.touch(id);

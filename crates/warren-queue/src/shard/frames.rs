@@ -7,6 +7,7 @@ use warren_types::request::Settlement;
 use warren_types::{PositionRange, QueueId, SessionId, SessionPublish, UnixMillis};
 
 use super::HostLeader;
+use super::delivery_counter::DeliveryCounter;
 use crate::held::SUPERSEDED_LANE;
 use crate::lane::LaneId;
 use crate::queue::ReturnMode;
@@ -53,7 +54,7 @@ impl HostLeader {
                 if queue.is_some_and(|queue| queue.hosting.is_touched() && !queue.consumers.is_empty()) {
                     self.deliver(now, outputs);
                 }
-                self.subscribe(now, directory, session, &subscribe, outputs);
+                self.subscribe(now, directory, session, &subscribe, &mut DeliveryCounter::Single, outputs);
             }
             HomeFrame::Unsubscribe { subscription } => {
                 self.unsubscribe(now, directory, session, subscription, outputs);

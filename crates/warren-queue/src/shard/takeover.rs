@@ -6,6 +6,7 @@ use warren_proto::session::{SessionRequest, Subscribe};
 use warren_types::{NodeId, QueueId, SessionId, UnixMillis};
 
 use super::HostLeader;
+use super::delivery_counter::DeliveryCounter;
 use super::phase::Phase;
 use crate::{Output, QueueDirectory};
 
@@ -79,8 +80,9 @@ impl HostLeader {
         // while its home node was unreachable.
         let mut subscriptions = Vec::from_iter(subscriptions);
         subscriptions.sort_by_key(|(_, (arrival, subscribe))| (Reverse(subscribe.order), *arrival));
+        let mut counter = DeliveryCounter::batch();
         for ((session, _), (_, subscribe)) in subscriptions {
-            self.decide_subscription(now, directory, session, &subscribe, outputs);
+            self.decide_subscription(now, directory, session, &subscribe, &mut counter, outputs);
         }
         let Some(auto_deletes) = auto_deletes else { return };
         self.start_serving();

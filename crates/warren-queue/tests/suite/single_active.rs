@@ -213,3 +213,19 @@ fn a_quorum_queue_picks_the_successor_by_priority_then_by_age() {
         harness.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(subscription) });
     }
 }
+
+#[test]
+fn a_consumer_that_claims_deliveries_late_drains_before_the_next_takes_over() {
+    let mut harness = by_priority();
+    subscribe_at(&mut harness, 10, 0);
+    harness.publish(1, &["a"]);
+    assert_eq!(harness.delivered(1, 10), ["a"]);
+    harness.fail_over(0, &[1]);
+    harness.input(warren_queue::Input::NodeDead(NodeId(1)));
+    let consumers = vec![single(10, 0, None), Subscribe { priority: 1, ..single(11, 0, None) }];
+    harness.attach_with(1, 1, 2, consumers, vec![held(Some(10), &[range(1, 1)])]);
+    harness.publish_messages_from(1, 2, &["b"]);
+    assert_eq!(harness.delivered(1, 11), [""; 0]);
+    harness.settle(1, &[range(1, 1)]);
+    assert_eq!(harness.delivered(1, 11), ["b"]);
+}

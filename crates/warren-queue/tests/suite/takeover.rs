@@ -572,3 +572,22 @@ fn a_queue_with_an_empty_state_lane_becomes_idle() {
     harness.input(Input::QueueDeleted(Q));
     assert_eq!(harness.store.opening_state().queues, []);
 }
+
+#[test]
+fn claims_count_towards_the_prefetch_of_postponed_consumers() {
+    let mut harness = with(QueueSettings::default());
+    let ranked = |subscription| Subscribe { priority: 1, ..consumer(subscription, 1) };
+    for (key, body) in [(1, "a"), (2, "b")] {
+        harness.frame(key, HomeFrame::Subscribe(ranked(key)));
+        harness.publish(1, &[body]);
+        assert_eq!(harness.delivered(key, key), [body]);
+    }
+    harness.fail_over(0, &[1, 2]);
+    for key in [1, 2] {
+        harness.attach_with(key, key, 2, existing(ranked(key)), vec![held(Some(key), &[range(key, key)])]);
+    }
+    harness.publish_messages_from(1, 3, &["c"]);
+    assert_eq!([harness.delivered(1, 1), harness.delivered(2, 2)], [NOTHING; 2]);
+    harness.settle(2, &[range(2, 2)]);
+    assert_eq!(harness.delivered(2, 2), ["c"]);
+}
