@@ -368,7 +368,7 @@ impl HostLeader {
         for get in queue.consumers.take_gets() {
             self.sessions.send(get.session, request::no_queue_reply(get.request), outputs);
         }
-        for (session, requested) in queue.hosting.take_deferred() {
+        for (session, requested) in queue.hosting.take_deferred(UnixMillis(u64::MAX)) {
             self.sessions.send(session, request::no_queue_reply(requested), outputs);
         }
         for (session, requested) in queue.end_browsing() {

@@ -15,7 +15,8 @@ pub(crate) struct Hosting {
     served_at: UnixMillis,
     timer: Option<UnixMillis>,
     counted_in_flight_bytes: u64,
-    deferred: Vec<(SessionId, RequestId)>,
+    /// The requests that wait for dead letters, with their times of arrival.
+    deferred: Vec<(SessionId, RequestId, UnixMillis)>,
 }
 
 impl Hosting {
@@ -85,16 +86,22 @@ impl Hosting {
         self.counted_in_flight_bytes
     }
 
-    /// Defers a response until no dead letter is in flight. There is at most one per client connection.
-    pub(crate) fn defer(&mut self, session: SessionId, request: RequestId) {
-        self.deferred.push((session, request));
+    /// Defers a response until no dead letter is in flight.
+    pub(crate) fn defer(&mut self, session: SessionId, request: RequestId, now: UnixMillis) {
+        self.deferred.push((session, request, now));
     }
 
     pub(crate) fn has_deferred(&self) -> bool {
         !self.deferred.is_empty()
     }
 
-    pub(crate) fn take_deferred(&mut self) -> Vec<(SessionId, RequestId)> {
-        std::mem::take(&mut self.deferred)
+    /// Takes the deferred requests that arrived at or before `until`.
+    pub(crate) fn take_deferred(
+        &mut self,
+        until: UnixMillis,
+    ) -> impl Iterator<Item = (SessionId, RequestId)> {
+        self.deferred
+            .extract_if(.., move |(_, _, since)| *since <= until)
+            .map(|(session, request, _)| (session, request))
     }
 }

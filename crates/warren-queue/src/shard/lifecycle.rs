@@ -91,13 +91,18 @@ impl Admission {
 }
 
 impl Queue {
-    /// Responds to the requests that were waiting for the in-flight dead letters.
-    pub(super) fn respond_after_dead_letters(&mut self, sessions: &Sessions, outputs: &mut Vec<Output>) {
+    /// Responds to the requests that wait for the in-flight dead letters, if they arrived at or before `until`.
+    pub(super) fn respond_after_dead_letters(
+        &mut self,
+        until: UnixMillis,
+        sessions: &Sessions,
+        outputs: &mut Vec<Output>,
+    ) {
         if !self.hosting.has_deferred() {
             return;
         }
         let counts = self.counts();
-        for (session, request) in self.hosting.take_deferred() {
+        for (session, request) in self.hosting.take_deferred(until) {
             let response = SessionResponse::Info(Box::new(counts));
             sessions.send(session, LeaderFrame::Reply { request, response }, outputs);
         }
@@ -149,7 +154,7 @@ impl HostLeader {
             }
         }
         if queue.inventory.dead_letters().is_empty() {
-            queue.respond_after_dead_letters(&self.sessions, outputs);
+            queue.respond_after_dead_letters(UnixMillis(u64::MAX), &self.sessions, outputs);
         } else if !must_wait && !queue.is_loading_stored_state() {
             // The stored state has the annotations of the dead letters.
             let settings = std::sync::Arc::clone(&queue.settings);

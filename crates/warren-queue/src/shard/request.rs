@@ -188,7 +188,7 @@ impl HostLeader {
                 }) =>
             {
                 if let Some(queue) = self.queues.get_mut(queue) {
-                    queue.hosting.defer(session, request);
+                    queue.hosting.defer(session, request, now);
                 }
                 self.track(*queue);
                 None

@@ -8,6 +8,9 @@ use crate::{Output, QueueDirectory};
 
 /// How long a queue must have been quiet before it leaves the sweep. Its recent rates are 0 by then.
 const QUIET_MS: u64 = 10_000;
+/// How long a request waits for dead letters before a sweep responds to it. This must exceed the connection's own
+/// timeout of 250 ms.
+const DEAD_LETTER_TIMEOUT_MS: u64 = 1_000;
 
 impl HostLeader {
     /// Includes a queue in the next sweep.
@@ -70,8 +73,9 @@ impl HostLeader {
                 .into_iter()
                 .for_each(|lane| self.batcher.drop_lane(lane.of(id)));
         }
-        // This acts as a timeout, because a queue that dead-letters constantly always has one in flight.
-        queue.respond_after_dead_letters(&self.sessions, outputs);
+        // Old requests time out, because a queue that dead-letters constantly always has a dead letter in flight.
+        let until = UnixMillis(now.0.saturating_sub(DEAD_LETTER_TIMEOUT_MS));
+        queue.respond_after_dead_letters(until, &self.sessions, outputs);
         if queue.usage.deleting().is_some() {
             self.auto_delete(now, directory, id, outputs);
             self.clear_stale_deletion(now, id);

@@ -232,3 +232,21 @@ fn an_after_deaths_request_waits_for_dead_letters_in_flight() {
     confirm_dead_letters(&mut harness);
     assert!(matches!(harness.response(1, request), Some(SessionResponse::Info(_))));
 }
+
+#[test]
+fn a_sweep_ends_only_a_long_wait_for_dead_letters() {
+    let mut harness = harness(dlx());
+    harness.subscribe(1, 1, 0);
+    harness.publish(1, &["a"]);
+    reject(&mut harness, 1, range(1, 1));
+    let sweep_interval_ms = config().delete_hold_ms;
+    harness.wait(sweep_interval_ms);
+    harness.wait(sweep_interval_ms - 250);
+    let (request, kind) = (RequestId(77), SessionRequest::Info { queue: Q, uses: false, after_deaths: true });
+    harness.frame(1, warren_proto::session::HomeFrame::Request { request, kind });
+    harness.wait(250);
+    assert_eq!(harness.response(1, request), None);
+    harness.wait(sweep_interval_ms);
+    assert_eq!(dead_letters_in_flight(&harness).len(), 1);
+    assert!(matches!(harness.response(1, request), Some(SessionResponse::Info(_))));
+}
