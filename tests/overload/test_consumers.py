@@ -117,6 +117,29 @@ def test_unacknowledged_messages_on_many_channels(lab):
         delete(lab.nodes[0], "hoard")
 
 
+def test_a_new_consumer_does_not_count_all_deliveries(own_lab):
+    (node,), count = own_lab().nodes, 200_000
+
+    def cpu_seconds_to_subscribe(queue):
+        with closing([login(node)]) as (client,):
+            start = node.cpu_seconds()
+            for _ in range(20):
+                client.send_bytes(methods(100, 1, "basic.consume", queue=queue))
+                for _ in range(100):
+                    client.expect("basic.consume-ok", 1)
+            return node.cpu_seconds() - start
+
+    with closing([login(node), login(node)]) as (publisher, consumer):
+        for queue in "empty", "hoard":
+            publisher.declare(1, queue, durable=True)
+        fill(publisher, "hoard", b"x", count)
+        consumer.consume(1, "hoard")
+        eventually(lambda: not drop_input(consumer, 1.0) and publisher.ready(1, "hoard") == 0, "all are held")
+        empty_s, hoard_s = map(cpu_seconds_to_subscribe, ("empty", "hoard"))
+    print(f"CPU time of 2,000 subscriptions: empty queue {empty_s:.2f} s, {count} held {hoard_s:.2f} s")
+    assert hoard_s < 2 * empty_s
+
+
 def test_a_takeover_does_not_count_all_deliveries_for_each_consumer(own_lab):
     lab, channels, each = own_lab(3, WARREN_LEADER_LOCALITY="false"), 2000, 50
 
@@ -132,7 +155,7 @@ def test_a_takeover_does_not_count_all_deliveries_for_each_consumer(own_lab):
         fill(publisher, "hoard", b"x" * 100, channels * each)
         hold_on_many_channels(lab, consumer, channels, each)
         delivery_s = cpu_seconds() - start
-        assert lab.cluster.leader_of("hoard") is leader
+        assert lab.cluster.stable_leader_of("hoard") is leader
         start = cpu_seconds()
         leader.kill()
         eventually(

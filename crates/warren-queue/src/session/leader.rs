@@ -52,6 +52,8 @@ pub(crate) struct Session {
     /// The sequence number up to which rejected publishes have been reported on the current stream.
     pub(crate) reported_seq: u64,
     pub(crate) subscriptions: BTreeMap<SubscriptionId, QueueId>,
+    /// The highest id that has subscribed or claimed deliveries. A consumer with a higher id holds none.
+    pub(crate) highest_subscription: SubscriptionId,
     pub(crate) requests: VecDeque<WaitingRequest>,
     /// Requests that are deferred until all home nodes have claimed their deliveries from an earlier leader.
     pub(crate) requests_awaiting_claims: Vec<WaitingRequest>,

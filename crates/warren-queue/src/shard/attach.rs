@@ -42,6 +42,8 @@ impl HostLeader {
         session.epoch = attach.epoch;
         session.holds_resources = true;
         session.is_resending = true;
+        let claimants = attach.held.iter().filter_map(|held| held.subscription);
+        session.highest_subscription = claimants.fold(session.highest_subscription, Ord::max);
         session.returned_before_attach = session.returned_seq;
         let last_seq = session.applied_seq.unwrap_or_default();
         session.reported_seq = 0;

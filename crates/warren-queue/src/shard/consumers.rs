@@ -93,6 +93,8 @@ impl HostLeader {
         }
         let recovery = self.phase.is_taking_over();
         let term = self.config.term;
+        let may_hold =
+            self.sessions.get(&session).is_none_or(|of| subscribe.subscription <= of.highest_subscription);
         let Some(queue) = self.queue(now, subscribe.queue, directory) else {
             return SubscribeOutcome::NoQueue;
         };
@@ -113,7 +115,7 @@ impl HostLeader {
         // A queue that is not in this node's catalogue yet might be auto-delete.
         let record_use = !queue.usage.had_consumer() && spec.is_none_or(|spec| spec.auto_delete);
         queue.usage.record_consumer(record_use);
-        if !known && !queue.schedule.is_stream() {
+        if !known && may_hold && !queue.schedule.is_stream() {
             // The consumer may hold deliveries from before its session reattached. They are counted now, so that a
             // higher-priority consumer does not replace it too early.
             let unacked = counter.count(queue, key);
@@ -129,6 +131,7 @@ impl HostLeader {
         }
         if let Some(of) = self.sessions.get_mut(&session) {
             of.holds_resources = true;
+            of.highest_subscription = of.highest_subscription.max(subscribe.subscription);
             of.subscriptions.insert(subscribe.subscription, id);
         }
         SubscribeOutcome::Subscribed
