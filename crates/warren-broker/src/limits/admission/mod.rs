@@ -1,6 +1,6 @@
 //! Admits a node's publishers fairly, so that a flood does not delay other applications.
 //!
-//! Bulk publishers take turns within one window, and their excess stays in their sockets. Small batches of a connection
+//! Bulk publishers take turns within a window, and their excess stays in their sockets. Small batches of a connection
 //! that is within its share never wait. This module sees only the sizes of batches.
 
 mod light;
@@ -29,6 +29,8 @@ const MESSAGE_COST_BYTES: usize = 256;
 const FREE_BYTES: u64 = 64 << 10;
 /// Bounds how far a connection counts as ahead of its share, so that a past flood is soon forgotten.
 const AHEAD_MAX_BYTES: u64 = 2 * TURN_BYTES as u64;
+/// The highest cost of an ordinary batch, before routing. It is well above that of a full turn of small messages.
+const ORDINARY_MAX_BYTES: usize = 4 * TURN_BYTES;
 /// The number of waiting connections that may fill their batches. It bounds their memory, and the time of a round.
 const FILLING_MAX: usize = 32;
 /// The interval at which the timer for overdue leases checks whether a pause has ended.
@@ -44,6 +46,20 @@ fn weigh(cost: usize) -> usize {
     cost.saturating_mul(usize::try_from(simulation::traffic_weight()).unwrap_or(1))
 }
 
+/// Each size of batch has its own window and turns. A very large message cannot be divided, so its turn may last many
+/// seconds. In one window, a light publisher would use up its share in that time, and then wait for such turns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Size {
+    Ordinary,
+    Large,
+}
+
+impl Size {
+    fn of(cost: usize) -> Self {
+        if weigh(cost) <= ORDINARY_MAX_BYTES { Self::Ordinary } else { Self::Large }
+    }
+}
+
 /// The admission of all publishers of a node.
 pub(crate) struct Admission {
     start: Instant,
@@ -53,15 +69,23 @@ pub(crate) struct Admission {
     fair_bytes: AtomicU64,
     /// While this is set, nobody gets a turn.
     is_paused: AtomicBool,
-    state: Mutex<State>,
+    ordinary: Mutex<State>,
+    large: Mutex<State>,
 }
 
-#[derive(Default)]
+/// The turns for one size of batch.
 struct State {
+    size: Size,
     window: Window,
     waiting: Waiting,
     /// Whether a task watches for overdue leases.
     has_timer: bool,
+}
+
+impl State {
+    fn new(size: Size) -> Self {
+        Self { size, window: Window::default(), waiting: Waiting::default(), has_timer: false }
+    }
 }
 
 /// The connections that wait for a turn. Those within their share go first, but only every other time, because new
@@ -91,14 +115,23 @@ impl Waiting {
 
 impl Admission {
     pub(crate) fn new(light_publishers: Arc<LightPublishers>) -> Arc<Self> {
-        let (fair_bytes, is_paused, state) = Default::default();
-        Arc::new(Self { start: Instant::now(), light_publishers, fair_bytes, is_paused, state })
+        let (fair_bytes, is_paused) = Default::default();
+        let [ordinary, large] = [Size::Ordinary, Size::Large].map(|size| Mutex::new(State::new(size)));
+        Arc::new(Self { start: Instant::now(), light_publishers, fair_bytes, is_paused, ordinary, large })
+    }
+
+    fn state(&self, size: Size) -> MutexGuard<'_, State> {
+        match size {
+            Size::Ordinary => self.ordinary.lock(),
+            Size::Large => self.large.lock(),
+        }
     }
 
     /// Starts or ends a pause for all publishers that exceed their share.
     pub(crate) fn set_paused(self: &Arc<Self>, is_paused: bool) {
         if self.is_paused.swap(is_paused, Ordering::Relaxed) && !is_paused {
-            self.admit_waiting(self.state.lock());
+            self.admit_waiting(self.state(Size::Ordinary));
+            self.admit_waiting(self.state(Size::Large));
         }
     }
 
@@ -107,7 +140,12 @@ impl Admission {
     }
 
     fn start_turn(self: &Arc<Self>, state: &mut State, now: Duration, bytes: usize) -> Turn {
-        Turn { admission: Arc::clone(self), lease: state.window.lease(now, bytes), sent: None }
+        Turn {
+            admission: Arc::clone(self),
+            size: state.size,
+            lease: state.window.lease(now, bytes),
+            sent: None,
+        }
     }
 
     /// Gives turns to the waiting connections while the window has room.
@@ -131,10 +169,10 @@ impl Admission {
     }
 
     /// Admits the waiting connections when leases are overdue, until none is left.
-    async fn expire_leases(self: Arc<Self>) {
+    async fn expire_leases(self: Arc<Self>, size: Size) {
         loop {
             let expiry = {
-                let mut state = self.state.lock();
+                let mut state = self.state(size);
                 state.has_timer = !state.waiting.is_empty();
                 if !state.has_timer {
                     return;
@@ -146,7 +184,7 @@ impl Admission {
                 }
             };
             tokio::time::sleep_until(self.start + expiry).await;
-            self.admit_waiting(self.state.lock());
+            self.admit_waiting(self.state(size));
         }
     }
 }
@@ -154,6 +192,7 @@ impl Admission {
 /// A part of the window for one batch. Dropping it frees that part.
 pub(crate) struct Turn {
     admission: Arc<Admission>,
+    size: Size,
     lease: LeaseId,
     /// When the batch was sent, and its cost.
     sent: Option<(Instant, usize)>,
@@ -164,7 +203,7 @@ impl Turn {
     pub(crate) fn send(mut self, cost: usize) -> Arc<Self> {
         let cost = weigh(cost);
         self.sent = Some((Instant::now(), cost));
-        let mut state = self.admission.state.lock();
+        let mut state = self.admission.state(self.size);
         // The share counts one more publisher than there are, so that a lone flood still exceeds it.
         self.admission.fair_bytes.fetch_add((cost / (state.waiting.len() + 2)) as u64, Ordering::Relaxed);
         state.window.resize(self.lease, cost);
@@ -175,7 +214,7 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let mut state = self.admission.state.lock();
+        let mut state = self.admission.state(self.size);
         if let Some((at, cost)) = self.sent {
             state.window.on_confirmed(self.lease, at.elapsed(), cost);
         }
@@ -217,9 +256,15 @@ pub(crate) struct Share {
 impl Share {
     /// Asks to send a batch. Call it again when the batch has grown, or after [`Self::admitted`].
     pub(crate) fn ask(&mut self, admission: &Arc<Admission>, cost: usize) -> Verdict {
-        let added = cost.saturating_sub(std::mem::replace(&mut self.cost, cost));
-        if let Stage::Idle = self.stage {
-            self.stage = self.request(admission, weigh(cost));
+        let before = std::mem::replace(&mut self.cost, cost);
+        let (added, size) = (cost.saturating_sub(before), Size::of(cost));
+        let needs_request = match &self.stage {
+            Stage::Idle => true,
+            Stage::Waiting(..) => size != Size::of(before),
+            Stage::Admitted(turn) => turn.as_ref().is_some_and(|turn| turn.size != size),
+        };
+        if needs_request {
+            self.stage = self.request(admission, weigh(cost), size);
         }
         self.used_until += weigh(added) as u64;
         if added > 0 {
@@ -234,7 +279,7 @@ impl Share {
         }
     }
 
-    fn request(&mut self, admission: &Arc<Admission>, cost: usize) -> Stage {
+    fn request(&mut self, admission: &Arc<Admission>, cost: usize, size: Size) -> Stage {
         let fair_bytes = admission.fair_bytes.load(Ordering::Relaxed);
         let ahead = self.used_until.saturating_sub(fair_bytes).min(AHEAD_MAX_BYTES);
         self.used_until = fair_bytes + ahead;
@@ -245,7 +290,7 @@ impl Share {
             self.used_until = fair_bytes;
             return Stage::Admitted(None);
         }
-        let (mut state, now) = (admission.state.lock(), admission.start.elapsed());
+        let (mut state, now) = (admission.state(size), admission.start.elapsed());
         if state.window.has_room(now, cost) && state.waiting.is_empty() && !admission.is_paused() {
             if state.window.is_empty() {
                 // Capacity that no other connection wants is not counted against this one.
@@ -262,7 +307,7 @@ impl Share {
             state.waiting.ahead.push_back(sender);
         }
         if !std::mem::replace(&mut state.has_timer, true) {
-            tokio::spawn(Arc::clone(admission).expire_leases());
+            tokio::spawn(Arc::clone(admission).expire_leases(size));
         }
         Stage::Waiting(verdict, turn)
     }

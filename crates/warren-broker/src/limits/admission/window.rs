@@ -21,6 +21,9 @@ const PIPELINE_DEPTH: u32 = 2;
 const TOLERATED_DELAY: Duration = Duration::from_millis(5);
 /// A lease is overdue after this many target latencies.
 const LEASE_TARGETS: u32 = 4;
+/// The longest lease, because the base latency may come from a very large message or a failover. A full turn is still
+/// shorter on a link of 1 Mbit/s.
+const LEASE_MAX: Duration = Duration::from_secs(10);
 /// This many consecutive late confirms in the smallest window show that the disk or the network has become slower. The
 /// fastest of them becomes the base latency.
 const LATE_RUN_MAX: u32 = 32;
@@ -137,7 +140,7 @@ impl Window {
     }
 
     fn lease_duration(&self) -> Duration {
-        self.target() * LEASE_TARGETS
+        (self.target() * LEASE_TARGETS).min(LEASE_MAX)
     }
 
     fn index_of(&self, id: LeaseId) -> Option<usize> {
