@@ -139,6 +139,14 @@ def was_closed_after(history, delivery):
     return history.ended.get(delivery.connection, float("inf")) <= delivery.at + 1.0
 
 
+def first_holders(history, earlier, later):
+    """Which of two deliveries, given in the order of reading, the broker may have sent first."""
+    # A delivery can still be in a socket's buffer when its node closes the connection.
+    if not (earlier.redelivered and was_closed_after(history, later)):
+        return [earlier]
+    return [earlier, later] if later.redelivered else [later]
+
+
 def two_holders(history):
     """A message handed to a second consumer while the first one holds it, its node not being hurt."""
     let_go = {}
@@ -154,11 +162,9 @@ def two_holders(history):
             end = min([*ends, history.ended.get(earlier.connection, float("inf"))])
             if end <= later.at:
                 continue
-            # The original delivery can still be in a socket's buffer when its node closes the connection.
-            is_overtaken = earlier.redelivered and not later.redelivered and was_closed_after(history, later)
-            node = history.connections[(later if is_overtaken else earlier).connection].node
+            nodes = {history.connections[d.connection].node for d in first_holders(history, earlier, later)}
             hurt = any(
-                node in fault.nodes and fault.start <= later.at and fault.end + SETTLE_S >= earlier.at
+                nodes & fault.nodes and fault.start <= later.at and fault.end + SETTLE_S >= earlier.at
                 for fault in history.faults
             )
             if not hurt:

@@ -128,6 +128,20 @@ def test_a_redelivery_may_overtake_the_original_only_on_a_closed_connection(hurt
     assert ("two holders" in rules(history)) == is_found
 
 
+@pytest.mark.parametrize(
+    "hurt, ended, is_found", [("n1", 8.2, False), ("n2", 8.2, False), ("n3", 8.2, True), ("n1", 20.0, True)]
+)
+def test_a_redelivery_may_overtake_another_only_on_a_closed_connection(hurt, ended, is_found):
+    history = world(0)
+    history.deliveries += [
+        Delivery(8.0, (7, 0), "q", "c2", 2, True),
+        Delivery(8.1, (7, 0), "q", "c1", 1, True),
+    ]
+    history.ended[1] = ended
+    history.faults.append(Fault("rolling restart", frozenset({hurt}), 7.0, 9.0))
+    assert ("two holders" in rules(history)) == is_found
+
+
 def test_a_publishers_messages_come_in_order():
     history = world(0)
     for at, number in [(1.0, 1), (2.0, 0)]:
