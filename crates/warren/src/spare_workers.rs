@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use tokio::runtime::{Handle, RuntimeMetrics};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 /// The utilization of the only active worker above which the others are released.
 const BUSY_THRESHOLD: f64 = 0.75;
@@ -83,16 +83,22 @@ impl ParkedWorkers {
     /// Blocks this worker until it is needed. The one worker that is given a `load` samples it and decides
     /// when to release all of them.
     fn sleep(&self, mut load: Option<Load>) {
+        let last_queued = wake_another_worker();
         let mut state = self.state.lock();
         let mut interval = SAMPLE_INTERVAL;
         while state.should_park && !state.is_closed {
-            let Some(load) = &mut load else {
+            if load.is_none() && last_queued.is_finished() {
                 self.changed.wait(&mut state);
                 continue;
-            };
+            }
             if !self.changed.wait_for(&mut state, interval).timed_out() {
                 continue;
             }
+            // A worker that is just going to sleep misses the wakeup, and may not check the queues again.
+            if !last_queued.is_finished() {
+                wake_another_worker();
+            }
+            let Some(load) = &mut load else { continue };
             let utilization = load.sample();
             if utilization > BUSY_THRESHOLD {
                 state.should_park = false;
@@ -138,12 +144,16 @@ async fn park(parked: Arc<ParkedWorkers>, load: Option<Load>) {
         }
         tokio::task::yield_now().await;
     }
-    // Spawn two empty tasks. One occupies the LIFO slot, and the other wakes a worker, which steals the moved
-    // tasks.
-    for _ in 0..2 {
-        tokio::spawn(std::future::ready(()));
-    }
     parked.sleep(load);
+}
+
+/// Wakes a sleeping worker, so that it steals this worker's tasks. Returns an empty task that is queued behind
+/// them. Once it has finished, the wakeup is known to have worked.
+fn wake_another_worker() -> JoinHandle<()> {
+    let last_queued = tokio::spawn(std::future::ready(()));
+    // This task displaces the first one from the LIFO slot, which makes tokio wake a worker.
+    tokio::spawn(std::future::ready(()));
+    last_queued
 }
 
 /// Whether this thread still owns a worker's core. Without one, `yield_now` wakes the task immediately.
@@ -297,6 +307,53 @@ mod tests {
             assert_eq!(run, 3, "a task is stranded on the parked worker");
             runtime.block_on(parking).unwrap();
         }
+    }
+
+    /// Returns a runtime with two idle workers that are about to sleep. Each one continues when its sender is
+    /// dropped. Tokio lets only one of them search for work, usually the first.
+    fn runtime_about_to_sleep() -> (tokio::runtime::Runtime, [mpsc::SyncSender<()>; 2]) {
+        let (arrived, arrivals) = mpsc::sync_channel(0);
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .on_thread_park(move || {
+                let (gate, opened) = mpsc::sync_channel(0);
+                if arrived.send(gate).is_ok() {
+                    opened.recv().unwrap_err();
+                }
+            })
+            .build()
+            .unwrap();
+        (runtime, [arrivals.recv().unwrap(), arrivals.recv().unwrap()])
+    }
+
+    #[test]
+    fn a_worker_that_misses_the_wakeup_still_takes_the_parked_workers_tasks() {
+        let is_second_delayed = || {
+            let (runtime, [first, second]) = runtime_about_to_sleep();
+            let spare = SpareWorkers(Arc::new(ParkedWorkers::default()));
+            spare.0.state.lock().should_park = true;
+            let (report, reports) = mpsc::sync_channel(2);
+            let parked = Arc::clone(&spare.0);
+            runtime.spawn(async move {
+                let mut parking = pin!(park(parked, None));
+                // A retry of `park` runs the queued task, so each attempt queues one.
+                std::future::poll_fn(|context| {
+                    let queued = report.clone();
+                    tokio::spawn(async move { queued.send("ran").is_ok() });
+                    report.send("parking").ok();
+                    parking.as_mut().poll(context)
+                })
+                .await;
+            });
+            drop(first);
+            let is_parking = reports.recv_timeout(Duration::from_secs(1)) == Ok("parking");
+            let is_parked = is_parking && reports.recv_timeout(5 * SAMPLE_INTERVAL).is_err();
+            drop(second);
+            let mut later = std::iter::from_fn(|| reports.recv_timeout(Duration::from_secs(10)).ok());
+            assert!(!is_parked || later.any(|report| report == "ran"), "the task is stranded");
+            is_parked
+        };
+        assert!((0..100).any(|_| is_second_delayed()), "no worker was parked while the other was delayed");
     }
 
     #[test]
