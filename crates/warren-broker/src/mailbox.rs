@@ -6,6 +6,7 @@
 //! responses by the number of outstanding requests.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -13,6 +14,7 @@ use tokio::sync::Notify;
 /// An unbounded multi-producer, single-consumer queue.
 #[derive(Debug)]
 pub(crate) struct Mailbox<T> {
+    id: u64,
     state: Mutex<State<T>>,
     wake: Notify,
 }
@@ -27,10 +29,17 @@ struct State<T> {
 
 impl<T> Mailbox<T> {
     pub(crate) fn new() -> Self {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             state: Mutex::new(State { items: VecDeque::new(), urgent: false, closed: false }),
             wake: Notify::new(),
         }
+    }
+
+    /// Identifies the mailbox. Unlike its address, this is the same in every run of a simulation.
+    pub(crate) fn id(&self) -> u64 {
+        self.id
     }
 
     /// Adds an item. Returns false if the mailbox is closed.

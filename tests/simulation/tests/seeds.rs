@@ -102,6 +102,17 @@ fn trace_is_determined_by_the_seed() {
     assert_ne!(trace(&once), trace(&other));
 }
 
+/// Printing changes the addresses of allocations, so this fails if the broker orders anything by address.
+#[test]
+fn printing_the_events_does_not_change_a_run() {
+    for seed in [3, 4] {
+        let [(has_passed, quiet), (_, printed)] = ["", "--trace"].map(|options| run(seed, options));
+        assert!(has_passed, "{quiet}");
+        let summary = quiet.lines().find(|line| line.contains(" trace ")).expect("a summary");
+        assert!(printed.contains(summary), "{summary}");
+    }
+}
+
 #[test]
 fn a_sweep_reports_a_failing_seed() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_warren-simulation"));

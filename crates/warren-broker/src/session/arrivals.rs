@@ -50,7 +50,7 @@ impl DeliveryBuffer {
         let mut undelivered = Vec::new();
         if self.events.len() > 1 {
             // The sort is stable, so it preserves the order within each connection.
-            self.events.sort_by_key(|(mailbox, _)| Arc::as_ptr(mailbox));
+            self.events.sort_by_key(|(mailbox, _)| mailbox.id());
         }
         let mut events = self.events.drain(..).peekable();
         while let Some((mailbox, event)) = events.next() {
