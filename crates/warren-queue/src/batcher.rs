@@ -87,6 +87,8 @@ pub(crate) struct Batcher {
     has_urgent_settlement: bool,
     /// Whether a client is waiting for a settlement to be recorded.
     awaited: bool,
+    /// Whether the next record is needed even if it is empty.
+    needs_record: bool,
     purges: Vec<Op>,
     history: PendingHistory,
     /// The operations that open and trim streams. They come first, since the publishes rely on an open stream.
@@ -126,25 +128,27 @@ impl Batcher {
 
     /// Returns whether any operation is waiting to be recorded.
     pub(crate) fn has_ops(&self) -> bool {
-        !(self.publishes.is_empty()
-            && self.streams.is_empty()
-            && self.marks.is_empty()
-            && self.side.entries.is_empty()
-            && self.side.removals.is_empty()
-            && self.moves.is_empty()
-            && self.settles.is_empty()
-            && self.returns.is_empty()
-            && self.purges.is_empty()
-            && self.history.is_empty()
-            && self.used.is_empty()
-            && self.drops.is_empty()
-            && self.closes.is_empty())
+        self.needs_record
+            || !(self.publishes.is_empty()
+                && self.streams.is_empty()
+                && self.marks.is_empty()
+                && self.side.entries.is_empty()
+                && self.side.removals.is_empty()
+                && self.moves.is_empty()
+                && self.settles.is_empty()
+                && self.returns.is_empty()
+                && self.purges.is_empty()
+                && self.history.is_empty()
+                && self.used.is_empty()
+                && self.drops.is_empty()
+                && self.closes.is_empty())
     }
 
     /// Returns whether the pending operations should be proposed without delay, because a client is blocked
     /// on one or many have accumulated. Returns false if only a few acks and publishes are pending.
     pub(crate) fn is_urgent(&self) -> bool {
         self.has_urgent_settlement
+            || self.needs_record
             || self.history.is_urgent()
             // A stream client has already batched its messages.
             || self.publishes.back().is_some_and(|last| last.message.message.format == MessageFormat::CHUNK)
@@ -386,6 +390,16 @@ impl Batcher {
         self.completions.responses.push((session, request, response));
     }
 
+    /// Makes the deferred responses wait for a new record, even an empty one. Its commit proves that no successor
+    /// had confirmed a message when the requests arrived.
+    pub(crate) fn require_record(&mut self) {
+        self.needs_record = true;
+    }
+
+    pub(crate) fn needs_record(&self) -> bool {
+        self.needs_record
+    }
+
     pub(crate) fn defer_removal(&mut self, ticket: u64) {
         self.completions.removals.push(ticket);
     }
@@ -424,6 +438,7 @@ impl Batcher {
         self.ranges = 0;
         self.has_urgent_settlement = false;
         self.awaited = false;
+        self.needs_record = false;
         ops.append(&mut self.purges);
         ops.extend(
             std::mem::take(&mut self.marks).into_iter().map(|(queue, up_to)| Op::Reserve { queue, up_to }),

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use warren_catalogue::is_internal;
 use warren_proto::operate::{Browse, Browsed, BrowsedMessage, MessageState, Released, Removal, Taken};
 use warren_proto::shard::StoredMessage;
 use warren_queue::{BacklogState, MessageStatus};
@@ -43,7 +44,13 @@ pub(super) async fn release(
 pub(super) async fn browse(sessions: &Arc<Sessions>, request: Browse) -> Option<Browsed> {
     let cluster = &sessions.cluster;
     if !cluster.is_read_only() {
-        return browse_source(Inspector::new(sessions, request.queue)?, request).await;
+        let inspector = Inspector::new(sessions, request.queue)?;
+        // Nodes act on what they read from a journal, so a deposed leader must not respond.
+        let is_journal = is_internal(&cluster.catalogue().read().queue_by_id(request.queue)?.name);
+        if is_journal {
+            inspector.request(Inspection::ConfirmLeadership).await?;
+        }
+        return browse_source(inspector, request).await;
     }
     let spec = Arc::clone(cluster.catalogue().read().queue_by_id(request.queue)?);
     // Transient queues lose their messages when their host stops.

@@ -22,6 +22,8 @@ pub(crate) type Chunk = (Vec<StoredMessage>, bool);
 
 /// An operator's request to a host. The caller may have stopped waiting by the time the response is sent.
 pub(crate) enum Inspection {
+    /// Responds once a commit has proved that this node was still the leader when the request arrived.
+    ConfirmLeadership(oneshot::Sender<()>),
     /// Returns the queue's counts and its parts, the separately stored sequences that hold
     /// its messages.
     Parts { queue: QueueId, answer: oneshot::Sender<(Vec<QueueLane>, Counts)> },

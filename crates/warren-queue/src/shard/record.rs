@@ -57,6 +57,13 @@ impl HostLeader {
         self.proposals.batch_deadline
     }
 
+    /// Emits [`Output::Removed`] with `ticket` once a new record is committed. A read after that sees every
+    /// message that any leader had confirmed before this call.
+    pub fn confirm_leadership(&mut self, ticket: u64) {
+        self.batcher.require_record();
+        self.batcher.defer_removal(ticket);
+    }
+
     /// Proposes pending operations, one record per free slot. Delivered marks are piggybacked on
     /// these records. A mark gets its own record only if a delivery is waiting for it.
     pub(super) fn propose(&mut self, now: UnixMillis, outputs: &mut Vec<Output>) {
@@ -72,6 +79,7 @@ impl HostLeader {
                 let id = LaneId::split(stored).0;
                 self.queues.contains_key(&id) || self.idle.contains(id)
             };
+            let needs_record = self.batcher.needs_record();
             let (mut ops, completions) = self.batcher.take(limits, exists);
             self.set_acked_rejection_seq(&mut ops);
             if self.admission.has_message_keys() {
@@ -90,7 +98,7 @@ impl HostLeader {
                     Some(HandoverStage::Draining | HandoverStage::Flushing | HandoverStage::Ready) => {}
                 }
             }
-            if ops.is_empty() {
+            if ops.is_empty() && !needs_record {
                 // The awaited mark is already in flight.
                 self.defer(completions, outputs);
                 break;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::kit::*;
 use proptest::prelude::*;
-use warren_proto::session::{SessionRequest, SessionResponse};
+use warren_proto::session::{LeaderFrame, SessionRequest, SessionResponse};
 use warren_types::{Position, QueueSettings, StreamSettings};
 
 fn harness(keeps: u64) -> Harness {
@@ -29,6 +29,17 @@ fn browse(
     let Some(SessionResponse::Browsed { deliveries, last }) = response else { panic!("{response:?}") };
     let newest = deliveries.last().map(|delivery| delivery.position).unwrap_or_default();
     (deliveries.iter().map(|delivery| text(&delivery.message)).collect(), newest, last)
+}
+
+/// Takes the messages of each browse response that the first session has received.
+fn responses(harness: &mut Harness) -> Vec<Vec<String>> {
+    let messages = |frame: &LeaderFrame| match frame {
+        LeaderFrame::Reply { response: SessionResponse::Browsed { deliveries, .. }, .. } => {
+            Some(deliveries.iter().map(|delivery| text(&delivery.message)).collect())
+        }
+        _ => None,
+    };
+    harness.frames(1).iter().filter_map(messages).collect()
 }
 
 /// Browses the whole history, page by page.
@@ -68,8 +79,9 @@ fn messages_being_removed_are_not_returned() {
     harness.publish(1, &["c"]);
     harness.commit(1);
     assert_eq!(harness.store.live(Q).len(), 3, "the removal is not recorded yet");
-    harness.hold = false;
-    assert_eq!(all(&mut harness, 1, 10), ["b", "c"]);
+    harness.request(1, SessionRequest::Browse { queue: Q, after: Position(0), max_messages: 10 });
+    harness.commit(2);
+    assert_eq!(responses(&mut harness), [["b", "c"]]);
 }
 
 #[test]
@@ -80,15 +92,8 @@ fn a_browse_sees_an_earlier_publish() {
     let asked = harness.request(1, SessionRequest::Browse { queue: Q, after: Position(0), max_messages: 10 });
     assert_eq!(asked, None, "answered before what the session has published is applied");
     harness.commit(1);
-    let answers = harness.frames(1);
-    let format_delivery = answers.iter().find_map(|frame| match frame {
-        warren_proto::session::LeaderFrame::Reply {
-            response: SessionResponse::Browsed { deliveries, .. },
-            ..
-        } => Some(deliveries.len()),
-        _ => None,
-    });
-    assert_eq!(format_delivery, Some(1));
+    harness.commit(1);
+    assert_eq!(responses(&mut harness), [["a"]]);
 }
 
 #[test]
@@ -134,5 +139,19 @@ proptest! {
             prop_assert_eq!(all(&mut harness, key, at_once), &published[from..]);
             prop_assert!(harness.store.live(Q).len() as u64 <= keeps.max(1));
         }
+    }
+}
+
+#[test]
+fn a_leader_that_cannot_commit_answers_no_browse() {
+    let mut harness = harness(2);
+    harness.publish(1, &["a"]);
+    // The second browse finds nothing to read.
+    for after in [Position(0), Position(1)] {
+        harness.hold = true;
+        let response = harness.request(1, SessionRequest::Browse { queue: Q, after, max_messages: 10 });
+        assert_eq!(response, None, "a successor may have confirmed newer messages");
+        harness.commit(1);
+        assert_eq!(responses(&mut harness).len(), 1);
     }
 }

@@ -15,6 +15,10 @@ impl HostTask {
         let offset = self.clock.offset();
         let to_host = |stored: StoredMessage| StoredMessage { time: offset.to_host(stored.time), ..stored };
         match inspection {
+            Inspection::ConfirmLeadership(answer) => {
+                let ticket = self.removals.ticket(answer);
+                self.machine.confirm_leadership(ticket);
+            }
             Inspection::Parts { queue, answer } => {
                 let counts = self.machine.counts(queue).unwrap_or_default();
                 let _gone = answer.send((self.machine.parts(queue), counts));

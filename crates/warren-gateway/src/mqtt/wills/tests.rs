@@ -174,3 +174,21 @@ async fn an_aborted_connect_cancels_no_timer() {
     assert_eq!((result.is_err(), fixture.is_delayed().await), (true, true));
     fixture.stop().await;
 }
+
+/// A deposed leader cannot commit, so it cannot respond with a log that lacks its successor's records.
+#[tokio::test]
+async fn will_logs_and_session_logs_are_read_after_a_commit() {
+    let fixture = Fixture::start(0).await;
+    let (journals, admin) = (&fixture.store.journals, fixture.node.admin());
+    let session_log = names::session_log(CLIENT);
+    journals.create_queue(&session_log, &[]).await.unwrap();
+    let commits = async || admin.figures().await.commits.classes.iter().sum::<u64>();
+    for log in [&*fixture.log.name, &session_log] {
+        let before = commits().await;
+        for _ in 0..10 {
+            journals.records(log, 0).await.unwrap();
+        }
+        assert!(commits().await >= before + 10, "{log}");
+    }
+    fixture.stop().await;
+}
