@@ -390,8 +390,8 @@ impl Batcher {
         self.completions.responses.push((session, request, response));
     }
 
-    /// Makes the deferred responses wait for a new record, even an empty one. Its commit proves that no successor
-    /// had confirmed a message when the requests arrived.
+    /// Makes the deferred completions wait for a new record, even an empty one. A deposed leader does not know its
+    /// successor's messages and consumers. The commit proves that there was no successor at the time of this call.
     pub(crate) fn require_record(&mut self) {
         self.needs_record = true;
     }
@@ -402,6 +402,12 @@ impl Batcher {
 
     pub(crate) fn defer_removal(&mut self, ticket: u64) {
         self.completions.removals.push(ticket);
+    }
+
+    /// Deletes an unused queue once a new record is committed.
+    pub(crate) fn defer_deletion(&mut self, queue: QueueId) {
+        self.require_record();
+        self.completions.deletions.push(queue);
     }
 
     /// Takes the completions that depend on no pending operation. Call it only when no operation is

@@ -390,13 +390,13 @@ impl HostLeader {
     fn on_tick(&mut self, now: UnixMillis, directory: &dyn QueueDirectory, outputs: &mut Vec<Output>) {
         self.check_takeover_deadlines(now);
         self.finish_takeover(now, directory, outputs);
-        self.expire_sessions(now, directory, outputs);
+        self.expire_sessions(now, directory);
         // The consumer for which a message was reserved may be gone.
         self.retry_stalled_requests(now, directory, outputs);
         self.update_paces(now, outputs);
         self.refresh(now, directory);
         self.examine_inherited();
-        self.expire_queues(now, directory, outputs);
+        self.expire_queues(now, directory);
         self.sweep(now, directory, outputs);
         self.check_histories(now, directory, outputs);
         self.maintain_receipts(now, directory, outputs);

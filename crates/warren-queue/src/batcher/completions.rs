@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use warren_proto::session::SessionResponse;
-use warren_types::{RequestId, SessionId};
+use warren_types::{QueueId, RequestId, SessionId};
 
 /// The responses that are sent to home nodes once a record is applied.
 #[derive(Debug, Default)]
@@ -14,13 +14,18 @@ pub(crate) struct Completions {
     pub(crate) responses: Vec<(SessionId, RequestId, SessionResponse)>,
     /// The tickets that identify the operator-requested message removals in the record.
     pub(crate) removals: Vec<u64>,
+    /// Unused queues to delete.
+    pub(crate) deletions: Vec<QueueId>,
     /// Total size of the messages in the record, in bytes.
     pub(crate) bytes: usize,
 }
 
 impl Completions {
     pub(super) fn is_empty(&self) -> bool {
-        self.settled.is_empty() && self.responses.is_empty() && self.removals.is_empty()
+        self.settled.is_empty()
+            && self.responses.is_empty()
+            && self.removals.is_empty()
+            && self.deletions.is_empty()
     }
 
     /// Merges `more` into these completions.
@@ -31,6 +36,7 @@ impl Completions {
         }
         self.responses.extend(more.responses);
         self.removals.extend(more.removals);
+        self.deletions.extend(more.deletions);
         self.bytes += more.bytes;
     }
 }

@@ -97,7 +97,7 @@ impl HostLeader {
             if let Some(key) = self.detach(id, now) {
                 outputs.push(Output::Send(key, LeaderFrame::NotLeader));
             }
-            self.release(now, directory, id, outputs);
+            self.release(now, directory, id);
         }
         self.stop_waiting_for(node);
         self.finish_takeover(now, directory, outputs);
@@ -122,12 +122,7 @@ impl HostLeader {
 
     /// Requeues the deliveries of sessions that have not reattached in time, and drops sessions
     /// that never will.
-    pub(super) fn expire_sessions(
-        &mut self,
-        now: UnixMillis,
-        directory: &dyn QueueDirectory,
-        outputs: &mut Vec<Output>,
-    ) {
+    pub(super) fn expire_sessions(&mut self, now: UnixMillis, directory: &dyn QueueDirectory) {
         let late = |session: &Session, ms: u64| {
             session.key.is_none() && now.0 >= session.lost_at.0.saturating_add(ms)
         };
@@ -135,7 +130,7 @@ impl HostLeader {
             session.key.is_none() && now >= self.config.claim_deadline(session.lost_at, session.reachable_at)
         };
         for id in self.sessions_where(|session| session.holds_resources && is_overdue(session)) {
-            self.release(now, directory, id, outputs);
+            self.release(now, directory, id);
         }
         let forget = self.config.session_expiry_ms;
         for id in self.sessions_where(|session| !session.holds_resources && late(session, forget)) {
@@ -177,7 +172,7 @@ impl HostLeader {
             if let Some(key) = self.detach(id, now) {
                 outputs.push(Output::Send(key, LeaderFrame::NotLeader));
             }
-            self.release(now, directory, id, outputs);
+            self.release(now, directory, id);
             self.close(id);
         }
     }
@@ -227,7 +222,7 @@ impl HostLeader {
             session.subscriptions.iter().filter_map(gone).collect()
         });
         for subscription in gone {
-            self.unsubscribe(now, directory, id, subscription, outputs);
+            self.unsubscribe(now, directory, id, subscription);
         }
         let mut counter = DeliveryCounter::batch();
         for subscribe in &attach.subscriptions {
@@ -242,13 +237,7 @@ impl HostLeader {
     }
 
     /// Removes the consumers and requeues the deliveries of a session that is not expected to reattach.
-    fn release(
-        &mut self,
-        now: UnixMillis,
-        directory: &dyn QueueDirectory,
-        id: SessionId,
-        outputs: &mut Vec<Output>,
-    ) {
+    fn release(&mut self, now: UnixMillis, directory: &dyn QueueDirectory, id: SessionId) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         session.holds_resources = false;
         let subscriptions: Vec<SubscriptionId> = session.subscriptions.keys().copied().collect();
@@ -266,7 +255,7 @@ impl HostLeader {
             }
         }
         for subscription in subscriptions {
-            self.unsubscribe(now, directory, id, subscription, outputs);
+            self.unsubscribe(now, directory, id, subscription);
         }
     }
 

@@ -6,7 +6,7 @@ use warren_proto::operate::{Taken, Tally};
 use warren_types::{QueueId, UnixMillis};
 
 use super::HostLeader;
-use crate::{BacklogState, Output, QueueDirectory};
+use crate::{BacklogState, QueueDirectory};
 
 /// The host's part in migrations.
 #[derive(Debug, Default)]
@@ -60,18 +60,13 @@ impl HostLeader {
 
     /// Deletes the auto-delete queues whose deletion was deferred during a migration. A queue that still has
     /// messages is kept for its next consumer.
-    pub(super) fn resume_auto_deletes(
-        &mut self,
-        now: UnixMillis,
-        directory: &dyn QueueDirectory,
-        outputs: &mut Vec<Output>,
-    ) {
+    pub(super) fn resume_auto_deletes(&mut self, now: UnixMillis, directory: &dyn QueueDirectory) {
         for id in std::mem::take(&mut self.admission.migrations_mut().deferred_auto_deletes) {
             match self.queues.get(&id) {
                 Some(queue) if !queue.inventory.is_empty() => {
                     self.admission.migrations_mut().defer_auto_delete(id)
                 }
-                Some(_) => self.auto_delete(now, directory, id, outputs),
+                Some(_) => self.auto_delete(now, directory, id),
                 None => {}
             }
         }

@@ -143,7 +143,6 @@ impl HostLeader {
         directory: &dyn QueueDirectory,
         session: SessionId,
         subscription: SubscriptionId,
-        outputs: &mut Vec<Output>,
     ) {
         if let Phase::TakingOver(takeover) = &mut self.phase {
             takeover.cancel_subscription((session, subscription));
@@ -158,18 +157,12 @@ impl HostLeader {
             queue.stop_reading((session, subscription));
             queue.usage.record_use(now);
             self.worklist.touch(queue);
-            self.auto_delete(now, directory, id, outputs);
+            self.auto_delete(now, directory, id);
         }
     }
 
     /// Requests the deletion of an auto-delete queue that has had consumers and has none left.
-    pub(super) fn auto_delete(
-        &mut self,
-        now: UnixMillis,
-        directory: &dyn QueueDirectory,
-        id: QueueId,
-        outputs: &mut Vec<Output>,
-    ) {
+    pub(super) fn auto_delete(&mut self, now: UnixMillis, directory: &dyn QueueDirectory, id: QueueId) {
         if let Phase::TakingOver(takeover) = &mut self.phase {
             return takeover.postpone_auto_delete(id);
         }
@@ -187,7 +180,7 @@ impl HostLeader {
                 return;
             }
             queue.usage.start_deletion(now);
-            outputs.push(Output::DeleteQueue { queue: id });
+            self.batcher.defer_deletion(id);
             self.track(id);
         }
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_types::{QueueId, UnixMillis};
 
 use super::HostLeader;
-use crate::{Output, QueueDirectory};
+use crate::QueueDirectory;
 
 /// Maximum number of queues that are checked per tick.
 const CHECKS_PER_TICK: usize = 256;
@@ -64,19 +64,14 @@ impl HostLeader {
     }
 
     /// Requests the deletion of the queues that have expired.
-    pub(super) fn expire_queues(
-        &mut self,
-        now: UnixMillis,
-        directory: &dyn QueueDirectory,
-        outputs: &mut Vec<Output>,
-    ) {
+    pub(super) fn expire_queues(&mut self, now: UnixMillis, directory: &dyn QueueDirectory) {
         if self.phase.is_taking_over() {
             self.expiry_checks.awaited_claims_at = now;
             return;
         }
         if self.expiry_checks.abandoned_check.take_if(|at| now >= *at).is_some() {
             let ids: Vec<QueueId> = self.queues.keys().copied().collect();
-            ids.into_iter().for_each(|id| self.auto_delete(now, directory, id, outputs));
+            ids.into_iter().for_each(|id| self.auto_delete(now, directory, id));
         }
         for _ in 0..CHECKS_PER_TICK {
             let Some(id) = self.expiry_checks.pop_due(now) else { break };
@@ -89,7 +84,7 @@ impl HostLeader {
                 && let Some(queue) = self.queues.get_mut(&id)
             {
                 queue.usage.start_deletion(now);
-                outputs.push(Output::DeleteQueue { queue: id });
+                self.batcher.defer_deletion(id);
                 self.track(id);
             }
             self.schedule_expiry(now, id);

@@ -57,7 +57,7 @@ impl HostLeader {
                 self.subscribe(now, directory, session, &subscribe, &mut DeliveryCounter::Single, outputs);
             }
             HomeFrame::Unsubscribe { subscription } => {
-                self.unsubscribe(now, directory, session, subscription, outputs);
+                self.unsubscribe(now, directory, session, subscription);
             }
             HomeFrame::Settle { seq, queue, ranges, rejected, failed, deferrable } => {
                 if !deferrable {

@@ -339,5 +339,6 @@ impl HostLeader {
             self.sessions.send(session, LeaderFrame::Reply { request, response }, outputs);
         }
         outputs.extend(completions.removals.into_iter().map(Output::Removed));
+        outputs.extend(completions.deletions.into_iter().map(|queue| Output::DeleteQueue { queue }));
     }
 }

@@ -210,7 +210,15 @@ impl HostLeader {
                 self.purge(now, directory, (session, request), *queue, user, outputs)
             }
             SessionRequest::CheckDelete { queue, if_unused, if_empty } => {
-                Some(self.check_delete(now, directory, *queue, *if_unused, *if_empty))
+                let response = self.check_delete(now, directory, *queue, *if_unused, *if_empty);
+                let is_allowed =
+                    matches!(response, SessionResponse::CheckDelete(DeleteOutcome::Allowed { .. }));
+                if !is_allowed || !(*if_unused || *if_empty) {
+                    return Some(response);
+                }
+                self.batcher.require_record();
+                self.batcher.defer_response(session, request, response);
+                None
             }
             SessionRequest::List => {
                 let in_use = self.queues.values().map(|queue| queue.counts_at(now));

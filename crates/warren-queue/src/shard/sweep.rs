@@ -40,7 +40,7 @@ impl HostLeader {
                 self.untrack_if_quiet(now, directory, id);
             }
         }
-        self.resume_auto_deletes(now, directory, outputs);
+        self.resume_auto_deletes(now, directory);
     }
 
     /// Whether the queue was deleted or has moved to another host.
@@ -77,7 +77,7 @@ impl HostLeader {
         let until = UnixMillis(now.0.saturating_sub(DEAD_LETTER_TIMEOUT_MS));
         queue.respond_after_dead_letters(until, &self.sessions, outputs);
         if queue.usage.deleting().is_some() {
-            self.auto_delete(now, directory, id, outputs);
+            self.auto_delete(now, directory, id);
             self.clear_stale_deletion(now, id);
         }
     }

@@ -86,7 +86,7 @@ impl HostLeader {
         }
         let Some(auto_deletes) = auto_deletes else { return };
         self.start_serving();
-        auto_deletes.into_iter().for_each(|id| self.auto_delete(now, directory, id, outputs));
+        auto_deletes.into_iter().for_each(|id| self.auto_delete(now, directory, id));
     }
 
     /// Chooses the active consumers, and requeues the messages that no node has claimed.

@@ -195,3 +195,34 @@ fn an_abandoned_auto_delete_queue_is_deleted_after_the_grace_period() {
     harness.wait(1);
     assert_eq!(harness.deletes, [Q]);
 }
+
+// A deposed leader cannot commit. Its successor may have confirmed messages and accepted consumers.
+
+#[test]
+fn a_leader_that_cannot_commit_allows_no_conditional_delete() {
+    for (if_unused, if_empty) in [(true, false), (false, true)] {
+        let mut harness = Harness::new();
+        harness.attach(1, 1, 1);
+        harness.hold = true;
+        assert_eq!(harness.request(1, SessionRequest::CheckDelete { queue: Q, if_unused, if_empty }), None);
+        harness.commit(1);
+        let allowed = SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages: 0 });
+        let is_allowed = |frame: &LeaderFrame| matches!(frame, LeaderFrame::Reply { response, .. } if *response == allowed);
+        assert!(harness.frames(1).iter().any(is_allowed));
+    }
+}
+
+#[test]
+fn a_leader_that_cannot_commit_deletes_no_auto_delete_queue() {
+    let mut harness = Harness::new();
+    harness.directory.declare(Q, true);
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 10, 1);
+    harness.hold = true;
+    // The home node has moved its consumer to the successor.
+    harness.input(Input::SessionLost(SessionKey(1)));
+    harness.wait(3000);
+    assert_eq!(harness.deletes, []);
+    harness.commit(1);
+    assert_eq!(harness.deletes, [Q]);
+}

@@ -170,6 +170,18 @@ fn a_policy_expires_idle_and_unused_queues_unless_they_are_in_use() {
 }
 
 #[test]
+fn a_leader_that_cannot_commit_deletes_no_expired_queue() {
+    let mut harness = idle(2);
+    set_policy(&mut harness, &expires(60_000));
+    harness.wait(10);
+    harness.hold = true;
+    harness.wait(61_000);
+    assert_eq!(harness.deletes, [], "a successor may have consumers");
+    harness.commit(1);
+    assert_eq!(harness.deletes, [Q, QueueId(2)]);
+}
+
+#[test]
 fn a_new_policy_starts_the_expiry_timer_and_an_unchanged_one_does_not() {
     let mut harness = idle(2);
     harness.publish(1, &["a"]);
