@@ -381,12 +381,14 @@ impl Batcher {
         *mark = seq.max(*mark);
     }
 
+    /// Sends a response once a new record is committed.
     pub(crate) fn defer_response(
         &mut self,
         session: SessionId,
         request: RequestId,
         response: SessionResponse,
     ) {
+        self.require_record();
         self.completions.responses.push((session, request, response));
     }
 
@@ -402,6 +404,11 @@ impl Batcher {
 
     pub(crate) fn defer_removal(&mut self, ticket: u64) {
         self.completions.removals.push(ticket);
+    }
+
+    /// Starts the time for which a queue refuses consumers once the next record is committed.
+    pub(crate) fn defer_consumer_hold(&mut self, queue: QueueId) {
+        self.completions.consumer_holds.push(queue);
     }
 
     /// Deletes an unused queue once a new record is committed.

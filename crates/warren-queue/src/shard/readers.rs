@@ -30,7 +30,6 @@ impl HostLeader {
         outputs.extend(queue.start_head_search(now));
         let read = queue.start_next_stream_read();
         for (session, request, response) in queue.take_browsed() {
-            self.batcher.require_record();
             self.batcher.defer_response(session, request, response);
         }
         if let Some(read) = read {

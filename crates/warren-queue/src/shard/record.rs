@@ -100,7 +100,7 @@ impl HostLeader {
             }
             if ops.is_empty() && !needs_record {
                 // The awaited mark is already in flight.
-                self.defer(completions, outputs);
+                self.defer(now, completions, outputs);
                 break;
             }
             self.proposals.in_flight_bytes += completions.bytes;
@@ -117,7 +117,7 @@ impl HostLeader {
         if !self.batcher.has_ops()
             && let Some(completions) = self.batcher.take_completions()
         {
-            self.defer(completions, outputs);
+            self.defer(now, completions, outputs);
         }
     }
 
@@ -207,10 +207,10 @@ impl HostLeader {
     }
 
     /// Defers completions that need no new record until all records proposed so far are applied.
-    fn defer(&mut self, completions: Completions, outputs: &mut Vec<Output>) {
+    fn defer(&mut self, now: UnixMillis, completions: Completions, outputs: &mut Vec<Output>) {
         match self.proposals.in_flight.back_mut() {
             Some(last) => last.add(completions),
-            None => self.complete(completions, outputs),
+            None => self.complete(now, completions, outputs),
         }
     }
 
@@ -280,7 +280,7 @@ impl HostLeader {
         }
         if let Some(completions) = self.proposals.in_flight.pop_front() {
             self.proposals.in_flight_bytes = self.proposals.in_flight_bytes.saturating_sub(completions.bytes);
-            self.complete(completions, outputs);
+            self.complete(now, completions, outputs);
         }
         self.retry_stalled_requests(now, directory, outputs);
     }
@@ -331,9 +331,14 @@ impl HostLeader {
         self.process_ready_requests(now, directory, enqueue.session, outputs);
     }
 
-    fn complete(&mut self, completions: Completions, outputs: &mut Vec<Output>) {
+    fn complete(&mut self, now: UnixMillis, completions: Completions, outputs: &mut Vec<Output>) {
         for (session, seq) in completions.settled {
             self.sessions.settled(session, seq);
+        }
+        for id in completions.consumer_holds {
+            if let Some(queue) = self.queues.get_mut(&id) {
+                queue.usage.refuse_consumers(UnixMillis(now.0.saturating_add(self.config.delete_hold_ms)));
+            }
         }
         for (session, request, response) in completions.responses {
             self.sessions.send(session, LeaderFrame::Reply { request, response }, outputs);

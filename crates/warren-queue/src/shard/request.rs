@@ -216,7 +216,9 @@ impl HostLeader {
                 if !is_allowed || !(*if_unused || *if_empty) {
                     return Some(response);
                 }
-                self.batcher.require_record();
+                if *if_unused {
+                    self.batcher.defer_consumer_hold(*queue);
+                }
                 self.batcher.defer_response(session, request, response);
                 None
             }
@@ -281,7 +283,10 @@ impl HostLeader {
         }
         // A policy may just have set up a history.
         self.reconfigure(now, id, directory);
-        let Some(queue) = self.queues.get_mut(&id) else { return Some(SessionResponse::Purged(0)) };
+        let Some(queue) = self.queues.get_mut(&id) else {
+            self.batcher.defer_response(session, request, SessionResponse::Purged(0));
+            return None;
+        };
         if queue.schedule.is_stream() {
             // Home nodes refuse to purge a stream, but this response would be correct anyway.
             return Some(SessionResponse::Purged(0));
@@ -318,7 +323,6 @@ impl HostLeader {
         if !self.exists(id, directory) {
             return SessionResponse::NoQueue;
         }
-        let refuse_until = UnixMillis(now.0.saturating_add(self.config.delete_hold_ms));
         let closed_until = self.deletion_deadline(now);
         // Create the queue even if it has never had a message, because it must refuse consumers for
         // a while.
@@ -331,7 +335,8 @@ impl HostLeader {
             return SessionResponse::CheckDelete(DeleteOutcome::InUse);
         }
         if if_unused {
-            queue.usage.refuse_consumers(refuse_until);
+            // The commit of the response replaces this with a shorter hold.
+            queue.usage.refuse_consumers(closed_until);
         }
         if if_empty {
             queue.usage.close(closed_until);

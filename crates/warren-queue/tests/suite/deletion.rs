@@ -226,3 +226,36 @@ fn a_leader_that_cannot_commit_deletes_no_auto_delete_queue() {
     harness.commit(1);
     assert_eq!(harness.deletes, [Q]);
 }
+
+#[test]
+fn a_leader_that_cannot_commit_confirms_no_purge_of_an_empty_queue() {
+    for has_state in [false, true] {
+        let mut harness = Harness::new();
+        harness.attach(1, 1, 1);
+        if has_state {
+            harness.subscribe(1, 10, 1);
+        }
+        harness.hold = true;
+        assert_eq!(harness.request(1, SessionRequest::Purge { queue: Q, user: "ops".into() }), None);
+        harness.commit(1);
+        let is_purged = |frame: &LeaderFrame| {
+            matches!(frame, LeaderFrame::Reply { response: SessionResponse::Purged(0), .. })
+        };
+        assert!(harness.frames(1).iter().any(is_purged));
+    }
+}
+
+#[test]
+fn a_slow_commit_does_not_shorten_the_time_for_which_an_unused_queue_refuses_consumers() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.hold = true;
+    harness.request(1, SessionRequest::CheckDelete { queue: Q, if_unused: true, if_empty: false });
+    harness.wait(6000);
+    harness.subscribe(1, 10, 1);
+    assert_eq!(harness.outcome(1), [SubscribeOutcome::NoQueue]);
+    harness.commit(1);
+    harness.wait(4999);
+    harness.subscribe(1, 11, 1);
+    assert_eq!(harness.outcome(1), [SubscribeOutcome::NoQueue]);
+}
