@@ -3,7 +3,7 @@
 import pytest
 from checks import numbered, wait_for_offset
 from kit.stream import Closed
-from kit.stream_codec import FIRST, Code, Key
+from kit.stream_codec import FIRST, Code, Key, string
 from kit.wait import eventually
 
 pytestmark = pytest.mark.warren_only("needs a cluster")
@@ -172,3 +172,21 @@ def test_the_active_consumer_stays_active_when_the_leader_fails(connect, stream,
     assert waiting.silent(1) and active.silent(0.01)
     active.unsubscribe()
     assert waiting.activate(FIRST).take(2) == [b"before", b"after"]
+
+
+def test_a_leader_that_cannot_commit_reports_no_sequence(connect, stream, roles):
+    """A successor may have confirmed higher ids. The client would reuse them, and lose its messages."""
+    leader, *followers = roles
+    client = connect(leader)
+    client.publisher(stream, "p").store(*numbered(3, 1), ids=[1, 2, 3])
+    reader = connect(leader)
+    # The first query writes to the stream, so it would wait anyway.
+    assert reader.sequence("p", stream) == 3
+    for follower in followers:
+        follower.pause()
+    query = reader.ask(Key.QUERY_PUBLISHER_SEQUENCE, string("p"), string(stream))
+    with pytest.raises(TimeoutError):
+        reader.response(query, timeout_s=0.3)
+    for follower in followers:
+        follower.resume()
+    assert reader.response(query).number == 3

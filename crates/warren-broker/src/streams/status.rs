@@ -4,7 +4,7 @@ use warren_proto::session::SessionRequest;
 use warren_proto::stream::status_request::Extra;
 use warren_proto::stream::{Status, StatusRequest, request, response};
 use warren_types::stream::StreamOffset;
-use warren_types::{AmqpError, QueueSpec};
+use warren_types::{AmqpError, Position, QueueSpec};
 
 use super::rpc::{call_leader, stream_id};
 use super::state::{Streams, check_upgraded};
@@ -27,7 +27,15 @@ pub(super) async fn await_writes(streams: &Streams, spec: &QueueSpec) -> Result<
         .map(drop)
 }
 
-/// Returns a stream's status, which reflects every confirmed publish, and everything that this node has sent to it.
+/// Waits until the leader has committed a new record. Later statuses then reflect every publish that was confirmed
+/// before this call. Otherwise they may come from a leader that has just been deposed.
+pub(crate) async fn confirm_leader(streams: &Streams, spec: &QueueSpec) -> Result<(), AmqpError> {
+    // A browse waits for a commit even if it reads nothing.
+    let browse = SessionRequest::Browse { queue: spec.id, after: Position(u64::MAX), max_messages: 0 };
+    ask(&streams.sessions, spec, browse).await.map(drop)
+}
+
+/// Returns a stream's status, which reflects everything that this node has sent to it.
 pub(crate) async fn status(
     streams: &Streams,
     spec: &QueueSpec,

@@ -13,7 +13,7 @@ use warren_types::{AmqpError, Message, QueueId, QueueSpec, ReplyCode};
 use super::used_ids::UsedIds;
 use crate::streams::owner::StreamOwner;
 use crate::streams::state::Streams;
-use crate::streams::status::status;
+use crate::streams::status::{confirm_leader, status};
 
 /// The position that stands for no read. Any other position is a sequence plus one.
 const NO_READ: u64 = 0;
@@ -35,6 +35,7 @@ impl Sequence {
         own: Option<OwnPublisher>,
         may_write: bool,
     ) -> Result<Self, AmqpError> {
+        confirm_leader(streams, spec).await?;
         let owners = Owners::new(streams, spec, &reference);
         match &own {
             Some(own) if own.has_published => {}
