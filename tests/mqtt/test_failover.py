@@ -110,3 +110,19 @@ def test_a_changed_session_expiry_survives_the_clients_node(own_nodes):
     eventually(lambda: not exists("mqtt-subscription-shorterqos1"), "the short session ends", 60)
     client, is_present = resume("longer", 1, 3600)
     assert is_present and client.message().payload == b"kept"
+
+
+def test_a_node_that_may_be_out_of_date_does_not_report_that_nothing_is_retained(own_nodes):
+    """Another node may have created the stream of retained messages."""
+    node, *others = own_nodes
+    with mqtt.Client(("127.0.0.1", node.mqtt_port), client_id="c") as client:
+        client.open()
+        # A repeated SUBSCRIBE needs no new binding, which would wait for the other nodes anyway.
+        assert client.subscribe("a") == [0]
+        for other in others:
+            other.pause()
+        client.send(mqtt.SUBSCRIBE, 2, b"\x00\x63\x00" + mqtt.text("a") + b"\x00")
+        assert client.silent(0.3)
+        for other in others:
+            other.resume()
+        assert client.answer(mqtt.SUBACK).reasons == [0]

@@ -139,7 +139,7 @@ impl Task {
                 continue;
             }
             let is_stale = is_bug_injected(InjectedBug::StaleRetained) && self.retained.count() > 0;
-            let read = if is_stale { Ok(()) } else { self.catch_up().await };
+            let read = if is_stale { Ok(()) } else { self.refresh().await };
             for (filters, reply) in queries {
                 let _gone = reply.send(match &read {
                     Ok(()) => self.matching(filters.as_deref()).await,
@@ -245,6 +245,12 @@ impl Task {
             }
         }
         Err(unavailable())
+    }
+
+    /// Catches up with every acknowledged message, even in a generation that this node's catalogue still lacks.
+    async fn refresh(&mut self) -> Result<(), AmqpError> {
+        self.journals.refresh().await?;
+        self.catch_up().await
     }
 
     /// Reads all generations to their ends.
