@@ -6,13 +6,14 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 use tracing::debug;
 use tracing::warn;
-use warren_types::AmqpError;
+use warren_proto::session::{PREFETCH_PAUSED, SessionRequest};
 use warren_types::connection::{Command, Event};
 use warren_types::request::Publish;
+use warren_types::{AmqpError, QueueHost, QueueId, SubscriptionId};
 
-use super::Client;
 use super::commands::Work;
 use super::publishing::publisher::View;
+use super::{Client, Undo};
 use crate::connections::registry::ClientEvent;
 use crate::session::handle::{SessionHandle, SessionInput};
 
@@ -55,6 +56,11 @@ impl Client {
             self.scheduler.close_when_stored = Some(Box::new(error));
             self.enqueue(Command::AwaitStored);
         }
+    }
+
+    /// Whether another connection may continue this one's session. A session whose queues are exclusive ends here.
+    pub(super) fn may_have_successor(&self) -> bool {
+        self.has_claimed && !self.owns_queues
     }
 
     /// Requeues all deliveries while the consumers still exist. The session's next connection can subscribe as
@@ -103,8 +109,7 @@ impl Client {
     /// Closes the connection. Routes its remaining publishes, requeues its deliveries and deletes its
     /// exclusive queues. Returns once all of these operations have been sent to the hosts.
     pub async fn close(&mut self) {
-        // A session whose queues are exclusive has no next connection.
-        if self.has_claimed && !self.owns_queues {
+        if self.may_have_successor() {
             self.requeue_before_unsubscribing().await;
         }
         self.unsubscribe_all();
@@ -166,6 +171,34 @@ impl Client {
         }
         self.release_memory();
         debug!(connection = %self.name, "connection closed");
+    }
+}
+
+impl Undo {
+    /// Does what [`Client::requeue_before_unsubscribing`] does, for a consumer that started after the close.
+    pub(super) async fn requeue_before_unsubscribing(
+        &self,
+        started: SubscriptionId,
+        host: QueueHost,
+        queue: QueueId,
+    ) {
+        let session = self.caller.broker.session(host);
+        let pause = SessionInput::SetPrefetch { subscription: started, prefetch: PREFETCH_PAUSED };
+        let _stopping = session.inputs().send(pause).await;
+        // The response follows the last delivery, which the session requeues if the mailbox is closed.
+        let paused = session.ask(SessionRequest::Info { queue, uses: false, after_deaths: false });
+        let _slow = tokio::time::timeout(PAUSE_TIMEOUT, paused).await;
+        let mut events = Vec::new();
+        self.caller.mailbox.take(
+            &mut events,
+            |event| matches!(event, ClientEvent::Deliver { subscription, .. } if *subscription == started),
+        );
+        for event in events {
+            if let ClientEvent::Deliver { deliveries, .. } = event {
+                let positions = deliveries.iter().map(|delivery| delivery.position).collect();
+                let _stopping = session.inputs().send(SessionInput::never_delivered(queue, positions)).await;
+            }
+        }
     }
 }
 
