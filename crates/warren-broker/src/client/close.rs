@@ -6,7 +6,6 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 use tracing::debug;
 use tracing::warn;
-use warren_proto::session::{PREFETCH_PAUSED, SessionRequest};
 use warren_types::connection::{Command, Event};
 use warren_types::request::Publish;
 use warren_types::{AmqpError, QueueHost, QueueId, SubscriptionId};
@@ -183,11 +182,7 @@ impl Undo {
         queue: QueueId,
     ) {
         let session = self.caller.broker.session(host);
-        let pause = SessionInput::SetPrefetch { subscription: started, prefetch: PREFETCH_PAUSED };
-        let _stopping = session.inputs().send(pause).await;
-        // The response follows the last delivery, which the session requeues if the mailbox is closed.
-        let paused = session.ask(SessionRequest::Info { queue, uses: false, after_deaths: false });
-        let _slow = tokio::time::timeout(PAUSE_TIMEOUT, paused).await;
+        let _slow = tokio::time::timeout(PAUSE_TIMEOUT, session.pause_consumer(started, queue)).await;
         let mut events = Vec::new();
         self.caller.mailbox.take(
             &mut events,

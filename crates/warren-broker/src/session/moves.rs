@@ -32,7 +32,8 @@ impl SessionTask {
             self.home.unsubscribe(subscription, &mut self.outputs);
             // The caller that started the consumer may still be waiting for the lost node's response.
             let waiting = self.subscribing.remove(&subscription);
-            match host {
+            // A closed connection's consumer may be paused, so no refused delivery would end it on the new host.
+            match host.filter(|_| !consumer.mailbox.is_closed()) {
                 None => report_moved(waiting, &consumer.mailbox, subscription, SubscribeOutcome::NoQueue),
                 Some(host) => {
                     let session = self.sessions.get(host);
