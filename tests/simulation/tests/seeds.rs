@@ -68,13 +68,6 @@ fn long_runs_pass() {
     }
 }
 
-/// In this run, an MQTT connection is replaced while a takeover postpones its consumer, whose deliveries are then
-/// delayed. They must be requeued before the next connection gets newer messages.
-#[test]
-fn an_abandoned_consumer_does_not_reorder_its_session() {
-    pass(1096, "");
-}
-
 #[test]
 fn backlogs_move_to_body_files() {
     pass_until_counted("--dense", &["KeptSegments"]);

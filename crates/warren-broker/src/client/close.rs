@@ -6,13 +6,13 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 use tracing::debug;
 use tracing::warn;
+use warren_types::AmqpError;
 use warren_types::connection::{Command, Event};
 use warren_types::request::Publish;
-use warren_types::{AmqpError, QueueHost, QueueId, SubscriptionId};
 
+use super::Client;
 use super::commands::Work;
 use super::publishing::publisher::View;
-use super::{Client, Undo};
 use crate::connections::registry::ClientEvent;
 use crate::session::handle::{SessionHandle, SessionInput};
 
@@ -57,13 +57,8 @@ impl Client {
         }
     }
 
-    /// Whether another connection may continue this one's session. A session whose queues are exclusive ends here.
-    pub(super) fn may_have_successor(&self) -> bool {
-        self.has_claimed && !self.owns_queues
-    }
-
-    /// Requeues all deliveries while the consumers still exist. The session's next connection can subscribe as
-    /// soon as they are gone, and would otherwise get newer messages before the requeued ones.
+    /// Requeues all deliveries while the consumers still exist. A leader of release 0.2.0 or earlier would
+    /// otherwise send newer messages to the session's next connection before the requeued ones.
     async fn requeue_before_unsubscribing(&mut self) {
         let (paused, outbox) = (self.pause_all(), &mut self.outbox);
         let paused = async {
@@ -72,7 +67,7 @@ impl Client {
             }
             paused.await;
         };
-        // After a timeout, late deliveries are still requeued, but possibly out of order.
+        // After a timeout, late deliveries are still requeued.
         let _slow = tokio::time::timeout(PAUSE_TIMEOUT, paused).await;
         self.requeue_unacked();
         self.requeue_deferred();
@@ -108,7 +103,8 @@ impl Client {
     /// Closes the connection. Routes its remaining publishes, requeues its deliveries and deletes its
     /// exclusive queues. Returns once all of these operations have been sent to the hosts.
     pub async fn close(&mut self) {
-        if self.may_have_successor() {
+        // A session whose queues are exclusive has no next connection.
+        if self.has_claimed && !self.owns_queues {
             self.requeue_before_unsubscribing().await;
         }
         self.unsubscribe_all();
@@ -170,30 +166,6 @@ impl Client {
         }
         self.release_memory();
         debug!(connection = %self.name, "connection closed");
-    }
-}
-
-impl Undo {
-    /// Does what [`Client::requeue_before_unsubscribing`] does, for a consumer that started after the close.
-    pub(super) async fn requeue_before_unsubscribing(
-        &self,
-        started: SubscriptionId,
-        host: QueueHost,
-        queue: QueueId,
-    ) {
-        let session = self.caller.broker.session(host);
-        let _slow = tokio::time::timeout(PAUSE_TIMEOUT, session.pause_consumer(started, queue)).await;
-        let mut events = Vec::new();
-        self.caller.mailbox.take(
-            &mut events,
-            |event| matches!(event, ClientEvent::Deliver { subscription, .. } if *subscription == started),
-        );
-        for event in events {
-            if let ClientEvent::Deliver { deliveries, .. } = event {
-                let positions = deliveries.iter().map(|delivery| delivery.position).collect();
-                let _stopping = session.inputs().send(SessionInput::never_delivered(queue, positions)).await;
-            }
-        }
     }
 }
 

@@ -360,7 +360,6 @@ impl Client {
 /// behind.
 struct Undo {
     caller: Caller,
-    may_have_successor: bool,
 }
 
 impl Undo {
@@ -375,10 +374,7 @@ impl Undo {
         match performed.effect {
             Effect::Nothing | Effect::Rechecked | Effect::NoConsumer { .. } => {}
             Effect::Owner => broker.release_owner(self.caller.owner()).await,
-            Effect::Consumer { subscription, host, queue, .. } => {
-                if self.may_have_successor {
-                    self.requeue_before_unsubscribing(subscription, host, queue).await;
-                }
+            Effect::Consumer { subscription, host, .. } => {
                 let input = SessionInput::Unsubscribe(subscription);
                 let _stopping = broker.session(host).inputs().send(input).await;
             }

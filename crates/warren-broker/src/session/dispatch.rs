@@ -111,14 +111,7 @@ impl SessionTask {
     fn end_consumers(&mut self, refused: Vec<Undelivered>, undelivered: &mut Vec<(QueueId, Vec<Position>)>) {
         for (subscription, queue, positions) in refused {
             undelivered.push((queue, positions));
-            if self.consumers.get(&subscription).is_some_and(|consumer| consumer.subscribe.exclusive) {
-                // More deliveries may be in flight. The next consumer must not get newer messages before them.
-                let session = self.sessions.get(self.host);
-                tokio::spawn(async move {
-                    session.pause_consumer(subscription, queue).await;
-                    let _stopping = session.inputs().send(SessionInput::Unsubscribe(subscription)).await;
-                });
-            } else if self.consumers.remove(&subscription).is_some() {
+            if self.consumers.remove(&subscription).is_some() {
                 self.home.unsubscribe(subscription, &mut self.outputs);
             }
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use warren_proto::session::{PREFETCH_PAUSED, SessionRequest, SessionResponse, Subscribe, SubscribeOutcome};
+use warren_proto::session::{SessionRequest, SessionResponse, Subscribe, SubscribeOutcome};
 use warren_types::request::{Grant, ReturnReason};
 use warren_types::{Position, PublishToken, QueueId, SessionPublish, SubscriptionId};
 
@@ -179,14 +179,6 @@ impl SessionHandle {
         if self.inputs.send(SessionInput::PublishBarrier(sender)).await.is_ok() {
             let _stopping = confirmed.await;
         }
-    }
-
-    /// Pauses a consumer, and waits until its last delivery has been passed to its connection or requeued.
-    pub(crate) async fn pause_consumer(&self, subscription: SubscriptionId, queue: QueueId) {
-        let _stopping =
-            self.inputs.send(SessionInput::SetPrefetch { subscription, prefetch: PREFETCH_PAUSED }).await;
-        // The leader's response follows its last delivery.
-        self.ask(SessionRequest::Info { queue, uses: false, after_deaths: false }).await;
     }
 
     /// Sends a request to the host and waits for the response. Returns `None` if the node is stopping.

@@ -32,8 +32,7 @@ impl SessionTask {
             self.home.unsubscribe(subscription, &mut self.outputs);
             // The caller that started the consumer may still be waiting for the lost node's response.
             let waiting = self.subscribing.remove(&subscription);
-            // A closed connection's consumer may be paused, so no refused delivery would end it on the new host.
-            match host.filter(|_| !consumer.mailbox.is_closed()) {
+            match host {
                 None => report_moved(waiting, &consumer.mailbox, subscription, SubscribeOutcome::NoQueue),
                 Some(host) => {
                     let session = self.sessions.get(host);

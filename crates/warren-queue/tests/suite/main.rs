@@ -20,6 +20,7 @@ mod kit;
 mod lifecycle;
 mod locality;
 mod model;
+mod mqtt_order;
 mod pace;
 mod pair;
 mod planned_handover;

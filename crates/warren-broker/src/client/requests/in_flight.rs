@@ -224,7 +224,7 @@ impl Client {
         if requests.is_empty() {
             return;
         }
-        let undo = Undo { caller: self.caller.clone(), may_have_successor: self.may_have_successor() };
+        let undo = Undo { caller: self.caller.clone() };
         self.caller.broker.spawn_serving(async move {
             while !requests.is_empty() {
                 if let Outcome::RequestResult(performed) = requests.next(true).await.outcome {

@@ -15,12 +15,13 @@
 mod action;
 mod credit;
 mod faults;
+mod mqtt;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use warren_proto::session::{Delivery, SessionRequest, SessionResponse};
+use warren_proto::session::{Delivery, SessionRequest, SessionResponse, SubscribeOutcome};
 use warren_proto::shard::{AppliedRecord, Record};
 use warren_queue::{
     HomeConfig, HomeOutput, HomeSession, HostLeader, LeaderConfig, MemoryStore, Output, SessionKey,
@@ -91,6 +92,8 @@ struct World {
     acked: BTreeSet<String>,
     /// Messages that may have been redelivered while a client still held them.
     maybe_duplicated: BTreeSet<String>,
+    /// If the queues are MQTT sessions, the positions that each consumer has received.
+    mqtt_received: Option<BTreeMap<SubscriptionId, BTreeSet<Position>>>,
 }
 
 impl World {
@@ -126,6 +129,7 @@ impl World {
             seen: BTreeSet::new(),
             acked: BTreeSet::new(),
             maybe_duplicated: BTreeSet::new(),
+            mqtt_received: None,
         }
     }
 
@@ -194,6 +198,7 @@ impl World {
     fn subscribe(&mut self, home: usize, queue: QueueId, prefetch: u32, auto_ack: bool) {
         let mut subscribe = consumer(self.number(), prefetch);
         subscribe.queue = queue;
+        subscribe.exclusive = self.mqtt_received.is_some();
         let known = HomeConsumer { queue, prefetch, auto_ack, credit: None };
         self.homes[home].consumers.insert(subscribe.subscription, known);
         let mut outputs = Vec::new();
@@ -259,6 +264,12 @@ impl World {
                     self.on_deliver(home, subscription, queue, deliveries);
                 }
                 HomeOutput::Drained { subscription, limit } => self.on_drained(home, subscription, limit),
+                HomeOutput::Subscribed { subscription, outcome: SubscribeOutcome::ExclusiveUse }
+                | HomeOutput::Cancelled { subscription }
+                    if self.mqtt_received.is_some() =>
+                {
+                    self.homes[home].consumers.remove(&subscription);
+                }
                 HomeOutput::Subscribed { .. } => {}
                 HomeOutput::Cancelled { subscription } => panic!("no queue was deleted: {subscription}"),
                 HomeOutput::Response { request, response } => {
@@ -294,6 +305,7 @@ impl World {
         for delivery in deliveries {
             let (position, size) = (delivery.position, delivery.message.size() as u64);
             let body = self.deliver(home, queue, Some(subscription), delivery);
+            self.check_mqtt_order(subscription, position, &body);
             let node = &mut self.homes[home];
             node.session.credit(subscription, 1, size);
             if auto_ack {
