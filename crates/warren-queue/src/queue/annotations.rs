@@ -12,7 +12,7 @@ const TOTAL_MAX_BYTES: usize = 64 << 20;
 /// The memory overhead of one annotated message.
 const ENTRY_BYTES: usize = 64;
 /// The encoded map `{x-annotations-dropped: true}`.
-const DROPPED_MARK: &[u8] = b"\xc1\x19\x02\xa3\x15x-annotations-dropped\x41";
+pub(super) const DROPPED_MARK: &[u8] = b"\xc1\x19\x02\xa3\x15x-annotations-dropped\x41";
 
 /// The added annotations of a queue's messages.
 #[derive(Debug, Default)]

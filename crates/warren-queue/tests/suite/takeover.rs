@@ -330,6 +330,36 @@ fn the_mark_for_dropped_annotations_survives() {
 }
 
 #[test]
+fn annotations_that_are_too_large_to_store_leave_a_mark() {
+    const MESSAGES: usize = 300;
+    let mut harness = with(QueueSettings { is_quorum: true, ..QueueSettings::default() });
+    harness.subscribe(1, 1, 1);
+    harness.publish_messages(1, vec![with_headers("a", &[]); MESSAGES]);
+    unsubscribe(&mut harness, 1, 1);
+    (1..MESSAGES).for_each(|_| assert!(harness.get(1).unwrap().0.is_some()));
+    let reason = (Value::symbol("x-reason"), Value::symbol("r".repeat(20_000)));
+    let modification = Modification {
+        outcome: Settlement::Requeue { failed: false },
+        annotations: Value::Map(vec![reason]).to_bytes(),
+        not_before: UnixMillis(0),
+    };
+    let ranges = vec![range(1, MESSAGES as u64)];
+    harness.frame(1, HomeFrame::Modify { seq: 1, queue: Q, ranges, modification });
+
+    change_leader(&mut harness, 0, &[]);
+    (0..MESSAGES).for_each(|_| harness.credit(1, 1, u32::MAX, u64::MAX));
+    let deliveries = harness.take_deliveries(1, 1);
+    let [kept, marked] = ["x-reason", "x-annotations-dropped"].map(|name| {
+        deliveries
+            .iter()
+            .filter(|one| Properties::new(&one.message.properties).has_any_header(&[name]))
+            .count()
+    });
+    assert!((200..MESSAGES).contains(&kept), "{kept} of 20 kB each fit into 4 MiB");
+    assert_eq!(kept + marked, MESSAGES);
+}
+
+#[test]
 fn a_pending_dead_letter_is_not_redelivered() {
     for nodes in [&[1][..], &[1, 2]] {
         let dead_letter_exchange = Some("dlx".into());

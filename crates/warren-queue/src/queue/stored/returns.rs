@@ -8,10 +8,12 @@ use warren_types::{Position, PositionRange, SessionId};
 
 use super::format::ReturnEntry;
 use super::{StateEntry, StoredState};
+use crate::queue::annotations::DROPPED_MARK;
 use crate::queue::{Cache, MessageStatus, Queue, ReturnMode, stored_size};
 use crate::{DeathReason, PositionSet};
 
-/// The maximum size of one queue's entries. One record may have to hold them all.
+/// The maximum size of one queue's entries. One record may have to hold them all. Beyond it, only annotated
+/// messages get an entry, which holds a mark instead of their annotations.
 const TOTAL_MAX_BYTES: usize = 4 << 20;
 /// The size of an entry without annotations.
 const ENTRY_BYTES: usize = 64;
@@ -84,14 +86,17 @@ impl StoredState {
         self.returns.entries.get(&message).map(|(entry, _)| entry.clone()).unwrap_or_default()
     }
 
-    pub(super) fn set_return(&mut self, message: Position, entry: ReturnEntry) {
+    pub(super) fn set_return(&mut self, message: Position, mut entry: ReturnEntry) {
         self.remove_returns(PositionRange::one(message), |_| true);
         if self.returns.bytes + size(&entry) > TOTAL_MAX_BYTES {
             self.returns.unstored.insert(message);
-        } else {
-            let at = self.lane.write(StateEntry::Return(message, entry.clone()).encode());
-            self.returns.insert(message, entry, at);
+            if entry.annotations.is_empty() {
+                return;
+            }
+            entry.annotations = Bytes::from_static(DROPPED_MARK);
         }
+        let at = self.lane.write(StateEntry::Return(message, entry.clone()).encode());
+        self.returns.insert(message, entry, at);
     }
 
     /// Removes the entries of the messages in `range` for which `is_gone` returns true. Returns true if there were any.
