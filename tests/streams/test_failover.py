@@ -190,3 +190,19 @@ def test_a_leader_that_cannot_commit_reports_no_sequence(connect, stream, roles)
     for follower in followers:
         follower.resume()
     assert reader.response(query).number == 3
+
+
+def test_a_leader_that_cannot_commit_reports_no_stored_offset(connect, stream, roles):
+    """A successor may have stored a later one."""
+    leader, *followers = roles
+    client = connect(leader)
+    client.store_offset("c", stream, 7)
+    assert client.query_offset("c", stream) == 7
+    for follower in followers:
+        follower.pause()
+    query = client.ask(Key.QUERY_OFFSET, string("c"), string(stream))
+    with pytest.raises(TimeoutError):
+        client.response(query, timeout_s=0.3)
+    for follower in followers:
+        follower.resume()
+    assert client.response(query).number == 7

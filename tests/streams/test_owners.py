@@ -6,7 +6,7 @@ import time
 import pytest
 from checks import numbered
 from kit.stream import Refused
-from kit.stream_codec import NEXT, Code
+from kit.stream_codec import NEXT, Code, Key, string
 from kit.wait import eventually
 
 pytestmark = pytest.mark.warren_only("RabbitMQ records neither")
@@ -37,6 +37,21 @@ def test_a_producer_that_reads_its_sequence_fences_its_predecessor(client, conne
     new.store(b"new", ids=[2])
     bystander.store(b"other")
     assert client.subscribe(stream).take(3) == [b"old", b"new", b"other"]
+
+
+def test_of_two_producers_that_start_at_once_only_one_may_publish(connect, stream):
+    """Both continue from the same sequence, so the second message would be confirmed and dropped."""
+    for attempt in range(10):
+        fields = string(f"p{attempt}"), string(stream)
+        publishers = [connect().publisher(stream, f"p{attempt}") for _ in range(2)]
+        queries = [one.connection.ask(Key.QUERY_PUBLISHER_SEQUENCE, *fields) for one in publishers]
+        for publisher, query in zip(publishers, queries, strict=True):
+            assert publisher.connection.response(query).number == 0
+        codes = set()
+        for publisher in publishers:
+            publisher.send(b"first")
+            codes.add(publisher.outcomes(1)[0][1])
+        assert codes == {Code.OK, Code.NOT_AVAILABLE}
 
 
 def test_a_declaration_fails_if_the_sequence_has_changed_since_it_was_read(client, other, stream):

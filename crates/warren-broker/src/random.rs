@@ -10,7 +10,7 @@ pub(crate) fn random<const N: usize>() -> Result<[u8; N], getrandom::Error> {
     Ok(bytes)
 }
 
-/// Returns a random number for exchanges that route randomly.
+/// Returns a random number that need not be secret.
 pub(crate) fn random_u64() -> u64 {
     // If the random number generator fails, fall back to 0. All messages then take the same route, which is
     // better than rejecting them.

@@ -12,7 +12,7 @@ use warren_types::connection::SINGLE_CHANNEL;
 use warren_types::{AmqpError, ConnectionId, PublishToken, QueueSpec, SessionPublish, ShortStr};
 
 use super::state::Streams;
-use super::status::{await_writes, status};
+use super::status::{await_writes, confirm_leader, status};
 use crate::session::handle::SessionInput;
 
 /// One instance of a stream's owner. Its writes are refused once another instance has claimed a later epoch.
@@ -57,9 +57,15 @@ impl StreamOwner {
         Ok(epoch)
     }
 
+    /// Like [`Self::join`], but never gets an outdated epoch from a deposed leader. It costs a commit.
+    pub(crate) async fn join_latest(&self) -> Result<u64, AmqpError> {
+        confirm_leader(&self.streams, &self.spec).await?;
+        self.join().await
+    }
+
     /// Starts a new epoch. A claim that reaches the leader after a later one has no effect.
     pub fn claim(&self) -> BoxFuture<'_, Result<(), AmqpError>> {
-        Box::pin(async { self.raise_epoch(self.join().await?.saturating_add(1)).await })
+        Box::pin(async { self.raise_epoch(self.join_latest().await?.saturating_add(1)).await })
     }
 
     /// Joins an epoch, and starts it unless a later one has started.

@@ -11,12 +11,16 @@ use warren_types::chunk::{Chunk, OwnerKind};
 use warren_types::{AmqpError, Message, QueueId, QueueSpec, ReplyCode};
 
 use super::used_ids::UsedIds;
+use crate::random::random_u64;
 use crate::streams::owner::StreamOwner;
 use crate::streams::state::Streams;
 use crate::streams::status::{confirm_leader, status};
 
 /// The position that stands for no read. Any other position is a sequence plus one.
 const NO_READ: u64 = 0;
+/// Publishers that start at the same time read the same last epoch. Each adds a random step, because neither could
+/// fence the other with an equal epoch. This size leaves room for 2^36 epochs per name.
+const EPOCH_STEP_MAX: u64 = 1 << 28;
 
 /// A producer's sequence, as a connection has read it.
 pub(super) struct Sequence {
@@ -101,8 +105,8 @@ impl Owners {
 
     async fn start_epoch(&self) -> Result<(), AmqpError> {
         // The stream may have forgotten one of the two records.
-        let last = self.fence.join().await?.max(self.newest.join().await?);
-        self.newest.raise_epoch(last.saturating_add(1)).await
+        let last = self.fence.join_latest().await?.max(self.newest.join().await?);
+        self.newest.raise_epoch(last.saturating_add(1 + random_u64() % EPOCH_STEP_MAX)).await
     }
 
     async fn fence_earlier(&self) -> Result<(), AmqpError> {

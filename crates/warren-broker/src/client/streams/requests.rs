@@ -16,7 +16,7 @@ use crate::client::authorize::find_stream;
 use crate::client::caller::Caller;
 use crate::streams::member::Member;
 use crate::streams::state::check_upgraded;
-use crate::streams::status::{resolve, status};
+use crate::streams::status::{confirm_leader, resolve, status};
 
 /// `producer` is the connection's publisher whose sequence the request reads, if any. `read` is the sequence that
 /// the previous request has read.
@@ -49,6 +49,7 @@ pub(super) async fn perform(
             if reference.len() > REFERENCE_MAX_BYTES {
                 return Err(Refusal::invalid("an offset's name is longer than 255 bytes"));
             }
+            confirm_leader(&broker.streams, &spec).await?;
             let status = status(&broker.streams, &spec, Some(Extra::StoredOffset(reference.into()))).await?;
             StreamReply::Number(status.found.ok_or(StreamError::NoOffset)?)
         }
