@@ -202,3 +202,22 @@ def test_consumers_without_credit_continue_after_their_node_has_paused(own_clust
     for subscription in member.activate(NEXT), plain:
         subscription.credit()
         assert subscription.take(4) == sent[1:]
+
+
+def test_a_query_for_an_evicted_offset_logs_a_warning(own_cluster, connect):
+    with own_cluster(1) as cluster:
+        (node,) = cluster.nodes
+        client = connect(node)
+        stream = client.create("s")
+        with pytest.raises(Refused):
+            client.query_offset("unused", stream)
+        for number in range(65_537):
+            client.store_offset(f"consumer-{number}", stream, 7)
+        assert client.query_offset("consumer-1", stream) == 7
+        with pytest.raises(Refused):
+            client.query_offset("consumer-0", stream)
+        (warning,) = eventually(
+            lambda: [line for line in node.log_tail().splitlines() if "been evicted" in line],
+            "the node warns",
+        )
+        assert "consumer-0" in warning and "65536 stored offsets" in warning

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use warren_proto::shard::References;
+use warren_proto::shard::{REFERENCES_MAX, References};
 use warren_proto::stream::status_request::Extra;
 use warren_proto::stream::{
     ReadRequest, ReadResponse, Reference, Request, Response, SearchRequest, SearchResponse, Status,
@@ -118,9 +118,21 @@ async fn status(streams: &Streams, request: StatusRequest) -> Option<Status> {
             let found = blocking(move || replica.seek_stream(queue, UnixMillis(since))).await.ok()?.ok()?;
             status.found = found.map(offset);
         }
-        Some(Extra::Producer(name)) => status.found = replica.with_references(queue, |all, _| all.get(&name)),
-        Some(Extra::StoredOffset(name)) => {
-            status.found = replica.with_references(queue, |_, all| all.get(&name))
+        Some(ref extra @ (Extra::Producer(ref name) | Extra::StoredOffset(ref name))) => {
+            let is_producer = matches!(extra, Extra::Producer(_));
+            let may_be_forgotten = replica.with_references(queue, |producers, offsets| {
+                let all = if is_producer { producers } else { offsets };
+                status.found = all.get(name);
+                all.may_have_forgotten(name)
+            });
+            if may_be_forgotten {
+                warn_of_forgotten(
+                    streams,
+                    queue,
+                    if is_producer { "producers" } else { "stored offsets" },
+                    name,
+                );
+            }
         }
         Some(Extra::References(_)) => {
             (status.producers, status.stored_offsets) =
@@ -129,6 +141,19 @@ async fn status(streams: &Streams, request: StatusRequest) -> Option<Status> {
         Some(Extra::ChunkAtOffset(_)) | None => {}
     }
     Some(status)
+}
+
+/// The query is not refused, because names cannot be deleted. The stream would refuse every new name permanently.
+fn warn_of_forgotten(streams: &Streams, queue: QueueId, kind: &str, name: &[u8]) {
+    let Some(spec) = streams.cluster.catalogue().read().queue_by_id(queue).cloned() else { return };
+    let Some(suppressed) = streams.eviction_warnings.pass() else { return };
+    tracing::warn!(
+        suppressed,
+        vhost = ?spec.vhost,
+        stream = ?spec.name,
+        name = ?String::from_utf8_lossy(name),
+        "unknown name may have been evicted: the stream has reached its limit of {REFERENCES_MAX} {kind}"
+    );
 }
 
 fn list(references: &References) -> Vec<Reference> {

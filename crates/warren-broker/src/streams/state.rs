@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use warren_catalogue::{Catalogue, Feature};
 use warren_proto::stream::{Consumer, Owner, Publisher};
+use warren_rpc::Throttle;
 use warren_types::{AmqpError, ConnectionId, QueueSpec, ReplyCode, ShardId};
 
 use crate::cluster::Cluster;
@@ -21,12 +22,13 @@ pub struct Streams {
     pub(crate) delivered: AtomicU64,
     /// For each shard with readers, whether this node's replica is too far behind to serve them.
     pub(super) is_lagging: Mutex<BTreeMap<ShardId, Weak<AtomicBool>>>,
+    pub(super) eviction_warnings: Throttle,
 }
 
 impl Streams {
     pub(crate) fn new(cluster: Arc<Cluster>, sessions: Arc<Sessions>) -> Arc<Self> {
-        let (connections, delivered, is_lagging) = Default::default();
-        Arc::new(Self { cluster, sessions, connections, delivered, is_lagging })
+        let (connections, delivered, is_lagging, eviction_warnings) = Default::default();
+        Arc::new(Self { cluster, sessions, connections, delivered, is_lagging, eviction_warnings })
     }
 }
 

@@ -66,6 +66,14 @@ impl References {
         self.values.get(name).map(|(value, _)| *value)
     }
 
+    /// Whether a client's name has no value, but may have had one that was forgotten.
+    #[must_use]
+    pub fn may_have_forgotten(&self, name: &[u8]) -> bool {
+        OwnerKind::of(name).is_none()
+            && self.get(name).is_none()
+            && self.counts.get(&None) == Some(&REFERENCES_MAX)
+    }
+
     /// Sets the value of a name.
     pub fn set(&mut self, name: &[u8], value: u64) {
         let kind = OwnerKind::of(name);
