@@ -59,7 +59,7 @@ impl Queue {
             self.lanes.set_waits_for_mark(self.ready() > 0 && self.consumers.has_demand());
             return;
         }
-        if self.settings.is_mqtt_subscription && self.awaits_earlier_consumer() {
+        if self.awaits_earlier_consumer() {
             return self.answer_gets_empty(batch);
         }
         if self.schedule.is_grouped() {
@@ -102,18 +102,6 @@ impl Queue {
             }
             self.deliver_one(ready, now, batch);
         }
-    }
-
-    /// Whether the queue has an exclusive consumer, and another consumer still holds deliveries. An MQTT session's
-    /// earlier connection is about to return those, and newer messages must not overtake them.
-    fn awaits_earlier_consumer(&self) -> bool {
-        let Some((key, consumer)) = self.consumers.iter().next().filter(|(_, one)| one.exclusive) else {
-            return false;
-        };
-        let unacked = self.inventory.unacked();
-        // The consumer's count includes its ungranted claims.
-        let holds_all = unacked.len() == consumer.unacked as usize && self.inventory.ungranted().is_empty();
-        !holds_all && unacked.values().filter_map(|holder| holder.consumer()).any(|other| other != *key)
     }
 
     pub(super) fn answer_gets_empty(&mut self, batch: &mut DeliveryBatch<'_>) {

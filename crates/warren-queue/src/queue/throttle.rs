@@ -1,5 +1,5 @@
-//! What can stop a queue's deliveries although consumers are waiting: an operator's pause, the queue's rate limit, and
-//! stored state that has yet to be read or committed.
+//! What can stop a queue's deliveries although consumers are waiting: an operator's pause, the queue's rate limit, an
+//! MQTT session's earlier connection, and stored state that has yet to be read or committed.
 
 use warren_types::UnixMillis;
 
@@ -24,6 +24,22 @@ impl Queue {
             || self.settings.delivery_rate.is_some()
             || self.is_paused()
             || self.awaits_catalogue()
+            || self.awaits_earlier_consumer()
+    }
+
+    /// Whether an MQTT session's earlier connection still holds deliveries. It is about to return them, and newer
+    /// messages must not overtake them. The consumers of a shared subscription are not exclusive.
+    pub(super) fn awaits_earlier_consumer(&self) -> bool {
+        if !self.settings.is_mqtt_subscription {
+            return false;
+        }
+        let Some((key, consumer)) = self.consumers.iter().next().filter(|(_, one)| one.exclusive) else {
+            return false;
+        };
+        let unacked = self.inventory.unacked();
+        // The consumer's count includes its ungranted claims.
+        let holds_all = unacked.len() == consumer.unacked as usize && self.inventory.ungranted().is_empty();
+        !holds_all && unacked.values().filter_map(|holder| holder.consumer()).any(|other| other != *key)
     }
 
     /// Whether deliveries must wait for the stored state. A queue that had groups also waits until this node's

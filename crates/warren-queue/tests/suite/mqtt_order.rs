@@ -2,7 +2,7 @@
 
 use warren_proto::session::{HomeFrame, Subscribe};
 use warren_queue::{Input, SessionKey};
-use warren_types::{NodeId, QueueSettings, SubscriptionId};
+use warren_types::{NodeId, Overflow, QueueSettings, SubscriptionId};
 
 use crate::kit::*;
 
@@ -82,4 +82,17 @@ fn a_fetched_message_does_not_block_the_session() {
     harness.settle(OLD, &[range(1, 2)]);
     harness.publish(NEW, &["d"]);
     assert_eq!(harness.delivered(OLD, OLD), ["d"]);
+}
+
+#[test]
+fn a_waiting_connection_does_not_extend_the_length_limit() {
+    let mut harness = replaced(true, true);
+    harness.configure(QueueSettings {
+        is_mqtt_subscription: true,
+        max_length: Some(2),
+        overflow: Overflow::RejectPublish,
+        ..QueueSettings::default()
+    });
+    harness.publish(NEW, &["d", "e"]);
+    assert_eq!(harness.nacked, [5]);
 }
