@@ -331,7 +331,7 @@ fn the_mark_for_dropped_annotations_survives() {
 
 #[test]
 fn annotations_that_are_too_large_to_store_leave_a_mark() {
-    const MESSAGES: usize = 300;
+    const MESSAGES: usize = 600;
     let mut harness = with(QueueSettings { is_quorum: true, ..QueueSettings::default() });
     harness.subscribe(1, 1, 1);
     harness.publish_messages(1, vec![with_headers("a", &[]); MESSAGES]);
@@ -345,6 +345,9 @@ fn annotations_that_are_too_large_to_store_leave_a_mark() {
     };
     let ranges = vec![range(1, MESSAGES as u64)];
     harness.frame(1, HomeFrame::Modify { seq: 1, queue: Q, ranges, modification });
+    // The first message's entry is rewritten, and must still fit.
+    assert!(harness.get(1).unwrap().0.is_some());
+    requeue(&mut harness, 2, false);
 
     change_leader(&mut harness, 0, &[]);
     (0..MESSAGES).for_each(|_| harness.credit(1, 1, u32::MAX, u64::MAX));
@@ -357,6 +360,7 @@ fn annotations_that_are_too_large_to_store_leave_a_mark() {
     });
     assert!((200..MESSAGES).contains(&kept), "{kept} of 20 kB each fit into 4 MiB");
     assert_eq!(kept + marked, MESSAGES);
+    assert!(Properties::new(&deliveries[0].message.properties).has_any_header(&["x-reason"]));
 }
 
 #[test]

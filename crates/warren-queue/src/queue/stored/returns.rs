@@ -15,6 +15,8 @@ use crate::{DeathReason, PositionSet};
 /// The maximum size of one queue's entries. One record may have to hold them all. Beyond it, only annotated
 /// messages get an entry, which holds a mark instead of their annotations.
 const TOTAL_MAX_BYTES: usize = 4 << 20;
+/// The maximum number of entries, including marks, which then take about 35 MB.
+const ENTRIES_MAX: usize = 500_000;
 /// The size of an entry without annotations.
 const ENTRY_BYTES: usize = 64;
 /// The maximum number of other sessions in an entry.
@@ -50,7 +52,11 @@ impl Returns {
     }
 }
 
+/// Marks do not count, so that they cannot displace other entries.
 fn size(entry: &ReturnEntry) -> usize {
+    if entry.annotations == DROPPED_MARK {
+        return 0;
+    }
     ENTRY_BYTES + entry.earlier_frames.len() * size_of::<Frame>() + entry.annotations.len()
 }
 
@@ -88,9 +94,10 @@ impl StoredState {
 
     pub(super) fn set_return(&mut self, message: Position, mut entry: ReturnEntry) {
         self.remove_returns(PositionRange::one(message), |_| true);
-        if self.returns.bytes + size(&entry) > TOTAL_MAX_BYTES {
+        let is_full = self.returns.entries.len() >= ENTRIES_MAX;
+        if is_full || self.returns.bytes + size(&entry) > TOTAL_MAX_BYTES {
             self.returns.unstored.insert(message);
-            if entry.annotations.is_empty() {
+            if is_full || entry.annotations.is_empty() {
                 return;
             }
             entry.annotations = Bytes::from_static(DROPPED_MARK);
