@@ -74,7 +74,13 @@ impl Queue {
         if !self.settings.is_known() {
             self.schedule.make_stream();
         }
+        let tail = self.lanes.default_lane().tail();
         match self.schedule.stream_mut() {
+            // This needs no read, so it does not wait for busy readers.
+            Some(stream) if browse.after >= tail => {
+                stream.browsing.responses.push((browse.session, browse.request, empty_response(tail)));
+                None
+            }
             Some(stream) => {
                 stream.browsing.waiting.push_back(browse);
                 None

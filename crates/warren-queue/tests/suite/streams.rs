@@ -7,9 +7,11 @@ use std::sync::Arc;
 
 use crate::kit::*;
 use proptest::prelude::*;
-use warren_proto::session::{Delivery, HomeFrame, LeaderFrame, StreamFilter, StreamOffset, Subscribe};
+use warren_proto::session::{
+    Delivery, HomeFrame, LeaderFrame, SessionRequest, StreamFilter, StreamOffset, Subscribe,
+};
 use warren_proto::shard::{Op, SettleReason};
-use warren_queue::stream_offset;
+use warren_queue::{Input, Output, SessionKey, stream_offset};
 use warren_types::{
     AMQPValue, FieldTable, Message, Position, PositionRange, QueueSettings, StreamSettings, SubscriptionId,
     UnixMillis,
@@ -67,6 +69,27 @@ fn every_reader_gets_every_message_and_removes_none() {
     }
     assert_eq!(harness.counts(), (3, 0));
     assert_eq!(harness.store.live(Q).len(), 3);
+}
+
+#[test]
+fn a_browse_beyond_the_end_does_not_wait_for_readers() {
+    let mut harness = harness(stream());
+    harness.publish(1, &["a"]);
+    harness.fail_over(0, &[1]);
+    harness.attach(1, 1, 2);
+    // The harness does not see the reader's load, which therefore stays in flight.
+    let subscribe = HomeFrame::Subscribe(reader(1, 1, StreamOffset::First));
+    let mut outputs = Vec::new();
+    harness.leader.step(
+        harness.now,
+        &harness.directory,
+        Input::Frame(SessionKey(1), subscribe),
+        &mut outputs,
+    );
+    harness.leader.flush(harness.now, &mut outputs);
+    assert!(outputs.iter().any(|output| matches!(output, Output::Load { .. })));
+    let browse = SessionRequest::Browse { queue: Q, after: Position(u64::MAX), max_messages: 0 };
+    assert!(harness.request(1, browse).is_some());
 }
 
 #[test]
