@@ -54,6 +54,17 @@ def test_of_two_producers_that_start_at_once_only_one_may_publish(connect, strea
         assert codes == {Code.OK, Code.NOT_AVAILABLE}
 
 
+def test_a_read_counts_although_another_producer_declares_first(connect, stream):
+    """Three Go clients start at once. Each reads the sequence before it declares its publisher."""
+    first, second, third = connect(), connect(), connect()
+    assert [one.sequence("p", stream) for one in (first, second, third)] == [0, 0, 0]
+    old, new = first.publisher(stream, "p"), second.publisher(stream, "p")
+    assert_fenced(old)
+    new.store(b"new")
+    with pytest.raises(Refused):
+        third.publisher(stream, "p")
+
+
 def test_a_declaration_fails_if_the_sequence_has_changed_since_it_was_read(client, other, stream):
     old = other.publisher(stream, "p")
     assert client.sequence("p", stream) == 0

@@ -182,7 +182,9 @@ impl Producer {
         if !reference.is_empty() {
             owners.start_epoch().await?;
             let mut reads = owners.reads().await?;
-            let was_read = !reads.is_empty();
+            let read = read.filter(|read| read.stream == spec.id && read.reference == reference);
+            // Another publisher's declaration may have erased the record of this connection's read.
+            let was_read = !reads.is_empty() || (read.is_some() && owners.fence.is_supported());
             if was_read {
                 owners.fence_earlier().await?;
             }
@@ -192,10 +194,7 @@ impl Producer {
                 owners.keep_only(&reads).await?;
             }
             // The Go client reads the sequence first. A batch that arrived since then has used up its next ids.
-            if let Some(read) = read.filter(|read| read.stream == spec.id && read.reference == reference)
-                && was_read
-                && read.value != sequence
-            {
+            if was_read && read.is_some_and(|read| read.value != sequence) {
                 let text = format!("the sequence of producer {reference:?} changed after it was read");
                 return Err(AmqpError::new(ReplyCode::InternalError, text));
             }
