@@ -110,6 +110,7 @@ impl Queue {
         let Some(stream) = self.schedule.stream_mut() else { return Vec::new() };
         let reading = stream.browsing.reading.take().map(|(browse, ..)| browse);
         let waiting = stream.browsing.waiting.drain(..).chain(reading);
-        waiting.map(|browse| (browse.session, browse.request)).collect()
+        let unsent = stream.browsing.responses.drain(..).map(|(session, request, _)| (session, request));
+        waiting.map(|browse| (browse.session, browse.request)).chain(unsent).collect()
     }
 }

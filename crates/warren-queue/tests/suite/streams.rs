@@ -8,13 +8,13 @@ use std::sync::Arc;
 use crate::kit::*;
 use proptest::prelude::*;
 use warren_proto::session::{
-    Delivery, HomeFrame, LeaderFrame, SessionRequest, StreamFilter, StreamOffset, Subscribe,
+    Delivery, HomeFrame, LeaderFrame, SessionRequest, SessionResponse, StreamFilter, StreamOffset, Subscribe,
 };
 use warren_proto::shard::{Op, SettleReason};
 use warren_queue::{Input, Output, SessionKey, stream_offset};
 use warren_types::{
-    AMQPValue, FieldTable, Message, Position, PositionRange, QueueSettings, StreamSettings, SubscriptionId,
-    UnixMillis,
+    AMQPValue, FieldTable, Message, Position, PositionRange, QueueSettings, RequestId, StreamSettings,
+    SubscriptionId, UnixMillis,
 };
 
 fn stream() -> QueueSettings {
@@ -90,6 +90,16 @@ fn a_browse_beyond_the_end_does_not_wait_for_readers() {
     assert!(outputs.iter().any(|output| matches!(output, Output::Load { .. })));
     let browse = SessionRequest::Browse { queue: Q, after: Position(u64::MAX), max_messages: 0 };
     assert!(harness.request(1, browse).is_some());
+}
+
+#[test]
+fn a_browse_is_answered_if_its_stream_is_deleted_in_the_same_batch() {
+    let mut harness = harness(stream());
+    let kind = SessionRequest::Browse { queue: Q, after: Position(u64::MAX), max_messages: 0 };
+    let browse = Input::Frame(SessionKey(1), HomeFrame::Request { request: RequestId(1), kind });
+    harness.leader.step(harness.now, &harness.directory, browse, &mut Vec::new());
+    harness.input(Input::QueueDeleted(Q));
+    assert_eq!(harness.response(1, RequestId(1)), Some(SessionResponse::NoQueue));
 }
 
 #[test]
