@@ -63,6 +63,7 @@ def test_a_read_counts_although_another_producer_declares_first(connect, stream)
     new.store(b"new")
     with pytest.raises(Refused):
         third.publisher(stream, "p")
+    new.store(b"not fenced")
 
 
 def test_a_declaration_fails_if_the_sequence_has_changed_since_it_was_read(client, other, stream):

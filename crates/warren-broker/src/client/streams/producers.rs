@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use warren_proto::stream::status_request::Extra;
 use warren_types::chunk::{Chunk, OwnerKind};
-use warren_types::{AmqpError, Message, QueueId, QueueSpec, ReplyCode};
+use warren_types::{AmqpError, Message, QueueId, QueueSpec, ReplyCode, UnixMillis};
 
 use super::used_ids::UsedIds;
+use crate::clock;
 use crate::random::random_u64;
 use crate::streams::owner::StreamOwner;
 use crate::streams::state::Streams;
@@ -18,9 +19,8 @@ use crate::streams::status::{confirm_leader, status};
 
 /// The position that stands for no read. Any other position is a sequence plus one.
 const NO_READ: u64 = 0;
-/// Publishers that start at the same time read the same last epoch. Each adds a random step, because neither could
-/// fence the other with an equal epoch. This size leaves room for 2^36 epochs per name.
-const EPOCH_STEP_MAX: u64 = 1 << 28;
+/// The random part of an epoch. The other 44 bits hold the time in milliseconds.
+const EPOCH_RANDOM_BITS: u32 = 20;
 
 /// A producer's sequence, as a connection has read it.
 pub(super) struct Sequence {
@@ -62,6 +62,14 @@ impl Sequence {
             owners.record_read(value).await?;
         }
         Ok(Self { stream: spec.id, reference, value })
+    }
+
+    fn check(&self, current: u64) -> Result<(), AmqpError> {
+        if self.value == current {
+            return Ok(());
+        }
+        let text = format!("the sequence of producer {:?} changed after it was read", self.reference);
+        Err(AmqpError::new(ReplyCode::InternalError, text))
     }
 }
 
@@ -106,7 +114,7 @@ impl Owners {
     async fn start_epoch(&self) -> Result<(), AmqpError> {
         // The stream may have forgotten one of the two records.
         let last = self.fence.join_latest().await?.max(self.newest.join().await?);
-        self.newest.raise_epoch(last.saturating_add(1 + random_u64() % EPOCH_STEP_MAX)).await
+        self.newest.raise_epoch(next_epoch(last, clock::now(), random_u64())).await
     }
 
     async fn fence_earlier(&self) -> Result<(), AmqpError> {
@@ -155,6 +163,12 @@ impl Owners {
     }
 }
 
+/// Publishers that start concurrently read the same `last`, and neither could fence the other with an equal epoch. The
+/// time ranks a reconnected client above its abandoned attempt. Fencing does not depend on a correct clock.
+fn next_epoch(last: u64, now: UnixMillis, random: u64) -> u64 {
+    last.max(now.0 << EPOCH_RANDOM_BITS).saturating_add(1 + random % (1 << EPOCH_RANDOM_BITS))
+}
+
 /// A publisher of a connection.
 pub(super) struct Producer {
     pub(super) spec: Arc<QueueSpec>,
@@ -180,11 +194,20 @@ impl Producer {
     ) -> Result<Self, AmqpError> {
         let (owners, mut used_ids) = (Arc::new(Owners::new(streams, &spec, &reference)), UsedIds::None);
         if !reference.is_empty() {
+            let read = read.filter(|read| {
+                read.stream == spec.id && read.reference == reference && owners.fence.is_supported()
+            });
+            // If the record of this read is gone, another publisher was declared since. Once that one has published,
+            // this declaration must fail without fencing it.
+            if let Some(read) = &read
+                && let Err(changed) = read.check(read_sequence(streams, &spec, &reference).await?)
+                && owners.reads().await?.is_empty()
+            {
+                return Err(changed);
+            }
             owners.start_epoch().await?;
             let mut reads = owners.reads().await?;
-            let read = read.filter(|read| read.stream == spec.id && read.reference == reference);
-            // Another publisher's declaration may have erased the record of this connection's read.
-            let was_read = !reads.is_empty() || (read.is_some() && owners.fence.is_supported());
+            let was_read = !reads.is_empty() || read.is_some();
             if was_read {
                 owners.fence_earlier().await?;
             }
@@ -194,9 +217,8 @@ impl Producer {
                 owners.keep_only(&reads).await?;
             }
             // The Go client reads the sequence first. A batch that arrived since then has used up its next ids.
-            if was_read && read.is_some_and(|read| read.value != sequence) {
-                let text = format!("the sequence of producer {reference:?} changed after it was read");
-                return Err(AmqpError::new(ReplyCode::InternalError, text));
+            if let Some(read) = read {
+                read.check(sequence)?;
             }
             used_ids = UsedIds::load(streams, &spec, reads, sequence).await?;
         }
@@ -234,4 +256,18 @@ pub(super) fn admit<'a>(
         message.set_epoch(producer.owners.newest.epoch());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_attempt_gets_a_higher_epoch() {
+        let now = UnixMillis(1_800_000_000_000);
+        let abandoned = next_epoch(7, now, u64::MAX);
+        assert!(next_epoch(7, UnixMillis(now.0 + 1), 0) > abandoned);
+        assert!(next_epoch(abandoned, UnixMillis(0), 0) > abandoned, "a slow clock still advances the epoch");
+        assert_ne!(next_epoch(7, now, 1), next_epoch(7, now, 2));
+    }
 }
