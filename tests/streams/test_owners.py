@@ -66,6 +66,27 @@ def test_a_read_counts_although_another_producer_declares_first(connect, stream)
     new.store(b"not fenced")
 
 
+@pytest.mark.parametrize("is_monitored", [False, True])
+@pytest.mark.parametrize("reads_again", [False, True])
+def test_a_retry_cannot_reuse_the_ids_of_a_producer_that_declared_first(
+    client, connect, stream, reads_again, is_monitored
+):
+    first, second = connect(), connect()
+    assert [one.sequence("p", stream) for one in (first, second)] == [0, 0]
+    first.publisher(stream, "p").store(b"first")
+    if is_monitored:
+        assert client.sequence("p", stream) == 1
+    with pytest.raises(Refused):
+        second.publisher(stream, "p")
+    if reads_again:
+        assert second.sequence("p", stream) == 1
+    retry = second.publisher(stream, "p")
+    retry.send(b"second", ids=[1])
+    assert retry.outcomes(1) == [(1, Code.PRECONDITION_FAILED)]
+    retry.store(b"second", ids=[2])
+    assert client.subscribe(stream).take(2) == [b"first", b"second"]
+
+
 def test_a_declaration_fails_if_the_sequence_has_changed_since_it_was_read(client, other, stream):
     old = other.publisher(stream, "p")
     assert client.sequence("p", stream) == 0

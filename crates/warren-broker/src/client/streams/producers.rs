@@ -144,13 +144,19 @@ impl Owners {
         Ok(reads)
     }
 
-    /// Replaces the recorded reads with the outdated ones. Earlier publishers can no longer erase them.
-    async fn keep_only(&self, outdated: &[u64]) -> Result<(), AmqpError> {
+    /// Stores outdated reads. Earlier publishers can no longer erase them.
+    async fn record_outdated(&self, outdated: &[u64]) -> Result<(), AmqpError> {
         // A single read is written to both records.
         for (record, read) in self.outdated.iter().zip(outdated.iter().cycle()) {
             record.claim().await?;
             record.commit_position(read.saturating_add(1)).await?;
         }
+        Ok(())
+    }
+
+    /// Replaces the recorded reads with the outdated ones.
+    async fn keep_only(&self, outdated: &[u64]) -> Result<(), AmqpError> {
+        self.record_outdated(outdated).await?;
         self.newest.send_position(NO_READ).await;
         self.fence.commit_position(NO_READ).await
     }
@@ -203,11 +209,16 @@ impl Producer {
                 && let Err(changed) = read.check(read_sequence(streams, &spec, &reference).await?)
                 && owners.reads().await?.is_empty()
             {
+                // The application may keep its ids when it declares again.
+                owners.record_outdated(&[read.value]).await?;
                 return Err(changed);
             }
             owners.start_epoch().await?;
             let mut reads = owners.reads().await?;
-            let was_read = !reads.is_empty() || read.is_some();
+            if let Some(erased) = read.as_ref().filter(|read| !reads.contains(&read.value)) {
+                reads.insert(0, erased.value);
+            }
+            let was_read = !reads.is_empty();
             if was_read {
                 owners.fence_earlier().await?;
             }
