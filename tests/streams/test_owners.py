@@ -1,6 +1,7 @@
 """The epochs of named producers, and the positions of consumer groups."""
 
 import itertools
+import socket
 import time
 
 import pytest
@@ -85,6 +86,168 @@ def test_a_retry_cannot_reuse_the_ids_of_a_producer_that_declared_first(
     assert retry.outcomes(1) == [(1, Code.PRECONDITION_FAILED)]
     retry.store(b"second", ids=[2])
     assert client.subscribe(stream).take(2) == [b"first", b"second"]
+
+
+def outcome(publisher, body, number):
+    publisher.send(body, ids=[number])
+    return publisher.outcomes(1)[0][1]
+
+
+@pytest.mark.parametrize("rival_reads", ["before its declaration", "after it"])
+def test_a_read_outlasts_the_first_message_of_another_producer(client, connect, stream, rival_reads):
+    assert client.sequence("p", stream) == 0
+    connection = connect()
+    if rival_reads == "before its declaration":
+        assert connection.sequence("p", stream) == 0
+    rival = connection.publisher(stream, "p")
+    if rival_reads == "after it":
+        assert connection.sequence("p", stream) == 0
+    rival.store(b"rival")
+    new = connect().publisher(stream, "p")
+    assert outcome(new, b"new", 1) == Code.PRECONDITION_FAILED
+    assert_fenced(rival)
+    new.store(b"new", ids=[2])
+    assert client.subscribe(stream).take(2) == [b"rival", b"new"]
+
+
+def test_simultaneous_reads_do_not_count_as_one(connect, stream):
+    readers = connect(), connect()
+    for name in (f"p{attempt}" for attempt in range(10)):
+        queries = [one.ask(Key.QUERY_PUBLISHER_SEQUENCE, string(name), string(stream)) for one in readers]
+        assert [one.response(query).number for one, query in zip(readers, queries, strict=True)] == [0, 0]
+        connect().publisher(stream, name).store(b"rival")
+        assert outcome(connect().publisher(stream, name), b"new", 1) == Code.PRECONDITION_FAILED
+
+
+def test_ids_that_were_used_between_a_declaration_and_its_query_are_refused(client, connect, stream):
+    """The .NET client reads the sequence after it declares, but its application has its ids already."""
+    assert client.sequence("p", stream) == 0
+    first, rival = connect().publisher(stream, "p"), connect().publisher(stream, "p")
+    assert rival.connection.sequence("p", stream) == 0
+    rival.store(b"rival")
+    assert first.connection.sequence("p", stream) == 1
+    assert outcome(first, b"new", 1) == Code.PRECONDITION_FAILED
+
+
+def test_reads_expire_but_a_refused_message_stays_refused(client, connect, stream):
+    """A producer that replays its input with new timestamps must recover."""
+    # The JavaScript client reads the sequence on another connection, after it declares.
+    publisher = connect().publisher(stream, "js")
+    assert client.sequence("js", stream) == 0
+    publisher.store(b"line 1 at noon")
+    publishers = {name: connect().publisher(stream, name) for name in ("retrying", "replaying")}
+    for publisher in publishers.values():
+        publisher.store(b"line 1 at noon")
+    time.sleep(2)  # so that no timer covers the following reads, as after a restart
+
+    def restart(name, body):
+        return outcome(connect().publisher(stream, name), body, 2)
+
+    for name, publisher in publishers.items():
+        assert client.sequence(name, stream) == 1
+        publisher.store(b"line 2 at noon")
+        assert restart(name, b"new") == Code.PRECONDITION_FAILED
+    eventually(
+        lambda: restart("replaying", b"line 2 at %f" % time.time()) == Code.OK,
+        "the message is confirmed as a duplicate",
+        timeout_s=90,
+        every_s=2,
+    )
+    assert restart("retrying", b"new") == Code.PRECONDITION_FAILED
+    connect().publisher(stream, "js").store(b"line 1 at night")
+    assert connect().stats(stream)["committed_offset"] == 4
+
+
+def test_a_fenced_publisher_does_not_use_up_a_read(client, connect, stream):
+    old = connect().publisher(stream, "p")
+    assert client.sequence("p", stream) == 0
+    old.store(b"late")
+    fenced, _ = connect().publisher(stream, "p"), connect().publisher(stream, "p")
+    assert_fenced(fenced)
+    assert outcome(connect().publisher(stream, "p"), b"new", 1) == Code.PRECONDITION_FAILED
+
+
+def test_a_batch_that_only_starts_like_an_earlier_one_is_not_a_resend(client, connect, stream):
+    old = connect().publisher(stream, "p")
+    old.store(b"started")
+    assert client.sequence("p", stream) == 1
+    old.store(b"late 2", b"late 3")
+    new = connect().publisher(stream, "p")
+    new.send(b"started", b"order", ids=[2, 3])
+    assert new.outcomes(2) == [(2, Code.PRECONDITION_FAILED), (3, Code.PRECONDITION_FAILED)]
+
+
+def test_a_producer_can_resend_its_first_message_after_retention(client, connect, name):
+    stream = client.create(name(), max_length_bytes="10000")
+    assert [connect().sequence("p", stream) for _ in range(2)] == [0, 0]
+    connect().publisher(stream, "p").store(b"first")
+    other = client.publisher(stream)
+    eventually(
+        lambda: other.store(b"x" * 5000) and client.stats(stream)["first_chunk_id"] > 0,
+        "retention removes the message",
+    )
+    connect().publisher(stream, "p").store(b"first", b"second")
+
+
+def test_the_reads_of_one_connection_do_not_delay_a_replay(client, connect, stream):
+    assert client.sequence("p", stream) == 0
+    publisher = client.publisher(stream, "p")
+    assert client.sequence("p", stream) == 0
+    store_chunks(publisher, 3)
+    connect().publisher(stream, "p").store(b"line 1 at night")
+
+
+def test_a_producer_can_resend_its_first_message_to_a_busy_stream(client, connect, stream):
+    assert [connect().sequence("p", stream) for _ in range(2)] == [0, 0]
+    connect().publisher(stream, "p").store(b"first")
+    connect().publisher(stream, "p").store(b"second", ids=[2])
+    other = client.publisher(stream)
+    for _ in range(50):
+        other.store(*numbered(100))
+    connect().publisher(stream, "p").store(b"first", b"second")
+
+
+def test_a_monitored_producer_can_resend_after_large_messages(client, connect, stream):
+    old = connect().publisher(stream, "p")
+    for _ in range(45):
+        old.store(*[b"x" * 5000] * 100)
+    assert client.sequence("p", stream) == 4500
+    old.store(b"last")
+    connect().publisher(stream, "p").store(b"last", ids=[4501])
+
+
+def test_a_delayed_declaration_does_not_fence_its_monitored_retry(client, connect, stream):
+    delayed, connection = connect(), connect()
+    assert delayed.sequence("p", stream) == connection.sequence("p", stream) == 0
+    retry = connection.publisher(stream, "p")
+    retry.store(b"1")
+    assert client.sequence("p", stream) == 1
+    with pytest.raises(Refused):
+        delayed.publisher(stream, "p")
+    retry.store(b"2")
+
+
+@pytest.mark.parametrize("key", [Key.DECLARE_PUBLISHER, Key.QUERY_PUBLISHER_SEQUENCE])
+def test_the_request_of_a_disconnected_client_does_not_fence_its_retry(disturbed, connect, name, key):
+    stream = connect(disturbed.nodes[0]).create(name())
+    leader = disturbed.stable_leader_of(stream)
+    follower = next(node for node in disturbed.nodes if node is not leader)
+    abandoned, fields = connect(follower), [string("p"), string(stream)]
+    if key == Key.DECLARE_PUBLISHER:
+        assert abandoned.sequence("p", stream) == 0
+        fields.insert(0, b"\0")
+    else:
+        abandoned.publisher(stream, "p")
+    follower.pause()
+    abandoned.ask(key, *fields)
+    abandoned.ask(Key.UNSUBSCRIBE, b"\0")
+    abandoned.ask(Key.CLOSE, b"\0\1", string("timeout"))
+    abandoned.socket.shutdown(socket.SHUT_WR)
+    retry = connect(leader).publisher(stream, "p")
+    follower.resume()
+    abandoned.eof()
+    time.sleep(1)  # a request that outlived its connection would take effect now
+    retry.store(b"not fenced")
 
 
 def test_a_declaration_fails_if_the_sequence_has_changed_since_it_was_read(client, other, stream):

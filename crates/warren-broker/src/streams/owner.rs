@@ -9,11 +9,16 @@ use warren_catalogue::{Feature, is_stream};
 use warren_proto::stream::status_request::Extra;
 use warren_types::chunk::{OwnerKind, StoredOffset};
 use warren_types::connection::SINGLE_CHANNEL;
-use warren_types::{AmqpError, ConnectionId, PublishToken, QueueSpec, SessionPublish, ShortStr};
+use warren_types::{AmqpError, ConnectionId, PublishToken, QueueSpec, SessionPublish, ShortStr, UnixMillis};
 
 use super::state::Streams;
 use super::status::{await_writes, confirm_leader, status};
+use crate::clock;
+use crate::random::random_u64;
 use crate::session::handle::SessionInput;
+
+/// The random part of a unique epoch. The other 44 bits hold the time in milliseconds.
+const EPOCH_RANDOM_BITS: u32 = 20;
 
 /// One instance of a stream's owner. Its writes are refused once another instance has claimed a later epoch.
 ///
@@ -30,6 +35,16 @@ impl StreamOwner {
     pub(crate) fn new(streams: &Arc<Streams>, spec: &Arc<QueueSpec>, kind: OwnerKind, name: &[u8]) -> Self {
         let (streams, spec) = (Arc::clone(streams), Arc::clone(spec));
         Self { streams, spec, reference: kind.reference(name), epoch: AtomicU64::new(0) }
+    }
+
+    /// Returns an additional record of a producer. `prefix` must be invalid in UTF-8, so that no client's name has it.
+    pub(crate) fn beside_producer(
+        streams: &Arc<Streams>,
+        spec: &Arc<QueueSpec>,
+        prefix: u8,
+        name: &str,
+    ) -> Self {
+        Self::new(streams, spec, OwnerKind::Producer, &[&[prefix], name.as_bytes()].concat())
     }
 
     /// Returns a shovel's handle, or `None` if the queue is not a stream.
@@ -66,6 +81,16 @@ impl StreamOwner {
     /// Starts a new epoch. A claim that reaches the leader after a later one has no effect.
     pub fn claim(&self) -> BoxFuture<'_, Result<(), AmqpError>> {
         Box::pin(async { self.raise_epoch(self.join_latest().await?.saturating_add(1)).await })
+    }
+
+    /// Starts an epoch after `last` that differs from those of concurrent callers.
+    pub(crate) async fn start_unique_epoch(&self, last: u64) -> Result<(), AmqpError> {
+        self.raise_epoch(next_epoch(last, clock::now(), random_u64())).await
+    }
+
+    /// Returns when a unique epoch was started, if the clocks are correct.
+    pub(crate) fn epoch_time(&self) -> UnixMillis {
+        UnixMillis(self.epoch() >> EPOCH_RANDOM_BITS)
     }
 
     /// Joins an epoch, and starts it unless a later one has started.
@@ -107,5 +132,25 @@ impl StreamOwner {
         let publish = SessionPublish { queues: vec![self.spec.id], message, ..SessionPublish::default() };
         let input = SessionInput::publish(vec![(token, publish)]);
         self.is_supported() && self.streams.sessions.get(self.spec.host).inputs().send(input).await.is_ok()
+    }
+}
+
+/// Instances that start concurrently read the same `last`, and neither could fence the other with an equal epoch. The
+/// time ranks a reconnected client above its abandoned attempt. Fencing does not depend on a correct clock.
+fn next_epoch(last: u64, now: UnixMillis, random: u64) -> u64 {
+    last.max(now.0 << EPOCH_RANDOM_BITS).saturating_add(1 + random % (1 << EPOCH_RANDOM_BITS))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_attempt_gets_a_higher_epoch() {
+        let now = UnixMillis(1_800_000_000_000);
+        let abandoned = next_epoch(7, now, u64::MAX);
+        assert!(next_epoch(7, UnixMillis(now.0 + 1), 0) > abandoned);
+        assert!(next_epoch(abandoned, UnixMillis(0), 0) > abandoned, "a slow clock still advances the epoch");
+        assert_ne!(next_epoch(7, now, 1), next_epoch(7, now, 2));
     }
 }

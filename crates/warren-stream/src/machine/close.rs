@@ -10,7 +10,7 @@ use warren_types::PublishToken;
 use warren_types::connection::{Command, Severity};
 
 use super::{Machine, Pause, Stage};
-use crate::frame::{Code, Frame, ReplyTo, Request, Writer, key};
+use crate::frame::{Code, Frame, Reader, ReplyTo, Request, Writer, key};
 
 /// The delay before a login or a virtual host is refused. It slows down password guessing and reconnect storms.
 const REFUSAL_DELAY: Duration = Duration::from_secs(3);
@@ -64,8 +64,14 @@ impl Machine {
     }
 
     /// Ends the connection of a disconnected client once its input has been processed.
-    pub(super) fn continue_disconnect(&mut self, pause: Pause) {
+    pub(super) fn continue_disconnect(&mut self, pause: Pause, unread: &[u8]) {
+        let may_fence = (self.request.as_ref())
+            .is_some_and(|(to, _)| matches!(to.key, key::DECLARE_PUBLISHER | key::QUERY_PUBLISHER_SEQUENCE));
         match self.stage {
+            // The request could fence the publisher that the client has since declared on another connection.
+            Stage::Open if may_fence && is_disposable(unread) && !self.publishers.has_unconfirmed() => {
+                self.abort("client unexpectedly closed TCP connection");
+            }
             Stage::Open if self.drain.is_some() => {}
             Stage::Open if pause == Pause::Input || self.is_blocked => {
                 self.log(Severity::Info, "client unexpectedly closed TCP connection".to_owned());
@@ -198,4 +204,21 @@ impl Machine {
         self.publishers.flush();
         (self.stage, self.drain) = (Stage::Finished, None);
     }
+}
+
+/// Returns whether the input has only frames that are pointless once their connection is closed.
+fn is_disposable(input: &[u8]) -> bool {
+    const KEYS: [u16; 8] = [
+        key::CLOSE,
+        key::CREDIT,
+        key::DECLARE_PUBLISHER,
+        key::DELETE_PUBLISHER,
+        key::HEARTBEAT,
+        key::METADATA,
+        key::QUERY_PUBLISHER_SEQUENCE,
+        key::UNSUBSCRIBE,
+    ];
+    let mut frames = Reader(input);
+    std::iter::from_fn(|| frames.bytes())
+        .all(|frame| Reader(frame).u16().is_some_and(|key| KEYS.contains(&key)))
 }

@@ -136,7 +136,7 @@ impl Machine {
             if let Err(pause) = self.next_frame(input, out, has_capacity)
                 && !self.publishers.flush()
             {
-                self.on_pause(pause, input.len(), has_capacity, out);
+                self.on_pause(pause, input, has_capacity, out);
                 if self.commands.is_empty() && self.stage != Stage::Finished {
                     return None;
                 }
@@ -287,7 +287,8 @@ impl Machine {
     }
 
     /// Does the bookkeeping that follows a batch of frames.
-    fn on_pause(&mut self, pause: Pause, unread_bytes: usize, has_capacity: bool, out: &mut BytesMut) {
+    fn on_pause(&mut self, pause: Pause, unread: &[u8], has_capacity: bool, out: &mut BytesMut) {
+        let unread_bytes = unread.len();
         while let Some((publisher, counts)) = self.publishers.take_counts() {
             self.commands.push_back(StreamCommand::CountPublishes(publisher, counts));
         }
@@ -308,7 +309,7 @@ impl Machine {
             }));
         }
         if self.is_input_closed {
-            self.continue_disconnect(pause);
+            self.continue_disconnect(pause, unread);
         }
         self.continue_drain(out);
     }

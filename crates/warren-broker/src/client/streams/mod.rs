@@ -5,6 +5,7 @@ mod offsets;
 mod outcome;
 mod producers;
 mod requests;
+mod sequence_reads;
 mod subscriptions;
 mod topology;
 mod used_ids;
@@ -45,6 +46,8 @@ pub struct StreamClient {
     client: Client,
     request: Option<Task<Result<Outcome, Refusal>>>,
     is_sequence_query: bool,
+    /// Whether the latest request can fence publishers, so that it must not outlive the connection.
+    may_fence: bool,
     /// The sequence that the latest request has read.
     sequence: Option<Sequence>,
     /// Whether the latest request deletes a stream.
@@ -72,6 +75,7 @@ impl StreamClient {
             client,
             request: None,
             is_sequence_query: false,
+            may_fence: false,
             sequence: None,
             is_delete: false,
             publishers: BTreeMap::new(),
@@ -93,7 +97,8 @@ impl StreamClient {
         match command {
             StreamCommand::Connection(mut command) => {
                 if let Command::Publish(Publish { channel, opening, number, message, .. }) = &mut command
-                    && let Err(error) = producers::admit(self.publishers.values_mut(), message)
+                    && let Err(error) =
+                        producers::admit(self.client.broker(), self.publishers.values_mut(), message)
                 {
                     let connection = self.client.caller.connection;
                     let token =
@@ -110,6 +115,9 @@ impl StreamClient {
             StreamCommand::CountPublishes(id, counts) => {
                 self.watch_revocations();
                 self.client.count_confirms(counts.confirmed);
+                if let Some(producer) = self.publishers.get_mut(&id).filter(|_| counts.confirmed > 0) {
+                    producer.on_confirm(self.client.broker());
+                }
                 if let Some(publisher) = self.listing.lock().publishers.get_mut(&id) {
                     publisher.published += counts.published;
                     publisher.confirmed += counts.confirmed;
@@ -196,7 +204,7 @@ impl StreamClient {
 
     /// Closes the connection. Its last chunks and offsets are still sent to their streams.
     pub async fn close(&mut self) {
-        if let Some(request) = self.request.take() {
+        if let Some(request) = self.request.take().filter(|_| !self.may_fence) {
             // A super stream must not be left half created or half deleted. A membership that results will expire.
             self.client.broker().spawn_serving(async move { drop(request.await) });
         }
@@ -211,6 +219,7 @@ impl StreamClient {
     fn start_request(&mut self, request: StreamRequest) {
         let caller = self.client.caller.clone();
         self.is_sequence_query = matches!(request, StreamRequest::QueryPublisherSequence { .. });
+        self.may_fence = self.is_sequence_query || matches!(request, StreamRequest::DeclarePublisher { .. });
         self.is_delete =
             matches!(request, StreamRequest::Delete { .. } | StreamRequest::DeleteSuperStream { .. });
         let producer = match &request {
@@ -275,7 +284,10 @@ impl StreamClient {
         };
         match outcome {
             Outcome::Reply(reply) => return Ok(reply),
-            Outcome::Sequence(read) => return Ok(StreamReply::Number(self.sequence.insert(read).value)),
+            Outcome::Sequence(mut read) => {
+                self.publishers.values_mut().for_each(|publisher| publisher.on_read(&mut read));
+                return Ok(StreamReply::Number(self.sequence.insert(read).value));
+            }
             Outcome::Login(attempt) => {
                 self.client.audit_login(attempt.mechanism, &attempt.user, attempt.result.as_ref().err());
                 attempt.result.map_err(|_| StreamError::AccessRefused)?;

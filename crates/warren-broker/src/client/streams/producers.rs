@@ -6,27 +6,27 @@
 
 use std::sync::Arc;
 
+use futures_util::future::try_join;
 use warren_proto::stream::status_request::Extra;
 use warren_types::chunk::{Chunk, OwnerKind};
-use warren_types::{AmqpError, Message, QueueId, QueueSpec, ReplyCode, UnixMillis};
+use warren_types::{AmqpError, Message, QueueId, QueueSpec, ReplyCode};
 
-use super::used_ids::UsedIds;
-use crate::clock;
-use crate::random::random_u64;
+use super::sequence_reads::SequenceReads;
+use super::used_ids::{UsedIds, Verdicts, fingerprint};
+use crate::context::Broker;
 use crate::streams::owner::StreamOwner;
 use crate::streams::state::Streams;
 use crate::streams::status::{confirm_leader, status};
-
-/// The position that stands for no read. Any other position is a sequence plus one.
-const NO_READ: u64 = 0;
-/// The random part of an epoch. The other 44 bits hold the time in milliseconds.
-const EPOCH_RANDOM_BITS: u32 = 20;
 
 /// A producer's sequence, as a connection has read it.
 pub(super) struct Sequence {
     pub(super) stream: QueueId,
     pub(super) reference: String,
     pub(super) value: u64,
+    /// The epoch of the newest publisher at that time.
+    newest_epoch: u64,
+    /// The result of a new check for the connection's publisher, if the sequence has changed since its declaration.
+    used_ids: Option<UsedIds>,
 }
 
 impl Sequence {
@@ -52,22 +52,31 @@ impl Sequence {
                 owners.newest.join().await?;
                 if may_write {
                     owners.fence_earlier().await?;
-                } else {
-                    owners.fence.join().await?;
                 }
             }
         }
         let value = read_sequence(streams, spec, &reference).await?;
-        if own.is_none() {
-            owners.record_read(value).await?;
+        let mut used_ids = None;
+        match own {
+            None => SequenceReads::record(streams, spec, &reference, value).await?,
+            // The new epoch has lifted any fence, but the application may have taken its ids from an earlier read.
+            Some(own) if !own.has_published && own.declared_at != value => {
+                let reads = SequenceReads::load(streams, spec, &reference).await?;
+                let verdicts = owners.verdicts().await?;
+                used_ids = Some(UsedIds::load(streams, spec, reads.outdated(value), value, verdicts).await?);
+            }
+            Some(_) => {}
         }
-        Ok(Self { stream: spec.id, reference, value })
+        Ok(Self { stream: spec.id, reference, value, newest_epoch: owners.newest.epoch(), used_ids })
     }
 
-    fn check(&self, current: u64) -> Result<(), AmqpError> {
-        if self.value == current {
-            return Ok(());
+    /// Returns the sequence, or fails if it has changed since this read.
+    async fn check(&self, streams: &Arc<Streams>, spec: &Arc<QueueSpec>) -> Result<u64, AmqpError> {
+        if self.value == read_sequence(streams, spec, &self.reference).await? {
+            return Ok(self.value);
         }
+        // The application may keep its ids when it declares again.
+        SequenceReads::record(streams, spec, &self.reference, self.value).await?;
         let text = format!("the sequence of producer {:?} changed after it was read", self.reference);
         Err(AmqpError::new(ReplyCode::InternalError, text))
     }
@@ -78,17 +87,12 @@ async fn read_sequence(streams: &Streams, spec: &QueueSpec, reference: &str) -> 
     Ok(status(streams, spec, Some(extra)).await?.found.unwrap_or(0))
 }
 
-/// A stream's records of a producer name. The positions of the first two are the last two sequences that connections
-/// without such a publisher have read since the last declaration. One would not be enough: the Go client reads the
-/// sequence itself, after its application has.
+/// A stream's records of the epochs of a producer name.
 struct Owners {
-    /// Has the earliest epoch whose messages the leader accepts, and the last read.
+    /// Has the earliest epoch whose messages the leader accepts, and [`Verdicts::refused`] or 0.
     fence: StreamOwner,
-    /// Has the epoch of the newest publisher, and the read before the last.
+    /// Has the epoch of the newest publisher, and [`Verdicts::admitted`].
     newest: StreamOwner,
-    /// Have the reads that a declaration has found to be outdated, until its publisher publishes. The declaration may
-    /// fail, and its client may then read the sequence again, so these are kept apart from the recent reads.
-    outdated: [StreamOwner; 2],
 }
 
 /// Fences all publishers with this name, as a new publisher does, and returns the new epoch.
@@ -105,16 +109,21 @@ pub(crate) async fn fence_publishers(
 
 impl Owners {
     fn new(streams: &Arc<Streams>, spec: &Arc<QueueSpec>, reference: &str) -> Self {
-        let owner = |name: &[u8]| StreamOwner::new(streams, spec, OwnerKind::Producer, name);
-        // No client's name starts with these bytes, because they are not valid UTF-8.
-        let hidden = |prefix: u8| owner(&[&[prefix], reference.as_bytes()].concat());
-        Self { fence: owner(reference.as_bytes()), newest: hidden(0xff), outdated: [0xfe, 0xfd].map(hidden) }
+        Self {
+            fence: StreamOwner::new(streams, spec, OwnerKind::Producer, reference.as_bytes()),
+            newest: StreamOwner::beside_producer(streams, spec, 0xff, reference),
+        }
     }
 
     async fn start_epoch(&self) -> Result<(), AmqpError> {
         // The stream may have forgotten one of the two records.
         let last = self.fence.join_latest().await?.max(self.newest.join().await?);
-        self.newest.raise_epoch(next_epoch(last, clock::now(), random_u64())).await
+        self.newest.start_unique_epoch(last).await
+    }
+
+    async fn verdicts(&self) -> Result<Verdicts, AmqpError> {
+        let ((admitted, _), (refused, _)) = try_join(self.newest.position(), self.fence.position()).await?;
+        Ok(Verdicts { admitted, refused: refused.filter(|refused| *refused != 0) })
     }
 
     async fn fence_earlier(&self) -> Result<(), AmqpError> {
@@ -123,56 +132,6 @@ impl Owners {
         }
         Ok(())
     }
-
-    async fn record_read(&self, sequence: u64) -> Result<(), AmqpError> {
-        let (last, read) = (self.fence.position().await?.0.unwrap_or(NO_READ), sequence.saturating_add(1));
-        if last != read {
-            self.newest.send_position(last).await;
-            self.fence.commit_position(read).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns the recorded reads, the recent ones first.
-    async fn reads(&self) -> Result<Vec<u64>, AmqpError> {
-        let mut reads = Vec::new();
-        for record in [&self.fence, &self.newest].into_iter().chain(&self.outdated) {
-            let read = record.position().await?.0.and_then(|position| position.checked_sub(1));
-            let read = read.filter(|read| !reads.contains(read));
-            reads.extend(read);
-        }
-        Ok(reads)
-    }
-
-    /// Stores outdated reads. Earlier publishers can no longer erase them.
-    async fn record_outdated(&self, outdated: &[u64]) -> Result<(), AmqpError> {
-        // A single read is written to both records.
-        for (record, read) in self.outdated.iter().zip(outdated.iter().cycle()) {
-            record.claim().await?;
-            record.commit_position(read.saturating_add(1)).await?;
-        }
-        Ok(())
-    }
-
-    /// Replaces the recorded reads with the outdated ones.
-    async fn keep_only(&self, outdated: &[u64]) -> Result<(), AmqpError> {
-        self.record_outdated(outdated).await?;
-        self.newest.send_position(NO_READ).await;
-        self.fence.commit_position(NO_READ).await
-    }
-
-    /// Erases the reads that [`Self::keep_only`] has stored. If this fails, the next publisher is checked against them.
-    async fn erase_outdated(self: Arc<Self>) {
-        for record in self.outdated.iter().filter(|record| record.epoch() > 0) {
-            record.send_position(NO_READ).await;
-        }
-    }
-}
-
-/// Publishers that start concurrently read the same `last`, and neither could fence the other with an equal epoch. The
-/// time ranks a reconnected client above its abandoned attempt. Fencing does not depend on a correct clock.
-fn next_epoch(last: u64, now: UnixMillis, random: u64) -> u64 {
-    last.max(now.0 << EPOCH_RANDOM_BITS).saturating_add(1 + random % (1 << EPOCH_RANDOM_BITS))
 }
 
 /// A publisher of a connection.
@@ -180,13 +139,21 @@ pub(super) struct Producer {
     pub(super) spec: Arc<QueueSpec>,
     pub(super) reference: String,
     owners: Arc<Owners>,
+    /// The sequence at the time of the declaration.
+    declared_at: u64,
+    /// Whether the connection read the sequence right before the declaration.
+    has_read_first: bool,
     has_published: bool,
+    was_refused: bool,
+    /// The recorded read that counts as this publisher's, if any. The first confirm takes it.
+    own_read: Option<SequenceReads>,
     used_ids: UsedIds,
 }
 
 /// What a query needs to know about its connection's publisher.
 pub(super) struct OwnPublisher {
     owners: Arc<Owners>,
+    declared_at: u64,
     has_published: bool,
 }
 
@@ -198,42 +165,45 @@ impl Producer {
         reference: String,
         read: Option<Sequence>,
     ) -> Result<Self, AmqpError> {
-        let (owners, mut used_ids) = (Arc::new(Owners::new(streams, &spec, &reference)), UsedIds::None);
+        let owners = Arc::new(Owners::new(streams, &spec, &reference));
+        let (mut reads, mut verdicts, mut declared_at) = (SequenceReads::default(), Verdicts::default(), 0);
+        let read = read.filter(|read| {
+            read.stream == spec.id && read.reference == reference && owners.fence.is_supported()
+        });
+        let has_read_first = read.is_some();
         if !reference.is_empty() {
-            let read = read.filter(|read| {
-                read.stream == spec.id && read.reference == reference && owners.fence.is_supported()
-            });
-            // If the record of this read is gone, another publisher was declared since. Once that one has published,
-            // this declaration must fail without fencing it.
+            // A publisher that was declared after the read may be this client's retry. If it has published, this
+            // declaration must fail without fencing it.
             if let Some(read) = &read
-                && let Err(changed) = read.check(read_sequence(streams, &spec, &reference).await?)
-                && owners.reads().await?.is_empty()
+                && owners.newest.join().await? != read.newest_epoch
             {
-                // The application may keep its ids when it declares again.
-                owners.record_outdated(&[read.value]).await?;
-                return Err(changed);
+                read.check(streams, &spec).await?;
             }
             owners.start_epoch().await?;
-            let mut reads = owners.reads().await?;
-            if let Some(erased) = read.as_ref().filter(|read| !reads.contains(&read.value)) {
-                reads.insert(0, erased.value);
-            }
-            let was_read = !reads.is_empty();
-            if was_read {
+            reads = SequenceReads::load(streams, &spec, &reference).await?;
+            verdicts = owners.verdicts().await?;
+            if has_read_first || reads.count() > 0 || verdicts.refused.is_some() {
                 owners.fence_earlier().await?;
             }
-            let sequence = read_sequence(streams, &spec, &reference).await?;
-            reads.retain(|read| *read < sequence);
-            if was_read {
-                owners.keep_only(&reads).await?;
-            }
-            // The Go client reads the sequence first. A batch that arrived since then has used up its next ids.
-            if let Some(read) = read {
-                read.check(sequence)?;
-            }
-            used_ids = UsedIds::load(streams, &spec, reads, sequence).await?;
+            declared_at = match read {
+                // The Go client reads the sequence first. A batch that arrived since then has used up its next ids.
+                Some(read) => read.check(streams, &spec).await?,
+                None => read_sequence(streams, &spec, &reference).await?,
+            };
         }
-        Ok(Self { spec, reference, owners, has_published: false, used_ids })
+        let used_ids =
+            UsedIds::load(streams, &spec, reads.outdated(declared_at), declared_at, verdicts).await?;
+        Ok(Self {
+            spec,
+            reference,
+            owners,
+            declared_at,
+            has_read_first,
+            has_published: false,
+            own_read: Some(if reads.count() == 1 { reads } else { SequenceReads::default() }),
+            was_refused: false,
+            used_ids,
+        })
     }
 
     pub(super) fn is_named(&self, stream: &str, reference: &[u8]) -> bool {
@@ -241,7 +211,62 @@ impl Producer {
     }
 
     pub(super) fn for_query(&self) -> OwnPublisher {
-        OwnPublisher { owners: Arc::clone(&self.owners), has_published: self.has_published }
+        OwnPublisher {
+            owners: Arc::clone(&self.owners),
+            declared_at: self.declared_at,
+            has_published: self.has_published,
+        }
+    }
+
+    /// Records the verdict on the first chunk that is admitted, and on the first that is refused.
+    fn on_chunk(&mut self, broker: &Broker, chunk: &Chunk<'_>, is_refused: bool) {
+        if std::mem::replace(if is_refused { &mut self.was_refused } else { &mut self.has_published }, true) {
+            return;
+        }
+        let (owners, fingerprint) = (Arc::clone(&self.owners), fingerprint(chunk));
+        broker.spawn_serving(async move {
+            let record = if is_refused { &owners.fence } else { &owners.newest };
+            record.send_position(fingerprint).await
+        });
+        // A restart may have lost the timer of the previous publisher.
+        if is_refused {
+            self.release_reads(broker, SequenceReads::default());
+        }
+    }
+
+    /// Releases the reads at the first confirm, which shows that this publisher was not fenced.
+    pub(super) fn on_confirm(&mut self, broker: &Broker) {
+        let Some(own_read) = self.own_read.take().filter(|_| !self.reference.is_empty()) else { return };
+        self.release_reads(broker, own_read);
+        if self.was_refused {
+            let owners = Arc::clone(&self.owners);
+            broker.spawn_serving(async move { owners.fence.send_position(0).await });
+        }
+    }
+
+    /// Erases `own_read`, and lets the other reads expire.
+    fn release_reads(&self, broker: &Broker, own_read: SequenceReads) {
+        let (streams, spec, name) =
+            (Arc::clone(&broker.streams), Arc::clone(&self.spec), self.reference.clone());
+        broker.spawn_serving(async move {
+            own_read.erase().await;
+            SequenceReads::expire(&streams, &spec, &name).await;
+        });
+    }
+
+    /// Applies a read of the connection, if it concerns this publisher.
+    pub(super) fn on_read(&mut self, read: &mut Sequence) {
+        if !self.has_published && self.spec.id == read.stream && self.reference == read.reference {
+            // If this is its first read, the recorded one may be another client's.
+            if !self.has_read_first
+                && let Some(own_read) = &mut self.own_read
+            {
+                *own_read = SequenceReads::default();
+            }
+            if let Some(used_ids) = read.used_ids.take() {
+                self.used_ids.update(used_ids, read.value);
+            }
+        }
     }
 }
 
@@ -250,6 +275,7 @@ impl Producer {
 /// # Errors
 /// Returns 406 if the stream would drop the chunk's messages although they are new.
 pub(super) fn admit<'a>(
+    broker: &Broker,
     mut producers: impl Iterator<Item = &'a mut Producer>,
     message: &mut Message,
 ) -> Result<(), AmqpError> {
@@ -257,28 +283,13 @@ pub(super) fn admit<'a>(
         && let Some(producer) =
             producers.find(|one| one.is_named(message.routing_key.as_str(), chunk.producer))
     {
-        if producer.used_ids.refuses(&chunk) {
+        let is_refused = producer.used_ids.refuses(&chunk);
+        producer.on_chunk(broker, &chunk, is_refused);
+        if is_refused {
             let text = "the publishing ids were used after the producer's sequence was read";
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
-        }
-        if !std::mem::replace(&mut producer.has_published, true) {
-            tokio::spawn(Arc::clone(&producer.owners).erase_outdated());
         }
         message.set_epoch(producer.owners.newest.epoch());
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_later_attempt_gets_a_higher_epoch() {
-        let now = UnixMillis(1_800_000_000_000);
-        let abandoned = next_epoch(7, now, u64::MAX);
-        assert!(next_epoch(7, UnixMillis(now.0 + 1), 0) > abandoned);
-        assert!(next_epoch(abandoned, UnixMillis(0), 0) > abandoned, "a slow clock still advances the epoch");
-        assert_ne!(next_epoch(7, now, 1), next_epoch(7, now, 2));
-    }
 }
