@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | named producer | reconnects to any node, and then queries its sequence or resends from an earlier id, sometimes through two nodes |
 //! | restarting producer | is named, and continues from its sequence with new messages, while its old connection delivers a late batch |
+//! | rival producers | share a name, start at the same time, and continue from the sequence that each has read |
 //! | unnamed producer | never resends |
 //! | consumer | subscribes with little credit and every offset type; there is one for each node |
 //! | group member | is one of three single active consumers |
@@ -18,6 +19,7 @@ mod consumer;
 mod ledger;
 mod offsets;
 mod producer;
+mod rivals;
 mod wire;
 
 use std::io;
@@ -128,6 +130,7 @@ impl StreamWorkload {
         for (number, (stream, role)) in all.enumerate() {
             clients.spawn(consumer::run(self.clone(), number, stream, role, rng.fork()));
         }
+        clients.spawn(rivals::run(self.clone(), producers.len() as u32 + 1, rng.fork()));
     }
 
     /// Starts reading both streams from the start on each of `hosts`.

@@ -165,6 +165,7 @@ fn stream_clients_keep_their_guarantees() {
         "RemoteChunks",
         "Duplicates",
         "LateBatches",
+        "UsedIds",
         "Activations",
     ];
     pass_until_counted("--streams", &counters);

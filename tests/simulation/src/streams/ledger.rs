@@ -41,6 +41,8 @@ pub(crate) enum Counter {
     MirroredFrames,
     /// Batches that a producer's old connection sent after its successor had started to publish.
     LateBatches,
+    /// Messages that were refused because a rival producer had used their ids.
+    UsedIds,
     SequenceQueries,
     OffsetQueries,
     /// Stored offsets from an abandoned connection that replaced a newer one.

@@ -300,12 +300,17 @@ impl Producer {
         MessageId { publisher: self.number, connection: self.connection, number }
     }
 
-    /// Encodes a message as its length and an AMQP 1.0 data section. A resent message has the same bytes.
+    /// A resent message has the same bytes.
     fn encode(&self, number: u32) -> Vec<u8> {
         // The store writes large chunks without copying them.
         let is_large = self.stream == Stream::Events && number % 61 == 60;
         let length = if is_large { 2500 } else { 16 + number * 7 % 40 };
-        let body = self.message(number).body(length as usize);
-        [&(8 + length).to_be_bytes()[..], b"\x00\x53\x75\xb0", &length.to_be_bytes(), &body].concat()
+        encode(self.message(number), length)
     }
+}
+
+/// Encodes a message as its length and an AMQP 1.0 data section.
+pub(super) fn encode(message: MessageId, length: u32) -> Vec<u8> {
+    let body = message.body(length as usize);
+    [&(8 + length).to_be_bytes()[..], b"\x00\x53\x75\xb0", &length.to_be_bytes(), &body].concat()
 }

@@ -48,6 +48,7 @@ pub(super) mod code {
     pub(in crate::streams) const OK: u16 = 1;
     pub(in crate::streams) const STREAM_EXISTS: u16 = 5;
     pub(super) const NOT_AVAILABLE: u16 = 6;
+    pub(in crate::streams) const PRECONDITION_FAILED: u16 = 17;
     pub(in crate::streams) const NO_OFFSET: u16 = 19;
 }
 
