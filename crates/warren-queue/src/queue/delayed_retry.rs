@@ -1,5 +1,6 @@
 //! Delayed retries of returned messages (`x-delayed-retry-type`). The messages keep their positions. Each due time is
-//! stored with the record of the return, so a new leader continues the delay.
+//! stored with the record of the return, so a new leader continues the delay. A retry also waits for that record's
+//! commit: a new leader would count several uncommitted attempts as one, and shorten the backoff.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +29,8 @@ struct Waiting {
     size: u32,
     /// The end of the TTL, if it is known.
     expires: UnixMillis,
+    /// The entry in which this leader has stored the delay; 0 if there is none.
+    entry: Position,
 }
 
 /// A queue's returned messages that are waiting for a delayed retry.
@@ -38,6 +41,8 @@ pub(crate) struct DelayedRetries {
     bytes: u64,
     /// Messages whose delay has started, ordered by the time at which it ends.
     due: BTreeSet<(UnixMillis, Position)>,
+    /// Messages whose delay is over, ordered by the uncommitted entry for which they wait.
+    overdue: BTreeSet<(Position, Position)>,
     /// Messages whose delay has not begun.
     unstarted: Vec<(Position, Delay)>,
     /// Withheld messages whose delay applies unless a home node claims them, with their sizes.
@@ -67,7 +72,7 @@ impl DelayedRetries {
     }
 
     pub(super) fn add(&mut self, position: Position, delay: Delay, size: u32, expires: UnixMillis) {
-        self.messages.insert(position, Waiting { until: None, size, expires });
+        self.messages.insert(position, Waiting { until: None, size, expires, entry: Position(0) });
         self.bytes += u64::from(size);
         self.unstarted.push((position, delay));
     }
@@ -98,9 +103,29 @@ impl DelayedRetries {
     }
 
     fn start(&mut self, position: Position, until: UnixMillis) {
-        self.messages.entry(position).or_insert(Waiting { until: None, size: 0, expires: NO_EXPIRY }).until =
-            Some(until);
+        let unknown = Waiting { until: None, size: 0, expires: NO_EXPIRY, entry: Position(0) };
+        self.messages.entry(position).or_insert(unknown).until = Some(until);
         self.due.insert((until, position));
+    }
+
+    fn wait_for_commit(&mut self, position: Position, entry: Position) {
+        self.messages.entry(position).and_modify(|waiting| waiting.entry = entry);
+    }
+
+    /// Returns the next message whose delay is over and committed.
+    fn pop_due(&mut self, now: UnixMillis, committed_to: Position) -> Option<Position> {
+        if self.overdue.first().is_some_and(|(entry, _)| *entry <= committed_to) {
+            return self.overdue.pop_first().map(|(_, position)| position);
+        }
+        while self.next_wake().is_some_and(|until| until <= now) {
+            let (_, position) = self.due.pop_first()?;
+            let Some(waiting) = self.messages.get(&position).filter(|waiting| waiting.entry > committed_to)
+            else {
+                return Some(position);
+            };
+            self.overdue.insert((waiting.entry, position));
+        }
+        None
     }
 
     fn remove(&mut self, position: Position) -> Option<Waiting> {
@@ -108,6 +133,7 @@ impl DelayedRetries {
         self.bytes = self.bytes.saturating_sub(waiting.size.into());
         if let Some(until) = waiting.until {
             self.due.remove(&(until, position));
+            self.overdue.remove(&(waiting.entry, position));
         }
         Some(waiting)
     }
@@ -158,13 +184,13 @@ impl Queue {
                 let retry = self.next_retry(position, delay, now);
                 self.inventory.retries_mut().start(position, retry.until);
                 if may_store {
-                    self.stored.get_or_insert_default().set_retry(position, retry);
+                    let entry = self.stored.get_or_insert_default().set_retry(position, retry);
+                    self.inventory.retries_mut().wait_for_commit(position, entry);
                 }
             }
         }
-        while let Some(&(_, position)) =
-            self.inventory.retries().due.first().filter(|(until, _)| *until <= now)
-        {
+        let committed_to = self.stored.as_ref().map_or(Position(0), |stored| stored.committed_to());
+        while let Some(position) = self.inventory.retries_mut().pop_due(now, committed_to) {
             self.make_ready(position);
         }
     }

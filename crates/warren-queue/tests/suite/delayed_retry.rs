@@ -154,3 +154,47 @@ fn a_return_that_is_repeated_after_a_failover_keeps_its_delay() {
     harness.wait(1);
     assert_eq!(harness.delivered(2, 1).len(), 1);
 }
+
+#[test]
+fn a_retry_waits_until_its_attempt_is_committed() {
+    let mut harness = harness(RetryScope::All);
+    harness.subscribe(1, 1, 10);
+    harness.publish(1, &["a"]);
+    harness.hold = true;
+    return_deliveries(&mut harness, true);
+    harness.wait(100);
+    assert!(harness.delivered(1, 1).is_empty(), "a new leader would not know of the first attempt");
+
+    harness.commit(harness.pending.len());
+    assert_eq!(harness.delivered(1, 1), ["a*"], "the delay does not start again");
+}
+
+#[test]
+fn a_retry_that_waits_for_its_commit_does_not_block_other_retries() {
+    let mut harness = harness(RetryScope::All);
+    harness.subscribe(1, 1, 10);
+    harness.publish(1, &["a"]);
+    return_deliveries(&mut harness, true);
+    harness.wait(100);
+    return_deliveries(&mut harness, true);
+    harness.publish(1, &["b"]);
+    harness.hold = true;
+    return_deliveries(&mut harness, true);
+    harness.wait(200);
+    assert_eq!(harness.delivered(1, 1), ["a*"]);
+}
+
+#[test]
+fn a_purged_retry_does_not_return_with_its_commit() {
+    let mut harness = harness(RetryScope::All);
+    harness.subscribe(1, 1, 10);
+    harness.publish(1, &["a"]);
+    harness.hold = true;
+    return_deliveries(&mut harness, true);
+    harness.wait(100);
+    harness.request(1, SessionRequest::Purge { queue: Q, user: "ops".into() });
+    harness.hold = false;
+    harness.commit(harness.pending.len());
+    assert!(harness.delivered(1, 1).is_empty());
+    assert_eq!(counts(&mut harness), (0, 0, 0));
+}

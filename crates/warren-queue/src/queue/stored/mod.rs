@@ -158,6 +158,10 @@ impl StoredState {
         self.barrier = self.barrier.filter(|barrier| *barrier > position);
     }
 
+    pub(super) fn committed_to(&self) -> Position {
+        self.committed_to
+    }
+
     pub(crate) fn queue(&self) -> &QueueEntry {
         &self.queue.0
     }
@@ -207,11 +211,13 @@ impl StoredState {
         self.retries.iter().map(|(message, (retry, _))| (*message, *retry))
     }
 
-    pub(crate) fn set_retry(&mut self, message: Position, retry: RetryEntry) {
+    /// Returns the position of the new entry.
+    pub(crate) fn set_retry(&mut self, message: Position, retry: RetryEntry) -> Position {
         let at = self.lane.write(StateEntry::Retry(message, retry).encode());
         if let Some((_, old)) = self.retries.insert(message, (retry, at)) {
             self.lane.remove(old);
         }
+        at
     }
 
     /// Removes the retries and returns of the messages in `range` that `is_gone` selects. Returns true if there were any.
