@@ -310,7 +310,8 @@ mod tests {
         let copies =
             Arc::new(DeferredFollowers::new(Duration::from_millis(1), truncations.clone(), Arc::default()));
         copies.set_voters(vec![2, 3]);
-        let [_needed, spare] = [2, 3].map(|voter| Arc::new(copies.open(voter)));
+        let [needed, spare] = [2, 3].map(|voter| Arc::new(copies.open(voter)));
+        needed.on_response(6, Instant::now());
         for is_stale in [false, true] {
             let mut paced = Paced::to(request(&[5], 4), FOREVER, Some(Arc::clone(&spare)));
             assert_eq!(paced.next().await, Some((1, 4)));

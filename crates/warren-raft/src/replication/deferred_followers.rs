@@ -54,12 +54,16 @@ struct Progress {
     /// yet.
     stream: u64,
     sent: u64,
+    /// `None` until the follower has responded on this stream.
+    acknowledged: Option<u64>,
     /// The time since which a response has been outstanding. A partial acknowledgement resets it.
     outstanding_since: Option<Instant>,
     /// The average response time.
     latency: Duration,
     /// When the last late response arrived.
     late_at: Option<Instant>,
+    /// Whether the stream was deferred when it last sent entries.
+    is_deferred: bool,
 }
 
 impl Progress {
@@ -74,6 +78,16 @@ impl Progress {
     fn responds_in_time(&self, now: Instant) -> bool {
         self.latency < OVERDUE_THRESHOLD && !self.is_overdue(now)
     }
+
+    /// Whether commits can rely on this follower instead of `other`. A deferred follower is not woken when it becomes
+    /// preferred, one that has never responded may be hung, and one that is catching up responds quickly without
+    /// advancing the commit index.
+    fn can_replace(&self, other: &Self, now: Instant) -> bool {
+        self.responds_in_time(now)
+            && !self.is_deferred
+            && self.acknowledged.is_some()
+            && self.acknowledged.max(Some(self.sent)) >= other.acknowledged
+    }
 }
 
 impl State {
@@ -84,6 +98,7 @@ impl State {
         if !self.voters.contains(&follower) || self.disabled_until.is_some_and(|until| now < until) {
             return true;
         }
+        let Some(own) = self.open.get(&follower) else { return true };
         let open = self.voters.iter().filter_map(|voter| Some((*voter, self.open.get(voter)?)));
         let mut order: Vec<(u64, &Progress)> = open.collect();
         // Prefer the follower that was late longest ago, because a lossy link is late often. Then prefer one
@@ -97,7 +112,7 @@ impl State {
         });
         order.truncate(majority);
         // When all followers are slow, as across regions, the fastest response should count.
-        order.iter().any(|(voter, progress)| *voter == follower || !progress.responds_in_time(now))
+        order.iter().any(|(voter, progress)| *voter == follower || !progress.can_replace(own, now))
     }
 }
 
@@ -131,6 +146,9 @@ impl DeferredFollowers {
         state.streams += 1;
         let stream = state.streams;
         state.open.insert(follower, Progress { stream, ..Progress::default() });
+        drop(state);
+        // The new stream may have replaced one on which the majority relied.
+        self.changes.send_replace(());
         FollowerStream {
             deferred_followers: Arc::clone(self),
             follower,
@@ -175,6 +193,9 @@ impl FollowerStream {
         let commit_waiters = &self.deferred_followers.commit_waiters;
         let at_once =
             commit_waiters.is_waiting(self.follower) || state.needs(self.follower, commit_waiters, now);
+        if let Some(progress) = self.progress(&mut state) {
+            progress.is_deferred = !at_once;
+        }
         if at_once { Duration::ZERO } else { self.deferred_followers.delay }
     }
 
@@ -182,6 +203,7 @@ impl FollowerStream {
     pub(crate) fn on_response(&self, last: u64, now: Instant) {
         let mut state = self.deferred_followers.state.lock();
         let Some(progress) = self.progress(&mut state) else { return };
+        progress.acknowledged = Some(last);
         if progress.is_overdue(now) {
             progress.late_at = Some(now);
         }
@@ -223,6 +245,9 @@ impl Drop for FollowerStream {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
     use super::*;
 
     const DELAY: Duration = Duration::from_millis(50);
@@ -231,7 +256,8 @@ mod tests {
         let deferred_followers =
             Arc::new(DeferredFollowers::new(DELAY, Truncations::default(), Arc::default()));
         deferred_followers.set_voters(voters.to_vec());
-        let streams = voters.iter().map(|voter| deferred_followers.open(*voter)).collect();
+        let streams: Vec<_> = voters.iter().map(|voter| deferred_followers.open(*voter)).collect();
+        streams.iter().for_each(|stream| stream.on_response(0, Instant::now()));
         (deferred_followers, streams)
     }
 
@@ -289,6 +315,98 @@ mod tests {
     }
 
     #[test]
+    fn a_follower_is_not_deferred_until_its_replacement_has_resumed() {
+        let now = Instant::now();
+        let (_copies, streams) = deferred_followers(&[2, 3]);
+        waits(&streams[1..], 1, now);
+        streams[0].sent(1, now);
+        let now = now + OVERDUE_THRESHOLD;
+        streams[0].on_response(1, now);
+        assert_eq!(waits(&streams[1..], 2, now), [Duration::ZERO]);
+        assert_eq!(waits(&streams[..1], 2, now), [DELAY]);
+        // The late response is forgotten, so the first follower is preferred again.
+        let now = now + LATE_TTL;
+        assert_eq!(waits(&streams[1..], 3, now), [Duration::ZERO]);
+        assert_eq!(waits(&streams, 4, now), [Duration::ZERO, DELAY]);
+    }
+
+    #[test]
+    fn a_reconnected_follower_replaces_another_only_once_it_has_responded_and_caught_up() {
+        let now = Instant::now();
+        let (deferred_followers, mut streams) = deferred_followers(&[2, 3]);
+        assert_eq!(waits(&streams, 900, now), [Duration::ZERO, DELAY]);
+        streams[0] = deferred_followers.open(2);
+        streams[0].sent(900, now);
+        assert_eq!(waits(&streams[1..], 900, now), [Duration::ZERO], "it may be hung");
+        streams[0] = deferred_followers.open(2);
+        waits(&streams[..1], 300, now);
+        assert_eq!(waits(&streams[1..], 901, now), [Duration::ZERO], "it is catching up");
+        assert_eq!(waits(&streams, 902, now), [Duration::ZERO, DELAY]);
+    }
+
+    #[derive(Clone, Debug)]
+    enum Step {
+        Send,
+        Respond,
+        CheckOverdue,
+        Reconnect,
+        Wait(Duration),
+    }
+
+    fn step() -> impl Strategy<Value = Step> {
+        let waits = vec![OVERDUE_THRESHOLD / 4, OVERDUE_THRESHOLD, STALL_THRESHOLD, LATE_TTL];
+        prop_oneof![
+            6 => Just(Step::Send),
+            6 => Just(Step::Respond),
+            1 => Just(Step::CheckOverdue),
+            1 => Just(Step::Reconnect),
+            2 => prop::sample::select(waits).prop_map(Step::Wait),
+        ]
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn deferral_never_leaves_too_few_responding_followers_for_a_majority(
+            voters in prop::sample::subsequence(vec![2, 3, 4, 5, 6, 7], 2..=6),
+            steps in prop::collection::vec((any::<prop::sample::Index>(), step()), 0..80),
+        ) {
+            let (mut now, mut entry) = (Instant::now(), 0);
+            let (deferred_followers, mut streams) = deferred_followers(&voters);
+            // The receiver on which each deferred stream waits.
+            let mut deferrals: Vec<Option<watch::Receiver<()>>> = vec![None; voters.len()];
+            let mut has_responded = vec![true; voters.len()];
+            let is_deferred = |deferral: &Option<watch::Receiver<()>>| {
+                deferral.as_ref().is_some_and(|changes| !changes.has_changed().unwrap())
+            };
+            for (at, step) in steps {
+                let at = at.index(voters.len());
+                match step {
+                    Step::Send => {
+                        entry += 1;
+                        let changes = streams[at].changes();
+                        deferrals[at] = (!streams[at].sent(entry, now).is_zero()).then_some(changes);
+                    }
+                    Step::Respond => {
+                        streams[at].on_response(entry, now);
+                        has_responded[at] = true;
+                    }
+                    Step::CheckOverdue => _ = streams[at].check_overdue(now),
+                    Step::Reconnect => {
+                        streams[at] = deferred_followers.open(voters[at]);
+                        (deferrals[at], has_responded[at]) = (None, false);
+                    }
+                    Step::Wait(duration) => now += duration,
+                }
+                let responding = || (0..voters.len()).filter(|at| has_responded[*at]);
+                let immediate = responding().filter(|at| !is_deferred(&deferrals[*at])).count();
+                prop_assert!(immediate >= voters.len().div_ceil(2).min(responding().count()));
+            }
+        }
+    }
+
+    #[test]
     fn a_very_slow_response_disables_deferral_for_a_while() {
         let now = Instant::now();
         let (_copies, streams) = deferred_followers(&[2, 3]);
@@ -315,6 +433,7 @@ mod tests {
         let (deferred_followers, mut streams) = deferred_followers(&[2, 3]);
         let successor = deferred_followers.open(2);
         drop(std::mem::replace(&mut streams[0], successor));
+        streams[0].on_response(0, now);
         assert_eq!(waits(&streams, 1, now), [Duration::ZERO, DELAY]);
     }
 
