@@ -1,6 +1,10 @@
 """Exchanges of type `x-recent-history`, as RabbitMQ's plugin has them:
 who is bound later gets the last messages."""
 
+import itertools
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 from kit.amqp import Typed
 
@@ -52,6 +56,38 @@ def test_what_came_by_the_binding_is_not_all_there_was(client, name, exchange):
     client.call(1, "queue.bind", queue=late, exchange=made)
     client.publish_confirmed(2, made, "k", b"c")
     assert client.get_all(1, early) == client.get_all(1, late) == [b"a", b"b", b"c"]
+
+
+@pytest.mark.parametrize("publisher_node", range(3))
+def test_a_new_binding_misses_no_message_that_is_in_flight(connect, name, exchange, publisher_node):
+    made, publisher, stopped = exchange(), connect(publisher_node), threading.Event()
+    publisher.confirm_channel(1)
+    subscribers = [connect(node) for node in range(3)]
+    for subscriber in subscribers:
+        subscriber.channel(1)
+    queues = [(subscribers[number % 3], name(f"q{number}")) for number in range(24)]
+    for subscriber, queue in queues:
+        subscriber.declare(1, queue)
+
+    def publish():
+        for number in itertools.count():
+            publisher.publish_confirmed(1, made, "k", b"%d" % number)
+            if stopped.is_set():
+                return number
+
+    with ThreadPoolExecutor() as pool:
+        publishing = pool.submit(publish)
+        try:
+            for subscriber, queue in queues:
+                subscriber.call(1, "queue.bind", queue=queue, exchange=made)
+        finally:
+            stopped.set()
+        last = publishing.result()
+    for subscriber, queue in queues:
+        count = subscriber.ready(1, queue)
+        subscriber.consume(1, queue, no_ack=True)
+        numbers = {int(got.body) for got in subscriber.deliveries(count)}
+        assert numbers == set(range(min(numbers), last + 1))
 
 
 def test_a_message_comes_as_it_was_published(client, name, exchange):

@@ -80,6 +80,14 @@ pub enum OperatorRequest {
     },
     /// Wait briefly for the node's catalogue to reach this revision, then respond.
     Revision(u64),
+    /// Wait for the node's catalogue to reach a revision, and then for the confirms of the publishes that the node has
+    /// sent to a queue's host.
+    PublishBarrier {
+        /// The revision.
+        revision: u64,
+        /// The queue.
+        queue: QueueId,
+    },
     /// Get the traffic counters of the node's clients.
     Flow,
     /// Get the statistics of the node's process and host.
@@ -179,7 +187,7 @@ pub enum Reply {
     Counts(ClientCounts),
     /// Response to `Close`, `CloseAll` and `Claims`: whether a matching connection was found.
     Closed(bool),
-    /// Response to `Revision`: the revision of the node's catalogue.
+    /// Response to `Revision` and `PublishBarrier`: the revision of the node's catalogue.
     Revision(u64),
     /// Response to `Flow`.
     Flow(Flow),
@@ -286,6 +294,7 @@ wire_oneof! {
         Close { name, reason } <=> Close(wire::Close { name, reason }),
         CloseAll { filter via Required, reason } <=> CloseAll(wire::CloseAll { filter, reason }),
         Revision(revision) <=> Revision(wire::Revision { revision }),
+        PublishBarrier { revision, queue } <=> PublishBarrier(wire::PublishBarrier { revision, queue }),
         Flow <=> Flow(_),
         ProcessStats <=> ProcessStats(_),
         Attempts { by_source, forget } <=> Attempts(wire::GetAttempts { by_source, forget }),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use warren_proto::operate::{ChannelCounts, ChannelInfo, ClientCounts, ConnectionInfo, Traffic, VhostFlow};
@@ -257,9 +257,21 @@ pub(crate) struct Clients {
     pub(crate) closed: ClosedUsage,
     /// Whether the node is stopping. If so, new connections are closed immediately.
     is_stopping: AtomicBool,
+    /// Shared by the connections that are routing a batch of publishes.
+    routing: RwLock<()>,
 }
 
 impl Clients {
+    /// A connection holds this guard from looking up a batch's routes until it has passed the batch on.
+    pub(crate) fn begin_routing(&self) -> RwLockReadGuard<'_, ()> {
+        self.routing.read()
+    }
+
+    /// Blocks until the batches that other threads are routing have been passed on.
+    pub(crate) fn wait_for_routing(&self) {
+        drop(self.routing.write());
+    }
+
     pub(crate) fn next_id(&self) -> ConnectionId {
         ConnectionId(self.next.fetch_add(1, Ordering::Relaxed) + 1)
     }

@@ -40,6 +40,7 @@ pub(crate) async fn handle_request(sessions: &Arc<Sessions>, question: OperatorR
         | OperatorRequest::Close { .. }
         | OperatorRequest::CloseAll { .. }
         | OperatorRequest::Revision(_)
+        | OperatorRequest::PublishBarrier { .. }
         | OperatorRequest::Flow
         | OperatorRequest::ProcessStats
         | OperatorRequest::Vhosts

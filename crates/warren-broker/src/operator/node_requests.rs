@@ -12,6 +12,7 @@ use warren_proto::operate::{
 use warren_types::{AmqpError, NodeId, ReplyCode};
 
 use super::admin::AdminError;
+use crate::client::requests::history;
 use crate::cluster::requests::{CATALOGUE_SYNC_TIMEOUT, NODE_TIMEOUT};
 use crate::connections::registry::ClientEvent;
 use crate::context::{Broker, quota_rounds};
@@ -37,6 +38,10 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
             let reached = broker.catalogue().current_revision();
             broker.authenticator.apply_auth_cache_generation();
             Reply::Revision(reached)
+        }
+        OperatorRequest::PublishBarrier { revision, queue } => {
+            history::publish_barrier(broker, revision, queue).await;
+            Reply::Revision(broker.catalogue().current_revision())
         }
         OperatorRequest::Flow => Reply::Flow(broker.clients.traffic().snapshot()),
         OperatorRequest::ProcessStats => Reply::ProcessStats(broker.process_stats()),

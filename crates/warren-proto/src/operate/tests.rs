@@ -109,6 +109,7 @@ fn requests_and_responses_round_trip_and_corruption_is_rejected() {
         OperatorRequest::CloseAll { filter: ConnectionFilter::Vhost("v".to_owned()), reason: "r".to_owned() },
         OperatorRequest::CloseAll { filter: ConnectionFilter::User("u".to_owned()), reason: "r".to_owned() },
         OperatorRequest::Revision(u64::MAX),
+        OperatorRequest::PublishBarrier { revision: 7, queue: QueueId(3) },
         OperatorRequest::Flow,
         OperatorRequest::Vhosts,
         OperatorRequest::Quotas,

@@ -86,6 +86,8 @@ impl Client {
             return Routed::NeedsRefresh;
         }
         let (mut hosts, mut verdicts) = (Vec::new(), Vec::new());
+        let clients = Arc::clone(&self.caller.broker.clients);
+        let routing_guard = clients.begin_routing();
         let routing = publisher.route(
             &self.caller,
             &mut self.confirms,
@@ -103,6 +105,7 @@ impl Client {
             }
         }
         self.send_publishes(hosts);
+        drop(routing_guard);
         self.trace_published();
         let confirm = verdicts.into_iter().map(|verdict| self.report(verdict, events)).sum();
         self.count_confirms(confirm);

@@ -1,7 +1,8 @@
 //! Replays the history of an `x-recent-history` exchange to a newly bound queue or exchange.
 //!
-//! The binding is created before the history is read, so a message that is published meanwhile arrives through the
-//! binding, the history, or both.
+//! The history is read once the nodes use the binding and the publishes in their sessions are stored. Such a publish
+//! therefore arrives through the binding, the history, or both. One that its connection still holds, for example in
+//! an open transaction, keeps its earlier route.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +11,11 @@ use warren_catalogue::Catalogue;
 use warren_catalogue::routing::RouteSet;
 use warren_message::Properties;
 use warren_proto::catalogue::{BindingRecord, Command, Destination};
+use warren_proto::operate::OperatorRequest;
 use warren_proto::session::{Delivery, SessionRequest, SessionResponse};
-use warren_types::{AmqpError, Message, Position, QueueHost, ReplyCode, SessionPublish};
+use warren_types::{AmqpError, Message, Position, QueueHost, QueueId, ReplyCode, SessionPublish};
 
+use crate::cluster::requests::NODE_TIMEOUT;
 use crate::context::Broker;
 use crate::publishing::delay::MessageVariants;
 use crate::publishing::publisher::InternalPublisher;
@@ -46,6 +49,21 @@ pub(crate) async fn bind(broker: &Arc<Broker>, record: BindingRecord) -> Result<
     Ok(applied.created)
 }
 
+/// Waits until this node routes with the catalogue at `revision`, and its earlier publishes to the host of `queue` are
+/// confirmed. Gives up when the requesting node does.
+pub(crate) async fn publish_barrier(broker: &Broker, revision: u64, queue: QueueId) {
+    let barrier = async {
+        let mut current = broker.catalogue().revision();
+        drop(current.wait_for(|current| *current >= revision).await);
+        let host = broker.catalogue().read().queue_by_id(queue).map(|spec| spec.host);
+        if let Some(host) = host {
+            broker.clients.wait_for_routing();
+            broker.session(host).publishes_confirmed().await;
+        }
+    };
+    let _timed_out = tokio::time::timeout(NODE_TIMEOUT, barrier).await;
+}
+
 /// A replay in progress.
 struct Replay<'a> {
     broker: &'a Arc<Broker>,
@@ -61,6 +79,7 @@ impl<'a> Replay<'a> {
     }
 
     async fn run(&self) -> Result<(), AmqpError> {
+        self.wait_for_earlier_publishes().await;
         let (mut after, mut end) = (Position(0), None);
         loop {
             let question =
@@ -83,6 +102,17 @@ impl<'a> Replay<'a> {
                 return Ok(());
             }
         }
+    }
+
+    /// Waits for the publishes that were routed without the binding, because only the replay can deliver them. A node
+    /// that does not respond must not prevent new bindings.
+    async fn wait_for_earlier_publishes(&self) {
+        let (revision, queue) = (self.broker.catalogue().current_revision(), self.history.id);
+        let request = OperatorRequest::PublishBarrier { revision, queue };
+        tokio::join!(
+            publish_barrier(self.broker, revision, queue),
+            self.broker.broadcast_request(&request, NODE_TIMEOUT)
+        );
     }
 
     /// Publishes one batch, and waits until it is stored or rejected.
