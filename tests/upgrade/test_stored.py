@@ -73,7 +73,7 @@ FORMATS = {
         stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
         stored_shards: 3, stored_takeover: 10,
     },
-    "3f3fa05": {
+    "c20c0a6": {
         stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
         stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
         stored_shards: 3, stored_takeover: 10, stored_history: 12,
