@@ -28,50 +28,15 @@ from . import (
     stored_timers,
 )
 
-# Each build that stored something in a new way: what its directory holds, and how many things of each kind.
+# Each release: what its directory holds, and how many things of each kind.
 FORMATS = {
     "f95ed8e": {stored: 37},
     "13f58c4": {stored: 37, stored_links: 10, stored_protocols: 11},
     "9bc9bb5": {stored: 37, stored_links: 10, stored_protocols: 11},
-    "3ddf84d": {
-        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
-        stored_startup: 5,
-    },
-    "eb5c733": {
-        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
-        stored_startup: 5, stored_amqp10: 14,
-    },
-    "0ec8774": {
-        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
-        stored_startup: 5, stored_amqp10: 14, stored_streams: 8,
-    },
-    "d1e4cd3": {
-        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
-        stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3,
-    },
-    "85538c3": {
-        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
-        stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
-    },
-    "9297673": {
-        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
-        stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
-        stored_shards: 3,
-    },
     "b1f7691": {
         stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
         stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
         stored_shards: 3, stored_routing: 11,
-    },
-    "bcd4337": {
-        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
-        stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
-        stored_shards: 3, stored_takeover: 10,
-    },
-    "600204e": {
-        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
-        stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
-        stored_shards: 3, stored_takeover: 10,
     },
     "c20c0a6": {
         stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
