@@ -269,7 +269,7 @@ step() {
 
 suites() {
     WARREN_BIN=${WARREN_BIN:-$CARGO_TARGET_DIR/debug/warren} "$CACHE/venv/bin/python" -m pytest \
-        -c "$ROOT/tests/pytest.ini" --rootdir "$ROOT/tests" -q "$@"
+        -c "$ROOT/pytest.ini" -q "$@"
 }
 
 # need_node_client NAME: the client in tests/interop/NAME, in a folder of its own.
@@ -561,7 +561,7 @@ compare() {
         PYTHONPATH=$ROOT/tests "$CACHE/venv/bin/python" -m compare "$@"
         [ $# -eq 0 ] || return 0
     fi
-    MIGRATION_LIVE=1 exec "$CACHE/venv/bin/python" -m pytest -c "$ROOT/tests/pytest.ini" "$ROOT/tests/links" \
+    MIGRATION_LIVE=1 exec "$CACHE/venv/bin/python" -m pytest -c "$ROOT/pytest.ini" "$ROOT/tests/links" \
         -k "rabbit43 or migration_seeds" "${@:2}"
 }
 
@@ -593,7 +593,7 @@ kubernetes() {
     [ "$(id -u)" = 0 ] || run=(sudo)
     "${run[@]}" env PATH="$PATH" WARREN_BIN="${WARREN_BIN:-$CARGO_TARGET_DIR/debug/warren}" \
         WARREN_OLD_BIN="${WARREN_OLD_BIN:-}" "$CACHE/venv/bin/python" -m pytest \
-        -c tests/pytest.ini --rootdir tests -v tests/deploy/test_on_kubernetes.py "$@"
+        -v tests/deploy/test_on_kubernetes.py "$@"
 }
 
 # Regenerates the Helm chart's values schema and docs/configuration.md from the settings.

@@ -10,7 +10,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
 from kit.auth_server import AuthServer  # type: ignore[import-not-found]
 from kit.certificates import Authority  # type: ignore[import-not-found]

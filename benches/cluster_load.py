@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
 from kit import amqp  # type: ignore[import-not-found]
 from kit.cluster import Cluster, Node, find_binary  # type: ignore[import-not-found]

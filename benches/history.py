@@ -14,7 +14,7 @@ from typing import Any
 from cluster_load import TIMEOUT_S, connect, next_leader, progress, run_load, start_cluster
 from targets import markdown, spread, verdict
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
 from kit.cluster import Cluster  # type: ignore[import-not-found]
 

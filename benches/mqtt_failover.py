@@ -15,7 +15,7 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
 from kit.cluster import Cluster, Node, find_binary  # type: ignore[import-not-found]
 from kit.mqtt import speak_mqtt  # type: ignore[import-not-found]

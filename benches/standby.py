@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
 from chaos.lab import Lab, isolate_network, missing  # type: ignore[import-not-found]
 from chaos.regions import Regions, cut_time  # type: ignore[import-not-found]

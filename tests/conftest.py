@@ -9,10 +9,13 @@ from pathlib import Path
 
 import pytest
 
-sys.path.insert(0, str(Path(__file__).resolve().parent))
+# Last on the path, because suites have the names of other modules, such as the client library `stomp`.
+sys.path.append(str(Path(__file__).resolve().parent))
 
 from kit import amqp, skips
 from kit import cluster as clusters
+
+pytest_plugins = ["kit.plugins.selection", "kit.plugins.pool", "kit.plugins.costs"]
 
 
 def pytest_addoption(parser):
@@ -28,17 +31,6 @@ def pytest_addoption(parser):
     )
 
 
-class Broker:
-    """What the wire-level suites talk to: addresses of one broker, ours or another."""
-
-    def __init__(self, addresses, reference, cluster=None):
-        self.addresses, self.reference, self.cluster = addresses, reference, cluster
-
-    def differs(self, spec, rabbitmq_3_10):
-        """What to expect where RabbitMQ 3.10, used to calibrate the tests, is not what we follow (4.x)."""
-        return rabbitmq_3_10 if self.reference else spec
-
-
 @pytest.fixture(scope="session")
 def binary():
     """The broker's binary; the test is skipped aloud when there is none."""
@@ -50,23 +42,11 @@ def binary():
 
 @pytest.fixture(scope="session")
 def previous_release():
-    """The binary of the previous release, which `./warren.sh test` builds from git history."""
+    """The binary of the previous release, which `./warren.sh test --all` builds from git history."""
     found = Path(os.environ.get("WARREN_PREVIOUS_BIN", ""))
     if not found.is_file():
-        pytest.skip("the previous release is missing: ./warren.sh test builds it")
+        pytest.skip("the previous release is missing: ./warren.sh test --all builds it")
     return found
-
-
-@pytest.fixture(scope="session")
-def broker(request, tmp_path_factory):
-    """A three-node cluster shared by the suites that only talk AMQP, or the external broker."""
-    if given := request.config.getoption("--external"):
-        addresses = [(host, int(port)) for host, port in (a.rsplit(":", 1) for a in given.split(","))]
-        yield Broker(addresses, request.config.getoption("--reference"))
-        return
-    found = request.getfixturevalue("binary")
-    with clusters.Cluster(found, tmp_path_factory.mktemp("shared")) as cluster:
-        yield Broker(cluster.addresses(), False, cluster)
 
 
 @pytest.fixture

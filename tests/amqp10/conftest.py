@@ -25,12 +25,12 @@ def pytest_runtest_setup(item):
         pytest.skip(marker.args[0])
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def authority(tmp_path_factory):
     return Authority(tmp_path_factory.mktemp("certificates"))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def external():
     """RabbitMQ as a list of one node, or None."""
     if not RABBITMQ:
@@ -40,7 +40,7 @@ def external():
     return [SimpleNamespace(address=("127.0.0.1", amqp_port), **ports)]
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def nodes(request, external, authority, tmp_path_factory):
     if external:
         yield external
@@ -59,7 +59,7 @@ def nodes(request, external, authority, tmp_path_factory):
         yield cluster.nodes
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def second_cluster(binary, tmp_path_factory):
     cluster = Cluster(binary, tmp_path_factory.mktemp("disturbed"))
     for node in cluster.nodes:

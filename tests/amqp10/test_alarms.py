@@ -5,10 +5,11 @@ import shlex
 import subprocess
 
 import pytest
-from checks import assert_usable
 from kit.amqp10 import message
 from kit.http import http
 from kit.wait import eventually
+
+from .checks import assert_usable
 
 
 @pytest.fixture

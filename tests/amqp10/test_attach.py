@@ -1,10 +1,11 @@
 """Addresses, dynamic queues, refusals, and consumer properties."""
 
 import pytest
-from checks import assert_usable, fails
 from kit.amqp10 import MIXED, RECEIVER, SENDER, SETTLED, UNSETTLED, exchange_address, message
 from kit.amqp10_codec import Composite, Int, Symbol
 from kit.wait import eventually
+
+from .checks import assert_usable, fails
 
 ROLES = pytest.mark.parametrize("role", ["sender", "receiver"])
 TEMPORARY = {"dynamic": True, "capabilities": ["temporary-queue"]}

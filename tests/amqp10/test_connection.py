@@ -3,10 +3,11 @@
 import time
 
 import pytest
-from checks import assert_usable, fails
 from kit import amqp, amqp10
 from kit.amqp10 import AMQP_HEADER, SASL_HEADER, Closed, message, quote
 from kit.wait import eventually
+
+from .checks import assert_usable, fails
 
 
 def assert_open_is_refused(connection, **fields):

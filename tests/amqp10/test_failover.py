@@ -3,11 +3,12 @@
 import contextlib
 
 import pytest
-from checks import bodies
 from kit.amqp10 import Connection, Failed, exchange_address, message
 from kit.amqp10_codec import Described
 from kit.wait import eventually
-from samples import BARE
+
+from .checks import bodies
+from .samples import BARE
 
 pytestmark = pytest.mark.warren_only("stops nodes")
 

@@ -1,8 +1,9 @@
 """Session windows and link credit."""
 
 import pytest
-from checks import assert_usable, bodies
 from kit.amqp10 import SERIAL, SETTLED, message
+
+from .checks import assert_usable, bodies
 
 
 def test_begin_announces_the_limits(connect):

@@ -3,9 +3,10 @@
 import struct
 
 import pytest
-from checks import assert_usable
 from kit.amqp10 import AMQP_HEADER, SASL_FRAME, SASL_HEADER, WINDOW, frame, message
 from kit.amqp10_codec import Composite, Described, Raw, Symbol, UInt, encode
+
+from .checks import assert_usable
 
 BEGIN = Composite("begin", next_outgoing_id=0, incoming_window=WINDOW, outgoing_window=WINDOW)
 SASL_INIT = Composite("sasl-init", mechanism="PLAIN", initial_response=b"\0guest\0guest")

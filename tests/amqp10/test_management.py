@@ -3,9 +3,10 @@
 import uuid
 
 import pytest
-from checks import assert_usable
 from kit.amqp10 import Failed, exchange_address, message
 from kit.amqp10_codec import Array, UInt, ULong
+
+from .checks import assert_usable
 
 
 def test_a_queue_is_created_once(session, name):

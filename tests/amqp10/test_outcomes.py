@@ -3,10 +3,11 @@
 import time
 
 import pytest
-from checks import assert_usable, bodies
 from kit.amqp10 import SENDER, SETTLED, exchange_address, message
 from kit.amqp10_codec import Composite, Timestamp, UInt
 from kit.wait import eventually
+
+from .checks import assert_usable, bodies
 
 
 def count_of(received):

@@ -1,8 +1,9 @@
 """Resource permissions, topic permissions and the user-id property."""
 
 import pytest
-from checks import fails
 from kit.amqp10 import exchange_address, message
+
+from .checks import fails
 
 NOTHING = "^$"
 

@@ -1,9 +1,10 @@
 """A node with version 1 addresses, lower limits and a short idle timeout."""
 
 import pytest
-from checks import fails
 from kit.amqp10 import message
 from kit.cluster import Cluster
+
+from .checks import fails
 
 pytestmark = pytest.mark.warren_only("needs a setting")
 

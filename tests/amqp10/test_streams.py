@@ -3,9 +3,10 @@
 import time
 
 import pytest
-from checks import assert_usable, bodies, fails
 from kit.amqp10 import message
 from kit.amqp10_codec import Described, Symbol, Timestamp, ULong
+
+from .checks import assert_usable, bodies, fails
 
 
 def offset(value):

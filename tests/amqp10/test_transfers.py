@@ -3,10 +3,11 @@
 import random
 
 import pytest
-from checks import assert_usable, fails
 from kit.amqp10 import SETTLED, UNSETTLED, exchange_address, message
 from kit.amqp10_codec import DATA, VALUE, Composite, Described, Raw, encode
-from samples import BARE
+
+from .checks import assert_usable, fails
+from .samples import BARE
 
 DATA_SECTION = encode(Described(DATA, b"x"))
 

@@ -4,9 +4,10 @@ import socket
 import ssl
 
 import pytest
-from checks import fails
 from kit import websocket
 from kit.amqp10 import SASL_HEADER, message
+
+from .checks import fails
 
 pytestmark = pytest.mark.warren_only("needs TLS certificates or AMQP over WebSocket")
 

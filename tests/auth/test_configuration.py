@@ -8,7 +8,8 @@ from kit.cluster import Cluster
 from kit.http import http
 from kit.ldap import GROUPS, PEOPLE, SERVICE, log_in, password
 from kit.tokens import Key
-from oauth2_broker import login_code, may_declare, whoami
+
+from .oauth2_broker import login_code, may_declare, whoami
 
 pytestmark = ldap.not_on_rabbitmq("needs its own node")
 

@@ -4,8 +4,9 @@ import json
 import subprocess
 
 import pytest
-from http_api_broker import PASSWORD, external_cluster, unique
 from kit.http import http
+
+from .http_api_broker import PASSWORD, external_cluster, unique
 
 
 @pytest.fixture(scope="module")

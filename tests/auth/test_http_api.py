@@ -11,14 +11,15 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
-from http_api_broker import HTTP_SLOTS, PASSWORD, external_cluster, unique
 from kit import amqp, ldap
 from kit.auth_server import HANG
 from kit.certificates import Authority
 from kit.http import http
 from kit.tokens import Provider
 from kit.wait import eventually
-from oauth2_broker import warren
+
+from .http_api_broker import HTTP_SLOTS, PASSWORD, external_cluster, unique
+from .oauth2_broker import warren
 
 UI = {"x-warren-pages": "1"}
 MESSAGE = {"properties": {}, "routing_key": "key", "payload": "x", "payload_encoding": "string"}

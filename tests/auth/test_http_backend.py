@@ -17,7 +17,8 @@ from kit.auth_server import DROP, HANG, AuthServer
 from kit.http import http
 from kit.stream_codec import Code, Key
 from kit.wait import eventually
-from oauth2_broker import unique, warren
+
+from .oauth2_broker import unique, warren
 
 RABBITMQ = os.environ.get("RABBITMQ_HTTP_AUTH")
 warren_only = pytest.mark.skipif(bool(RABBITMQ), reason="needs its own node, or behavior that RabbitMQ lacks")

@@ -12,7 +12,8 @@ import pytest
 from jwt.utils import base64url_encode
 from kit.http import http
 from kit.tokens import FULL_ACCESS, Key
-from oauth2_broker import (
+
+from .oauth2_broker import (
     connect,
     login_code,
     may_declare,

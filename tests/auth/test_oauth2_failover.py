@@ -3,9 +3,10 @@
 import time
 
 import pika
-from http_api_broker import external_cluster
 from kit.tokens import FULL_ACCESS
 from kit.wait import eventually
+
+from .http_api_broker import external_cluster
 
 
 def test_pika_renews_its_token_after_the_queues_leader_is_killed(binary, tmp_path):

@@ -11,7 +11,8 @@ from kit import amqp
 from kit.certificates import Authority
 from kit.tokens import DISCOVERY, Key, Provider
 from kit.wait import eventually
-from oauth2_broker import CHAIN, login_code, may_declare, warren, warren_only
+
+from .oauth2_broker import CHAIN, login_code, may_declare, warren, warren_only
 
 pytestmark = warren_only
 

@@ -13,7 +13,8 @@ from kit.amqp10_codec import message
 from kit.stream_codec import Code
 from kit.tokens import FULL_ACCESS, Key
 from kit.wait import eventually
-from oauth2_broker import RABBITMQ, connect, login_code, shared_broker, unique, warren_only, whoami
+
+from .oauth2_broker import RABBITMQ, connect, login_code, shared_broker, unique, warren_only, whoami
 
 # RabbitMQ resets AMQP 0-9-1 connections with such large tokens.
 GROUPS = [] if RABBITMQ else [f"/departments/engineering/group-{number}" for number in range(250)]

@@ -12,10 +12,11 @@ from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 
 import pytest
-from http_api_broker import PASSWORD, external_cluster, team_rules, unique
 from kit import ldap
 from kit.http import http
 from kit.wait import eventually
+
+from .http_api_broker import PASSWORD, external_cluster, team_rules, unique
 
 EXTERNAL = ["token", "ldap", "http"]
 PERMISSIONS = ["configure", "write", "read"]

@@ -20,6 +20,7 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
+from kit import faketime
 from kit.wait import eventually
 
 HERE = Path(__file__).resolve().parent
@@ -320,7 +321,7 @@ class Lab:
         self.images = memory if roomy else self.directory
         self.nodes = [Node(self, number) for number in range(1, size + 1)]
         self.faultdisk = self._build_faultdisk() if disk_mb else None
-        self.faketime = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
+        self.faketime = faketime.LIBRARY
 
     def _build_faultdisk(self):
         if shutil.which("cc") is None:

@@ -1,7 +1,6 @@
 """The checker finds what is planted, and nothing in a history that keeps every promise."""
 
 import pytest
-
 from chaos.checker import check, percentile
 from chaos.history import Connection, Delivery, Fault, History, make_body, read_body
 

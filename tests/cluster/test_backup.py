@@ -10,7 +10,8 @@ from kit import amqp
 from kit import cluster as clusters
 from kit.releases import release_binary
 from kit.wait import eventually
-from test_members import wait_settled
+
+from .test_members import wait_settled
 
 STILL = 800  # messages that lie in their queue
 

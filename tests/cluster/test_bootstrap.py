@@ -5,7 +5,8 @@ from kit import amqp, problems
 from kit.cluster import Cluster
 from kit.http import http
 from kit.wait import eventually
-from test_members import declare, wait_settled
+
+from .test_members import declare, wait_settled
 
 
 @pytest.mark.limit(300)

@@ -13,9 +13,13 @@ from kit import cluster as clusters
 from kit import problems
 from kit.certificates import Authority
 from kit.wait import eventually
-from test_members import Load, declare, wait_settled
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="pods need namespaces, and these need root")
+from .test_members import Load, declare, wait_settled
+
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.skipif(os.geteuid() != 0, reason="pods need namespaces, and these need root"),
+]
 
 # A host name and a service account of its own; then the process becomes the node.
 POD = """hostname "$0" && mount -t tmpfs pod /var/run && cp -r "$1" /var/run/secrets && shift && exec "$@" """

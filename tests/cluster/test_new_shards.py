@@ -7,8 +7,9 @@ from kit import cluster as clusters
 from kit import mqtt
 from kit.http import http
 from kit.wait import eventually
-from test_backup import everything_in
-from test_members import Load, client_of, declare, wait_settled
+
+from .test_backup import everything_in
+from .test_members import Load, client_of, declare, wait_settled
 
 BODIES = [b"%d" % number for number in range(5)]
 PERSISTENT = {"clean": False, "session_expiry": 3600}

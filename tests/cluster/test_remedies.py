@@ -12,7 +12,8 @@ from kit import amqp, problems, standby
 from kit.link import Link
 from kit.network import Network
 from kit.wait import eventually
-from test_disk import QUEUE, confirmed, contents, newest_wal, refuses, with_faulty_disk
+
+from .test_disk import QUEUE, confirmed, contents, newest_wal, refuses, with_faulty_disk
 
 pytestmark = pytest.mark.limit(400)
 
@@ -90,6 +91,7 @@ def test_a_partial_and_a_full_partition_clear_when_the_network_heals(small):
             problems.cleared(node, "partition", "cut_off", "node_down", "majority_lost", "not_ready")
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting a volume needs root")
 def test_a_node_with_a_full_disk_lags_until_its_volume_is_enlarged(small):
     first, _, full = small.nodes

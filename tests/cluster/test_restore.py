@@ -9,8 +9,9 @@ from kit import cluster as clusters
 from kit import standby
 from kit.http import http
 from kit.wait import eventually
-from test_backup import connect, everything_in, run
-from test_members import wait_settled
+
+from .test_backup import connect, everything_in, run
+from .test_members import wait_settled
 
 
 def numbered(prefix, count):

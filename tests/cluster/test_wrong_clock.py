@@ -2,10 +2,9 @@
 
 import time
 from datetime import datetime
-from pathlib import Path
 
 import pytest
-from kit import amqp, problems
+from kit import amqp, faketime, problems
 from kit import cluster as clusters
 from kit.wait import eventually
 
@@ -22,7 +21,7 @@ def set_clock(node, offset_s):
 
 @pytest.fixture
 def faked(binary, tmp_path, request):
-    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
+    library = faketime.LIBRARY
     if library is None:
         pytest.skip("needs libfaketime")
     cluster = clusters.Cluster(binary, tmp_path, getattr(request, "param", 3))

@@ -56,12 +56,12 @@ class Shell:
         return Done(done.returncode, done.stdout, done.stderr)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def shell(binary, tmp_path_factory):
     return Shell(binary, tmp_path_factory.mktemp("bin"))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def cluster_of_one(binary, tmp_path_factory):
     with clusters.Cluster(binary, tmp_path_factory.mktemp("one"), size=1) as made:
         yield made

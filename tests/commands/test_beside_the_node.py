@@ -56,6 +56,7 @@ def test_a_node_that_was_killed_listens_again_and_can_be_stopped_by_command(shel
     assert own.process.wait(timeout=60) == 0
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a network of its own")
 def test_nodes_are_found_by_themselves_and_strangers_hear_nothing(binary, tmp_path):
     script = Path(__file__).with_name("alone.py")
@@ -91,6 +92,7 @@ def test_warrens_own_commands_use_it_unless_a_node_or_a_user_is_named(shell, own
     assert shell("rabbitmqctl -q list_users", variables=as_scripts).status == 0
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
 def test_the_kernel_says_who_is_an_operator_whatever_the_files_mode(node, tmp_path):
     path = node.data_path / "admin.sock"

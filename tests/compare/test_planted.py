@@ -1,12 +1,11 @@
 """The replay fails if Warren's behaviour changes."""
 
 import pytest
-from kit.http import http
-
 from compare import recording
 from compare.amqp import run
 from compare.brokers import running_warren
 from compare.comparison import Comparison
+from kit.http import http
 
 # This case has an accepted difference, which must not excuse another one.
 CASE = "known-quorum_byte_limit"

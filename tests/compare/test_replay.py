@@ -1,7 +1,6 @@
 """Replays RabbitMQ's recorded responses against Warren."""
 
 import pytest
-
 from compare import part, recording
 from compare.brokers import running_warren
 from compare.comparison import Comparison

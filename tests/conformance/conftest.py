@@ -3,6 +3,7 @@
 import uuid
 
 import pytest
+from kit.broker import shared_broker  # noqa: F401
 from kit.http import http
 from kit.wait import eventually
 

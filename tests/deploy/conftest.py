@@ -4,11 +4,8 @@ import pytest
 from kit import container as containers
 from kit.certificates import Authority
 
-# The tests on a real Kubernetes run only when their file is named, as `./warren.sh kubernetes` does.
-collect_ignore = ["test_on_kubernetes.py"]
 
-
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def image(binary, tmp_path_factory):
     if not containers.has_namespaces():
         pytest.skip("running the image needs root, to create namespaces")
@@ -30,7 +27,7 @@ def container(image, tmp_path_factory):
         print(one.log())
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def certificates(tmp_path_factory):
     """The paths of a CA, and of a certificate and key that serve both the broker and its clients."""
     authority = Authority(tmp_path_factory.mktemp("tls"))

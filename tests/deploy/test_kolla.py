@@ -5,9 +5,10 @@ import re
 import signal
 
 import pytest
-from box_clients import http_status, round_trip, tls_context
 from kit.container import Network
 from kit.wait import eventually
+
+from .box_clients import http_status, round_trip, tls_context
 
 LOGIN = ("openstack", "s3cret")
 PID_FILE = "/var/lib/rabbitmq/mnesia/rabbitmq.pid"

@@ -7,8 +7,9 @@ import json
 import re
 import shlex
 
-from box_clients import http_status, round_trip, tls_context
 from kit.http import http
+
+from .box_clients import http_status, round_trip, tls_context
 
 TLS_OPTIONS = """{cacertfile, "/tls/ca"}, {certfile, "/tls/cert"}, {keyfile, "/tls/key"},
     {secure_renegotiate, true}, {reuse_sessions, true}, {honor_cipher_order, true},

@@ -4,8 +4,9 @@ import re
 
 import pika
 import pytest
-from box_clients import http_status, round_trip, tls_context
 from kit.http import http
+
+from .box_clients import http_status, round_trip, tls_context
 
 TLS_FILES = {
     "cacertfile": "/etc/rabbitmq/ca_cert.pem",

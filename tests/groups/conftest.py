@@ -4,12 +4,13 @@ import itertools
 from types import SimpleNamespace
 
 import pytest
-from job_queue import JobQueue
 from kit import mqtt
 from kit.cluster import Cluster, free_port
 
+from .job_queue import JobQueue
 
-@pytest.fixture(scope="session")
+
+@pytest.fixture(scope="package")
 def broker(binary, tmp_path_factory):
     """Replaces the default cluster. A test that kills or pauses a node restores it afterwards."""
     cluster = mqtt.speak_mqtt(Cluster(binary, tmp_path_factory.mktemp("groups")))

@@ -3,7 +3,8 @@
 import time
 
 import pytest
-from job_queue import HOUR_MS, headers, now_ms, sequence
+
+from .job_queue import HOUR_MS, headers, now_ms, sequence
 
 
 @pytest.fixture

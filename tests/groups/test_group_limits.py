@@ -3,7 +3,8 @@
 import time
 
 import pytest
-from job_queue import bodies, headers
+
+from .job_queue import bodies, headers
 
 SLOW = 0.001  # deliveries per second: no test waits for the second one
 

@@ -1,8 +1,9 @@
 """Order, concurrency and fairness of message groups."""
 
 import pytest
-from job_queue import HOUR_MS, bodies, headers, sequence
 from kit.wait import eventually
+
+from .job_queue import HOUR_MS, bodies, headers, sequence
 
 
 def test_a_group_has_one_message_in_flight_and_does_not_block_others(grouped, kind):

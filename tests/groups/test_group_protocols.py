@@ -1,11 +1,12 @@
 """Groups, message keys and delivery times over AMQP 1.0, STOMP and MQTT."""
 
 import pytest
-from job_queue import HOUR_MS, headers, now_ms
 from kit import amqp10, mqtt, stomp
 from kit.amqp10 import message, queue_address
 from kit.amqp10_codec import Timestamp
 from kit.http import http
+
+from .job_queue import HOUR_MS, headers, now_ms
 
 REPLACE = {"x-message-key": "k", "x-on-duplicate": "replace"}
 

@@ -1,8 +1,9 @@
 """Counts, moves, purges and deletions take account of scheduled, retrying and held messages."""
 
-from job_queue import HOUR_MS, now_ms
 from kit.http import http
 from kit.wait import eventually
+
+from .job_queue import HOUR_MS, now_ms
 
 
 def post(queue, action, **body):

@@ -1,9 +1,10 @@
 """Delivery times, message keys and exponential retries."""
 
 import pytest
-from job_queue import HOUR_MS, headers, now_ms
 from kit.amqp import Typed
 from kit.wait import eventually
+
+from .job_queue import HOUR_MS, headers, now_ms
 
 
 @pytest.fixture

@@ -3,12 +3,13 @@
 import uuid
 
 import pytest
-from history_vhost import Vhost, small_cluster
 from kit import mqtt
 from kit.cluster import free_port
 
+from .history_vhost import Vhost, small_cluster
 
-@pytest.fixture(scope="session")
+
+@pytest.fixture(scope="package")
 def cluster(binary, tmp_path_factory):
     """The fixture `vhost` restarts the nodes that a test leaves stopped."""
     cluster = mqtt.speak_mqtt(small_cluster(binary, tmp_path_factory.mktemp("history"), 3))

@@ -1,7 +1,8 @@
 """What a history records about each kind of removal."""
 
 import pytest
-from history_vhost import HOUR_MS, now_ms, payloads, prefixed
+
+from .history_vhost import HOUR_MS, now_ms, payloads, prefixed
 
 PROPERTIES = dict(
     content_type="application/octet-stream", content_encoding="none", delivery_mode=2, priority=3,

@@ -2,11 +2,12 @@
 
 import re
 import shlex
-from pathlib import Path
 
 import pytest
-from history_vhost import Vhost, headers, numbered, payloads, small_cluster
+from kit import faketime
 from kit.cluster import ROOT
+
+from .history_vhost import Vhost, headers, numbered, payloads, small_cluster
 
 PAGE = (ROOT / "docs/history.md").read_text()
 
@@ -21,7 +22,7 @@ def run_example(vhost, start):
 
 @pytest.fixture
 def cluster_in_the_past(binary, tmp_path):
-    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
+    library = faketime.LIBRARY
     if library is None:
         pytest.skip("needs libfaketime")
     cluster = small_cluster(binary, tmp_path, 1)

@@ -4,7 +4,8 @@ import time
 from datetime import datetime, timedelta, timezone
 
 import pytest
-from history_vhost import HOUR_MS, now_ms, numbered, payloads
+
+from .history_vhost import HOUR_MS, now_ms, numbered, payloads
 
 INDIA = timezone(timedelta(hours=5, minutes=30))
 

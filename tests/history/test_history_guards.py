@@ -1,9 +1,10 @@
 """Permissions, the audit log, invalid requests, and clusters that are not upgraded yet."""
 
 import pytest
-from history_vhost import HOUR_MS, Vhost, payloads, prefixed, small_cluster
 from kit.http import http
 from kit.wait import eventually
+
+from .history_vhost import HOUR_MS, Vhost, payloads, prefixed, small_cluster
 
 NOTHING = "^$"
 

@@ -2,10 +2,11 @@
 
 import re
 
-from history_vhost import HOUR_MS, Vhost, now_ms, numbered, payloads, small_cluster
 from kit import metrics
 from kit.http import http
 from kit.wait import eventually
+
+from .history_vhost import HOUR_MS, Vhost, now_ms, numbered, payloads, small_cluster
 
 
 def test_following_the_advice_at_a_length_limit_replays_each_message_once(vhost):

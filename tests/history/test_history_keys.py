@@ -1,6 +1,6 @@
 """Replays of messages that have a message key."""
 
-from history_vhost import HOUR_MS, now_ms, payloads, prefixed
+from .history_vhost import HOUR_MS, now_ms, payloads, prefixed
 
 
 def key(**headers):

@@ -3,11 +3,12 @@
 import time
 
 import pytest
-from history_stalls import repeat_if_stalled, within
-from history_vhost import HOUR_MS, Vhost, numbered, payloads, small_cluster
 from kit import metrics
 from kit.private_disk import use_private_disk
 from kit.wait import eventually
+
+from .history_stalls import repeat_if_stalled, within
+from .history_vhost import HOUR_MS, Vhost, numbered, payloads, small_cluster
 
 DROPPED = "dropped history entries early"
 

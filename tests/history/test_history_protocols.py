@@ -2,10 +2,11 @@
 
 import time
 
-from history_stalls import repeat_if_stalled, within
-from history_vhost import HOUR_MS, Queue
 from kit import amqp10, mqtt, stomp
 from kit.amqp10 import message, queue_address
+
+from .history_stalls import repeat_if_stalled, within
+from .history_vhost import HOUR_MS, Queue
 
 
 def causes(entries):

@@ -3,11 +3,12 @@
 import subprocess
 
 import pytest
-from history_stalls import Stalled, repeat_if_stalled
-from history_vhost import Vhost, numbered, payloads, small_cluster
 from kit import standby
 from kit.programs import Program
 from kit.wait import eventually
+
+from .history_stalls import Stalled, repeat_if_stalled
+from .history_vhost import Vhost, numbered, payloads, small_cluster
 
 
 class Scenario:

@@ -3,11 +3,12 @@
 import time
 
 import pytest
-from history_stalls import repeat_if_stalled, within
-from history_vhost import HOUR_MS, headers, now_ms, numbered, payloads
 from kit.http import http
 from kit.programs import Program
 from kit.wait import eventually
+
+from .history_stalls import repeat_if_stalled, within
+from .history_vhost import HOUR_MS, headers, now_ms, numbered, payloads
 
 
 def test_a_replay_restores_the_order_that_competing_consumers_changed(vhost, cluster, kind):

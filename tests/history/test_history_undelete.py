@@ -1,9 +1,10 @@
 """Restoring deleted queues."""
 
-from history_stalls import repeat_if_stalled, within
-from history_vhost import HOUR_MS, now_ms, numbered, payloads
 from kit.http import http
 from kit.wait import eventually
+
+from .history_stalls import repeat_if_stalled, within
+from .history_vhost import HOUR_MS, now_ms, numbered, payloads
 
 
 def bindings(vhost):

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 import pytest
 from kit import cluster as clusters
+from kit.broker import shared_broker  # noqa: F401
 
 
 @dataclass(frozen=True)

@@ -7,12 +7,13 @@ sends a number twice, so a retry cannot hide a lost message.
 
 import signal
 
-import amqp10_clients as clients
 import pytest
 from kit import amqp
 from kit.cluster import Cluster
 from kit.programs import Program
 from kit.wait import eventually
+
+from . import amqp10_clients as clients
 
 QUEUE = "load"
 # Several times a consumer's credit, so that most of the backlog is still on the broker.

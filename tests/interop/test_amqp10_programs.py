@@ -1,8 +1,9 @@
 """Everyday use of the AMQP 1.0 clients that run as separate programs: rhea and Qpid Proton for C."""
 
-import amqp10_clients as clients
 import pytest
 from kit.programs import Program
+
+from . import amqp10_clients as clients
 
 
 @pytest.fixture

@@ -5,7 +5,8 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from amqp10_clients import missing
+
+from .amqp10_clients import missing
 
 pytest.importorskip("proton", reason=missing("python-qpid-proton"))
 

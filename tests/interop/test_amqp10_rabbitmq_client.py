@@ -4,8 +4,9 @@ import contextlib
 from datetime import datetime, timedelta
 
 import pytest
-from amqp10_clients import missing
 from kit.wait import eventually
+
+from .amqp10_clients import missing
 
 pytest.importorskip("rabbitmq_amqp_python_client", reason=missing("rabbitmq-amqp-python-client"))
 

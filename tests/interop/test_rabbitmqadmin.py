@@ -13,7 +13,7 @@ from kit.wait import eventually
 ORIGINAL = (
     Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren")) / "rabbitmq/usr/bin/rabbitmqadmin"
 )
-MISSING = "RabbitMQ's rabbitmqadmin is missing: ./warren.sh test unpacks it from Debian's package"
+MISSING = "RabbitMQ's rabbitmqadmin is missing: ./warren.sh test --all unpacks it from Debian's package"
 
 
 @pytest.fixture
@@ -22,7 +22,7 @@ def programs(binary):
     return {"warren": [binary, "rabbitmqadmin"], **original}
 
 
-@pytest.fixture(params=["warren", "rabbitmq"])
+@pytest.fixture(params=["warren", pytest.param("rabbitmq", marks=pytest.mark.extended)])
 def admin(request, programs, own_broker):
     """Runs rabbitmqadmin; what it printed, or the JSON of a listing."""
     program = programs.get(request.param)
@@ -122,6 +122,7 @@ def test_definitions_go_out_and_come_back(admin, name, tmp_path):
     assert len(admin("list", "nodes")) == 3
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("style", ["table", "tsv", "long", "kvp", "bash", "pretty_json"])
 def test_both_programs_print_the_same(programs, own_broker, name, style):
     if "rabbitmq" not in programs:

@@ -9,12 +9,10 @@ import contextlib
 import ctypes
 import json
 import os
-import random
 import resource
 import secrets
 import shutil
 import signal
-import socket
 import subprocess
 import time
 import urllib.error
@@ -22,6 +20,7 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
+from .ports import free_port
 from .wait import eventually
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -34,32 +33,10 @@ def find_binary():
     if given := os.environ.get("WARREN_BIN"):
         return Path(given)
     homes = [os.environ.get("CARGO_TARGET_DIR"), Path.home() / ".cache/warren/target", ROOT / "target"]
-    for home in filter(None, homes):
-        for profile in ("debug", "release"):
-            path = Path(home) / profile / "warren"
-            if path.exists():
-                return path
-    return None
-
-
-_taken = set()
-# The ports of nodes: below the range the kernel hands out for outgoing connections.
-PORTS = [int(port) for port in os.environ.get("WARREN_TEST_PORTS", "20000-32000").split("-")]
-
-
-def free_port():
-    """A loopback port nobody listens on."""
-    while True:
-        port = random.randint(*PORTS)
-        if port in _taken:
-            continue
-        with contextlib.closing(socket.socket()) as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        _taken.add(port)
-        return port
+    built = [
+        Path(home, profile, "warren") for home in filter(None, homes) for profile in ("debug", "release")
+    ]
+    return max(filter(Path.exists, built), key=lambda path: path.stat().st_mtime, default=None)
 
 
 def _die_with_parent(files_max=None):
@@ -105,6 +82,8 @@ class Node:
     def start(self):
         """Starts the process; does not wait until it is ready."""
         assert not self.running, f"{self.name} runs already"
+        if self.cluster not in _ALIVE:
+            _ALIVE.append(self.cluster)
         command = [
             *self.wrapper, str(self.cluster.binary), "server",
             "--data-dir", str(self.data_path),
@@ -271,7 +250,6 @@ class Cluster:
         return self
 
     def start(self):
-        _ALIVE.append(self)
         for node in self.nodes:
             node.start()
         self.wait_ready()
@@ -346,6 +324,10 @@ class Cluster:
             return None if leader.name in deputies else leader
 
         return eventually(probe, f"queue '{queue}' has its preferred leader", 60, every_s=0.2)
+
+
+def live_nodes():
+    return [node for cluster in _ALIVE for node in cluster.nodes if node.running]
 
 
 def failure_report():

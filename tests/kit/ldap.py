@@ -21,7 +21,8 @@ from .http import http
 from .wait import eventually
 
 RABBITMQ = os.environ.get("RABBITMQ_LDAP")
-ROOT = Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren")) / "slapd"
+UNPACKED = Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren")) / "slapd"
+ROOT = UNPACKED if UNPACKED.is_dir() else Path("/")
 BASE = "dc=example,dc=com"
 PEOPLE, GROUPS = f"ou=people,{BASE}", f"ou=groups,{BASE}"
 SERVICE = f"cn=service,{BASE}"
@@ -86,12 +87,14 @@ class Slapd:
         self.directory, self.port, self.tls_port = directory, free_port(), free_port()
         self.authority = Authority(directory)
         certificate, key = self.authority.issue("slapd", "/CN=localhost", san="DNS:localhost")
-        schemas = "".join(
-            f"include {ROOT}/etc/ldap/schema/{name}.schema\n" for name in ("core", "cosine", "inetorgperson")
-        )
+        folder = next(ROOT.glob("etc/*ldap/schema"))
+        schemas = "".join(f"include {folder}/{name}.schema\n" for name in ("core", "cosine", "inetorgperson"))
+        # Some systems link the backend statically.
+        backends = sorted(ROOT.glob("usr/lib*/*ldap/back_mdb.so"))
+        module = f"modulepath {backends[0].parent}\nmoduleload back_mdb\n" if backends else ""
         # Like Active Directory, the server accepts a bind with an empty password, as anonymous.
         (directory / "slapd.conf").write_text(
-            f"{schemas}modulepath {ROOT}/usr/lib/ldap\nmoduleload back_mdb\nallow bind_anon_dn\n"
+            f"{schemas}{module}allow bind_anon_dn\n"
             f"TLSCertificateFile {certificate}\nTLSCertificateKeyFile {key}\n"
             f"database mdb\nsuffix {BASE}\ndirectory {directory}\ndbnosync\n"
             "access to attrs=userPassword by * auth\naccess to * by users read by * auth\n"

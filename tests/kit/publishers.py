@@ -1,7 +1,6 @@
 """Each `with_*` function connects, publishes one message, and returns a function that awaits its confirm."""
 
 import pytest
-
 from kit import amqp, amqp10, mqtt, stomp
 
 QUEUE = "orders"

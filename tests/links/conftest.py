@@ -3,26 +3,26 @@ last for the whole suite. A test that hurts a node asks for a cluster of its own
 
 import uuid
 
-import places
 import pytest
-import rabbitmq
 from kit import cluster as clusters
 from kit import rabbitmq as rabbitmq43
 from kit.certificates import Authority
 from kit.stream import speak_streams
-from migration_brokers import IS_LIVE, Migration, as_side, warren
-from sides import Side
+
+from . import places, rabbitmq
+from .migration_brokers import IS_LIVE, Migration, as_side, warren
+from .sides import Side
 
 collect_ignore = [] if IS_LIVE else ["test_migration_seeds.py"]
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def here(binary, tmp_path_factory):
     with speak_streams(clusters.Cluster(binary, tmp_path_factory.mktemp("here"))) as made:
         yield Side(made)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def there(binary, tmp_path_factory):
     directory = tmp_path_factory.mktemp("there")
     made = clusters.Cluster(binary, directory, size=1)
@@ -38,14 +38,14 @@ def there(binary, tmp_path_factory):
         yield side
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def rabbit(tmp_path_factory):
     """One RabbitMQ for the whole suite."""
     with rabbitmq.running(tmp_path_factory.mktemp("rabbitmq")) as cluster:
         yield Side(cluster)
 
 
-@pytest.fixture(params=["warren", "rabbitmq"])
+@pytest.fixture(params=["warren", pytest.param("rabbitmq", marks=pytest.mark.extended)])
 def old(request, binary, tmp_path_factory):
     """The broker that a migration leaves: another Warren, or RabbitMQ."""
     if request.param == "warren":
@@ -64,7 +64,7 @@ def new(request, binary, tmp_path):
         yield Side(made)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def rabbit43(tmp_path_factory):
     """RabbitMQ 4.3, which only the live comparison uses."""
     with rabbitmq43.running(tmp_path_factory.mktemp("rabbitmq43")) as node:

@@ -7,9 +7,10 @@ from types import SimpleNamespace
 from kit import mqtt, stream
 from kit.cluster import Cluster
 from kit.wait import eventually
-from places import Place
-from sides import Side
-from test_migration import migrate
+
+from .places import Place
+from .sides import Side
+from .test_migration import migrate
 
 # `./warren.sh compare migration` sets this, and runs the tests that need RabbitMQ 4.3.
 IS_LIVE = bool(os.environ.get("MIGRATION_LIVE"))

@@ -6,7 +6,8 @@ from typing import Any
 
 from kit import amqp10
 from kit.wait import eventually
-from sides import Side
+
+from .sides import Side
 
 
 class Place:

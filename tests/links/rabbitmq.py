@@ -1,6 +1,6 @@
 """A real RabbitMQ on loopback ports.
 
-`./warren.sh test` unpacks Debian's package into its cache. RABBITMQ=AMQP_PORT,HTTP_PORT names a running
+`./warren.sh test --all` unpacks Debian's package into its cache. RABBITMQ=AMQP_PORT,HTTP_PORT names a running
 broker instead. It needs the plugins below, and the tests delete its queues.
 """
 
@@ -18,7 +18,8 @@ import pytest
 from kit.cluster import free_port
 from kit.http import http
 from kit.wait import eventually
-from sides import Side
+
+from .sides import Side
 
 ROOT = Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren")) / "rabbitmq"
 PLUGINS = "[rabbitmq_shovel_management, rabbitmq_federation_management, rabbitmq_consistent_hash_exchange]."

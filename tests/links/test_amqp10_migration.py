@@ -5,13 +5,14 @@ import decimal
 import uuid
 
 import pika
-import places
 import pytest
 from kit.amqp10_codec import Decimal, Message, Symbol, Timestamp, ULong, message
 from kit.wait import eventually
-from migration_brokers import IS_LIVE, Migration, amqp_client, node_of, warren
-from relay import Relay
-from sides import Side
+
+from . import places
+from .migration_brokers import IS_LIVE, Migration, amqp_client, node_of, warren
+from .relay import Relay
+from .sides import Side
 
 AMQP_10_SASL_HEADER = b"AMQP\x03\x01"
 BASIC_CANCEL = bytes([0, 60, 0, 30])

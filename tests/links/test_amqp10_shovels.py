@@ -3,14 +3,15 @@
 import os
 import uuid
 
-import places
 import pytest
 from kit.amqp10_codec import Char, Message, Raw, Symbol, ULong, message
 from kit.cluster import Cluster
 from kit.wait import eventually
-from places import definition, end
-from relay import Relay
-from sides import Side
+
+from . import places
+from .places import definition, end
+from .relay import Relay
+from .sides import Side
 
 BODIES = [f"{number}".encode() for number in range(200)]
 # Re-encoding or a conversion to AMQP 0-9-1 would change each of these.

@@ -4,7 +4,8 @@ import select
 import socket
 
 from kit import cluster as clusters
-from sides import Side
+
+from .sides import Side
 
 
 def test_links_use_only_allowed_hosts_and_files(binary, tmp_path, there):

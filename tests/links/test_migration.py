@@ -9,8 +9,9 @@ from urllib.parse import quote
 import pytest
 from kit.load import check_books
 from kit.wait import eventually
-from moving import Consumer, Publisher
-from relay import Relay
+
+from .moving import Consumer, Publisher
+from .relay import Relay
 
 QUEUES = 8
 
@@ -256,6 +257,7 @@ def test_a_migration_can_end_after_the_old_broker_is_lost(binary, old, new, name
     assert [one.body for one in new.take(name)] == [b"held back"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("old", ["rabbitmq"], indirect=True)
 def test_a_queue_of_the_deduplication_plugin_keeps_the_plugins_scope(binary, old, new, name):
     arguments = {"x-message-deduplication": True}

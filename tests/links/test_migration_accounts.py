@@ -2,12 +2,13 @@
 
 import json
 
-import places
 import pytest
 from kit.amqp10_codec import message
 from kit.wait import eventually
-from migration_brokers import Migration, amqp_client, counts, mqtt_client, node_of, stream_client, warren
-from sides import Side
+
+from . import places
+from .migration_brokers import Migration, amqp_client, counts, mqtt_client, node_of, stream_client, warren
+from .sides import Side
 
 
 def policy(place, name, pattern, definition, priority=0):
@@ -106,6 +107,7 @@ def test_a_queue_at_its_byte_limit_keeps_the_messages_of_every_protocol(migratio
     assert {queue: migration.new.ready(queue) for queue in queues} == before
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("old", ["rabbitmq"], indirect=True)
 def test_exact_retention_blocks_the_plan_and_a_mirroring_policy_does_not(binary, old, new, name):
     with places.vhost(old, name) as place:

@@ -12,8 +12,9 @@ import time
 
 import pytest
 from kit.wait import eventually
-from relay import Relay
-from test_migration import migrate, place
+
+from .relay import Relay
+from .test_migration import migrate, place
 
 SEEDS = [int(seed) for seed in os.environ.get("MIGRATION_SEEDS", "1").split(",")]
 STEPS = 150

@@ -14,12 +14,13 @@ import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
-import places
 import pytest
 from kit.amqp10_codec import Message, Symbol, Timestamp, ULong, message
 from kit.wait import eventually
-from migration_brokers import Migration, amqp_client, counts, node_of, stream_client, warren
-from sides import Side
+
+from . import places
+from .migration_brokers import Migration, amqp_client, counts, node_of, stream_client, warren
+from .sides import Side
 
 SEEDS = range(*map(int, os.environ.get("MIGRATION_LIVE_SEEDS", "1:21").split(":")))
 QUEUES = {"classic": {}, "quorum": {"x-queue-type": "quorum"}, "priority": {"x-max-priority": 3}}

@@ -16,9 +16,10 @@ from kit.http import http
 from kit.stream import Connection, speak_streams
 from kit.stream_codec import GZIP, Batch
 from kit.wait import eventually
-from relay import Relay
-from sides import Side
-from test_migration import migrate
+
+from .relay import Relay
+from .sides import Side
+from .test_migration import migrate
 
 RABBITMQ = os.environ.get("RABBITMQ_STREAMS")
 

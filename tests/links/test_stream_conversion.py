@@ -2,7 +2,8 @@
 
 import pytest
 from kit.amqp10_codec import Message, ULong, message
-from migration_brokers import stream_client
+
+from .migration_brokers import stream_client
 
 
 @pytest.mark.parametrize("migration", ["warren"], indirect=True)

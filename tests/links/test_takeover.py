@@ -9,7 +9,8 @@ import pytest
 from kit.cluster import Cluster
 from kit.http import http
 from kit.wait import eventually
-from sides import Side
+
+from .sides import Side
 
 COUNT = 4000
 

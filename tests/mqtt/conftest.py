@@ -8,7 +8,7 @@ from kit import amqp, mqtt
 from kit.cluster import Cluster
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def nodes(binary, tmp_path_factory):
     """Three nodes that all tests share."""
     cluster = mqtt.speak_mqtt(Cluster(binary, tmp_path_factory.mktemp("mqtt")))

@@ -17,20 +17,6 @@ MIB = 1024 * 1024
 _rows = []
 
 
-def pytest_addoption(parser):
-    parser.addoption(
-        "--full", action="store_true", help="tests/overload: full sizes, and the scenarios that take long"
-    )
-
-
-def pytest_collection_modifyitems(config, items):
-    if not config.getoption("--full"):
-        skip = pytest.mark.skip(reason="takes long: --full")
-        for item in items:
-            if item.get_closest_marker("slow"):
-                item.add_marker(skip)
-
-
 def pytest_terminal_summary(terminalreporter):
     if _rows:
         terminalreporter.section("overload")

@@ -6,8 +6,9 @@ import struct
 import time
 
 import pytest
-from flood import MIB, closing, connect, login, pour, together
-from test_connections import HELLO, noise
+
+from .flood import MIB, closing, connect, login, pour, together
+from .test_connections import HELLO, noise
 
 pytestmark = pytest.mark.limit(600)
 

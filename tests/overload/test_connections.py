@@ -7,11 +7,12 @@ import ssl
 import time
 
 import pytest
-from flood import KIB, closing, connect, login, methods, pour, together
 from kit import amqp
 from kit.certificates import Authority
 from kit.cluster import free_port
 from kit.wait import eventually
+
+from .flood import KIB, closing, connect, login, methods, pour, together
 
 pytestmark = pytest.mark.limit(900)
 HELLO = bytes.fromhex("16030100c8010000c40303")  # TLS begins so

@@ -3,9 +3,10 @@
 import time
 
 import pytest
-from flood import KIB, MIB, closing, delete, fill, login, methods, pour, together
 from kit import amqp
 from kit.wait import eventually
+
+from .flood import KIB, MIB, closing, delete, fill, login, methods, pour, together
 
 pytestmark = pytest.mark.limit(900)
 

@@ -8,7 +8,8 @@ import urllib.error
 import urllib.request
 
 import pytest
-from flood import MIB, closing, connect, login, together
+
+from .flood import MIB, closing, connect, login, together
 
 pytestmark = pytest.mark.limit(600)
 AUTHORIZATION = "Basic " + base64.b64encode(b"guest:guest").decode()

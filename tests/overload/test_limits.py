@@ -7,9 +7,10 @@ import time
 from pathlib import Path
 
 import pytest
-from flood import KIB, MIB, closing, connect, delete, fill, half_message, login, pour, together
 from kit import amqp
 from kit.wait import eventually
+
+from .flood import KIB, MIB, closing, connect, delete, fill, half_message, login, pour, together
 
 pytestmark = pytest.mark.limit(900)
 

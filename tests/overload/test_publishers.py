@@ -4,7 +4,8 @@ import struct
 import time
 
 import pytest
-from flood import KIB, MIB, closing, delete, fill, half_message, login, methods, pour, together
+
+from .flood import KIB, MIB, closing, delete, fill, half_message, login, methods, pour, together
 
 pytestmark = pytest.mark.limit(600)
 MARK = b"\x00<stamp>\x00"

@@ -3,8 +3,9 @@
 import time
 
 import pytest
-from flood import KIB, MIB, closing, fill, login, methods, pour, together
 from kit import amqp
+
+from .flood import KIB, MIB, closing, fill, login, methods, pour, together
 
 pytestmark = pytest.mark.limit(900)
 

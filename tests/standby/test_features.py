@@ -10,7 +10,8 @@ from kit import amqp, mqtt, standby, stomp, stream, websocket
 from kit.cluster import free_port
 from kit.http import http
 from kit.wait import eventually
-from standby_steps import bodies_of, connected, fill, numbered
+
+from .standby_steps import bodies_of, connected, fill, numbered
 
 SERVER_SHUTTING_DOWN = 0x8B
 

@@ -8,7 +8,8 @@ import pytest
 from kit import standby
 from kit.http import http
 from kit.wait import eventually
-from standby_steps import assert_refused, assert_refuses_clients, bodies_of, connected, fill, numbered
+
+from .standby_steps import assert_refused, assert_refuses_clients, bodies_of, connected, fill, numbered
 
 
 def browse(node, queue, query=""):

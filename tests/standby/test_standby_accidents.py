@@ -12,7 +12,8 @@ from kit.amqp10_codec import message
 from kit.link import Link
 from kit.stream_codec import Batch
 from kit.wait import eventually
-from standby_steps import assert_equal, assert_refused, bodies_of, connected, fill, numbered
+
+from .standby_steps import assert_equal, assert_refused, bodies_of, connected, fill, numbered
 
 MIB = 1 << 20
 

@@ -10,7 +10,8 @@ from kit import amqp, problems, standby
 from kit.http import http
 from kit.link import Link
 from kit.wait import eventually
-from standby_steps import (
+
+from .standby_steps import (
     assert_equal,
     assert_refused,
     assert_refuses_clients,

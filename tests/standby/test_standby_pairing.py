@@ -15,7 +15,8 @@ from kit.cluster import free_port
 from kit.http import http
 from kit.link import Link
 from kit.wait import eventually
-from standby_steps import (
+
+from .standby_steps import (
     assert_equal,
     assert_refused,
     assert_refuses_clients,

@@ -7,7 +7,8 @@ import pytest
 from kit import amqp, standby
 from kit.load import BODY, LOST, Publisher
 from kit.wait import eventually
-from standby_steps import (
+
+from .standby_steps import (
     assert_equal,
     assert_refused,
     assert_refuses_clients,

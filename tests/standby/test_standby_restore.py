@@ -7,7 +7,8 @@ import pytest
 from kit import amqp, standby
 from kit.link import Link
 from kit.wait import eventually
-from standby_steps import bodies_of, connected, fill, numbered
+
+from .standby_steps import bodies_of, connected, fill, numbered
 
 
 def restore(binary, directory, source, is_standby=True):

@@ -7,7 +7,8 @@ from kit import mqtt, standby, stream
 from kit.amqp10_codec import message
 from kit.http import http
 from kit.link import Link
-from standby_steps import assert_equal, connected, fill, numbered
+
+from .standby_steps import assert_equal, connected, fill, numbered
 
 PATH = "/standby/unshipped"
 QUEUES = {

@@ -9,12 +9,12 @@ from kit.certificates import Authority
 from kit.http import http
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def authority(tmp_path_factory):
     return Authority(tmp_path_factory.mktemp("certificates"))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def node(binary, authority, tmp_path_factory):
     certificate, key = authority.issue("server", "/CN=localhost")
     with_ports = clusters.Cluster(binary, tmp_path_factory.mktemp("stomp"), size=1)

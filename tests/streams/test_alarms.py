@@ -1,10 +1,11 @@
 """Resource alarms block publishers, but not consumers."""
 
 import pytest
-from checks import assert_usable, wait_for_offset
 from kit.http import http
 from kit.stream_codec import Code
 from kit.wait import eventually
+
+from .checks import assert_usable, wait_for_offset
 
 pytestmark = pytest.mark.warren_only("needs a cluster")
 

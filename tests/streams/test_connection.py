@@ -4,10 +4,11 @@ import struct
 import time
 
 import pytest
-from checks import assert_usable, refused
 from kit.stream import plain
 from kit.stream_codec import NO_LEADER, Code, Key, blob, string
 from kit.wait import eventually
+
+from .checks import assert_usable, refused
 
 
 def test_the_server_names_itself_and_its_mechanisms(raw):

@@ -3,9 +3,10 @@
 import time
 
 import pytest
-from checks import assert_usable, numbered, refused, stored_offset, wait_for_offset
 from kit.stream import Subscription
 from kit.stream_codec import FIRST, LAST, NEXT, Code, Key, Since
+
+from .checks import assert_usable, numbered, refused, stored_offset, wait_for_offset
 
 
 @pytest.fixture

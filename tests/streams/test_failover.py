@@ -1,10 +1,11 @@
 """Node failures. Clients on the surviving nodes must not notice them."""
 
 import pytest
-from checks import numbered, wait_for_offset
 from kit.stream import Closed
 from kit.stream_codec import FIRST, Code, Key, string
 from kit.wait import eventually
+
+from .checks import numbered, wait_for_offset
 
 pytestmark = pytest.mark.warren_only("needs a cluster")
 GROUP = {"single-active-consumer": "true", "name": "g"}

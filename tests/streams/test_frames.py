@@ -3,9 +3,10 @@
 import struct
 
 import pytest
-from checks import assert_usable
 from kit.stream import Closed
 from kit.stream_codec import Batch, Code, Key, blob, entry, frame, listed, pairs, spec, string
+
+from .checks import assert_usable
 
 NUMBER, HUGE_COUNT = struct.pack(">I", 1), b"\x7f\xff\xff\xff"
 

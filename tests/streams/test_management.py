@@ -4,9 +4,10 @@ from types import SimpleNamespace
 from urllib.parse import quote
 
 import pytest
-from checks import metrics
 from kit.http import http
 from kit.wait import eventually
+
+from .checks import metrics
 
 GROUP = {"single-active-consumer": "true", "name": "group"}
 JSON = {"Content-Type": "application/json"}

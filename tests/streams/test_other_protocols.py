@@ -3,10 +3,11 @@
 import zlib
 
 import pytest
-from checks import numbered
 from kit import amqp10, mqtt, stomp
 from kit.amqp10_codec import Described, Message, message
 from kit.stream_codec import GZIP, UNCOMPRESSED, Batch
+
+from .checks import numbered
 
 
 @pytest.fixture

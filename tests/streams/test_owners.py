@@ -5,10 +5,11 @@ import socket
 import time
 
 import pytest
-from checks import numbered
 from kit.stream import Refused
 from kit.stream_codec import NEXT, Code, Key, string
 from kit.wait import eventually
+
+from .checks import numbered
 
 pytestmark = pytest.mark.warren_only("RabbitMQ records neither")
 GROUP = {"single-active-consumer": "true", "name": "g"}

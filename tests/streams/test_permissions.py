@@ -1,9 +1,10 @@
 """Permissions, their revocation, and renewing the secret."""
 
 import pytest
-from checks import assert_unavailable, assert_usable, refused, stored_offset
 from kit.stream import Refused
 from kit.stream_codec import FIRST, NO_LEADER, Code
+
+from .checks import assert_unavailable, assert_usable, refused, stored_offset
 
 NONE = {"configure": "^$", "write": "^$", "read": "^$"}
 

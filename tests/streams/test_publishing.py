@@ -3,9 +3,10 @@
 import time
 
 import pytest
-from checks import assert_usable, numbered, refused
 from kit.stream import Publisher
 from kit.stream_codec import GZIP, LZ4, SNAPPY, UNCOMPRESSED, ZSTD, Batch, Code
+
+from .checks import assert_usable, numbered, refused
 
 
 def assert_contents(client, stream, expected):

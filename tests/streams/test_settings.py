@@ -4,10 +4,11 @@ import socket
 import ssl
 
 import pytest
-from checks import numbered, refused
 from kit.cluster import Cluster, free_port
 from kit.stream import speak_streams
 from kit.stream_codec import GZIP, Batch, Code
+
+from .checks import numbered, refused
 
 pytestmark = pytest.mark.warren_only("needs a node with its own settings")
 

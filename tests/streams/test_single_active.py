@@ -3,9 +3,10 @@
 import contextlib
 
 import pytest
-from checks import numbered, refused
 from kit.stream_codec import FIRST, NEXT, Code, Key
 from kit.wait import eventually
+
+from .checks import numbered, refused
 
 
 @pytest.fixture

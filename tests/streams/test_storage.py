@@ -10,12 +10,13 @@ import time
 from collections import defaultdict
 
 import pytest
-from checks import assert_filled, assert_usable, fill, metrics, numbered, segment_bytes, wait_for_offset
 from kit import amqp
 from kit.amqp10_codec import Message, message
 from kit.http import http
 from kit.stream_codec import FIRST, GZIP, Batch, Key, Since, listed
 from kit.wait import eventually
+
+from .checks import assert_filled, assert_usable, fill, metrics, numbered, segment_bytes, wait_for_offset
 
 pytestmark = pytest.mark.warren_only("needs the nodes' processes and files")
 MB = 10**6

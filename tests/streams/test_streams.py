@@ -1,9 +1,10 @@
 """Creating and deleting streams and super streams, and their statistics."""
 
 import pytest
-from checks import assert_unavailable, numbered, refused, stored_offset, wait_for_offset
 from kit.http import http
 from kit.stream_codec import Code, Key
+
+from .checks import assert_unavailable, numbered, refused, stored_offset, wait_for_offset
 
 
 def test_creating_a_stream_again_is_refused(client, other, name):

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from kit import amqp
+from kit.broker import shared_broker  # noqa: F401
 from kit.programs import Program
 
 HERE = Path(__file__).resolve().parent

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -13,6 +14,7 @@ from kit.programs import Program
 from kit.wait import eventually
 
 CACHE = Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren"))
+GOPATH = "/usr/share/gocode"
 PAGE = (ROOT / "docs/getting-started.md").read_text()
 LISTING = re.compile(r"^```(?:python|js|go)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 PROGRAMS = ("work", "pubsub", "routing", "rpc", "reliable")
@@ -24,13 +26,17 @@ pytestmark = pytest.mark.limit(600)
 
 @pytest.fixture(scope="module")
 def folder(tmp_path_factory):
+    if not (shutil.which("go") and Path(GOPATH, "src/github.com/rabbitmq/amqp091-go").is_dir()):
+        pytest.skip(f"go, or amqp091-go in {GOPATH}, is missing: ./warren.sh test installs them")
+    if not (shutil.which("node") and (CACHE / "amqplib/node_modules").is_dir()):
+        pytest.skip("node or amqplib is missing: ./warren.sh test installs them")
     folder = tmp_path_factory.mktemp("getting-started")
     for listing in LISTING.findall(PAGE):
         (folder / listing.split()[1]).write_text(listing)
     tested = {f"{name}.{language}" for name in ("broker", *PROGRAMS) for language in LANGUAGES}
     assert set(os.listdir(folder)) == tested
     (folder / "node_modules").symlink_to(CACHE / "amqplib/node_modules")
-    go = dict(os.environ, GO111MODULE="off", GOPATH="/usr/share/gocode", GOCACHE=str(CACHE / "go-build"))
+    go = dict(os.environ, GO111MODULE="off", GOPATH=GOPATH, GOCACHE=str(CACHE / "go-build"))
     for name in PROGRAMS:
         subprocess.run(["go", "build", "-o", name, "broker.go", f"{name}.go"], cwd=folder, env=go, check=True)
     return folder

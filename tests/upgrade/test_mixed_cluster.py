@@ -20,7 +20,10 @@ OLD_BINARY = release_binary("9bc9bb5")
 ADDRESS = amqp10.queue_address("orders")
 EVENT_EXCHANGE = {"type": "topic", "durable": True, "internal": True}
 
-needs_old_release = pytest.mark.skipif(not OLD_BINARY.is_file(), reason="./warren.sh test builds 0.1.0")
+needs_old_release = [
+    pytest.mark.extended,
+    pytest.mark.skipif(not OLD_BINARY.is_file(), reason="./warren.sh test --all builds 0.1.0"),
+]
 pytestmark = needs_old_release
 
 

@@ -19,7 +19,7 @@ DESK, PHONE = {"width": 1440, "height": 900}, {"width": 390, "height": 844}
 AXE = os.environ.get("WARREN_WEB", Path.home() / ".cache/warren/web")
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def chromium():
     """The browser found on PATH, or named by $CHROMIUM; the test is skipped aloud when there is none."""
     path = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("google-chrome")
@@ -32,7 +32,7 @@ def chromium():
         browser.close()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def axe():
     path = Path(AXE) / "node_modules/axe-core/axe.min.js"
     if not path.exists():
@@ -40,13 +40,13 @@ def axe():
     return path.read_text()
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def cluster(binary, tmp_path_factory):
     with speak_streams(clusters.Cluster(binary, tmp_path_factory.mktemp("web"))) as made:
         yield made
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def nodes(cluster):
     return cluster.nodes
 
@@ -103,7 +103,7 @@ def window(chromium):
     assert [wrong for one in made for wrong in one.wrong] == []
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def session(chromium, nodes):
     """What the browser keeps of an administrator's login."""
     first = Window(chromium, nodes[0]).login()
@@ -159,7 +159,7 @@ class Shop:
         assert http(self.node, "POST", path, body) == (200, {"routed": True})
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def shop(nodes):
     made = Shop(nodes[0])
     for number in range(12):

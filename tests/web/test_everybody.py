@@ -1,8 +1,9 @@
 """Everybody can use the pages: by keyboard, with a screen reader, in the dark, on a phone."""
 
 import pytest
-from conftest import PHONE
 from playwright.sync_api import expect
+
+from .conftest import PHONE
 
 ADDRESSES = {
     "overview": "",

@@ -7,12 +7,13 @@ from pathlib import Path
 
 import pika
 import pytest
-from conftest import Window
 from kit import mqtt
 from kit.cluster import Cluster
 from kit.http import http
 from kit.wait import eventually
 from playwright.sync_api import expect
+
+from .conftest import Window
 
 ID = 1234567890123456789
 

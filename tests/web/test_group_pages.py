@@ -5,11 +5,12 @@ import time
 import uuid
 
 import pytest
-from conftest import PHONE
 from kit import amqp
 from kit.http import http
 from kit.wait import eventually
 from playwright.sync_api import expect
+
+from .conftest import PHONE
 
 MARKUP = "<img src=x onerror=alert(1)>"
 HOUR_MS = 3_600_000

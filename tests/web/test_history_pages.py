@@ -10,11 +10,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from conftest import PHONE, Window
 from kit import amqp
 from kit.http import http
 from kit.wait import eventually
 from playwright.sync_api import Locator, Page, Route, expect
+
+from .conftest import PHONE, Window
 
 MARKUP = "<img src=x onerror=alert(1)>"
 HOUR_MS = 3_600_000

@@ -8,7 +8,8 @@ import pytest
 from kit.http import http
 from kit.wait import eventually
 from playwright.sync_api import expect
-from proxy import Proxy
+
+from .proxy import Proxy
 
 OWN = {"x-warren-pages": "1"}
 

@@ -4,10 +4,11 @@ import os
 import re
 
 import pytest
-from conftest import PHONE
 from kit import standby as pairs
 from kit.http import http
 from playwright.sync_api import expect
+
+from .conftest import PHONE
 
 PEER = "<img src=x onerror=alert(1)>" + "east" * 20
 MESSAGE = {"routing_key": "a", "payload": "b", "payload_encoding": "string", "properties": {}}

@@ -3,9 +3,10 @@
 import os
 
 import pytest
-from conftest import DESK, PHONE
 from kit import cluster as clusters
 from playwright.sync_api import expect
+
+from .conftest import DESK, PHONE
 
 
 @pytest.fixture

@@ -1,0 +1,1 @@
+"""The suites that test the broker from outside; see README.md."""

@@ -1,0 +1,1 @@
+"""Authentication backends and permissions."""

@@ -1,0 +1,1 @@
+"""Guarantees when nodes are killed, paused, restarted or added."""

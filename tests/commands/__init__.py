@@ -1,0 +1,1 @@
+"""Warren's and RabbitMQ's commands, against real nodes."""

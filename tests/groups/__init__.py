@@ -1,0 +1,1 @@
+"""Message groups, rates, schedules, keys and retries."""

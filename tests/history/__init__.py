@@ -1,0 +1,1 @@
+"""Queue history: entries, replay, undelete and erase."""

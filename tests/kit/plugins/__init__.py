@@ -1,0 +1,1 @@
+"""The pytest plugins of all suites. `tests/conftest.py` registers them."""

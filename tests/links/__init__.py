@@ -1,0 +1,1 @@
+"""Shovels, federation and migration."""

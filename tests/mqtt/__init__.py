@@ -1,0 +1,1 @@
+"""MQTT at the packet level."""

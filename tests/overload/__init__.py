@@ -1,0 +1,1 @@
+"""Memory bounds and fairness under overload; see README.md."""

@@ -1,0 +1,1 @@
+"""Replication to a standby cluster, and promotion."""

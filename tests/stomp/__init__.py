@@ -1,0 +1,1 @@
+"""STOMP over TCP, TLS and WebSocket."""

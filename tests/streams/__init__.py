@@ -1,0 +1,1 @@
+"""The stream protocol at the frame level."""
