@@ -21,8 +21,8 @@ ADDRESS = amqp10.queue_address("orders")
 EVENT_EXCHANGE = {"type": "topic", "durable": True, "internal": True}
 
 needs_old_release = [
-    pytest.mark.extended,
-    pytest.mark.skipif(not OLD_BINARY.is_file(), reason="./warren.sh test --all builds 0.1.0"),
+    pytest.mark.slow,
+    pytest.mark.skipif(not OLD_BINARY.is_file(), reason="tests/upgrade/release.sh 9bc9bb5 builds 0.1.0"),
 ]
 pytestmark = needs_old_release
 

@@ -14,6 +14,8 @@ import pytest
 from ..cluster import live_nodes
 
 SHOWN = 15
+# In a shorter run, the lists would only hide the results.
+SHOWN_FROM_S = 300
 # The wall and CPU seconds of each test.
 _costs = collections.defaultdict(lambda: [0.0, 0.0])
 _reported_cpu_s = 0.0
@@ -58,7 +60,7 @@ def pytest_terminal_summary(terminalreporter, config):
     if path := config.getoption("--costs"):
         rows = (f"{wall_s:.2f}\t{cpu_s:.2f}\t{name}\n" for name, (wall_s, cpu_s) in sorted(_costs.items()))
         path.write_text("wall_s\tcpu_s\ttest\n" + "".join(rows))
-    if len(_costs) <= SHOWN:
+    if sum(wall_s for wall_s, _ in _costs.values()) < SHOWN_FROM_S:
         return
     suites = collections.defaultdict(lambda: [0.0, 0.0])
     for name, cost in _costs.items():
