@@ -1,4 +1,4 @@
-"""Builds the packages and runs the long suites on them. A rerun repeats only the parts that did not pass."""
+"""Runs the long suites for a release. After a fix, name the parts that the fix can affect."""
 
 import argparse
 import os
@@ -18,9 +18,14 @@ def main() -> int:
             print(part.name + (" (only on request)" if part.on_request else ""))
             print(*(f"    {command.line}" for command in part.commands), sep="\n")
         return 0
-    runner = Runner(ROOT, Path(os.environ["WARREN_CACHE"], "qualify"), parts.ALL)
-    names = options.parts or [part.name for part in parts.ALL if not part.on_request]
-    selected = [part for part in parts.ALL if part.name in names]
+    # Each release starts with an empty table, because it changes PREVIOUS_RELEASE.
+    directory = Path(os.environ["WARREN_CACHE"], "qualify", f"after-{os.environ['PREVIOUS_RELEASE']}")
+    runner = Runner(ROOT, directory, parts.ALL)
+    if options.parts:
+        selected = [part for part in parts.ALL if part.name in options.parts]
+    else:
+        regular = [part for part in parts.ALL if not part.on_request]
+        selected = [part for part in regular if options.all or not runner.has_passed(part)]
     if not options.status:
         runner.run(selected)
     print(runner.table())
@@ -30,7 +35,8 @@ def main() -> int:
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="./warren.sh qualify", description=__doc__)
     add = parser.add_argument
-    add("parts", nargs="*", metavar="PART", help="[default: all, except those that run only on request]")
+    add("parts", nargs="*", metavar="PART", help="parts to run again [default: those that have not passed]")
+    add("--all", action="store_true", help="also run the parts that passed on an earlier commit")
     add("--list", action="store_true", help="list the parts and their commands")
     add("--status", action="store_true", help="print the table without running anything")
     options = parser.parse_args()

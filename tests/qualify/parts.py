@@ -39,33 +39,46 @@ PREVIOUS_RELEASE = Command('tests/upgrade/release.sh "$PREVIOUS_RELEASE"')
 # A chaos scenario needs about a quarter of a core. Half of the machine is left for the peaks.
 CORES = len(os.sched_getaffinity(0))
 
+
+def simulation(seeds: int, options: str = "") -> Command:
+    line = f"./warren.sh simulate --seed 1 --seeds {seeds} {options}".strip()
+    return Command(line, rf"^{seeds} seeds from .*: nothing found$")
+
+
 ALL = (
-    PACKAGE,
-    Part("systemd", (Command('tests/package/systemd.sh "$WARREN_DEB"'),)),
-    Part(
-        "upgrade",
-        (
-            PREVIOUS_RELEASE,
-            Command("tests/upgrade/release.sh 9bc9bb5"),
-            Command("./warren.sh suite tests/upgrade", PYTEST_PASSED),
-            chaos("upgrade upgrade-and-back", "2"),
-        ),
-    ),
-    Part("compare", (Command("./warren.sh compare", PYTEST_PASSED),)),
-    Part("kubernetes", (Command("./warren.sh kubernetes", PYTEST_PASSED),)),
-    Part("overload", (Command("./warren.sh overload --full", PYTEST_PASSED),)),
-    Part("chaos", (PREVIOUS_RELEASE, chaos(f"--jobs {2 * CORES}"))),
-    # With random seeds, a rerun of these two could pass without the fix for a failed one.
+    # These find the most defects, and need no package. With random seeds, a rerun could pass without the fix.
     Part(
         "fuzz",
         (Command("./warren.sh fuzz --seed 1 --seconds 600", r"^\S+: [1-9]\d* rounds"),),
         uses_package=False,
     ),
+    Part("careless", (simulation(200, "--careless"),), uses_package=False),
+    Part("restless", (simulation(200, "--restless"),), uses_package=False),
+    Part("simulation", (simulation(2000),), uses_package=False),
+    PACKAGE,
+    Part("chaos", (PREVIOUS_RELEASE, chaos(f"--jobs {2 * CORES}"))),
+    Part("overload", (Command("./warren.sh overload --full", PYTEST_PASSED),)),
+    Part("compare", (Command("./warren.sh compare", PYTEST_PASSED),)),
     Part(
-        "simulation",
-        (Command("./warren.sh simulate --seed 1 --seeds 2000", r"^2000 seeds from .*: nothing found$"),),
-        uses_package=False,
+        "scale",
+        (
+            Command("tests/setup/install.sh python clients test all"),
+            Command(
+                './warren.sh suite --all --full -m "slow or scale" --ignore tests/upgrade', PYTEST_PASSED
+            ),
+        ),
     ),
+    Part(
+        "upgrade",
+        (
+            PREVIOUS_RELEASE,
+            Command("tests/upgrade/release.sh 9bc9bb5"),
+            Command("./warren.sh suite --full tests/upgrade", PYTEST_PASSED),
+            chaos("upgrade upgrade-and-back", "2"),
+        ),
+    ),
+    Part("kubernetes", (Command("./warren.sh kubernetes", PYTEST_PASSED),)),
+    Part("systemd", (Command('tests/package/systemd.sh "$WARREN_DEB"'),)),
     Part("soak", (Command("./warren.sh soak", r"^soak passed$"),)),
     Part(
         "narrow-link",

@@ -1,7 +1,6 @@
-"""The results, logs and packaged files of one commit, in a directory of the cache."""
+"""The results, logs and packaged files of one release's qualification, in a directory of the cache."""
 
 import dataclasses
-import hashlib
 import json
 import platform
 import shutil
@@ -15,12 +14,12 @@ from .verdict import Status
 
 @dataclasses.dataclass(frozen=True)
 class Result:
-    """`package` is the digest of the packaged files that were tested, if any."""
+    """The last run of a part. `passed_on` is the commit of its last pass, which may be an earlier run."""
 
     status: Status
     reason: str = ""
     seconds: float = 0
-    package: str = ""
+    passed_on: str = ""
 
 
 class State:
@@ -28,6 +27,7 @@ class State:
         directory.mkdir(parents=True, exist_ok=True)
         self.directory = directory
         self.binary, self.deb = directory / "warren", directory / "warren.deb"
+        self._package_commit = directory / "package.commit"
 
     def log(self, part: Part) -> Path:
         return self.directory / f"{part.name}.log"
@@ -37,27 +37,21 @@ class State:
         if not path.exists():
             return Result(Status.NOT_RUN)
         fields = json.loads(path.read_text())
-        result = Result(**fields | {"status": Status(fields["status"])})
-        if result.package and result.package != self.package_digest():
-            return Result(Status.NOT_RUN, "the packages have changed since it ran")
-        return result
+        return Result(**fields | {"status": Status(fields["status"])})
 
     def record(self, part: Part, result: Result) -> None:
         temporary = self.directory / f"{part.name}.tmp"
         temporary.write_text(json.dumps(dataclasses.asdict(result)))
         temporary.replace(temporary.with_suffix(".json"))
 
-    def package_digest(self) -> str:
-        """Empty if there are no packaged files."""
-        if not (self.binary.exists() and self.deb.exists()):
-            return ""
-        return hashlib.sha256(self.binary.read_bytes() + self.deb.read_bytes()).hexdigest()
+    def has_package_of(self, commit: str) -> bool:
+        return self._package_commit.exists() and self._package_commit.read_text() == commit
 
     def drop_package(self) -> None:
-        self.binary.unlink(missing_ok=True)
-        self.deb.unlink(missing_ok=True)
+        for path in (self._package_commit, self.binary, self.deb):
+            path.unlink(missing_ok=True)
 
-    def keep_package(self, root: Path) -> None:
+    def keep_package(self, root: Path, commit: str) -> None:
         """Copies this machine's binary and Debian package from dist/, which another commit may overwrite."""
         version = tomllib.loads((root / "Cargo.toml").read_text())["workspace"]["package"]["version"]
         name = f"warren-{version}-{platform.machine()}-linux"
@@ -67,3 +61,4 @@ class State:
             self.binary.write_bytes(binary.read())
         self.binary.chmod(0o755)
         shutil.copy(root / f"dist/warren_{version}_{ARCHITECTURE}.deb", self.deb)
+        self._package_commit.write_text(commit)

@@ -40,6 +40,7 @@ class Repository:
         monkeypatch.setattr(parts, "ALL", [*table, part("extra", on_request=True)])
         monkeypatch.setattr(command_line, "ROOT", self.root)
         monkeypatch.setenv("WARREN_CACHE", str(directory / "cache"))
+        monkeypatch.setenv("PREVIOUS_RELEASE", "one")
 
     def shell(self, line):
         environment = os.environ | {"GIT_CONFIG_GLOBAL": os.devnull}
@@ -47,6 +48,9 @@ class Repository:
 
     def commit(self):
         self.shell("git -c user.name=test -c user.email=test@example.com commit -qm test --allow-empty")
+
+    def head(self):
+        return subprocess.check_output(["git", "rev-parse", "HEAD"], cwd=self.root, text=True)[:8]
 
     def script(self, **scripts):
         for name, text in scripts.items():
@@ -93,9 +97,48 @@ def test_a_rerun_repeats_only_the_parts_that_did_not_pass(repository):
     assert repository.qualify() == (0, ["binary"])
     assert repository.output.endswith("runs only on request qualified")
     assert repository.qualify() == (0, [])
+
+
+def test_after_a_fix_only_the_named_parts_run_again_and_the_table_names_each_commit(repository):
+    assert repository.qualify()[0] == 0
+    before = repository.head()
     repository.commit()
+    assert repository.qualify() == (0, [])
+    repository.script(source="fixed build", binary='grep -q "fixed build" "$WARREN_BIN"')
+    assert repository.qualify("binary") == (0, ["package", "binary"])
+    assert f"binary passed 0.0 min {repository.head()} plain" in repository.output
+    assert f"plain passed 0.0 min {before} commits since then: 1" in repository.output
+    assert repository.qualify("binary") == (0, [])
+    assert repository.qualify("--all") == (0, ["plain"])
+
+
+def test_a_failure_replaces_an_earlier_pass(repository):
+    assert repository.qualify()[0] == 0
+    before = repository.head()
+    repository.commit()
+    repository.script(plain="exit 3")
+    assert repository.qualify("plain") == (1, ["plain"])
+    assert f"plain FAILED 0.0 min {before} exit status 3" in repository.output
+    assert repository.qualify() == (1, ["plain"])
+
+
+def test_a_pass_counts_neither_for_another_branch_nor_for_the_next_release(repository, monkeypatch):
+    repository.commit()
+    assert repository.qualify()[0] == 0
+    repository.shell("git checkout -q HEAD~")
     assert repository.qualify("--status") == (1, [])
-    assert repository.qualify() == (0, ["package", "binary", "plain"])
+    assert "which is not an ancestor" in repository.output
+    repository.shell("git checkout -q -")
+    assert repository.qualify("--status") == (0, [])
+    monkeypatch.setenv("PREVIOUS_RELEASE", "two")
+    assert repository.qualify("--status") == (1, [])
+
+
+def test_the_parts_without_a_package_run_first_and_include_the_operators_faults():
+    first = parts.ALL[: parts.ALL.index(parts.PACKAGE)]
+    assert not any(part.uses_package for part in first)
+    lines = " ".join(command.line for part in first for command in part.commands)
+    assert [word for word in ("fuzz", "simulate", "--careless", "--restless") if word not in lines] == []
 
 
 def test_a_skipped_part_is_not_a_pass(repository):
@@ -137,14 +180,6 @@ def test_without_packages_their_parts_are_skipped(repository):
     assert "failed to copy the packages" in repository.output and "binary SKIPPED" in repository.output
 
 
-def test_a_pass_does_not_count_for_packages_that_were_built_later(repository):
-    repository.script(package=BUILD + "; echo skipped arm64")
-    assert repository.qualify() == (1, ["package", "binary", "plain"])
-    assert repository.qualify() == (1, ["package"])
-    repository.script(package=BUILD, source="second build")
-    assert repository.qualify() == (0, ["package", "binary"])
-
-
 def test_a_dirty_tree_is_refused_before_and_after_a_part(repository):
     repository.script(plain="touch new")
     with pytest.raises(Refused, match="uncommitted"):
@@ -158,7 +193,7 @@ def test_a_dirty_tree_is_refused_before_and_after_a_part(repository):
 
 def test_different_parts_may_run_at_once_but_not_beside_a_new_package(repository):
     assert repository.qualify("package") == (0, ["package"])
-    runner = Runner(repository.root, repository.directory / "cache/qualify", parts.ALL)
+    runner = Runner(repository.root, repository.directory / "cache/qualify/after-one", parts.ALL)
     package, binary, _plain, _extra = parts.ALL
     with runner._lock(binary):
         assert repository.qualify("extra") == (0, ["extra"])
