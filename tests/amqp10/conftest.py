@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 from kit import amqp, amqp10, mqtt
 from kit.amqp10 import queue_address
+from kit.broker import without_login_timeouts
 from kit.certificates import Authority
 from kit.cluster import Cluster, free_port
 from kit.http import http
@@ -55,7 +56,7 @@ def nodes(request, external, authority, tmp_path_factory):
             "--tls-cert", str(certificate), "--tls-key", str(key), "--tls-ca", str(authority.path),
             "--tls-verify-peer", "true", "--tls-login-from", "common_name",
         ]  # fmt: skip
-    with cluster:
+    with without_login_timeouts(cluster):
         yield cluster.nodes
 
 

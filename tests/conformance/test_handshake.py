@@ -133,7 +133,7 @@ def test_an_unknown_mechanism_ends_the_connection(raw):
 
 
 def _ends_without_tune(client):
-    """RabbitMQ drops the socket after 3 s; a Close before it is as good."""
+    """RabbitMQ drops the socket after 3 s; a Close before it is as good. The handshake timeout is off."""
     try:
         got = client.recv()
     except amqp.ClosedByPeer:
@@ -216,7 +216,8 @@ def test_a_new_secret_is_accepted(connect):
 def test_the_first_frame_of_a_client_has_at_most_8_kib(raw, broker):
     client = raw()
     client.start()
-    client.send_bytes(b"\x01\x00\x00" + (1 << 20).to_bytes(4, "big") + b"x" * 65536)
+    # Only the header is sent, so a broker without this limit waits for the payload.
+    client.send_bytes(b"\x01\x00\x00" + (8192 + 1).to_bytes(4, "big"))
     _ends_without_tune(client)
 
 

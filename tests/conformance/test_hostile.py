@@ -4,11 +4,14 @@ each gets the code that the specification names, and others go on."""
 import os
 import socket
 import struct
+import time
 
 import pytest
 from kit import amqp
 from kit import cluster as clusters
 from kit.wait import eventually
+
+HANDSHAKE_TIMEOUT_S = 2
 
 
 @pytest.fixture
@@ -246,33 +249,43 @@ def test_a_client_that_vanishes_inside_a_frame_harms_nobody(raw, bystander):
     client.abort()
 
 
-def test_silence_before_the_login_is_over_ends_after_the_handshake_timeout(raw, bystander):
-    """All stages at once, since each waits for the 10 s."""
-    nothing, half_a_header, half_a_frame, after_start, after_tune = (raw(0) for _ in range(5))
-    half_a_header.send_bytes(amqp.PROTOCOL_HEADER[:5])
-    after_start.start()
-    half_a_frame.start()
-    half_a_frame.send_bytes(b"\x01\x00\x00\x00\x00\x01\x00" + b"abc")
-    after_tune.start()
-    after_tune.start_ok()
-    after_tune.expect("connection.tune", 0)
-    for client in (nothing, half_a_header, half_a_frame, after_start, after_tune):
+@pytest.fixture(scope="module")
+def impatient(request, broker, tmp_path_factory):
+    """The address of a node with a handshake timeout of `HANDSHAKE_TIMEOUT_S`, or of the external broker."""
+    if broker.cluster is None:
+        yield broker.addresses[0]
+        return
+    cluster = clusters.Cluster(request.getfixturevalue("binary"), tmp_path_factory.mktemp("impatient"), 1)
+    cluster.nodes[0].options = ["--shards", "1", "--handshake-timeout-ms", str(HANDSHAKE_TIMEOUT_S * 1000)]
+    with cluster:
+        yield cluster.nodes[0].address
+
+
+def test_silence_before_the_login_is_over_ends_after_the_handshake_timeout(impatient):
+    """All stages run at once. No client waits for a response, which could come after the timeout."""
+    header = amqp.PROTOCOL_HEADER
+    start_ok = amqp.encode_method("connection.start-ok", mechanism="PLAIN", response="\0guest\0guest")
+    login = header + amqp.frame(amqp.FRAME_METHOD, 0, start_ok)
+    began, clients = time.monotonic(), []
+    for sent in b"", header[:5], header, login[:-10], login:
+        clients.append(amqp.Client(*impatient))
+        clients[-1].send_bytes(sent)
+    for client in clients:
         client.read_to_eof(timeout_s=40)
+        assert time.monotonic() - began >= HANDSHAKE_TIMEOUT_S
+        client.abort()
 
 
-def test_octets_that_trickle_in_do_not_extend_the_handshake(raw, bystander):
-    client = raw(0)
-    client.start()
-    client.send_bytes(b"\x01\x00\x00\x00\x00\x10\x00")
-    for _ in range(60):
+def test_octets_that_trickle_in_do_not_extend_the_handshake(impatient):
+    client = amqp.Client(*impatient)
+    client.send_bytes(amqp.PROTOCOL_HEADER + b"\x01\x00\x00\x00\x00\x10\x00")
+
+    def is_closed():
         client.send_bytes(b"\x00")
-        try:
-            client.recv_frame(timeout_s=0.5)
-        except TimeoutError:
-            continue
-        except amqp.ClosedByPeer:
-            return
-    raise AssertionError("a client that sends one octet each half second is still there after 30 s")
+        return client.read_to_eof(timeout_s=0.1) is not None
+
+    eventually(is_closed, "a client that keeps sending single bytes is disconnected")
+    client.abort()
 
 
 def test_a_table_nested_as_deep_as_a_frame_allows_ends_no_other_connection(raw, bystander):
@@ -303,14 +316,15 @@ def test_a_tls_hello_on_the_plain_port_is_answered_as_any_wrong_header(raw, byst
     assert client.read_to_eof() in (amqp.PROTOCOL_HEADER, b"")
 
 
+@pytest.mark.scale
 @pytest.mark.limit(300)
-def test_ten_thousand_connects_in_a_row_harm_nobody(raw, bystander, own_broker):
+def test_ten_thousand_connects_in_a_row_harm_nobody(raw, bystander, own_broker, size):
     node = own_broker.cluster.nodes[0]
     before = node.resident_bytes()
-    for _ in range(10_000):
+    for _ in range(size(1000, 10_000)):
         raw_socket = socket.create_connection(node.address)
         raw_socket.close()
-    for _ in range(300):
+    for _ in range(size(100, 300)):
         raw(0).login().abort()
     eventually(lambda: len(node.http("/api/connections")) < 50, "they are gone", timeout_s=60)
     assert node.resident_bytes() < before + 150 * 1024 * 1024

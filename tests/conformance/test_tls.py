@@ -1,5 +1,6 @@
 """AMQP and HTTP over TLS: who is let in, as whom, and that certificates are exchanged while the node runs."""
 
+import contextlib
 import json
 import shutil
 import signal
@@ -12,6 +13,7 @@ import pika
 import pytest
 from kit import amqp
 from kit import cluster as clusters
+from kit.broker import without_login_timeouts
 from kit.certificates import Authority
 from kit.wait import eventually
 
@@ -21,18 +23,18 @@ pytestmark = pytest.mark.limit(300)
 class Secured:
     """One node with AMQPS and HTTPS, and the certificates around it."""
 
-    def __init__(self, binary, directory):
+    def __init__(self, binary, directory, handshake_timeout_ms=600_000):
         directory.mkdir(parents=True, exist_ok=True)
         self.ca = Authority(directory)
         self.certificate, self.key = self.ca.issue("server", "/CN=server", kind="rsa")
-        self.cluster = clusters.Cluster(binary, directory / "nodes", size=1)
+        self.cluster = without_login_timeouts(clusters.Cluster(binary, directory / "nodes", size=1))
         self.node = self.cluster.nodes[0]
         self.port, self.https_port = clusters.free_port(), clusters.free_port()
         self.node.options = [
             "--amqps-listen", f"127.0.0.1:{self.port}", "--https-listen", f"127.0.0.1:{self.https_port}",
             "--tls-cert", str(self.certificate), "--tls-key", str(self.key), "--tls-ca", str(self.ca.path),
             "--tls-verify-peer", "true", "--tls-login-from", "distinguished_name",
-            "--tls-handshake-timeout-ms", "2000",
+            "--tls-handshake-timeout-ms", str(handshake_timeout_ms),
         ]  # fmt: skip
 
     def context(self, client=None):
@@ -148,24 +150,23 @@ def test_a_certificate_of_another_authority_is_refused(secured, tmp_path):
         secured.connect(client=stranger)
 
 
-def test_what_speaks_no_tls_or_says_nothing_is_closed_in_time(secured):
-    silent = socket.create_connection(("127.0.0.1", secured.port))
-    half = socket.create_connection(("127.0.0.1", secured.port))
-    half.sendall(b"\x16\x03\x01\x02\x00\x01\x00")
-    plain = socket.create_connection(("127.0.0.1", secured.port))
-    plain.sendall(amqp.PROTOCOL_HEADER)
-    web = socket.create_connection(("127.0.0.1", secured.https_port))
-    web.sendall(b"GET / HTTP/1.1\r\n\r\n")
-    for stranger in (plain, web, silent, half):
-        stranger.settimeout(60)
-        try:
+def assert_closed_after(port, sent):
+    with socket.create_connection(("127.0.0.1", port), timeout=60) as stranger:
+        with contextlib.suppress(ConnectionError):
+            stranger.sendall(sent)
             while stranger.recv(4096):
                 pass
-        except ConnectionResetError:
-            pass
-        stranger.close()
+
+
+def test_what_speaks_no_tls_or_says_nothing_is_closed_in_time(secured, binary, tmp_path):
+    assert_closed_after(secured.port, amqp.PROTOCOL_HEADER)
+    assert_closed_after(secured.https_port, b"GET / HTTP/1.1\r\n\r\n")
     with secured.connect():
         pass
+    impatient = Secured(binary, tmp_path, handshake_timeout_ms=200)
+    with impatient.cluster:
+        for sent in b"", b"\x16\x03\x01\x02\x00\x01\x00":
+            assert_closed_after(impatient.port, sent)
 
 
 def test_the_api_answers_over_https_and_the_commands_use_it(secured):

@@ -16,6 +16,15 @@ class Broker:
         return rabbitmq_3_10 if self.reference else spec
 
 
+def without_login_timeouts(cluster):
+    """Returns the cluster, set up so that no timeout closes a connection that a test expects it to refuse."""
+    for node in cluster.nodes:
+        for setting in "HANDSHAKE", "MQTT_LOGIN", "STOMP_LOGIN":
+            node.variables[f"WARREN_{setting}_TIMEOUT_MS"] = "3600000"
+        node.variables["WARREN_TLS_HANDSHAKE_TIMEOUT_MS"] = "600000"
+    return cluster
+
+
 @pytest.fixture(name="broker", scope="package")
 def shared_broker(request, tmp_path_factory):
     """A three-node cluster for tests that only talk AMQP, or the external broker."""
@@ -23,5 +32,6 @@ def shared_broker(request, tmp_path_factory):
         addresses = [(host, int(port)) for host, port in (a.rsplit(":", 1) for a in given.split(","))]
         yield Broker(addresses, request.config.getoption("--reference"))
         return
-    with Cluster(request.getfixturevalue("binary"), tmp_path_factory.mktemp("shared")) as cluster:
+    cluster = Cluster(request.getfixturevalue("binary"), tmp_path_factory.mktemp("shared"))
+    with without_login_timeouts(cluster):
         yield Broker(cluster.addresses(), False, cluster)

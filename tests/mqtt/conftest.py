@@ -5,6 +5,7 @@ import uuid
 
 import pytest
 from kit import amqp, mqtt
+from kit.broker import without_login_timeouts
 from kit.cluster import Cluster
 
 
@@ -12,7 +13,7 @@ from kit.cluster import Cluster
 def nodes(binary, tmp_path_factory):
     """Three nodes that all tests share."""
     cluster = mqtt.speak_mqtt(Cluster(binary, tmp_path_factory.mktemp("mqtt")))
-    with cluster:
+    with without_login_timeouts(cluster):
         yield cluster.nodes
 
 

@@ -5,6 +5,7 @@ import uuid
 import pytest
 from kit import amqp, stomp
 from kit import cluster as clusters
+from kit.broker import without_login_timeouts
 from kit.certificates import Authority
 from kit.http import http
 
@@ -31,7 +32,7 @@ def node(binary, authority, tmp_path_factory):
         "--tls-cert", str(certificate), "--tls-key", str(key), "--tls-ca", str(authority.path),
         "--tls-verify-peer", "true", "--tls-login-from", "common_name",
     ]  # fmt: skip
-    with with_ports:
+    with without_login_timeouts(with_ports):
         yield made
 
 

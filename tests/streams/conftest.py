@@ -12,6 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 from kit import amqp, mqtt
+from kit.broker import without_login_timeouts
 from kit.certificates import Authority
 from kit.cluster import Cluster, free_port
 from kit.http import http
@@ -49,7 +50,7 @@ def nodes(request, external, tmp_path_factory):
     for node in speak_streams(mqtt.speak_mqtt(cluster)).nodes:
         node.stomp_port = free_port()
         node.options += ["--stomp-listen", f"127.0.0.1:{node.stomp_port}"]
-    with cluster:
+    with without_login_timeouts(cluster):
         yield cluster.nodes
 
 

@@ -4,6 +4,7 @@ import struct
 import time
 
 import pytest
+from kit.faketime import Clock
 from kit.stream import plain
 from kit.stream_codec import NO_LEADER, Code, Key, blob, string
 from kit.wait import eventually
@@ -84,11 +85,24 @@ def test_an_unusable_sasl_request_ends_the_connection(raw, mechanism, data, code
     assert client.eof() == []
 
 
-def test_a_stalled_handshake_times_out(raw):
-    silent, greeted, tuned = raw(), raw().greet(), raw().greet()
+def test_a_stalled_handshake_times_out(request, external, raw):
+    if external:
+        [node] = external
+    else:
+        [node] = request.getfixturevalue("own_cluster")(1, "--handshake-timeout-ms", "600000").nodes
+        clock = Clock(node)
+        node.cluster.start()
+    silent, greeted, tuned = raw(node), raw(node).greet(), raw(node).greet()
     tuned.authenticate()
     tuned.tune()
-    assert [client.eof() for client in (silent, greeted, tuned)] == [[], [], []]
+
+    def are_closed():
+        if not external:
+            clock.advance(601)
+        return [client.eof(timeout_s=0.5) for client in (silent, greeted, tuned)] == [[], [], []]
+
+    # The Tune frame has no response, and restarts the timer when the node reads it.
+    eventually(are_closed, "the connections are closed without a frame")
 
 
 def test_virtual_hosts_are_separate(connect, stream, vhost):
