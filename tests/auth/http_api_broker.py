@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from kit.auth_server import AuthServer
 from kit.certificates import Authority
 from kit.cluster import Cluster
+from kit.faketime import Clock
 from kit.http import http
 from kit.tokens import Provider
 
@@ -36,7 +37,7 @@ def team_rules(path, parameters):
 
 
 @contextlib.contextmanager
-def external_cluster(binary, directory, size=1, settings=""):
+def external_cluster(binary, directory, size=1, settings="", is_clocked=False):
     """Running nodes with the vhost `team`, their token provider and their HTTP backend's service."""
     with Provider(Authority(directory)) as provider, AuthServer() as service:
         for name, tags in [("guest", "management"), ("dev", "management"), ("root", "administrator")]:
@@ -46,9 +47,10 @@ def external_cluster(binary, directory, size=1, settings=""):
         for node in cluster.nodes:
             node.options += ["--config", str(conf), "--shards", "1", "--metrics-login", "objects"]
             node.files_max = FILES_MAX
+        clock = Clock(*cluster.nodes) if is_clocked else None
         with cluster:
             headers = {"Authorization": f"Bearer {provider.token('tag:administrator')}"}
             permissions = {"configure": ".*", "write": ".*", "read": ".*"}
             for path, body in [("/vhosts/team", {}), ("/permissions/team/guest", permissions)]:
                 assert http(cluster.nodes[0], "PUT", path, body, headers=headers)[0] == 201
-            yield SimpleNamespace(nodes=cluster.nodes, provider=provider, service=service)
+            yield SimpleNamespace(nodes=cluster.nodes, provider=provider, service=service, clock=clock)

@@ -14,6 +14,7 @@ import pytest
 from kit import amqp, mqtt
 from kit.certificates import Authority
 from kit.cluster import Cluster, free_port
+from kit.faketime import Clock
 from kit.http import http
 from kit.stream import speak_streams
 from kit.tokens import Key, Provider
@@ -46,20 +47,23 @@ auth_oauth2.resource_servers.finance.resource_server_type = broker
 
 
 @contextlib.contextmanager
-def warren(binary, directory, settings):
-    """A running node that serves all protocols and logs at debug level."""
+def warren(binary, directory, settings, is_clocked=False):
+    """A running node that serves all protocols and logs at debug level. `is_clocked` gives it a `clock`."""
     cluster = speak_streams(mqtt.speak_mqtt(Cluster(binary, directory, 1)))
     [node], file = cluster.nodes, directory / "rabbitmq.conf"
     file.write_text(settings)
     node.stomp_port = free_port()
     node.options += ["--stomp-listen", f"127.0.0.1:{node.stomp_port}", "--config", str(file)]
     node.options += ["--shards", "1", "--log-level", "debug"]
+    if is_clocked:
+        node.clock = Clock(node)
+        node.options += ["--heartbeat-s", "0"]
     with cluster:
         yield node
 
 
 @contextlib.contextmanager
-def shared_broker(request, directory):
+def shared_broker(request, directory, is_clocked=False):
     """A broker with `SETTINGS`, whose attribute `provider` is the provider that it trusts."""
     ports = [int(port) for port in RABBITMQ.split(",")] if RABBITMQ else [0]
     with Provider(Authority(directory), Key("RS256"), port=ports[-1]) as provider:
@@ -69,7 +73,8 @@ def shared_broker(request, directory):
             )
             yield SimpleNamespace(address=("127.0.0.1", ports[0]), provider=provider, **others)
             return
-        with warren(request.getfixturevalue("binary"), directory, SETTINGS + provider.settings()) as node:
+        binary = request.getfixturevalue("binary")
+        with warren(binary, directory, SETTINGS + provider.settings(), is_clocked) as node:
             node.provider = provider
             yield node
 

@@ -4,7 +4,6 @@
 """
 
 import base64
-import time
 from types import SimpleNamespace
 
 import pytest
@@ -50,7 +49,7 @@ def mqtt_client(node, version):
 
 
 def connect_mqtt(node, token, version):
-    return mqtt_client(node, version).open(user="", password=token)
+    return mqtt_client(node, version).open(user="", password=token, keep_alive=0)
 
 
 def connect_stomp(node, token):
@@ -237,20 +236,20 @@ def open_expiring(node, token, short):
 
 
 @pytest.fixture(scope="module")
-def expired(node, token):
+def expired(request, tmp_path_factory):
     """The connections of `open_expiring`, after the short token has expired."""
-    for lifetime_s in 3, 10, 40:
-        expiry = int(time.time()) + lifetime_s
-        short = token(exp=expiry)
-        try:
-            connections = open_expiring(node, token, short)
-            break
-        except Exception:
-            # On a busy machine the token may expire before all clients have logged in.
-            if time.time() < expiry or lifetime_s == 40:
-                raise
-    eventually(lambda: login_code(node, short) == 403, "the token expires", lifetime_s + 30, every_s=0.3)
-    return connections
+    with shared_broker(request, tmp_path_factory.mktemp("expiry"), is_clocked=True) as node:
+
+        def token(lifetime_s=3600):
+            return node.provider.token(*FULL_ACCESS, groups=GROUPS, lifetime_s=lifetime_s)
+
+        # RabbitMQ's clock cannot be advanced.
+        short = token(10 if RABBITMQ else 600)
+        connections = open_expiring(node, token, short)
+        if not RABBITMQ:
+            node.clock.advance(601)
+        eventually(lambda: login_code(node, short) == 403, "the token expires", every_s=0.3)
+        yield connections
 
 
 def test_amqp091_expiry(expired):
