@@ -1,4 +1,4 @@
-"""A node with version 1 addresses, lower limits and a short idle timeout."""
+"""A node with version 1 addresses and lower limits, and one with a short idle timeout."""
 
 import pytest
 from kit.amqp10 import message
@@ -14,7 +14,6 @@ def nodes(binary, tmp_path_factory):
     cluster = Cluster(binary, tmp_path_factory.mktemp("settings"), size=1)
     cluster.nodes[0].options += [
         "--amqp10-address-v1", "true", "--amqp10-sessions-max", "2", "--amqp10-links-max", "8",
-        "--heartbeat-s", "2",
     ]  # fmt: skip
     with cluster:
         yield cluster.nodes
@@ -28,10 +27,13 @@ def test_sessions_and_links_are_limited(session):
         session.connection.session(channel=2)
 
 
-def test_a_silent_client_is_disconnected(connect):
-    connection = connect()
-    assert connection.opened.idle_time_out == 1000
-    assert connection.closed().condition == "amqp:resource-limit-exceeded"
+def test_a_silent_client_is_disconnected(binary, tmp_path, connect):
+    cluster = Cluster(binary, tmp_path, size=1)
+    cluster.nodes[0].options += ["--shards", "1", "--heartbeat-s", "2"]
+    with cluster:
+        connection = connect(cluster.nodes[0])
+        assert connection.opened.idle_time_out == 1000
+        assert connection.closed().condition == "amqp:resource-limit-exceeded"
 
 
 @pytest.mark.parametrize("prefix", ["/queue/", ""])

@@ -2,8 +2,10 @@
 leaders and votes follow, and clients see nothing of it."""
 
 import contextlib
+import re
 import shutil
 import time
+from datetime import UTC, datetime
 
 import pytest
 from kit import amqp
@@ -262,33 +264,30 @@ def test_a_copied_data_directory_is_refused_while_the_original_runs(cluster):
 
 @pytest.mark.limit(300)
 def test_a_planned_stop_hands_leaders_over_without_a_pause(cluster):
+    """Without a transfer, the other nodes would hold an election only after the node has stopped."""
+
+    def logged_at(node, text):
+        lines = node.log_path.read_text().splitlines()
+        return [datetime.fromisoformat(line.split()[0]) for line in lines if re.search(text, line)]
+
     declare(cluster.nodes[0], QUEUES[:1])
-    gaps = []
-    for _ in range(3):
-        leader = cluster.leader_of(QUEUES[0])
-        other = next(node for node in cluster.nodes if node is not leader)
-        client = client_of(other)
-        stopping, worst, last = False, 0.0, time.monotonic()
-        began = time.monotonic()
-        while time.monotonic() - began < 6:
-            client.publish_confirmed(2, "", QUEUES[0], b"tick", delivery_mode=2)
-            now = time.monotonic()
-            if stopping:
-                worst = max(worst, now - last)
-            last = now
-            if not stopping and now - began > 1:
-                leader.process.terminate()
-                stopping = True
-        client.close()
-        assert leader.process.wait(timeout=60) == 0
-        gaps.append(worst)
-        leader.start()
-        cluster.wait_ready()
-    print(
-        "longest wait for a confirm around a planned stop: "
-        + ", ".join(f"{gap * 1000:.0f} ms" for gap in gaps)
-    )
-    assert min(gaps) < 1.0, gaps
+    leader = cluster.stable_leader_of(QUEUES[0])
+    others = [node for node in cluster.nodes if node is not leader]
+    led = [shard["shard"] for shard in cluster.shards() if shard["leader"] == leader.name]
+    client, began = client_of(others[0]), datetime.now(UTC)
+    leader.process.terminate()
+    while leader.running:
+        client.publish_confirmed(2, "", QUEUES[0], b"tick", delivery_mode=2)
+    client.publish_confirmed(2, "", QUEUES[0], b"tick", delivery_mode=2)
+    client.close()
+    assert leader.process.wait() == 0
+    [stopped] = logged_at(leader, r": stopped$")
+    assert led
+    for shard in led:
+        elections = [
+            at for node in others for at in logged_at(node, rf"became shard leader shard=\D*{shard} ")
+        ]
+        assert any(began < at < stopped for at in elections), (shard, elections, stopped)
 
 
 @pytest.mark.limit(300)

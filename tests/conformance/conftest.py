@@ -1,9 +1,12 @@
-"""A virtual host of a test's own, as operators make it over HTTP."""
+"""A virtual host of a test's own, as operators make it over HTTP, and a node with a fake clock."""
 
 import uuid
 
 import pytest
+from kit import amqp
 from kit.broker import shared_broker  # noqa: F401
+from kit.cluster import Cluster
+from kit.faketime import Clock
 from kit.http import http
 from kit.wait import eventually
 
@@ -37,3 +40,27 @@ def enter(raw, place, nodes):
         return raw(node).login(place, "p", vhost=place)
 
     return connect
+
+
+@pytest.fixture(scope="package")
+def clocked_node(binary, tmp_path_factory):
+    cluster = Cluster(binary, tmp_path_factory.mktemp("clocked"), size=1)
+    [node] = cluster.nodes
+    node.options, node.clock = ["--shards", "1"], Clock(node)
+    with cluster:
+        yield node
+
+
+@pytest.fixture
+def clock(clocked_node):
+    """The clock of the node that `clocked` is connected to."""
+    return clocked_node.clock
+
+
+@pytest.fixture
+def clocked(clocked_node):
+    """Like `client`, but on a node whose clock the test advances."""
+    client = amqp.Client(*clocked_node.address).login()
+    client.channel(1)
+    yield client
+    client.abort()

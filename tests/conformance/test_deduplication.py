@@ -1,8 +1,6 @@
 """`x-message-deduplication`: messages with a key that a queue has had among
 its last ones are confirmed and dropped."""
 
-import time
-
 import pytest
 from kit.amqp import Typed
 
@@ -61,12 +59,14 @@ def test_the_window_has_a_size(client, declare):
     assert bodies(client, queue) == ["1", "2", "3", "1 again"]
 
 
-def test_the_window_has_a_time(client, declare):
-    queue = declare(cache_ttl=1000)
-    publish(client, queue, ("a", "1"), ("again", "1"))
-    time.sleep(1.2)
-    publish(client, queue, ("later", "1"))
-    assert bodies(client, queue) == ["a", "later"]
+def test_the_window_has_a_time(clocked, clock, name):
+    queue, arguments = name(), {"x-message-deduplication": True, "x-cache-ttl": 600_000}
+    clocked.declare(1, queue, durable=True, arguments=arguments)
+    clocked.confirm_channel(2)
+    publish(clocked, queue, ("a", "1"), ("again", "1"))
+    clock.advance(601)
+    publish(clocked, queue, ("later", "1"))
+    assert bodies(clocked, queue) == ["a", "later"]
 
 
 def test_the_header_can_be_another(client, declare):

@@ -42,15 +42,17 @@ def again(client, queue, method="basic.reject", **how):
 
 
 def test_a_rejected_message_rests_and_is_told_apart_from_ready_ones(client, queue):
-    made = queue(**LONG | {"x-delayed-retry-type": "failed"})
+    failed = {"x-delayed-retry-type": "failed"}
+    resting, made = queue(**failed | {"x-delayed-retry-min": 600_000}), queue(**failed | LONG)
+    client.send(1, "basic.reject", delivery_tag=client.get(1, resting).delivery_tag, requeue=True)
+    assert client.ready(1, resting) == 0
+    assert client.get(1, resting) is None
     got = client.get(1, made)
-    client.send(1, "basic.reject", delivery_tag=got.delivery_tag, requeue=True)
-    assert client.ready(1, made) == 0
-    assert client.get(1, made) is None
     client.consume(1, made, "c")
     began = time.monotonic()
+    client.send(1, "basic.reject", delivery_tag=got.delivery_tag, requeue=True)
     delivered = client.expect("basic.deliver", 1)
-    assert time.monotonic() - began > 0.8
+    assert time.monotonic() - began > 0.9
     assert (delivered.body, delivered.redelivered) == (b"m", True)
     assert delivered.content.properties["headers"] == {"x-acquired-count": 1, "x-delivery-count": 1}
 

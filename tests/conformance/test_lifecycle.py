@@ -5,6 +5,7 @@ import time
 import pika
 import pika.exceptions
 import pytest
+from kit.http import http
 from kit.wait import eventually
 
 KINDS = [{"durable": True}, {"durable": True, "type": "quorum"}, {"exclusive": True}]
@@ -58,7 +59,7 @@ def eventually_get(channel, queue):
         got[:] = channel.basic_get(queue, auto_ack=True)
         return got[0] is not None
 
-    eventually(probe, f"a message in {queue}", timeout_s=10)
+    eventually(probe, f"a message in {queue}")
     return got
 
 
@@ -107,8 +108,7 @@ def test_messages_expire_from_the_queue(channel, declare, kind):
     publish(channel, queue, b"a")
     # On a busy machine, the message may be due before it has been counted.
     assert count(channel, queue) == 1 or time.monotonic() - start >= 0.2
-    time.sleep(0.3)
-    assert count(channel, queue) == 0
+    eventually(lambda: count(channel, queue) == 0, "the message expires")
     assert channel.basic_get(queue) == (None, None, None)
 
 
@@ -147,23 +147,40 @@ def test_time_to_live_0_is_for_who_waits(channel, declare):
     seen = []
     channel.basic_consume(queue, lambda *delivery: seen.append(delivery[3]), auto_ack=True)
     publish(channel, queue, b"m")
-    channel.connection.process_data_events(0.5)
+    eventually(lambda: channel.connection.process_data_events() or seen, "the consumer gets the message")
     assert seen == [b"m"]
+
+
+def wait_for_expiry(channel, queue):
+    """A declaration would use the queue. A publish does not, and is returned once the queue is gone."""
+
+    def is_gone():
+        try:
+            channel.basic_publish("", queue, b"probe", mandatory=True)
+        except pika.exceptions.UnroutableError:
+            return True
+        return False
+
+    eventually(is_gone, "the queue expires")
 
 
 def test_an_unused_queue_goes(channel, declare):
     queue = declare(expires=400)
-    time.sleep(1.5)
+    wait_for_expiry(channel, queue)
     with pytest.raises(pika.exceptions.ChannelClosedByBroker) as caught:
         channel.queue_declare(queue, passive=True)
     assert caught.value.reply_code == 404
 
 
-def test_a_used_queue_stays(channel, declare):
-    queue = declare(expires=500)
-    channel.basic_consume(queue, lambda *_: None)
-    channel.connection.process_data_events(1.5)
-    assert channel.queue_declare(queue, passive=True).method.consumer_count == 1
+def test_a_used_queue_stays(clocked_node, clocked, clock, name):
+    used, marker = name("used"), name("marker")
+    for queue in used, marker:
+        clocked.declare(1, queue, durable=True, arguments={"x-expires": 600_000})
+    clocked.consume(1, used)
+    clock.advance(3600)
+    path = f"/queues/%2F/{marker}"
+    eventually(lambda: http(clocked_node, "GET", path)[0] == 404, "the unused queue expires")
+    assert clocked.declare(1, used, passive=True).consumer_count == 1
 
 
 @kinds
@@ -229,7 +246,7 @@ def eventually_get_unacked(channel, queue):
         got[:] = channel.basic_get(queue)
         return got[0] is not None
 
-    eventually(probe, f"a message in {queue}", timeout_s=10)
+    eventually(probe, f"a message in {queue}")
     return got
 
 
@@ -254,7 +271,8 @@ def test_a_circle_without_a_rejection_ends(channel, declare, name):
     channel.queue_declare(queue, durable=True, arguments=arguments)
     publish(channel, queue, b"m")
     time.sleep(0.4)
-    assert count(channel, queue) == 0
+    # Unlike a count, a get does not depend on the expiry timer having run.
+    assert bodies(channel, queue) == []
 
 
 @pytest.mark.parametrize("strategy", ["at-most-once", "at-least-once"])
@@ -309,8 +327,7 @@ def test_deaths_that_a_client_made_up_neither_end_a_message_nor_keep_a_circle_go
 def test_without_an_exchange_of_that_name_the_dead_are_dropped(channel, declare):
     queue = declare(message_ttl=50, dead_letter_exchange="no-such-exchange")
     publish(channel, queue, b"m")
-    time.sleep(0.3)
-    assert count(channel, queue) == 0
+    eventually(lambda: count(channel, queue) == 0, "the message expires")
     publish(channel, queue, b"again")
 
 
@@ -326,15 +343,7 @@ def test_a_queue_that_goes_dead_letters_nothing(channel, declare, going):
         channel.queue_purge(queue)
         channel.queue_delete(queue)
     else:
-        # Who asks for the queue uses it: a publish to it does not, and comes back when it is gone.
-        def gone():
-            try:
-                channel.basic_publish("", queue, b"3", mandatory=True)
-            except pika.exceptions.UnroutableError:
-                return True
-            return False
-
-        eventually(gone, "the queue expires")
+        wait_for_expiry(channel, queue)
     # What had died would have been there before this.
     publish(channel, graveyard, b"last")
     method, _, body = channel.basic_get(graveyard, auto_ack=True)

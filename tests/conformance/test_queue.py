@@ -376,5 +376,5 @@ def test_a_shared_queue_is_no_one_connections_at_once(client, name):
     queue = name()
     client.declare(1, queue, durable=True)
     client.send(1, "queue.declare", queue=queue, durable=True, exclusive=True)
-    assert client.expect("channel.close", 1, timeout_s=5).reply_code == 405
+    assert client.expect("channel.close", 1).reply_code == 405
     client.send(1, "channel.close-ok")

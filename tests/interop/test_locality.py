@@ -1,6 +1,6 @@
 """A shard's leadership follows heavy traffic, and clients do not notice the move.
 
-The load needs the machine to itself, so this test is not in tests/cluster, which runs beside the compiler.
+The simulation's `--moving-leaders` runs cover the move itself in every run of the tests.
 """
 
 import urllib.request
@@ -9,6 +9,7 @@ import pika
 import pytest
 from kit import amqp
 from kit.cluster import Cluster
+from kit.faketime import Clock
 from kit.wait import eventually
 
 QUEUE = "locality"
@@ -16,7 +17,11 @@ BACKLOG = 30
 # The load must be heavy in every sample for two seconds, even on a busy machine. The cheapest load is a batch
 # of empty messages that is encoded once and that a second queue on the same shard discards.
 SINK = "sink"
-SINK_BATCH = 2000
+SINK_BATCH = 500
+# The threshold is a constant of 2,500 messages per second. Slower clocks lower it in real time.
+CLOCK_SPEED = 0.1
+
+pytestmark = [pytest.mark.slow, pytest.mark.limit(600)]
 
 
 @pytest.fixture
@@ -25,6 +30,7 @@ def cluster(binary, tmp_path):
     cluster = Cluster(binary, tmp_path)
     for node in cluster.nodes:
         node.options = ["--shards", "1"]
+    Clock(*cluster.nodes, speed=CLOCK_SPEED)
     with cluster:
         # Otherwise a return to the preferred leader could preempt the move.
         eventually(
@@ -89,7 +95,7 @@ def test_leadership_follows_heavy_traffic_without_redeliveries(cluster):
 
         channel.basic_qos(prefetch_count=10)
         channel.basic_consume(QUEUE, on_message)
-        eventually(has_moved, "the leader moves", timeout_s=60, every_s=0)
+        eventually(has_moved, "the leader moves", timeout_s=300, every_s=0)
         exchange_messages(0)
         eventually(lambda: cluster.leader_of(QUEUE) is home, "the API reports the new leader")
         assert received == [(number, False) for number in range(published)]

@@ -152,9 +152,9 @@ def test_a_full_queue_loses_nothing_and_is_not_stormed(here, there, shovel, name
     eventually(
         lambda: here.state(name, "running").get("blocked_status") == "blocked", "the shovel is blocked"
     )
-    before = here.state(name, "running")["forwarded"]
+    began, before = time.monotonic(), here.state(name, "running")["forwarded"]
     time.sleep(3)
-    assert here.state(name, "running")["forwarded"] - before <= 6
+    assert here.state(name, "running")["forwarded"] - before <= 2 * (time.monotonic() - began)
     got = []
 
     def take():

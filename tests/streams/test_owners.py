@@ -1,10 +1,10 @@
 """The epochs of named producers, and the positions of consumer groups."""
 
-import itertools
 import socket
 import time
 
 import pytest
+from kit.faketime import Clock
 from kit.stream import Refused
 from kit.stream_codec import NEXT, Code, Key, string
 from kit.wait import eventually
@@ -130,8 +130,17 @@ def test_ids_that_were_used_between_a_declaration_and_its_query_are_refused(clie
     assert outcome(first, b"new", 1) == Code.PRECONDITION_FAILED
 
 
-def test_reads_expire_but_a_refused_message_stays_refused(client, connect, stream):
+def test_reads_expire_but_a_refused_message_stays_refused(own_cluster, raw):
     """A producer that replays its input with new timestamps must recover."""
+    [node] = own_cluster(1).nodes
+    clock = Clock(node)
+    node.cluster.start()
+
+    def connect():
+        return raw(node).login()
+
+    client = connect()
+    stream = client.create("s")
     # The JavaScript client reads the sequence on another connection, after it declares.
     publisher = connect().publisher(stream, "js")
     assert client.sequence("js", stream) == 0
@@ -148,12 +157,12 @@ def test_reads_expire_but_a_refused_message_stays_refused(client, connect, strea
         assert client.sequence(name, stream) == 1
         publisher.store(b"line 2 at noon")
         assert restart(name, b"new") == Code.PRECONDITION_FAILED
-    eventually(
-        lambda: restart("replaying", b"line 2 at %f" % time.time()) == Code.OK,
-        "the message is confirmed as a duplicate",
-        timeout_s=90,
-        every_s=2,
-    )
+
+    def is_confirmed_later():
+        clock.advance(31)  # reads expire 30 s after a background task has loaded them
+        return restart("replaying", b"line 2 at %f" % time.time()) == Code.OK
+
+    eventually(is_confirmed_later, "the message is confirmed as a duplicate", every_s=0.5)
     assert restart("retrying", b"new") == Code.PRECONDITION_FAILED
     connect().publisher(stream, "js").store(b"line 1 at night")
     assert connect().stats(stream)["committed_offset"] == 4
@@ -311,21 +320,15 @@ def test_a_read_outlasts_declarations_whose_publishers_do_not_publish(client, co
 
 
 def test_publishers_run_side_by_side_again_once_a_reader_has_published(client, connect, stream):
-    names = (f"p{number}" for number in itertools.count())
-
-    def attempt():
-        name = next(names)
-        old = connect().publisher(stream, name)
-        assert client.sequence(name, stream) == 0
-        old.store(b"1")
-        new = connect().publisher(stream, name)
-        new.store(b"2", ids=[2])
-        new.store(b"3", ids=[3])
-        connect().publisher(stream, name)
-        return new.store(b"4", ids=[4])
-
-    # The first publish erases the read in the background, and a client cannot see when that has finished.
-    eventually(attempt, "a third publisher does not fence the second", every_s=1)
+    old = connect().publisher(stream, "p")
+    assert client.sequence("p", stream) == 0
+    old.store(b"1")
+    new = connect().publisher(stream, "p")
+    # The first confirm starts a task that erases the read. The later messages follow that erasure to the log.
+    for number in range(2, 20):
+        new.store(b"new", ids=[number])
+    connect().publisher(stream, "p")
+    new.store(b"not fenced", ids=[20])
 
 
 def test_a_user_who_may_only_read_fences_no_publisher(connect, user, stream):
