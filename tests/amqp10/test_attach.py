@@ -184,7 +184,7 @@ def test_direct_reply_to_works_with_an_091_requester(session, queue, channel):
 def test_direct_replies_wait_for_credit(session, other):
     replies = session.receiver(terminus=VOLATILE, snd_settle_mode=SETTLED)
     other.sender().store(message(b"early", to=replies.attached.source.address))
-    assert replies.silent()
+    replies.expect_no_delivery()
     replies.flow(1)
     assert replies.take(1) == [b"early"]
 
@@ -268,7 +268,8 @@ def test_single_active_consumers_are_notified(declare, other):
     second = other.receiver(queue.address, 10)
     assert next_activity(second) is False
     sent = queue.fill(2)
-    assert first.take(2) == sent and second.silent()
+    assert first.take(2) == sent
+    second.expect_no_delivery()
     first.detach()
     assert next_activity(second) is True
     sent = queue.fill(1)

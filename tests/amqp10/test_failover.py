@@ -76,7 +76,8 @@ def test_credit_and_drain_carry_over_to_the_new_leader(disturbed, declare, conne
     assert draining.delivery_count == 7 and set(bodies(redelivered)) <= {b"0", b"1"}
     sender.store(*numbered(range(2, 12)))
     seen = limited.take(3)
-    assert limited.silent() and draining.silent()
+    limited.expect_no_delivery()
+    draining.expect_no_delivery()
     assert disturbed.leader_of(queue.name) is not leader
     seen += bodies(limited.drain(100))
     assert [body for body in seen if int(body) >= 2] == [b"%d" % number for number in range(2, 12)]
@@ -98,7 +99,7 @@ def test_a_filtered_stream_consumer_continues_at_its_offset(disturbed, declare, 
     sender.store(*payloads[10:])
     assert disturbed.leader_of(stream.name) is not leader
     seen += receiver.take(3)
-    assert receiver.silent()
+    receiver.expect_no_delivery()
     assert seen + bodies(receiver.drain()) == [b"%d" % number for number in range(0, 20, 2)]
 
 
@@ -114,8 +115,9 @@ def test_a_fan_out_is_accepted_only_after_every_queue_confirms(nodes, session, e
         node.pause()
     number = sender.send(message(b"m", durable=True))
     assert receiver.take(1) == [b"m"]
-    with pytest.raises(TimeoutError):
-        sender.outcome(number, timeout_s=0.3)
+    # The echo comes from the exclusive queue, behind its confirm.
+    receiver.expect_no_delivery()
+    assert number not in session.outcomes
     for node in nodes[1:]:
         node.resume()
     assert sender.outcome(number).kind == "accepted"

@@ -2,6 +2,7 @@
 
 import pytest
 from kit.amqp10 import SERIAL, SETTLED, message
+from kit.wait import eventually
 
 from .checks import assert_usable, bodies
 
@@ -62,7 +63,7 @@ def test_drain_delivers_what_is_available_first(declare, other, kind):
     assert bodies(link.drain(10)) == sent
     assert link.delivery_count == 10
     queue.fill(1)
-    assert link.silent()
+    link.expect_no_delivery()
 
 
 def test_drain_does_not_exceed_the_credit(declare, kind):
@@ -79,10 +80,10 @@ def test_a_repeated_flow_adds_no_credit(declare, kind):
     link.flow(2, delivery_count=0)
     assert link.take(2) == sent[:2]
     link.flow(2, delivery_count=0)
-    assert link.silent()
+    link.expect_no_delivery()
     link.flow(3, delivery_count=0)
     assert link.take(1) == sent[2:3]
-    assert link.silent()
+    link.expect_no_delivery()
 
 
 def test_credit_can_be_revoked(declare, kind):
@@ -91,7 +92,7 @@ def test_credit_can_be_revoked(declare, kind):
     link.flow(0, echo=True)
     link.wait(lambda received: received.kind == "flow" and received.link_credit == 0)
     sent = queue.fill(1)
-    assert link.silent()
+    link.expect_no_delivery()
     link.flow(1)
     assert link.take(1) == sent
 
@@ -118,10 +119,13 @@ def test_a_closed_window_pauses_deliveries(connect, queue):
     queue.store(*map(message, sent))
     session = connect(max_frame_size=512).session(incoming_window=0)
     link = session.receiver(queue.address, 10)
-    assert link.silent()
+    marker = session.connection.session().receiver(queue.address)
+    eventually(lambda: queue.info()["message_count"] == 0, "the queue has delivered its messages")
+    link.expect_no_delivery(via=marker)
     session.flow(incoming_window=2)
     first = [link.expect("transfer") for _ in range(2)]
-    assert all(transfer.more for transfer in first) and link.silent()
+    assert all(transfer.more for transfer in first)
+    link.expect_no_delivery(via=marker)
     session.connection.inbox[:0] = first
     session.flow(incoming_window=1000)
     assert link.take(5) == sent
@@ -132,7 +136,8 @@ def test_a_drain_response_waits_behind_blocked_transfers(connect, queue):
     session = connect().session(incoming_window=1)
     link = session.receiver(queue.address)
     link.flow(10, drain=True)
-    assert link.take(1) == sent[:1] and link.silent()
+    assert link.take(1) == sent[:1]
+    assert link.expect_no_delivery(via=session.connection.session().receiver(queue.address)) == 0
     assert not [one for one in session.connection.inbox if one.kind == "flow" and one.drain]
     session.flow(incoming_window=100)
     assert link.take(2) == sent[1:]
@@ -151,4 +156,4 @@ def test_a_link_without_credit_does_not_block_another(declare):
     idle.fill(3)
     sent, waiting = busy.fill(3), idle.receiver()
     assert busy.receiver(3).take(3) == sent
-    assert waiting.silent()
+    waiting.expect_no_delivery()

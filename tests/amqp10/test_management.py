@@ -174,7 +174,9 @@ def test_pipelined_requests_run_in_order(session, name):
 def test_a_response_waits_for_credit(session):
     requests, responses = session.management_links(credit=0)
     requests.send(request(1, "GET", "/queues/missing"), settled=True)
-    assert responses.silent()
+    # A session handles one request at a time, so the response exists after this attach.
+    assert_usable(session)
+    responses.expect_no_delivery()
     responses.flow(1)
     assert responses.receive().message.properties.subject == "404"
 

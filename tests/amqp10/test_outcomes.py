@@ -126,7 +126,7 @@ def test_a_delivery_time_delays_the_redelivery(declare):
         delivery.settle("modified", message_annotations={"x-opt-delivery-time": Timestamp(due)})
     assert link.take(1) == [b"1"]
     assert time.time() * 1000 >= now + 700
-    assert link.silent()
+    link.expect_no_delivery()
 
 
 @pytest.mark.warren_only("Warren converts the time")
@@ -134,7 +134,7 @@ def test_a_fractional_delivery_time_delays_the_redelivery(declare):
     link = declare("quorum").store(message()).receiver(2)
     due = int(time.time() * 1000) + 3_600_000.5
     link.receive().settle("modified", message_annotations={"x-opt-delivery-time": due})
-    assert link.silent()
+    link.expect_no_delivery()
 
 
 def test_only_failures_count_towards_the_delivery_limit(dead_lettering):
@@ -213,7 +213,7 @@ def test_a_consumer_timeout_releases_the_delivery(session, declare, other, sourc
     delivery = link.receive()
     notice = session.wait(lambda received: received.kind == "disposition" and received.role == SENDER)
     assert (notice.first, notice.state.kind, bool(notice.settled)) == (delivery.id, "released", False)
-    successor = other.receiver(queue.address, 1)
+    successor = other.receiver(queue.address, 1, snd_settle_mode=SETTLED)
     assert successor.take(1) == [b"slow"]
     successor.detach()
     delivery.settle("released")

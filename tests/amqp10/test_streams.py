@@ -86,7 +86,7 @@ def test_a_stream_ignores_outcomes_and_follows_credit(stream):
     link = stream.receiver(2, terminus={"filter": offset("first")})
     link.receive().settle("released")
     link.receive().settle("rejected")
-    assert link.silent()
+    link.expect_no_delivery()
     assert bodies(link.drain()) == sent[2:]
 
 

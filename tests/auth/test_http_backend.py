@@ -260,10 +260,12 @@ def test_mqtt_sends_the_client_id_and_checks_retained_messages_and_wills(node):
         client.abort()
     received = [(packet.topic, packet.payload) for packet in watcher.messages(2)]
     assert received == [(f"{topic}/yes", b"retained"), (f"{topic}/yes", b"gone")]
-    watcher.silent()
     login = {"username": user, "password": "secret", "vhost": "/", "client_id": "yes"}
     assert login in node.service.calls(user, "user")
     assert node.service.calls(user, "topic")[-1]["variable_map.client_id"] == "yes"
+    # A client's earlier will is published or cancelled before its next CONNACK.
+    mqtt.Client(address, 5, "no").open(user=user, password="secret").disconnect()
+    watcher.expect_no_message(f"{topic}/yes")
 
 
 @warren_only

@@ -2,12 +2,12 @@
 if `alarm_scope` says so, as RabbitMQ does. They go on by themselves."""
 
 import json
-import time
 import urllib.error
 
 import pytest
 from kit import amqp, problems
 from kit.http import http
+from kit.publishers import assert_unconfirmed, wait_for_blocked
 from kit.wait import eventually
 
 QUEUE = "alarms"
@@ -67,18 +67,18 @@ def test_an_alarm_of_one_node_stops_publishers_of_all_until_it_is_over(
 
     publisher.publish(1, "", QUEUE, b"waits")
     publisher.expect("connection.blocked", 0, reason=reason)
-    publisher.expect_silence(1.0)
     message = {"routing_key": QUEUE, "properties": {}, "payload": "x", "payload_encoding": "string"}
     status, error = http(other, "POST", "/exchanges/%2F/amq.default/publish", message)
     assert (status, error["reason"]) == (503, "publishers are blocked by a resource alarm")
-    states = {c["state"] for c in other.http("/api/connections")}
-    assert "blocked" in states
+    wait_for_blocked(other, 1)
 
     # Who cannot understand that is stopped without a word.
     simple = connect(other, capabilities={})
     simple.call(1, "confirm.select")
     simple.publish(1, "", QUEUE, b"simple waits")
-    simple.expect_silence(1.0)
+    wait_for_blocked(other, 2)
+    assert other.http(f"/api/queues/%2F/{QUEUE}")["messages"] == 1
+    assert_unconfirmed([publisher.recv, simple.recv])
 
     # Who does not publish does not notice, and goes on declaring, acknowledging and asking.
     consumer.send(1, "basic.ack", delivery_tag=0, multiple=True)
@@ -110,12 +110,8 @@ def test_a_blocked_client_that_goes_is_noticed_and_a_waiting_one_keeps_its_heart
     client.publish(1, "", QUEUE, b"x")
     client.expect("connection.blocked", 0)
     # It is not read, so its silence is no reason to drop it; it hears that the broker lives.
-    until = time.monotonic() + 4
-    before = client.heartbeats_seen
-    while time.monotonic() < until:
-        with pytest.raises(TimeoutError):
-            client.recv(timeout_s=1.0)
-    assert client.heartbeats_seen > before
+    for _ in range(8):  # twice the time after which a silent client is dropped
+        assert client.recv_frame() == (amqp.FRAME_HEARTBEAT, 0, b"")
     client.abort()
     eventually(lambda: node.http("/api/connections") == [], "the connection is gone", timeout_s=60)
 

@@ -141,8 +141,8 @@ def test_a_node_cut_off_from_both_others_confirms_nothing(cluster):
         node.pause()
     try:
         client.publish(1, "", QUEUE, b"alone", delivery_mode=2)
-        client.expect_silence(4)
-        eventually(lambda: not alone.is_ready(), "not ready any more", timeout_s=20)
+        eventually(lambda: not alone.is_ready(), "not ready any more")
+        client.expect_nothing_until(1, "no confirm")
     finally:
         for node in others:
             node.resume()

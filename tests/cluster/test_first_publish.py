@@ -6,7 +6,15 @@ import pytest
 from kit import amqp, amqp10, mqtt, stomp, stream
 from kit.cluster import Cluster, free_port
 from kit.http import http
-from kit.publishers import QUEUE, assert_unconfirmed, with_amqp, with_amqp10, with_mqtt, with_stomp
+from kit.publishers import (
+    QUEUE,
+    assert_unconfirmed,
+    wait_for_blocked,
+    with_amqp,
+    with_amqp10,
+    with_mqtt,
+    with_stomp,
+)
 from kit.stream_codec import Code
 from kit.wait import eventually
 
@@ -63,13 +71,6 @@ def wait_until_http_is_blocked(node):
     )
 
 
-def wait_for_blocked(node, count):
-    def states():
-        return [connection["state"] for connection in node.http("/api/connections")]
-
-    eventually(lambda: states().count("blocked") == count, f"{count} connections are blocked")
-
-
 def test_nothing_is_confirmed_or_enqueued_until_the_alarm_clears(nodes):
     home, short = nodes
     consumer = declare(home, durable=True)
@@ -92,18 +93,19 @@ def test_nothing_is_confirmed_or_enqueued_until_the_alarm_clears(nodes):
         with_mqtt(home, b"retained", retain=1),
         with_stomp(home, b"stomp"),
     ]
-    assert_unconfirmed([*confirms, lambda timeout_s: producer.outcomes(1, timeout_s)])
     wait_for_blocked(home, len(confirms) + 1)
     with amqp10.Connection(home.address).login() as connection:
         session = connection.session()
         assert session.receiver(f"/queues/{QUEUE}", credit=1).take(1) == [b"before"]
         assert session.remote_window == 0
         connection.close()
-    with mqtt.Client(("127.0.0.1", home.mqtt_port)).open() as subscriber:
-        assert subscriber.subscribe(QUEUE) == [0] and subscriber.silent(0.2)
+    subscriber = mqtt.Client(("127.0.0.1", home.mqtt_port)).open(keep_alive=0)
+    assert subscriber.subscribe(QUEUE) == [0]
     assert consumer.get_all(1, QUEUE) == []
+    assert_unconfirmed([*confirms, lambda timeout_s: producer.outcomes(1, timeout_s)])
 
     short.restart()
+    assert not subscriber.message(timeout_s=60).retain, "a message was retained during the alarm"
     for confirm in confirms:
         confirm(60)
     assert producer.outcomes(1) == [(1, Code.OK)]
@@ -120,9 +122,9 @@ def test_an_alarm_on_the_node_of_one_queue_blocks_the_first_publish_to_it(nodes)
     wait_until_http_is_blocked(home)
     confirms = [publish(home, b"x") for publish in (with_amqp, with_amqp10, with_mqtt, with_stomp)]
     confirms.append(with_amqp(home, b"tx", is_transaction=True))
-    assert_unconfirmed(confirms)
     wait_for_blocked(home, len(confirms))
     assert consumer.get_all(1, QUEUE) == []
+    assert_unconfirmed(confirms)
     short.restart()
     wait_for_blocked(home, 0)
 

@@ -12,7 +12,15 @@ import pytest
 from kit import amqp, amqp10, mqtt, stream
 from kit.cluster import Cluster, free_port
 from kit.http import http
-from kit.publishers import QUEUE, assert_unconfirmed, with_amqp, with_amqp10, with_mqtt, with_stomp
+from kit.publishers import (
+    QUEUE,
+    assert_unconfirmed,
+    wait_for_blocked,
+    with_amqp,
+    with_amqp10,
+    with_mqtt,
+    with_stomp,
+)
 from kit.stream_codec import Code
 from kit.wait import eventually
 
@@ -185,6 +193,7 @@ def test_max_bytes_blocks_every_protocol(nodes, consumer):
     device = mqtt.Client(("127.0.0.1", home.mqtt_port), client_id="gone").open()
     device.publish(QUEUE, "gone", 0)
     device.disconnect()
+    earlier = {one["name"] for one in home.http("/api/connections") if one["protocol"] != "stream"}
     producer.send(b"stream")
     confirms = [
         with_amqp(home, b"amqp"),
@@ -192,12 +201,13 @@ def test_max_bytes_blocks_every_protocol(nodes, consumer):
         with_mqtt(home, b"mqtt"),
         with_stomp(home, b"stomp"),
     ]
-    assert_unconfirmed([*confirms, lambda timeout_s: producer.outcomes(1, timeout_s)])
+    wait_for_blocked(home, len(confirms) + 1, ignored=earlier)
     with amqp10.Connection(home.address).login() as connection:
         session = connection.session()
         session.sender(f"/queues/{QUEUE}")
         assert session.remote_window == 0
     assert consumer.get_all(1, QUEUE) == []
+    assert_unconfirmed([*confirms, lambda timeout_s: producer.outcomes(1, timeout_s)])
 
     set_limit(home, "max-bytes", -1)
     for confirm in confirms:

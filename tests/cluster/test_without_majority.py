@@ -84,7 +84,8 @@ def test_a_queue_that_is_declared_again_is_not_auto_deleted_by_a_late_leader(bin
         consumer.call(1, "basic.cancel", consumer_tag="c")
         declarer.send(1, "queue.declare", **queue)
         # This outlasts the time for which any other declare waits for a leader.
-        declarer.expect_silence(7)
+        with pytest.raises(TimeoutError):
+            declarer.recv(timeout_s=7)
         for name in paused:
             cluster.node(name).resume()
         declarer.expect("queue.declare-ok", 1)

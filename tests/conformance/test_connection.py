@@ -8,7 +8,7 @@ from kit.wait import eventually
 def test_heartbeats_come_when_the_broker_has_nothing_to_say(raw):
     client = raw().login(heartbeat=1)
     for _ in range(3):
-        assert client.recv_frame(timeout_s=10) == (8, 0, b"")
+        assert client.recv_frame() == (8, 0, b"")
         client.send_frame(8, 0, b"")
 
 
@@ -16,7 +16,7 @@ def test_a_client_that_sends_heartbeats_stays(raw):
     client = raw().login(heartbeat=1)
     seen = 0
     while seen < 8:  # twice the time after which a silent client is dropped
-        assert client.recv_frame(timeout_s=10) == (8, 0, b"")
+        assert client.recv_frame() == (8, 0, b"")
         client.send_frame(8, 0, b"")
         seen += 1
     client.channel(1)
@@ -26,7 +26,7 @@ def test_a_client_that_misses_its_heartbeats_is_dropped_without_a_close(raw):
     client = raw().login(heartbeat=1)
     with pytest.raises(amqp.ClosedByPeer):
         while True:
-            assert client.recv_frame(timeout_s=20) == (8, 0, b"")
+            assert client.recv_frame() == (8, 0, b"")
 
 
 def test_a_dropped_silent_client_gives_its_messages_back(raw, connect, name):
@@ -42,10 +42,17 @@ def test_a_dropped_silent_client_gives_its_messages_back(raw, connect, name):
     assert (got.body, got.redelivered) == (b"held", True)
 
 
-def test_heartbeat_0_means_none(raw):
-    client = raw().login(heartbeat=0)
-    client.expect_silence(3)
-    client.channel(1)
+def test_heartbeat_0_means_none(clocked_node, clocked, clock):
+    marker = amqp.Client(*clocked_node.address).login(heartbeat=600)
+
+    def is_marker_dropped():
+        clock.advance(600)
+        return marker.read_to_eof(timeout_s=0.1)
+
+    eventually(is_marker_dropped, "a silent client with heartbeats receives some, and is dropped")
+    marker.abort()
+    clocked.channel(2)
+    assert clocked.heartbeats_seen == 0
 
 
 def test_a_client_that_only_publishes_is_alive(raw, name):
@@ -53,7 +60,7 @@ def test_a_client_that_only_publishes_is_alive(raw, name):
     client.channel(1)
     seen = 0
     while seen < 8:
-        assert client.recv_frame(timeout_s=10) == (8, 0, b"")
+        assert client.recv_frame() == (8, 0, b"")
         client.publish(1, "", "nowhere-at-all", b"x")
         seen += 1
 

@@ -77,8 +77,7 @@ def test_no_delivery_follows_cancel_ok(client, queue):
     tag = client.consume(1, queue)
     client.call(1, "basic.cancel", consumer_tag=tag)
     publish(client, queue, b"m")
-    client.expect_nothing_until(1, "no delivery")
-    assert client.ready(1, queue) == 1
+    assert client.expect_no_delivery(1, queue) == 1
 
 
 def test_a_cancelled_consumer_keeps_what_it_holds(client, queue):
@@ -143,7 +142,7 @@ def test_prefetch_limits_what_a_consumer_holds(client, queue):
     publish(client, queue, *numbers(1, 10))
     client.consume(1, queue)
     assert [d.body for d in client.deliveries(3)] == numbers(1, 3)
-    client.expect_nothing_until(1, "no fourth delivery")
+    assert client.expect_no_delivery(1, queue) == 7
     client.send(1, "basic.ack", delivery_tag=2)
     assert client.expect("basic.deliver", 1).body == b"4"
     client.send(1, "basic.ack", delivery_tag=4, multiple=True)
@@ -313,6 +312,6 @@ def test_a_limit_for_consumers_lifts_that_of_the_channel(client, queue):
     client.consume(1, queue)
     publish(client, queue, *numbers(1, 3))
     client.deliveries(1)
-    client.expect_nothing_until(1, "no delivery beyond the channel's limit")
+    client.expect_no_delivery(1, queue)
     client.call(1, "basic.qos", prefetch_count=5)
     assert [d.body for d in client.deliveries(2)] == numbers(2, 3)

@@ -7,10 +7,12 @@ import time
 
 import pytest
 from kit import amqp
+from kit.http import http
 from kit.wait import eventually
 
 # The maximum time that a get or a declare waits for its connection's dead letters (docs/design/queues.md).
 DEAD_LETTER_BARRIER_S = 0.25
+HOUR_MS = 3_600_000
 
 
 def publish(client, queue, *bodies):
@@ -107,7 +109,7 @@ def test_a_channels_new_limit_counts_for_the_consumers_it_has(client, queue):
     client.deliveries(1)
     client.call(1, "basic.qos", prefetch_count=3, **{"global": True})
     assert [d.body for d in client.deliveries(2)] == [b"2", b"3"]
-    client.expect_nothing_until(1, "no fourth delivery")
+    client.expect_no_delivery(1, consumed)
     client.call(1, "basic.qos", prefetch_count=0, **{"global": True})
     assert [d.body for d in client.deliveries(2)] == [b"4", b"5"]
 
@@ -120,40 +122,51 @@ def test_a_channels_limit_holds_up_a_consumer_that_needs_no_acknowledgement(clie
     held = client.expect("basic.deliver", 1)
     client.consume(1, free, tag="free", no_ack=True)
     publish(client, free, b"later")
-    client.expect_nothing_until(1, "no delivery while the channel is at its limit")
+    client.expect_no_delivery(1, free)
     client.send(1, "basic.ack", delivery_tag=held.delivery_tag)
     assert client.expect("basic.deliver", 1).body == b"later"
 
 
-def test_a_queue_of_any_type_does_not_expire_while_it_is_declared_again(broker, client, name):
-    if broker.reference:
-        pytest.skip("in RabbitMQ only classic queues do not")
-    leased = name()
-    arguments = {"x-queue-type": "quorum", "x-expires": 1500}
-    client.declare(1, leased, durable=True, arguments=arguments)
-    client.publish(1, "", leased, b"m")
-    rounds = iter(range(12))
+@pytest.fixture
+def assert_postpones_expiry(clocked_node, clocked, clock, name):
+    """Declares two queues that expire after an hour, and calls `use` for one of them after 40 minutes."""
 
-    def declared_again():
-        # Also by who does not wait for the answer.
-        client.send(1, "queue.declare", queue=leased, durable=True, arguments=arguments, no_wait=True)
-        return (
-            client.declare(1, leased, durable=True, arguments=arguments).message_count == 1
-            and next(rounds) == 11
-        )
+    def check(use, **options):
+        used, marker = name("used"), name("marker")
+        for queue in used, marker:
+            clocked.declare(1, queue, **options)
+        clocked.publish(1, "", used, b"m")
+        assert clocked.ready(1, used) == 1
+        clock.advance(2400)
+        use(used)
+        clock.advance(2400)
+        path = f"/queues/%2F/{marker}"
+        eventually(lambda: http(clocked_node, "GET", path)[0] == 404, "the unused queue expires")
+        assert clocked.ready(1, used) == 1
 
-    eventually(declared_again, "it was declared again and again, and keeps its message", every_s=0.25)
+    return check
 
 
-def test_declaring_a_queue_again_keeps_it_from_expiring(client, queue):
-    leased = queue(x_expires=1500)
-    rounds = iter(range(12))
-    # Each of these waits is shorter than the time to live, all of them together are longer.
-    eventually(
-        lambda: client.ready(1, leased) == 0 and next(rounds) == 11,
-        "it was declared again and again",
-        every_s=0.25,
-    )
+@pytest.mark.parametrize("no_wait", [False, True])
+def test_a_queue_of_any_type_does_not_expire_while_it_is_declared_again(
+    clocked, assert_postpones_expiry, no_wait
+):
+    options = {"durable": True, "arguments": {"x-queue-type": "quorum", "x-expires": HOUR_MS}}
+
+    def declare_again(queue):
+        clocked.send(1, "queue.declare", queue=queue, no_wait=no_wait, **options)
+        if not no_wait:
+            clocked.expect("queue.declare-ok", 1)
+        # This follows the declaration to the leader, and does not count as a use of a quorum queue.
+        clocked.ready(1, queue)
+
+    assert_postpones_expiry(declare_again, **options)
+
+
+@pytest.mark.parametrize("kind", ["durable", "exclusive"])
+def test_declaring_a_queue_again_keeps_it_from_expiring(clocked, assert_postpones_expiry, kind):
+    options = {kind: True, "arguments": {"x-expires": HOUR_MS}}
+    assert_postpones_expiry(lambda queue: clocked.ready(1, queue), **options)
 
 
 def test_nothing_is_answered_behind_a_publish_that_closes_its_channel(client):

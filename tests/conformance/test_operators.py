@@ -497,7 +497,7 @@ def test_a_new_secret_ends_consumers_that_may_not_read_any_more(nodes, place, en
     for queue in ("closed", "open"):
         client.publish(1, "", queue, b"m")
     assert client.expect("basic.deliver", 1).consumer_tag == "open"
-    client.expect_nothing_until(1)
+    assert client.expect_no_delivery(1, "closed") == 1
 
 
 def test_a_connection_tells_how_it_came_in_and_what_passed(nodes, enter, place):

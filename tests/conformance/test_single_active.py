@@ -30,11 +30,11 @@ def test_only_the_first_consumer_gets_messages_and_all_are_counted(client, conne
     publish(client, queue, b"1", b"2")
     got = first.expect("basic.deliver", 1)
     assert got.body == b"1"
-    second.expect_nothing_until(1)
+    second.expect_no_delivery(1, queue)
     assert client.declare(1, queue, passive=True).consumer_count == 2
     first.send(1, "basic.ack", delivery_tag=got.delivery_tag)
     assert first.expect("basic.deliver", 1).body == b"2"
-    second.expect_nothing_until(1)
+    second.expect_no_delivery(1, queue)
 
 
 @pytest.mark.parametrize("how", ["cancel", "channel", "connection", "socket"])
@@ -54,7 +54,7 @@ def test_the_next_one_takes_over_when_the_active_one_goes(client, connect, queue
     publish(client, queue, b"2")
     wanted = [b"2"] if how == "cancel" else [b"1", b"2"]
     assert [got.body for got in second.deliveries(len(wanted), 1)] == wanted
-    third.expect_nothing_until(1)
+    third.expect_no_delivery(1, queue)
 
 
 def test_in_a_classic_queue_a_higher_priority_does_not_take_over(client, connect, queue):
@@ -62,7 +62,7 @@ def test_in_a_classic_queue_a_higher_priority_does_not_take_over(client, connect
     second = consumer(connect, queue, arguments={"x-priority": Typed(b"I", 10)})
     publish(client, queue, b"1")
     assert first.expect("basic.deliver", 1).body == b"1"
-    second.expect_nothing_until(1)
+    second.expect_no_delivery(1, queue)
 
 
 @pytest.fixture
@@ -94,12 +94,14 @@ def test_in_a_quorum_queue_a_higher_priority_takes_over_when_the_active_one_hold
     held = [got.delivery_tag for got in first.deliveries(2, 1)]
     second = higher(connect, quorum)
     publish(client, quorum, b"3")
-    first.expect_nothing_until(1)
+    assert client.ready(1, quorum) == 1
+    first.expect_no_delivery(1, quorum)
     first.send(1, "basic.ack", delivery_tag=held[0])
-    second.expect_nothing_until(1)
+    first.expect_no_delivery(1, quorum)
+    second.expect_no_delivery(1, quorum)
     first.send(1, "basic.reject", delivery_tag=held[1], requeue=True)
     assert [got.body for got in second.deliveries(2, 1)] == [b"2", b"3"]
-    first.expect_nothing_until(1)
+    first.expect_no_delivery(1, quorum)
 
 
 def test_in_a_quorum_queue_the_highest_of_those_that_wait_follows(client, connect, quorum):
@@ -107,7 +109,7 @@ def test_in_a_quorum_queue_the_highest_of_those_that_wait_follows(client, connec
     first.close()
     publish(client, quorum, b"1")
     assert high.expect("basic.deliver", 1).body == b"1"
-    low.expect_nothing_until(1)
+    low.expect_no_delivery(1, quorum)
 
 
 def test_an_exclusive_consumer_is_refused(client, queue):

@@ -90,9 +90,10 @@ def test_a_reader_beyond_the_end_waits_for_its_offset(client, connect, stream):
 def test_a_reader_may_begin_at_a_time(client, connect, stream):
     queue = stream()
     publish(client, queue, "old")
-    time.sleep(2.1)
+    since = int(time.time()) + 1
+    eventually(lambda: time.time() > since, "the next second begins")
     publish(client, queue, "new")
-    one = reader(connect, queue, Typed(b"T", int(time.time()) - 1))
+    one = reader(connect, queue, Typed(b"T", since))
     assert read(one, 1) == [("new", 1)]
 
 
@@ -101,7 +102,7 @@ def test_an_ack_is_room_for_more(client, connect, stream):
     publish(client, queue, *"abcd")
     one = reader(connect, queue, "first", prefetch=2)
     first = one.deliveries(2, 1)
-    one.expect_nothing_until(1)
+    one.expect_no_delivery(1, queue)
     one.send(1, "basic.ack", delivery_tag=first[1].delivery_tag, multiple=True)
     assert [got.body for got in one.deliveries(2, 1)] == [b"c", b"d"]
 
@@ -126,14 +127,14 @@ def test_it_keeps_so_many_bytes(client, connect, stream):
     assert [offset for _, offset in read(one, 10)] == list(range(90, 100))
 
 
-def test_it_keeps_them_for_so_long(client, stream):
-    queue = stream(max_age="2s")
-    publish(client, queue, "old", "older than the next")
-    time.sleep(2.1)
-    publish(client, queue, "new")
-    eventually(
-        lambda: client.declare(1, queue, passive=True).message_count == 1, "the old ones go", timeout_s=20
-    )
+def test_it_keeps_them_for_so_long(clocked, clock, name):
+    queue = name()
+    clocked.declare(1, queue, durable=True, arguments={**STREAM, "x-max-age": "1h"})
+    clocked.confirm_channel(2)
+    publish(clocked, queue, "old", "older than the next")
+    clock.advance(3601)
+    publish(clocked, queue, "new")
+    eventually(lambda: clocked.ready(1, queue) == 1, "the old ones go")
 
 
 def test_two_readers_on_one_connection_are_independent(client, connect, stream):

@@ -199,12 +199,14 @@ def test_a_large_commit_reaches_a_queue_that_was_declared_again(client, replacea
 
 def test_a_rerouted_message_keeps_its_delay(client, replaceable):
     target = replaceable(type="x-delayed-message", arguments={"x-delayed-type": "direct"})
+    client.publish(1, target.exchange, "k", b"in an hour", headers={"x-delay": 3_600_000})
     client.publish(1, target.exchange, "k", b"later", headers={"x-delay": 300})
     client.publish(1, target.exchange, "k", b"now")
     target.replace()
     client.call(1, "tx.commit")
     client.consume(2, target.queue, no_ack=True)
-    assert [got.body for got in client.deliveries(2)] == [b"now", b"later"]
+    assert {got.body for got in client.deliveries(2)} == {b"now", b"later"}
+    assert client.expect_no_delivery(2, target.queue) == 0
 
 
 @pytest.mark.parametrize("auto_delete", [False, True])

@@ -10,7 +10,6 @@ from kit.http import http
 from kit.wait import eventually
 
 HOUR_MS = 3_600_000
-QUIET_S = 0.2
 
 
 def now_ms():
@@ -38,7 +37,7 @@ class Consumer:
     """A connection with one consumer."""
 
     def __init__(self, client, queue, prefetch, no_ack):
-        self.client = client
+        self.client, self.queue = client, queue
         client.call(1, "basic.qos", prefetch_count=prefetch)
         client.consume(1, queue, no_ack=no_ack)
 
@@ -54,7 +53,7 @@ class Consumer:
         """Receives these jobs in any order, and no other. Returns the deliveries in the order of `jobs`."""
         deliveries = self.take(len(jobs))
         assert sorted(bodies(deliveries)) == sorted(jobs)
-        self.client.expect_silence(QUIET_S)
+        self.client.expect_no_delivery(1, self.queue)
         return sorted(deliveries, key=lambda delivery: jobs.index(delivery.body.decode()))
 
     def process(self, count):

@@ -3,6 +3,7 @@
 import time
 
 import pytest
+from kit.wait import eventually
 
 from .job_queue import HOUR_MS, headers, now_ms, sequence
 
@@ -44,8 +45,10 @@ def test_the_next_message_waits_until_the_ack_is_committed(cluster, grouped):
     consumer.ack(a1)
     # A publish without a confirm shows that the leader cannot commit.
     queue.client.send_bytes(queue.frames("a3"))
-    queue.client.expect_silence(0.2)
-    consumer.expect_only()
+    # No marker can pass a leader that cannot commit, so this waits until its node has detected that.
+    eventually(lambda: not leader.is_ready(), "the node reports that it has lost the majority")
+    queue.client.expect_nothing_until(1, "no confirm")
+    consumer.client.expect_nothing_until(1, "no delivery")
     for node in followers:
         node.resume()
     assert consumer.process(2) == ["a2", "a3"]

@@ -35,7 +35,8 @@ def test_amqp_10_groups_by_group_id(declare, session):
     session.sender(address).store(*(message(job.encode(), group_id=job[0]) for job in ("a1", "a2", "b1")))
     receiver = session.receiver(address, credit=10)
     a1, b1 = sorted([receiver.receive(), receiver.receive()], key=lambda delivery: delivery.body)
-    assert (a1.body, b1.body, receiver.silent()) == (b"a1", b"b1", True)
+    assert (a1.body, b1.body) == (b"a1", b"b1")
+    receiver.expect_no_delivery()
     a1.settle()
     a2 = receiver.receive()
     assert a2.body == b"a2"

@@ -5,6 +5,7 @@ import uuid
 import pytest
 from kit import mqtt
 from kit.cluster import free_port
+from kit.faketime import Clock
 
 from .history_vhost import Vhost, small_cluster
 
@@ -26,6 +27,17 @@ def vhost(cluster):
     vhost.wait_for_catalogues()
     yield vhost
     vhost.destroy()
+
+
+@pytest.fixture
+def clocked(binary, tmp_path):
+    """A virtual host on a node of its own. The test advances that node's `clock`."""
+    cluster = mqtt.speak_mqtt(small_cluster(binary, tmp_path, 1))
+    vhost = Vhost(cluster.nodes[0], "clocked")
+    vhost.clock = Clock(vhost.node)
+    with cluster:
+        yield vhost.create()
+        vhost.close()
 
 
 @pytest.fixture(params=["quorum", "classic"])

@@ -1,13 +1,10 @@
 """Replays on a healthy cluster."""
 
-import time
-
 import pytest
 from kit.http import http
 from kit.programs import Program
 from kit.wait import eventually
 
-from .history_stalls import repeat_if_stalled, within
 from .history_vhost import HOUR_MS, headers, now_ms, numbered, payloads
 
 
@@ -64,15 +61,15 @@ def test_a_repeated_replay_skips_what_the_queue_has_received(vhost):
     assert headers(queue.get()) == {"x-replayed": True}
 
 
-@repeat_if_stalled
-def test_a_raised_history_ttl_does_not_let_a_replay_repeat(vhost):
-    queue = vhost.declare(history_ttl=None)
-    vhost.set_policy("jobs", {"history-ttl": 2000})
-    with within(2000):
-        queue.publish_and_purge("once")
-        assert queue.replay() == (1, 0, 0)
-        vhost.set_policy("jobs", {"history-ttl": HOUR_MS})
-    time.sleep(2.5)
+def test_a_raised_history_ttl_does_not_let_a_replay_repeat(clocked):
+    queue = clocked.declare(history_ttl=None)
+    clocked.set_policy("jobs", {"history-ttl": HOUR_MS})
+    queue.publish_and_purge("once")
+    assert queue.replay() == (1, 0, 0)
+    clocked.set_policy("jobs", {"history-ttl": 24 * HOUR_MS})
+    # This request makes the leader apply the policy.
+    assert len(queue.entries()) == 1
+    clocked.clock.advance(2 * 3600)
     assert queue.replay() == (0, 1, 0)
 
 
@@ -85,7 +82,7 @@ def test_a_replay_ends_although_a_consumer_keeps_adding_entries(vhost):
     queue.wait_for_entries(600, reason="acked")
     assert queue.replay() == (600, 0, 0)
     assert [delivery.body.decode() for delivery in consumer.deliveries(600)] == bodies
-    consumer.expect_silence(0.2)
+    assert consumer.expect_no_delivery(1, queue.name) == 0
 
 
 def test_ttls_restart(vhost):

@@ -534,20 +534,23 @@ class Client:
         return self.expect(name + "-ok", channel)
 
     def expect_nothing_until(self, channel, what="nothing"):
-        """Asserts that no method comes before the answer to a `channel.flow` sent
-        now (a barrier that changes nothing)."""
+        """Asserts that no method precedes the response to a `channel.flow`, which changes nothing.
+
+        The client's own node responds, so this is no barrier for deliveries: use `expect_no_delivery`."""
         self.send(channel, "channel.flow", active=True)
         got = self.recv()
         if got.name != "channel.flow-ok":
             raise Unexpected(f"expected {what}, got {got}")
 
-    def expect_silence(self, seconds):
-        """Asserts that nothing but heartbeats comes for a while. Only for what no barrier can show."""
-        try:
-            got = self.recv(timeout_s=seconds)
-        except TimeoutError:
-            return
-        raise Unexpected(f"expected silence, got {got}")
+    def expect_no_delivery(self, channel, queue):
+        """Asserts that the queue has nothing more to deliver to this connection; returns its ready count.
+
+        The leader delivers what it can before it responds to a declaration. That response may overtake the
+        deliveries on the client's node, so another round trip follows. Publishes of other connections
+        count only once they are confirmed, and the acks of a message group once they are committed."""
+        ready = self.ready(channel, queue)
+        self.expect_nothing_until(channel, "no delivery")
+        return ready
 
     def expect_channel_close(self, channel, code, text, failed="", confirm=True):
         """The broker closes `channel` with exactly this code, text and failing method."""

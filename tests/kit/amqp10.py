@@ -402,6 +402,12 @@ class Delivery:
 
 
 class Receiver(Link):
+    """`grant` has the fields of the last flow. Repeating them adds no credit."""
+
+    def __init__(self, session, handle=None):
+        super().__init__(session, handle)
+        self.grant = {"handle": self.handle, "delivery_count": 0, "link_credit": 0}
+
     def on_frame(self, received):
         if received.kind == "attach":
             self.delivery_count = received.initial_delivery_count or 0
@@ -413,6 +419,7 @@ class Receiver(Link):
     def flow(self, credit, **fields):
         """Sets the credit, counted from the deliveries that have been read from the socket."""
         state = {"handle": self.handle, "delivery_count": self.delivery_count, "link_credit": credit}
+        self.grant = {key: fields.get(key, value) for key, value in state.items()}
         self.session.flow(**state | fields)
 
     def receive(self, timeout_s=None):
@@ -439,10 +446,21 @@ class Receiver(Link):
             elif received.drain and not received.link_credit:
                 return deliveries
 
-    def silent(self, timeout_s=0.3):
-        """Whether no message arrives for a while."""
-        try:
-            received = self.expect("transfer", timeout_s)
-        except TimeoutError:
-            return True
-        raise AssertionError(f"unexpected {received}")
+    def expect_no_delivery(self, via=None):
+        """Asserts that the queue has nothing more to deliver on this link; returns its ready count.
+
+        The response to an echo comes from the queue's leader, behind its deliveries. A closed window blocks
+        that response too: then `via` is a link to the same queue in another session of this connection."""
+        link, inbox = via or self, self.session.connection.inbox
+        earlier = set(map(id, inbox))
+
+        def is_echo(one):
+            return link._owns(one, "flow") and not (id(one) in earlier or one.drain or one.properties)
+
+        # The first echo may overtake the dispositions and transfers that the node has read with it.
+        for _ in range(2):
+            link.session.flow(**link.grant, echo=True)
+            available = link.wait(is_echo).available
+        own = [one for one in inbox if one.channel == self.session.channel and self._owns(one, "transfer")]
+        assert not own, f"unexpected {own}"
+        return available

@@ -4,6 +4,7 @@ import itertools
 import socket
 import struct
 import time
+import uuid
 
 from .cluster import free_port
 
@@ -312,13 +313,16 @@ class Client:
         self.send(PINGREQ, 0, b"")
         self.answer(PINGRESP)
 
-    def silent(self, timeout_s=0.5):
-        """Whether no message comes for a while."""
-        try:
-            packet = self.recv(timeout_s)
-        except TimeoutError:
-            return True
-        raise AssertionError(f"unexpected: {packet}")
+    def expect_no_message(self, *topics):
+        """Asserts that no message precedes a marker, which the client publishes to each of these topics.
+
+        A session has one queue for its QoS 0 subscriptions, and one for the others. Each topic must match a
+        subscription of a queue that is to be checked."""
+        marker = b"marker " + uuid.uuid4().hex.encode()
+        for topic in topics:
+            assert self.store(topic, marker) == 0
+        for packet in self.messages(len(topics)):
+            assert packet.payload == marker, f"unexpected: {packet}"
 
     def disconnect(self, reason=0, **properties):
         tail = bytes([reason]) + self._properties(properties) if self.version == 5 else b""

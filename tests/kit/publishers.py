@@ -2,6 +2,7 @@
 
 import pytest
 from kit import amqp, amqp10, mqtt, stomp
+from kit.wait import eventually
 
 QUEUE = "orders"
 
@@ -39,7 +40,20 @@ def with_stomp(node, body):
     return lambda timeout_s: client.stream.settimeout(timeout_s) or client.expect("RECEIPT")
 
 
+def wait_for_blocked(node, count, ignored=()):
+    """`ignored` has the names of connections that do not count."""
+
+    def are_blocked():
+        listed = [one for one in node.http("/api/connections") if one["name"] not in ignored]
+        blocked = [one["protocol"] for one in listed if one["state"] == "blocked"]
+        assert len(blocked) == count, blocked
+        return True
+
+    eventually(are_blocked, f"{count} connections are blocked")
+
+
 def assert_unconfirmed(confirms):
+    """Checks what has arrived so far. Call `wait_for_blocked` first."""
     for confirm in confirms:
         with pytest.raises(TimeoutError):
-            confirm(0.1)
+            confirm(0.02)

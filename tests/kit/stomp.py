@@ -143,7 +143,9 @@ class Client:
         return [self.expect("MESSAGE").body for _ in range(count)]
 
     def expect_quiet(self):
-        """Whatever the broker had to say, it has said: a frame makes the round trip, and no other comes."""
+        """Asserts that no frame precedes a receipt.
+
+        The client's own node responds, so to rule out a delivery, first read the queue's count."""
         transaction = f"quiet-{self.receipts}"
         self.call("BEGIN", transaction=transaction)
         self.call("ABORT", transaction=transaction)

@@ -15,9 +15,24 @@ import socket
 import ssl
 import struct
 import time
+import uuid
 
 from .cluster import free_port
-from .stream_codec import FIRST, Chunk, Code, Frame, Key, blob, entry, frame, listed, pairs, spec, string
+from .stream_codec import (
+    FIRST,
+    LAST,
+    Chunk,
+    Code,
+    Frame,
+    Key,
+    blob,
+    entry,
+    frame,
+    listed,
+    pairs,
+    spec,
+    string,
+)
 
 
 class Closed(Exception):
@@ -209,7 +224,8 @@ class Connection:
 
     def subscribe(self, stream, offset=FIRST, credit=10, properties=None, id=None):
         """`offset` is FIRST, LAST, NEXT, a number or a `Since`."""
-        made = Subscription(self, next(self.subscription_ids) if id is None else id)
+        is_member = "single-active-consumer" in (properties or {})
+        made = Subscription(self, next(self.subscription_ids) if id is None else id, stream, is_member)
         fields = bytes([made.id]), string(stream), spec(offset), struct.pack(">H", credit)
         self.request(Key.SUBSCRIBE, *fields, pairs(properties or {}))
         return made
@@ -277,8 +293,9 @@ class Publisher:
 
 
 class Subscription:
-    def __init__(self, connection, id):
+    def __init__(self, connection, id, stream, is_member):
         self.connection, self.id, self.pending = connection, id, []
+        self.stream, self.is_member = stream, is_member
 
     def expect(self, key, timeout_s=None):
         return self.connection.wait(lambda one: one.key == key and one.id == self.id, timeout_s)
@@ -318,15 +335,20 @@ class Subscription:
         self.respond(update, offset)
         return self
 
-    def silent(self, timeout_s=0.3):
-        """Whether neither a chunk nor a ConsumerUpdate arrives for a while."""
-        assert not self.pending, self.pending
+    def expect_no_delivery(self, stream=None):
+        """Asserts that neither a chunk nor a ConsumerUpdate precedes those of a marker subscription.
+
+        The marker reads the last chunk on the same connection, and has its own group if this subscription has
+        one. `stream` replaces this subscription's stream, if the client may no longer read that."""
+        group = {"single-active-consumer": "true", "name": f"marker-{uuid.uuid4().hex}"}
+        marker = self.connection.subscribe(stream or self.stream, LAST, 1, group if self.is_member else None)
+        if self.is_member:
+            marker.activate()
+        marker.chunk()
+        marker.unsubscribe()
         keys = Key.DELIVER, Key.CONSUMER_UPDATE
-        try:
-            received = self.connection.wait(lambda one: one.key in keys and one.id == self.id, timeout_s)
-        except TimeoutError:
-            return True
-        raise AssertionError(f"unexpected {received}")
+        own = [one for one in self.connection.inbox if one.key in keys and one.id == self.id]
+        assert not own and not self.pending, f"unexpected {own or self.pending}"
 
     def unsubscribe(self):
         self.connection.request(Key.UNSUBSCRIBE, bytes([self.id]))

@@ -2,6 +2,7 @@
 
 import time
 import uuid
+from collections import Counter
 
 import pytest
 from kit.http import http
@@ -151,21 +152,22 @@ def test_a_ring_of_virtual_hosts_gives_each_queue_one_copy(here, name):
 
     eventually(up, "the ring is closed")
 
-    def reached():
-        """Bindings go round the ring after the links run: a message of each kind shows when."""
-        mark = uuid.uuid4().hex
-        message = {"properties": {}, "routing_key": "", "payload": mark, "payload_encoding": "string"}
-        here.http("POST", f"/exchanges/{ring[0]}/x/publish", message)
-        time.sleep(0.3)
-        wanted = {"count": 100, "ackmode": "ack_requeue_false", "encoding": "auto"}
-        counts = []
-        for vhost in ring:
-            got = here.http("POST", f"/queues/{vhost}/q/get", wanted)[1]
-            counts.append(sum(one["payload"] == mark for one in got))
-            assert counts[-1] <= 1, f"{counts[-1]} copies in {vhost}"
-        return counts == [1, 1, 1]
+    received = {vhost: Counter() for vhost in ring}
 
-    eventually(reached, "every virtual host gets the message once")
+    def has_reached_all(origin):
+        """Publishes another message, because bindings propagate only after the links have started."""
+        payload = f"{origin} {uuid.uuid4().hex}"
+        message = {"properties": {}, "routing_key": "", "payload": payload, "payload_encoding": "string"}
+        here.http("POST", f"/exchanges/{origin}/x/publish", message)
+        wanted = {"count": 100, "ackmode": "ack_requeue_false", "encoding": "auto"}
+        for vhost, counts in received.items():
+            counts.update(one["payload"] for one in here.http("POST", f"/queues/{vhost}/q/get", wanted)[1])
+        return any(one.startswith(origin) for one in set.intersection(*map(set, received.values())))
+
+    # The messages from the last virtual host follow any copy that returns to the first.
+    for origin in ring[0], ring[-1]:
+        eventually(lambda: has_reached_all(origin), "a message reaches every virtual host", every_s=0.3)
+    assert {count for counts in received.values() for count in counts.values()} == {1}, received
     for vhost in ring:
         assert here.http("DELETE", f"/vhosts/{vhost}")[0] == 204
 
@@ -208,7 +210,7 @@ def test_consumers_there_come_first(here, there, federated, name):
     )
     there.fill(name, *[b"m"] * 20)
     assert len(there_first.deliveries(20, 1)) == 20
-    consumer.expect_silence(0.5)
+    assert consumer.expect_no_delivery(1, name) == 0
 
 
 def test_an_exchange_link_keeps_its_queue_when_the_upstream_is_edited_and_the_cluster_renamed(

@@ -158,7 +158,7 @@ def test_retained_messages_move_without_replacing_newer_ones(migration, tmp_path
             assert all(
                 (one.retain, one.qos, one.properties["content_type"]) == (1, 1, "t") for one in received
             )
-            assert client.silent()
+            client.expect_no_message("marker")
 
     with mqtt_client(migration.old, "device", clean=False, session_expiry=600) as device:
         device.subscribe("a/subscribed", qos=1)

@@ -98,7 +98,7 @@ def test_a_forbidden_publish_or_will_changes_no_retained_message(connect, nodes,
     reader = connect(node=0)
     reader.subscribe(f"{name}/#")
     assert [message.payload for message in reader.messages(2)] == [b"owner", b"owner"]
-    reader.silent()
+    reader.expect_no_message(f"{name}/last")
 
 
 def test_internal_queues_can_neither_be_read_nor_written(connect, nodes, name):

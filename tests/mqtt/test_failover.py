@@ -6,6 +6,7 @@ import time
 import pytest
 from kit import mqtt
 from kit.cluster import Cluster
+from kit.faketime import Clock
 from kit.http import http
 from kit.mqtt import speak_mqtt
 from kit.mqtt_load import Publisher, Subscriber, judge
@@ -17,6 +18,26 @@ def own_nodes(binary, tmp_path):
     """Three nodes for one test."""
     with speak_mqtt(Cluster(binary, tmp_path)) as cluster:
         yield cluster.nodes
+
+
+@pytest.fixture
+def clocked_nodes(binary, tmp_path):
+    """Three nodes for one test, whose cluster has a `clock`."""
+    cluster = speak_mqtt(Cluster(binary, tmp_path), "--shards", "1")
+    cluster.clock = Clock(*cluster.nodes)
+    with cluster:
+        yield cluster.nodes
+
+
+def kill_and_skip_grace_period(node):
+    """The other nodes act for a dead node's clients after 15 to 30 s."""
+    cluster = node.cluster
+    node.kill()
+    eventually(
+        lambda: all(shard["leader"] not in (None, node.name) for shard in cluster.ask("/api/warren/shards")),
+        "the other nodes lead",
+    )
+    cluster.clock.advance(30)
 
 
 @pytest.mark.limit(240)
@@ -67,8 +88,10 @@ def test_an_alarm_stops_publishers_only_and_a_node_that_stops_says_so(binary, tm
         assert late.gone() == 0x8B
 
 
-def test_the_will_of_a_client_is_published_though_its_node_dies(own_nodes):
-    made = [mqtt.Client(("127.0.0.1", own_nodes[node].mqtt_port), client_id=f"c{node}") for node in range(3)]
+def test_the_will_of_a_client_is_published_though_its_node_dies(clocked_nodes):
+    made = [
+        mqtt.Client(("127.0.0.1", clocked_nodes[node].mqtt_port), client_id=f"c{node}") for node in range(3)
+    ]
     lost, watcher, left = made
     watcher.open(keep_alive=0)
     assert watcher.subscribe("will/#", qos=1) == [1]
@@ -78,19 +101,21 @@ def test_the_will_of_a_client_is_published_though_its_node_dies(own_nodes):
     eventually(
         lambda: any(
             queue["name"].startswith("mqtt-wills-") and queue["messages"] == 1
-            for queue in http(own_nodes[1], "GET", "/queues/%2F")[1]
+            for queue in http(clocked_nodes[1], "GET", "/queues/%2F")[1]
         ),
         "the will is noted",
     )
-    own_nodes[0].kill()
+    kill_and_skip_grace_period(clocked_nodes[0])
     got = watcher.message(timeout_s=60)
     assert (got.topic, got.payload) == ("will/lost", b"gone")
-    watcher.silent(1)
+    # A client's earlier will is published or cancelled before its next CONNACK.
+    mqtt.Client(("127.0.0.1", clocked_nodes[2].mqtt_port), client_id="c2").open().disconnect()
+    watcher.expect_no_message("will/marker")
 
 
-def test_a_changed_session_expiry_survives_the_clients_node(own_nodes):
+def test_a_changed_session_expiry_survives_the_clients_node(clocked_nodes):
     def resume(client_id, node, expiry):
-        client = mqtt.Client(("127.0.0.1", own_nodes[node].mqtt_port), client_id=client_id)
+        client = mqtt.Client(("127.0.0.1", clocked_nodes[node].mqtt_port), client_id=client_id)
         return client, client.connect(clean=False, session_expiry=expiry).present
 
     connected = []
@@ -99,12 +124,12 @@ def test_a_changed_session_expiry_survives_the_clients_node(own_nodes):
         client.subscribe(client_id, qos=1)
         connected += [client, resume(client_id, 2, after)]
         assert connected[-1][1]
-    own_nodes[2].kill()
+    kill_and_skip_grace_period(clocked_nodes[2])
     publisher, _ = resume("publisher", 0, 0)
     publisher.store("longer", b"kept")
 
     def exists(queue):
-        return http(own_nodes[0], "GET", f"/queues/%2F/{queue}")[0] == 200
+        return http(clocked_nodes[0], "GET", f"/queues/%2F/{queue}")[0] == 200
 
     # This takes at least 15 s, which is longer than the original interval of the other session.
     eventually(lambda: not exists("mqtt-subscription-shorterqos1"), "the short session ends", 60)
@@ -122,7 +147,9 @@ def test_a_node_that_may_be_out_of_date_does_not_report_that_nothing_is_retained
         for other in others:
             other.pause()
         client.send(mqtt.SUBSCRIBE, 2, b"\x00\x63\x00" + mqtt.text("a") + b"\x00")
-        assert client.silent(0.3)
+        # A marker would wait behind the SUBSCRIBE, which fails if the nodes stay paused for long.
+        with pytest.raises(TimeoutError):
+            client.recv(timeout_s=0.3)
         for other in others:
             other.resume()
         assert client.answer(mqtt.SUBACK).reasons == [0]

@@ -4,6 +4,7 @@ import time
 
 import pytest
 from kit import mqtt
+from kit.http import http
 from kit.wait import eventually
 
 
@@ -16,7 +17,7 @@ def test_filters_match_levels(connect, name):
     assert sorted(got.topic for got in client.messages(4)) == sorted(
         [name, f"{name}/b/c", f"/{name}", f"x/{name}"]
     )
-    client.silent(0.2)
+    client.expect_no_message(name)
 
 
 def test_an_empty_level_counts(connect, name):
@@ -93,12 +94,12 @@ def test_what_is_left_of_the_expiry_interval_is_told(connect, name):
     client.disconnect()
     publisher = connect()
     publisher.store(name, b"short", message_expiry=1)
-    publisher.store(name, b"long", message_expiry=10)
-    published = time.monotonic()
-    time.sleep(3)
+    began = time.monotonic()
+    publisher.store(name, b"long", message_expiry=3600)
+    time.sleep(2)
     got = connect(name, clean=False, session_expiry=60).message()
-    left = 10 - (time.monotonic() - published)
-    assert got.payload == b"long" and left - 1 <= got.properties["message_expiry"] <= left + 1
+    assert got.payload == b"long"
+    assert 2 <= 3600 - got.properties["message_expiry"] <= time.monotonic() - began + 1
 
 
 @pytest.mark.parametrize("version, reason", [(5, 0x10), (4, 0)])
@@ -117,7 +118,7 @@ def test_exactly_once_is_a_handshake(connect, name, version):
     client.ack(mqtt.PUBREL, number)
     assert client.answer(mqtt.PUBCOMP).id == number
     assert client.message().qos == 2
-    client.silent(0.3)
+    client.expect_no_message(name)
 
 
 def test_a_queue_that_refuses_messages_is_told_to_the_publisher(connect, channel, name):
@@ -160,15 +161,18 @@ def test_retries_for_a_full_queue_cause_one_duplicate_in_other_queues(connect, c
     assert channel.get_all(1, other) == [b"first", b"second", b"second", b"third", b"third"]
 
 
-def test_no_more_messages_are_under_way_than_the_client_takes(connect, name):
+def test_no_more_messages_are_under_way_than_the_client_takes(connect, nodes, name):
     for options, most in [({"receive_maximum": 1}, 1), ({}, 10)]:
-        client = connect(name, **options)
+        client = connect(name, node=0, **options)
         client.subscribe(name, qos=2)
         publisher = connect()
         for number in range(12):
             publisher.store(name, b"%d" % number, qos=1 + number % 2)
         held = [client.expect(mqtt.PUBLISH) for _ in range(most)]
-        client.silent(0.3)
+        # A marker would not fit into the window. The queue's count follows its deliveries to the node.
+        assert http(nodes[0], "GET", f"/queues/%2F/mqtt-subscription-{name}qos1")[1]["messages"] == 12
+        client.ping()
+        assert not client.held
         for number, got in enumerate(held):
             assert got.payload == b"%d" % number
             if got.qos == 1:
@@ -189,7 +193,7 @@ def test_a_refused_message_does_not_come_again(connect, name):
     client.ack(mqtt.PUBACK, client.expect(mqtt.PUBLISH).id, reason=0x80)
     client.disconnect()
     again = connect(name, clean=False, session_expiry=60)
-    again.silent()
+    again.expect_no_message(name)
 
 
 def test_subscriptions_tell_how_they_want_messages(connect, name):
@@ -211,23 +215,23 @@ def test_filters_that_overlap_give_one_message_with_all_their_numbers(connect, n
     client.subscribe(f"{name}/#", qos=1, subscription_id=2)
     client.store(name, b"x")
     assert sorted(client.message().properties["subscription_id"]) == [1, 2]
-    client.silent(0.3)
+    client.expect_no_message(name)
     client.subscribe("+", qos=0)
     client.store(name, b"y")
     assert sorted(got.qos for got in client.messages(2)) == [0, 1]
 
 
 def test_a_subscription_can_be_changed_and_ended(connect, name):
-    client = connect()
+    client, markers = connect(), [f"{name}/0", f"{name}/1"]
+    client.subscribe(*zip(markers, (0, 1), strict=True))
     for qos in (0, 1, 0):
         assert client.subscribe(name, qos=qos) == [qos]
         client.store(name, b"x")
         assert client.message().qos == qos
-        client.silent(0.2)
+        client.expect_no_message(*markers)
     assert client.unsubscribe(name, name) == [0, 0x11]
     client.publish(name, b"x")
-    client.ping()
-    client.silent(0.2)
+    client.expect_no_message(*markers)
 
 
 def test_a_client_that_allows_aliases_gets_each_topic_once(connect, name):
@@ -255,16 +259,8 @@ def test_members_of_a_group_share_the_messages(connect, name):
     publisher = connect()
     for number in range(30):
         publisher.store(f"{name}/{number}", b"x")
-    got = []
-    for member in members:
-        own = 0
-        while True:
-            try:
-                got.append(member.message(0.5).topic)
-                own += 1
-            except TimeoutError:
-                break
-        assert own > 0
+    # Each member may have ten messages in flight, and acknowledges none.
+    got = [member.expect(mqtt.PUBLISH).topic for member in members for _ in range(10)]
     assert sorted(got) == sorted(f"{name}/{number}" for number in range(30))
 
 
@@ -297,18 +293,20 @@ def test_a_publish_waits_for_a_subscription_that_its_node_has_already_received(c
     subscriber, publisher = connect(node=0), connect(node=0)
     # An unroutable publish is retried after a catalogue refresh, which would hide the race.
     connect(node=0).subscribe(f"{name}/#")
-    received = 0
+    lost = 0
     for number in range(1, 11):
         topic = f"{name}/{number}"
         subscriber.send(mqtt.SUBSCRIBE, 2, number.to_bytes(2, "big") + b"\0" + mqtt.text(topic) + b"\0")
         publisher.ping()
+        began = time.monotonic()
         publisher.store(topic, b"x")
+        may_have_timed_out = time.monotonic() - began >= 0.25
         assert subscriber.answer(mqtt.SUBACK).id == number
         publisher.store(topic, b"end")
-        while subscriber.message().payload != b"end":
-            received += 1
-    # The wait is bounded, so a stalled machine may lose a round. Without the wait, every round is lost.
-    assert received >= 5
+        received = list(iter(lambda: subscriber.message().payload, b"end"))
+        lost += not received and not may_have_timed_out
+    # The wait ends after 250 ms, and the node may read a PUBLISH first. Without it, every round is lost.
+    assert lost <= 5
 
 
 def test_a_deduplication_header_does_not_hide_messages_from_subscribers(connect, channel, name):

@@ -1,5 +1,7 @@
 """The last messages of topics, the same on every node."""
 
+import time
+
 import pytest
 from kit import mqtt
 from kit.http import http
@@ -19,7 +21,8 @@ def test_a_later_subscriber_on_another_node_gets_the_last_message(connect, name,
         def found():
             client = connect(node=1)
             client.subscribe(name)
-            return client.message(1.0).payload == b"new"
+            client.store(name, b"marker")
+            return client.message().payload == b"new"
 
         eventually(found, "the message is found")
         return
@@ -28,7 +31,7 @@ def test_a_later_subscriber_on_another_node_gets_the_last_message(connect, name,
         client.subscribe(name, qos=2)
         got = client.message()
         assert (got.payload, got.retain, got.qos) == (b"new", 1, qos)
-        client.silent(0.2)
+        client.expect_no_message(name)
 
 
 def test_filters_with_wildcards_find_retained_messages(connect, name):
@@ -40,7 +43,7 @@ def test_filters_with_wildcards_find_retained_messages(connect, name):
         client = connect(node=1)
         client.subscribe(f"{name}/{wanted}", qos=1)
         assert sorted(got.topic for got in client.messages(len(expected))) == sorted(expected)
-        client.silent(0.2)
+        client.expect_no_message(expected[0])
 
 
 def test_more_than_the_client_takes_at_a_time_come_one_after_the_other(connect, name):
@@ -64,7 +67,7 @@ def test_an_empty_message_clears_the_topic(connect, name):
     assert watcher.message().payload == b"", "it is delivered all the same"
     client = connect(node=2)
     client.subscribe(name)
-    client.silent()
+    client.expect_no_message(name)
 
 
 def test_retain_handling_says_when_they_come(connect, name):
@@ -74,21 +77,18 @@ def test_retain_handling_says_when_they_come(connect, name):
         client.subscribe(name, options=handling << 4)
         if comes:
             assert client.message().retain == 1
-        client.silent(0.2)
+        client.expect_no_message(name)
 
 
 def test_a_retained_message_expires(connect, name):
-    connect().store(name, b"x", retain=1, message_expiry=1)
+    publisher = connect()
+    for expiry in (1, 3600):
+        publisher.store(f"{name}/{expiry}", b"x", retain=1, message_expiry=expiry)
+    time.sleep(1)
     client = connect()
-    client.subscribe(name)
-    assert client.message().payload == b"x"
-
-    def gone():
-        again = connect()
-        again.subscribe(name)
-        return again.silent(0.3)
-
-    eventually(gone, "the message has expired")
+    client.subscribe(f"{name}/#")
+    assert client.message().topic == f"{name}/3600"
+    client.expect_no_message(name)
 
 
 def test_a_will_can_be_retained(connect, name):
@@ -100,7 +100,8 @@ def test_a_will_can_be_retained(connect, name):
         def found(topic=topic):
             client = connect()
             client.subscribe(topic)
-            return client.message(0.5).retain == 1
+            client.store(topic, b"marker")
+            return client.message().retain == 1
 
         eventually(found, "the will is retained")
 
@@ -119,4 +120,4 @@ def test_an_operator_can_clear_everything_by_deleting_the_journal(nodes, connect
         client = connect(node=node)
         client.subscribe(f"{name}/#")
         assert client.message().payload == b"new"
-        client.silent(0.2)
+        client.expect_no_message(f"{name}/new")

@@ -4,6 +4,8 @@ import time
 
 import pytest
 from kit import mqtt
+from kit.cluster import Cluster
+from kit.faketime import Clock
 from kit.http import http
 from kit.wait import eventually
 
@@ -112,7 +114,7 @@ def test_a_client_that_comes_back_at_once_gets_its_short_queue_again(connect, na
         assert client.subscribe(name, qos=1) == [1]
     client.store(name, b"x")
     assert client.message().payload == b"x"
-    client.silent()
+    client.expect_no_message(name)
 
 
 @pytest.mark.parametrize("delay, expiry, wait", [(1, 3600, 1), (3600, 1, 1)])
@@ -126,15 +128,24 @@ def test_a_will_waits_for_its_delay_or_the_end_of_the_session(connect, name, del
     assert time.monotonic() - began >= wait - 0.1
 
 
-def test_a_client_that_is_back_in_time_leaves_no_will(connect, nodes, name):
-    watcher = connect()
-    watcher.subscribe(name)
-    will = (name, b"gone", 1, 0, {"will_delay": 2})
-    connect(name, node=0, will=will, **LASTING).abort()
-    eventually(lambda: queues(nodes, "mqtt-will-" + name), "the will waits")
-    connect(name, node=1, **LASTING)
-    assert queues(nodes, "mqtt-will-" + name) == []
-    watcher.silent(2.5)
+def test_a_client_that_is_back_in_time_leaves_no_will(binary, tmp_path):
+    cluster = mqtt.speak_mqtt(Cluster(binary, tmp_path), "--shards", "1")
+    nodes, clock = cluster.nodes, Clock(*cluster.nodes)
+
+    def connect(client_id, node, **options):
+        client = mqtt.Client(("127.0.0.1", nodes[node].mqtt_port), client_id=client_id)
+        return client.open(keep_alive=0, **LASTING | options)
+
+    with cluster, connect("watcher", 2) as watcher:
+        watcher.subscribe("wills", qos=1)
+        for client_id in "back", "gone":
+            connect(client_id, 0, will=("wills", client_id, 1, 0, {"will_delay": 300})).abort()
+            eventually(lambda: queues(nodes, f"mqtt-will-{client_id}"), "the will waits")
+        with connect("back", 1):
+            assert queues(nodes, "mqtt-will-back") == []
+            clock.advance(301)
+            assert watcher.message(timeout_s=60).payload == b"gone"
+            watcher.expect_no_message("wills")
 
 
 @pytest.mark.parametrize("version, reason, published", [(4, 0, False), (5, 0, False), (5, 4, True)])
@@ -145,7 +156,9 @@ def test_a_goodbye_keeps_the_will_back_unless_it_says_otherwise(connect, name, v
     if published:
         assert watcher.message().payload == b"gone"
     else:
-        watcher.silent()
+        # A client's earlier will is published or cancelled before its next CONNACK.
+        connect(name, version)
+        watcher.expect_no_message(name)
 
 
 def test_a_disconnect_can_change_the_session_expiry(connect, mqtt_client, nodes, name):
@@ -168,22 +181,32 @@ def test_an_owed_pubrel_is_sent_by_the_next_node(connect, name):
     again = connect(name, node=1, **LASTING)
     assert again.expect(mqtt.PUBREL).id == number
     again.ack(mqtt.PUBCOMP, number)
-    again.silent(0.3)
+    again.expect_no_message(name)
 
 
-def test_a_shared_subscription_ends_with_its_last_session(connect, nodes, name):
-    expires = connect(f"{name}e", clean=False, session_expiry=1)
-    expires.subscribe(f"$share/expires/{name}", f"$share/stays/{name}", qos=1)
-    expires.disconnect()
-    connect(f"{name}t").subscribe(f"$share/taken-over/{name}", qos=1)
-    connect(f"{name}t")
-    connect().subscribe(f"$share/stays/{name}", qos=1)
-    stays = [f"mqtt-subscription-$share/stays/{name}"]
-    eventually(lambda: queues(nodes, name) == stays, "two groups end", 100)
+def test_a_shared_subscription_ends_with_its_last_session(binary, tmp_path, name):
+    cluster = mqtt.speak_mqtt(Cluster(binary, tmp_path, size=1), "--shards", "1")
+    nodes, clock, clients = cluster.nodes, Clock(*cluster.nodes), []
+
+    def connect(client_id="", **options):
+        clients.append(mqtt.Client(("127.0.0.1", nodes[0].mqtt_port), client_id=client_id))
+        return clients[-1].open(keep_alive=0, **options)
 
     def members():
         queue = f"mqtt-subscription-%24share%2Fstays%2F{name}"
         bindings = http(nodes[0], "GET", f"/queues/%2F/{queue}/bindings")[1]
         return [one for one in bindings if "x-mqtt-member" in one["arguments"]]
 
-    eventually(lambda: not members(), "the expired member is removed", 40)
+    def wait_for_sweeps(condition, what):
+        eventually(lambda: clock.advance(20) or condition(), what, 60, every_s=0.5)
+
+    with cluster:
+        expires = connect(f"{name}e", clean=False, session_expiry=1)
+        expires.subscribe(f"$share/expires/{name}", f"$share/stays/{name}", qos=1)
+        expires.disconnect()
+        connect(f"{name}t").subscribe(f"$share/taken-over/{name}", qos=1)
+        connect(f"{name}t")
+        connect().subscribe(f"$share/stays/{name}", qos=1)
+        stays = [f"mqtt-subscription-$share/stays/{name}"]
+        wait_for_sweeps(lambda: queues(nodes, name) == stays, "two groups end")
+        wait_for_sweeps(lambda: not members(), "the expired member is removed")

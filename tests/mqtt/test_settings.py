@@ -11,7 +11,7 @@ from kit.http import http
 
 OPTIONS = {
     "session-queues": "quorum", "sparkplug": "true", "disconnect-on-unauthorized": "false",
-    "session-expiry-max-s": "5", "prefetch": "3", "packet-max-bytes": "2000", "retained-max": "2",
+    "session-expiry-max-s": "500", "prefetch": "3", "packet-max-bytes": "2000", "retained-max": "2",
     "allow-anonymous": "false", "topic-alias-max": "1",
 }  # fmt: skip
 
@@ -41,16 +41,19 @@ def connect(node):
 
 
 def test_sessions_can_have_quorum_queues(node, connect):
-    options = {"clean": False, "session_expiry": 60}
+    options = {"clean": False, "session_expiry": 600}
     client, connack = connect("lasting", **options)
-    assert connack.properties["session_expiry"] == 5
+    assert connack.properties["session_expiry"] == 500
     assert client.subscribe("a", qos=2) == [2]
     [queue] = [q for q in http(node, "GET", "/queues/%2F")[1] if q["name"] == "mqtt-subscription-lastingqos1"]
-    assert queue["type"] == "quorum" and queue["arguments"]["x-expires"] == 5000
+    assert queue["type"] == "quorum" and queue["arguments"]["x-expires"] == 500_000
     for number in range(5):
         client.store("a", b"%d" % number, qos=2)
     held = [client.expect(mqtt.PUBLISH) for _ in range(3)]
-    client.silent(0.3)
+    # A marker would not fit into the window. The queue's count follows its deliveries to the node.
+    assert http(node, "GET", f"/queues/%2F/{queue['name']}")[1]["messages"] == 5
+    client.ping()
+    assert not client.held
     client.abort()
     again, connack = connect("lasting", **options)
     assert connack.present == 1

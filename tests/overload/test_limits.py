@@ -83,8 +83,7 @@ def test_memory_above_its_watermark_and_below_again(own_lab):
                 eventually(lambda: node.http("/api/nodes")[0]["mem_alarm"], "the alarm is on", timeout_s=20)
                 publisher.publish(1, "", "stopped", b"waits")
                 publisher.expect("connection.blocked", 0)
-                consumer.expect_silence(1.0)
-                assert consumer.declare(1, "stopped", passive=True).message_count == 0
+                assert consumer.expect_no_delivery(1, "stopped") == 0
                 # A part of a message is a publish too.
                 with closing([login(node)]) as (half,):
                     half.send_bytes(half_message(1, MIB, b"x" * 300 * KIB))

@@ -3,12 +3,14 @@
 import contextlib
 import json
 import stat
+import time
 from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen
 
 from kit import amqp, problems, standby
 from kit.http import http
 from kit.link import Link
+from kit.publishers import assert_unconfirmed
 from kit.wait import eventually
 
 from .standby_steps import (
@@ -228,9 +230,9 @@ def test_the_maximum_lag_blocks_publishers_until_the_standby_returns_or_is_remov
                 eventually(lambda: publish()[0] == 503, "publishers are blocked")
                 client.publish(1, "", "orders", b"held", delivery_mode=2)
                 assert "standby" in client.expect("connection.blocked", 0).reason
-                client.expect_silence(0.3)
                 problems.reported(west.nodes[0], "standby_blocks_publishers")
                 problems.reported(node, "blocked_connections")
+                assert_unconfirmed([client.recv])
                 release()
                 assert {client.recv().name, client.recv().name} == {"connection.unblocked", "basic.ack"}
                 problems.cleared(node, "standby_blocks_publishers", "blocked_connections")
@@ -259,7 +261,8 @@ def test_a_restarted_primary_starts_no_links_until_its_role_is_confirmed(binary,
             fill(east, "outbox", [b"message"])
             with connected(east) as client:
                 client.consume(1, "sent", no_ack=True)
-                client.expect_silence(3)
+                time.sleep(3)  # no link runs, so none can carry a marker
+                client.expect_no_delivery(1, "sent")
                 confirm()
                 assert client.deliveries(1)[0].body == b"message"
             assert not is_waiting(standby.status(east))

@@ -44,6 +44,7 @@ def test_an_alarm_holds_back_what_is_published_and_nothing_else(nodes, monkeypat
         message = client.expect("MESSAGE")
         assert message.body == body
         client.call("ACK", id=message["ack"])
+    eventually(lambda: served.http("/api/queues/%2F/alarms")["messages"] == 0, "the queue is empty")
     client.expect_quiet()
     assert served.http("/api/connections")[0]["state"] == "blocked"
     restart(short, monkeypatch, "1MB")

@@ -102,11 +102,12 @@ def test_what_was_not_acknowledged_comes_again_marked(connect, queue):
     assert second.expect("MESSAGE")["redelivered"] == "true"
 
 
-def test_a_prefetch_of_one_brings_one_message_at_a_time(client, queue):
+def test_a_prefetch_of_one_brings_one_message_at_a_time(client, channel, queue):
     for body in b"1", b"2":
         client.publish(f"/queue/{queue}", body)
     client.send("SUBSCRIBE", id="1", destination=f"/queue/{queue}", ack="client", prefetch_count=1)
     first = client.expect("MESSAGE")
+    assert channel.ready(1, queue) == 1
     client.expect_quiet()
     client.send("ACK", id=first["ack"])
     assert client.messages(1) == [b"2"]
@@ -127,12 +128,14 @@ def test_a_message_that_a_queue_refuses_is_told_with_its_receipt(client, queue):
     client.expect_quiet()
 
 
-def test_an_aborted_transaction_leaves_nothing_and_a_committed_one_all(client, queue):
+def test_an_aborted_transaction_leaves_nothing_and_a_committed_one_all(client, channel, queue):
     client.subscribe("1", f"/queue/{queue}", ack="client")
     for end, body in ("ABORT", b"dropped"), ("COMMIT", b"kept"):
         client.call("BEGIN", transaction="t")
         for _ in range(2):
             client.send("SEND", body, destination=f"/queue/{queue}", transaction="t")
+        client.expect_quiet()
+        assert channel.ready(1, queue) == 0
         client.expect_quiet()
         client.send(end, transaction="t")
     assert client.messages(2) == [b"kept"] * 2

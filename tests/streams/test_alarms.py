@@ -2,6 +2,7 @@
 
 import pytest
 from kit.http import http
+from kit.publishers import assert_unconfirmed
 from kit.stream_codec import Code
 from kit.wait import eventually
 
@@ -33,6 +34,13 @@ def set_alarm(request, nodes):
         change(False)
 
 
+def assert_held_back(publisher, stream, stored):
+    """A request follows the connection's earlier messages to the leader, unless an alarm blocks them."""
+    assert publisher.connection.stats(stream)["committed_offset"] == stored - 1
+    assert_usable(publisher.connection)
+    assert publisher.connection.inbox == []
+
+
 def test_an_alarm_blocks_publishers_until_it_is_cleared(connect, nodes, stream, set_alarm):
     publisher = connect(nodes[0]).publisher(stream)
     sent = publisher.store(b"before")
@@ -46,14 +54,13 @@ def test_an_alarm_blocks_publishers_until_it_is_cleared(connect, nodes, stream, 
     eventually(lambda: count_blocks() > before, "the node blocks its publishers")
     sent.append(b"waits")
     publisher.send(sent[-1])
-    with pytest.raises(TimeoutError):
-        publisher.outcomes(1, timeout_s=1)
+    assert_held_back(publisher, stream, stored=1)
     consuming = connect(nodes[0])
     subscription = consuming.subscribe(stream)
     assert subscription.take(len(sent) - 1) == sent[:-1]
     consuming.authenticate()
     consuming.store_offset("c", stream, 0)
-    assert subscription.silent()
+    subscription.expect_no_delivery()
 
     set_alarm(False)
     assert publisher.outcomes(1) == [(len(sent), Code.OK)]
@@ -74,6 +81,8 @@ def test_a_blocked_connection_can_store_and_query_offsets(own_cluster, connect):
     publisher.send(b"blocks the connection")
     client.store_offset("c", "s", 7)
     assert client.query_offset("c", "s") == 7
+    assert_held_back(publisher, "s", stored=0)
+    # The node stops reading at the second publish, so the marker needs another connection.
     publisher.send(b"waits")
-    with pytest.raises(TimeoutError):
-        publisher.outcomes(1, timeout_s=0.3)
+    assert connect(node).stats("s")["committed_offset"] == -1
+    assert_unconfirmed([lambda timeout_s: publisher.outcomes(1, timeout_s)])

@@ -84,10 +84,10 @@ def test_one_credit_allows_one_chunk(other, stream, chunks, credit):
     """Statement 21."""
     subscription = other.subscribe(stream, credit=credit)
     assert [subscription.chunk().offset for _ in range(credit)] == [0][:credit]
-    assert subscription.silent()
+    subscription.expect_no_delivery()
     subscription.credit(1)
     assert subscription.chunk().offset == 5 * credit
-    assert subscription.silent()
+    subscription.expect_no_delivery()
 
 
 @pytest.mark.warren_only("RabbitMQ resumes only above half of the initial credit")
@@ -96,7 +96,7 @@ def test_credit_is_used_down_to_zero(other, stream, publisher):
     for message in numbered(10):
         assert publisher.store(message) == subscription.chunk().messages()
     publisher.store(b"beyond the credit")
-    assert subscription.silent()
+    subscription.expect_no_delivery()
 
 
 @pytest.mark.warren_only("RabbitMQ splits large frames")
@@ -137,7 +137,7 @@ def test_a_subscription_id_is_in_use_until_unsubscribe(client, stream, publisher
     with refused(Code.NO_SUBSCRIPTION):
         subscription.unsubscribe()
     publisher.store(b"a")
-    assert subscription.silent()
+    subscription.expect_no_delivery()
     assert client.subscribe(stream, id=7).take(1) == [b"a"]
 
 

@@ -84,7 +84,8 @@ def test_a_leader_failure_under_load_loses_and_repeats_nothing(
     load.run(60)
     expected = load.finish()
     assert received + subscription.records(len(expected) - 100) == expected
-    assert subscription.silent() and publishing.inbox == consuming.inbox == []
+    subscription.expect_no_delivery()
+    assert publishing.inbox == consuming.inbox == []
     assert disturbed.leader_of(stream) is not leader
 
     leader.resume() if failure == "pause" else leader.start()
@@ -116,7 +117,14 @@ def test_a_named_publisher_resends_after_losing_its_node(connect, stream, roles)
     assert moved.sequence("p", stream) == len(expected)
     subscription = connect(second).subscribe(stream)
     assert subscription.records(len(expected)) == expected
-    assert subscription.silent()
+    assert moved.publisher(stream).store(b"marker") == subscription.take(1)
+
+
+def assert_no_frame_without_majority(node, connection):
+    """No marker can pass a leader that cannot commit. This waits until the node has detected that."""
+    eventually(lambda: not node.is_ready(), "the node reports that it has lost the majority")
+    with pytest.raises(TimeoutError):
+        connection.wait(lambda _: True, timeout_s=0.02)
 
 
 def test_nothing_is_confirmed_or_delivered_without_a_majority(connect, stream, roles):
@@ -127,9 +135,7 @@ def test_nothing_is_confirmed_or_delivered_without_a_majority(connect, stream, r
     for node in followers:
         node.pause()
     publisher.send(b"waits")
-    with pytest.raises(TimeoutError):
-        publisher.outcomes(1, timeout_s=1)
-    assert subscription.silent(0.01)
+    assert_no_frame_without_majority(leader, client)
     for node in followers:
         node.resume()
     assert publisher.outcomes(1) == [(2, Code.OK)]
@@ -159,7 +165,8 @@ def test_the_active_consumer_of_a_lost_node_is_replaced(connect, stream, roles, 
     assert update.active
     successor.respond(update, successor.connection.query_offset("g", stream) + 1)
     assert successor.records(1) == [(1, b"b")]
-    assert all(subscription.silent() for subscription in waiting)
+    for subscription in waiting:
+        subscription.expect_no_delivery()
 
 
 def test_the_active_consumer_stays_active_when_the_leader_fails(connect, stream, roles):
@@ -170,7 +177,8 @@ def test_the_active_consumer_stays_active_when_the_leader_fails(connect, stream,
     assert publisher.store(b"before") == active.take(1)
     leader.kill()
     assert publisher.store(b"after") == active.take(1)
-    assert waiting.silent(1) and active.silent(0.01)
+    waiting.expect_no_delivery()
+    active.expect_no_delivery()
     active.unsubscribe()
     assert waiting.activate(FIRST).take(2) == [b"before", b"after"]
 
@@ -186,8 +194,7 @@ def test_a_leader_that_cannot_commit_reports_no_sequence(connect, stream, roles)
     for follower in followers:
         follower.pause()
     query = reader.ask(Key.QUERY_PUBLISHER_SEQUENCE, string("p"), string(stream))
-    with pytest.raises(TimeoutError):
-        reader.response(query, timeout_s=0.3)
+    assert_no_frame_without_majority(leader, reader)
     for follower in followers:
         follower.resume()
     assert reader.response(query).number == 3
@@ -202,8 +209,7 @@ def test_a_leader_that_cannot_commit_reports_no_stored_offset(connect, stream, r
     for follower in followers:
         follower.pause()
     query = client.ask(Key.QUERY_OFFSET, string("c"), string(stream))
-    with pytest.raises(TimeoutError):
-        client.response(query, timeout_s=0.3)
+    assert_no_frame_without_majority(leader, client)
     for follower in followers:
         follower.resume()
     assert client.response(query).number == 7

@@ -102,8 +102,9 @@ def test_a_new_secret_ends_what_has_lost_its_permission(client, connect, nodes, 
     publisher.send(b"refused")
     assert publisher.outcomes(1) == [(1, Code.NO_PUBLISHER)]
     client.publisher(second).store(b"hidden")
-    assert subscription.silent()
+    assert connect(nodes[0]).subscribe(second).take(1) == [b"hidden"]
     assert client.publisher(third).store(b"a") == kept.take(1)
+    subscription.expect_no_delivery(third)
 
 
 def test_revocation_applies_to_the_next_request(connect, nodes, user, stream, revoke):

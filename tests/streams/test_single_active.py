@@ -34,11 +34,12 @@ def test_the_oldest_waiting_consumer_takes_over_at_its_offset(client, stream, jo
     first, second, third = join(stream).activate(), join(stream), join(stream)
     assert publisher.store(*numbered(5)) == first.take(5)
     assert publisher.store(*numbered(5, start=5)) == first.take(5)
-    assert second.silent()
+    second.expect_no_delivery()
     getattr(first if ending == "unsubscribe" else first.connection, ending)()
     assert second.activate(5).records(1) == [(5, b"5")]
-    assert third.silent()
-    assert ending != "unsubscribe" or first.silent(0.01)
+    third.expect_no_delivery()
+    if ending == "unsubscribe":
+        first.expect_no_delivery()
 
 
 def test_nothing_is_delivered_before_the_response_to_the_update(client, stream, join):
@@ -46,7 +47,8 @@ def test_nothing_is_delivered_before_the_response_to_the_update(client, stream, 
     subscription = join(stream)
     assert subscription.connection.inbox == []
     update = subscription.update()
-    assert update.active and subscription.silent()
+    assert update.active
+    subscription.expect_no_delivery()
     subscription.respond(update)
     assert subscription.take(1) == [b"a"]
 
@@ -121,10 +123,11 @@ def test_partitions_are_spread_over_the_consumers(client, connect, super_stream,
     for publisher in publishers:
         publisher.store(b"a")
     # The new consumer waits until the old one has responded, and so has had time to store its offset.
-    assert second[1].silent()
+    second[1].expect_no_delivery()
     first[1].respond(update)
     assert [one.take(1) for one in (first[0], second[1].activate(), first[2])] == [[b"a"]] * 3
-    assert all(one.silent(0.1) for one in (second[0], first[1], second[2]))
+    for inactive in second[0], first[1], second[2]:
+        inactive.expect_no_delivery()
 
     third = join_all()
     deactivate(first[2])
