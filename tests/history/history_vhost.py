@@ -92,9 +92,9 @@ class Vhost:
         assert status < 300, (status, response)
         return response
 
-    def command(self, *arguments):
+    def command(self, *arguments, port=None):
         """Returns the command line of `warren ARGUMENTS`."""
-        target = ["--vhost", self.name, "--node", f"http://127.0.0.1:{self.node.http_port}"]
+        target = ["--vhost", self.name, "--node", f"http://127.0.0.1:{port or self.node.http_port}"]
         return [str(self.node.cluster.binary), *map(str, arguments), *target]
 
     def run(self, *arguments):
@@ -200,7 +200,7 @@ class Queue:
             assert len(entries) == count, payloads(entries)[:20]
             return (entries,)
 
-        return eventually(listed, f"{self.name} has {count} entries", 15)[0]
+        return eventually(listed, f"{self.name} has {count} entries")[0]
 
     def summary(self, **query):
         return self.vhost.api("GET", f"{self.path}/history/summary?{urlencode(query)}")

@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 from kit import metrics
 from kit.http import http
 from kit.wait import eventually
@@ -121,25 +122,28 @@ def test_a_deleted_queue_follows_changes_of_its_policy(vhost):
     eventually(lambda: http(vhost.node, "GET", f"{queue.path}/history")[0] == 404, "the queue is forgotten")
 
 
-def test_histories_keep_to_a_quarter_of_the_memory_limit(binary, tmp_path):
+@pytest.mark.scale
+@pytest.mark.limit(600)
+def test_histories_keep_to_a_quarter_of_the_memory_limit(binary, tmp_path, size):
+    queues, count, limit = size((30, 350, "2600kB"), (300, 3500, "260MB"))
     cluster = small_cluster(binary, tmp_path, 1)
     [node] = cluster.nodes
     with cluster:
         vhost = Vhost(node, "memory").create()
-        for name in numbered(300, "q"):
+        for name in numbered(queues, "q"):
             queue = vhost.declare(name, queue_type="classic", max_length=0)
             vhost.client.call(1, "queue.bind", queue=name, exchange="amq.fanout")
-        # Each message has a log entry of its own, and takes about 20 kB in the indexes of all queues.
-        bodies = numbered(3500)
+        # Each message has a log entry of its own, and takes about 67 bytes in the index of each queue.
+        bodies = numbered(count)
         for body in bodies:
             vhost.client.publish_confirmed(1, "amq.fanout", "", body.encode())
         assert queue.summary()["messages"] == len(bodies)
-        # The limit comes later, because a debug binary with this history comes close to raising the alarm.
-        node.restart("--memory-high-watermark", "260MB")
+        # The limit comes later, because it may raise the memory alarm, which blocks publishers.
+        node.restart("--memory-high-watermark", limit)
         eventually(
             lambda: metrics.total(node, "warren_history_evictions_total", cause="index_size"),
             "entries are dropped",
         )
         eventually(lambda: queue.summary()["messages"] < len(bodies), "the last queue loses entries too")
         kept = payloads(queue.entries())
-        assert 2500 < len(kept) < len(bodies) and kept == bodies[-len(kept) :]
+        assert count * 5 / 7 < len(kept) < count and kept == bodies[-len(kept) :]

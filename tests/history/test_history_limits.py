@@ -7,7 +7,6 @@ from kit import metrics
 from kit.private_disk import use_private_disk
 from kit.wait import eventually
 
-from .history_stalls import repeat_if_stalled, within
 from .history_vhost import HOUR_MS, Vhost, numbered, payloads, small_cluster
 
 DROPPED = "dropped history entries early"
@@ -83,19 +82,17 @@ def test_an_operator_policy_keeps_the_messages_that_a_wrong_ttl_expires(vhost):
     assert (queue.replay(reason="expired"), queue.drain()) == ((2, 0, 0), ["a", "b"])
 
 
-@repeat_if_stalled
-def test_history_ttl_counts_from_the_removal(vhost):
-    queue = vhost.declare(history_ttl=2000)
+def test_history_ttl_counts_from_the_removal(clocked):
+    queue = clocked.declare(history_ttl=HOUR_MS)
     queue.publish("first", "second")
-    with within(2000):
-        queue.get()
-        # The count follows the automatic ack to the leader.
-        assert (queue.ready(), payloads(queue.entries())) == (1, ["first"])
+    queue.get()
+    # The count follows the automatic ack to the leader.
+    assert (queue.ready(), payloads(queue.entries())) == (1, ["first"])
+    clocked.clock.advance(3601)
     queue.wait_for_entries(0)
     assert queue.replay() == (0, 0, 0)
-    with within(2000):
-        assert queue.drain() == ["second"]
-        assert (queue.ready(), payloads(queue.entries())) == (0, ["second"])
+    assert queue.drain() == ["second"]
+    assert (queue.ready(), payloads(queue.entries())) == (0, ["second"])
 
 
 def test_history_max_bytes_drops_the_oldest_entries(vhost):

@@ -5,7 +5,6 @@ import time
 from kit import amqp10, mqtt, stomp
 from kit.amqp10 import message, queue_address
 
-from .history_stalls import repeat_if_stalled, within
 from .history_vhost import HOUR_MS, Queue
 
 
@@ -54,21 +53,18 @@ def test_stomp_acks_are_recorded_and_replayed(vhost):
     assert (replayed.body, replayed["customer"], replayed["x-replayed"]) == (b"bad", "alice", "true")
 
 
-@repeat_if_stalled
-def test_an_mqtt_subscriber_gets_a_replay_after_the_message_expiry_has_passed(vhost):
-    vhost.set_policy("mqtt-subscription-.+", {"history-ttl": HOUR_MS})
-    with mqtt.Client(("127.0.0.1", vhost.node.mqtt_port), client_id="sensor") as client:
-        client.open(user=f"{vhost.name}:guest", session_expiry=60).subscribe("plant/+", qos=1)
-        with within(2000):
-            assert client.store("plant/a", "21", message_expiry=2, user=[("unit", "C")]) == 0
-            assert client.message(timeout_s=2).payload == b"21"
-        queue = Queue(vhost, "mqtt-subscription-sensorqos1")
+def test_an_mqtt_subscriber_gets_a_replay_after_the_message_expiry_has_passed(clocked):
+    clocked.set_policy("mqtt-subscription-.+", {"history-ttl": HOUR_MS})
+    with mqtt.Client(("127.0.0.1", clocked.node.mqtt_port), client_id="sensor") as client:
+        client.open(user=f"{clocked.name}:guest", keep_alive=0, session_expiry=60).subscribe("plant/+", qos=1)
+        assert client.store("plant/a", "21", message_expiry=600, user=[("unit", "C")]) == 0
+        assert client.message().payload == b"21"
+        queue = Queue(clocked, "mqtt-subscription-sensorqos1")
         assert causes(queue.wait_for_entries(1)) == [("acked", "guest", 1)]
-        time.sleep(2.1)
-        # The remaining expiry is rounded to the nearest second.
-        with within(1499):
-            assert queue.replay() == (1, 0, 0)
-            replayed = client.message(timeout_s=2)
+        clocked.clock.advance(601)
+        began = time.monotonic()
+        assert queue.replay() == (1, 0, 0)
+        replayed = client.message()
         assert (replayed.topic, replayed.payload) == ("plant/a", b"21")
-        assert 1 <= replayed.properties["message_expiry"] <= 2
+        assert 0 <= 600 - replayed.properties["message_expiry"] <= time.monotonic() - began + 1
         assert dict(replayed.properties["user"]) == {"unit": "C", "x-replayed": "true"}

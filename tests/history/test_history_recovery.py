@@ -1,13 +1,14 @@
 """Histories, deleted queues and replays across failovers, restarts, restores and promotions."""
 
+import contextlib
 import subprocess
 
 import pytest
 from kit import standby
 from kit.programs import Program
+from kit.relay import Relay
 from kit.wait import eventually
 
-from .history_stalls import Stalled, repeat_if_stalled
 from .history_vhost import Vhost, numbered, payloads, small_cluster
 
 
@@ -48,47 +49,41 @@ def wait_for_shards(cluster, condition, what):
 
 
 @pytest.mark.parametrize("victim", ["source", "destination"])
-@repeat_if_stalled
 def test_a_replay_continues_after_its_leader_is_killed(vhost, cluster, victim):
+    """The leader dies after it has replayed some messages, and before the command has its response."""
     wait_for_shards(
         cluster, lambda shard: shard["leader"] == shard["preferred"], "no leader is about to move"
     )
-    # The length limit keeps the replay just ahead of the consumer, so it cannot finish early.
-    source, bodies, limit, prefetch = vhost.declare(), numbered(2000), 200, 100
+    source, bodies, limit = vhost.declare(), numbered(2000), 500
     for number in range(20):
         vhost.use(cluster.nodes[number % 3])
-        destination = vhost.declare(f"target{number}", max_length=limit)
+        destination = vhost.declare(f"target{number}")
         if destination.leader() is not source.leader():
             break
     leaders = {"source": source.leader(), "destination": destination.leader()}
     [home] = [node for node in cluster.nodes if node not in leaders.values()]
     vhost.use(home)
     source.publish_and_purge(*bodies)
-    consumer, received = destination.consumer(prefetch=prefetch), []
-    command = vhost.command("history", "replay", "jobs", "--to", destination.name)
-    replay = Program(command)
-    try:
-        while len(received) < len(bodies):
-            if replay.process.poll():
-                replay.finish()
-            [delivery] = consumer.deliveries(1)
-            consumer.send(1, "basic.ack", delivery_tag=delivery.delivery_tag)
-            received.append(delivery.body.decode())
-            if len(received) == 500:
-                assert replay.process.poll() is None, replay.lines
-                assert {"source": source, "destination": destination}[victim].leader() is leaders[victim]
-                left, appended, _ = source.replay(to=destination.name, dry_run=True)
-                assert appended >= 500 and left >= len(bodies) - 500 - prefetch - limit
-                leaders[victim].kill()
-        replay.finish()
-    except (AssertionError, TimeoutError) as error:
-        # A replay stops if the consumer frees no space for 1 s.
-        if replay.count(".*is at its length limit.*"):
-            raise Stalled("the consumer paused, and the replay stopped") from error
-        raise
-    finally:
-        replay.kill()
-    assert received == bodies
+    # The length limit keeps the first request from finishing the replay.
+    vhost.set_policy(destination.name, {"max-length": limit})
+    with contextlib.closing(Relay(("127.0.0.1", home.http_port))) as relay:
+        relay.stall_at = b'"replayed"'
+        replay = Program(
+            vhost.command("history", "replay", "jobs", "--to", destination.name, port=relay.port)
+        )
+        try:
+            eventually(lambda: relay.stalled, "the first response is discarded")
+            left, appended, _ = source.replay(to=destination.name, dry_run=True)
+            assert 0 < appended <= limit and left == len(bodies) - appended
+            vhost.set_policy(destination.name, None)
+            assert {"source": source, "destination": destination}[victim].leader() is leaders[victim]
+            leaders[victim].kill()
+            relay.cut()
+            replay.finish()
+        finally:
+            replay.kill()
+    received = destination.consumer(no_ack=True).deliveries(len(bodies))
+    assert [delivery.body.decode() for delivery in received] == bodies
     assert sorted(payloads(destination.wait_for_entries(len(bodies)))) == bodies
     assert (source.replay(to=destination.name), destination.ready()) == ((0, len(bodies), 0), 0)
 

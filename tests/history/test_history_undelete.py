@@ -3,7 +3,6 @@
 from kit.http import http
 from kit.wait import eventually
 
-from .history_stalls import repeat_if_stalled, within
 from .history_vhost import HOUR_MS, now_ms, numbered, payloads
 
 
@@ -102,16 +101,16 @@ def test_a_restoration_starts_again_if_the_queue_is_deleted_meanwhile(vhost):
     assert payloads(queue.browse()) == bodies
 
 
-@repeat_if_stalled
-def test_a_queue_cannot_be_restored_after_its_history_ttl(vhost):
-    queue = vhost.declare(history_ttl=1500)
+def test_a_queue_cannot_be_restored_after_its_history_ttl(clocked):
+    queue = clocked.declare(history_ttl=HOUR_MS)
     queue.publish("job")
-    with within(1500):
-        queue.delete()
-        assert vhost.deleted_queues()
-    eventually(lambda: not vhost.deleted_queues(), "the deleted queue expires")
-    assert vhost.run("queues", "undelete", "jobs").returncode == 4
-    assert vhost.declare().entries() == []
+    queue.delete()
+    assert clocked.deleted_queues()
+    queue.wait_for_entries(1)
+    clocked.clock.advance(3601)
+    eventually(lambda: not clocked.deleted_queues(), "the deleted queue expires")
+    assert clocked.run("queues", "undelete", "jobs").returncode == 4
+    assert clocked.declare().entries() == []
 
 
 def test_a_new_virtual_host_does_not_inherit_the_history_of_its_name(vhost):

@@ -7,11 +7,11 @@ import uuid
 import pika
 import pytest
 from kit.amqp10_codec import Decimal, Message, Symbol, Timestamp, ULong, message
+from kit.relay import Relay
 from kit.wait import eventually
 
 from . import places
 from .migration_brokers import IS_LIVE, Migration, amqp_client, node_of, warren
-from .relay import Relay
 from .sides import Side
 
 AMQP_10_SASL_HEADER = b"AMQP\x03\x01"

@@ -6,11 +6,11 @@ import uuid
 import pytest
 from kit.amqp10_codec import Char, Message, Raw, Symbol, ULong, message
 from kit.cluster import Cluster
+from kit.relay import Relay
 from kit.wait import eventually
 
 from . import places
 from .places import definition, end
-from .relay import Relay
 from .sides import Side
 
 BODIES = [f"{number}".encode() for number in range(200)]

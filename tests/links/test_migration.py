@@ -8,10 +8,10 @@ from urllib.parse import quote
 
 import pytest
 from kit.load import check_books
+from kit.relay import Relay
 from kit.wait import eventually
 
 from .moving import Consumer, Publisher
-from .relay import Relay
 
 QUEUES = 8
 

@@ -11,9 +11,9 @@ import random
 import time
 
 import pytest
+from kit.relay import Relay
 from kit.wait import eventually
 
-from .relay import Relay
 from .test_migration import migrate, place
 
 SEEDS = [int(seed) for seed in os.environ.get("MIGRATION_SEEDS", "1").split(",")]

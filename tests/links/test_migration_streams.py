@@ -13,11 +13,11 @@ from kit import amqp
 from kit.amqp10_codec import message
 from kit.cluster import Cluster
 from kit.http import http
+from kit.relay import Relay
 from kit.stream import Connection, speak_streams
 from kit.stream_codec import GZIP, Batch
 from kit.wait import eventually
 
-from .relay import Relay
 from .sides import Side
 from .test_migration import migrate
 

@@ -8,12 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from kit.amqp10_codec import message
 from kit.http import http
+from kit.relay import Relay
 from kit.wait import eventually
 
 from . import places
 from .migration_brokers import IS_LIVE, amqp_client, stream_client
 from .places import end
-from .relay import Relay
 
 STREAM = {"x-queue-type": "stream"}
 UNPARSABLE = message(b"b", annotations={"colour": "red"})
