@@ -293,7 +293,7 @@ class Publisher:
 
 
 class Subscription:
-    def __init__(self, connection, id, stream, is_member):
+    def __init__(self, connection, id, stream=None, is_member=False):
         self.connection, self.id, self.pending = connection, id, []
         self.stream, self.is_member = stream, is_member
 
