@@ -21,13 +21,14 @@ def connected(cluster):
 
 
 @pytest.mark.limit(300)
-def test_every_expired_message_reaches_the_dead_letter_queue_though_the_leader_is_killed(cluster):
+@pytest.mark.scale
+def test_every_expired_message_reaches_the_dead_letter_queue_though_the_leader_is_killed(cluster, size):
     client = connected(cluster)
     client.declare(1, "dead", durable=True)
     arguments = {"x-message-ttl": 3000, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}
     client.declare(1, "dying", durable=True, arguments=arguments)
     client.call(1, "confirm.select")
-    wanted = {f"m{number}".encode() for number in range(2000)}
+    wanted = {f"m{number}".encode() for number in range(size(200, 2000))}
     client.publish_confirmed(1, "", "dying", *sorted(wanted))
     client.close()
     # They begin to die within these seconds; the leader dies among them.

@@ -46,20 +46,21 @@ class Mover(threading.Thread):
 
 
 @pytest.mark.limit(300)
-def test_each_of_1000_messages_is_found_though_the_leader_is_killed_while_they_are_moved(cluster):
+@pytest.mark.scale
+def test_each_of_1000_messages_is_found_though_the_leader_is_killed_while_they_are_moved(cluster, size):
     client = connected(cluster)
     for queue in ("from", "to"):
         client.declare(1, queue, durable=True)
     client.call(1, "confirm.select")
-    wanted = {f"m{number}".encode() for number in range(1000)}
+    wanted = {f"m{number}".encode() for number in range(size(400, 1000))}
     client.publish_confirmed(1, "", "from", *sorted(wanted))
     client.close()
     leader = cluster.leader_of("from")
     mover = Mover(next(node for node in cluster.running() if node is not leader), "from", "to")
     mover.start()
-    eventually(lambda: mover.moved >= 200, "some are moved", timeout_s=60, every_s=0.01)
+    eventually(lambda: mover.moved >= len(wanted) // 5, "some are moved", timeout_s=60, every_s=0.01)
     leader.kill()
-    assert mover.moved < 1000, "the leader was to die while messages are moved"
+    assert mover.moved < len(wanted), "the leader was to die while messages are moved"
     eventually(lambda: mover.done, "everything is moved", timeout_s=120)
     client = connected(cluster)
     assert client.get_all(1, "from") == []

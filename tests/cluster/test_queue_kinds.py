@@ -88,26 +88,31 @@ def test_a_delayed_message_comes_once_and_not_early_though_its_leader_is_killed(
 
 
 @pytest.mark.limit(300)
-def test_a_queue_knows_what_it_has_had_though_its_leader_is_killed(cluster):
-    client = connected(cluster)
-    client.declare(1, "once", durable=True, arguments={"x-message-deduplication": True, "x-cache-size": 500})
+@pytest.mark.scale
+def test_a_queue_knows_what_it_has_had_though_its_leader_is_killed(cluster, size):
+    window, client = size(50, 500), connected(cluster)
+    count, step = window + window // 5, window // 10
+    client.declare(
+        1, "once", durable=True, arguments={"x-message-deduplication": True, "x-cache-size": window}
+    )
 
     def publish(numbers):
         for number in numbers:
             headers = {"x-deduplication-header": f"key {number}"}
             client.publish_confirmed(1, "", "once", str(number).encode(), headers=headers)
 
-    publish(range(600))
-    assert len(client.get_all(1, "once")) == 600
+    publish(range(count))
+    assert len(client.get_all(1, "once")) == count
+    # The response to a purge shows that the acknowledgements before it are committed.
+    client.publish_confirmed(1, "", "once", b"marker")
+    assert client.call(1, "queue.purge", queue="once").message_count == 1
     client.close()
-    # There is no reply to an acknowledgement: it is recorded some milliseconds later.
-    time.sleep(0.2)
     leader = cluster.leader_of("once")
     leader.kill()
     client = connected(cluster)
-    # The last 500 are remembered; the first of all are not.
-    publish([*range(550, 650), 0])
-    assert [int(body) for body in client.get_all(1, "once")] == [*range(600, 650), 0]
+    # The keys within the window are remembered; the first of all are not.
+    publish([*range(count - step, count + step), 0])
+    assert [int(body) for body in client.get_all(1, "once")] == [*range(count, count + step), 0]
     leader.start()
     leader.wait_ready()
 
