@@ -11,13 +11,15 @@ use warren_types::NodeId;
 
 use crate::context::Shared;
 use crate::membership::bootstrap;
-use crate::membership::controller::{PROPOSE_TIMEOUT, delete_auto_delete_queues};
+use crate::membership::controller::delete_auto_delete_queues;
 use crate::metadata::client;
 
 /// How long a starting node waits for its peers, so that it can record them as alive.
 const PEER_WAIT: Duration = Duration::from_secs(2);
 /// Interval between checks for an upgrade hold that was set or released.
 const HOLD_INTERVAL: Duration = Duration::from_millis(500);
+/// Timeout for a command.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Announces this node's start, and then every change of its log format or name, until the node stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -62,6 +64,8 @@ async fn announce_start(shared: &Shared) {
     }
     let began = Instant::now();
     let mut cleaned_up = false;
+    let commit =
+        |command: Command| async move { client::propose(shared, &command, PROPOSE_TIMEOUT).await.is_ok() };
     loop {
         let table = shared.peers.table();
         let all = table.values().all(|peer| peer.is_connected());
@@ -71,7 +75,7 @@ async fn announce_start(shared: &Shared) {
                     return;
                 }
             } else if client::linearize(shared, PROPOSE_TIMEOUT).await.is_ok()
-                && delete_auto_delete_queues(shared, me).await
+                && delete_auto_delete_queues(shared, me, commit).await
             {
                 // Clients are served only after the start is recorded, so all queues found until then belong
                 // to a previous run.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use warren_proto::catalogue::{Command, ShardRecord};
-use warren_rpc::{ClusterId, PeerState, PeerStatus};
+use warren_rpc::{ClusterId, PeerStatus};
 use warren_store::StoreError;
 use warren_types::{GroupId, NodeId, QueueHost, QueueId, ShardId};
 
@@ -24,9 +24,10 @@ use crate::election::transfer;
 use crate::group::Group;
 use crate::membership::bootstrap;
 use crate::membership::change::{self, DesiredMembers, members};
-use crate::membership::rebalance::{Rebalancer, propose};
+use crate::membership::failed_nodes::failed_nodes;
+use crate::membership::rebalance::Rebalancer;
 use crate::membership::replica_removal;
-use crate::metadata::client;
+use crate::metadata::leader::MetadataLeader;
 use crate::status;
 use crate::types::Member;
 use crate::{kind, peer_service, runtime};
@@ -42,17 +43,10 @@ const INITIALIZE_AFTER: Duration = Duration::from_secs(5);
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// Minimum interval between leadership transfers from this node.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(2);
-/// Time after a node's crash until its transient queues are moved and its exclusive queues are deleted.
-const CRASH_GRACE: Duration = Duration::from_secs(1);
-/// Time after a node goes silent until its transient queues are moved and its exclusive queues are deleted.
-/// The node may only be stalled, or partitioned together with its clients.
-const SILENCE_GRACE: Duration = Duration::from_secs(10);
 /// Timeout for asking a replica whether it stores a log for a shard.
 const HAS_LOG_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of queues deleted concurrently.
 const DELETIONS_MAX: usize = 256;
-/// Timeout for the controller's commands.
-pub(super) const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Updates the peers' addresses from the catalogue and from the metadata group's membership.
 pub(crate) fn sync_peers(shared: &Shared) {
@@ -182,8 +176,7 @@ impl Controller {
             self.reconcile_shard(shard, &addresses).await;
         }
         self.restore_preferred_leaders(&shards).await;
-        let Some(metadata) = shared.groups.get(GroupId::METADATA).filter(|metadata| metadata.is_leader())
-        else {
+        let Some(leader) = MetadataLeader::current(&shared) else {
             self.moved.clear();
             self.rebalancer.reset();
             return;
@@ -192,8 +185,8 @@ impl Controller {
             bootstrap::form(&shared).await;
             return;
         }
-        self.rebalancer.reconcile(&shared, &metadata).await;
-        self.move_transient().await;
+        self.rebalancer.reconcile(&shared, &leader).await;
+        self.move_transient(&leader).await;
     }
 
     /// Ensures that a shard is started, is initialized, and has the members that the catalogue lists.
@@ -379,62 +372,49 @@ impl Controller {
         }
     }
 
-    /// Moves the transient queues of a node that has been down for a while to a live node.
-    async fn move_transient(&mut self) {
-        let table = self.shared.peers.table();
+    /// Moves the transient queues of a node that has been down for a while to a live node. It handles one node per
+    /// pass, because the peers' states may change while it waits for a commit.
+    async fn move_transient(&mut self, leader: &MetadataLeader) {
+        let shared = &*self.shared;
+        let (table, me) = (shared.peers.table(), shared.options.node);
         self.moved.retain(|node| table.get(node).is_some_and(|peer| !peer.is_connected()));
-        for (node, peer) in table.iter() {
-            let gone = match peer.state {
-                PeerState::Dead => peer.since.elapsed() >= CRASH_GRACE,
-                PeerState::Suspect { silent_since } => silent_since.elapsed() >= SILENCE_GRACE,
-                PeerState::Connecting => peer.since.elapsed() >= SILENCE_GRACE,
-                PeerState::Connected => false,
-            };
-            // If another peer can reach the node, the partition is only partial, and the node's clients still
-            // use its queues.
-            if !gone
-                || self.moved.contains(node)
-                || partial_partition::is_reachable_by_any_peer(&table, *node)
-            {
-                continue;
-            }
-            let hosts = {
-                let catalogue = self.shared.catalogue.read();
-                catalogue.node(*node).is_some() && catalogue.queue_count_of_host(QueueHost::Node(*node)) > 0
-            };
-            if !hosts {
-                continue;
-            }
-            let alive = table.iter().filter(|(_, peer)| peer.is_connected()).map(|(node, _)| *node);
-            let to = alive.chain([self.shared.options.node]).min_by_key(|alive| {
-                self.shared.catalogue.read().queue_count_of_host(QueueHost::Node(*alive))
-            });
-            let Some(to) = to else { return };
-            delete_auto_delete_queues(&self.shared, *node).await;
-            tracing::warn!(from = peer.name, to = %self.shared.peers.name_of(to), "recreating the transient queues of a failed node; their messages are lost");
-            if propose(&self.shared, Command::MoveTransient { from: *node, to }).await {
-                self.moved.insert(*node);
-            }
+        let queue_count = |node: NodeId| shared.catalogue.read().queue_count_of_host(QueueHost::Node(node));
+        let is_member = |node: NodeId| shared.catalogue.read().node(node).is_some();
+        let from = failed_nodes(&table, &change::voters(&leader.group), me, Instant::now())
+            .into_iter()
+            .find(|node| !self.moved.contains(node) && is_member(*node) && queue_count(*node) > 0);
+        let Some(from) = from else { return };
+        let alive = table.iter().filter(|(_, peer)| peer.is_connected()).map(|(node, _)| *node);
+        let to = alive.chain([me]).min_by_key(|alive| queue_count(*alive)).unwrap_or(me);
+        let commit = |command| async move { leader.commit(shared, command).await.is_some() };
+        if delete_auto_delete_queues(shared, from, commit).await
+            && leader.propose(shared, Command::MoveTransient { from, to }).await
+        {
+            tracing::warn!(from = %shared.peers.name_of(from), to = %shared.peers.name_of(to), "recreating the transient queues of a failed node; their messages are lost");
+            self.moved.insert(from);
         }
     }
 }
 
 /// Deletes the transient auto-delete queues of a failed process. Their consumers were usually on the same
-/// node, so nothing else would delete them. Consumers elsewhere are cancelled, as in RabbitMQ. Returns false
-/// if some queues may remain.
-pub(super) async fn delete_auto_delete_queues(shared: &Shared, node: NodeId) -> bool {
+/// node, so nothing else would delete them. Consumers elsewhere are cancelled, as in RabbitMQ. `commit` proposes a
+/// command and returns whether it was committed. Returns false if some queues may remain.
+pub(super) async fn delete_auto_delete_queues<F: Future<Output = bool>>(
+    shared: &Shared,
+    node: NodeId,
+    commit: impl Fn(Command) -> F,
+) -> bool {
     let ended: Vec<QueueId> = {
         let catalogue = shared.catalogue.read();
         let hosted = catalogue.queues_of_host(QueueHost::Node(node));
         hosted.filter(|spec| spec.auto_delete && spec.exclusive.is_none()).map(|spec| spec.id).collect()
     };
     for batch in ended.chunks(DELETIONS_MAX) {
-        let deletions = batch.iter().map(|queue| async {
-            client::propose(shared, &Command::DeleteQueue { queue: *queue, deletion: None }, PROPOSE_TIMEOUT)
-                .await
-                .is_ok()
-        });
-        if !futures_util::future::join_all(deletions).await.into_iter().all(|succeeded| succeeded) {
+        let deletions: Vec<F> = batch
+            .iter()
+            .map(|queue| commit(Command::DeleteQueue { queue: *queue, deletion: None }))
+            .collect();
+        if futures_util::future::join_all(deletions).await.contains(&false) {
             return false;
         }
     }

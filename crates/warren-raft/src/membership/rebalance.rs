@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use warren_catalogue::{Duty, NodeView, blocked_by_removal, metadata_voters, next_moves};
 use warren_proto::catalogue::{Command, ShardRecord};
-use warren_types::{Conditions, GroupId, NodeId, QueueHost};
+use warren_types::{Conditions, GroupId, NodeId, QueueHost, Term};
 
 use crate::context::Shared;
 use crate::election::transfer;
 use crate::group::Group;
 use crate::membership::change::{self, DesiredMembers};
-use crate::metadata::client;
+use crate::metadata::leader::MetadataLeader;
 use crate::types::Member;
 
 /// Maximum number of shards that move concurrently. A move copies a shard's whole state.
@@ -25,12 +25,12 @@ const PLAN_INTERVAL: Duration = Duration::from_millis(300);
 const FAILED_AFTER: Duration = Duration::from_secs(30);
 /// Interval between checks for stuck moves. Each check sends a request to the shard's leader.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
-/// Timeout for a command.
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The metadata leader's state between passes.
 #[derive(Default)]
 pub(crate) struct Rebalancer {
+    /// The term in which this state was collected.
+    term: Option<Term>,
     last_planned: Option<Instant>,
     last_reviewed: Option<Instant>,
     down_nodes: BTreeMap<NodeId, Instant>,
@@ -87,13 +87,18 @@ fn view(shared: &Shared) -> View {
 }
 
 impl Rebalancer {
-    /// Resets the state. Called when another node leads the metadata group.
+    /// Resets the state. Called while this node does not lead a majority, because it cannot tell then which nodes
+    /// are down.
     pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
 
     /// Runs one pass. Only the metadata leader of a formed cluster calls this.
-    pub(crate) async fn reconcile(&mut self, shared: &Arc<Shared>, metadata: &Arc<Group>) {
+    pub(crate) async fn reconcile(&mut self, shared: &Arc<Shared>, leader: &MetadataLeader) {
+        if self.term != Some(leader.term) {
+            *self = Self { term: Some(leader.term), ..Self::default() };
+        }
+        let metadata = &leader.group;
         let view = view(shared);
         self.down_nodes.retain(|node, _| view.sites.iter().any(|site| site.node == *node && !site.alive));
         for site in view.sites.iter().filter(|site| !site.alive) {
@@ -112,19 +117,19 @@ impl Rebalancer {
                 node = %shared.peers.name_of(node), "a new node has this member's name and address; removing the old member"
             );
             // The last node with [`Duty::Full`] cannot leave until there is another.
-            propose(shared, Command::SetDuty { node, duty: Duty::Leaving }).await;
+            leader.propose(shared, Command::SetDuty { node, duty: Duty::Leaving }).await;
         }
-        if self.roll_back_stuck_moves(shared, &view).await {
+        if self.roll_back_stuck_moves(shared, leader, &view).await {
             return;
         }
         let settled = |shard: &ShardRecord| shared.leader_claims.is_settled(shard.shard, &shard.replicas);
         for moved in plan(&view, settled) {
             log_move(&view, &moved);
-            if !propose(shared, Command::SetShardReplicas(moved)).await {
+            if !leader.propose(shared, Command::SetShardReplicas(moved)).await {
                 return;
             }
         }
-        self.remove_leaving_nodes(shared, &view, &voters).await;
+        self.remove_leaving_nodes(shared, leader, &view, &voters).await;
     }
 
     /// Adjusts the voters and learners of the metadata group. Returns the current voters.
@@ -156,7 +161,7 @@ impl Rebalancer {
     ///
     /// Placement would never change such a shard again, although its actual voters may be healthy, so the
     /// record is reset to those voters.
-    async fn roll_back_stuck_moves(&mut self, shared: &Shared, view: &View) -> bool {
+    async fn roll_back_stuck_moves(&mut self, shared: &Shared, leader: &MetadataLeader, view: &View) -> bool {
         if self.last_reviewed.is_some_and(|last_reviewed| last_reviewed.elapsed() < REVIEW_INTERVAL) {
             return false;
         }
@@ -175,7 +180,7 @@ impl Rebalancer {
                     shard = %shard.shard, from = %shared.peers.names_of(shard.replicas.iter().copied()), to = %shared.peers.names_of(record.replicas.iter().copied()),
                     "rolling back a replica move because its target nodes failed"
                 );
-                changed |= propose(shared, Command::SetShardReplicas(record)).await;
+                changed |= leader.propose(shared, Command::SetShardReplicas(record)).await;
             }
         }
         changed
@@ -192,7 +197,13 @@ impl Rebalancer {
     }
 
     /// Removes leaving nodes from the cluster once they hold no data.
-    async fn remove_leaving_nodes(&mut self, shared: &Shared, view: &View, voters: &BTreeSet<NodeId>) {
+    async fn remove_leaving_nodes(
+        &mut self,
+        shared: &Shared,
+        leader: &MetadataLeader,
+        view: &View,
+        voters: &BTreeSet<NodeId>,
+    ) {
         self.last_logged
             .retain(|node, _| view.sites.iter().any(|site| site.node == *node && site.duty == Duty::Leaving));
         for site in view.sites.iter().filter(|site| site.duty == Duty::Leaving) {
@@ -214,11 +225,13 @@ impl Rebalancer {
                 );
             if hosts
                 && let Some(successor) = successor
-                && !propose(shared, Command::MoveTransient { from: site.node, to: successor.node }).await
+                && !leader
+                    .propose(shared, Command::MoveTransient { from: site.node, to: successor.node })
+                    .await
             {
                 return;
             }
-            if propose(shared, Command::RemoveNode { node: site.node }).await {
+            if leader.propose(shared, Command::RemoveNode { node: site.node }).await {
                 tracing::info!(node = %view.name(site.node), "node removed from the cluster");
             }
         }
@@ -341,21 +354,6 @@ fn log_move(view: &View, moved: &ShardRecord) {
         let names =
             |nodes: &[&NodeId]| nodes.iter().map(|node| view.name(**node)).collect::<Vec<_>>().join(",");
         tracing::info!(shard = %moved.shard, to = %names(&added), from = %names(&removed), "moving a replica");
-    }
-}
-
-/// Proposes a command, and returns whether the catalogue has accepted it.
-pub(super) async fn propose(shared: &Shared, command: Command) -> bool {
-    match client::propose(shared, &command, PROPOSE_TIMEOUT).await {
-        Ok(Ok(_)) => true,
-        Ok(Err(error)) => {
-            tracing::debug!(%error, "the catalogue rejected a command");
-            false
-        }
-        Err(error) => {
-            tracing::debug!(%error, "failed to propose a command");
-            false
-        }
     }
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod batching;
 pub(crate) mod catalogue;
 pub(crate) mod client;
 mod deletions;
+pub(crate) mod leader;
 pub(crate) mod observer;
 pub(crate) mod pending_commands;
 pub(crate) mod pending_reads;

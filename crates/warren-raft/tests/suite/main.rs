@@ -5,4 +5,5 @@ mod deferred_followers;
 mod kit;
 mod members;
 mod reverted;
+mod transient;
 mod unhealthy;

@@ -1,6 +1,7 @@
-//! Network links between nodes that tests can cut. Cutting a link stalls data and connection attempts.
+//! Network links between nodes that tests can cut. Cutting a link stalls data and connection attempts. Rejecting
+//! it makes both fail, as some firewalls do.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -18,13 +19,24 @@ use warren_rpc::network::{Network, Wire};
 /// Interval between checks for whether a cut link has been restored.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The links that are currently cut, as pairs of node addresses.
+/// What happens to the traffic on a broken link.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    Cut,
+    Rejected,
+}
+
+/// The links that are currently broken, as pairs of node addresses.
 #[derive(Clone, Default)]
-pub(crate) struct Links(Arc<Mutex<BTreeSet<(SocketAddr, SocketAddr)>>>);
+pub(crate) struct Links(Arc<Mutex<BTreeMap<(SocketAddr, SocketAddr), Fault>>>);
 
 impl Links {
     pub(crate) fn cut(&self, one: SocketAddr, other: SocketAddr) {
-        self.0.lock().extend([(one, other), (other, one)]);
+        self.0.lock().extend([((one, other), Fault::Cut), ((other, one), Fault::Cut)]);
+    }
+
+    pub(crate) fn reject(&self, one: SocketAddr, other: SocketAddr) {
+        self.0.lock().extend([((one, other), Fault::Rejected), ((other, one), Fault::Rejected)]);
     }
 
     pub(crate) fn heal(&self) {
@@ -37,7 +49,12 @@ impl Links {
     }
 
     fn is_cut(&self, link: (SocketAddr, SocketAddr)) -> bool {
-        self.0.lock().contains(&link)
+        self.0.lock().get(&link) == Some(&Fault::Cut)
+    }
+
+    fn check_rejected(&self, link: (SocketAddr, SocketAddr)) -> io::Result<()> {
+        let is_rejected = self.0.lock().get(&link) == Some(&Fault::Rejected);
+        if is_rejected { Err(io::ErrorKind::ConnectionRefused.into()) } else { Ok(()) }
     }
 }
 
@@ -53,6 +70,7 @@ impl Network for From {
             while links.is_cut((from, to)) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
+            links.check_rejected((from, to))?;
             let stream = TcpStream::connect(to).await?;
             stream.set_nodelay(true)?;
             let pause = Box::pin(tokio::time::sleep(Duration::ZERO));
@@ -69,15 +87,15 @@ struct Link {
 }
 
 impl Link {
-    /// Waits until the link is restored.
-    fn poll_restored(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    /// Waits until the link is restored. Fails if it is rejected.
+    fn poll_restored(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.links.is_cut(self.link) {
             self.pause.as_mut().reset(tokio::time::Instant::now() + POLL_INTERVAL);
             if self.pause.as_mut().poll(context).is_pending() {
                 return Poll::Pending;
             }
         }
-        Poll::Ready(())
+        Poll::Ready(self.links.check_rejected(self.link))
     }
 }
 
@@ -87,7 +105,7 @@ impl AsyncRead for Link {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        std::task::ready!(self.poll_restored(context));
+        std::task::ready!(self.poll_restored(context))?;
         Pin::new(&mut self.stream).poll_read(context, into)
     }
 }
@@ -98,7 +116,7 @@ impl AsyncWrite for Link {
         context: &mut Context<'_>,
         octets: &[u8],
     ) -> Poll<io::Result<usize>> {
-        std::task::ready!(self.poll_restored(context));
+        std::task::ready!(self.poll_restored(context))?;
         Pin::new(&mut self.stream).poll_write(context, octets)
     }
 

@@ -335,6 +335,11 @@ impl TestCluster {
         self.links.cut(self.addresses[one], self.addresses[other]);
     }
 
+    /// Makes two nodes refuse each other's connections, so that each believes that the other has crashed.
+    pub(crate) fn reject(&self, one: usize, other: usize) {
+        self.links.reject(self.addresses[one], self.addresses[other]);
+    }
+
     /// Restores all links between nodes.
     pub(crate) fn heal(&self) {
         self.links.heal();
