@@ -172,7 +172,7 @@ impl driver::Machine for Stomp {
     }
 
     fn linger(&self) -> Duration {
-        LINGER
+        if self.machine.is_losing_publishes() { driver::WRITE_ONLY_LINGER } else { LINGER }
     }
 
     fn buffered_bytes(&self) -> usize {

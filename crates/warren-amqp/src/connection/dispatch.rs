@@ -105,11 +105,11 @@ impl Connection {
     /// Handles a frame after the server has sent `connection.close`. Everything but `close` and `close-ok` is
     /// ignored.
     fn discard(&mut self, frame: &Frame, out: &mut BytesMut) {
-        let Frame::Method(ChannelNumber(0), payload) = frame else { return };
-        match method_id(payload) {
-            Some(MethodId { class: 10, method: 50 }) => self.write_close_ok(out),
-            Some(MethodId { class: 10, method: 51 }) => self.end(CloseMode::Done),
-            Some(_) | None => {}
+        let Frame::Method(ChannelNumber(channel), payload) = frame else { return };
+        match (channel, method_id(payload)) {
+            (0, Some(MethodId { class: 10, method: 50 })) => self.write_close_ok(out),
+            (0, Some(MethodId { class: 10, method: 51 })) => self.end(CloseMode::Done),
+            (_, id) => self.has_discarded_publish |= id == Some(MethodId::PUBLISH),
         }
     }
 

@@ -196,6 +196,8 @@ pub struct Connection {
     held_bytes: u64,
     /// Whether a content frame was decoded since the last check.
     saw_content: bool,
+    /// Whether a publish arrived after `connection.close`.
+    has_discarded_publish: bool,
     /// The current time in milliseconds.
     now_ms: u64,
 }
@@ -242,6 +244,7 @@ impl Connection {
             resumed: Vec::new(),
             held_bytes: 0,
             saw_content: false,
+            has_discarded_publish: false,
             now_ms: 0,
         }
     }
@@ -451,6 +454,11 @@ impl Connection {
     #[must_use]
     pub fn open_channels(&self) -> usize {
         self.slots_in_use
+    }
+
+    /// Whether a publish arrived after `connection.close`.
+    pub(crate) fn has_discarded_publish(&self) -> bool {
+        self.has_discarded_publish
     }
 
     /// Whether any content frame was decoded since the last call.

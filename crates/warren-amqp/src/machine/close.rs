@@ -8,6 +8,7 @@ use warren_types::connection::{Command, Severity};
 
 use super::{Machine, command};
 use crate::action::CloseMode;
+use crate::connection::ChannelInfo;
 
 /// How long the client may take to close its socket after `close-ok`. This also limits how long the server
 /// keeps processing the input of a disconnected client.
@@ -16,6 +17,9 @@ const LINGER: Duration = Duration::from_secs(5);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the server waits for `connection.close-ok`.
 const CLOSE_OK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the server waits for `connection.close-ok` from a publisher that may never read it. Such a client notices
+/// the close only when a write fails, and loses every message until then.
+const WRITE_ONLY_TIMEOUT: Duration = Duration::from_millis(250);
 /// The maximum amount of undecoded input that a closed connection keeps.
 const DISCARDED_MAX_BYTES: usize = 64 * 1024;
 
@@ -24,6 +28,8 @@ const DISCARDED_MAX_BYTES: usize = 64 * 1024;
 pub(super) struct Shutdown {
     /// Whether the broker has closed the connection.
     is_forced: bool,
+    /// Whether the client had no consumers, confirms or transactions at that time, and so no reason to read.
+    is_write_only: bool,
     /// The deadline for ending the connection after it was closed at the protocol level.
     pub(super) ending: Option<Duration>,
     /// The deadline for ending the connection after the client disconnected without `connection.close`.
@@ -74,6 +80,17 @@ impl Machine {
         if self.shutdown.should_linger { LINGER } else { Duration::ZERO }
     }
 
+    /// Whether the broker has closed the connection of a publisher that may keep writing without reading. Its
+    /// messages are lost until the socket is closed.
+    ///
+    /// A client that expects confirms or deliveries never counts. Closing its socket early could reset the connection
+    /// before it has read them, and it would then resend messages that are stored.
+    #[must_use]
+    pub fn is_losing_publishes(&self) -> bool {
+        self.shutdown.is_write_only
+            && (self.uses_confirms.is_some() || self.connection.has_discarded_publish())
+    }
+
     fn on_disconnected(&mut self, now: Duration) {
         if self.shutdown.ending.is_some() {
             self.finish();
@@ -111,12 +128,21 @@ impl Machine {
     pub(super) fn close_now(&mut self, error: AmqpError, out: &mut BytesMut) {
         self.drain = None;
         self.shutdown.is_forced = true;
+        let must_read = |channel: ChannelInfo| {
+            channel.unconfirmed.is_some() || channel.transactional || channel.consumers > 0
+        };
+        self.shutdown.is_write_only =
+            self.uses_confirms != Some(true) && !self.connection.channels().any(must_read);
         self.connection.close_connection(error, out);
     }
 
-    /// Finishes the connection once all input from a disconnected client has been processed.
-    pub(super) fn continue_close(&mut self, input: &mut BytesMut) {
-        if self.shutdown.ending.is_some() {
+    /// Finishes the connection once all input from a disconnected client has been processed, and shortens the wait
+    /// for a client that is losing publishes.
+    pub(super) fn continue_close(&mut self, now: Duration, input: &mut BytesMut) {
+        if let Some(ending) = self.shutdown.ending {
+            if self.is_losing_publishes() && !self.holds_output() {
+                self.shutdown.ending = Some(ending.min(now + WRITE_ONLY_TIMEOUT));
+            }
             if self.shutdown.is_input_closed {
                 self.finish();
             } else if input.len() > DISCARDED_MAX_BYTES {

@@ -6,7 +6,8 @@
 //! 2. The outstanding confirms are sent.
 //! 3. Reading stops until publishes without confirms are stored too, so that publishes on the client's next
 //!    connection cannot overtake them.
-//! 4. `connection.close` is sent.
+//! 4. `connection.close` is sent. Later publishes are discarded, so the socket of a publisher that only writes is
+//!    closed soon after (see `close`).
 
 use std::time::Duration;
 

@@ -281,7 +281,7 @@ impl Machine {
         }
         if self.commands.is_empty() {
             self.continue_drain(now, out);
-            self.continue_close(input);
+            self.continue_close(now, input);
         }
         !self.commands.is_empty() || self.shutdown.is_finished
     }

@@ -38,13 +38,20 @@ impl Driver {
 
     /// An open connection with a 10 s heartbeat, and channel 1 in confirm mode.
     fn open() -> Self {
+        let mut driver = Self::open_without_confirms();
+        driver.send(1, calls::select_confirms());
+        assert!(driver.steps().is_empty());
+        driver.out.clear();
+        driver
+    }
+
+    fn open_without_confirms() -> Self {
         let mut driver = Self::new();
         driver.input.extend_from_slice(client::PROTOCOL_HEADER);
         driver.send(0, calls::login("guest", "guest", FieldTable::default()));
         driver.send(0, calls::tune_ok(Limits { channel_max: 10, frame_max: 8192, heartbeat_s: 10 }));
         driver.send(0, calls::open(&s("/")));
         driver.send(1, calls::open_channel());
-        driver.send(1, calls::select_confirms());
         assert_eq!(driver.steps(), ["Authenticate"]);
         assert_eq!(
             driver.event(Event::Authenticated { user: "guest".into(), result: Ok(()) }),
@@ -89,6 +96,34 @@ impl Driver {
         self.now = self.machine.deadline().unwrap();
         self.machine.handle_timeout(self.now, &mut self.out);
         self.steps()
+    }
+
+    /// Completes a drain that has no confirms to wait for.
+    fn shut_down(&mut self) {
+        assert_eq!(self.event(shutdown()), ["AwaitStored"]);
+        self.event(Event::Drained);
+        self.event(Event::QueuesReleased);
+        assert!(matches!(
+            self.frames().last(),
+            Some(ServerFrame::Method(_, AMQPClass::Connection(connection::AMQPMethod::Close(_))))
+        ));
+    }
+
+    /// Publishes ten messages per second without reading. Returns how many were discarded before the machine finished.
+    fn publish_until_finished(&mut self) -> usize {
+        for discarded in 0..1000 {
+            self.publish();
+            let steps = self.steps();
+            if !steps.is_empty() {
+                assert_eq!(steps, ["Finish"]);
+                return discarded;
+            }
+            self.now += Duration::from_millis(100);
+            if self.machine.deadline().unwrap() <= self.now {
+                self.machine.handle_timeout(self.now, &mut self.out);
+            }
+        }
+        panic!("the machine never finished");
     }
 
     fn frames(&mut self) -> Vec<ServerFrame> {
@@ -164,4 +199,29 @@ fn a_drain_ends_at_its_deadline_even_without_capacity() {
     driver.event(shutdown());
     assert_eq!(driver.expire(), ["TakeConfirms"]);
     assert_eq!(driver.event(Event::Drained), ["CloseChannel", "Abort", "ReleaseQueues"]);
+}
+
+#[test]
+fn a_shutdown_promptly_ends_the_connection_of_a_publisher_that_only_writes() {
+    let mut driver = Driver::open_without_confirms();
+    driver.publish();
+    assert_eq!(driver.steps(), ["Publish"]);
+    driver.shut_down();
+    assert_eq!(driver.expire(), ["Finish"]);
+    assert_eq!(driver.now, Duration::from_millis(250));
+}
+
+#[test]
+fn a_publisher_that_starts_after_the_close_loses_few_messages() {
+    let mut driver = Driver::open_without_confirms();
+    driver.shut_down();
+    driver.now += Duration::from_secs(2);
+    assert_eq!(driver.publish_until_finished(), 3);
+}
+
+#[test]
+fn a_publisher_in_confirm_mode_gets_the_full_time_to_read_its_confirms() {
+    let mut driver = Driver::open();
+    driver.shut_down();
+    assert_eq!(driver.publish_until_finished(), 100);
 }

@@ -35,6 +35,10 @@ const NO_DEADLINE: Duration = Duration::from_secs(86_400);
 /// How long the final output of a connection may be held back while the broker cleans up the session.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The [linger](Machine::linger) for a publisher that may never read. It notices the close only when a write fails,
+/// and loses every message until then.
+pub(crate) const WRITE_ONLY_LINGER: Duration = Duration::from_millis(250);
+
 /// The time since the connection was accepted, and the wall-clock time.
 pub(crate) type Now = (Duration, UnixMillis);
 

@@ -245,7 +245,7 @@ impl<S: Wire + 'static> Transport<S> {
             stream.shutdown().await?;
             // With unread input, closing would reset the connection, and the client could lose the output.
             if !linger.is_zero() {
-                tokio::io::copy(&mut stream, &mut tokio::io::sink()).await?;
+                tokio::time::timeout(linger, tokio::io::copy(&mut stream, &mut tokio::io::sink())).await??;
             }
             std::io::Result::Ok(())
         };

@@ -156,6 +156,8 @@ pub struct Connection {
     receipts: Receipts,
     transactions: Transactions,
     is_draining: bool,
+    /// Whether the client has ever asked for a receipt or for messages, and so has a reason to read.
+    expects_frames: bool,
 }
 
 impl Connection {
@@ -185,6 +187,7 @@ impl Connection {
             receipts: Receipts::default(),
             transactions: Transactions::default(),
             is_draining: false,
+            expects_frames: false,
         }
     }
 
@@ -248,6 +251,11 @@ impl Connection {
     /// frames are still sent.
     pub fn drain(&mut self) {
         self.is_draining = true;
+    }
+
+    /// Whether frames are being dropped from a client that has no reason to read, and so may not notice.
+    pub(crate) fn is_losing_publishes(&self) -> bool {
+        self.is_draining && !self.expects_frames
     }
 
     /// Whether the client has settled all its deliveries.
@@ -333,6 +341,10 @@ impl Connection {
         }
         // Copy the value, because a slice would keep the read buffer in memory until the receipt is sent.
         self.receipt = frame.header("receipt").map(|receipt| Bytes::copy_from_slice(receipt));
+        self.expects_frames = self.expects_frames
+            || self.receipt.is_some()
+            || matches!(frame.command, Command::Subscribe)
+            || frame.header("reply-to").is_some();
         let handled = match (&frame.command, &self.stage) {
             (Command::Connect, Stage::New) => self.connect(&frame),
             (Command::Connect, _) => {

@@ -508,3 +508,19 @@ fn the_login_times_out_whatever_the_client_sends() {
         assert_eq!(steps.any(|step| matches!(step, Step::Finish)), expected);
     }
 }
+
+#[test]
+fn only_a_client_with_no_reason_to_read_is_losing_publishes_during_a_drain() {
+    for (frame, is_losing) in [
+        ("SEND\ndestination:/topic/a\n\n\0", true),
+        ("SEND\ndestination:/topic/a\nreceipt:1\n\n\0", false),
+        ("SEND\ndestination:/topic/a\nreply-to:/temp-queue/r\n\n\0", false),
+        ("SUBSCRIBE\ndestination:/topic/a\nid:1\n\n\0", false),
+    ] {
+        let mut world = World::connected("1.2");
+        world.send(frame);
+        assert!(!world.machine.is_losing_publishes(), "{frame:?}");
+        world.machine.drain();
+        assert_eq!(world.machine.is_losing_publishes(), is_losing, "{frame:?}");
+    }
+}

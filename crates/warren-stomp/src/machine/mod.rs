@@ -246,6 +246,13 @@ impl Machine {
         self.wants_input
     }
 
+    /// Whether a shutdown is closing the connection of a client that may keep sending without reading. Its messages
+    /// are lost until the socket is closed.
+    #[must_use]
+    pub fn is_losing_publishes(&self) -> bool {
+        self.connection.is_losing_publishes()
+    }
+
     /// Whether the output must wait for the broker's cleanup. A client that has the receipt for its
     /// DISCONNECT expects its exclusive queues to be gone.
     #[must_use]
