@@ -6,6 +6,7 @@
 //! replicated store for transient queues.
 
 mod batcher;
+mod buffers;
 mod config;
 mod consumer_groups;
 mod death_counts;

@@ -13,6 +13,8 @@ use warren_proto::history::HistoryIndex;
 use warren_proto::shard::{AppliedRecord, Enqueue, Op, OpeningState, QueueState, Record, StoredMessage};
 use warren_types::{LogIndex, Message, Position, PositionRange, QueueId, SessionId, Term, UnixMillis};
 
+use crate::buffers::detach_scattered;
+
 #[derive(Clone, Debug, Default)]
 struct MemoryQueue {
     last: Position,
@@ -47,8 +49,14 @@ impl MemoryStore {
         Self::default()
     }
 
-    /// Applies the record and returns the positions that it assigned.
-    pub fn apply(&mut self, record: Record) -> AppliedRecord {
+    /// Applies the record and returns the positions that it assigned. Messages that would pin a much larger buffer
+    /// are copied, and the returned record shares those copies.
+    pub fn apply(&mut self, mut record: Record) -> AppliedRecord {
+        for op in &mut record.ops {
+            if let Op::Enqueue(enqueue) = op {
+                detach_scattered(&mut enqueue.messages);
+            }
+        }
         self.applied += 1;
         let mut positions = Vec::new();
         for op in &record.ops {

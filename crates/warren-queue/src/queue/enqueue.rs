@@ -5,6 +5,7 @@ use warren_types::{Message, Position, QueueId, UnixMillis};
 
 use super::policy::NO_EXPIRY;
 use super::{Cache, Queue, Ready, before, body_size, size_of, stored_size};
+use crate::buffers::{Arrivals, SourceRecord};
 use crate::lane::{self, LaneId};
 use crate::read::detached;
 
@@ -34,6 +35,30 @@ impl Queue {
         }
         if self.message_keys.as_deref_mut().is_some_and(|keys| keys.take_superseded(position)) {
             self.remove_waiting(position, size, cache);
+        }
+    }
+
+    /// Notes the log record that the message at `position` is a slice of, for [`Self::detach_arrivals`].
+    pub(crate) fn record_arrival(&mut self, position: Position, record: SourceRecord) {
+        // A transient queue shares its messages with the `MemoryStore`, which has already copied them if necessary.
+        if self.lanes.uses_delivered_marks() {
+            self.lanes
+                .at(position)
+                .arrivals
+                .get_or_insert_with(|| Arrivals::new(position, record))
+                .add(record);
+        }
+    }
+
+    /// Copies the new messages that stay in memory, if they would pin much larger log records. It is called after
+    /// the deliveries, so messages that go straight to a consumer are not copied.
+    pub(crate) fn detach_arrivals(&mut self) {
+        for lane in self.lanes.iter_mut() {
+            let Some(arrivals) = lane.arrivals.take() else { continue };
+            match self.schedule.stream_mut() {
+                Some(stream) => stream.detach_recent(arrivals),
+                None => arrivals.detach(&mut lane.window, |ready| (ready.position, &mut ready.message)),
+            }
         }
     }
 

@@ -7,6 +7,7 @@ use warren_types::{Position, PositionRange, UnixMillis};
 use super::deliver::Head;
 use super::policy::NO_EXPIRY;
 use super::{Cache, LoadRequest, Queue, Ready, before, size_of};
+use crate::buffers::Arrivals;
 use crate::lane::LaneId;
 use crate::positions::PositionSet;
 
@@ -40,6 +41,8 @@ pub(crate) struct Lane {
     /// `queue` module lists.
     pub(super) loaded_to: Position,
     pub(super) window: VecDeque<Ready>,
+    /// The newest messages, which may still be slices of their log records.
+    pub(super) arrivals: Option<Arrivals>,
     pub(super) requeued: BTreeMap<Position, Ready>,
     pub(super) returned: PositionSet,
     /// The positions in `returned` that no client has received.
@@ -71,6 +74,7 @@ impl Lane {
             delivered_to,
             loaded_to: delivered_to,
             window: VecDeque::new(),
+            arrivals: None,
             requeued: BTreeMap::new(),
             returned: PositionSet::new(),
             unseen: PositionSet::new(),

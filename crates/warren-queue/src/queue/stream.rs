@@ -19,6 +19,7 @@ use super::stream_age::ObservedAges;
 use super::stream_filter::ReaderFilter;
 use super::stream_log::StreamLog;
 use super::{ConsumerKey, Queue, before, body_size, size_of};
+use crate::buffers::Arrivals;
 use crate::positions::PositionSet;
 use crate::{DeathReason, Output, lane};
 
@@ -111,6 +112,11 @@ pub(crate) struct Stream {
 }
 
 impl Stream {
+    /// Copies the newest of the recent messages, if they would pin much larger log records.
+    pub(super) fn detach_recent(&mut self, arrivals: Arrivals) {
+        arrivals.detach(&mut self.recent, |(position, message)| (*position, message));
+    }
+
     /// Returns whether the reader has not reached `tail`, the position of the last message.
     pub(super) fn has_unread(&self, key: ConsumerKey, tail: Position) -> bool {
         self.readers.get(&key).is_some_and(|reader| match reader.cursor {

@@ -9,6 +9,7 @@ use warren_types::{Position, QueueId, UnixMillis};
 use super::phase::HandoverStage;
 use super::{HostLeader, deduplication};
 use crate::batcher::{Completions, RecordLimits};
+use crate::buffers::SourceRecord;
 use crate::group_commit::GroupCommit;
 use crate::lane::LaneId;
 use crate::{Output, QueueDirectory};
@@ -221,12 +222,13 @@ impl HostLeader {
         applied: AppliedRecord,
         outputs: &mut Vec<Output>,
     ) {
+        let source = SourceRecord::of(&applied);
         let mut positions = applied.positions.into_iter();
         for op in applied.record.ops {
             match op {
                 Op::Enqueue(enqueue) => {
                     let recorded = applied.record.time;
-                    self.on_enqueued((now, recorded), directory, enqueue, &mut positions, outputs);
+                    self.on_enqueued((now, recorded), directory, (enqueue, source), &mut positions, outputs);
                 }
                 // A delayed message that was due has entered its queue.
                 Op::Settle { queue, ranges, .. } if LaneId::split(queue).1.is_bucket() => {
@@ -289,7 +291,7 @@ impl HostLeader {
         &mut self,
         (now, recorded): (UnixMillis, UnixMillis),
         directory: &dyn QueueDirectory,
-        enqueue: Enqueue,
+        (enqueue, source): (Enqueue, SourceRecord),
         positions: &mut impl Iterator<Item = Position>,
         outputs: &mut Vec<Output>,
     ) {
@@ -323,6 +325,7 @@ impl HostLeader {
                     // Use the same time that a later read from the store would return.
                     let since = if recorded == UnixMillis(0) { now } else { recorded };
                     queue.committed(lane.position(position), message, since, &mut self.cache);
+                    queue.record_arrival(lane.position(position), source);
                     self.worklist.touch(queue);
                 }
             }

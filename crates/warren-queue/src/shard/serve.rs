@@ -29,6 +29,7 @@ impl HostLeader {
         self.worklist.on_served(queue, now);
         let expires = queue.settings.expires_ms.is_some();
         if queue.schedule.is_stream() {
+            queue.detach_arrivals();
             if queue.has_side_lanes() {
                 self.drive_side_lanes(id, outputs);
             }
@@ -82,6 +83,7 @@ impl HostLeader {
         {
             queue.enforce_limits(&mut self.cache);
         }
+        queue.detach_arrivals();
         queue.meter.sample(now);
         queue.update_capacity(now);
         if queue.lanes.waits_for_mark() {

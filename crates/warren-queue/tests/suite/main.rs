@@ -1,6 +1,7 @@
 //! The integration tests of `warren-queue`. They share one binary, so common code is compiled and linked once.
 
 mod backlog;
+mod buffers;
 mod competing_claims;
 mod credit;
 mod deduplication;

@@ -18,6 +18,9 @@ const LOAD_RETRIES_MAX: usize = 5;
 /// The amount after which `load` reads no more from body files. A queue can have a small share of many large entries.
 const FILE_READ_BYTES_MAX: usize = 32 << 20;
 
+/// The smallest size assumed for the buffer of a log entry. A follower receives many small entries in one buffer.
+const LOG_BUFFER_BYTES_MIN: usize = 32 << 10;
+
 impl Replica {
     /// Loads the queued messages after position `after`, in order, and returns them with a flag that is true if
     /// the read reached the end of the queue. Loads at most `max_messages` messages and `max_bytes` bytes,
@@ -154,8 +157,6 @@ impl Replica {
                 Some(entry) => self.0.decoded_filed(reader, entry)?,
                 None => self.0.decoded(read.run.entry)?,
             };
-            // A message keeps its whole entry in memory, so a small share of an entry is copied.
-            let is_small_share = filed.is_some_and(|entry| read.run.weight() * 2 < entry.span.length.into());
             let mut wanted = read.messages.iter().peekable();
             for (position, ordinal) in body::ordinals(&read.run, queue, &messages) {
                 let Some((_, count)) = wanted.next_if(|(wanted, _)| *wanted == position) else {
@@ -164,12 +165,17 @@ impl Replica {
                 let Some(message) = messages.get(ordinal) else {
                     break;
                 };
-                let message =
-                    if is_small_share { message.message.detached() } else { message.message.clone() };
-                if !loaded.take(position, *count, read.run.time, message) {
+                if !loaded.take(position, *count, read.run.time, message.message.clone()) {
                     break;
                 }
             }
+            let buffer_bytes = match filed {
+                Some(entry) => entry.span.length as usize,
+                None => {
+                    messages.iter().map(|one| one.message.size()).sum::<usize>().max(LOG_BUFFER_BYTES_MIN)
+                }
+            };
+            detach_small_share(loaded.messages.get_mut(before..).unwrap_or_default(), buffer_bytes);
         }
         let found = loaded.messages.len() - before;
         if found == read.messages.len() || loaded.is_full() {
@@ -183,6 +189,15 @@ impl Replica {
             }
         }
         Ok(None)
+    }
+}
+
+/// Copies messages that are less than half of their buffer, because each of them would keep all of it in memory.
+fn detach_small_share(messages: &mut [StoredMessage], buffer_bytes: usize) {
+    if messages.iter().map(|stored| stored.message.size()).sum::<usize>() * 2 < buffer_bytes {
+        for stored in messages {
+            stored.message = stored.message.detached();
+        }
     }
 }
 

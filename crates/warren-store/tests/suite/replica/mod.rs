@@ -466,3 +466,17 @@ fn a_lagging_replica_gets_its_disk_space_back_without_further_entries() {
     assert_eq!(world.load(Q1), [(40, 0, Bytes::from(body))]);
     assert_eq!(crate::kit::all(&world.store.log(warren_types::GroupId(7)).unwrap()), [entry(1, "idle")]);
 }
+
+#[test]
+fn a_small_share_of_a_log_entry_is_loaded_as_a_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut node = TestReplica::open(dir.path());
+    node.ops([enqueue(1, 1, &[(&[Q1], &"j".repeat(50_000)), (&[Q2], "note")])]);
+    // Two loads of the same entry return the same address, unless they copy the message.
+    let is_shared = |queue| {
+        let (one, other) = (node.load(queue), node.load(queue));
+        one.first().unwrap().2.as_ptr() == other.first().unwrap().2.as_ptr()
+    };
+    assert!(is_shared(Q1), "the large message was copied");
+    assert!(!is_shared(Q2), "the small message pins its entry");
+}

@@ -1,0 +1,85 @@
+//! Tests that waiting messages do not pin buffers that are much larger than they are.
+
+#![allow(clippy::unwrap_used, reason = "test code")]
+
+use bytes::Bytes;
+use warren_proto::session::HomeFrame;
+use warren_proto::shard::{AppliedRecord, Record};
+use warren_queue::{Input, LeaderConfig};
+use warren_types::{Message, NodeId, QueueHost, QueueId, SessionPublish};
+
+use crate::kit::*;
+
+const UNREAD: QueueId = QueueId(2);
+
+/// Returns a leader whose queue [`Q`] has a consumer, and whose queue [`UNREAD`] has none.
+fn leader(config: LeaderConfig) -> Harness {
+    let mut harness = Harness::with(config, Directory::with([1, 2]));
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 1, 0);
+    harness
+}
+
+fn publish(harness: &mut Harness, messages: impl IntoIterator<Item = (QueueId, Message)>) {
+    let publish =
+        |(queue, message)| SessionPublish { queues: vec![queue], message, ..SessionPublish::default() };
+    harness
+        .frame(1, HomeFrame::Publish { first_seq: 1, messages: messages.into_iter().map(publish).collect() });
+    harness.records.clear();
+}
+
+/// Commits messages of these sizes in one record, as a replicated shard does. Returns the buffer of the record.
+fn commit(harness: &mut Harness, sizes: &[(QueueId, usize)]) -> Bytes {
+    harness.hold = true;
+    publish(harness, sizes.iter().map(|(queue, size)| (*queue, expiring(&"x".repeat(*size), "60000"))));
+    let record = harness.pending.pop_front().unwrap();
+    let buffer = record.encode();
+    let applied =
+        AppliedRecord { record: Record::decode(buffer.clone()).unwrap(), ..harness.store.apply(record) };
+    harness.input(Input::Applied(vec![applied]));
+    buffer
+}
+
+#[test]
+fn a_small_unread_message_releases_its_record_and_a_delivered_one_is_not_copied() {
+    let mut harness = leader(config());
+    let record = commit(&mut harness, &[(Q, 100), (Q, 50_000), (UNREAD, 200)]);
+    let deliveries = harness.take_deliveries(1, 1);
+    assert_eq!(deliveries.len(), 2);
+    assert!(deliveries.iter().all(|one| record.as_ptr_range().contains(&one.message.body.as_ptr())));
+    drop(deliveries);
+    assert_eq!(harness.leader.counts(UNREAD).unwrap().ready, 1);
+    assert!(record.is_unique(), "the unread message pins its record");
+}
+
+#[test]
+fn a_backlog_that_fills_its_record_is_not_copied() {
+    let mut harness = leader(config());
+    let record = commit(&mut harness, &[(UNREAD, 200); 10]);
+    assert!(!record.is_unique());
+}
+
+#[test]
+fn a_transient_message_releases_its_read_buffer_even_while_it_is_unacknowledged() {
+    for queue in [Q, UNREAD] {
+        let mut harness = leader(LeaderConfig::new(QueueHost::Node(NodeId(1))));
+        let buffer = Bytes::from(vec![0; 64 << 10]);
+        let message =
+            Message { properties: buffer.slice(..2), body: buffer.slice(10..210), ..Message::default() };
+        publish(&mut harness, [(queue, message)]);
+        assert_eq!(harness.store.live(queue).len(), 1);
+        assert!(buffer.is_unique(), "the message in queue {queue} pins its read buffer");
+    }
+}
+
+#[test]
+fn transient_messages_are_copied_only_if_they_are_scattered() {
+    for (distance, is_copied) in [(1050, false), (64 << 10, true)] {
+        let mut harness = leader(LeaderConfig::new(QueueHost::Node(NodeId(1))));
+        let buffer = Bytes::from(vec![0; 60 * distance]);
+        let message = |at: usize| Message { body: buffer.slice(at..at + 1000), ..Message::default() };
+        publish(&mut harness, (0..60).map(|number| (UNREAD, message(number * distance))));
+        assert_eq!(harness.store.live(UNREAD).len(), 60);
+        assert_eq!(buffer.is_unique(), is_copied, "messages {distance} bytes apart");
+    }
+}
