@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::wal::{Wal, number_of};
+use crate::wal::{BODIES_DIRECTORY, BODIES_EXTENSION, Wal, number_of};
 use crate::{StoreError, simulated};
 
 /// The number of the first file that is not a log segment.
@@ -72,7 +72,7 @@ impl BodyFiles {
     /// Describes the directory in a store, without accessing it.
     pub(crate) fn new(store: &Path, file_bytes: u64) -> Self {
         let (files, has_retired, is_enabled) = Default::default();
-        let (path, next_written) = (store.join("bodies"), FIRST_WRITTEN.into());
+        let (path, next_written) = (store.join(BODIES_DIRECTORY), FIRST_WRITTEN.into());
         Self { path, file_bytes, files, has_retired, next_written, is_enabled }
     }
 
@@ -83,7 +83,7 @@ impl BodyFiles {
         }
         for found in std::fs::read_dir(&self.path)? {
             let found = found?;
-            if let Some(number) = number_of(&found.path(), "bodies") {
+            if let Some(number) = number_of(&found.path(), BODIES_EXTENSION) {
                 self.get(number).size.store(found.metadata()?.len(), Ordering::Relaxed);
             }
         }
@@ -102,7 +102,7 @@ impl BodyFiles {
     pub(super) fn get(&self, number: u64) -> Arc<BodyFile> {
         self.next_written.fetch_max(number.saturating_add(1), Ordering::Relaxed);
         let new = || {
-            let path = self.path.join(format!("{number:016x}.bodies"));
+            let path = self.path.join(format!("{number:016x}.{BODIES_EXTENSION}"));
             Arc::new(BodyFile { number, path, size: 0.into(), is_corrupt: false.into() })
         };
         let mut files = self.files.lock();

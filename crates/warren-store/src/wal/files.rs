@@ -23,6 +23,11 @@ const ZERO_AHEAD_BYTES: usize = 256 << 10;
 /// The size of a write above which writing its blocks twice costs more than updating the metadata.
 const SMALL_WRITE_BYTES: u64 = 48 << 10;
 
+/// The directory, beside the log's, in which a segment gets its second name when it becomes a body file.
+pub(crate) const BODIES_DIRECTORY: &str = "bodies";
+/// The extension of a body file. The rest of its name is that of its segment.
+pub(crate) const BODIES_EXTENSION: &str = "bodies";
+
 /// An open segment.
 pub trait LogFile: Send + Sync {
     /// Writes all of `parts` in order, starting at `offset`. The data is durable after [`LogFile::sync`].
@@ -75,8 +80,8 @@ pub trait LogDir: Send + Sync {
     /// Returns an I/O error if the file cannot be removed or renamed.
     fn retire(&self, number: u64, unread: bool) -> io::Result<()>;
 
-    /// Makes a closed segment's content available at `to`, where it stays unchanged after [`LogDir::retire`]. The
-    /// caller syncs the new name.
+    /// Makes a closed segment's content available at `to`, where it stays unchanged after [`LogDir::retire`]. `to`
+    /// must be the body file with the segment's number. The caller syncs the new name.
     ///
     /// # Errors
     /// Returns an I/O error if the segment is gone or the file system has no hard links.
@@ -115,7 +120,7 @@ impl DiskDir {
             if number_of(&entry.path(), "spare").is_none() {
                 continue;
             }
-            if is_reusable(&entry.metadata()?, size) && spares.files.len() < SPARES_MIN {
+            if is_reusable(&entry.path(), size)? && spares.files.len() < SPARES_MIN {
                 spares.files.push(entry.path());
             } else {
                 std::fs::remove_file(entry.path())?;
@@ -159,12 +164,19 @@ pub(crate) fn has_spare(path: &Path, size: u64) -> bool {
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     entries
         .filter(|entry| number_of(&entry.path(), "spare").is_some())
-        .any(|entry| entry.metadata().is_ok_and(|data| is_reusable(&data, size)))
+        .any(|entry| is_reusable(&entry.path(), size).unwrap_or(false))
 }
 
-/// Returns whether a file can become a new segment. A file with a second name is a body file.
-fn is_reusable(file: &std::fs::Metadata, size: u64) -> bool {
-    file.len() == size && file.nlink() == 1
+/// Returns whether a retired segment or a spare file may be overwritten, which requires that no body file has its
+/// number.
+///
+/// A link count of 1 proves nothing, because some network file systems report it for a file with two names. A
+/// higher count still prevents reuse, which protects the links that other programs have made.
+fn is_reusable(path: &Path, size: u64) -> io::Result<bool> {
+    let Some((log, name)) = path.parent().zip(path.file_name()) else { return Ok(false) };
+    let body_file = log.with_file_name(BODIES_DIRECTORY).join(name).with_extension(BODIES_EXTENSION);
+    let file = std::fs::metadata(path)?;
+    Ok(file.len() == size && file.nlink() <= 1 && matches!(body_file.try_exists(), Ok(false)))
 }
 
 /// Removes a file that holds no log data.
@@ -213,7 +225,7 @@ impl LogDir for DiskDir {
         let has_ample_space = || self.free_bytes().is_ok_and(|free| free / AMPLE_FREE_SEGMENTS >= self.size);
         let kept = spares.files.len();
         let is_wanted = kept < SPARES_MIN || (kept < spares.wanted(Instant::now()) && has_ample_space());
-        if unread && is_wanted && is_reusable(&std::fs::metadata(&path)?, self.size) {
+        if unread && is_wanted && is_reusable(&path, self.size)? {
             let spare = self.name(number, "spare");
             std::fs::rename(path, &spare)?;
             spares.files.push(spare);
@@ -350,6 +362,25 @@ mod tests {
         dir.spares.lock().files = kept;
         dir.trim();
         assert_eq!(files(), SPARES_MIN);
+    }
+
+    #[test]
+    fn a_segment_with_a_body_file_is_not_reused_even_if_its_link_count_is_one() {
+        let store = tempfile::tempdir().unwrap();
+        let (log, bodies) = (store.path().join("log"), store.path().join("bodies"));
+        let dir = DiskDir::new(&log, 4096).unwrap();
+        std::fs::create_dir(&bodies).unwrap();
+        drop(dir.create(1, 10).unwrap());
+        // A copy looks like a hard link on a file system that does not count links.
+        std::fs::copy(dir.name(1, "log"), bodies.join("0000000000000001.bodies")).unwrap();
+        assert_eq!(std::fs::metadata(dir.name(1, "log")).unwrap().nlink(), 1);
+        dir.retire(1, true).unwrap();
+        assert_eq!(std::fs::read_dir(&log).unwrap().count(), 0, "the segment became a spare file");
+
+        // Release 0.3.0 may have left such a spare file.
+        std::fs::write(dir.name(1, "spare"), [0; 4096]).unwrap();
+        assert!(!has_spare(&log, 4096));
+        assert!(DiskDir::new(&log, 4096).unwrap().spares.lock().files.is_empty());
     }
 
     #[test]

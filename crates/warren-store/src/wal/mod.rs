@@ -44,7 +44,7 @@ use self::segment::{begin, put, read_entry};
 use crate::simulated::InjectedBug;
 use crate::{LogEntry, StoreError, simulated};
 
-pub(crate) use self::files::{DiskDir, has_spare, number_of};
+pub(crate) use self::files::{BODIES_DIRECTORY, BODIES_EXTENSION, DiskDir, has_spare, number_of};
 pub use self::files::{LogDir, LogFile};
 pub(crate) use self::format::{Kind, RecordHeader};
 pub(crate) use self::groups::Group;
