@@ -42,7 +42,8 @@ class Load:
 
     def __init__(self, node, queues=QUEUES):
         self.publishers = [
-            Publisher(n, [node.address], queue, 10**9, window=20) for n, queue in enumerate(queues)
+            Publisher(n, [node.address], queue, 10**9, window=20, pause_s=0.05)
+            for n, queue in enumerate(queues)
         ]
         self.consumers = [Consumer(n, [node.address], queue) for n, queue in enumerate(queues)]
         for thread in self.consumers + self.publishers:

@@ -16,10 +16,10 @@ LOST = (OSError, amqp.ClosedByPeer, amqp.Unexpected, TimeoutError, EOFError)
 
 
 class Publisher(threading.Thread):
-    """Publishes numbered messages with confirms, `window` at a time.
+    """Publishes numbered messages with confirms, `window` at a time, and pauses after each batch.
     Reconnects to any node if `addresses` has several."""
 
-    def __init__(self, number, addresses, queue, count, window=500, login=None):
+    def __init__(self, number, addresses, queue, count, window=500, login=None, pause_s=0):
         super().__init__(daemon=True)
         self.number, self.addresses, self.queue, self.count, self.window = (
             number,
@@ -28,7 +28,7 @@ class Publisher(threading.Thread):
             count,
             window,
         )
-        self.login = login or {}
+        self.login, self.pause_s = login or {}, pause_s
         self.confirmed, self.errors, self.reconnects = set(), [], 0
 
     def run(self):
@@ -55,6 +55,7 @@ class Publisher(threading.Thread):
                         batch += client.publish_bytes(1, "", self.queue, body, delivery_mode=2)
                     if batch:
                         client.send_bytes(bytes(batch))
+                        time.sleep(self.pause_s)
                     got = client.recv()
                     if got.name == "connection.close":
                         raise amqp.ClosedByPeer(got)

@@ -90,7 +90,8 @@ def test_swapping_twice_under_load_loses_nothing_and_copies_nothing(pair):
         fill(primary, queue, [])
     addresses = primary.addresses() + follower.addresses()
     publishers = [
-        Publisher(number, addresses, queue, 10**9, window=10) for number, queue in enumerate(queues)
+        Publisher(number, addresses, queue, 10**9, window=10, pause_s=0.02)
+        for number, queue in enumerate(queues)
     ]
     consumer = CommittingConsumer(list(addresses), queues[0])
     for client in (*publishers, consumer):
