@@ -2,6 +2,7 @@
 
 mod careless;
 mod degraded_network;
+mod failover;
 mod faults;
 mod groups;
 mod locality;
@@ -268,6 +269,11 @@ impl World {
         self.check_replicas_converge();
         let kept = self.machines.iter().map(|machine| machine.disk.links()).sum();
         self.count("KeptSegments", kept);
+        // Only these runs have no faults, which could move a leader or delay an election.
+        if self.mix.theme == Theme::MovingLeaders {
+            self.count("MovedLeaders", self.moved_leaders());
+            self.check_failover_time();
+        }
     }
 
     /// Advances the simulation by one millisecond.

@@ -82,14 +82,19 @@ fn a_careless_operator_loses_nothing() {
 }
 
 #[test]
+fn nodes_join_and_leave_without_a_loss() {
+    pass(1, "--restless --amqp");
+}
+
+#[test]
 fn degraded_network_causes_no_elections_or_redeliveries() {
     pass(1, "--slow-network --amqp");
     assert!(pass(5, "--narrow-link --amqp").contains("StalledNodes"), "choose a seed that stalls a node");
 }
 
 #[test]
-fn leaders_follow_traffic_without_undoing_an_ack() {
-    pass_until_counted("--moving-leaders --amqp", &["MovedLeaders"]);
+fn leaders_follow_traffic_without_undoing_an_ack_and_fail_over_before_an_election_timeout() {
+    pass_until_counted("--moving-leaders --amqp", &["MovedLeaders", "TimedFailovers"]);
 }
 
 #[test]
@@ -130,31 +135,6 @@ fn policies_change_while_queues_hold_messages() {
 }
 
 #[test]
-fn each_planted_replication_bug_is_found() {
-    find("skip-sync", "--amqp", "");
-    find("confirm-early", "--amqp", "lost:");
-    find("confirm-early", "--amqp10", "lost:");
-    find("forget-sequence", "--amqp10", "");
-    find("serve-early", "--amqp10", "");
-}
-
-#[test]
-fn each_planted_mqtt_bug_is_found_by_its_check() {
-    for (bug, check) in [
-        ("puback-early", "lost:"),
-        ("skip-session-log", "session:"),
-        ("ignore-publish-id", "duplicate:"),
-        ("forget-session", "session:"),
-        ("skip-lost-wills", "will:"),
-        ("skip-will-delay", "will:"),
-        ("stale-retained", "retained:"),
-        ("retain-unauthorized", "unauthorized:"),
-    ] {
-        find(bug, "--mqtt", check);
-    }
-}
-
-#[test]
 fn stream_clients_keep_their_guarantees() {
     let counters = [
         "LostDisks",
@@ -172,29 +152,11 @@ fn stream_clients_keep_their_guarantees() {
 }
 
 #[test]
-fn each_planted_stream_bug_is_found_by_its_check() {
-    for (bug, check) in [
-        ("forget-producers", "duplicate:"),
-        ("forget-stored-offsets", "stored offset:"),
-        // The stream ends before messages that a follower has already served. Few seeds lose such an entry.
-        ("serve-uncommitted", "offsets:"),
-        ("confirm-early", "stored offset:"),
-    ] {
-        find(bug, "--streams", check);
-    }
-}
-
-#[test]
 fn message_groups_keep_their_guarantees() {
     pass_until_counted(
         "--groups",
         &["FailoversInFlight", "Redeliveries", "Ordered", "Replaced", "Cancelled"],
     );
-}
-
-#[test]
-fn a_group_that_is_released_before_the_ack_is_committed_loses_its_order() {
-    find("release-group-early", "--groups", "order:");
 }
 
 #[test]
@@ -215,11 +177,6 @@ fn a_history_keeps_its_guarantees() {
 }
 
 #[test]
-fn a_restart_that_forgets_the_archived_messages_duplicates_them() {
-    find("forget-archived", "--history", "duplicate:");
-}
-
-#[test]
 fn a_standby_keeps_its_guarantees() {
     pass_until_counted(
         "--standby",
@@ -227,7 +184,39 @@ fn a_standby_keeps_its_guarantees() {
     );
 }
 
-#[test]
-fn a_cut_without_its_second_sample_loses_a_moving_message() {
-    find("torn-cut", "--standby", "in neither queue:");
+/// Defines a test for each planted bug, so that the searches run in parallel.
+macro_rules! planted {
+    ($($name:ident: $bug:literal, $options:literal, $check:literal;)*) => {
+        $(#[test]
+        fn $name() {
+            super::find($bug, $options, $check);
+        })*
+    };
+}
+
+/// Each of these bugs must be found by the named check. An empty name stands for any check.
+mod finds {
+    planted! {
+        a_skipped_sync: "skip-sync", "--amqp", "";
+        an_early_confirm: "confirm-early", "--amqp", "lost:";
+        an_early_amqp10_outcome: "confirm-early", "--amqp10", "lost:";
+        a_forgotten_sequence: "forget-sequence", "--amqp10", "";
+        a_leader_that_serves_early: "serve-early", "--amqp10", "";
+        an_early_puback: "puback-early", "--mqtt", "lost:";
+        a_skipped_session_log: "skip-session-log", "--mqtt", "session:";
+        an_ignored_publish_id: "ignore-publish-id", "--mqtt", "duplicate:";
+        a_forgotten_session: "forget-session", "--mqtt", "session:";
+        skipped_wills: "skip-lost-wills", "--mqtt", "will:";
+        a_skipped_will_delay: "skip-will-delay", "--mqtt", "will:";
+        a_stale_retained_message: "stale-retained", "--mqtt", "retained:";
+        an_unauthorized_retain: "retain-unauthorized", "--mqtt", "unauthorized:";
+        forgotten_producers: "forget-producers", "--streams", "duplicate:";
+        forgotten_offsets: "forget-stored-offsets", "--streams", "stored offset:";
+        // The stream ends before messages that a follower has already served. Few seeds lose such an entry.
+        an_uncommitted_chunk: "serve-uncommitted", "--streams", "offsets:";
+        an_early_stream_confirm: "confirm-early", "--streams", "stored offset:";
+        a_group_released_before_its_ack_is_committed: "release-group-early", "--groups", "order:";
+        forgotten_archived_messages: "forget-archived", "--history", "duplicate:";
+        a_cut_without_its_second_sample: "torn-cut", "--standby", "in neither queue:";
+    }
 }

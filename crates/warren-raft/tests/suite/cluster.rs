@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::kit::{TIMEOUT, TestCluster, last_seq, record, wait_for};
 use warren_proto::catalogue::Command;
@@ -120,12 +120,8 @@ fn failover_keeps_all_records_and_old_leader_catches_up() {
     world.publish(SHARD, 7, 1..=100, 500);
     let killed = world.leader(SHARD);
     let victim = world.nodes[killed].take().unwrap();
-    let began = Instant::now();
     let ending = std::thread::spawn(move || victim.kill());
     let successor = world.leader(SHARD);
-    let took = began.elapsed();
-    println!("another leader after {took:?}");
-    assert!(took < Duration::from_millis(1500), "{took:?}");
     ending.join().unwrap();
     let opening = world.node(successor).hosted.lock().now[&SHARD].opening.clone();
     assert_eq!(opening.sessions.iter().map(|(_, seq)| *seq).collect::<Vec<_>>(), [100]);

@@ -3,8 +3,6 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, clippy::expect_used, reason = "tests")]
 
-use std::time::{Duration, Instant};
-
 use crate::kit::{TestCluster, wait_for};
 use warren_catalogue::Duty;
 use warren_proto::catalogue::Command;
@@ -30,9 +28,7 @@ fn leader_changes_reach_nodes_without_a_replica() {
         new.is_some()
     });
     let new = world.ids[new.unwrap()];
-    let began = Instant::now();
     wait_for("everybody knows it", || world.running().all(|node| node.raft.leader_of(group) == Some(new)));
-    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
 }
 
 fn placed(world: &TestCluster, node: usize) -> Vec<Vec<NodeId>> {

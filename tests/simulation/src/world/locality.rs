@@ -33,11 +33,9 @@ impl World {
         }
     }
 
-    /// Counts the shards that traffic keeps away from their preferred leader. Faults would have the same effect, so
-    /// only runs without them have this counter.
+    /// Counts the shards that are away from their preferred leader.
     pub(super) fn moved_leaders(&self) -> u64 {
-        let node =
-            self.machines.iter().find_map(Machine::node).filter(|_| self.mix.theme == Theme::MovingLeaders);
+        let node = self.machines.iter().find_map(Machine::node);
         let shards =
             node.into_iter().flat_map(|node| node.admin().shards()).filter(|group| group.shard.is_some());
         shards.filter(|group| group.leader.is_some() && group.leader != group.preferred).count() as u64

@@ -127,6 +127,5 @@ impl World {
             self.count(&name, count);
         }
         self.count("LostDisks", self.wiped.into());
-        self.count("MovedLeaders", self.moved_leaders());
     }
 }

@@ -43,13 +43,14 @@ pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Returns an address that stays free while its node is down, because its port is below the ephemeral port
-/// range.
+/// Returns an address that stays free while its node is down. Its port is below the ephemeral port range,
+/// and its host belongs to this process, because nextest runs each test in a process of its own.
 fn free_address() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
     loop {
-        let offset = NEXT.fetch_add(1, Ordering::Relaxed) + (std::process::id() % 100) as u16 * 90;
-        let address = SocketAddr::from(([127, 0, 0, 1], 20_000 + offset));
+        let port = 20_000 + NEXT.fetch_add(1, Ordering::Relaxed);
+        let address = SocketAddr::from(([127, 128 + high, middle, low], port));
         if std::net::TcpListener::bind(address).is_ok() {
             return address;
         }
