@@ -80,7 +80,12 @@ run_tests() {
     step "compiling the broker" ./warren.sh build || return
     # Cargo replaces the binary while it compiles the tests.
     cp "$CARGO_TARGET_DIR/debug/warren" "$STEPS/warren"
-    (run_in_background) &
+    # A background job ignores Ctrl+C, so it gets its own process group, which this shell ends.
+    set -m
+    run_in_background &
+    BACKGROUND=$!
+    set +m
+    trap 'kill -- "-$BACKGROUND" 2>/dev/null; exit 130' INT TERM HUP
     WARREN_BIN=$STEPS/warren step "Python tests" "$CACHE/venv/bin/python" -m pytest -q --costs "$COSTS/python.tsv" "$@"
     step "Rust tests with a clock" rust_tests "not $CLOCKLESS" --test-threads $((2 * $(nproc)))
     wait
