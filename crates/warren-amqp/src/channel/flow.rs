@@ -11,6 +11,11 @@ use crate::error::{Fault, MethodId};
 use crate::frame;
 
 impl Channel {
+    /// Whether the channel may have received a `tx.commit-ok`, or deliveries that are already settled.
+    pub(crate) fn must_read(&self) -> bool {
+        self.info().transactional || self.consumers.iter().any(|(_, one)| one.ack_mode == AckMode::Automatic)
+    }
+
     /// Handles `basic.qos`. With `global`, the limit applies immediately to the whole channel. Otherwise it
     /// applies to each consumer that starts later. This follows RabbitMQ's interpretation of the flag, which
     /// differs from 0-9-1.

@@ -147,6 +147,8 @@ impl Connection {
             method_id: fault.id.method,
         };
         frame::method(ChannelNumber(0), connection_class(connection::AMQPMethod::Close(close)), out);
+        self.must_read =
+            self.channels.iter().any(|slot| matches!(slot, Slot::Open(open) if open.must_read()));
         self.report_all_closed();
         self.phase = Phase::AwaitingCloseOk;
         self.push(Action::Closed(ending));

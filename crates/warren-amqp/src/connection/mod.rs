@@ -198,6 +198,8 @@ pub struct Connection {
     saw_content: bool,
     /// Whether a publish arrived after `connection.close`.
     has_discarded_publish: bool,
+    /// Whether a reset after the server's `connection.close` could destroy frames that the client depends on.
+    must_read: bool,
     /// The current time in milliseconds.
     now_ms: u64,
 }
@@ -245,6 +247,7 @@ impl Connection {
             held_bytes: 0,
             saw_content: false,
             has_discarded_publish: false,
+            must_read: false,
             now_ms: 0,
         }
     }
@@ -456,9 +459,10 @@ impl Connection {
         self.slots_in_use
     }
 
-    /// Whether a publish arrived after `connection.close`.
-    pub(crate) fn has_discarded_publish(&self) -> bool {
-        self.has_discarded_publish
+    /// Whether a publish arrived after `connection.close`, from a client without transactions or automatic
+    /// acknowledgements.
+    pub(crate) fn is_losing_publishes(&self) -> bool {
+        self.has_discarded_publish && !self.must_read
     }
 
     /// Whether any content frame was decoded since the last call.

@@ -8,7 +8,6 @@ use warren_types::connection::{Command, Severity};
 
 use super::{Machine, command};
 use crate::action::CloseMode;
-use crate::connection::ChannelInfo;
 
 /// How long the client may take to close its socket after `close-ok`. This also limits how long the server
 /// keeps processing the input of a disconnected client.
@@ -28,8 +27,6 @@ const DISCARDED_MAX_BYTES: usize = 64 * 1024;
 pub(super) struct Shutdown {
     /// Whether the broker has closed the connection.
     is_forced: bool,
-    /// Whether the client had no consumers, confirms or transactions at that time, and so no reason to read.
-    is_write_only: bool,
     /// The deadline for ending the connection after it was closed at the protocol level.
     pub(super) ending: Option<Duration>,
     /// The deadline for ending the connection after the client disconnected without `connection.close`.
@@ -83,12 +80,11 @@ impl Machine {
     /// Whether the broker has closed the connection of a publisher that may keep writing without reading. Its
     /// messages are lost until the socket is closed.
     ///
-    /// A client that expects confirms or deliveries never counts. Closing its socket early could reset the connection
-    /// before it has read them, and it would then resend messages that are stored.
+    /// A client that may have unread confirms never counts. Closing its socket early could reset the connection before
+    /// it has read them, and it would then resend messages that are stored.
     #[must_use]
     pub fn is_losing_publishes(&self) -> bool {
-        self.shutdown.is_write_only
-            && (self.uses_confirms.is_some() || self.connection.has_discarded_publish())
+        !self.expects_confirms && self.connection.is_losing_publishes()
     }
 
     fn on_disconnected(&mut self, now: Duration) {
@@ -128,11 +124,6 @@ impl Machine {
     pub(super) fn close_now(&mut self, error: AmqpError, out: &mut BytesMut) {
         self.drain = None;
         self.shutdown.is_forced = true;
-        let must_read = |channel: ChannelInfo| {
-            channel.unconfirmed.is_some() || channel.transactional || channel.consumers > 0
-        };
-        self.shutdown.is_write_only =
-            self.uses_confirms != Some(true) && !self.connection.channels().any(must_read);
         self.connection.close_connection(error, out);
     }
 

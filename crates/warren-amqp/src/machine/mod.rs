@@ -45,6 +45,8 @@ pub struct Machine {
     undecoded_bytes: usize,
     /// Whether all publishes so far were in confirm mode, or `None` before the first.
     uses_confirms: Option<bool>,
+    /// Whether any publish so far was in confirm mode.
+    expects_confirms: bool,
     /// The backpressure state last reported to the broker.
     backpressure: Backpressure,
     /// An upper bound on the bytes in the output buffer that are responses rather than deliveries.
@@ -77,6 +79,7 @@ impl Machine {
             has_capacity: true,
             undecoded_bytes: 0,
             uses_confirms: None,
+            expects_confirms: false,
             backpressure: Backpressure::default(),
             response_bytes: 0,
             reported_channels: 0,
@@ -140,6 +143,7 @@ impl Machine {
             match action {
                 Some(Action::Publish(publish)) => {
                     self.uses_confirms = Some(publish.number != 0 && self.uses_confirms != Some(false));
+                    self.expects_confirms |= publish.number != 0;
                     return Some(Step::Command(Command::Publish(publish)));
                 }
                 Some(action) => self.on_action(now, action),

@@ -202,13 +202,30 @@ fn a_drain_ends_at_its_deadline_even_without_capacity() {
 }
 
 #[test]
-fn a_shutdown_promptly_ends_the_connection_of_a_publisher_that_only_writes() {
+fn an_idle_publisher_gets_the_full_time_to_read_the_reason_of_a_close() {
     let mut driver = Driver::open_without_confirms();
     driver.publish();
     assert_eq!(driver.steps(), ["Publish"]);
     driver.shut_down();
     assert_eq!(driver.expire(), ["Finish"]);
-    assert_eq!(driver.now, Duration::from_millis(250));
+    assert_eq!(driver.now, Duration::from_secs(10));
+}
+
+#[test]
+fn a_connection_error_promptly_ends_the_connection_of_a_publisher_that_only_writes() {
+    let mut driver = Driver::open_without_confirms();
+    // The channel is open already.
+    driver.send(1, calls::open_channel());
+    assert!(driver.steps().iter().any(|step| step == "ReleaseQueues"));
+    driver.event(Event::QueuesReleased);
+    assert_eq!(driver.publish_until_finished(), 3);
+}
+
+#[test]
+fn an_unused_confirm_channel_does_not_prolong_the_loss() {
+    let mut driver = Driver::open();
+    driver.shut_down();
+    assert_eq!(driver.publish_until_finished(), 3);
 }
 
 #[test]
@@ -222,6 +239,10 @@ fn a_publisher_that_starts_after_the_close_loses_few_messages() {
 #[test]
 fn a_publisher_in_confirm_mode_gets_the_full_time_to_read_its_confirms() {
     let mut driver = Driver::open();
+    driver.publish();
+    assert_eq!(driver.steps(), ["Publish"]);
+    let token = PublishToken { connection: ConnectionId(1), channel: C1, opening: 1, number: 1 };
+    driver.event(Event::Confirmed(vec![token]));
     driver.shut_down();
     assert_eq!(driver.publish_until_finished(), 100);
 }
