@@ -35,6 +35,8 @@ const NO_DEADLINE: Duration = Duration::from_secs(86_400);
 /// How long the final output of a connection may be held back while the broker cleans up the session.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The [linger](Machine::linger) of a protocol that does not choose its own.
+pub(crate) const DEFAULT_LINGER: Duration = Duration::from_secs(1);
 /// The [linger](Machine::linger) for a publisher that may never read. It notices the close only when a write fails,
 /// and loses every message until then.
 pub(crate) const WRITE_ONLY_LINGER: Duration = Duration::from_millis(250);
@@ -93,7 +95,7 @@ pub(crate) trait Machine: Send {
     }
     /// How long the driver waits for the client to close its side, after closing its own.
     fn linger(&self) -> Duration {
-        Duration::from_secs(1)
+        DEFAULT_LINGER
     }
     /// The size in bytes of the received messages that the machine has buffered.
     fn buffered_bytes(&self) -> usize;

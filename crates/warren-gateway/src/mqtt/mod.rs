@@ -114,6 +114,10 @@ impl Machine for Connection {
         Self::is_closing(self)
     }
 
+    fn linger(&self) -> Duration {
+        if self.is_losing_publishes() { driver::WRITE_ONLY_LINGER } else { driver::DEFAULT_LINGER }
+    }
+
     fn buffered_bytes(&self) -> usize {
         Self::buffered_bytes(self)
     }

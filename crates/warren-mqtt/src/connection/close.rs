@@ -72,6 +72,15 @@ impl Closing {
 }
 
 impl Connection {
+    /// Whether the server closes the connection of a client that has no reason to read, and so may keep publishing. Its
+    /// messages are lost until the socket is closed.
+    #[must_use]
+    pub fn is_losing_publishes(&self) -> bool {
+        matches!(self.closing.ending, Some(CloseReason::Failed(_)))
+            && !self.socket.expects_packets
+            && !self.session.is_persistent()
+    }
+
     pub(super) fn on_disconnect(&mut self, disconnect: &Disconnect) {
         // A session that expires on disconnect cannot be extended by DISCONNECT.
         if let Some(expiry_s) = disconnect.session_expiry_s.filter(|_| self.session.is_persistent()) {

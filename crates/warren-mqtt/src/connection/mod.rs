@@ -95,6 +95,8 @@ struct Socket {
     /// Whether more input arrived in the same read as CONNECT.
     has_early_input: bool,
     has_ended: bool,
+    /// Whether the client has sent a packet that needs a response, other than a ping.
+    expects_packets: bool,
     /// The total size of the packets that need a response and were decoded since the last write to the
     /// socket.
     pending_response_bytes: usize,
@@ -217,6 +219,11 @@ impl Connection {
             Packet::PubAck(_) | Packet::PubComp(_) => 0,
             Packet::Publish(_) => 4,
             _ => bytes,
+        };
+        self.socket.expects_packets |= match &packet {
+            Packet::Publish(publish) => publish.id != 0,
+            Packet::PingReq => false,
+            _ => true,
         };
         match packet {
             Packet::PubAck(ack) => self.on_puback(ack, out),

@@ -231,6 +231,25 @@ fn shutdown_acks_accepted_publishes_and_drops_new_ones() {
     assert_eq!(world.broker.routed, ["x"]);
 }
 
+#[test]
+fn only_a_client_with_no_reason_to_read_is_losing_publishes_at_a_shutdown() {
+    let (qos_0, qos_1) = (b"\x30\x04\0\x01tx".to_vec(), b"\x32\x06\0\x01t\0\x01x".to_vec());
+    for (connect, packet, is_losing) in [
+        (CONNECT_CLEAN, &qos_0, true),
+        (CONNECT_CLEAN, &qos_1, false),
+        (CONNECT_CLEAN, &subscribe("t", 0), false),
+        (CONNECT_PERSISTENT, &qos_0, false),
+    ] {
+        let mut world = World::connect(Broker::default(), connect);
+        world.send(packet);
+        assert!(!world.machine.is_losing_publishes());
+        let shutdown = Event::Shutdown(Failure::new(Reason::ServerShuttingDown, ""));
+        world.machine.handle_event(Now::default(), shutdown, &mut world.out);
+        world.run();
+        assert_eq!(world.machine.is_losing_publishes(), is_losing, "{packet:02x?}");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
 
