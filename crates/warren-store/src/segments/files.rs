@@ -116,8 +116,7 @@ impl SegmentDirectory {
         };
         for ((from, _), (to, _)) in segment.paths().into_iter().zip(linked.paths()) {
             remove(to);
-            let copy = |_| std::fs::copy(from, to).and_then(|_| File::open(to)?.sync_data());
-            if let Err(error) = std::fs::hard_link(from, to).or_else(copy) {
+            if let Err(error) = std::fs::hard_link(from, to).or_else(|_| copy(from, to)) {
                 linked.discard();
                 return Err(StoreError::io("keep a stream's segment")(error));
             }
@@ -157,11 +156,34 @@ impl SegmentDirectory {
 }
 
 /// Deletes a file. After a failure, the next start tries again.
+/// Copies a file after a failed link. On NFS, that link may exist nevertheless, and writing to it would truncate `from`.
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    remove(to);
+    let mut target = File::create_new(to)?;
+    io::copy(&mut File::open(from)?, &mut target)?;
+    target.sync_data()
+}
+
 fn remove(path: &Path) {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             tracing::warn!(path = %path.display(), %error, "failed to delete a stream's segment");
         }
         Ok(()) | Err(_) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_onto_a_link_to_the_same_file_keeps_its_content() {
+        let directory = tempfile::tempdir().unwrap();
+        let (from, to) = (directory.path().join("from"), directory.path().join("to"));
+        std::fs::write(&from, "frames").unwrap();
+        std::fs::hard_link(&from, &to).unwrap();
+        copy(&from, &to).unwrap();
+        assert_eq!([from, to].map(|path| std::fs::read_to_string(path).unwrap()), ["frames", "frames"]);
     }
 }
