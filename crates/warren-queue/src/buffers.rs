@@ -13,6 +13,8 @@ use crate::read::detached;
 
 /// The size from which adjacent messages are left in their read buffer. It is half of the usual buffer.
 const RUN_BYTES_MIN: usize = 32 << 10;
+/// A message that is this many times smaller than another in its run is copied too, because it may outlive that one.
+const SIZE_RATIO_MAX: usize = 8;
 /// An estimate of the bytes that the protocol's frames add to a message in a read buffer.
 const FRAMING_BYTES: usize = 128;
 
@@ -76,8 +78,10 @@ pub(crate) fn detach_scattered(batch: &mut [EnqueuedMessage]) {
         // A batch from another node is in one buffer, which may be much larger than a socket's.
         let is_most_of_batch = total_size(same_queues) * 2 >= batch_bytes;
         for run in same_queues.chunk_by_mut(|one, next| is_adjacent(&one.message, &next.message)) {
-            if !is_most_of_batch || total_size(run) + run.len() * FRAMING_BYTES < RUN_BYTES_MIN {
-                for enqueued in run {
+            let is_long = is_most_of_batch && total_size(run) + run.len() * FRAMING_BYTES >= RUN_BYTES_MIN;
+            let largest = run.iter().map(|enqueued| enqueued.message.size()).max().unwrap_or_default();
+            for enqueued in run {
+                if !is_long || enqueued.message.size() * SIZE_RATIO_MAX < largest {
                     enqueued.message = detached(std::mem::take(&mut enqueued.message));
                 }
             }

@@ -50,8 +50,8 @@ impl Queue {
         }
     }
 
-    /// Copies the new messages that stay in memory, if they would pin much larger log records. It is called after
-    /// the deliveries, so messages that go straight to a consumer are not copied.
+    /// Copies the new messages that stay in memory, if they would pin much larger log records. Except for a stream, it
+    /// is called after the deliveries, so messages that go straight to a consumer are not copied.
     pub(crate) fn detach_arrivals(&mut self) {
         for lane in self.lanes.iter_mut() {
             let Some(arrivals) = lane.arrivals.take() else { continue };

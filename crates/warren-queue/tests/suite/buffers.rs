@@ -83,3 +83,15 @@ fn transient_messages_are_copied_only_if_they_are_scattered() {
         assert_eq!(buffer.is_unique(), is_copied, "messages {distance} bytes apart");
     }
 }
+
+#[test]
+fn a_small_transient_message_is_copied_from_among_large_ones() {
+    let mut harness = leader(LeaderConfig::new(QueueHost::Node(NodeId(1))));
+    let buffer = Bytes::from(vec![0; 64 << 10]);
+    let message = |range| (Q, Message { body: buffer.slice(range), ..Message::default() });
+    publish(&mut harness, [message(0..50_000), message(50_050..50_250)]);
+    let deliveries = harness.take_deliveries(1, 1);
+    let shares_buffer =
+        deliveries.iter().map(|one| buffer.as_ptr_range().contains(&one.message.body.as_ptr()));
+    assert_eq!(shares_buffer.collect::<Vec<_>>(), [true, false]);
+}
