@@ -51,8 +51,15 @@ class Runner:
     def result(self, part: Part) -> Result:
         """The part's last result, without a pass on a commit that this one does not contain."""
         result = self.state.result(part)
-        if not result.passed_on or result.passed_on in self._ancestors:
+        if not result.passed_on or result.passed_on == self.commit:
             return result
+        if result.passed_on in self._ancestors:
+            # The packages are what is released, so they must contain every fix.
+            is_outdated = part.name == PACKAGE.name and result.status is Status.PASSED
+            outdated = Result(
+                Status.NOT_RUN, "the packages are of an earlier commit", passed_on=result.passed_on
+            )
+            return outdated if is_outdated else result
         if result.status is Status.PASSED:
             return Result(Status.NOT_RUN, f"it passed on {result.passed_on[:8]}, which is not an ancestor")
         return dataclasses.replace(result, passed_on="")

@@ -103,7 +103,8 @@ def test_after_a_fix_only_the_named_parts_run_again_and_the_table_names_each_com
     assert repository.qualify()[0] == 0
     before = repository.head()
     repository.commit()
-    assert repository.qualify() == (0, [])
+    assert repository.qualify("--status") == (1, [])
+    assert repository.output.endswith("NOT QUALIFIED: package")
     repository.script(source="fixed build", binary='grep -q "fixed build" "$WARREN_BIN"')
     assert repository.qualify("binary") == (0, ["package", "binary"])
     assert f"binary passed 0.0 min {repository.head()} plain" in repository.output
@@ -119,7 +120,7 @@ def test_a_failure_replaces_an_earlier_pass(repository):
     repository.script(plain="exit 3")
     assert repository.qualify("plain") == (1, ["plain"])
     assert f"plain FAILED 0.0 min {before} exit status 3" in repository.output
-    assert repository.qualify() == (1, ["plain"])
+    assert repository.qualify() == (1, ["package", "plain"])
 
 
 def test_a_pass_counts_neither_for_another_branch_nor_for_the_next_release(repository, monkeypatch):
