@@ -250,7 +250,7 @@ compare() {
         PYTHONPATH=$ROOT/tests "$CACHE/venv/bin/python" -m compare "$@"
         [ $# -eq 0 ] || return 0
     fi
-    MIGRATION_LIVE=1 exec "$CACHE/venv/bin/python" -m pytest "$ROOT/tests/links" \
+    MIGRATION_LIVE=1 exec "$CACHE/venv/bin/python" -m pytest -n0 "$ROOT/tests/links" \
         -k "rabbit43 or migration_seeds" "${@:2}"
 }
 

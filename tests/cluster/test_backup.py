@@ -8,7 +8,6 @@ import threading
 import pytest
 from kit import amqp
 from kit import cluster as clusters
-from kit.releases import release_binary
 from kit.wait import eventually
 
 from .test_members import wait_settled
@@ -97,7 +96,7 @@ def test_a_cluster_is_copied_while_it_serves_and_lives_again_under_other_names(b
         assert len(moving) - len(bodies) <= 1, "only the message between two steps is in both"
 
 
-def test_only_a_backup_with_packed_entries_has_format_2(binary, single, tmp_path):
+def backup_with_format_2(single, tmp_path):
     def format_of(name):
         assert single.nodes[0].ask("backup", str(tmp_path / name))[0] == 0
         return json.loads((tmp_path / name / "backup.json").read_text())["format"]
@@ -108,12 +107,18 @@ def test_only_a_backup_with_packed_entries_has_format_2(binary, single, tmp_path
     client.publish_confirmed(1, "", "queue", b"body")
     # A new node enables packed entries shortly after its start.
     names = (f"full-{number}" for number in itertools.count())
-    backup = eventually(lambda: format_of(name := next(names)) == 2 and tmp_path / name, "format 2", 10)
+    return eventually(lambda: format_of(name := next(names)) == 2 and tmp_path / name, "format 2")
+
+
+def test_only_a_backup_with_packed_entries_has_format_2(binary, single, tmp_path):
+    backup = backup_with_format_2(single, tmp_path)
     assert run(binary, "restore", backup, "--data-dir", tmp_path / "new").returncode == 0
-    if (old := release_binary("b1f76911")).is_file():
-        assert (
-            "written by a newer release" in run(old, "restore", backup, "--data-dir", tmp_path / "old").stderr
-        )
+
+
+def test_the_previous_release_refuses_a_backup_with_format_2(previous_release, single, tmp_path):
+    backup = backup_with_format_2(single, tmp_path)
+    refusal = run(previous_release, "restore", backup, "--data-dir", tmp_path / "old")
+    assert "written by a newer release" in refusal.stderr
 
 
 def test_a_damaged_or_unfinished_backup_is_refused_and_a_used_directory_too(binary, single, tmp_path):

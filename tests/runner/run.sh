@@ -70,6 +70,7 @@ run_in_background() {
     step "Rust tests without a clock, and simulation" rust_tests "$CLOCKLESS"
     step "examples in doc comments" doc_tests
     lint
+    touch "$STEPS/background-done"
 }
 
 # run_tests [--all]
@@ -89,6 +90,7 @@ run_tests() {
     WARREN_BIN=$STEPS/warren step "Python tests" "$CACHE/venv/bin/python" -m pytest -q --costs "$COSTS/python.tsv" "$@"
     step "Rust tests with a clock" rust_tests "not $CLOCKLESS" --test-threads $((2 * $(nproc)))
     wait
+    [ -e "$STEPS/background-done" ] || echo "FAILED  the background steps did not finish" >>"$STEPS/summary"
     print_rust_costs
 }
 

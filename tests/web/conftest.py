@@ -16,7 +16,7 @@ from playwright.sync_api import expect, sync_playwright
 QUIET = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"]
 DESK, PHONE = {"width": 1440, "height": 900}, {"width": 390, "height": 844}
 # Where axe-core is: warren.sh installs it.
-AXE = os.environ.get("WARREN_WEB", Path.home() / ".cache/warren/web")
+AXE = Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren")) / "web"
 
 
 @pytest.fixture(scope="package")
@@ -34,7 +34,7 @@ def chromium():
 
 @pytest.fixture(scope="package")
 def axe():
-    path = Path(AXE) / "node_modules/axe-core/axe.min.js"
+    path = AXE / "node_modules/axe-core/axe.min.js"
     if not path.exists():
         pytest.skip("no axe-core: ./warren.sh test installs it")
     return path.read_text()

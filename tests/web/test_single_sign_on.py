@@ -13,7 +13,7 @@ from kit.cluster import Cluster, free_port
 from kit.tokens import Key
 from playwright.sync_api import expect
 
-MODULES = Path(os.environ.get("WARREN_WEB", Path.home() / ".cache/warren/web"))
+MODULES = Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren")) / "web"
 PUBLIC, CONFIDENTIAL = "Log in with Production", "Log in with Staging"
 SETTINGS = """
 auth_backends.1 = oauth2
