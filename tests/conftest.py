@@ -119,6 +119,8 @@ def pytest_runtest_protocol(item):
     """A test that hangs fails with a trace of where, instead of holding up all others."""
     marker = item.get_closest_marker("limit")
     seconds = marker.args[0] if marker else 120
+    if hasattr(item.config, "workerinput"):
+        seconds *= 2  # In the pool, a test shares its core with others.
 
     def hung(*_):
         raise AssertionError(f"hung: not done after {seconds} s")

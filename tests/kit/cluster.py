@@ -20,7 +20,7 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
-from .ports import free_port
+from .ports import free_port as free_port
 from .wait import eventually
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -7,6 +7,8 @@ CACHE=${WARREN_CACHE:?}
 
 # These tests have no real clock or socket, so a busy machine cannot disturb them.
 CLOCKLESS='package(/^warren-(simulation|fuzz|architecture|types|proto|message|amqp|amqp10|stomp|mqtt|stream|catalogue|queue|standby)$/)'
+# These search for seeds that expose a planted bug. They test the simulator's checks and not the broker, so --all runs them.
+PLANTED='package(warren-simulation) & test(/^finds::/)'
 COSTS=$CACHE/costs
 
 # The pages are copied, because the tools read only files beside them.
@@ -63,11 +65,14 @@ print_rust_costs() {
     echo "the times of all tests are in $COSTS"
 }
 
+# run_in_background [--all]
 # Work without timers runs at the lowest priority, so it takes only the CPU time that the other tests leave.
 run_in_background() {
     renice -n 19 -p "$BASHPID" >/dev/null
     step "compiling the Rust tests" cargo test --locked --workspace --no-run --quiet
-    step "Rust tests without a clock, and simulation" rust_tests "$CLOCKLESS"
+    local filter=$CLOCKLESS
+    [ $# -gt 0 ] || filter="$CLOCKLESS - ($PLANTED)"
+    step "Rust tests without a clock, and simulation" rust_tests "$filter"
     step "examples in doc comments" doc_tests
     lint
     touch "$STEPS/background-done"
@@ -83,7 +88,7 @@ run_tests() {
     cp "$CARGO_TARGET_DIR/debug/warren" "$STEPS/warren"
     # A background job ignores Ctrl+C, so it gets its own process group, which this shell ends.
     set -m
-    run_in_background &
+    run_in_background "$@" &
     BACKGROUND=$!
     set +m
     trap 'kill -- "-$BACKGROUND" 2>/dev/null; exit 130' INT TERM HUP

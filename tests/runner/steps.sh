@@ -9,7 +9,7 @@ step() {
     local name=$1 log times result=ok status=0 TIMEFORMAT='%0R %0U %0S' wall_s user_s system_s
     shift
     log=$(mktemp -p "$STEPS")
-    echo "started: $name"
+    echo "started: $name (output in $log)"
     # The subshell keeps other steps' processes out of the times.
     times=$({ time "$@" >"$log" 2>&1 </dev/null; } 2>&1) || status=$?
     read -r wall_s user_s system_s <<<"${times##*$'\n'}"
