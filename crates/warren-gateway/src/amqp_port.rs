@@ -138,7 +138,7 @@ impl<F: FnOnce() -> warren_amqp10::Settings + Send> driver::Machine for AmqpPort
     fn linger(&self) -> Duration {
         match &self.machine {
             Version::Amqp091(machine) if !self.has_skipped_close_ok => machine.linger(),
-            Version::Amqp091(machine) if machine.is_losing_publishes() => driver::WRITE_ONLY_LINGER,
+            Version::Amqp091(machine) if machine.is_write_only() => driver::WRITE_ONLY_LINGER,
             // The client responds to the server's `close` before it closes its socket.
             Version::Amqp091(_) | Version::Amqp10(_) => Duration::from_secs(2),
         }

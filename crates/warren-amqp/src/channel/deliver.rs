@@ -56,6 +56,7 @@ impl Channel {
     pub(crate) fn deliver(&mut self, delivery: &Delivery<'_>, context: &mut Context<'_>) -> Delivered {
         let Some(consumer) = self.consumers.get(&delivery.subscription) else { return Delivered::NoConsumer };
         let manual = consumer.ack_mode == AckMode::Manual;
+        self.has_settled_deliveries |= !manual;
         // Deliveries with automatic acknowledgement do not count against the prefetch, but they must not
         // overtake waiting deliveries.
         if !consumer.replies && (!self.has_capacity() || !self.waiting.is_empty()) {

@@ -13,7 +13,7 @@ use crate::frame;
 impl Channel {
     /// Whether the channel may have received a `tx.commit-ok`, or deliveries that are already settled.
     pub(crate) fn must_read(&self) -> bool {
-        self.info().transactional || self.consumers.iter().any(|(_, one)| one.ack_mode == AckMode::Automatic)
+        self.info().transactional || self.has_settled_deliveries
     }
 
     /// Handles `basic.qos`. With `global`, the limit applies immediately to the whole channel. Otherwise it

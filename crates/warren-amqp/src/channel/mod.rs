@@ -103,6 +103,8 @@ pub(crate) struct Channel {
     mode: Mode,
     ledger: Ledger,
     consumers: BTreeMap<SubscriptionId, Consumer>,
+    /// Whether a consumer with automatic acknowledgement has received a delivery.
+    has_settled_deliveries: bool,
     tags: BTreeMap<String, SubscriptionId>,
     /// Deliveries that the channel-wide prefetch holds back.
     waiting: VecDeque<Waiting>,
@@ -138,6 +140,7 @@ impl Channel {
             mode: Mode::Plain,
             ledger: Ledger::default(),
             consumers: BTreeMap::new(),
+            has_settled_deliveries: false,
             tags: BTreeMap::new(),
             waiting: VecDeque::new(),
             is_paused: false,

@@ -50,6 +50,7 @@ impl Connection {
     /// Reports a closed channel to the caller, along with its remaining deliveries and consumers.
     fn report_closed(&mut self, number: ChannelNumber, channel: Channel) {
         let opening = channel.opening();
+        self.must_read |= channel.must_read();
         self.held_bytes = self.held_bytes.saturating_sub(channel.held_bytes());
         let leftovers = channel.close();
         self.push(Action::ChannelClosed {
@@ -147,8 +148,6 @@ impl Connection {
             method_id: fault.id.method,
         };
         frame::method(ChannelNumber(0), connection_class(connection::AMQPMethod::Close(close)), out);
-        self.must_read =
-            self.channels.iter().any(|slot| matches!(slot, Slot::Open(open) if open.must_read()));
         self.report_all_closed();
         self.phase = Phase::AwaitingCloseOk;
         self.push(Action::Closed(ending));

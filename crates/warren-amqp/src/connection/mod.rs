@@ -459,10 +459,14 @@ impl Connection {
         self.slots_in_use
     }
 
-    /// Whether a publish arrived after `connection.close`, from a client without transactions or automatic
-    /// acknowledgements.
-    pub(crate) fn is_losing_publishes(&self) -> bool {
-        self.has_discarded_publish && !self.must_read
+    /// Whether a publish arrived after `connection.close`.
+    pub(crate) fn has_discarded_publish(&self) -> bool {
+        self.has_discarded_publish
+    }
+
+    /// Whether a closed channel had transactions, or deliveries with automatic acknowledgement.
+    pub(crate) fn must_read(&self) -> bool {
+        self.must_read
     }
 
     /// Whether any content frame was decoded since the last call.

@@ -38,6 +38,8 @@ pub(super) struct Shutdown {
     is_flushed: bool,
     /// Whether the server closes its side first, and then waits for the client.
     should_linger: bool,
+    /// Whether undecoded input was dropped. Only the body of a message is that large.
+    has_dropped_input: bool,
     pub(super) is_finished: bool,
 }
 
@@ -77,14 +79,19 @@ impl Machine {
         if self.shutdown.should_linger { LINGER } else { Duration::ZERO }
     }
 
-    /// Whether the broker has closed the connection of a publisher that may keep writing without reading. Its
-    /// messages are lost until the socket is closed.
+    /// Whether the client of a closed connection is a publisher that may keep writing without reading. Its messages
+    /// are lost until the socket is closed.
     ///
-    /// A client that may have unread confirms never counts. Closing its socket early could reset the connection before
-    /// it has read them, and it would then resend messages that are stored.
+    /// A client that may have unread confirms or settled deliveries never counts. Closing its socket early could reset
+    /// the connection before it has read them.
     #[must_use]
-    pub fn is_losing_publishes(&self) -> bool {
-        !self.expects_confirms && self.connection.is_losing_publishes()
+    pub fn is_write_only(&self) -> bool {
+        let has_published = self.uses_confirms.is_some() || self.has_discarded_publish();
+        has_published && !self.expects_confirms && !self.connection.must_read()
+    }
+
+    fn has_discarded_publish(&self) -> bool {
+        self.shutdown.has_dropped_input || self.connection.has_discarded_publish()
     }
 
     fn on_disconnected(&mut self, now: Duration) {
@@ -131,13 +138,14 @@ impl Machine {
     /// for a client that is losing publishes.
     pub(super) fn continue_close(&mut self, now: Duration, input: &mut BytesMut) {
         if let Some(ending) = self.shutdown.ending {
-            if self.is_losing_publishes() && !self.holds_output() {
-                self.shutdown.ending = Some(ending.min(now + WRITE_ONLY_TIMEOUT));
-            }
             if self.shutdown.is_input_closed {
                 self.finish();
             } else if input.len() > DISCARDED_MAX_BYTES {
                 input.clear();
+                self.shutdown.has_dropped_input = true;
+            }
+            if self.has_discarded_publish() && self.is_write_only() && !self.holds_output() {
+                self.shutdown.ending = Some(ending.min(now + WRITE_ONLY_TIMEOUT));
             }
         } else if self.shutdown.is_input_closed {
             let is_idle = self.may_decode() || self.is_blocked();

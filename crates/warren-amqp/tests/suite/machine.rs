@@ -49,7 +49,7 @@ impl Driver {
         let mut driver = Self::new();
         driver.input.extend_from_slice(client::PROTOCOL_HEADER);
         driver.send(0, calls::login("guest", "guest", FieldTable::default()));
-        driver.send(0, calls::tune_ok(Limits { channel_max: 10, frame_max: 8192, heartbeat_s: 10 }));
+        driver.send(0, calls::tune_ok(Limits { channel_max: 10, frame_max: 131_072, heartbeat_s: 10 }));
         driver.send(0, calls::open(&s("/")));
         driver.send(1, calls::open_channel());
         assert_eq!(driver.steps(), ["Authenticate"]);
@@ -207,8 +207,21 @@ fn an_idle_publisher_gets_the_full_time_to_read_the_reason_of_a_close() {
     driver.publish();
     assert_eq!(driver.steps(), ["Publish"]);
     driver.shut_down();
+    assert!(driver.machine.is_write_only(), "a drain that skips close-ok must not linger for long");
     assert_eq!(driver.expire(), ["Finish"]);
     assert_eq!(driver.now, Duration::from_secs(10));
+}
+
+#[test]
+fn a_close_in_the_middle_of_a_large_message_promptly_ends_the_connection() {
+    let mut driver = Driver::open_without_confirms();
+    driver.shut_down();
+    // The start of a body frame of almost 128 KiB on channel 1.
+    driver.input.extend_from_slice(&[3, 0, 1, 0, 1, 0xff, 0]);
+    driver.input.resize(100_000, 0);
+    assert!(driver.steps().is_empty());
+    assert_eq!(driver.expire(), ["Finish"]);
+    assert_eq!(driver.now, Duration::from_millis(250));
 }
 
 #[test]
