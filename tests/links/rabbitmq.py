@@ -33,7 +33,7 @@ def running(directory: Path) -> Iterator[SimpleNamespace]:
         yield as_cluster(*map(int, given.split(",")))
         return
     if not ROOT.is_dir():
-        pytest.skip(f"no RabbitMQ in {ROOT}: `./warren.sh test` downloads it on Debian and Ubuntu")
+        pytest.skip(f"no RabbitMQ in {ROOT}: `./warren.sh test --all` downloads it on Debian and Ubuntu")
     cluster = as_cluster(free_port(), free_port())
     node, log = cluster.nodes[0], directory / "output.log"
     environment = configure(directory, node)

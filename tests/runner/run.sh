@@ -92,7 +92,7 @@ run_tests() {
     BACKGROUND=$!
     set +m
     trap 'kill -- "-$BACKGROUND" 2>/dev/null; exit 130' INT TERM HUP
-    WARREN_BIN=$STEPS/warren step "Python tests" "$CACHE/venv/bin/python" -m pytest -q --costs "$COSTS/python.tsv" "$@"
+    WARREN_BIN=$STEPS/warren step "Python tests" "$CACHE/venv/bin/python" -m pytest -q --costs="$COSTS/python.tsv" "$@"
     step "Rust tests with a clock" rust_tests "not $CLOCKLESS" --test-threads $((2 * $(nproc)))
     wait
     [ -e "$STEPS/background-done" ] || echo "FAILED  the background steps did not finish" >>"$STEPS/summary"

@@ -392,7 +392,9 @@ async fn silent_peer_is_suspected_despite_an_open_connection() {
     stop.send(true).unwrap();
     let is_suspect = |state| match state {
         PeerState::Suspect { silent_since } => {
-            assert!(silent_since.elapsed() > Duration::from_millis(800), "{:?}", silent_since.elapsed());
+            // After 10 s the connection would time out, and a failed reconnect also makes a peer suspect.
+            let silence = silent_since.elapsed();
+            assert!((Duration::from_millis(800)..Duration::from_secs(10)).contains(&silence), "{silence:?}");
             true
         }
         PeerState::Connecting | PeerState::Connected | PeerState::Dead => false,
