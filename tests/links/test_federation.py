@@ -110,12 +110,13 @@ def test_a_link_that_is_down_misses_nothing_and_restarts_alone(here, there, fede
     eventually(lambda: bindings(there, name) == ["#"], "the binding is there")
     # The address of nobody: the link is down, and its queue goes on.
     federated("amqp://guest:guest@127.0.0.1:1", "exchanges")
-    down = eventually(
-        lambda: [
-            one for one in here.http("GET", "/federation-links/state/down")[1] if one["upstream"] == name
-        ],
-        "the link is down",
-    )[0]
+
+    def failed():
+        """A link that is still starting is down too, but has no error yet."""
+        links = here.http("GET", "/federation-links/state/down")[1]
+        return [one for one in links if one["upstream"] == name and "error" in one]
+
+    down = eventually(failed, "the link is down")[0]
     assert "failed to connect" in down["error"] and down["id"] == first["id"]
     there.fill("k", b"1", b"2", exchange=name)
     federated(there.uri, "exchanges")
