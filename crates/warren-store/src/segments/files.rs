@@ -155,7 +155,6 @@ impl SegmentDirectory {
     }
 }
 
-/// Deletes a file. After a failure, the next start tries again.
 /// Copies a file after a failed link. On NFS, that link may exist nevertheless, and writing to it would truncate `from`.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     remove(to);
@@ -164,6 +163,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     target.sync_data()
 }
 
+/// Deletes a file. After a failure, the next start tries again.
 fn remove(path: &Path) {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
