@@ -70,6 +70,13 @@ pub enum Op {
         /// The new delivered mark.
         up_to: Position,
     },
+    /// Lower the delivered mark: no live message above `after` has been delivered.
+    Unreserve {
+        /// The queue.
+        queue: QueueId,
+        /// The new delivered mark.
+        after: Position,
+    },
     /// Remove all messages at or below `up_to`, except those in `keep`.
     Purge {
         /// The queue.

@@ -44,6 +44,11 @@ pub trait QueueDirectory {
         true
     }
 
+    /// Whether every node can apply the operation that lowers a delivered mark.
+    fn supports_unreserve(&self) -> bool {
+        true
+    }
+
     /// Whether every node can read the state that groups, pauses and retries store.
     fn supports_groups(&self) -> bool {
         true

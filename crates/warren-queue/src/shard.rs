@@ -43,7 +43,7 @@ mod used_settings;
 mod worklist;
 
 pub use control::{ControlError, Controlled, StoredAt};
-pub use phase::HandoverStage;
+pub use handover::HandoverStage;
 pub use replay::RECEIPT_GRACE_MS;
 pub use totals::{Totals, TotalsByType};
 
@@ -66,6 +66,7 @@ use crate::{Input, LeaderConfig, Output, QueueDirectory};
 pub struct HostLeader {
     config: LeaderConfig,
     phase: Phase,
+    handover: Option<HandoverStage>,
     sessions: Sessions,
     /// The queues that have messages or consumers, or were used recently.
     queues: BTreeMap<QueueId, Box<Queue>>,
@@ -153,6 +154,7 @@ impl HostLeader {
         }
         let mut leader = Self {
             phase: Phase::TakingOver(Takeover::new(nodes, now)),
+            handover: None,
             admission: lifecycle::Admission::new(
                 queues.values().any(|queue| queue.message_keys.is_some()),
                 receipts,
@@ -282,7 +284,7 @@ impl HostLeader {
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.batcher.bytes() >= self.config.max_pending_bytes
-            || self.phase.is_flushing()
+            || self.is_flushing()
             || self.batcher.items() + self.sessions.pending_requests() >= self.config.max_pending_ops
             // A frame may be waiting for the claims, which are among the frames that would no longer be read.
             || (!self.phase.is_taking_over() && self.sessions.has_too_many_waiting())

@@ -68,6 +68,10 @@ impl MemoryStore {
                     let queue = self.queues.entry(*queue).or_default();
                     queue.mark = queue.mark.max(*up_to);
                 }
+                Op::Unreserve { queue, after } => {
+                    let queue = self.queues.entry(*queue).or_default();
+                    queue.mark = queue.mark.min(*after);
+                }
                 Op::Purge { queue, up_to, keep } => self.purge(*queue, *up_to, keep),
                 Op::DropQueue { queue } => {
                     self.queues.remove(queue);

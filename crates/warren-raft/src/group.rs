@@ -16,6 +16,7 @@ use warren_types::{GroupId, LogIndex, NodeId, Term};
 use crate::StartError;
 use crate::apply::Machine;
 use crate::blocking;
+use crate::election::handover::HostSlot;
 use crate::election::leader_lease::LeaderLease;
 use crate::metadata::pending_commands::PendingCommands;
 use crate::metadata::pending_reads::PendingReads;
@@ -109,6 +110,7 @@ pub(crate) struct Group {
     pub(crate) commit_waiters: Arc<CommitWaiters>,
     /// Decides which followers receive entries immediately.
     pub(crate) deferred_followers: Arc<DeferredFollowers>,
+    pub(crate) host: HostSlot,
     /// Publishes the index up to which the log will be purged to the replication streams.
     purges: watch::Sender<LogIndex>,
     /// Serializes snapshot installation with appends. The write lock is held while a snapshot is installed.
@@ -185,6 +187,7 @@ impl Group {
             reads,
             commit_waiters,
             deferred_followers,
+            host: HostSlot::default(),
             purges,
             install_lock,
             peers: peers.clone(),

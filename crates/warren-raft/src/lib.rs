@@ -36,6 +36,7 @@ pub use backup::restore::{RestoreError, RestoreSession};
 pub use backup::survivor::{CatalogueCopy, CopyStatus, Survivor};
 pub use blocking::blocking;
 pub use deadline::Deadline;
+pub use election::handover::{HANDOVER_TIMEOUT, HandoverRequest};
 pub use election::leader_map::LeaderMap;
 pub use election::leadership_event::{Leadership, ShardLeadership};
 pub use election::loads::PlacementState;

@@ -21,6 +21,7 @@ use crate::backup::shard_copies::BackupSnapshots;
 use crate::backup::write_barrier::WriteBarrier;
 use crate::blocking;
 use crate::context::Shared;
+use crate::election::handover::{self, HandoverRequest};
 use crate::election::leader_claims::{self, LeaderClaims};
 use crate::election::maintenance;
 use crate::election::step_down;
@@ -251,6 +252,12 @@ impl RaftNode {
         ShardPlacement::new(&self.shared, shard)
     }
 
+    /// Registers the host of a shard's queues, which receives a request before each planned end of its leadership.
+    #[must_use]
+    pub fn handover_requests(&self, shard: ShardId) -> Option<mpsc::Receiver<HandoverRequest>> {
+        Some(self.shared.groups.get(GroupId::from(shard))?.host.register())
+    }
+
     /// Subscribes to leader changes in all groups.
     #[must_use]
     pub fn leaders(&self) -> watch::Receiver<Arc<LeaderMap>> {
@@ -433,6 +440,11 @@ impl RaftNode {
     /// Writes a final checkpoint, so that the next start is fast, and stops every group.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            // A shard that no other node could take is handed over to its leader after the restart.
+            let groups = self.shared.groups.all();
+            let hosts =
+                Vec::from_iter(groups.iter().filter(|group| group.has_majority()).map(|group| &group.host));
+            let _prepared = handover::prepare(&hosts).await;
             if let Err(error) = checkpoint::write_checkpoint(&self.shared, Reason::Shutdown).await {
                 tracing::warn!(%error, "final checkpoint failed; the next start recovers from the log");
             }

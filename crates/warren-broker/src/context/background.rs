@@ -34,13 +34,14 @@ impl Broker {
     pub(crate) fn host_shard(&self, leadership: ShardLeadership) {
         let nodes: Vec<NodeId> = self.catalogue().read().nodes().map(|node| node.id).collect();
         let placement = self.raft().placement(leadership.shard);
+        let handovers = self.raft().handover_requests(leadership.shard);
         let raft = Arc::clone(self.raft());
         let catalogue_current = Box::pin(async move {
             while raft.linearize(CATALOGUE_CHECK_TIMEOUT).await.is_err() {
                 tokio::time::sleep(CATALOGUE_RETRY_DELAY).await;
             }
         });
-        host::lead_shard(&self.host_context, leadership, placement, &nodes, catalogue_current);
+        host::lead_shard(&self.host_context, leadership, placement, handovers, &nodes, catalogue_current);
         // The new host must not wait for crashed nodes to claim their unacknowledged deliveries.
         for node in dead(&self.peers().table()) {
             notify_node_dead(self, node);

@@ -2,6 +2,7 @@
 //! task.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -19,6 +20,9 @@ use crate::operator::node_requests::handle_request;
 use crate::queues::hosts::{HostHandle, HostInput, ResponseSender};
 use crate::session::link::notify_closed;
 use crate::streams;
+
+/// How long a home node has to close its stream after the last frame. That shows a handover that it has read all frames.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves sessions to other nodes.
 pub(crate) struct RemoteSessions {
@@ -92,8 +96,11 @@ async fn forward_outbound(responses: &Mailbox<LeaderFrame>, outbound: &mpsc::Sen
     while responses.recv_many(&mut frames, 64).await > 0 {
         for frame in frames.drain(..) {
             let last = frame == LeaderFrame::NotLeader;
-            if outbound.send(frame.encode()).await.is_err() || last {
+            if outbound.send(frame.encode()).await.is_err() {
                 return;
+            }
+            if last {
+                return tokio::time::sleep(CLOSE_TIMEOUT).await;
             }
         }
     }

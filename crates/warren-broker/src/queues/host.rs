@@ -4,6 +4,7 @@
 
 mod ages;
 mod directory;
+mod handover;
 mod history;
 mod inspect;
 mod liveness;
@@ -24,14 +25,15 @@ use tracing::{debug, error, warn};
 use warren_proto::session::LeaderFrame;
 use warren_proto::shard::{AppliedRecord, OpeningState, Record};
 use warren_queue::{DeadLetter, HostLeader, Input, LeaderConfig, MemoryStore, Output, SessionKey};
-use warren_raft::{CatalogueHandle, Deadline, Proposer, ShardLeadership, ShardPlacement};
+use warren_raft::{CatalogueHandle, Deadline, HandoverRequest, Proposer, ShardLeadership, ShardPlacement};
 use warren_rpc::ClockVerdict;
 use warren_store::Replica;
 use warren_store::simulation::{self, InjectedBug};
 use warren_types::{NodeId, Position, QueueHost, QueueId, Term, UnixMillis};
 
 use self::directory::Directory;
-use self::locality::{Locality, Next};
+use self::handover::{Handover, Purpose};
+use self::locality::Locality;
 use self::time::HostClock;
 use super::batching::extend_batch;
 use super::commits::CommitLatencyTracker;
@@ -82,12 +84,21 @@ enum Backend {
     Memory(MemoryStore),
 }
 
+/// The parts of a host that depend on its kind.
+struct HostParts {
+    backend: Backend,
+    locality: Option<Locality>,
+    handover_requests: Option<mpsc::Receiver<HandoverRequest>>,
+    catalogue_current: BoxFuture<'static, ()>,
+}
+
 /// Starts hosting a shard that this node was elected to lead. `catalogue_current` completes once this node's catalogue has
 /// every change that was committed before it was first polled.
 pub(crate) fn lead_shard(
     context: &HostContext,
     leadership: ShardLeadership,
     placement: Option<ShardPlacement>,
+    handover_requests: Option<mpsc::Receiver<HandoverRequest>>,
     nodes: &[NodeId],
     catalogue_current: BoxFuture<'static, ()>,
 ) {
@@ -102,7 +113,12 @@ pub(crate) fn lead_shard(
         opening,
         nodes,
         applied,
-        (Backend::Raft { proposer, replica }, locality, catalogue_current),
+        HostParts {
+            backend: Backend::Raft { proposer, replica },
+            locality,
+            handover_requests,
+            catalogue_current,
+        },
     );
 }
 
@@ -119,7 +135,12 @@ pub(crate) fn host_transient(context: &HostContext, node: NodeId) {
         OpeningState::default(),
         &[],
         applied,
-        (Backend::Memory(MemoryStore::default()), None, Box::pin(async {})),
+        HostParts {
+            backend: Backend::Memory(MemoryStore::default()),
+            locality: None,
+            handover_requests: None,
+            catalogue_current: Box::pin(async {}),
+        },
     );
     tokio::spawn(async move {
         never.closed().await;
@@ -133,7 +154,7 @@ fn start(
     opening: OpeningState,
     nodes: &[NodeId],
     applied: mpsc::Receiver<Vec<AppliedRecord>>,
-    (backend, locality, catalogue_current): (Backend, Option<Locality>, BoxFuture<'static, ()>),
+    HostParts { backend, locality, handover_requests, catalogue_current }: HostParts,
 ) {
     let (inputs, receiver) = mpsc::channel(INPUTS_MAX);
     let stop = CancellationToken::new();
@@ -171,6 +192,8 @@ fn start(
         sessions: HashMap::new(),
         backend,
         locality,
+        handover: None,
+        handover_requests,
         consumer_groups: Arc::clone(&consumer_groups),
         removals: Removals::default(),
         heads: HeadTimestamps::default(),
@@ -226,6 +249,8 @@ struct HostTask {
     backend: Backend,
     /// `None` if the host never moves because of its traffic.
     locality: Option<Locality>,
+    handover: Option<Handover>,
+    handover_requests: Option<mpsc::Receiver<HandoverRequest>>,
     consumer_groups: Arc<GroupCoordinator>,
     removals: Removals,
     heads: HeadTimestamps,
@@ -246,6 +271,7 @@ struct HostTask {
 /// The event that woke the loop up.
 enum Wakeup {
     Stop,
+    HandoverRequested(HandoverRequest),
     Applied(Vec<AppliedRecord>),
     Inputs,
     Loaded(LoadResult),
@@ -275,13 +301,15 @@ impl HostTask {
             let takes_inputs = !self.machine.is_full();
             let waits_for_catalogue = self.machine.waits_for_catalogue();
             let timer = self.machine.next_timer();
-            let handover = self.locality.as_ref().and_then(Locality::next_poll);
             let next_tick = self.machine.next_tick();
             let dead_letter_completions = Arc::clone(&self.dead_letter_completions);
             let mut safe = Vec::new();
             let wakeup = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => Wakeup::Stop,
+                request = handover::next_event(self.handover.as_ref(), self.handover_requests.as_mut()) => {
+                    request.map_or(Wakeup::Timer, Wakeup::HandoverRequested)
+                }
                 applied = self.applied.recv() => applied.map_or(Wakeup::Stop, Wakeup::Applied),
                 loaded = self.loaded.recv() => loaded.map_or(Wakeup::Stop, Wakeup::Loaded),
                 count = self.inputs.recv_many(&mut batch, INPUTS_PER_TURN), if takes_inputs => {
@@ -289,7 +317,6 @@ impl HostTask {
                 }
                 _ = dead_letter_completions.recv_many(&mut safe, COMPLETIONS_PER_TURN) => Wakeup::DeadLettersCompleted(safe),
                 () = self.clock.until(timer), if timer.is_some() => Wakeup::Timer,
-                () = locality::until(handover), if handover.is_some() => Wakeup::Timer,
                 () = lazy.expired() => {
                     lazy_at = None;
                     Wakeup::Timer
@@ -361,6 +388,7 @@ impl HostTask {
                     }
                 }
                 Wakeup::Timer => {}
+                Wakeup::HandoverRequested(request) => self.start_handover(Purpose::Requested(request)),
                 Wakeup::Tick => {
                     self.loader.tick();
                     self.tick();
@@ -371,27 +399,13 @@ impl HostTask {
                 self.tick();
             }
             self.finish_turn();
-            if self.follow_traffic().await {
+            if self.handover.is_none() {
+                self.follow_traffic();
+            } else if Box::pin(self.continue_handover()).await {
                 break;
             }
         }
         self.end()
-    }
-
-    /// Continues moving the shard towards its traffic. Returns whether another node has taken over.
-    async fn follow_traffic(&mut self) -> bool {
-        let Some(locality) = &mut self.locality else { return false };
-        match locality.poll(self.woken, &mut self.machine, &self.consumer_groups) {
-            Next::Continue => return false,
-            Next::Flush => {}
-            Next::Transfer(planned) => {
-                if Box::pin(locality.transfer(planned, &mut self.machine, &self.peers)).await {
-                    return true;
-                }
-            }
-        }
-        self.finish_turn();
-        false
     }
 
     fn take(&mut self, batch: &mut Vec<HostInput>) {

@@ -55,6 +55,9 @@ pub(super) fn op(op: wire::Op) -> Result<Op, DecodeError> {
         wire::op::Op::Return(returned) => {
             Op::Return { queue: QueueId(returned.queue), ranges: ranges(returned.ranges)? }
         }
+        wire::op::Op::Unreserve(unreserve) => {
+            Op::Unreserve { queue: QueueId(unreserve.queue), after: Position(unreserve.after) }
+        }
         wire::op::Op::Reserve(reserve) => {
             Op::Reserve { queue: QueueId(reserve.queue), up_to: Position(reserve.up_to) }
         }

@@ -136,7 +136,9 @@ fn op_body_size(op: &Op) -> usize {
             uint_size(queue.0) + uint_size(reason.wire()) + ranges_size(ranges)
         }
         Op::Return { queue, ranges } => uint_size(queue.0) + ranges_size(ranges),
-        Op::Reserve { queue, up_to } => uint_size(queue.0) + uint_size(up_to.0),
+        Op::Reserve { queue, up_to } | Op::Unreserve { queue, after: up_to } => {
+            uint_size(queue.0) + uint_size(up_to.0)
+        }
         Op::Purge { queue, up_to, keep } => uint_size(queue.0) + uint_size(up_to.0) + ranges_size(keep),
         Op::DropQueue { queue } | Op::MarkUsed { queue } | Op::OpenStream { queue } => uint_size(queue.0),
         Op::TrimStream { queue, head } => {
@@ -166,6 +168,7 @@ fn put_op(op: &Op, out: &mut BytesMut) {
         Op::TrimStream { .. } => 11,
         Op::Import(_) => 12,
         Op::History(_) => 13,
+        Op::Unreserve { .. } => 14,
     };
     put_nested(field, op_body_size(op), out);
     match op {
@@ -180,7 +183,7 @@ fn put_op(op: &Op, out: &mut BytesMut) {
             // `Return` has no field between its queue and its ranges.
             put_ranges_at(2, ranges, out);
         }
-        Op::Reserve { queue, up_to } => {
+        Op::Reserve { queue, up_to } | Op::Unreserve { queue, after: up_to } => {
             put_uint(1, queue.0, out);
             put_uint(2, up_to.0, out);
         }

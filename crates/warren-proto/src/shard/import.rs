@@ -56,7 +56,7 @@ pub enum Import {
     Counts(Vec<ImportedPlace>),
     /// Store a message at given positions.
     Message(Box<ImportedMessage>),
-    /// Create a queue if necessary, and raise its metadata to these values.
+    /// Create a queue if necessary, set its mark, and raise its other metadata to these values.
     Queue {
         /// The queue.
         queue: QueueId,

@@ -120,6 +120,7 @@ fn any_op() -> impl Strategy<Value = Op> {
         queue().prop_map(|queue| Op::DropQueue { queue }),
         any_number().prop_map(|session| Op::CloseSession { session: SessionId(session) }),
         queue().prop_map(|queue| Op::MarkUsed { queue }),
+        (queue(), any_number()).prop_map(|(queue, after)| Op::Unreserve { queue, after: Position(after) }),
         queue().prop_map(|queue| Op::OpenStream { queue }),
         (queue(), any::<[u64; 3]>()).prop_map(|(queue, [position, messages, bytes])| Op::TrimStream {
             queue,

@@ -160,7 +160,6 @@ impl Queue {
                     .removals_mut()
                     .set_actor(position, Actor { user: get.user.clone(), ..Actor::default() });
             }
-            self.usage.record_fetch(now);
             let total = self.meter.total_mut();
             *(if get.auto_ack { &mut total.get_no_ack } else { &mut total.get }) += 1;
             let remaining = self.ready();

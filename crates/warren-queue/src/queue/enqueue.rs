@@ -145,11 +145,10 @@ impl Queue {
 
     /// Raises the delivered marks far enough for the upcoming deliveries, and calls `reserve` with each new
     /// mark as a log position. If `piggyback` is set, a record is being proposed anyway, so the marks are
-    /// also raised for consumers that currently have no capacity. Without `ahead`, only the messages that
-    /// consumers can take at once are reserved.
+    /// also raised for consumers that currently have no capacity.
     pub(crate) fn reserve(
         &mut self,
-        ahead: Option<u64>,
+        ahead: u64,
         piggyback: bool,
         mut reserve: impl FnMut(QueueId, Position),
     ) {
@@ -165,13 +164,11 @@ impl Queue {
             }
             return;
         }
-        let capacity =
-            if ahead.is_some() { self.consumers.capacity(1 << 16) } else { self.immediate_capacity() };
-        let capacity = capacity.saturating_add(self.consumers.get_count());
+        let capacity = self.consumers.capacity(1 << 16).saturating_add(self.consumers.get_count());
         if capacity == 0 && (!piggyback || self.consumers.is_empty()) {
             return;
         }
-        let ahead = ahead.filter(|_| !self.consumers.is_empty());
+        let ahead = (!self.consumers.is_empty()).then_some(ahead);
         for lane in self.lanes.iter_mut() {
             if let Some(up_to) = lane.next_reservation(capacity, ahead, piggyback) {
                 lane.mark_proposed = up_to;

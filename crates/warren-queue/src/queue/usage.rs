@@ -12,7 +12,6 @@ pub(crate) struct Usage {
     closed_until: UnixMillis,
     last_used: UnixMillis,
     last_polled: UnixMillis,
-    last_fetched: UnixMillis,
 }
 
 impl Usage {
@@ -98,14 +97,5 @@ impl Usage {
 
     pub(crate) fn record_poll(&mut self, now: UnixMillis) {
         self.last_polled = now;
-    }
-
-    /// When a `basic.get` last received a message.
-    pub(super) fn last_fetched(&self) -> UnixMillis {
-        self.last_fetched
-    }
-
-    pub(super) fn record_fetch(&mut self, now: UnixMillis) {
-        self.last_fetched = now;
     }
 }

@@ -155,7 +155,7 @@ impl HostLeader {
         }
         if queue.inventory.dead_letters().is_empty() {
             queue.respond_after_dead_letters(UnixMillis(u64::MAX), &self.sessions, outputs);
-        } else if !must_wait && !queue.is_loading_stored_state() {
+        } else if !must_wait && self.handover.is_none() && !queue.is_loading_stored_state() {
             // The stored state has the annotations of the dead letters.
             let settings = std::sync::Arc::clone(&queue.settings);
             for mut dead in queue.inventory.dead_letters_mut().take_due(id, &settings) {

@@ -57,6 +57,7 @@ impl HostLeader {
                 | Op::DropQueue { .. }
                 | Op::CloseSession { .. }
                 | Op::Refuse { .. }
+                | Op::Unreserve { .. }
                 | Op::MarkUsed { .. }
                 | Op::OpenStream { .. }
                 | Op::TrimStream { .. }

@@ -19,21 +19,6 @@ pub(super) enum Phase {
     TakingOver(Takeover),
     /// The leader knows all consumers and deliveries.
     Serving,
-    /// The leader is preparing a planned transfer of leadership.
-    HandingOver(HandoverStage),
-}
-
-/// How far a handover has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum HandoverStage {
-    /// Delivered marks cover only the messages that consumers can take at once. Deliveries continue.
-    Shrinking,
-    /// Delivered marks are not raised, so deliveries end at the marks.
-    Draining,
-    /// No frames are read, and the pending operations are being committed.
-    Flushing,
-    /// Leadership can be transferred. The caller must not step the state machine in the meantime.
-    Ready,
 }
 
 impl Phase {
@@ -59,15 +44,6 @@ impl Phase {
     /// Whether a consumer has left the queue, and the check for auto-delete waits for the takeover to end.
     pub(super) fn postpones_auto_delete(&self, id: QueueId) -> bool {
         matches!(self, Self::TakingOver(takeover) if takeover.postponed.auto_deletes.contains(&id))
-    }
-
-    pub(super) fn handover(&self) -> Option<HandoverStage> {
-        if let Self::HandingOver(stage) = self { Some(*stage) } else { None }
-    }
-
-    /// Whether a handover has stopped reading frames.
-    pub(super) fn is_flushing(&self) -> bool {
-        self.handover() >= Some(HandoverStage::Flushing)
     }
 }
 

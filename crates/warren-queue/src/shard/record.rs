@@ -6,7 +6,6 @@ use warren_proto::session::LeaderFrame;
 use warren_proto::shard::{AppliedRecord, Enqueue, Op, Record};
 use warren_types::{Position, QueueId, UnixMillis};
 
-use super::phase::HandoverStage;
 use super::{HostLeader, deduplication};
 use crate::batcher::{Completions, RecordLimits};
 use crate::buffers::SourceRecord;
@@ -92,12 +91,7 @@ impl HostLeader {
             for id in piggybacked {
                 let Some(queue) = self.queues.get_mut(&id) else { continue };
                 let reserve = |queue, up_to| ops.push(Op::Reserve { queue, up_to });
-                // A grouped queue's mark must stay at its tail, even during a handover.
-                match self.phase.handover().filter(|_| !queue.schedule.is_grouped()) {
-                    None => queue.reserve(Some(self.config.reserve_ahead), !alone, reserve),
-                    Some(HandoverStage::Shrinking) => queue.reserve(None, false, reserve),
-                    Some(HandoverStage::Draining | HandoverStage::Flushing | HandoverStage::Ready) => {}
-                }
+                queue.reserve(self.config.reserve_ahead, !alone, reserve);
             }
             if ops.is_empty() && !needs_record {
                 // The awaited mark is already in flight.
@@ -126,7 +120,7 @@ impl HostLeader {
     /// because at a low rate they would otherwise cost as much as publishes. Publishes are batched only if
     /// that does not slow publishers down.
     fn update_batch_deadline(&mut self, now: UnixMillis) {
-        if !self.batcher.has_ops() || self.batcher.is_urgent() || self.phase.is_flushing() {
+        if !self.batcher.has_ops() || self.batcher.is_urgent() || self.is_flushing() {
             self.proposals.batch_deadline = None;
             return;
         }
@@ -196,6 +190,7 @@ impl HostLeader {
                 | Op::DropQueue { .. }
                 | Op::CloseSession { .. }
                 | Op::Refuse { .. }
+                | Op::Unreserve { .. }
                 | Op::MarkUsed { .. }
                 | Op::OpenStream { .. }
                 | Op::TrimStream { .. }
@@ -275,6 +270,7 @@ impl HostLeader {
                 | Op::DropQueue { .. }
                 | Op::CloseSession { .. }
                 | Op::Refuse { .. }
+                | Op::Unreserve { .. }
                 | Op::MarkUsed { .. } => {}
                 // Only a standby imports, and it hosts no queues.
                 Op::Import(_) => {}

@@ -1,16 +1,13 @@
 //! A planned change of leader, which clients must not notice.
 
 use crate::groups::{grouping, with_headers};
-use crate::kit::{Harness, Q, consumer, held, message, range};
+use crate::kit::{Harness, Q, consumer, held, message, range, text};
 use warren_proto::session::{Counts, HomeFrame, SessionRequest, SessionResponse, Subscribe};
-use warren_queue::{HandoverStage, Input, SessionKey};
+use warren_queue::{HandoverStage, Input};
 use warren_types::groups::{GroupLimits, QueueControl, Rate};
-use warren_types::{Message, QueueSettings};
+use warren_types::{Message, Position, QueueSettings};
 
-const HELD_BACK: &str =
-    "a pause, a rate limit or a message group holds back messages below the delivered mark";
-
-/// A queue with six messages, whose consumer has received the first two. All are below the delivered mark.
+/// A queue with six messages, whose consumer has received the first two. More are below the delivered mark.
 fn with_backlog(settings: QueueSettings, subscribe: Subscribe) -> Harness {
     let mut harness = Harness::new();
     harness.directory.settings.insert(Q, settings.into());
@@ -21,22 +18,36 @@ fn with_backlog(settings: QueueSettings, subscribe: Subscribe) -> Harness {
     harness
 }
 
-fn advance(harness: &mut Harness) -> Result<HandoverStage, &'static str> {
-    let stage = harness.leader.advance_handover(harness.now);
-    harness.flush();
-    stage
+/// Hands over, and returns what a consumer that holds the first `holds` messages receives from the next leader.
+fn after_handover(mut harness: Harness, holds: u64) -> Vec<String> {
+    harness.prepare_handover();
+    harness.fail_over(0, &[1]);
+    let claims = (1..=holds).map(|at| held(Some(7), &[range(at, at)])).collect();
+    harness.attach_with(2, 1, 2, vec![consumer(7, 10)], claims);
+    harness.delivered(2, 7)
 }
 
-/// Lets the consumer use up the delivered mark during a handover, while "g" arrives.
-fn drained() -> Harness {
-    let mut harness = with_backlog(QueueSettings::default(), consumer(7, 2));
-    assert_eq!(advance(&mut harness), Ok(HandoverStage::Shrinking));
-    harness.publish(1, &["g"]);
-    harness.settle(1, &[range(1, 2)]);
-    harness.settle(1, &[range(3, 4)]);
-    assert_eq!(harness.delivered(1, 7), ["c", "d", "e", "f"]);
-    assert_eq!(advance(&mut harness), Ok(HandoverStage::Draining), "deliveries are in flight");
+/// A handover has started while "a" was being dead-lettered, and "b" has expired since.
+fn with_dead_letters() -> Harness {
+    let mut harness = Harness::new();
+    let settings = QueueSettings {
+        message_ttl_ms: Some(100),
+        dead_letter_exchange: Some("dead".into()),
+        ..QueueSettings::default()
+    };
+    harness.directory.settings.insert(Q, settings.into());
+    harness.attach(1, 1, 1);
+    harness.publish(1, &["a"]);
+    harness.wait(200);
+    harness.leader.start_handover_stage(HandoverStage::Finishing);
+    harness.publish(1, &["b"]);
+    harness.wait(200);
+    assert_eq!(dead_letters(&harness), ["a"]);
     harness
+}
+
+fn dead_letters(harness: &Harness) -> Vec<String> {
+    harness.dead_letters.iter().map(|letter| text(&letter.message)).collect()
 }
 
 #[test]
@@ -48,30 +59,57 @@ fn an_unplanned_change_flags_undelivered_messages() {
 }
 
 #[test]
-fn a_handover_flags_and_repeats_no_message() {
-    let mut harness = drained();
-    harness.hold = true;
-    harness.settle(1, &[range(5, 5)]);
-    harness.credit(1, 7, 6, 6);
-    assert_eq!(advance(&mut harness), Ok(HandoverStage::Flushing));
-    assert!(harness.leader.is_full());
-    harness.commit(usize::MAX);
-    assert_eq!(advance(&mut harness), Ok(HandoverStage::Ready));
-    assert!(harness.delivered(1, 7).is_empty());
-    harness.hold = false;
-    harness.fail_over(0, &[1]);
-    harness.attach_with(2, 1, 2, vec![consumer(7, 2)], vec![held(Some(7), &[range(6, 6)])]);
-    assert_eq!(harness.delivered(2, 7), ["g"]);
+fn a_handover_flags_only_the_messages_that_a_client_has_received() {
+    let backlog = || with_backlog(QueueSettings::default(), consumer(7, 2));
+    assert_eq!(after_handover(backlog(), 2), ["c", "d", "e", "f"]);
+    assert_eq!(after_handover(backlog(), 0), ["a*", "b*", "c", "d", "e", "f"]);
+    for (was_sent, second) in [(false, "b"), (true, "b*")] {
+        let mut harness = backlog();
+        harness.frame(1, HomeFrame::Unsubscribe { subscription: consumer(7, 2).subscription });
+        harness.return_deliveries(1, &[range(2, 2)], false, was_sent);
+        assert_eq!(after_handover(harness, 1), [second, "c", "d", "e", "f"]);
+    }
 }
 
 #[test]
-fn deliveries_resume_when_a_handover_is_cancelled() {
-    let mut harness = drained();
-    harness.settle(1, &[range(5, 6)]);
-    assert!(harness.delivered(1, 7).is_empty());
+fn marks_are_not_lowered_during_an_upgrade() {
+    let mut harness = with_backlog(QueueSettings::default(), consumer(7, 2));
+    harness.directory.has_old_node = true;
+    assert!(harness.obstacle().is_some_and(|obstacle| obstacle.contains("would flag")));
+    assert_eq!(after_handover(harness, 2)[0], "c*");
+}
+
+#[test]
+fn a_handover_commits_and_delivers_the_publishes_that_it_has_accepted() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.subscribe(1, 7, 2);
+    harness.hold = true;
+    harness.publish(1, &["a"]);
+    harness.leader.start_handover_stage(HandoverStage::Flushing);
+    assert!(harness.leader.is_full() && !harness.leader.is_handover_stage_complete());
+    harness.commit(usize::MAX);
+    assert!(harness.leader.is_handover_stage_complete());
+    assert_eq!(harness.delivered(1, 7), ["a"]);
+}
+
+#[test]
+fn a_handover_repeats_no_dead_letter() {
+    let mut harness = with_dead_letters();
+    assert!(!harness.leader.is_handover_stage_complete());
+    harness.input(Input::DeadLettered { queue: Q, position: Position(1) });
+    harness.prepare_handover();
+    harness.fail_over(0, &[]);
+    harness.wait(200);
+    assert_eq!(dead_letters(&harness), ["a", "b"]);
+}
+
+#[test]
+fn dead_letters_resume_when_a_handover_is_cancelled() {
+    let mut harness = with_dead_letters();
     harness.leader.cancel_handover();
     harness.flush();
-    assert_eq!(harness.delivered(1, 7), ["g"]);
+    assert_eq!(dead_letters(&harness), ["a", "b"]);
 }
 
 #[test]
@@ -81,8 +119,8 @@ fn a_handover_is_refused_if_clients_could_notice_it() {
         (QueueSettings { max_length: Some(10), ..default() }, plain(), "length"),
         (QueueSettings { message_ttl_ms: Some(100), ..default() }, plain(), "TTL"),
     ] {
-        let stage = advance(&mut with_backlog(settings, subscribe));
-        assert!(stage.is_err_and(|obstacle| obstacle.contains(expected)), "{expected}: {stage:?}");
+        let found = with_backlog(settings, subscribe).obstacle();
+        assert!(found.is_some_and(|obstacle| obstacle.contains(expected)), "{expected}: {found:?}");
     }
 }
 
@@ -99,10 +137,10 @@ fn ranked_consumers_and_requeued_messages_prevent_a_handover_only_during_an_upgr
         if subscribe == plain() {
             harness.return_deliveries(1, &[range(1, 1)], true, true);
         }
-        assert!(advance(&mut harness).is_ok());
+        assert_eq!(harness.obstacle(), None);
         harness.directory.has_old_node = true;
         harness.wait(1);
-        assert!(advance(&mut harness).is_err_and(|obstacle| obstacle.contains("older release")));
+        assert!(harness.obstacle().is_some_and(|obstacle| obstacle.contains("would not restore")));
     }
 }
 
@@ -113,47 +151,38 @@ fn a_handover_does_not_wait_for_a_paused_queue() {
         harness.leader.control(harness.now, &harness.directory, Q, (QueueControl::Pause, "ops"), 1).is_ok()
     );
     harness.flush();
-    assert_eq!(advance(&mut harness), Err(HELD_BACK));
+    assert_eq!(harness.obstacle(), None);
+    harness.prepare_handover();
+    assert_eq!(harness.store.opening_state().queues[0].mark, Position(2));
 }
 
 #[test]
-fn groups_and_rate_limits_prevent_a_handover_only_while_they_hold_back_messages() {
+fn a_backlog_prevents_a_move_with_groups_but_not_with_a_rate_limit() {
     let limits = GroupLimits { concurrency: 1, ..GroupLimits::default() };
     let rate = std::num::NonZeroU64::new(1).map(Rate);
     for settings in [
         QueueSettings { grouping: Some(grouping("user", limits, false)), ..QueueSettings::default() },
         QueueSettings { delivery_rate: rate, ..QueueSettings::default() },
     ] {
+        let is_grouped = settings.grouping.is_some();
         let mut harness = Harness::new();
         harness.directory.settings.insert(Q, settings.into());
         harness.attach(1, 1, 1);
         harness.subscribe(1, 7, 5);
         harness.publish_messages(1, vec![with_headers("a", &[("user", "u")])]);
         assert_eq!(harness.delivered(1, 7), ["a"]);
-        assert_eq!(harness.leader.handover_obstacle(harness.now), None);
+        assert_eq!(harness.obstacle(), None);
         harness.publish_messages(1, vec![with_headers("b", &[("user", "u")])]);
-        assert_eq!(advance(&mut harness), Err(HELD_BACK));
+        assert_eq!(harness.obstacle().is_some(), is_grouped);
     }
 }
 
 #[test]
-fn a_handover_does_not_wait_for_messages_behind_a_higher_priority() {
+fn a_handover_lowers_the_mark_of_each_priority() {
     let settings = QueueSettings { max_priority: Some(5), ..QueueSettings::default() };
     let mut harness = with_backlog(settings, consumer(7, 2));
-    assert_eq!(advance(&mut harness), Ok(HandoverStage::Shrinking));
-    harness.settle(1, &[range(1, 2)]);
-    assert_eq!(harness.delivered(1, 7), ["c", "d"]);
     harness.publish_messages(1, vec![Message { properties: vec![1 << 3, 0, 5].into(), ..message("high") }]);
-    // Without a flush, draining starts before the new message is reserved.
-    let ranges = vec![range(3, 4)];
-    let settle =
-        HomeFrame::Settle { seq: 2, queue: Q, ranges, rejected: false, failed: false, deferrable: true };
-    let input = Input::Frame(SessionKey(1), settle);
-    harness.leader.step(harness.now, &harness.directory, input, &mut Vec::new());
-    assert_eq!(advance(&mut harness), Ok(HandoverStage::Draining));
-    assert!(harness.delivered(1, 7).is_empty());
-    assert!(advance(&mut harness).is_err_and(|obstacle| obstacle.contains("higher priority")));
-    assert_eq!(harness.delivered(1, 7), ["high", "e"]);
+    assert_eq!(after_handover(harness, 2), ["high", "c", "d", "e", "f"]);
 }
 
 #[test]
@@ -163,23 +192,9 @@ fn a_handover_does_not_restart_a_running_expiry_timer() {
     harness.directory.settings.insert(Q, settings.into());
     harness.attach(1, 1, 1);
     harness.publish(1, &["a"]);
-    assert_eq!(advance(&mut harness), Err("a queue's x-expires timer is running"));
+    assert_eq!(harness.obstacle(), Some("a queue's x-expires timer is running"));
     harness.subscribe(1, 7, 2);
-    assert_eq!(harness.leader.handover_obstacle(harness.now), None);
-}
-
-#[test]
-fn a_handover_waits_until_the_response_to_a_get_has_arrived() {
-    let mut harness = Harness::new();
-    harness.attach(1, 1, 1);
-    harness.subscribe(1, 7, 1);
-    harness.publish(1, &["a", "b"]);
-    assert_eq!(harness.get(1), Some((Some("b".to_owned()), 0)));
-    assert_eq!(advance(&mut harness), Err("a queue is being read with basic.get"));
-    harness.wait(1_000);
-    assert_eq!(harness.leader.handover_obstacle(harness.now), None);
-    assert_eq!(harness.get(1), Some((None, 0)));
-    assert_eq!(harness.leader.handover_obstacle(harness.now), None, "an empty response can be repeated");
+    assert_eq!(harness.obstacle(), None);
 }
 
 /// Returns the number of publishes to `Q` in its own statistics, and in a listing.

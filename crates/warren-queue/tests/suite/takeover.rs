@@ -6,7 +6,7 @@ use warren_message::Properties;
 use warren_message::amqp10::Value;
 use warren_proto::session::SubscribeOutcome::{ExclusiveUse, Subscribed};
 use warren_proto::session::{DeleteOutcome, Held, HomeFrame, SessionRequest, SessionResponse, Subscribe};
-use warren_queue::{HandoverStage, HomeConfig, HomeOutput, HomeSession, Input, SessionKey};
+use warren_queue::{HomeConfig, HomeOutput, HomeSession, Input, SessionKey};
 use warren_types::groups::{GroupLimits, Rate};
 use warren_types::link::Modification;
 use warren_types::request::Settlement;
@@ -138,7 +138,7 @@ fn consumer_priorities_hold_across_a_handover() {
     let mut harness = with(QueueSettings::default());
     harness.frame(1, HomeFrame::Subscribe(preferred.clone()));
     harness.subscribe(2, 2, 0);
-    assert_eq!(harness.leader.advance_handover(harness.now), Ok(HandoverStage::Ready));
+    harness.prepare_handover();
     harness.fail_over(0, &[1, 2]);
     harness.attach_with(2, 2, 2, existing(consumer(2, 0)), vec![]);
     harness.publish(2, &["a"]);
@@ -167,7 +167,7 @@ fn single_active_consumers_keep_their_order_without_any_delivery() {
             connect(&mut harness, node, &mut home);
             (node, home)
         });
-        assert_eq!(harness.leader.advance_handover(harness.now), Ok(HandoverStage::Ready));
+        harness.prepare_handover();
         harness.fail_over(0, &[1, 2, 3]);
         homes.into_iter().rev().for_each(|(node, mut home)| connect(&mut harness, node, &mut home));
         for node in 1..=3 {
@@ -275,7 +275,7 @@ fn every_return_counts_once() {
             [(1, true, (1, 1)), (2, false, (1, 2)), (2, false, (1, 2)), (3, true, (2, 3)), (3, true, (2, 3))]
         {
             assert_eq!(requeue(&mut harness, seq, failed), Some(counts), "{hold_reads}");
-            assert_eq!(harness.leader.handover_obstacle(harness.now), None);
+            assert_eq!(harness.obstacle(), None);
             change_leader(&mut harness, 1, &[range(1, 1)]);
         }
         assert_eq!(requeue(&mut harness, 4, true), None);

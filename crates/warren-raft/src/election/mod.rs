@@ -1,6 +1,7 @@
 //! Elections and leadership: detects failed or slow leaders, transfers leadership, and tracks the leader of each group.
 
 pub(crate) mod failover;
+pub(crate) mod handover;
 pub(crate) mod heartbeats;
 pub(crate) mod leader_claims;
 pub(crate) mod leader_gossip;

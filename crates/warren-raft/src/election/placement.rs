@@ -114,9 +114,9 @@ impl ShardPlacement {
         try_restart(&mut self.loads.lock().last_balanced, BALANCE_INTERVAL)
     }
 
-    /// Transfers leadership once `to` has the whole log and accepts the shard. The caller must not propose records in the
-    /// meantime. `attachment` is for the host on `to`. Returns whether this node's term has ended.
-    pub async fn transfer(
+    /// Returns whether `to` has the whole log and accepts the shard. The caller must not propose records in the
+    /// meantime. `attachment` is for the host on `to`.
+    pub async fn offer(
         &self,
         to: NodeId,
         state: PlacementState,
@@ -133,9 +133,13 @@ impl ShardPlacement {
             }
             shared.peers.call(to, group.id, kind::OFFER_LEADERSHIP, offer, OFFER_TIMEOUT).await.is_ok()
         };
-        if tokio::time::timeout(OFFER_TIMEOUT, agreed).await != Ok(true) {
-            return false;
-        }
+        tokio::time::timeout(OFFER_TIMEOUT, agreed).await == Ok(true)
+            && available_successors(&shared, &group, &record).contains(&to)
+    }
+
+    /// Transfers leadership to a node that has accepted an offer. Returns whether this node's term has ended.
+    pub async fn transfer(&self, to: NodeId) -> bool {
+        let Some((shared, group, record)) = self.resolve() else { return false };
         // The others are fallbacks, because the shard has no leader if `to` fails during the transfer.
         let mut successors = available_successors(&shared, &group, &record);
         successors.sort_by_key(|node| *node != to);

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use warren_types::NodeId;
 
 use crate::context::Shared;
+use crate::election::handover::{self, HANDOVER_TIMEOUT};
 use crate::election::leader_claims;
 use crate::election::peer_health;
 use crate::group::Group;
@@ -22,7 +23,7 @@ const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(250);
 /// Timeout for a request to another successor.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 /// Timeout for transferring leadership of all groups that a node leads.
-const TRANSFER_ALL_TIMEOUT: Duration = Duration::from_secs(3);
+const TRANSFER_ALL_TIMEOUT: Duration = HANDOVER_TIMEOUT.saturating_add(Duration::from_secs(3));
 /// Interval at which a node that is shutting down checks whether it has become a leader again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -40,7 +41,7 @@ pub(crate) async fn transfer_all_to(shared: &Shared, is_eligible: fn(&Group, Nod
     let transfers = led.iter().map(|group| async move {
         let mut successors = successors(shared, group, None);
         successors.retain(|node| is_eligible(group, *node));
-        transfer_to(shared, group, &successors).await
+        hand_over(shared, group, &successors).await
     });
     let all = futures_util::future::join_all(transfers);
     if tokio::time::timeout(TRANSFER_ALL_TIMEOUT, all).await.is_err() {
@@ -91,6 +92,19 @@ pub(crate) fn can_take_over(group: &Group, status: &GroupStatus, node: NodeId) -
     group.responds_in_time(node)
         && status.members.contains(&node)
         && status.replicas.iter().any(|replica| replica.node == node && replica.lag <= CAUGHT_UP_LAG_MAX)
+}
+
+/// Like [`transfer_to`], for a planned transfer: the shard's host first finishes its work.
+pub(crate) async fn hand_over(shared: &Shared, group: &Group, wanted: &[NodeId]) -> bool {
+    if wanted.is_empty() {
+        return false;
+    }
+    // The successor can catch up in the meantime.
+    group.deferred_followers.disable_temporarily(Instant::now());
+    let _prepared = handover::prepare(&[&group.host]).await;
+    let available = successors(shared, group, None);
+    let wanted = Vec::from_iter(wanted.iter().copied().filter(|node| available.contains(node)));
+    transfer_to(shared, group, &wanted).await
 }
 
 /// Transfers leadership to the first of `successors`, and tries the next if it does not take over. Returns

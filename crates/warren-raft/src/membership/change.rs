@@ -165,7 +165,7 @@ async fn step(shared: &Shared, group: &Group, wanted: &DesiredMembers) {
                 .filter(|successor| voters.contains(&successor.0) && caught_up(successor.0))
                 .collect();
             if !successors.is_empty() {
-                transfer::transfer_to(shared, group, &successors).await;
+                transfer::hand_over(shared, group, &successors).await;
                 return;
             }
             // None of the remaining members is a voter yet, so promote them first.

@@ -365,7 +365,7 @@ impl Controller {
                 let (shared, preferred) = (Arc::clone(&self.shared), record.preferred);
                 tokio::spawn(async move {
                     let successors = transfer::successors(&shared, &group, Some(preferred));
-                    transfer::transfer_to(&shared, &group, &successors).await;
+                    transfer::hand_over(&shared, &group, &successors).await;
                 });
                 return;
             }

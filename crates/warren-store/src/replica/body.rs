@@ -52,6 +52,7 @@ pub(crate) fn decode(group: GroupId, entry: u64, payload: Bytes) -> Result<Vec<E
             | Op::DropQueue { .. }
             | Op::CloseSession { .. }
             | Op::Refuse { .. }
+            | Op::Unreserve { .. }
             | Op::MarkUsed { .. }
             | Op::History(_)
             | Op::OpenStream { .. }

@@ -92,6 +92,7 @@ impl ShardState {
                 Op::Settle { queue, reason: _, ranges } => self.settle(*queue, ranges),
                 Op::Return { queue, ranges } => self.give_back(*queue, ranges),
                 Op::Reserve { queue, up_to } => self.reserve(*queue, *up_to),
+                Op::Unreserve { queue, after } => self.unreserve(*queue, *after),
                 Op::Purge { queue, up_to, keep } => self.purge(*queue, *up_to, keep),
                 Op::DropQueue { queue } => self.drop_queue(*queue),
                 Op::CloseSession { session } => self.close_session(*session),

@@ -32,6 +32,7 @@ impl OpenRuns {
             | Op::DropQueue { .. }
             | Op::CloseSession { .. }
             | Op::Refuse { .. }
+            | Op::Unreserve { .. }
             | Op::MarkUsed { .. }
             | Op::History(_)
             | Op::OpenStream { .. }

@@ -27,7 +27,8 @@ impl ShardState {
             Import::Queue { queue, next, mark, used } => {
                 let meta = &mut self.queue_mut(*queue).meta;
                 meta.next = meta.next.max(next.0);
-                meta.mark = meta.mark.max(mark.0);
+                // The source may have lowered its mark since an interrupted import. Before log format 11, it never did.
+                meta.mark = mark.0;
                 meta.used |= *used;
             }
             Import::Frame(frame) => {

@@ -1,5 +1,5 @@
-//! The `Reserve` and `MarkUsed` operations, which tell future leaders which messages may have been delivered
-//! and whether the queue has had a consumer. Both create the queue if necessary, because a leader may raise
+//! The `Reserve`, `Unreserve` and `MarkUsed` operations, which tell future leaders which messages may have been delivered
+//! and whether the queue has had a consumer. They create the queue if necessary, because a leader may raise
 //! the delivered mark in the entry that contains the queue's first message.
 
 use warren_types::{Position, QueueId};
@@ -10,6 +10,11 @@ impl ShardState {
     pub(super) fn reserve(&mut self, id: QueueId, up_to: Position) {
         let queue = self.queue_mut(id);
         queue.meta.mark = queue.meta.mark.max(up_to.0);
+    }
+
+    pub(super) fn unreserve(&mut self, id: QueueId, after: Position) {
+        let queue = self.queue_mut(id);
+        queue.meta.mark = queue.meta.mark.min(after.0);
     }
 
     pub(super) fn mark_used(&mut self, id: QueueId) {

@@ -50,6 +50,10 @@ impl QueueDirectory for Directory<'_> {
         self.0.supports(Feature::Takeover)
     }
 
+    fn supports_unreserve(&self) -> bool {
+        self.0.supports(Feature::Unreserve)
+    }
+
     fn supports_groups(&self) -> bool {
         self.0.supports(Feature::Groups)
     }

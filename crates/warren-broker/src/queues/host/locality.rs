@@ -1,5 +1,5 @@
 //! Moves a shard's leadership towards its traffic. It counts each session's traffic, feeds samples to
-//! [`LocalityPolicy`], and drives the handover that the policy asks for.
+//! [`LocalityPolicy`], and carries out the moves that the policy asks for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,26 +10,18 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 use warren_proto::session::{Counts, HomeFrame, LeaderFrame};
 use warren_queue::{
-    HEAVY_LOAD, HandoverStage, HostLeader, LeaderMove, LocalityPolicy, MoveReason, PlacementHistory,
-    SessionKey, TrafficSample, traffic_cost,
+    HEAVY_LOAD, HostLeader, LeaderMove, LocalityPolicy, MoveReason, PlacementHistory, SessionKey,
+    TrafficSample, traffic_cost,
 };
 use warren_raft::{PlacementState, ShardPlacement};
 use warren_rpc::Peers;
 use warren_store::simulation;
 use warren_types::{Message, NodeId, ShardId};
 
-use crate::clock;
-use crate::queues::consumer_groups::GroupCoordinator;
 use crate::queues::hosts::Hosts;
 
 /// Minimum length of a traffic sample.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval between checks of a handover's progress.
-const POLL_INTERVAL: Duration = Duration::from_millis(3);
-/// How long consumers have to use up the messages that are reserved for them.
-const SHRINK_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a handover may pause deliveries before the transfer starts.
-const PAUSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The traffic and the placement of a shard that this node leads.
 pub(super) struct Locality {
@@ -40,24 +32,6 @@ pub(super) struct Locality {
     /// The home node of each attached stream, and its traffic in the current sample.
     traffic: BTreeMap<SessionKey, (NodeId, u64)>,
     sampled_at: Instant,
-    handover: Option<Handover>,
-}
-
-#[derive(Clone, Copy)]
-struct Handover {
-    planned: LeaderMove,
-    stage: HandoverStage,
-    next_poll: Instant,
-    deadline: Instant,
-}
-
-/// What the host must do after [`Locality::poll`].
-pub(super) enum Next {
-    Continue,
-    /// Flush the state machine, because a handover has changed its stage.
-    Flush,
-    /// Call [`Locality::transfer`].
-    Transfer(LeaderMove),
 }
 
 impl Locality {
@@ -65,7 +39,7 @@ impl Locality {
         let PlacementState { recent_moves, is_held } = placement.inherited();
         let policy = LocalityPolicy::new(placement.node, PlacementHistory { recent_moves, is_held });
         let (traffic, sampled_at) = (BTreeMap::new(), Instant::now());
-        Self { shard, placement, policy, hosts, traffic, sampled_at, handover: None }
+        Self { shard, placement, policy, hosts, traffic, sampled_at }
     }
 
     /// Returns the queues' counters, if the previous leader has passed them on.
@@ -102,20 +76,9 @@ impl Locality {
         }
     }
 
-    /// When the host must wake up for a handover. Samples need no timer, because the host ticks.
-    pub(super) fn next_poll(&self) -> Option<Instant> {
-        self.handover.map(|handover| handover.next_poll)
-    }
-
-    /// Takes a sample or continues a handover, if either is due. The state machine must have been flushed.
-    pub(super) fn poll(&mut self, now: Instant, machine: &mut HostLeader, groups: &GroupCoordinator) -> Next {
-        match self.handover {
-            Some(handover) if now >= handover.next_poll => self.advance(now, machine, handover),
-            None if now >= self.sampled_at + SAMPLE_INTERVAL => {
-                self.sample(now).map_or(Next::Continue, |planned| self.start(now, machine, groups, planned))
-            }
-            Some(_) | None => Next::Continue,
-        }
+    /// Takes a sample if one is due, and returns the move that the policy asks for.
+    pub(super) fn poll(&mut self, now: Instant) -> Option<LeaderMove> {
+        (now >= self.sampled_at + SAMPLE_INTERVAL).then(|| self.sample(now))?
     }
 
     fn sample(&mut self, now: Instant) -> Option<LeaderMove> {
@@ -142,79 +105,41 @@ impl Locality {
         planned
     }
 
-    fn start(
-        &mut self,
-        now: Instant,
-        machine: &mut HostLeader,
-        groups: &GroupCoordinator,
-        planned: LeaderMove,
-    ) -> Next {
-        // A new leader activates no member of a consumer group for several seconds.
-        let obstacle = groups.has_members().then_some("a stream has single active consumers");
-        if let Some(obstacle) = obstacle.or_else(|| machine.handover_obstacle(clock::now())) {
+    /// Returns whether the handover for a move may start.
+    pub(super) fn try_start(&mut self, planned: LeaderMove, obstacle: Option<&str>) -> bool {
+        if let Some(obstacle) = obstacle {
             debug!(shard = %self.shard, obstacle, "not moving the shard's leader");
             self.policy.postpone();
-            return Next::Continue;
+            return false;
         }
         if planned.reason == MoveReason::Load && !self.placement.try_start_balancing() {
-            return Next::Continue;
+            return false;
         }
         // The controller must not start a transfer of its own during the handover.
         self.placement.hold();
-        let (stage, deadline) = (HandoverStage::Shrinking, now + SHRINK_TIMEOUT);
-        self.advance(now, machine, Handover { planned, stage, next_poll: now, deadline })
-    }
-
-    fn advance(&mut self, now: Instant, machine: &mut HostLeader, mut handover: Handover) -> Next {
-        let stage = match machine.advance_handover(clock::now()) {
-            Ok(HandoverStage::Ready) => return Next::Transfer(handover.planned),
-            Ok(_) if now >= handover.deadline => {
-                return self.cancel(machine, "consumers or commits are too slow");
-            }
-            Ok(stage) => stage,
-            Err(obstacle) => return self.cancel(machine, obstacle),
-        };
-        if handover.stage == HandoverStage::Shrinking && stage != HandoverStage::Shrinking {
-            handover.deadline = now + PAUSE_TIMEOUT;
-        }
-        self.handover = Some(Handover { stage, next_poll: now + POLL_INTERVAL, ..handover });
-        Next::Flush
-    }
-
-    /// Transfers leadership, and returns whether that succeeded. If not, the state machine must be flushed.
-    pub(super) async fn transfer(
-        &mut self,
-        planned: LeaderMove,
-        machine: &mut HostLeader,
-        peers: &Peers,
-    ) -> bool {
-        let LeaderMove { to, reason, history } = planned;
-        let counters = Counts::encode_list(&machine.counters_to_pass_on());
-        if !self.placement.transfer(to, state_of(history), reason == MoveReason::Load, &counters).await {
-            self.cancel(machine, "the node did not take over");
-            return false;
-        }
-        info!(shard = %self.shard, to = %peers.name_of(to), reason = reason.name(), "moved the shard's leader");
-        self.hosts.leader_moves(reason).fetch_add(1, Ordering::Relaxed);
         true
     }
 
-    fn cancel(&mut self, machine: &mut HostLeader, obstacle: &str) -> Next {
+    /// Returns whether the chosen node accepts the shard.
+    pub(super) async fn offer(&self, planned: LeaderMove, machine: &HostLeader) -> bool {
+        let LeaderMove { to, reason, history } = planned;
+        let counters = Counts::encode_list(&machine.counters_to_pass_on());
+        self.placement.offer(to, state_of(history), reason == MoveReason::Load, &counters).await
+    }
+
+    pub(super) async fn transfer(&self, LeaderMove { to, reason, .. }: LeaderMove, peers: &Peers) {
+        if self.placement.transfer(to).await {
+            info!(shard = %self.shard, to = %peers.name_of(to), reason = reason.name(), "moved the shard's leader");
+            self.hosts.leader_moves(reason).fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn on_cancelled(&mut self, obstacle: &str) {
         debug!(shard = %self.shard, obstacle, "cancelled the move of the shard's leader");
-        machine.cancel_handover();
-        self.handover = None;
         self.policy.on_failure();
-        Next::Flush
     }
 }
 
 fn state_of(PlacementHistory { recent_moves, is_held }: PlacementHistory) -> PlacementState {
     PlacementState { recent_moves, is_held }
-}
-
-/// Waits until `at`, if it is set.
-pub(super) async fn until(at: Option<Instant>) {
-    if let Some(at) = at {
-        tokio::time::sleep_until(at).await;
-    }
 }

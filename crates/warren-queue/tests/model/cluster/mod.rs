@@ -222,14 +222,20 @@ impl<'a> Cluster<'a> {
     }
 
     fn hand_over(&mut self) {
-        for _ in 0..4 {
-            match self.leader.advance_handover(self.now) {
-                Ok(HandoverStage::Ready) => return self.replace_leader(LeaderChange::Handover),
-                Ok(_) => self.run(),
-                Err(_) => return,
+        if self.leader.handover_obstacle(self.now, &self.directory).is_some() {
+            return;
+        }
+        for stage in [HandoverStage::Finishing, HandoverStage::Flushing] {
+            self.leader.start_handover_stage(stage);
+            self.run();
+            if !self.leader.is_handover_stage_complete() {
+                return self.leader.cancel_handover();
             }
         }
-        self.leader.cancel_handover();
+        if let Some(record) = self.leader.release_marks(self.now, &self.directory) {
+            self.store.apply(record);
+        }
+        self.replace_leader(LeaderChange::Handover);
     }
 
     fn crash(&mut self, downtime_ms: u64) {

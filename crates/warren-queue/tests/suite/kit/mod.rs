@@ -13,7 +13,8 @@ use warren_proto::session::{
 };
 use warren_proto::shard::{AppliedRecord, Op, Record};
 use warren_queue::{
-    DeadLetter, HostLeader, Input, LeaderConfig, MemoryStore, Output, QueueDirectory, SessionKey, plan_trim,
+    DeadLetter, HandoverStage, HostLeader, Input, LeaderConfig, MemoryStore, Output, QueueDirectory,
+    SessionKey, plan_trim,
 };
 use warren_types::history::{Actor, Cause, HistoryLimits, Pressure, RemovalReason};
 use warren_types::{
@@ -92,6 +93,10 @@ impl QueueDirectory for Directory {
     }
 
     fn supports_takeover(&self) -> bool {
+        !self.has_old_node
+    }
+
+    fn supports_unreserve(&self) -> bool {
         !self.has_old_node
     }
 
@@ -229,6 +234,22 @@ impl Harness {
         self.frames.clear();
         self.seqs.clear();
         self.flush();
+    }
+
+    /// Runs all stages of a handover. Call [`Self::fail_over`] next.
+    pub fn prepare_handover(&mut self) {
+        for stage in [HandoverStage::Finishing, HandoverStage::Flushing] {
+            self.leader.start_handover_stage(stage);
+            self.flush();
+            assert!(self.leader.is_handover_stage_complete(), "{stage:?}");
+        }
+        if let Some(record) = self.leader.release_marks(self.now, &self.directory) {
+            self.store.apply(record);
+        }
+    }
+
+    pub fn obstacle(&self) -> Option<&'static str> {
+        self.leader.handover_obstacle(self.now, &self.directory)
     }
 
     pub fn input(&mut self, input: Input) {

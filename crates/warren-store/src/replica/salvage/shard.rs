@@ -127,6 +127,7 @@ fn keep_additions(record: &mut Record) {
         | Op::Purge { .. }
         | Op::DropQueue { .. }
         | Op::Refuse { .. }
+        | Op::Unreserve { .. }
         | Op::MarkUsed { .. }
         | Op::History(_)
         | Op::TrimStream { .. } => false,

@@ -266,6 +266,10 @@ impl NaiveShard {
                     self.refused.remove(&session.0);
                     self.sessions.remove(&session.0);
                 }
+                Op::Unreserve { queue, after } => {
+                    let queue = self.queue(*queue);
+                    queue.mark = queue.mark.min(after.0);
+                }
                 Op::MarkUsed { queue } => self.queue(*queue).used = true,
                 Op::History(HistoryOp::Archive(Archive { lane, causes, spans })) => {
                     let Some(queue) = self.queues.get_mut(&lane.0) else { continue };
@@ -380,6 +384,7 @@ fn any_op() -> impl Strategy<Value = Op> {
         1 => queue().prop_map(|queue| Op::DropQueue { queue }),
         3 => (1_u64..3).prop_map(|session| Op::CloseSession { session: SessionId(session) }),
         1 => queue().prop_map(|queue| Op::MarkUsed { queue }),
+        1 => (queue(), 0_u64..50).prop_map(|(queue, after)| Op::Unreserve { queue, after: Position(after) }),
         2 => (1_u64..3, 0_u64..20, proptest::collection::btree_set(1_u64..30, 0..4)).prop_map(
             |(session, learned, sequences)| Op::Refuse {
                 session: SessionId(session),
