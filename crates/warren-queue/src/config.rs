@@ -40,8 +40,8 @@ pub struct LeaderConfig {
     /// Maximum time, in milliseconds, to wait for a session to reattach. After that, its deliveries are
     /// requeued even if its node is still reachable. Default 60000.
     pub claim_limit_ms: u64,
-    /// Number of positions by which the delivered mark runs ahead of the consumers' credit, so that
-    /// most deliveries need not wait for a record. Default 256.
+    /// Minimum number of positions by which the delivered mark runs ahead of the consumers' credit, so that
+    /// most deliveries need not wait for a record. A busy queue reserves more. Default 4.
     pub reserve_ahead: u64,
     /// Maximum delay, in milliseconds, for batching acks that a client is waiting on, as MQTT QoS 2
     /// subscribers do. 0 for a host without a log. Default 3.
@@ -95,7 +95,7 @@ impl LeaderConfig {
             max_pending_ops: 16_384,
             claim_grace_ms: 3000,
             claim_limit_ms: 60_000,
-            reserve_ahead: 256,
+            reserve_ahead: 4,
             awaited_ack_delay_ms: match host {
                 QueueHost::Shard(_) => 3,
                 QueueHost::Node(_) => 0,

@@ -360,7 +360,7 @@ impl Queue {
 
     /// Stops tracking removed positions below each lane's loaded messages, because reads never start there.
     /// Called every few seconds.
-    pub(super) fn prune_expiring(&mut self) {
+    pub(crate) fn prune_expiring(&mut self) {
         let Some(mut expiring) = self.deadlines.expiring.take() else { return };
         for lane in self.lanes.iter_mut() {
             let last = lane.window.front().map_or(lane.loaded_to, |first| before(first.position));

@@ -76,9 +76,6 @@ impl Queue {
             let ready = match head {
                 Head::AwaitsMark if !expired => {
                     self.lanes.set_waits_for_mark(true);
-                    if !self.consumers.is_empty() {
-                        self.lanes.get_mut(id).record_stall();
-                    }
                     return;
                 }
                 Head::InWindow | Head::InRequeued if !expired && self.announce_delivery() => {
@@ -134,6 +131,7 @@ impl Queue {
         self.stored.iter_mut().for_each(|stored| stored.keep_replaced(position, false));
         let lane = self.lanes.at(position);
         lane.delivered_to = lane.delivered_to.max(position);
+        lane.recent.record(now);
         if ready.delivery_count > 0 {
             self.redeliveries.set_failures(position, ready.delivery_count);
         }

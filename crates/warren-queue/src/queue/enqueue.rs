@@ -148,6 +148,7 @@ impl Queue {
     /// also raised for consumers that currently have no capacity.
     pub(crate) fn reserve(
         &mut self,
+        now: UnixMillis,
         ahead: u64,
         piggyback: bool,
         mut reserve: impl FnMut(QueueId, Position),
@@ -164,16 +165,19 @@ impl Queue {
             }
             return;
         }
-        let capacity = self.consumers.capacity(1 << 16).saturating_add(self.consumers.get_count());
+        let mut capacity = self.consumers.capacity(1 << 16).saturating_add(self.consumers.get_count());
         if capacity == 0 && (!piggyback || self.consumers.is_empty()) {
             return;
         }
         let ahead = (!self.consumers.is_empty()).then_some(ahead);
-        for lane in self.lanes.iter_mut() {
-            if let Some(up_to) = lane.next_reservation(capacity, ahead, piggyback) {
+        self.lanes.visit_in_order(|lane| {
+            if let Some(up_to) = lane.next_reservation(now, capacity, ahead, piggyback) {
                 lane.mark_proposed = up_to;
                 reserve(lane.id.of(id), lane::stored(up_to));
             }
-        }
+            // Lower priorities get only the capacity that is left.
+            let waiting = before(lane.predicted).0.saturating_sub(lane.served().0);
+            capacity = capacity.saturating_sub(waiting).max(capacity.min(1));
+        });
     }
 }

@@ -153,6 +153,5 @@ impl Queue {
             || self.stored.as_ref().is_some_and(|stored| stored.has_purges())
             || self.inventory.scheduled().is_some_and(|delayed| delayed.lanes().next().is_some())
             || self.settings.stream.as_ref().is_some_and(|stream| stream.max_age_ms.is_some())
-            || self.lanes.iter().any(Lane::is_decaying)
     }
 }

@@ -5,15 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use warren_types::{Position, PositionRange, UnixMillis};
 
 use super::deliver::Head;
+use super::delivery_rate::RecentDeliveries;
 use super::policy::NO_EXPIRY;
 use super::{Cache, LoadRequest, Queue, Ready, before, size_of};
 use crate::buffers::Arrivals;
 use crate::lane::LaneId;
 use crate::positions::PositionSet;
 
-/// The initial number of positions reserved ahead of deliveries, once consumers have had to wait for the
-/// delivered mark.
-const INITIAL_RESERVE_AHEAD: u64 = 512;
 /// Maximum number of positions that the delivered mark reserves ahead of deliveries. After a failover, at
 /// most this many messages are wrongly flagged as redelivered.
 const MAX_RESERVE_AHEAD: u64 = 4096;
@@ -30,11 +28,7 @@ pub(crate) struct Lane {
     pub(super) mark: Position,
     /// The delivered mark once all proposed records are applied.
     pub(super) mark_proposed: Position,
-    /// The number of positions by which the delivered mark is raised beyond the consumers' credit. It doubles
-    /// each time a delivery has to wait for the mark.
-    reserve_ahead: u64,
-    /// The value of the delivered mark when a delivery last had to wait for it.
-    stalled_at: Position,
+    pub(super) recent: RecentDeliveries,
     /// An upper bound on the positions that have ever been delivered.
     pub(super) delivered_to: Position,
     /// The position up to which every live message is tracked in memory, in one of the collections that the
@@ -69,8 +63,7 @@ impl Lane {
             predicted: next,
             mark,
             mark_proposed: mark,
-            reserve_ahead: 0,
-            stalled_at: id.start(),
+            recent: RecentDeliveries::default(),
             delivered_to,
             loaded_to: delivered_to,
             window: VecDeque::new(),
@@ -175,43 +168,26 @@ impl Lane {
     }
 
     /// Returns the delivered mark that allows `capacity` deliveries without waiting, or `None` if the proposed
-    /// mark is high enough. `reserve_ahead` is the number of extra positions to reserve if the queue has consumers.
+    /// mark is high enough. `reserve_ahead` is the minimum number of extra positions to reserve if the queue has consumers.
     /// `piggyback` means that a record is being proposed anyway.
     pub(super) fn next_reservation(
-        &self,
+        &mut self,
+        now: UnixMillis,
         capacity: u64,
         reserve_ahead: Option<u64>,
         piggyback: bool,
     ) -> Option<Position> {
         let (tail, served) = (before(self.predicted), self.served());
-        let chunk = reserve_ahead.map_or(0, |reserve_ahead| reserve_ahead.max(self.reserve_ahead));
-        // If a delivery has had to wait and no extra record is needed, raise the mark while half of
-        // the reserve is left, because the next credit arrives before the next mark is committed.
-        let early = if piggyback { self.reserve_ahead.min(chunk) / 2 } else { 0 };
+        let chunk = reserve_ahead.map_or(0, |least| self.recent.count(now).min(MAX_RESERVE_AHEAD).max(least));
+        // If no extra record is needed, raise the mark while some of the reserve is left, because the next credit
+        // arrives before the next mark is committed. The fastest queues use up their reserve sooner.
+        let share = if chunk < MAX_RESERVE_AHEAD { 4 } else { 2 };
+        let early = if piggyback { chunk / share } else { 0 };
         let needed = Position(served.0.saturating_add(capacity.max(1)).saturating_add(early)).min(tail);
         if needed <= self.mark_proposed {
             return None;
         }
         Some(Position(served.0.saturating_add(capacity).saturating_add(chunk)).min(tail))
-    }
-
-    /// Records that a consumer with credit is waiting for the delivered mark, so that later marks reserve
-    /// more positions. Has an effect only once per mark.
-    pub(super) fn record_stall(&mut self) {
-        if self.mark > self.stalled_at {
-            self.stalled_at = self.mark;
-            self.reserve_ahead = (self.reserve_ahead * 2).clamp(INITIAL_RESERVE_AHEAD, MAX_RESERVE_AHEAD);
-        }
-    }
-
-    /// Halves the number of positions reserved ahead of deliveries, so that it decays after a burst.
-    pub(super) fn decay(&mut self) {
-        self.reserve_ahead /= 2;
-    }
-
-    /// Whether [`Self::decay`] still has an effect.
-    pub(super) fn is_decaying(&self) -> bool {
-        self.reserve_ahead > 0
     }
 
     /// The lowest position that is in memory.
@@ -371,6 +347,13 @@ impl Lanes {
         above.chain(std::iter::once(&self.default_lane)).chain(below)
     }
 
+    /// Visits all lanes, in the order in which they are served.
+    pub(super) fn visit_in_order(&mut self, mut visit: impl FnMut(&mut Lane)) {
+        self.others.range_mut(..LaneId::FIRST_LOW_PRIORITY).rev().for_each(|(_, lane)| visit(lane));
+        visit(&mut self.default_lane);
+        self.others.range_mut(LaneId::FIRST_LOW_PRIORITY..).rev().for_each(|(_, lane)| visit(lane));
+    }
+
     /// All lanes, in no particular order.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Lane> {
         std::iter::once(&mut self.default_lane).chain(self.others.values_mut())
@@ -420,11 +403,5 @@ impl Queue {
     /// Whether any message has yet to be offered to consumers.
     pub(crate) fn has_unexamined(&self) -> bool {
         !self.schedule.is_stream() && self.lanes.iter().any(|lane| lane.examined_to < lane.tail())
-    }
-
-    /// Periodic cleanup, called every few seconds.
-    pub(crate) fn decay(&mut self) {
-        self.lanes.iter_mut().for_each(Lane::decay);
-        self.prune_expiring();
     }
 }

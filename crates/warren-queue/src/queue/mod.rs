@@ -31,6 +31,7 @@ mod deduplication;
 mod delayed;
 mod delayed_retry;
 mod deliver;
+mod delivery_rate;
 mod enqueue;
 mod groups;
 mod handover;

@@ -91,7 +91,7 @@ impl HostLeader {
             for id in piggybacked {
                 let Some(queue) = self.queues.get_mut(&id) else { continue };
                 let reserve = |queue, up_to| ops.push(Op::Reserve { queue, up_to });
-                queue.reserve(self.config.reserve_ahead, !alone, reserve);
+                queue.reserve(now, self.config.reserve_ahead, !alone, reserve);
             }
             if ops.is_empty() && !needs_record {
                 // The awaited mark is already in flight.

@@ -355,6 +355,24 @@ fn a_backlog_is_delivered_with_few_marks() {
 }
 
 #[test]
+fn a_crash_flags_only_a_few_undelivered_messages_of_a_slow_queue() {
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.publish(1, &["m"; 400]);
+    harness.subscribe(1, 10, 1);
+    for position in 1..=50 {
+        assert_eq!(harness.delivered(1, 10), ["m"]);
+        harness.wait(500);
+        harness.settle(1, &[range(position, position)]);
+    }
+    harness.fail_over(0, &[]);
+    harness.attach(2, 1, 2);
+    harness.subscribe(2, 10, 400);
+    let flagged = harness.delivered(2, 10).iter().filter(|text| text.ends_with('*')).count();
+    assert!((1..=6).contains(&flagged), "{flagged} messages were flagged");
+}
+
+#[test]
 fn a_transient_host_needs_no_marks() {
     let mut harness = Harness::with(
         warren_queue::LeaderConfig { host: QueueHost::Node(NodeId(1)), ..config() },
