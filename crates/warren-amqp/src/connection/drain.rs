@@ -15,8 +15,8 @@ use crate::frame::{Frame, method_id};
 const COMMIT: MethodId = MethodId::new(90, 20);
 
 impl Connection {
-    /// Stops accepting publishes in confirm mode, and commits that contain publishes. Acks, nacks and rejects
-    /// are still processed.
+    /// Stops accepting publishes in confirm mode, and commits that contain publishes. Other frames are
+    /// processed until the first of those arrives.
     pub fn start_drain(&mut self) {
         if self.drain == Drain::Off {
             self.drain = Drain::Started;
@@ -40,18 +40,9 @@ impl Connection {
         if matches!(self.drain, Drain::Off | Drain::Started) {
             return false;
         }
-        if let Frame::Method(_, payload) = frame
-            && method_id(payload) == Some(MethodId::PUBLISH)
-            && !self.is_retried_by_client(frame)
-        {
-            self.drain = Drain::IgnoringSettlements;
-        }
         match frame {
             Frame::Heartbeat => false,
-            Frame::Method(_, payload) => {
-                self.drain == Drain::IgnoringSettlements
-                    || !matches!(method_id(payload), Some(MethodId { class: 60, method: 80 | 90 | 120 }))
-            }
+            Frame::Method(..) => true,
             // Keep the content of a message that started before discarding began.
             Frame::Header(number, _) | Frame::Body(number, _) => {
                 self.channel(*number).is_none_or(|channel| matches!(channel.incoming, Incoming::Idle))

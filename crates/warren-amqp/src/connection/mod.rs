@@ -106,12 +106,9 @@ enum Drain {
     /// Frames are processed as usual until the client sends a publish that it would retry. Publishes without
     /// confirms are still accepted, because the client would not notice if they were lost.
     Started,
-    /// A publish was discarded. Only settlements are processed now, since a reply to any later method (a
-    /// `close-ok`, for example) would suggest that the publish was accepted.
+    /// A publish was discarded, and so is everything after it. A reply to a later method would suggest that the publish
+    /// was accepted, and a later ack may be for the delivery whose result it was.
     Discarding,
-    /// A publish without confirms was also discarded, so settlements are now ignored too. The client will not
-    /// retry that publish, so the delivery that triggered it must be requeued.
-    IgnoringSettlements,
 }
 
 #[derive(Debug)]

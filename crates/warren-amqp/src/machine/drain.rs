@@ -1,9 +1,8 @@
 //! Closes a connection at the broker's request. A graceful close, on shutdown or by an operator, first drains
 //! the connection:
 //!
-//! 1. Deliveries stop, and publishes that the client would retry are no longer accepted. Acks are still
-//!    processed.
-//! 2. The outstanding confirms are sent.
+//! 1. Deliveries stop. A worker's replies are still accepted while it acknowledges the deliveries that it holds.
+//! 2. Publishes that the client would retry are no longer accepted, and the outstanding confirms are sent.
 //! 3. Reading stops until publishes without confirms are stored too, so that publishes on the client's next
 //!    connection cannot overtake them.
 //! 4. `connection.close` is sent. Later publishes are discarded, so the socket of a publisher that only writes is
@@ -22,6 +21,9 @@ use super::Machine;
 /// shutdown.
 const ACK_GRACE: Duration = Duration::from_millis(250);
 
+/// How long a client that keeps acknowledging deliveries may delay the close.
+const WORK_GRACE_MAX: Duration = Duration::from_secs(1);
+
 /// A graceful close in progress.
 #[derive(Debug)]
 pub(super) struct Drain {
@@ -29,16 +31,31 @@ pub(super) struct Drain {
     is_shutdown: bool,
     /// The deadline for closing the connection even if confirms are outstanding. `None` once it has passed.
     deadline: Option<Duration>,
+    /// Set while publishes are still accepted.
+    working: Option<Working>,
     /// The deadline for outstanding acks. `None` until the wait for them starts.
     acks_until: Option<Duration>,
     /// Whether the machine is waiting for [`warren_types::connection::Event::Drained`].
     pub(super) awaits_broker: bool,
 }
 
+/// The progress of a client that is finishing its deliveries.
+#[derive(Debug)]
+struct Working {
+    unacknowledged: usize,
+    /// Each ack extends this deadline, up to `latest`.
+    until: Duration,
+    latest: Duration,
+}
+
 impl Drain {
     /// Returns the time by which [`Machine::continue_drain`] must be called.
     pub(super) fn deadline(&self) -> Option<Duration> {
-        self.deadline.into_iter().chain(self.acks_until).min()
+        self.deadline
+            .into_iter()
+            .chain(self.acks_until)
+            .chain(self.working.as_ref().map(|working| working.until))
+            .min()
     }
 }
 
@@ -56,10 +73,13 @@ impl Machine {
         match grace {
             _ if self.shutdown.is_closing() => {}
             Some(grace) if self.drain.is_none() && self.is_open => {
-                self.connection.start_drain();
+                let latest = now + WORK_GRACE_MAX.min(grace / 2);
+                let working = Some(Working { unacknowledged: usize::MAX, until: now, latest });
                 let deadline = Some(now + grace);
-                let drain = Drain { error, is_shutdown, deadline, acks_until: None, awaits_broker: false };
+                let drain =
+                    Drain { error, is_shutdown, deadline, working, acks_until: None, awaits_broker: false };
                 self.drain = Some(Box::new(drain));
+                self.continue_work(now);
             }
             Some(_) | None => self.close_now(error, out),
         }
@@ -67,7 +87,7 @@ impl Machine {
 
     /// Advances the drain, if one is in progress.
     pub(super) fn continue_drain(&mut self, now: Duration, out: &BytesMut) {
-        if self.drain.is_none() {
+        if self.drain.is_none() || self.continue_work(now) {
             return;
         }
         // Process buffered input first, unless it is held up by an alarm or by a client that is not reading.
@@ -95,6 +115,24 @@ impl Machine {
         }
         (drain.awaits_broker, drain.acks_until) = (true, None);
         self.commands.push_back(Command::AwaitStored);
+    }
+
+    /// Stops accepting publishes once the client has finished its deliveries or stalls. Returns whether it is still working.
+    fn continue_work(&mut self, now: Duration) -> bool {
+        let Some(drain) = &mut self.drain else { return false };
+        let Some(working) = &mut drain.working else { return false };
+        let unacknowledged = self.connection.channels().map(|channel| channel.unacknowledged).sum();
+        if std::mem::replace(&mut working.unacknowledged, unacknowledged) > unacknowledged {
+            working.until = working.latest.min(now + ACK_GRACE);
+        }
+        // The publishes of other clients are accepted until the close anyway.
+        let would_retry =
+            self.expects_confirms || self.connection.channels().any(|channel| channel.transactional);
+        if unacknowledged == 0 || !would_retry || now >= working.until {
+            drain.working = None;
+            self.connection.start_drain();
+        }
+        drain.working.is_some()
     }
 
     pub(super) fn finish_drain(&mut self, out: &mut BytesMut) {

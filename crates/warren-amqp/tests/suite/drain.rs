@@ -21,18 +21,21 @@ fn with_mode(select: warren_amqp::methods::AMQPClass) -> World {
 }
 
 #[test]
-fn accepted_publishes_are_confirmed_and_later_ones_are_discarded_while_acks_go_through() {
+fn accepted_publishes_are_confirmed_and_later_ones_are_discarded_with_the_acks_behind_them() {
     let mut world = with_mode(calls::select_confirms());
     world.consume(1, AckMode::Manual);
     world.deliver(1, 1);
+    world.deliver(1, 2);
     world.publish(1, b"accepted");
     let accepted = world.publishes().remove(0);
     world.frames();
 
     world.connection.start_drain();
-    world.publish(1, b"discarded");
     world.ack(1, false);
     assert!(matches!(world.actions().as_slice(), [Action::Settle { .. }]));
+    world.publish(1, b"discarded");
+    world.ack(2, false);
+    assert!(world.actions().is_empty());
     assert!(!world.connection.is_drained());
     world.connection.confirm(C1, accepted.opening, &[accepted.number], &mut world.out);
     assert!(world.connection.is_drained());

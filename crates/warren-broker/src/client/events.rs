@@ -154,6 +154,7 @@ impl Client {
                     let is_shutdown = broker.is_stopping() || !broker.is_admitting_clients();
                     events.push(Event::Close { error, grace, is_shutdown });
                 }
+                ClientEvent::StopDeliveries => self.inbox.is_draining = self.mode == Mode::Multiplexed,
                 ClientEvent::GraceExpired(error) => self.on_grace_expired(error, events),
                 ClientEvent::Replaced { continues } => events.push(Event::Replaced { resumes: continues }),
                 ClientEvent::Disconnect => events.push(Event::Disconnect),

@@ -32,6 +32,8 @@ pub(crate) enum ClientEvent {
     Rejected(Vec<PublishToken>),
     /// A publish whose queue was deleted before it arrived.
     QueueGone(PublishToken, Box<SessionPublish>),
+    /// The node is about to close the connection, so its consumers get no more messages.
+    StopDeliveries,
     /// Messages for a consumer.
     Deliver {
         /// The consumer's subscription ID.
@@ -146,6 +148,10 @@ impl ClientEntry {
         self.consumers.store(consumers as u64, Ordering::Relaxed);
     }
 
+    pub(crate) fn has_consumers(&self) -> bool {
+        self.consumers.load(Ordering::Relaxed) > 0
+    }
+
     /// Returns the protocol's name in metrics.
     pub(crate) fn metrics_protocol(&self) -> &'static str {
         self.protocol.get().copied().unwrap_or(AMQP_091)
@@ -189,6 +195,7 @@ impl ClientEntry {
             | ClientEvent::Link(_)
             | ClientEvent::Moved(_)
             | ClientEvent::AlarmRaised
+            | ClientEvent::StopDeliveries
             | ClientEvent::Cancelled(_)
             | ClientEvent::Describe(_)
             | ClientEvent::AlarmsCleared

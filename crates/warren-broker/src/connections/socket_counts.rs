@@ -25,6 +25,10 @@ impl SocketCounters {
         self.written.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn read(&self) -> u64 {
+        self.received.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn record_written(&self, octets: usize) {
         self.written.fetch_add(octets as u64, Ordering::Relaxed);
         self.writes.fetch_add(1, Ordering::Relaxed);

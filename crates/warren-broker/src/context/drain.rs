@@ -1,4 +1,4 @@
-//! Closes all client connections of a node that keeps running.
+//! Closes all client connections of a node that keeps running, and lets the workers of a stopping node finish.
 //!
 //! Clients cannot reconnect anywhere until a promotion has finished, so a drain waits for slow clients much less than
 //! a shutdown does.
@@ -17,6 +17,8 @@ use crate::connections::registry::{ClientEntry, ClientEvent};
 const LINKS_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a client may take to acknowledge its deliveries and to respond to the close.
 const CLIENT_GRACE: Duration = Duration::from_millis(50);
+/// A stopping node's consumers count as finished once they have sent nothing for this long.
+const WORKERS_QUIET: Duration = Duration::from_millis(250);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Broker {
@@ -45,6 +47,23 @@ impl Broker {
         } else {
             let connections = self.open_clients().count();
             warn!(connections, "timed out draining clients; some messages may be redelivered or republished");
+        }
+    }
+
+    /// Stops deliveries, and waits until the consumers are quiet or `timeout` has passed. All connections still store and
+    /// confirm meanwhile, because a worker may publish its results on another one.
+    pub(crate) async fn finish_deliveries(&self, timeout: Duration) {
+        let workers = Vec::from_iter(self.open_clients().filter(|client| client.has_consumers()));
+        for worker in &workers {
+            let _gone = worker.mailbox.push(ClientEvent::StopDeliveries);
+        }
+        let (deadline, mut before) = (Instant::now() + timeout, 0);
+        while Instant::now() < deadline {
+            let received: u64 = workers.iter().map(|worker| worker.flow.read()).sum();
+            if std::mem::replace(&mut before, received) == received {
+                break;
+            }
+            sleep(WORKERS_QUIET).await;
         }
     }
 

@@ -351,8 +351,7 @@ impl Node {
         Box::pin(async move {
             self.accepting.cancel();
             self.admin.draining();
-            self.broker.close_connections(SHUTDOWN_REASON);
-            self.connections.close();
+            self.close_connections().await;
             let timeout = Duration::from_millis(self.broker.config().shutdown_timeout_ms);
             if tokio::time::timeout(timeout, self.connections.wait()).await.is_err() {
                 warn!(connections = self.broker.clients.len(), "timed out waiting for clients to disconnect");
@@ -382,8 +381,7 @@ impl Node {
             self.admin.draining();
             let stop = async {
                 self.broker.raft().step_down_permanently().await;
-                let deadline = self.broker.close_connections(SHUTDOWN_REASON);
-                self.connections.close();
+                let deadline = self.close_connections().await;
                 self.connections.wait().await;
                 let _late = tokio::time::timeout_at(deadline, self.broker.events.flush_events()).await;
                 // A client that does not use confirms may have disconnected before its publishes were stored.
@@ -409,6 +407,14 @@ impl Node {
             }
             info!("stopped");
         })
+    }
+
+    /// Lets the workers finish, and starts to close all connections. Returns the deadline for their confirms.
+    async fn close_connections(&self) -> tokio::time::Instant {
+        let timeout = Duration::from_millis(self.broker.config().shutdown_timeout_ms);
+        self.broker.finish_deliveries(timeout / 10).await;
+        self.connections.close();
+        self.broker.close_connections(SHUTDOWN_REASON)
     }
 }
 
