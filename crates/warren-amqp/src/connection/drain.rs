@@ -32,6 +32,10 @@ impl Connection {
         })
     }
 
+    pub(crate) fn is_discarding(&self) -> bool {
+        self.drain == Drain::Discarding
+    }
+
     /// Decides whether a frame that arrives during the drain is discarded.
     pub(super) fn discards_while_draining(&mut self, frame: &Frame) -> bool {
         if self.drain == Drain::Started && self.is_retried_by_client(frame) {

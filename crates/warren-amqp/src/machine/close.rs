@@ -16,6 +16,8 @@ const LINGER: Duration = Duration::from_secs(5);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the server waits for `connection.close-ok`.
 const CLOSE_OK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a stopping node waits for a client that sends nothing. Such a client can still read the close afterwards.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the server waits for `connection.close-ok` from a publisher that may never read it. Such a client notices
 /// the close only when a write fails, and loses every message until then.
 const WRITE_ONLY_TIMEOUT: Duration = Duration::from_millis(250);
@@ -33,6 +35,10 @@ pub(super) struct Shutdown {
     pub(super) disconnect_deadline: Option<Duration>,
     /// The deadline until which `connection.close` is held back while exclusive queues are being deleted.
     pub(super) holds_output_until: Option<Duration>,
+    /// Whether the node is stopping, and the client has sent nothing since the close.
+    pub(super) is_idle: bool,
+    /// The deadline for such a client. It starts when the close has been written.
+    pub(super) idle_deadline: Option<Duration>,
     is_input_closed: bool,
     /// Whether the final publishes of a disconnected client have been submitted for routing.
     is_flushed: bool,
@@ -136,13 +142,16 @@ impl Machine {
 
     /// Finishes the connection once all input from a disconnected client has been processed, and shortens the wait
     /// for a client that is losing publishes.
-    pub(super) fn continue_close(&mut self, now: Duration, input: &mut BytesMut) {
+    pub(super) fn continue_close(&mut self, now: Duration, input: &mut BytesMut, out: &BytesMut) {
         if let Some(ending) = self.shutdown.ending {
             if self.shutdown.is_input_closed {
                 self.finish();
             } else if input.len() > DISCARDED_MAX_BYTES {
                 input.clear();
                 self.shutdown.has_dropped_input = true;
+            }
+            if self.shutdown.is_idle && out.is_empty() && !self.connection.must_read() {
+                self.shutdown.idle_deadline.get_or_insert(now + IDLE_TIMEOUT);
             }
             if self.has_discarded_publish() && self.is_write_only() && !self.holds_output() {
                 self.shutdown.ending = Some(ending.min(now + WRITE_ONLY_TIMEOUT));

@@ -37,6 +37,8 @@ pub(super) struct Drain {
     acks_until: Option<Duration>,
     /// Whether the machine is waiting for [`warren_types::connection::Event::Drained`].
     pub(super) awaits_broker: bool,
+    /// Whether confirms were sent during the drain.
+    pub(super) has_confirmed: bool,
 }
 
 /// The progress of a client that is finishing its deliveries.
@@ -76,8 +78,15 @@ impl Machine {
                 let latest = now + WORK_GRACE_MAX.min(grace / 2);
                 let working = Some(Working { unacknowledged: usize::MAX, until: now, latest });
                 let deadline = Some(now + grace);
-                let drain =
-                    Drain { error, is_shutdown, deadline, working, acks_until: None, awaits_broker: false };
+                let drain = Drain {
+                    error,
+                    is_shutdown,
+                    deadline,
+                    working,
+                    acks_until: None,
+                    awaits_broker: false,
+                    has_confirmed: false,
+                };
                 self.drain = Some(Box::new(drain));
                 self.continue_work(now);
             }
@@ -137,6 +146,9 @@ impl Machine {
 
     pub(super) fn finish_drain(&mut self, out: &mut BytesMut) {
         if let Some(drain) = self.drain.take() {
+            // A busy publisher may be behind with reading its confirms.
+            self.shutdown.is_idle =
+                drain.is_shutdown && !drain.has_confirmed && !self.connection.is_discarding();
             self.close_now(drain.error, out);
         }
     }

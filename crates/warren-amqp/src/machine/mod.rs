@@ -285,7 +285,7 @@ impl Machine {
         }
         if self.commands.is_empty() {
             self.continue_drain(now, out);
-            self.continue_close(now, input);
+            self.continue_close(now, input, out);
         }
         !self.commands.is_empty() || self.shutdown.is_finished
     }
@@ -307,6 +307,7 @@ impl Machine {
     }
 
     fn confirm(&mut self, tokens: &[PublishToken], is_stored: bool, out: &mut BytesMut) {
+        self.drain.iter_mut().for_each(|drain| drain.has_confirmed = true);
         for same in tokens.chunk_by(|a, b| (a.channel, a.opening) == (b.channel, b.opening)) {
             let Some(&PublishToken { channel, opening, .. }) = same.first() else { continue };
             self.numbers.clear();

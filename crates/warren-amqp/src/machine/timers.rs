@@ -32,6 +32,7 @@ impl Machine {
     /// Records that data was read from the socket.
     pub fn handle_read(&mut self) {
         self.timers.has_read = true;
+        (self.shutdown.is_idle, self.shutdown.idle_deadline) = (false, None);
     }
 
     /// Records that data was written to the socket.
@@ -71,7 +72,8 @@ impl Machine {
 
     fn liveness_deadline(&self) -> Option<Duration> {
         let regular = if self.is_open { self.timers.heartbeat } else { Some(self.timers.handshake) };
-        self.shutdown.ending.or(self.shutdown.disconnect_deadline).or(regular)
+        let ending = self.shutdown.idle_deadline.into_iter().chain(self.shutdown.ending).min();
+        ending.or(self.shutdown.disconnect_deadline).or(regular)
     }
 
     pub(super) fn schedule_heartbeat(&mut self, now: Duration) {

@@ -67,6 +67,7 @@ impl Driver {
     }
 
     fn publish(&mut self) {
+        self.machine.handle_read();
         client::encode_publish(C1, false, &message(b"x"), 8192, &mut self.input);
     }
 
@@ -202,14 +203,15 @@ fn a_drain_ends_at_its_deadline_even_without_capacity() {
 }
 
 #[test]
-fn an_idle_publisher_gets_the_full_time_to_read_the_reason_of_a_close() {
+fn an_idle_publisher_does_not_delay_a_stop() {
     let mut driver = Driver::open_without_confirms();
     driver.publish();
     assert_eq!(driver.steps(), ["Publish"]);
     driver.shut_down();
     assert!(driver.machine.is_write_only(), "a drain that skips close-ok must not linger for long");
+    assert!(driver.steps().is_empty());
     assert_eq!(driver.expire(), ["Finish"]);
-    assert_eq!(driver.now, Duration::from_secs(10));
+    assert_eq!(driver.now, Duration::from_millis(500));
 }
 
 #[test]
