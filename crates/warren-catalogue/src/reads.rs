@@ -274,6 +274,11 @@ impl Catalogue {
         self.queue_index.count(host)
     }
 
+    /// Returns the exclusive queues of a node's connections.
+    pub fn exclusive_queues_of(&self, node: NodeId) -> impl Iterator<Item = (ExclusiveOwner, QueueId)> {
+        self.queue_index.owned_by_node(node)
+    }
+
     /// The id that the next queue will get.
     #[must_use]
     pub fn next_queue_id(&self) -> QueueId {

@@ -11,9 +11,10 @@ use tracing::debug;
 use warren_proto::catalogue::Command;
 use warren_raft::ShardLeadership;
 use warren_rpc::{PeerState, PeerTable};
-use warren_types::{NodeId, QueueHost, QueueId, UnixMillis};
+use warren_types::{AmqpError, NodeId, QueueHost, QueueId, ReplyCode, UnixMillis};
 
 use super::Broker;
+use crate::connections::registry::ClientEvent;
 use crate::queues::host;
 use crate::queues::hosts::HostInput;
 
@@ -115,6 +116,7 @@ pub(crate) async fn forward_deletions(broker: Arc<Broker>, running: Cancellation
             () = running.cancelled() => break,
             changed = revisions.changed() => if changed.is_err() { break },
         }
+        close_evicted_owners(&broker);
         let mut deleted = broker.catalogue().take_deleted();
         // If the catalogue was replaced since the deletion, the id may belong to another queue.
         deleted.retain(|queue| broker.catalogue().read().queue_by_id(*queue).is_none());
@@ -125,6 +127,19 @@ pub(crate) async fn forward_deletions(broker: Arc<Broker>, running: Cancellation
         for handle in broker.hosts.all() {
             let _stopped = handle.inputs().send(HostInput::QueuesDeleted(Arc::clone(&deleted))).await;
         }
+    }
+}
+
+/// Closes the connections that have lost their exclusive queues. Clients declare them again only when they reconnect.
+fn close_evicted_owners(broker: &Broker) {
+    let mut owners = broker.catalogue().take_evicted_owners();
+    owners.retain(|owner| (owner.node, owner.incarnation) == (broker.node(), broker.incarnation()));
+    owners.dedup();
+    for client in owners.iter().filter_map(|owner| broker.clients.get(owner.connection)) {
+        let reason = "this connection's exclusive queues were deleted while its node was unreachable";
+        let _gone = client
+            .mailbox
+            .push_urgent(ClientEvent::Close(AmqpError::new(ReplyCode::ConnectionForced, reason)));
     }
 }
 

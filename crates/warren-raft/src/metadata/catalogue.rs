@@ -7,7 +7,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 use warren_catalogue::Catalogue;
 use warren_proto::catalogue::{Applied, Command};
-use warren_types::{AmqpError, LogIndex, NodeId, QueueId};
+use warren_types::{AmqpError, ExclusiveOwner, LogIndex, NodeId, QueueId};
 
 use crate::metadata::deletions::Deletions;
 use crate::metadata::observer::{CommandObserver, Proposer};
@@ -23,6 +23,8 @@ struct Inner {
     applied: watch::Sender<LogIndex>,
     /// Queues deleted since the list was last taken.
     deleted: Mutex<Vec<QueueId>>,
+    /// The connections that have lost exclusive queues since the list was last taken.
+    evicted: Mutex<Vec<ExclusiveOwner>>,
     deletions: Mutex<Deletions>,
     route_versions: RouteVersions,
     observer: OnceLock<(Proposer, Box<dyn CommandObserver>)>,
@@ -36,6 +38,7 @@ impl CatalogueHandle {
             revision: watch::Sender::new(0),
             applied: watch::Sender::new(LogIndex(0)),
             deleted: Mutex::default(),
+            evicted: Mutex::default(),
             deletions: Mutex::default(),
             route_versions: RouteVersions::new(),
             observer: OnceLock::new(),
@@ -71,6 +74,13 @@ impl CatalogueHandle {
     #[must_use]
     pub fn take_deleted(&self) -> Vec<QueueId> {
         std::mem::take(&mut *self.0.deleted.lock())
+    }
+
+    /// Like [`Self::take_deleted`], for the connections whose exclusive queues were deleted because their node seemed
+    /// to have failed.
+    #[must_use]
+    pub fn take_evicted_owners(&self) -> Vec<ExclusiveOwner> {
+        std::mem::take(&mut *self.0.evicted.lock())
     }
 
     /// The number of queues that have been deleted since the node started.
@@ -121,7 +131,13 @@ impl CatalogueHandle {
         let (outcome, revision) = {
             let mut catalogue = self.0.catalogue.write();
             self.0.route_versions.invalidate_for(&catalogue, command);
+            let owners = if let Command::MoveTransient { from, .. } = command {
+                Vec::from_iter(catalogue.exclusive_queues_of(*from))
+            } else {
+                Vec::new()
+            };
             let outcome = catalogue.apply(command);
+            self.record_evictions(&catalogue, owners);
             (outcome, catalogue.revision())
         };
         if let Ok(applied) = &outcome
@@ -147,6 +163,8 @@ impl CatalogueHandle {
         };
         {
             let now = self.read();
+            // A snapshot does not say why a queue is gone.
+            self.record_evictions(&now, before.nodes().flat_map(|node| before.exclusive_queues_of(node.id)));
             let gone = before
                 .vhosts()
                 .flat_map(|vhost| before.queues(vhost))
@@ -162,6 +180,11 @@ impl CatalogueHandle {
 
     pub(crate) fn set_applied(&self, index: LogIndex) {
         self.0.applied.send_replace(index);
+    }
+
+    fn record_evictions(&self, now: &Catalogue, before: impl IntoIterator<Item = (ExclusiveOwner, QueueId)>) {
+        let lost = before.into_iter().filter(|(_, queue)| now.queue_by_id(*queue).is_none());
+        self.0.evicted.lock().extend(lost.map(|(owner, _)| owner));
     }
 
     fn set_revision(&self, revision: u64) {
