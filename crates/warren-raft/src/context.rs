@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use openraft::Config;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use warren_rpc::Peers;
@@ -26,6 +26,7 @@ use crate::membership::bootstrap_promise::Promise;
 use crate::membership::seeds::Seeds;
 use crate::membership::tombstones::Tombstones;
 use crate::metadata::catalogue::CatalogueHandle;
+use crate::metadata::lease::HeldLease;
 use crate::options::RaftOptions;
 use crate::soundness::state::{Fence, Soundness};
 use crate::standby_state::StandbyState;
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     /// Limits the rate of the snapshots that this node sends.
     pub(crate) rate_limiter: Arc<RateLimiter>,
     pub(crate) catalogue: CatalogueHandle,
+    pub(crate) catalogue_lease: RwLock<HeldLease>,
     pub(crate) groups: Groups,
     pub(crate) incoming: Incoming,
     pub(crate) leaders: watch::Sender<Arc<LeaderMap>>,

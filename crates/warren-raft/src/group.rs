@@ -18,6 +18,7 @@ use crate::apply::Machine;
 use crate::blocking;
 use crate::election::handover::HostSlot;
 use crate::election::leader_lease::LeaderLease;
+use crate::metadata::lease::Grants;
 use crate::metadata::pending_commands::PendingCommands;
 use crate::metadata::pending_reads::PendingReads;
 use crate::replication::commit_waiters::{self, CommitWaiters};
@@ -111,6 +112,8 @@ pub(crate) struct Group {
     /// Decides which followers receive entries immediately.
     pub(crate) deferred_followers: Arc<DeferredFollowers>,
     pub(crate) host: HostSlot,
+    /// The leases on the catalogue, if this is the metadata group.
+    pub(crate) grants: Mutex<Grants>,
     /// Publishes the index up to which the log will be purged to the replication streams.
     purges: watch::Sender<LogIndex>,
     /// Serializes snapshot installation with appends. The write lock is held while a snapshot is installed.
@@ -188,6 +191,7 @@ impl Group {
             commit_waiters,
             deferred_followers,
             host: HostSlot::default(),
+            grants: Mutex::default(),
             purges,
             install_lock,
             peers: peers.clone(),

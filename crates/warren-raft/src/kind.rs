@@ -47,5 +47,7 @@ pub(crate) const OFFER_LEADERSHIP: u32 = 33;
 pub(crate) const START_MAINTENANCE: u32 = 34;
 /// Asks a node to leave maintenance mode.
 pub(crate) const END_MAINTENANCE: u32 = 35;
+/// Asks the metadata leader how long a node's lease may still last (see `metadata::lease`).
+pub(crate) const REMAINING_LEASE: u32 = 36;
 /// A request that concerns a standby cluster, which the broker handles (see `standby`).
 pub(crate) const STANDBY: u32 = 40;

@@ -29,6 +29,7 @@ use crate::election::step_down_requests::StepDownRequests;
 use crate::membership::announcement;
 use crate::membership::bootstrap_promise;
 use crate::membership::tombstones::Tombstones;
+use crate::metadata::lease::CATALOGUE_LEASE;
 use crate::soundness::{recovery, witness};
 use crate::standby::StandbyAccess;
 use crate::standby_state::StandbyState;
@@ -123,6 +124,7 @@ impl RaftNode {
                 config: group::raft_config()?,
                 rate_limiter,
                 catalogue,
+                catalogue_lease: parking_lot::RwLock::default(),
                 groups: Groups::default(),
                 incoming: Incoming::default(),
                 leaders: watch::Sender::default(),
@@ -225,6 +227,26 @@ impl RaftNode {
     /// deadline.
     pub fn linearize(&self, deadline: Duration) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move { client::linearize(&self.shared, deadline).await })
+    }
+
+    /// Whether this node may route messages with its catalogue. [`Self::linearize`] renews the lease.
+    #[must_use]
+    pub fn has_catalogue_lease(&self) -> bool {
+        let is_valid = self.shared.catalogue_lease.read().is_valid(tokio::time::Instant::now());
+        is_valid || client::is_catalogue_frozen(&self.shared)
+    }
+
+    /// Renews the lease in the background, so that a request to a silent leader does not delay the next one.
+    pub fn renew_catalogue_lease(&self) {
+        let shared = Arc::clone(&self.shared);
+        if self.shared.catalogue_lease.read().should_renew(shared.catalogue.applied()) {
+            tokio::spawn(async move { client::linearize(&shared, CATALOGUE_LEASE).await });
+        }
+    }
+
+    /// Waits until `node` can no longer route without the changes that were committed before the call. Cancel safe.
+    pub fn outlast_catalogue_lease(&self, node: NodeId) -> BoxFuture<'_, ()> {
+        Box::pin(client::outlast_lease(&self.shared, node))
     }
 
     /// Returns the last known leader of a group. The result may be out of date.

@@ -182,6 +182,10 @@ impl MemberService for Service {
                 let (shared, metadata) = self.group(from, GroupId::METADATA)?;
                 client::handle_read_index(&shared.peers, &metadata, from).await
             }
+            kind::REMAINING_LEASE => {
+                let (shared, metadata) = self.group(from, GroupId::METADATA)?;
+                client::handle_remaining_lease(&shared.peers, &metadata, &payload).await
+            }
             kind::STEP_DOWN => {
                 let (shared, _) = self.group(from, GroupId::METADATA)?;
                 Ok(step_down::handle(&shared, from).await)

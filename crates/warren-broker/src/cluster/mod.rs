@@ -42,6 +42,8 @@ pub struct Cluster {
     gate: ClientGate,
     period: RwLock<Arc<ServingPeriod>>,
     read_coalescer: ReadCoalescer,
+    /// A revision that is known to be in effect on all nodes.
+    synced_revision: AtomicU64,
     /// Whether this node has learned since it started that no standby has replaced its cluster.
     is_role_confirmed: watch::Sender<bool>,
 }
@@ -80,6 +82,7 @@ impl Cluster {
             gate,
             period,
             read_coalescer,
+            synced_revision: AtomicU64::new(0),
             is_role_confirmed,
         }
     }

@@ -1,11 +1,12 @@
 //! Sends requests to one node, to all nodes, or to the node that serves a host's queues.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use warren_proto::operate::{OperatorRequest, Reply};
-use warren_rpc::{CallError, RpcError};
+use warren_rpc::{CallError, PeerState, RpcError};
 use warren_types::{AmqpError, NodeId, QueueHost};
 
 use super::Cluster;
@@ -19,8 +20,9 @@ const ATTEMPTS_MAX: u32 = 20;
 
 /// Timeout for another node's response. A node that times out is omitted from the result.
 pub(crate) const NODE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long to wait for connected nodes to apply a catalogue change. A slower node applies the change later.
+/// How long a connected node has to apply a catalogue change, before the end of its lease is awaited too.
 pub(crate) const CATALOGUE_SYNC_TIMEOUT: Duration = Duration::from_millis(300);
+const SYNC_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Why an operator's request failed.
 #[derive(Debug, thiserror::Error)]
@@ -94,13 +96,44 @@ impl Cluster {
         }
     }
 
-    /// Waits until all connected nodes have caught up with this node's catalogue revision. This ensures that
-    /// a binding applies to publishes on all of those nodes by the time the client gets its response.
+    /// Waits until no node can route with an older catalogue than this node's, because each has caught up, has crashed
+    /// or has lost its lease. A binding then applies to all publishes that follow the client's response.
     pub(crate) fn wait_for_catalogue_sync(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let revision = self.catalogue().current_revision();
-            self.broadcast_request(&OperatorRequest::Revision(revision), CATALOGUE_SYNC_TIMEOUT).await;
+            if self.synced_revision.load(Ordering::Acquire) == revision {
+                return;
+            }
+            let others = Vec::from_iter(
+                self.catalogue().read().nodes().map(|node| node.id).filter(|node| *node != self.node()),
+            );
+            join_all(others.into_iter().map(|node| self.sync_node(node, revision))).await;
+            self.synced_revision.store(revision, Ordering::Release);
         })
+    }
+
+    async fn sync_node(&self, node: NodeId, revision: u64) {
+        let caught_up = async {
+            while self.peers().table().get(&node).is_none_or(|peer| peer.state != PeerState::Dead) {
+                let reply =
+                    self.request_node(node, OperatorRequest::Revision(revision).encode(), NODE_TIMEOUT).await;
+                if matches!(reply, Some(Reply::Revision(reached)) if reached >= revision) {
+                    return;
+                }
+                tokio::time::sleep(SYNC_RETRY_DELAY).await;
+            }
+        };
+        let fenced = async {
+            if self.is_reachable(node) {
+                tokio::time::sleep(CATALOGUE_SYNC_TIMEOUT).await;
+            }
+            self.raft().outlast_catalogue_lease(node).await;
+        };
+        tokio::select! {
+            biased;
+            () = caught_up => {}
+            () = fenced => {}
+        }
     }
 
     /// Sends a request to every other node. Nodes that do not respond in time are omitted.

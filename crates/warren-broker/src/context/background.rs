@@ -9,7 +9,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 use warren_proto::catalogue::Command;
-use warren_raft::ShardLeadership;
+use warren_raft::{CATALOGUE_RENEWAL, ShardLeadership};
 use warren_rpc::{PeerState, PeerTable};
 use warren_types::{AmqpError, NodeId, QueueHost, QueueId, ReplyCode, UnixMillis};
 
@@ -140,6 +140,15 @@ fn close_evicted_owners(broker: &Broker) {
         let _gone = client
             .mailbox
             .push_urgent(ClientEvent::Close(AmqpError::new(ReplyCode::ConnectionForced, reason)));
+    }
+}
+
+/// Renews this node's lease on the catalogue while it has clients, so that their publishes never wait for it.
+pub(crate) async fn renew_catalogue_lease(broker: Arc<Broker>, running: CancellationToken) {
+    while running.run_until_cancelled(warren_raft::pause(CATALOGUE_RENEWAL)).await.is_some() {
+        if broker.clients.len() > 0 {
+            broker.raft().renew_catalogue_lease();
+        }
     }
 }
 

@@ -277,6 +277,12 @@ impl Broker {
         shards.filter(|shard| !serves(shard)).collect()
     }
 
+    /// Whether this node's catalogue has every binding that a client may rely on. The lease's clock stands still while
+    /// the machine is suspended.
+    pub(crate) fn may_route(&self) -> bool {
+        self.raft().has_catalogue_lease() && !self.stall_detector.was_paused()
+    }
+
     /// Returns whether the node is shutting down and closing its client connections.
     #[must_use]
     pub fn is_stopping(&self) -> bool {

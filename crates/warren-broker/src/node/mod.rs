@@ -256,6 +256,7 @@ impl Node {
         broker.start_serving_tasks();
         let standby = crate::standby::start::start(&broker);
         tokio::spawn(background::forward_deletions(Arc::clone(&broker), running.clone()));
+        tokio::spawn(background::renew_catalogue_lease(Arc::clone(&broker), running.clone()));
         tokio::spawn(background::prune_meters(Arc::clone(&broker), running.clone()));
         tokio::spawn(background::watch_peers(Arc::clone(&broker), running.clone()));
         tokio::spawn(resource_watch::measure(Arc::clone(&broker), store.clone(), running.clone()));

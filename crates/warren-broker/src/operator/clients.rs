@@ -282,6 +282,9 @@ async fn publish_as(
 ) -> Result<bool, AdminError> {
     let channel = ChannelNumber(0);
     let mut publish = Publish { channel, opening: 0, number: 1, mandatory: true, message };
+    if !caller.broker.may_route() {
+        caller.broker.linearize().await?;
+    }
     let mut route = route_authorized(publisher, caller, &mut publish).await;
     if !route.as_ref().is_ok_and(|route| !route.unroutable) {
         // This node's catalogue may not have the queue yet.

@@ -181,6 +181,7 @@ impl Controller {
             self.rebalancer.reset();
             return;
         };
+        leader.group.grants.lock().on_leading(leader.term, tokio::time::Instant::now());
         if formed.is_none() {
             bootstrap::form(&shared).await;
             return;

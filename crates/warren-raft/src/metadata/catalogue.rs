@@ -103,6 +103,10 @@ impl CatalogueHandle {
         let _reached = revisions.wait_for(|now| *now >= revision).await;
     }
 
+    pub(crate) fn applied(&self) -> LogIndex {
+        *self.0.applied.borrow()
+    }
+
     pub(crate) async fn wait_applied(&self, index: LogIndex) {
         let mut applied = self.0.applied.subscribe();
         let _reached = applied.wait_for(|now| *now >= index).await;

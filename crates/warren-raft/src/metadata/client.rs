@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 use warren_catalogue::Pattern;
 use warren_proto::catalogue::{Applied, Command, Outcome};
-use warren_rpc::{CallError, Peers};
-use warren_types::{AmqpError, GroupId, LogIndex, NodeId, ReplyCode};
+use warren_rpc::{CallError, PeerState, Peers, RpcError};
+use warren_types::{AmqpError, GroupId, LogIndex, NodeId, ReplyCode, Term};
 
 use crate::ProposeError;
 use crate::context::Shared;
@@ -16,7 +17,9 @@ use crate::group::Group;
 use crate::kind;
 use crate::metadata::attempt::Attempt;
 use crate::metadata::batching::write;
+use crate::metadata::lease::CATALOGUE_LEASE;
 use crate::metadata::read_index::read_index;
+use crate::replication::wire::{decode_number, encode_number};
 
 /// Timeout for one attempt, after which the leader is looked up again.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -27,6 +30,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(40);
 enum LeaderRequest {
     Propose { encoded: Bytes, visibility: Visibility },
     ReadIndex,
+    RemainingLease(NodeId),
 }
 
 /// Specifies how soon a change must be visible on the other nodes.
@@ -49,6 +53,7 @@ impl From<&Command> for Visibility {
 enum LeaderResponse {
     Outcome(Result<Applied, AmqpError>),
     Index(LogIndex),
+    RemainingLease(Duration),
 }
 
 /// Executes a command and waits until this node's catalogue shows the result.
@@ -75,19 +80,43 @@ pub(crate) async fn propose(
             Ok(Ok(applied))
         }
         LeaderResponse::Outcome(Err(refusal)) => Ok(Err(refusal)),
-        LeaderResponse::Index(_) => Err(timed_out(shared)),
+        LeaderResponse::Index(_) | LeaderResponse::RemainingLease(_) => Err(timed_out(shared)),
     }
 }
 
-/// Waits until this node's catalogue includes every change that was committed before the call.
+/// Waits until this node's catalogue includes every change that was committed before the call, and renews its lease.
 pub(crate) async fn linearize(shared: &Shared, deadline: Duration) -> Result<(), ProposeError> {
-    let until = Instant::now() + deadline;
-    match call_leader(shared, &LeaderRequest::ReadIndex, until).await? {
-        LeaderResponse::Index(index) => {
-            with_deadline(shared, until, shared.catalogue.wait_applied(index)).await
-        }
-        LeaderResponse::Outcome(_) => Err(timed_out(shared)),
+    let started = Instant::now();
+    let until = started + deadline;
+    let LeaderResponse::Index(index) = call_leader(shared, &LeaderRequest::ReadIndex, until).await? else {
+        return Err(timed_out(shared));
+    };
+    shared.catalogue_lease.write().on_granted(index);
+    with_deadline(shared, until, shared.catalogue.wait_applied(index)).await?;
+    shared.catalogue_lease.write().on_applied(started);
+    Ok(())
+}
+
+/// Whether so many voters have exited that the catalogue cannot change. Transient queues then keep working without a lease.
+pub(crate) fn is_catalogue_frozen(shared: &Shared) -> bool {
+    let Some(metadata) = shared.groups.get(GroupId::METADATA) else { return false };
+    let voters =
+        Vec::from_iter(metadata.raft.server_metrics().borrow_watched().membership_config.voter_ids());
+    let table = shared.peers.table();
+    let is_dead =
+        |voter: &&u64| table.get(&NodeId(**voter)).is_some_and(|peer| peer.state == PeerState::Dead);
+    !voters.is_empty() && voters.iter().filter(is_dead).count() * 2 >= voters.len()
+}
+
+/// Waits until every lease that `node` had at the time of the call has ended.
+pub(crate) async fn outlast_lease(shared: &Shared, node: NodeId) {
+    let mut until = Instant::now() + CATALOGUE_LEASE;
+    if let Ok(LeaderResponse::RemainingLease(remaining)) =
+        call_leader(shared, &LeaderRequest::RemainingLease(node), until).await
+    {
+        until = until.min(Instant::now() + remaining.min(CATALOGUE_LEASE));
     }
+    tokio::time::sleep_until(until).await;
 }
 
 fn timed_out(shared: &Shared) -> ProposeError {
@@ -121,7 +150,7 @@ async fn call_leader(
         if let (Some(leader), Some(metadata)) = (leader, shared.groups.get(GroupId::METADATA)) {
             let remaining = until.saturating_duration_since(Instant::now()).min(ATTEMPT_TIMEOUT);
             let attempt = if leader == shared.options.node {
-                let response = call_local(&shared.peers, &metadata, request);
+                let response = call_local(shared, &metadata, request);
                 tokio::time::timeout(remaining, response).await.unwrap_or(Attempt::Retry)
             } else {
                 call_remote(shared, leader, request, remaining).await
@@ -144,7 +173,7 @@ async fn call_leader(
 }
 
 async fn call_local(
-    peers: &Peers,
+    shared: &Shared,
     metadata: &Arc<Group>,
     request: &LeaderRequest,
 ) -> Attempt<LeaderResponse> {
@@ -153,8 +182,28 @@ async fn call_local(
             register_waiters(metadata, *visibility);
             write(metadata, encoded.clone()).await.map(LeaderResponse::Outcome)
         }
-        LeaderRequest::ReadIndex => read_index(peers, metadata).await.map(LeaderResponse::Index),
+        LeaderRequest::ReadIndex => {
+            grant_lease(&shared.peers, metadata, shared.options.node).await.map(LeaderResponse::Index)
+        }
+        LeaderRequest::RemainingLease(node) => {
+            remaining_lease(&shared.peers, metadata, *node).await.map(LeaderResponse::RemainingLease)
+        }
     }
+}
+
+async fn grant_lease(peers: &Peers, metadata: &Arc<Group>, node: NodeId) -> Attempt<LogIndex> {
+    metadata.grants.lock().on_request(node, Instant::now());
+    read_index(peers, metadata).await
+}
+
+async fn remaining_lease(peers: &Peers, metadata: &Arc<Group>, node: NodeId) -> Attempt<Duration> {
+    // A deposed leader does not know its successor's grants.
+    let confirmed = read_index(peers, metadata).await;
+    if !metadata.is_leader() {
+        return Attempt::Retry;
+    }
+    let term = Term(metadata.vote().leader_id.term);
+    confirmed.map(|_| metadata.grants.lock().remaining(node, term, Instant::now()))
 }
 
 fn register_waiters(metadata: &Group, visibility: Visibility) {
@@ -172,9 +221,14 @@ async fn call_remote(
     let (kind, payload) = match request {
         LeaderRequest::Propose { encoded, .. } => (kind::PROPOSE, encoded.clone()),
         LeaderRequest::ReadIndex => (kind::READ_INDEX, Bytes::new()),
+        LeaderRequest::RemainingLease(node) => (kind::REMAINING_LEASE, encode_number(node.0)),
     };
     let response = match shared.peers.call(leader, GroupId::METADATA, kind, payload, remaining).await {
         Ok(response) => response,
+        // Release 0.3.0 keeps no record of leases. Assuming one would delay every binding while a node is down.
+        Err(RpcError::Remote { error: CallError::NotUnderstood(_), .. }) if kind == kind::REMAINING_LEASE => {
+            encode_number(0)
+        }
         Err(error) => {
             tracing::debug!(node = %shared.peers.name_of(leader), %error, "request to the metadata leader failed; retrying");
             return Attempt::Retry;
@@ -184,11 +238,10 @@ async fn call_remote(
         LeaderRequest::Propose { .. } => {
             Outcome::decode(&response).ok().map(|Outcome(outcome)| LeaderResponse::Outcome(outcome))
         }
-        LeaderRequest::ReadIndex => response
-            .as_ref()
-            .try_into()
-            .ok()
-            .map(|index| LeaderResponse::Index(LogIndex(u64::from_le_bytes(index)))),
+        LeaderRequest::ReadIndex => decode_number(&response).map(LogIndex).map(LeaderResponse::Index),
+        LeaderRequest::RemainingLease(_) => {
+            decode_number(&response).map(Duration::from_millis).map(LeaderResponse::RemainingLease)
+        }
     };
     match decoded {
         Some(response) => Attempt::Done(response),
@@ -230,6 +283,17 @@ pub(crate) async fn handle_read_index(
     from: NodeId,
 ) -> Result<Bytes, CallError> {
     metadata.commit_waiters.register(from.0);
-    let index = into_result(read_index(peers, metadata).await)?;
-    Ok(Bytes::copy_from_slice(&index.0.to_le_bytes()))
+    let index = into_result(grant_lease(peers, metadata, from).await)?;
+    Ok(encode_number(index.0))
+}
+
+/// Handles an [`outlast_lease`] request on the metadata leader.
+pub(crate) async fn handle_remaining_lease(
+    peers: &Peers,
+    metadata: &Arc<Group>,
+    payload: &[u8],
+) -> Result<Bytes, CallError> {
+    let node = decode_number(payload).ok_or_else(|| CallError::Refused("malformed node id".to_owned()))?;
+    let remaining = into_result(remaining_lease(peers, metadata, NodeId(node)).await)?;
+    Ok(encode_number(u64::try_from(remaining.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)))
 }

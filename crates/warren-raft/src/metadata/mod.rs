@@ -6,6 +6,7 @@ pub(crate) mod catalogue;
 pub(crate) mod client;
 mod deletions;
 pub(crate) mod leader;
+pub(crate) mod lease;
 pub(crate) mod observer;
 pub(crate) mod pending_commands;
 pub(crate) mod pending_reads;

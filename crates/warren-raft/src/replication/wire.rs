@@ -357,6 +357,15 @@ pub(crate) fn decode_vote_response(bytes: Bytes) -> Read<VoteResponse> {
     Ok(VoteResponse::new(vote, last_log_id, granted))
 }
 
+/// Encodes a request or response that is a single number.
+pub(crate) fn encode_number(number: u64) -> Bytes {
+    Bytes::copy_from_slice(&number.to_le_bytes())
+}
+
+pub(crate) fn decode_number(bytes: &[u8]) -> Option<u64> {
+    bytes.try_into().ok().map(u64::from_le_bytes)
+}
+
 pub(crate) fn encode_transfer(request: &TransferRequest) -> Bytes {
     let mut out = Vec::with_capacity(44);
     put_vote(request.from_leader(), &mut out);

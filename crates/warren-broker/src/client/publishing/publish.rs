@@ -78,11 +78,7 @@ impl Client {
     /// from this node's catalogue is treated.
     pub(in crate::client) fn route(&mut self, view: &View, events: &mut Vec<Event>) -> Routed {
         let Some(publisher) = &mut self.publisher else { return Routed::All };
-        if matches!(view, View::MaybeStale)
-            && !publisher.is_empty()
-            && self.caller.broker.stall_detector.was_paused()
-        {
-            // The process was stalled, so the catalogue may still list queues that have been deleted.
+        if !publisher.is_empty() && !matches!(view, View::Current) && !self.caller.broker.may_route() {
             return Routed::NeedsRefresh;
         }
         let (mut hosts, mut verdicts) = (Vec::new(), Vec::new());

@@ -98,6 +98,9 @@ impl Client {
         view: View,
         events: &mut Vec<Event>,
     ) -> Option<Publish> {
+        if !matches!(view, View::Current) && !self.caller.broker.may_route() {
+            return Some(publish);
+        }
         let publisher = self.publisher.as_mut()?;
         publisher.refresh(&self.caller);
         let asked = (publish.channel, publish.opening, publish.number);

@@ -38,9 +38,8 @@ pub(crate) async fn bind(broker: &Arc<Broker>, record: BindingRecord) -> Result<
         crate::queues::internal::check_not_internal(&record.vhost, name)?;
     }
     let applied = broker.change(Command::Bind(record.clone())).await?;
-    if applied.created {
-        broker.wait_for_catalogue_sync().await;
-    }
+    // Another client may have created the same binding a moment ago.
+    broker.wait_for_catalogue_sync().await;
     if applied.created
         && let Some(replay) = Replay::new(broker, &record)
     {
