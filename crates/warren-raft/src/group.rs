@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
@@ -112,6 +112,8 @@ pub(crate) struct Group {
     /// Decides which followers receive entries immediately.
     pub(crate) deferred_followers: Arc<DeferredFollowers>,
     pub(crate) host: HostSlot,
+    /// The latest term in which this node has granted a vote. Raft's metrics may report it only after the response.
+    voted_term: AtomicU64,
     /// The leases on the catalogue, if this is the metadata group.
     pub(crate) grants: Mutex<Grants>,
     /// Publishes the index up to which the log will be purged to the replication streams.
@@ -191,6 +193,7 @@ impl Group {
             commit_waiters,
             deferred_followers,
             host: HostSlot::default(),
+            voted_term: AtomicU64::new(0),
             grants: Mutex::default(),
             purges,
             install_lock,
@@ -241,6 +244,16 @@ impl Group {
     /// This node's current vote.
     pub(crate) fn vote(&self) -> Vote {
         self.raft.server_metrics().borrow_watched().vote
+    }
+
+    /// Records a vote before it is sent to the candidate.
+    pub(crate) fn on_vote_granted(&self, vote: Vote) {
+        self.voted_term.fetch_max(vote.leader_id.term, Ordering::AcqRel);
+    }
+
+    /// The latest term in which this node has voted, campaigned or followed a leader.
+    pub(crate) fn latest_term(&self) -> u64 {
+        self.vote().leader_id.term.max(self.voted_term.load(Ordering::Acquire))
     }
 
     /// Whether this node leads and has applied an entry of its own term. Until then its state may lack entries that

@@ -49,5 +49,7 @@ pub(crate) const START_MAINTENANCE: u32 = 34;
 pub(crate) const END_MAINTENANCE: u32 = 35;
 /// Asks the metadata leader how long a node's lease may still last (see `metadata::lease`).
 pub(crate) const REMAINING_LEASE: u32 = 36;
+/// Asks for the latest term that a replica knows (see `election::term_probe`).
+pub(crate) const TERM: u32 = 37;
 /// A request that concerns a standby cluster, which the broker handles (see `standby`).
 pub(crate) const STANDBY: u32 = 40;

@@ -41,6 +41,7 @@ pub use election::leader_map::LeaderMap;
 pub use election::leadership_event::{Leadership, ShardLeadership};
 pub use election::loads::PlacementState;
 pub use election::placement::{Candidates, ShardPlacement};
+pub use election::term_probe::TermProbe;
 pub use error::{NotLeader, ProposeError, StartError};
 pub use membership::check::is_removal_error;
 pub use membership::rejoin::check_rejoin;

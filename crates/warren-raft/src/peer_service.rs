@@ -155,11 +155,15 @@ impl MemberService for Service {
                         None if kind == kind::VOTE => group.raft.vote(request).await.map_err(stopped)?,
                         None => group.raft.pre_vote(request).await.map_err(stopped)?,
                     };
+                if response.vote_granted && kind == kind::VOTE {
+                    group.on_vote_granted(response.vote);
+                }
                 if !response.vote_granted && response.last_log_id > candidate {
                     group.on_shorter_candidate();
                 }
                 Ok(wire::encode_vote_response(&response))
             }
+            kind::TERM => Ok(wire::encode_number(self.group(from, group)?.1.latest_term())),
             kind::TRANSFER => {
                 let (shared, group) = self.group(from, group)?;
                 let request = wire::decode_transfer(payload).map_err(not_understood)?;

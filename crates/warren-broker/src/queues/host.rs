@@ -10,6 +10,7 @@ mod inspect;
 mod liveness;
 mod locality;
 mod reads;
+mod replies;
 mod time;
 
 use std::collections::HashMap;
@@ -25,7 +26,9 @@ use tracing::{debug, error, warn};
 use warren_proto::session::LeaderFrame;
 use warren_proto::shard::{AppliedRecord, OpeningState, Record};
 use warren_queue::{DeadLetter, HostLeader, Input, LeaderConfig, MemoryStore, Output, SessionKey};
-use warren_raft::{CatalogueHandle, Deadline, HandoverRequest, Proposer, ShardLeadership, ShardPlacement};
+use warren_raft::{
+    CatalogueHandle, Deadline, HandoverRequest, Proposer, ShardLeadership, ShardPlacement, TermProbe,
+};
 use warren_rpc::ClockVerdict;
 use warren_store::Replica;
 use warren_store::simulation::{self, InjectedBug};
@@ -34,6 +37,7 @@ use warren_types::{NodeId, Position, QueueHost, QueueId, Term, UnixMillis};
 use self::directory::Directory;
 use self::handover::{Handover, Purpose};
 use self::locality::Locality;
+use self::replies::{HeldReplies, Replies};
 use self::time::HostClock;
 use super::batching::extend_batch;
 use super::commits::CommitLatencyTracker;
@@ -87,6 +91,7 @@ enum Backend {
 /// The parts of a host that depend on its kind.
 struct HostParts {
     backend: Backend,
+    probe: Option<TermProbe>,
     locality: Option<Locality>,
     handover_requests: Option<mpsc::Receiver<HandoverRequest>>,
     catalogue_current: BoxFuture<'static, ()>,
@@ -102,7 +107,7 @@ pub(crate) fn lead_shard(
     nodes: &[NodeId],
     catalogue_current: BoxFuture<'static, ()>,
 ) {
-    let ShardLeadership { shard, term, opening, applied, proposer, replica } = leadership;
+    let ShardLeadership { shard, term, opening, applied, proposer, probe, replica } = leadership;
     let host = QueueHost::Shard(shard);
     debug!(%shard, %term, queues = opening.queues.len(), "hosting a shard's queues");
     let locality = placement.map(|placement| Locality::new(shard, placement, Arc::clone(&context.hosts)));
@@ -115,6 +120,7 @@ pub(crate) fn lead_shard(
         applied,
         HostParts {
             backend: Backend::Raft { proposer, replica },
+            probe: Some(probe),
             locality,
             handover_requests,
             catalogue_current,
@@ -137,6 +143,7 @@ pub(crate) fn host_transient(context: &HostContext, node: NodeId) {
         applied,
         HostParts {
             backend: Backend::Memory(MemoryStore::default()),
+            probe: None,
             locality: None,
             handover_requests: None,
             catalogue_current: Box::pin(async {}),
@@ -154,7 +161,7 @@ fn start(
     opening: OpeningState,
     nodes: &[NodeId],
     applied: mpsc::Receiver<Vec<AppliedRecord>>,
-    HostParts { backend, locality, handover_requests, catalogue_current }: HostParts,
+    HostParts { backend, probe, locality, handover_requests, catalogue_current }: HostParts,
 ) {
     let (inputs, receiver) = mpsc::channel(INPUTS_MAX);
     let stop = CancellationToken::new();
@@ -190,6 +197,7 @@ fn start(
         paces: HostPaces::default(),
         retention_tokens: HashMap::new(),
         sessions: HashMap::new(),
+        replies: HeldReplies::new(probe),
         backend,
         locality,
         handover: None,
@@ -246,6 +254,7 @@ struct HostTask {
     /// Dropping a token cancels that queue's pending dead letters.
     retention_tokens: HashMap<QueueId, Arc<()>>,
     sessions: HashMap<SessionKey, ResponseSender>,
+    replies: HeldReplies,
     backend: Backend,
     /// `None` if the host never moves because of its traffic.
     locality: Option<Locality>,
@@ -272,6 +281,7 @@ struct HostTask {
 enum Wakeup {
     Stop,
     HandoverRequested(HandoverRequest),
+    Confirmed(Replies),
     Applied(Vec<AppliedRecord>),
     Inputs,
     Loaded(LoadResult),
@@ -310,6 +320,7 @@ impl HostTask {
                 request = handover::next_event(self.handover.as_ref(), self.handover_requests.as_mut()) => {
                     request.map_or(Wakeup::Timer, Wakeup::HandoverRequested)
                 }
+                replies = self.replies.confirmed() => Wakeup::Confirmed(replies),
                 applied = self.applied.recv() => applied.map_or(Wakeup::Stop, Wakeup::Applied),
                 loaded = self.loaded.recv() => loaded.map_or(Wakeup::Stop, Wakeup::Loaded),
                 count = self.inputs.recv_many(&mut batch, INPUTS_PER_TURN), if takes_inputs => {
@@ -388,6 +399,9 @@ impl HostTask {
                     }
                 }
                 Wakeup::Timer => {}
+                Wakeup::Confirmed(replies) => {
+                    replies.into_iter().for_each(|(key, frame)| self.send(key, frame))
+                }
                 Wakeup::HandoverRequested(request) => self.start_handover(Purpose::Requested(request)),
                 Wakeup::Tick => {
                     self.loader.tick();
@@ -467,9 +481,8 @@ impl HostTask {
             Output::Send(key, mut frame) => {
                 self.add_oldest_ready_times(&mut frame);
                 self.locality.iter_mut().for_each(|locality| locality.on_sent(key, &frame));
-                if let Some(ResponseSender(responses)) = self.sessions.get(&key) {
-                    // If the session has ended, a `HostInput::Gone` reports that separately.
-                    let _gone = responses.push(frame);
+                if let Some(frame) = self.replies.pass(key, frame) {
+                    self.send(key, frame);
                 }
             }
             Output::Load { queue, after, max_messages, max_bytes } => {
@@ -501,6 +514,13 @@ impl HostTask {
             Output::Pace { queue, pause_ms } => {
                 self.paces.broadcast(queue, pause_ms, self.sessions.values().map(|sender| &sender.0))
             }
+        }
+    }
+
+    fn send(&self, key: SessionKey, frame: LeaderFrame) {
+        if let Some(ResponseSender(responses)) = self.sessions.get(&key) {
+            // If the session has ended, a `HostInput::Gone` reports that separately.
+            let _gone = responses.push(frame);
         }
     }
 

@@ -18,6 +18,7 @@ use crate::context::Shared;
 use crate::election::failover;
 use crate::election::leader_gossip;
 use crate::election::leadership_event::{Leadership, ShardLeadership};
+use crate::election::term_probe::TermProbe;
 use crate::election::transfer;
 use crate::group::{Group, LEASE};
 use crate::membership::change;
@@ -278,7 +279,8 @@ impl LeadershipTracker {
         if change::voters(&self.group).len() > 1 {
             tracing::info!(%shard, %term, "became shard leader");
         }
-        let elected = ShardLeadership { shard, term, opening, applied, proposer, replica };
+        let probe = TermProbe::new(Arc::clone(&self.group), self.shared.options.node, term);
+        let elected = ShardLeadership { shard, term, opening, applied, proposer, probe, replica };
         self.shared.notify_broker(Leadership::Elected(elected)).await;
     }
 

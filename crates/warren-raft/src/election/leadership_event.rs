@@ -5,6 +5,7 @@ use warren_proto::shard::{AppliedRecord, OpeningState};
 use warren_store::Replica;
 use warren_types::{ShardId, Term};
 
+use crate::election::term_probe::TermProbe;
 use crate::replication::proposer::Proposer;
 
 /// A change in the shards that this node leads.
@@ -34,6 +35,8 @@ pub struct ShardLeadership {
     pub applied: mpsc::Receiver<Vec<AppliedRecord>>,
     /// Proposes records.
     pub proposer: Proposer,
+    /// Confirms that this node still leads.
+    pub probe: TermProbe,
     /// The replica from which messages are loaded.
     pub replica: Replica,
 }

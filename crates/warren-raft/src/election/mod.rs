@@ -17,5 +17,6 @@ pub(crate) mod peer_health;
 pub(crate) mod placement;
 pub(crate) mod step_down;
 pub(crate) mod step_down_requests;
+pub(crate) mod term_probe;
 pub(crate) mod transfer;
 pub(crate) mod transfer_backoff;

@@ -1,0 +1,86 @@
+//! Confirms that this node still leads a shard, without waiting for any disk.
+//!
+//! A successor needs the votes of a majority, so none exists while a majority knows no later term. Raft's heartbeats
+//! would show the same, but a follower answers them only after its pending sync.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
+use warren_rpc::{CallError, RpcError};
+use warren_types::{NodeId, Term};
+
+use crate::group::Group;
+use crate::kind;
+use crate::replication::wire::decode_number;
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How long a round waits before it asks more followers than a majority needs.
+const SPARE_DELAY: Duration = Duration::from_millis(5);
+
+/// A leader's handle for confirming its term.
+#[derive(Clone)]
+pub struct TermProbe {
+    group: Arc<Group>,
+    node: NodeId,
+    term: Term,
+    /// The followers that the last round did not need.
+    spare: Arc<Mutex<BTreeSet<u64>>>,
+}
+
+impl TermProbe {
+    pub(crate) fn new(group: Arc<Group>, node: NodeId, term: Term) -> Self {
+        Self { group, node, term, spare: Arc::default() }
+    }
+
+    /// Completes once it is certain that no later leader existed at the time of the call, and never otherwise.
+    #[must_use]
+    pub fn confirm(&self) -> BoxFuture<'static, ()> {
+        let probe = self.clone();
+        Box::pin(async move {
+            while !probe.round().await {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        })
+    }
+
+    async fn round(&self) -> bool {
+        let group = &self.group;
+        // During joint consensus, each set of voters needs a majority.
+        let sets = group
+            .raft
+            .server_metrics()
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .get_joint_config()
+            .clone();
+        let others = BTreeSet::from_iter(sets.iter().flatten().copied().filter(|node| *node != self.node.0));
+        let timeout = RESPONSE_TIMEOUT + group.peers.extra_timeout();
+        let ask = |node| async move {
+            if self.spare.lock().contains(&node) {
+                tokio::time::sleep(SPARE_DELAY).await;
+            }
+            (node, group.peers.call(NodeId(node), group.id, kind::TERM, Bytes::new(), timeout).await)
+        };
+        let mut responses = FuturesUnordered::from_iter(others.iter().copied().map(ask));
+        let mut agreed = BTreeSet::from([self.node.0]);
+        while !sets.iter().all(|voters| voters.intersection(&agreed).count() * 2 > voters.len()) {
+            let Some((node, response)) = responses.next().await else { return false };
+            let agrees = match response {
+                Ok(term) => decode_number(&term).is_some_and(|term| term <= self.term.0),
+                // Release 0.3.0 has no probe, so only the leader's lease applies during an upgrade.
+                Err(error) => matches!(error, RpcError::Remote { error: CallError::NotUnderstood(_), .. }),
+            };
+            agreed.extend(agrees.then_some(node));
+        }
+        *self.spare.lock() = &others - &agreed;
+        group.latest_term() <= self.term.0
+    }
+}
