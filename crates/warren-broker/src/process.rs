@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Instant;
 
 use warren_proto::operate::{DiskCounts, ProcessStats};
-use warren_store::StoreMetrics;
+use warren_store::{StoreMetrics, simulation};
 
 /// The node's resource limits and its latest free disk space measurement, for listings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,6 +64,11 @@ pub(crate) fn read(path: &str) -> String {
 /// Parses the resident set size, in bytes, from the contents of `/proc/.../status`.
 pub(crate) fn resident_bytes(status: &str) -> u64 {
     first_number(status, "VmRSS:").saturating_mul(1024)
+}
+
+/// Returns the memory usage that the alarm compares with its limit.
+pub(crate) fn memory_used() -> u64 {
+    if simulation::is_on() { simulation::memory_used() } else { resident_bytes(&read("/proc/self/status")) }
 }
 
 #[cfg(test)]

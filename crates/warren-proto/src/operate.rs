@@ -88,6 +88,25 @@ pub enum OperatorRequest {
         /// The queue.
         queue: QueueId,
     },
+    /// Like `PublishBarrier`, for the transient queues on a node.
+    TransientBarrier {
+        /// The revision.
+        revision: u64,
+        /// The node's id.
+        node: u64,
+    },
+    /// Pause the transient queues until those of a stopping node have arrived. The response is `Revision` or `NotServed`.
+    BeginAdoption {
+        /// The stopping node's id.
+        from: u64,
+    },
+    /// Take a part of those queues. The response is the same.
+    Adopt {
+        /// The stopping node's id.
+        from: u64,
+        /// An encoded record, or nothing at the end.
+        record: Bytes,
+    },
     /// Get the traffic counters of the node's clients.
     Flow,
     /// Get the statistics of the node's process and host.
@@ -295,6 +314,9 @@ wire_oneof! {
         CloseAll { filter via Required, reason } <=> CloseAll(wire::CloseAll { filter, reason }),
         Revision(revision) <=> Revision(wire::Revision { revision }),
         PublishBarrier { revision, queue } <=> PublishBarrier(wire::PublishBarrier { revision, queue }),
+        TransientBarrier { revision, node } <=> TransientBarrier(wire::TransientBarrier { revision, node }),
+        BeginAdoption { from } <=> BeginAdoption(wire::BeginAdoption { from }),
+        Adopt { from, record } <=> Adopt(wire::Adopt { from, record }),
         Flow <=> Flow(_),
         ProcessStats <=> ProcessStats(_),
         Attempts { by_source, forget } <=> Attempts(wire::GetAttempts { by_source, forget }),

@@ -51,7 +51,7 @@ pub use shard::{
     ControlError, Controlled, HandoverStage, HostLeader, LeaderStats, RECEIPT_GRACE_MS, StoredAt, Totals,
     TotalsByType,
 };
-pub use store::MemoryStore;
+pub use store::{ExportedQueue, MemoryStore};
 pub use stored_counts::stored_counts;
 pub use stored_queue::StoredQueue;
 pub use wait_times::WaitTimes;

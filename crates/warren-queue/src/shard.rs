@@ -31,6 +31,7 @@ mod publish_ids;
 mod readers;
 mod record;
 mod refresh;
+mod relocation;
 mod replay;
 mod replayed_keys;
 mod request;
@@ -67,6 +68,8 @@ pub struct HostLeader {
     config: LeaderConfig,
     phase: Phase,
     handover: Option<HandoverStage>,
+    /// Whether this host of transient queues is moving them to another node.
+    is_evacuating: bool,
     sessions: Sessions,
     /// The queues that have messages or consumers, or were used recently.
     queues: BTreeMap<QueueId, Box<Queue>>,
@@ -155,6 +158,7 @@ impl HostLeader {
         let mut leader = Self {
             phase: Phase::TakingOver(Takeover::new(nodes, now)),
             handover: None,
+            is_evacuating: false,
             admission: lifecycle::Admission::new(
                 queues.values().any(|queue| queue.message_keys.is_some()),
                 receipts,
@@ -450,7 +454,7 @@ impl HostLeader {
     /// Whether the queue has moved from this host to another, because this host was unreachable for
     /// too long.
     fn has_moved_away(&self, id: QueueId, directory: &dyn QueueDirectory) -> bool {
-        directory.is_on_other_host(id) && !self.catalogue.is_unannounced(id)
+        directory.is_on_other_host(id) && !self.catalogue.is_unannounced(id) && !self.is_evacuating
     }
 
     fn touch(&mut self, id: QueueId) {

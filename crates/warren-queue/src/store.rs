@@ -6,6 +6,7 @@
 //! leader admits.
 
 mod history;
+mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +15,8 @@ use warren_proto::shard::{AppliedRecord, Enqueue, Op, OpeningState, QueueState, 
 use warren_types::{LogIndex, Message, Position, PositionRange, QueueId, SessionId, Term, UnixMillis};
 
 use crate::buffers::detach_scattered;
+
+pub use transfer::ExportedQueue;
 
 #[derive(Clone, Debug, Default)]
 struct MemoryQueue {

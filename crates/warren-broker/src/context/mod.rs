@@ -5,6 +5,7 @@ mod drain;
 mod generated_names;
 mod queue_waits;
 pub(crate) mod quota_rounds;
+mod relocation;
 mod serving;
 
 use std::sync::Arc;
@@ -19,7 +20,9 @@ use warren_catalogue::{Applied, ExchangeRecord, Hashing};
 use warren_proto::catalogue::{Command, VhostMetadata};
 use warren_proto::operate::{OperatorRequest, ProcessStats, Reply};
 use warren_store::simulation::{self, InjectedBug};
-use warren_types::{AmqpError, GroupId, QueueHost, QueueId, QueueSpec, ReplyCode, ShardId, SubscriptionId};
+use warren_types::{
+    AmqpError, GroupId, NodeId, QueueHost, QueueId, QueueSpec, ReplyCode, ShardId, SubscriptionId,
+};
 
 use crate::access::{Authenticator, LoginError, Principal};
 use crate::audit::Audit;
@@ -43,6 +46,7 @@ use crate::queues::host::HostContext;
 use crate::queues::hosts::Hosts;
 use crate::queues::internal::InternalQueues;
 use crate::queues::losses::DropReporter;
+use crate::queues::relocation::Part;
 use crate::session::Sessions;
 use crate::session::handle::SessionHandle;
 use crate::streams::state::Streams;
@@ -66,6 +70,8 @@ pub struct Broker {
     host_context: HostContext,
     /// The queues whose deletion this node's hosts have requested.
     pending_deletions: tokio::sync::Mutex<mpsc::Receiver<QueueId>>,
+    /// The node whose transient queues this node is taking, and the channel to the host.
+    adoption: parking_lot::Mutex<Option<(NodeId, mpsc::Sender<Part>)>>,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) clients: Arc<Clients>,
     pub(crate) claims: Claims,
@@ -119,6 +125,7 @@ impl Broker {
                 losses: Arc::new(DropReporter::new(Arc::clone(clients.traffic()))),
             },
             pending_deletions: tokio::sync::Mutex::new(pending_deletions),
+            adoption: parking_lot::Mutex::default(),
             claims: Claims::default(),
             authenticator: Authenticator::new(Arc::clone(&cluster)),
             internal_queues: InternalQueues::default(),

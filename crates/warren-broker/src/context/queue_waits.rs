@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tracing::warn;
+use warren_catalogue::Catalogue;
 use warren_proto::catalogue::Command;
 use warren_proto::session::{SessionRequest, SessionResponse};
 use warren_types::{ExclusiveOwner, QueueHost, QueueId, ReplyCode};
 
 use super::Broker;
+use crate::cluster::requests::NODE_TIMEOUT;
 
 /// How long a closing connection waits for its exclusive queues to be deleted. This is longer than a failover
 /// takes.
@@ -62,6 +64,24 @@ impl Broker {
         let settled = session.ask(SessionRequest::Info { queue, uses: false, after_deaths: false });
         // The consumer is cancelled even after a timeout. Any remaining messages go to the next consumer.
         let _slow = tokio::time::timeout(AUTO_DELETE_TIMEOUT, settled).await;
+    }
+
+    /// Waits until this node routes with the catalogue at `revision`, and its earlier publishes to a host are confirmed.
+    /// Gives up when the requesting node does.
+    pub(crate) async fn publish_barrier(
+        &self,
+        revision: u64,
+        host: impl FnOnce(&Catalogue) -> Option<QueueHost>,
+    ) {
+        let barrier = async {
+            self.catalogue().wait_for(revision).await;
+            let host = host(&self.catalogue().read());
+            if let Some(host) = host {
+                self.clients.wait_for_routing();
+                self.session(host).publishes_confirmed().await;
+            }
+        };
+        let _timed_out = tokio::time::timeout(NODE_TIMEOUT, barrier).await;
     }
 
     /// Deletes a connection's exclusive queues, and waits briefly for the deletion to complete. If there is

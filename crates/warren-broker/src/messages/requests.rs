@@ -41,6 +41,9 @@ pub(crate) async fn handle_request(sessions: &Arc<Sessions>, question: OperatorR
         | OperatorRequest::CloseAll { .. }
         | OperatorRequest::Revision(_)
         | OperatorRequest::PublishBarrier { .. }
+        | OperatorRequest::TransientBarrier { .. }
+        | OperatorRequest::BeginAdoption { .. }
+        | OperatorRequest::Adopt { .. }
         | OperatorRequest::Flow
         | OperatorRequest::ProcessStats
         | OperatorRequest::Vhosts

@@ -357,6 +357,7 @@ impl Node {
             if tokio::time::timeout(timeout, self.connections.wait()).await.is_err() {
                 warn!(connections = self.broker.clients.len(), "timed out waiting for clients to disconnect");
             }
+            self.broker.relocate_transient_queues().await;
             departure::request_removal(&self.broker).await;
             let mut fatal = self.fatal();
             let ended = fatal.wait_for(Option::is_some).await;
@@ -373,7 +374,8 @@ impl Node {
     }
 
     /// Shuts down gracefully: stops accepting clients, transfers leaderships, drains and closes the connections
-    /// (320), waits until their publishes and acks are recorded, stops the groups, and closes the store. The wait
+    /// (320), waits until their publishes and acks are recorded, moves the transient queues, stops the groups,
+    /// and closes the store. The wait
     /// for clients is bounded by `shutdown_timeout_ms`.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
@@ -400,6 +402,7 @@ impl Node {
                     "timed out waiting for clients to disconnect; stopping anyway"
                 );
             }
+            self.broker.relocate_transient_queues().await;
             self.broker.raft().shutdown().await;
             self.running.cancel();
             let store = self.store;

@@ -11,7 +11,7 @@ use tracing::{debug, info, warn};
 use warren_config::{AlarmScope, BrokerConfig};
 use warren_raft::blocking;
 use warren_rpc::{ClockVerdict, PeerState};
-use warren_store::{Store, simulation};
+use warren_store::Store;
 use warren_types::{Condition, Conditions, NodeId};
 
 use super::health::{Health, Sample};
@@ -21,7 +21,7 @@ use crate::limits::alarms::{DiskSpace, POLL_INTERVAL};
 use crate::limits::blocking::refresh;
 use crate::limits::troubles;
 use crate::messages::history::pressure::{self, Verdict};
-use crate::process::{Resources, read, resident_bytes};
+use crate::process::{Resources, memory_used};
 
 /// The free disk space that a node needs to start, in addition to one log segment. This is far below the disk
 /// alarm's limit, because the node must be running for consumers to free disk space.
@@ -236,10 +236,6 @@ pub async fn wait_for_disk_space(config: &BrokerConfig) {
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-}
-
-fn memory_used() -> u64 {
-    if simulation::is_on() { simulation::memory_used() } else { resident_bytes(&read("/proc/self/status")) }
 }
 
 fn disk_space(store: &Store) -> Option<DiskSpace> {

@@ -9,10 +9,9 @@ use tokio::sync::oneshot;
 use warren_proto::operate::{
     Attempt, ConnectionFilter, ConnectionInfo, ExchangeFlow, OperatorRequest, ProcessStats, Reply, VhostFlow,
 };
-use warren_types::{AmqpError, NodeId, ReplyCode};
+use warren_types::{AmqpError, NodeId, QueueHost, ReplyCode};
 
 use super::admin::AdminError;
-use crate::client::requests::history;
 use crate::cluster::requests::{CATALOGUE_SYNC_TIMEOUT, NODE_TIMEOUT};
 use crate::connections::registry::ClientEvent;
 use crate::context::{Broker, quota_rounds};
@@ -40,8 +39,18 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
             Reply::Revision(reached)
         }
         OperatorRequest::PublishBarrier { revision, queue } => {
-            history::publish_barrier(broker, revision, queue).await;
+            broker.publish_barrier(revision, |catalogue| Some(catalogue.queue_by_id(queue)?.host)).await;
             Reply::Revision(broker.catalogue().current_revision())
+        }
+        OperatorRequest::TransientBarrier { revision, node } => {
+            broker.publish_barrier(revision, |_| Some(QueueHost::Node(NodeId(node)))).await;
+            Reply::Revision(broker.catalogue().current_revision())
+        }
+        OperatorRequest::BeginAdoption { from } => {
+            acceptance(broker, broker.begin_adoption(NodeId(from)).await)
+        }
+        OperatorRequest::Adopt { from, record } => {
+            acceptance(broker, broker.adopt(NodeId(from), record).await)
         }
         OperatorRequest::Flow => Reply::Flow(broker.clients.traffic().snapshot()),
         OperatorRequest::ProcessStats => Reply::ProcessStats(broker.process_stats()),
@@ -71,6 +80,10 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
         | OperatorRequest::ActOnScheduled { .. }
         | OperatorRequest::Release { .. } => requests::handle_request(&broker.sessions, question).await,
     }
+}
+
+fn acceptance(broker: &Broker, accepted: Option<()>) -> Reply {
+    accepted.map_or(Reply::NotServed, |()| Reply::Revision(broker.catalogue().current_revision()))
 }
 
 /// Returns the login attempt counters of the named node.

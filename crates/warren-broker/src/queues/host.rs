@@ -10,6 +10,7 @@ mod inspect;
 mod liveness;
 mod locality;
 mod reads;
+mod relocate;
 mod replies;
 mod time;
 
@@ -50,6 +51,7 @@ use super::load::MessageLoader;
 use super::losses::{DropReason, DropReporter};
 use super::pacing::HostPaces;
 use crate::mailbox::Mailbox;
+use crate::queues::relocation::Relocation;
 
 /// The capacity of a host's input channel. Senders wait when it is full.
 const INPUTS_MAX: usize = 256;
@@ -200,6 +202,7 @@ fn start(
         replies: HeldReplies::new(probe),
         backend,
         locality,
+        relocations: Vec::new(),
         handover: None,
         handover_requests,
         consumer_groups: Arc::clone(&consumer_groups),
@@ -258,6 +261,8 @@ struct HostTask {
     backend: Backend,
     /// `None` if the host never moves because of its traffic.
     locality: Option<Locality>,
+    /// The requests that wait for the end of this turn.
+    relocations: Vec<Relocation>,
     handover: Option<Handover>,
     handover_requests: Option<mpsc::Receiver<HandoverRequest>>,
     consumer_groups: Arc<GroupCoordinator>,
@@ -413,6 +418,9 @@ impl HostTask {
                 self.tick();
             }
             self.finish_turn();
+            for request in std::mem::take(&mut self.relocations) {
+                Box::pin(self.relocate(request)).await;
+            }
             if self.handover.is_none() {
                 self.follow_traffic();
             } else if Box::pin(self.continue_handover()).await {
@@ -440,6 +448,7 @@ impl HostTask {
                 }
                 HostInput::NodeDead(node) => self.step(Input::NodeDead(node)),
                 HostInput::Inspect(inspection) => self.inspect(inspection),
+                HostInput::Relocate(request) => self.relocations.push(request),
                 HostInput::QueuesDeleted(queues) => {
                     for queue in queues.iter() {
                         self.retention_tokens.remove(queue);

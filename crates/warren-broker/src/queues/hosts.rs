@@ -16,6 +16,7 @@ use super::consumer_groups::GroupCoordinator;
 use super::inspection::{HostTotals, Inspection};
 use super::pacing::Paces;
 use crate::mailbox::Mailbox;
+use crate::queues::relocation::Relocation;
 
 /// An input to a host's task.
 pub(crate) enum HostInput {
@@ -31,6 +32,8 @@ pub(crate) enum HostInput {
     QueuesDeleted(Arc<[QueueId]>),
     /// An operator's request to browse or remove messages.
     Inspect(Inspection),
+    /// A step in a move of transient queues.
+    Relocate(Relocation),
 }
 
 /// The host's end of a session's stream. Dropping it ends the stream, so a home node also reattaches if the host

@@ -12,4 +12,5 @@ pub(crate) mod internal;
 pub(crate) mod load;
 pub(crate) mod losses;
 pub(crate) mod pacing;
+pub(crate) mod relocation;
 pub(crate) mod totals;

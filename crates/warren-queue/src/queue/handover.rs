@@ -41,7 +41,7 @@ impl Queue {
     }
 
     /// A handover pauses deliveries, and limits would remove or refuse the messages that arrive meanwhile.
-    fn consumer_obstacle(&self, now: UnixMillis) -> Option<&'static str> {
+    pub(crate) fn consumer_obstacle(&self, now: UnixMillis) -> Option<&'static str> {
         if self.schedule.is_stream() {
             None
         } else if self.settings.max_length.is_some()
@@ -79,6 +79,12 @@ impl Queue {
             let mark = deaths.filter(|at| *at <= lane.mark_proposed).fold(lane.last_received(), Ord::max);
             (mark < lane.mark_proposed).then(|| (lane.id.of(self.id), lane::stored(mark)))
         })
+    }
+
+    /// Returns the delivered mark with which another node can open a lane of this transient queue.
+    pub(crate) fn delivered_mark(&self, lane: LaneId) -> Option<Position> {
+        let lane = self.lanes.get(lane)?;
+        Some(lane::stored(if self.schedule.is_grouped() { lane.tail() } else { lane.last_received() }))
     }
 }
 

@@ -166,7 +166,8 @@ impl HostLeader {
         if let Phase::TakingOver(takeover) = &mut self.phase {
             return takeover.postpone_auto_delete(id);
         }
-        let has_moved_away = self.has_moved_away(id, directory);
+        // Consumers leave an evacuated queue in order to follow it.
+        let has_moved_away = self.is_evacuating || self.has_moved_away(id, directory);
         let Some(queue) = self.queues.get_mut(&id) else { return };
         let hold = self.config.delete_hold_ms;
         let requested =

@@ -38,6 +38,10 @@ impl ExpiryChecks {
         }
     }
 
+    pub(super) fn check_abandoned_at(&mut self, at: UnixMillis) {
+        self.abandoned_check = Some(at);
+    }
+
     pub(super) fn cancel(&mut self, id: QueueId) {
         if let Some(at) = self.by_queue.remove(&id) {
             self.by_time.remove(&(at, id));
@@ -54,7 +58,11 @@ impl ExpiryChecks {
 impl HostLeader {
     /// Returns when the next queue must be checked for expiry.
     pub(super) fn next_expiry_check(&self) -> Option<UnixMillis> {
-        self.expiry_checks.by_time.first().map(|(at, _)| *at).filter(|_| !self.phase.is_taking_over())
+        self.expiry_checks
+            .by_time
+            .first()
+            .map(|(at, _)| *at)
+            .filter(|_| !self.phase.is_taking_over() && !self.is_evacuating)
     }
 
     /// Whether any queue with `x-expires` has no consumers.
@@ -65,7 +73,7 @@ impl HostLeader {
 
     /// Requests the deletion of the queues that have expired.
     pub(super) fn expire_queues(&mut self, now: UnixMillis, directory: &dyn QueueDirectory) {
-        if self.phase.is_taking_over() {
+        if self.phase.is_taking_over() || self.is_evacuating {
             self.expiry_checks.awaited_claims_at = now;
             return;
         }

@@ -140,7 +140,9 @@ impl HostLeader {
         self.catalogue.supports_groups = directory.supports_groups();
         self.catalogue.supports_takeover = directory.supports_takeover();
         if self.catalogue.refreshed_at.replace(directory.revision()).is_none() {
-            self.configure_inherited(now, directory);
+            for id in Vec::from_iter(self.queues.keys().copied()) {
+                self.configure_inherited(now, directory, id);
+            }
             (self.catalogue.refreshed_to, self.catalogue.refreshed_settings_revision) =
                 (newest, settings_revision);
             self.catalogue.scan = Some(Scan { after: QueueId(0), up_to: newest, settings_revision });
@@ -203,21 +205,23 @@ impl HostLeader {
         }
     }
 
-    /// Configures the queues that an earlier leader left with messages or other state.
-    fn configure_inherited(&mut self, now: UnixMillis, directory: &dyn QueueDirectory) {
-        let ids: Vec<QueueId> = self.queues.keys().copied().collect();
-        for id in ids {
-            self.track(id);
-            self.reconfigure(now, id, directory);
-            let Some(queue) = self.queues.get_mut(&id) else { continue };
-            if queue.inventory.live() > 0 || queue.inventory.scheduled().is_some() {
-                self.catalogue.unexamined.push(id);
-            }
-            self.catalogue.unmeasured.extend(queue.inventory.defers_sizes().then_some(id));
-            // Publishes and deliveries wait until these keys and side lanes are read.
-            if queue.window.is_some() || queue.has_side_lanes() {
-                self.worklist.touch(queue);
-            }
+    /// Configures a queue that an earlier leader left with messages or other state.
+    pub(super) fn configure_inherited(
+        &mut self,
+        now: UnixMillis,
+        directory: &dyn QueueDirectory,
+        id: QueueId,
+    ) {
+        self.track(id);
+        self.reconfigure(now, id, directory);
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        if queue.inventory.live() > 0 || queue.inventory.scheduled().is_some() {
+            self.catalogue.unexamined.push(id);
+        }
+        self.catalogue.unmeasured.extend(queue.inventory.defers_sizes().then_some(id));
+        // Publishes and deliveries wait until these keys and side lanes are read.
+        if queue.window.is_some() || queue.has_side_lanes() {
+            self.worklist.touch(queue);
         }
     }
 

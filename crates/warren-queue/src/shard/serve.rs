@@ -68,7 +68,9 @@ impl HostLeader {
             queue.enforce_limits(&mut self.cache);
         }
         // Waiting consumers get new messages, even those that a limit or TTL would drop.
-        queue.deliver(now, &mut self.cache, &mut batch);
+        if !self.is_evacuating || queue.consumer_obstacle(now).is_some() {
+            queue.deliver(now, &mut self.cache, &mut batch);
+        }
         // A consumer that has not been reported yet, or is blocked until the claims arrive, may be waiting too.
         let may_have_consumer = self.phase.is_reattaching()
             && (!queue.consumers.has_capacity() || !queue.inventory.withheld().is_empty())

@@ -31,7 +31,8 @@ impl HostLeader {
         self.trim_windows(now, &ids);
         for id in ids {
             let is_past = |used: UnixMillis| now.0 >= used.0.saturating_add(self.config.delete_hold_ms);
-            let is_misplaced = directory.is_on_other_host(id)
+            let is_misplaced = !self.is_evacuating
+                && directory.is_on_other_host(id)
                 && self.queues.get(&id).is_some_and(|queue| is_past(queue.usage.last_used()));
             if is_misplaced || self.is_gone(id, directory) {
                 self.on_queue_deleted(directory, id, outputs);

@@ -13,7 +13,7 @@ use warren_message::Properties;
 use warren_proto::catalogue::{BindingRecord, Command, Destination};
 use warren_proto::operate::OperatorRequest;
 use warren_proto::session::{Delivery, SessionRequest, SessionResponse};
-use warren_types::{AmqpError, Message, Position, QueueHost, QueueId, ReplyCode, SessionPublish};
+use warren_types::{AmqpError, Message, Position, QueueHost, ReplyCode, SessionPublish};
 
 use crate::cluster::requests::NODE_TIMEOUT;
 use crate::context::Broker;
@@ -46,21 +46,6 @@ pub(crate) async fn bind(broker: &Arc<Broker>, record: BindingRecord) -> Result<
         replay.run().await?;
     }
     Ok(applied.created)
-}
-
-/// Waits until this node routes with the catalogue at `revision`, and its earlier publishes to the host of `queue` are
-/// confirmed. Gives up when the requesting node does.
-pub(crate) async fn publish_barrier(broker: &Broker, revision: u64, queue: QueueId) {
-    let barrier = async {
-        let mut current = broker.catalogue().revision();
-        drop(current.wait_for(|current| *current >= revision).await);
-        let host = broker.catalogue().read().queue_by_id(queue).map(|spec| spec.host);
-        if let Some(host) = host {
-            broker.clients.wait_for_routing();
-            broker.session(host).publishes_confirmed().await;
-        }
-    };
-    let _timed_out = tokio::time::timeout(NODE_TIMEOUT, barrier).await;
 }
 
 /// A replay in progress.
@@ -109,7 +94,7 @@ impl<'a> Replay<'a> {
         let (revision, queue) = (self.broker.catalogue().current_revision(), self.history.id);
         let request = OperatorRequest::PublishBarrier { revision, queue };
         tokio::join!(
-            publish_barrier(self.broker, revision, queue),
+            self.broker.publish_barrier(revision, |_| Some(self.history.host)),
             self.broker.broadcast_request(&request, NODE_TIMEOUT)
         );
     }

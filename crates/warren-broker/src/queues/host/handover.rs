@@ -186,6 +186,7 @@ impl HostTask {
                 HostInput::Frame(..)
                 | HostInput::NodeDead(_)
                 | HostInput::Inspect(_)
+                | HostInput::Relocate(_)
                 | HostInput::QueuesDeleted(_) => {}
             }
         }

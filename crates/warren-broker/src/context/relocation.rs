@@ -1,0 +1,210 @@
+//! Moves the shared transient queues of a stopping node to another node, with their messages.
+//!
+//! 1. Deliveries stop, and consumers get a moment to acknowledge theirs.
+//! 2. The new host pauses, and the catalogue moves the queues. Consumers and new publishes now wait at the new host.
+//! 3. The old host stores the publishes that were routed before the move, and then sends everything.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+use warren_proto::catalogue::{Command, Duty};
+use warren_proto::operate::{OperatorRequest, Reply};
+use warren_proto::shard::{Import, Op, Record};
+use warren_queue::ExportedQueue;
+use warren_types::{NodeId, QueueHost, UnixMillis};
+
+use super::Broker;
+use crate::limits::troubles;
+use crate::process;
+use crate::queues::hosts::HostInput;
+use crate::queues::relocation::{ADOPTION_TIMEOUT, Relocation};
+
+/// Timeout for each step before the messages are sent.
+const STEP_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The size at which a record is sent.
+const RECORD_BYTES: usize = 1 << 20;
+const RECORD_OPS: usize = 4096;
+
+impl Broker {
+    /// Ends the host of transient queues, and moves them if another node takes them in time. This node's clients must be gone.
+    pub(crate) async fn relocate_transient_queues(&self) {
+        self.poll_transient_host(Relocation::StopDeliveries).await;
+        self.poll_transient_host(Relocation::StopDeadLetters).await;
+        let successor = self.find_successor().await;
+        let has_moved = match successor {
+            Some(to) => self.move_in_catalogue(to).await,
+            None => false,
+        };
+        let mut queues = self.ask_transient_host(Relocation::Export).await.unwrap_or_default();
+        queues.retain(|id, _| {
+            self.catalogue()
+                .read()
+                .queue_by_id(*id)
+                .is_some_and(|spec| spec.exclusive.is_none_or(|owner| owner.node != self.node()))
+        });
+        let mut lost: u64 = queues.values().map(|(messages, _)| messages).sum();
+        if let Some(to) = successor {
+            if has_moved {
+                // A queue that moved elsewhere during a partition may have left state here.
+                queues.retain(|id, _| {
+                    self.catalogue()
+                        .read()
+                        .queue_by_id(*id)
+                        .is_some_and(|spec| spec.host == QueueHost::Node(to))
+                });
+                let messages = self.send_queues(to, queues.into_values().collect()).await;
+                info!(to = %self.peers().name_of(to), messages, "moved the transient queues");
+                lost -= messages;
+            }
+            self.send_part(to, Bytes::new()).await;
+        }
+        if lost > 0 {
+            warn!(
+                messages = lost,
+                "discarding the messages of transient queues, because no other node took them in time"
+            );
+        }
+    }
+
+    /// Pauses this node's transient queues in order to take those of `from`. Returns `None` if this node refuses.
+    pub(crate) async fn begin_adoption(&self, from: NodeId) -> Option<()> {
+        let (sender, parts) = mpsc::channel(1);
+        {
+            let mut adoption = self.adoption.lock();
+            if self.is_stopping() || adoption.as_ref().is_some_and(|(_, parts)| !parts.is_closed()) {
+                return None;
+            }
+            *adoption = Some((from, sender));
+        }
+        self.ask_transient_host(|paused| Relocation::Adopt(paused, parts)).await
+    }
+
+    /// Takes a part of the queues of `from`, or ends the pause if `record` is empty. Returns `None` if it is too late,
+    /// or memory is short.
+    pub(crate) async fn adopt(&self, from: NodeId, record: Bytes) -> Option<()> {
+        if record.is_empty() {
+            return self.adoption.lock().take_if(|(node, _)| *node == from).map(drop);
+        }
+        let (_, parts) = self.adoption.lock().clone().filter(|(node, _)| *node == from)?;
+        // Another node's backlog must not block this node's publishers.
+        if process::memory_used() > self.alarms.resources().memory_limit / 10 * 9 {
+            return None;
+        }
+        let (taken, response) = oneshot::channel();
+        parts.send((Record::decode(record).ok()?, taken)).await.ok()?;
+        response.await.ok()
+    }
+
+    /// Returns a node that has paused in order to take this node's queues, if there are any.
+    async fn find_successor(&self) -> Option<NodeId> {
+        let mut candidates = {
+            let catalogue = self.catalogue().read();
+            let queues = |node| catalogue.queue_count_of_host(QueueHost::Node(node));
+            if queues(self.node()) == 0 {
+                return None;
+            }
+            let others =
+                catalogue.nodes().filter(|node| node.id != self.node() && node.duty != Duty::Leaving);
+            Vec::from_iter(others.map(|node| {
+                (node.duty != Duty::Full || self.raft().is_in_maintenance(node.id), queues(node.id), node.id)
+            }))
+        };
+        candidates.sort_unstable();
+        let request = OperatorRequest::BeginAdoption { from: self.node().0 }.encode();
+        for (.., node) in candidates {
+            if self.is_reachable(node)
+                && troubles::conditions_of(self, &self.alarms, node).is_healthy()
+                && let Some(Reply::Revision(_)) = self.request_node(node, request.clone(), STEP_TIMEOUT).await
+            {
+                return Some(node);
+            }
+        }
+        None
+    }
+
+    /// Moves the queues, and waits for the publishes that were routed to this node before that.
+    async fn move_in_catalogue(&self, to: NodeId) -> bool {
+        let from = self.node();
+        let Ok(Ok(applied)) =
+            self.raft().propose(Command::MoveTransient { from, to }, 2 * STEP_TIMEOUT).await
+        else {
+            return false;
+        };
+        let barrier = OperatorRequest::TransientBarrier { revision: applied.revision, node: from.0 };
+        let connected = self.peers().table().values().filter(|peer| peer.is_connected()).count();
+        if self.broadcast_request(&barrier, STEP_TIMEOUT).await.len() < connected {
+            warn!(
+                "a node did not confirm the move of the transient queues; its publishes in flight may be lost"
+            );
+        }
+        true
+    }
+
+    /// Returns the number of messages in the queues that `to` has taken.
+    async fn send_queues(&self, to: NodeId, mut queues: Vec<(u64, ExportedQueue)>) -> u64 {
+        // One large backlog must not use up the time of all other queues.
+        queues.sort_by_cached_key(|(_, queue)| queue.entries.iter().map(size_of_entry).sum::<usize>());
+        let mut taken = 0;
+        for (messages, ops) in split_into_records(queues) {
+            if !self.send_part(to, Record { time: UnixMillis(0), ops }.encode()).await {
+                break;
+            }
+            taken += messages;
+        }
+        taken
+    }
+
+    async fn send_part(&self, to: NodeId, record: Bytes) -> bool {
+        let request = OperatorRequest::Adopt { from: self.node().0, record }.encode();
+        matches!(self.request_node(to, request, ADOPTION_TIMEOUT).await, Some(Reply::Revision(_)))
+    }
+
+    /// Repeats a request until the host reports that it is done, or the step times out.
+    async fn poll_transient_host(&self, request: fn(oneshot::Sender<bool>) -> Relocation) {
+        let deadline = Instant::now() + STEP_TIMEOUT;
+        while self.ask_transient_host(request).await == Some(false) && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn ask_transient_host<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> Relocation,
+    ) -> Option<T> {
+        let (sender, response) = oneshot::channel();
+        self.hosts
+            .get(QueueHost::Node(self.node()))?
+            .inputs()
+            .send(HostInput::Relocate(request(sender)))
+            .await
+            .ok()?;
+        response.await.ok()
+    }
+}
+
+/// Returns the operations of each record, with the number of messages in the queues that it completes.
+fn split_into_records(queues: Vec<(u64, ExportedQueue)>) -> Vec<(u64, Vec<Op>)> {
+    let (mut records, mut ops, mut completed, mut bytes) = (Vec::new(), Vec::new(), 0, 0);
+    for (messages, ExportedQueue { entries, lanes }) in queues {
+        for entry in entries {
+            bytes += size_of_entry(&entry);
+            ops.push(entry);
+            if bytes >= RECORD_BYTES || ops.len() >= RECORD_OPS {
+                records.push((std::mem::take(&mut completed), std::mem::take(&mut ops)));
+                bytes = 0;
+            }
+        }
+        ops.extend(lanes);
+        completed += messages;
+    }
+    records.extend((!ops.is_empty()).then_some((completed, ops)));
+    records
+}
+
+fn size_of_entry(entry: &Op) -> usize {
+    if let Op::Import(Import::Message(imported)) = entry { imported.message.size() } else { 0 }
+}
