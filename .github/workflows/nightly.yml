@@ -18,6 +18,8 @@ jobs:
         include:
           - { cache: simulation, command: simulate --seconds 3600 }
           - { cache: simulation, command: simulate --seconds 1800 --careless }
+          - { cache: simulation, command: simulate --seconds 900 --maintenance }
+          - { cache: simulation, command: simulate --seconds 900 --partitions }
           - { cache: simulation, command: simulate --seconds 1800 --restless }
           - { cache: fuzz, command: fuzz --seconds 1800 }
     name: ${{ matrix.command }}

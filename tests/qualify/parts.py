@@ -54,7 +54,11 @@ ALL = (
     ),
     Part("careless", (simulation(200, "--careless"),), uses_package=False),
     Part("restless", (simulation(200, "--restless"),), uses_package=False),
-    Part("simulation", (simulation(2000),), uses_package=False),
+    Part(
+        "simulation",
+        (simulation(200, "--maintenance"), simulation(100, "--partitions"), simulation(2000)),
+        uses_package=False,
+    ),
     PACKAGE,
     Part("chaos", (PREVIOUS_RELEASE, chaos(f"--jobs {2 * CORES}"))),
     Part("overload", (Command("./warren.sh overload --full", PYTEST_PASSED),)),

@@ -227,7 +227,7 @@ impl Client {
         self.wait_for(class, answer).await
     }
 
-    async fn wait_for(&mut self, class: u16, method: u16) -> io::Result<Arguments> {
+    pub(crate) async fn wait_for(&mut self, class: u16, method: u16) -> io::Result<Arguments> {
         let waiting = async {
             loop {
                 match self.next().await? {

@@ -29,6 +29,8 @@ Faults (at most one; --dense if a workload is given):
     --slow-network    every link has a long delay with jitter
     --narrow-link     every link carries 1 Mbit/s and is saturated
     --moving-leaders  leaders follow the clients from node to node, without faults
+    --maintenance     graceful restarts, with plain clients instead of workloads
+    --partitions      long partitions and pauses, with plain clients instead of workloads
     --careless        an operator removes nodes, reverts and swaps disks, and sets clocks wrong
 Workloads (any number):
     --amqp            AMQP 0-9-1 clients of queues with random arguments and policies

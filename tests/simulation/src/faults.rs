@@ -65,10 +65,16 @@ pub(crate) enum Theme {
     MovingLeaders,
     /// An operator removes nodes, reverts and swaps disks, and sets clocks wrong. No seed draws this theme.
     Careless,
+    /// Nodes restart gracefully and leaders move, which the plain clients of another node must not notice. No seed draws
+    /// this theme.
+    Maintenance,
+    /// Nodes are isolated or paused, while plain clients check bindings, emptiness and exclusive queues. No seed draws
+    /// this theme.
+    Partitions,
 }
 
 impl Theme {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Dense,
         Self::Long,
         Self::MembershipChurn,
@@ -77,6 +83,8 @@ impl Theme {
         Self::NarrowLink,
         Self::MovingLeaders,
         Self::Careless,
+        Self::Maintenance,
+        Self::Partitions,
     ];
 
     /// Returns the command-line option that selects this theme.
@@ -90,6 +98,8 @@ impl Theme {
             Self::NarrowLink => "--narrow-link",
             Self::MovingLeaders => "--moving-leaders",
             Self::Careless => "--careless",
+            Self::Maintenance => "--maintenance",
+            Self::Partitions => "--partitions",
         }
     }
 
@@ -107,6 +117,11 @@ impl Theme {
     /// Whether the only fault is a network that is equally bad for all nodes.
     pub(crate) fn degrades_network(self) -> bool {
         matches!(self, Self::SlowNetwork | Self::NarrowLink)
+    }
+
+    /// Whether the theme has its own clients instead of workloads.
+    pub(crate) fn has_plain_clients(self) -> bool {
+        matches!(self, Self::Maintenance | Self::Partitions)
     }
 }
 
@@ -132,6 +147,8 @@ impl MembershipChanges {
             | Theme::OneUnhealthy
             | Theme::SlowNetwork
             | Theme::NarrowLink
+            | Theme::Maintenance
+            | Theme::Partitions
             | Theme::MovingLeaders => Self::None,
         }
     }

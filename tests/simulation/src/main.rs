@@ -12,6 +12,7 @@ mod kinds;
 mod machine;
 mod mix;
 mod network;
+mod plain;
 mod protocols;
 mod queue_history;
 mod queue_settings;

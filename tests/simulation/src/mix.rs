@@ -67,6 +67,15 @@ impl Selection {
     pub(crate) fn draw(&self, mut rng: Rng) -> Mix {
         let random_theme = Theme::random(&mut rng);
         let theme = self.theme.unwrap_or(if self.workloads.is_empty() { random_theme } else { Theme::Dense });
+        if theme.has_plain_clients() {
+            return Mix {
+                theme,
+                workloads: BTreeSet::new(),
+                has_hold: false,
+                has_history_policy: false,
+                history_seed: 0,
+            };
+        }
         let has_hold = rng.chance_permille(250) || self.has_hold;
         let mut workloads = self.workloads.clone();
         if workloads.is_empty() {

@@ -9,6 +9,7 @@ mod locality;
 mod moves;
 mod mqtt;
 mod new_shards;
+mod plain;
 mod policies;
 mod queue_history;
 mod queues;
@@ -158,6 +159,8 @@ impl World {
             | Theme::MembershipChurn
             | Theme::NarrowLink
             | Theme::Careless
+            | Theme::Maintenance
+            | Theme::Partitions
             | Theme::MovingLeaders => u64::MAX,
         };
         let history =
@@ -255,6 +258,10 @@ impl World {
             self.degrade_network();
         } else if self.mix.theme == Theme::MovingLeaders {
             self.move_clients();
+        } else if self.mix.theme == Theme::Maintenance {
+            self.maintain_nodes();
+        } else if self.mix.theme == Theme::Partitions {
+            self.partition_nodes();
         } else if self.mix.theme == Theme::Careless {
             self.start_clients();
             if self.operate_carelessly().is_break() {

@@ -69,6 +69,20 @@ fn long_runs_pass() {
 }
 
 #[test]
+fn plain_clients_do_not_notice_maintenance() {
+    for seed in 1..=3 {
+        assert!(pass(seed, "--maintenance").contains("PlannedStops"));
+    }
+}
+
+#[test]
+fn responses_stay_true_through_partitions() {
+    for seed in 1..=8 {
+        assert!(pass(seed, "--partitions").contains("PlainChecks"));
+    }
+}
+
+#[test]
 fn backlogs_move_to_body_files() {
     pass_until_counted("--dense", &["KeptSegments"]);
 }

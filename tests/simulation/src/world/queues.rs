@@ -28,9 +28,12 @@ impl World {
             Theme::NarrowLink => 6,
             // Runs with few faults publish more, so they get fewer publishers.
             Theme::Dense | Theme::OneUnhealthy | Theme::Careless => 1 + self.rng.index(2),
-            Theme::Long | Theme::MembershipChurn | Theme::SlowNetwork | Theme::MovingLeaders => {
-                1 + self.rng.index(4)
-            }
+            Theme::Long
+            | Theme::MembershipChurn
+            | Theme::SlowNetwork
+            | Theme::Maintenance
+            | Theme::Partitions
+            | Theme::MovingLeaders => 1 + self.rng.index(4),
         };
         let take_turns = |count: usize| (0..).zip(protocols.iter().cycle().take(count.max(protocols.len())));
         for (number, protocol) in take_turns(publishers) {

@@ -1,0 +1,42 @@
+//! Clients with default settings, which stay on one node and resend nothing. Each runs until it is told to stop, and
+//! returns the number of its checks or the first violation.
+
+pub(crate) mod flow;
+pub(crate) mod reads;
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use crate::amqp::{Client, Method, Publish, Value};
+use crate::clients::ClientContext;
+use crate::network::{CLIENTS, Host, Port};
+
+/// The flags of `queue.declare`.
+const PASSIVE: u8 = 1;
+const DURABLE: u8 = 2;
+const EXCLUSIVE: u8 = 4;
+const AUTO_DELETE: u8 = 8;
+
+async fn connect(context: &ClientContext, host: Host) -> io::Result<Client> {
+    Client::open(context.net.connect(CLIENTS, host, Port::Amqp).await?).await
+}
+
+fn must_stop(context: &ClientContext) -> bool {
+    context.controls.stop.load(Ordering::Relaxed)
+}
+
+async fn declare(client: &mut Client, queue: &str, flags: u8, arguments: &[(&str, Value)]) -> io::Result<()> {
+    client
+        .call(Method::new(50, 10).short(0).shortstr(queue).octet(flags).arguments(arguments), 50, 11)
+        .await
+        .map(drop)
+}
+
+async fn publish(client: &mut Client, exchange: &str, key: &str, number: u64) -> io::Result<()> {
+    client
+        .publish(
+            Publish { exchange, key, priority: 0, headers: &[], expires_in_ms: None },
+            number.to_string().as_bytes(),
+        )
+        .await
+}
