@@ -104,8 +104,8 @@ def wait_spread(cluster, nodes):
 def remove(asked, node):
     status, said = asked.ask("nodes", "remove", node.name, "--wait", "150", timeout_s=170)
     assert status == 0, said
-    assert node.process.wait(timeout=60) != 0
-    assert "was removed from its cluster" in node.log_tail(20)
+    assert node.process.wait(timeout=60) == 0
+    assert "was removed from its cluster" in node.log_path.read_text()
 
 
 @pytest.mark.limit(900)

@@ -153,13 +153,18 @@ impl Shared {
         true
     }
 
-    /// Marks the node as failed. Only the first reason is kept.
+    /// Marks the node as failed.
     pub(crate) fn fail(&self, reason: &str) {
+        self.require_stop(reason, || tracing::error!("{reason}; this node must stop"));
+    }
+
+    /// Reports why the node must stop. Only the first reason is kept and logged.
+    pub(crate) fn require_stop(&self, reason: &str, log: impl FnOnce()) {
         self.fatal.send_if_modified(|fatal| {
             if fatal.is_some() {
                 return false;
             }
-            tracing::error!("{reason}; this node must stop");
+            log();
             *fatal = Some(reason.to_owned());
             true
         });

@@ -438,6 +438,12 @@ impl RaftNode {
         self.shared.fail(reason);
     }
 
+    /// Whether this node must stop because the cluster has removed it.
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.shared.fatal.borrow().as_deref().is_some_and(check::is_removal_error)
+    }
+
     /// Whether a node votes in the metadata group, as far as this node knows.
     #[must_use]
     pub fn votes_in_metadata(&self, node: NodeId) -> bool {

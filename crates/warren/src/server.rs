@@ -326,6 +326,10 @@ async fn report_formation(node: &Node, management: &Management) -> Infallible {
 
 /// Stops the node. If its pod is being removed by a scale-down, the node leaves the cluster first.
 async fn shut_down(node: Node, links: Links, statefulset: Option<String>) {
+    if node.is_removed() {
+        tokio::join!(links.stop(), node.finish_removal());
+        return node.stop().await;
+    }
     let scaled_away = match statefulset {
         Some(name) => kubernetes::is_removed_by_scale_down(&name).await.then_some(name),
         None => None,
@@ -342,8 +346,15 @@ async fn shut_down(node: Node, links: Links, statefulset: Option<String>) {
 
 /// Waits for a fatal error, and then exits the process. Cancel safe.
 async fn exit_on_fatal_error(node: &Node) -> Infallible {
+    exit_with(node, fatal_error(node).await)
+}
+
+async fn fatal_error(node: &Node) -> String {
     let reason = node.fatal().wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
-    let reason = reason.unwrap_or_else(|| "replication stopped unexpectedly".to_owned());
+    reason.unwrap_or_else(|| "replication stopped unexpectedly".to_owned())
+}
+
+fn exit_with(node: &Node, reason: String) -> ! {
     let is_corruption = node.record_fatal_error(&reason);
     let is_rebuild_request = warren_broker::is_rebuild_request(&reason);
     crate::logging::end_with(|| {
@@ -360,7 +371,7 @@ async fn exit_on_fatal_error(node: &Node) -> Infallible {
     std::process::exit(1);
 }
 
-/// Announces readiness once, and waits for a signal or a fatal error.
+/// Announces readiness once, and waits for a signal, a fatal error or the node's removal.
 async fn serve_until_signal(
     node: &Node,
     signals: &mut Signals,
@@ -372,7 +383,13 @@ async fn serve_until_signal(
     loop {
         tokio::select! {
             () = signals.next() => return Ok(()),
-            never = exit_on_fatal_error(node) => match never {},
+            reason = fatal_error(node) => {
+                // A removed node that is started again has failed to start.
+                if announced && node.is_removed() {
+                    return Ok(());
+                }
+                exit_with(node, reason);
+            }
             _ = poll.tick(), if !announced => match admin.ready() {
                 Ok(()) => {
                     announced = true;

@@ -53,6 +53,9 @@ use crate::random::random;
 /// RabbitMQ's reply text for connections that a stopping node closes.
 const SHUTDOWN_REASON: &str = "broker forced connection closure with reason 'shutdown'";
 
+/// Three times the interval at which `warren nodes remove` polls.
+const REMOVAL_LINGER: Duration = Duration::from_secs(3);
+
 /// The simulated store and network that replace a node's disk and sockets.
 pub struct SimulatedWorld {
     /// The simulated store, opened by [`warren_store::simulation::open`].
@@ -339,6 +342,23 @@ impl Node {
         store_rebuild::record_corruption(&self.broker.config().data_dir, reason)
     }
 
+    /// Whether the cluster has removed this node.
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.broker.raft().is_removed()
+    }
+
+    /// Disconnects the clients of a removed node, which can no longer store anything. Then it waits for a moment, because
+    /// `warren nodes remove` may be polling this node for the result. The caller must still stop the node.
+    pub async fn finish_removal(&self) {
+        if let Some(reason) = self.fatal().borrow().as_deref() {
+            departure::resume(&self.broker.config().data_dir, reason);
+        }
+        self.accepting.cancel();
+        self.broker.drain_clients(SHUTDOWN_REASON, Duration::ZERO).await;
+        tokio::time::sleep(REMOVAL_LINGER).await;
+    }
+
     /// Transfers leadership of all groups that this node leads to other nodes. The node keeps running and may
     /// be elected again.
     pub fn transfer_leadership(&self) -> impl Future<Output = ()> + Send + use<> {
@@ -359,11 +379,8 @@ impl Node {
             }
             self.broker.relocate_transient_queues().await;
             departure::request_removal(&self.broker).await;
-            let mut fatal = self.fatal();
-            let ended = fatal.wait_for(Option::is_some).await;
-            let is_removed =
-                ended.is_ok_and(|reason| reason.as_deref().is_some_and(warren_raft::is_removal_error));
-            if !is_removed {
+            drop(self.fatal().wait_for(Option::is_some).await);
+            if !self.is_removed() {
                 return;
             }
             info!("this node has left its cluster");
@@ -396,7 +413,7 @@ impl Node {
                 }
                 self.broker.sessions.wait_for_settlements().await;
             };
-            if tokio::time::timeout(timeout, stop).await.is_err() {
+            if !self.is_removed() && tokio::time::timeout(timeout, stop).await.is_err() {
                 warn!(
                     connections = self.broker.clients.len(),
                     "timed out waiting for clients to disconnect; stopping anyway"
@@ -405,7 +422,7 @@ impl Node {
             self.broker.relocate_transient_queues().await;
             self.broker.raft().shutdown().await;
             self.running.cancel();
-            let store = self.store;
+            let store = self.store.clone();
             if blocking(move || store.shutdown()).await.is_err() {
                 warn!("failed to close the store cleanly; the next start recovers from the log");
             }

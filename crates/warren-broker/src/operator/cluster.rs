@@ -42,6 +42,8 @@ pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
         };
         catalogue
             .nodes()
+            // A node leaves the metadata group before its removal is committed.
+            .filter(|node| node.id != broker.node() || !broker.raft().is_removed())
             .map(|node| NodeInfo {
                 id: node.id,
                 name: node.name.clone(),

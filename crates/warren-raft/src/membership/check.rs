@@ -45,9 +45,10 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     let mut refused_since: Option<Instant> = None;
     loop {
         if was_removed(&shared).await {
-            shared.fail(&format!(
+            let reason = format!(
                 "{REMOVED_MESSAGE}: to join again, start it with an empty data directory, as a new node"
-            ));
+            );
+            shared.require_stop(&reason, || tracing::info!("{reason}"));
             return;
         }
         let alone = shared.has_cluster.load(Ordering::Acquire) && !has_majority(&shared);
