@@ -287,6 +287,9 @@ impl Queue {
     /// Removes expired messages from the middle of the queue, as far as the limit on dead letters
     /// allows.
     pub(super) fn expire_out_of_order(&mut self, now: UnixMillis, cache: &mut Cache) {
+        if self.awaits_first_dead_letter(now) {
+            return;
+        }
         let Some(mut expiring) = self.deadlines.expiring.take() else { return };
         if expiring.next().is_some_and(|next| next <= now) && self.may_remove() {
             let max =

@@ -194,6 +194,15 @@ impl Queue {
                 || self.lanes.iter().any(|lane| lane.unloaded_head_may_have_expired(now)))
     }
 
+    /// Whether later expiries wait for the read of a first message, so that dead letters keep their order. A new leader
+    /// tracks every message as if it expired before those that it has inherited.
+    pub(super) fn awaits_first_dead_letter(&self, now: UnixMillis) -> bool {
+        self.deadlines.is_tracking()
+            && self.has_dead_letter_exchange()
+            && !self.schedule.is_grouped()
+            && self.lane_with_unloaded_head(now).is_some()
+    }
+
     /// Whether the queue exceeds a limit that drops messages from the head.
     pub(crate) fn exceeds_limit(&self) -> bool {
         if self.settings.overflow != Overflow::DropHead {
@@ -247,7 +256,7 @@ impl Queue {
             Head::Empty => None,
             Head::InWindow | Head::InRequeued | Head::AwaitsMark => lane.peek().map(|ready| ready.expires),
         };
-        let behind = self.deadlines.next_tracked_expiry();
+        let behind = self.deadlines.next_tracked_expiry().filter(|_| !self.awaits_first_dead_letter(now));
         let is_waiting = || self.lanes.waits_for_mark() || self.has_unexamined();
         let comes = |next: &UnixMillis| *next != NO_EXPIRY && (*next > now || !is_waiting());
         self.lanes.iter().filter_map(head).chain(behind).filter(comes).min()

@@ -191,3 +191,26 @@ fn a_new_leader_learns_expiry_times_as_it_reads() {
     harness.wait(600);
     assert_eq!(harness.store.live(Q), [Position(1)]);
 }
+
+#[test]
+fn a_delay_queue_keeps_its_order_across_a_leader_change() {
+    let settings = QueueSettings {
+        message_ttl_ms: Some(100),
+        dead_letter_exchange: Some("dead".into()),
+        ..QueueSettings::default()
+    };
+    let mut harness = harness(settings, 8 << 20);
+    publish(&mut harness, 1, "first", None);
+    harness.held_loads = Some(Vec::new());
+    harness.fail_over(0, &[]);
+    harness.attach(1, 1, 2);
+    publish(&mut harness, 2, "second", None);
+    harness.wait(200);
+    let loads = harness.held_loads.take().unwrap();
+    assert!(!loads.is_empty(), "the first message was not being read");
+    loads.into_iter().for_each(|load| harness.input(load));
+    assert_eq!(
+        Vec::from_iter(harness.dead_letters.iter().map(|letter| text(&letter.message))),
+        ["first", "second"]
+    );
+}

@@ -162,6 +162,8 @@ pub struct Harness {
     /// Whether the results of `Output::Read` wait in `pending_reads`.
     pub hold_reads: bool,
     pub pending_reads: VecDeque<Input>,
+    /// If set, the results of `Output::Load` wait here.
+    pub held_loads: Option<Vec<Input>>,
     /// Each `Output::FindHead`, which the test must answer.
     pub head_searches: VecDeque<Output>,
     pub deletes: Vec<QueueId>,
@@ -204,6 +206,7 @@ impl Harness {
             loads: 0,
             messages_read: BTreeMap::new(),
             hold_reads: false,
+            held_loads: None,
             pending_reads: VecDeque::new(),
             head_searches: VecDeque::new(),
             deletes: Vec::new(),
@@ -337,6 +340,10 @@ impl Harness {
                     *self.messages_read.entry(queue).or_default() += messages.len();
                     let mut outputs = Vec::new();
                     let loaded = Input::Loaded { queue, messages, end };
+                    if let Some(held) = &mut self.held_loads {
+                        held.push(loaded);
+                        continue;
+                    }
                     self.leader.step(self.now, &self.directory, loaded, &mut outputs);
                     self.handle_outputs(outputs);
                 }
