@@ -80,6 +80,7 @@ def test_transient_queues_keep_their_messages_through_a_rolling_restart(cluster)
     assert [got.body for got in client.deliveries(len(BODIES))] == BODIES
     logs = [line for node in cluster.nodes for line in node.log_path.read_text().splitlines()]
     assert [line for line in logs if " ERROR " in line] == []
+    assert any("peer has stopped" in line for line in logs)
 
 
 def test_a_job_is_either_answered_or_still_queued_after_a_stop(single):

@@ -134,7 +134,15 @@ pub(crate) async fn run(shared: Arc<Shared>, link: Arc<Link>) {
                 };
                 shared.set_state(link.node, state);
                 if last_error.as_ref() != Some(&error) {
-                    tracing::warn!(node = %shared.name_of(link.node), %error, "failed to connect to peer; retrying");
+                    let is_down = matches!(
+                        error,
+                        HelloError::ConnectionRefused { .. } | HelloError::Unreachable { .. }
+                    );
+                    if is_down && shared.stopping.lock().contains(&link.node) {
+                        tracing::info!(node = %shared.name_of(link.node), %error, "peer has stopped; waiting for it to return");
+                    } else {
+                        tracing::warn!(node = %shared.name_of(link.node), %error, "failed to connect to peer; retrying");
+                    }
                     last_error = Some(error);
                 }
             }

@@ -70,6 +70,7 @@ impl Peers {
             security,
             contacts: Mutex::default(),
             avoided: Mutex::default(),
+            stopping: Mutex::default(),
             clocks: Mutex::default(),
             congestion: Mutex::default(),
             remote: Registry::default(),
@@ -124,6 +125,16 @@ impl Peers {
             }
             is_unnamed
         });
+    }
+
+    /// Records whether a peer is about to stop, in which case its exit causes no warning.
+    pub fn set_stopping(&self, node: NodeId, is_stopping: bool) {
+        let mut stopping = self.shared.stopping.lock();
+        if is_stopping {
+            stopping.insert(node);
+        } else {
+            stopping.remove(&node);
+        }
     }
 
     /// A node's name for logs. Falls back to its address, and then to its id.

@@ -51,6 +51,8 @@ pub(crate) struct Shared {
     pub(crate) contacts: Mutex<Contacts>,
     /// See [`Peers::avoid`](crate::Peers::avoid).
     pub(crate) avoided: Mutex<BTreeSet<String>>,
+    /// The peers that have announced that they are about to stop.
+    pub(crate) stopping: Mutex<BTreeSet<NodeId>>,
     pub(crate) clocks: Mutex<Clocks>,
     pub(crate) congestion: Mutex<Congestion>,
     pub(crate) remote: Registry,

@@ -4,23 +4,24 @@ use std::fmt::{Debug, Write as _};
 use std::io::{IsTerminal, StderrLock};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tracing::Level;
 use tracing::field::Field;
+use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt as _;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
-use tracing_subscriber::fmt::writer::OptionalWriter;
+use tracing_subscriber::fmt::writer::{MakeWriterExt as _, OptionalWriter};
 
 use warren_cli::EscapingWriter;
 use warren_config::{LogFormat, ServerConfig};
 
+static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 
 /// Installs the global subscriber. The level was validated with the configuration; `info` is the fallback.
 pub(crate) fn start(config: &ServerConfig) {
     let filter = EnvFilter::try_new(directives(&config.log_level)).unwrap_or_else(|_| EnvFilter::new("info"));
-    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(output);
+    let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(output.with_filter(is_wanted));
     // A line that cannot be written, for example to a full disk, is dropped. Reporting that on stderr would panic
     // the logging thread, which may be the write-ahead log's.
     let lines = lines.log_internal_errors(false);
@@ -40,6 +41,18 @@ pub(crate) fn end_with(last_lines: impl FnOnce()) {
     let _exclusive = std::io::stderr().lock();
     last_lines();
     HAS_ENDED.store(true, Ordering::Relaxed);
+}
+
+/// Drops openraft's errors from now on. It logs one for each request that arrives after a group has stopped, and Warren
+/// reports a group's failure itself.
+pub(crate) fn expect_stop() {
+    IS_STOPPING.store(true, Ordering::Relaxed);
+}
+
+fn is_wanted(line: &Metadata<'_>) -> bool {
+    !(IS_STOPPING.load(Ordering::Relaxed)
+        && *line.level() == Level::ERROR
+        && line.target().starts_with("openraft"))
 }
 
 fn output() -> OptionalWriter<StderrLock<'static>> {

@@ -304,6 +304,7 @@ async fn run_node(loaded: LoadedConfig, arguments: &Arguments, spare: &SpareWork
     let outcome = serve_until_signal(&node, &mut signals, &supervisor).await;
     supervisor.notify_stopping();
     if outcome.is_ok() {
+        crate::logging::expect_stop();
         tracing::info!("shutting down; a second signal forces the exit");
         tokio::select! {
             () = shut_down(node, links, config.kubernetes_statefulset) => {}

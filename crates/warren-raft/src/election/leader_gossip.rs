@@ -107,6 +107,7 @@ fn collect_claims(shared: &Shared, table: &PeerTable, last_gossip: &mut BTreeMap
                 continue;
             }
         };
+        shared.peers.set_stopping(*node, claims.contains(&STOPPING));
         claims.retain(|claim| *claim != STOPPING);
         shared.leader_claims.take(*node, &claims);
         for claim in &claims {
