@@ -10,7 +10,7 @@ import { createRequire } from "node:module";
 import { text } from "node:stream/consumers";
 import { pathToFileURL } from "node:url";
 
-const { port, certificate, key, ui, roles, modules } = JSON.parse(process.argv[2]);
+const { port, certificate, key, ui, roles, portal, modules } = JSON.parse(process.argv[2]);
 const library = createRequire(`${modules}/`).resolve("oidc-provider");
 const { default: Provider } = await import(pathToFileURL(library));
 
@@ -65,6 +65,7 @@ async function interact(request, response) {
 }
 
 const serve = provider.callback();
-createServer({ cert: readFileSync(certificate), key: readFileSync(key) }, (request, response) =>
-  request.url.startsWith("/interaction/") ? interact(request, response) : serve(request, response),
-).listen(port, "127.0.0.1", () => console.log("listening"));
+createServer({ cert: readFileSync(certificate), key: readFileSync(key) }, (request, response) => {
+  if (request.url === "/portal") return response.setHeader("content-type", "text/html").end(page(readFileSync(portal)));
+  return request.url.startsWith("/interaction/") ? interact(request, response) : serve(request, response);
+}).listen(port, "127.0.0.1", () => console.log("listening"));

@@ -58,20 +58,27 @@ def site(binary, tmp_path_factory):
     [node], portal_key = cluster.nodes, Key("RS256", kid="portal")
     issuer, ui = f"https://localhost:{port}", f"http://127.0.0.1:{node.http_port}/mq/"
     (directory / "portal.pem").write_text(portal_key.pem())
-    conf, roles = directory / "rabbitmq.conf", directory / "roles.json"
+    conf, roles, portal = directory / "rabbitmq.conf", directory / "roles.json", directory / "portal.html"
     conf.write_text(SETTINGS.format(issuer=issuer, ca=authority.path, portal_key=directory / "portal.pem"))
     node.options += ["--config", str(conf), "--shards", "1", "--log-level", "debug"]
     # The kit's own probe is below the path prefix.
     node.is_ready = lambda: node.http("/health/ready")
     certificate, key = authority.issue("provider", "/CN=localhost")
-    settings = {"port": port, "certificate": certificate, "key": key, "ui": ui, "roles": roles}
+    settings = {
+        "port": port,
+        "certificate": certificate,
+        "key": key,
+        "ui": ui,
+        "roles": roles,
+        "portal": portal,
+    }
     script = Path(__file__).with_name("oidc_provider.js")
     command = ["node", script, json.dumps(settings | {"modules": MODULES}, default=str)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as provider:
         try:
             assert "listening\n" in iter(provider.stdout.readline, "")
             with cluster:
-                yield SimpleNamespace(node=node, ui=ui, issuer=issuer, roles=roles, portal_key=portal_key)
+                yield SimpleNamespace(node=node, ui=ui, portal=portal, roles=roles, portal_key=portal_key)
         finally:
             provider.kill()
 
@@ -160,10 +167,11 @@ def test_the_password_form_works_beside_single_sign_on(page, site):
 def test_a_portal_on_another_site_can_post_a_token(page, site, claims, text):
     token = site.portal_key.token(aud="portal", groups=["group"] * 2000, **claims)
     form = f'<form method="post" action="{site.ui}login"><button name="access_token" value="{token}">Open'
-    page.route(f"{site.issuer}/portal", lambda route: route.fulfill(content_type="text/html", body=form))
+    site.portal.write_text(form)
     page.goto(site.ui)
     page.get_by_role("button", name="Log in with portal").click()
     page.get_by_role("button", name="Open").click()
+    page.wait_for_url(f"{site.ui}**")
     expect(page.get_by_text(text)).to_be_visible()
 
 
