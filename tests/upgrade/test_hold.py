@@ -121,7 +121,7 @@ def test_an_older_standby_does_not_undo_the_new_format(binary, previous_release,
         primary = cluster.nodes[0]
         use_features_of_the_new_format(primary)
         standby.run(other, "start", standby.url(primary, "guest:guest"), "--timeout", "5")
-        assert json.loads(upgrade(primary, binary, "status", "--output", "json"))["enabled_format"] == 10
+        assert state(primary, binary) == (False, False, False)
         standby.wait_for(other, lambda status: "upgrade every node" in str(status), "the standby is refused")
         upgrade(primary, binary, "hold")
         other.nodes[0].stop()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use warren_api::UpgradeStatus;
-use warren_broker::admin::{LOG_FORMAT, ParameterRecord, UPGRADE_HOLD};
+use warren_broker::admin::{LOG_FORMAT, ParameterRecord, Role, UPGRADE_HOLD};
 
 use crate::api::ApiRequest;
 use crate::error::ApiError;
@@ -18,11 +18,14 @@ impl ApiRequest<'_> {
         // An outdated catalogue could promise a downgrade that is no longer possible.
         self.admin.linearize().await?;
         let formats = self.admin.log_formats();
+        // An older standby lowers the enabled format, but the primary may have used the new one before they were paired.
+        let may_have_used = self.admin.standby_role().0 != Role::Standby
+            && formats.announced.iter().all(|(_, format)| *format >= LOG_FORMAT);
         Ok(Reply::document(&UpgradeStatus {
             enabled_format: formats.enabled,
             supported_format: LOG_FORMAT,
             held: self.admin.global_parameter(UPGRADE_HOLD).is_some(),
-            downgrade_possible: formats.enabled < LOG_FORMAT,
+            downgrade_possible: formats.enabled < LOG_FORMAT && !may_have_used,
             nodes: formats.announced.into_iter().collect(),
         }))
     }
