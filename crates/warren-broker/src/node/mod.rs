@@ -377,7 +377,6 @@ impl Node {
             if tokio::time::timeout(timeout, self.connections.wait()).await.is_err() {
                 warn!(connections = self.broker.clients.len(), "timed out waiting for clients to disconnect");
             }
-            self.broker.relocate_transient_queues().await;
             departure::request_removal(&self.broker).await;
             drop(self.fatal().wait_for(Option::is_some).await);
             if !self.is_removed() {
