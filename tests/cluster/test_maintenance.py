@@ -1,5 +1,6 @@
 """Planned maintenance is exact for clients with default settings. The simulator covers its races."""
 
+import collections
 import contextlib
 import time
 
@@ -99,6 +100,24 @@ def test_a_job_is_either_answered_or_still_queued_after_a_stop(single):
     assert node.process.wait(timeout=60) == 0
     node.restart()
     assert {body for queue in ("jobs", "replies") for body, _ in take_all(node, queue)} >= set(BODIES)
+
+
+def test_an_exclusive_queue_delivers_until_its_connection_closes(single):
+    [node] = single.nodes
+    client = connect(node)
+    queue = client.declare(1, exclusive=True).queue
+    client.consume(1, queue, no_ack=True)
+    node.process.terminate()
+    seen = collections.Counter()
+    client.publish(1, "", queue)
+    while (name := client.recv().name) != "connection.close":
+        seen[name] += 1
+        if name == "basic.ack":
+            time.sleep(0.05)
+            client.publish(1, "", queue)
+    client.abort()
+    # The close may overtake the last deliveries.
+    assert seen["basic.ack"] - seen["basic.deliver"] <= 2, seen
 
 
 def test_a_node_can_be_removed_through_itself(cluster):

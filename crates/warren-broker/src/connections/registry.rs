@@ -32,7 +32,7 @@ pub(crate) enum ClientEvent {
     Rejected(Vec<PublishToken>),
     /// A publish whose queue was deleted before it arrived.
     QueueGone(PublishToken, Box<SessionPublish>),
-    /// The node is about to close the connection, so its consumers get no more messages.
+    /// The node is about to close the connection, so its consumers get only the messages that would be lost with it.
     StopDeliveries,
     /// Messages for a consumer.
     Deliver {

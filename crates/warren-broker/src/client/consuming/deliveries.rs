@@ -28,6 +28,8 @@ pub(in crate::client) struct Inbox {
     pub(super) link_events: Vec<LinkEvent>,
     /// Whether the connection has been asked to close. A draining connection receives no more deliveries.
     pub(in crate::client) is_draining: bool,
+    /// Whether the node is stopping, and leaves the messages of lasting queues to other consumers.
+    pub(in crate::client) is_finishing: bool,
     /// The value of the client's [`NATIVE_MARKER_PROPERTY`](warren_types::NATIVE_MARKER_PROPERTY).
     pub(in crate::client) native_marker: Option<String>,
 }
@@ -48,7 +50,10 @@ impl Inbox {
 
 impl Client {
     pub(in crate::client) fn deliver(&mut self, batch: Batch, events: &mut Vec<Event>) {
-        if self.inbox.is_draining || self.requests.is_starting_consumer(batch.0) {
+        if self.inbox.is_draining
+            || (self.inbox.is_finishing && self.outlasts_connection(batch.2))
+            || self.requests.is_starting_consumer(batch.0)
+        {
             return self.inbox.deferred.push(batch);
         }
         let (subscription, host, queue, mut messages) = batch;
@@ -82,6 +87,16 @@ impl Client {
             self.timeouts.arm();
         }
         events.push(Event::Deliveries(Deliveries { origin, messages }));
+    }
+
+    /// Whether a queue is sure to keep the messages that this connection does not take.
+    fn outlasts_connection(&self, queue: QueueId) -> bool {
+        self.caller
+            .broker
+            .catalogue()
+            .read()
+            .queue_by_id(queue)
+            .is_some_and(|spec| spec.exclusive.is_none() && !spec.auto_delete)
     }
 
     /// Converts AMQP 1.0 messages for another protocol. The protocol returns credit for the converted size, so the
@@ -131,7 +146,7 @@ impl Client {
 
     /// Requeues the deferred deliveries, which were never passed to the protocol layer.
     pub(in crate::client) fn requeue_deferred(&mut self) {
-        self.inbox.is_draining = false;
+        (self.inbox.is_draining, self.inbox.is_finishing) = (false, false);
         for (_, host, queue, messages) in std::mem::take(&mut self.inbox.deferred) {
             self.return_unsent(host, queue, &messages);
         }
