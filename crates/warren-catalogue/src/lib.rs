@@ -35,6 +35,7 @@ mod placement;
 mod policy;
 mod policy_keys;
 mod policy_reach;
+mod precondition;
 mod queue_names;
 pub mod quota;
 mod reads;
@@ -77,6 +78,6 @@ pub use settings::{queue_settings, settings_under_policy};
 pub use state::Catalogue;
 pub use warren_proto::catalogue::{
     Applied, ApplyTo, BindingRecord, ClusterRecord, Destination, Duty, ExchangeKind, ExchangeRecord, Hashing,
-    NodeRecord, NodeState, ParameterRecord, PermissionRecord, PolicyReach, PolicyRecord, ShardRecord,
+    NodeRecord, NodeState, ParameterRecord, PermissionRecord, PolicyReach, PolicyRecord, Precondition, ShardRecord,
     TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata,
 };

@@ -8,6 +8,7 @@ mod fields;
 mod hashing;
 mod outcome;
 mod policy;
+mod precondition;
 mod shared_tables;
 mod snapshot;
 mod topology;
@@ -23,6 +24,7 @@ pub use deleted::{DeletedQueue, Deletion};
 pub use hashing::Hashing;
 pub use outcome::{Applied, Outcome};
 pub use policy::{ApplyTo, PolicyReach, PolicyRecord};
+pub use precondition::Precondition;
 pub use shared_tables::SharedTables;
 pub use snapshot::{ClusterRecord, NodeState, Snapshot, VhostSnapshot};
 pub use topology::EncodedTopology;
@@ -181,6 +183,13 @@ pub enum Command {
     },
     /// Changes the pairing with another cluster, or applies that cluster's commands.
     Standby(Box<crate::standby::Change>),
+    /// Applies a command only if the facts that it was based on still hold.
+    Conditional {
+        /// The facts; at least one.
+        preconditions: Vec<Precondition>,
+        /// The command, which is not conditional itself.
+        command: Box<Command>,
+    },
 }
 
 /// Forms the cluster: its nodes, its shards, the first virtual host, and the first user, who has full

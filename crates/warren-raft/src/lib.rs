@@ -47,6 +47,7 @@ pub use membership::check::is_removal_error;
 pub use membership::rejoin::check_rejoin;
 pub use membership::seeds::Seeds;
 pub use metadata::catalogue::CatalogueHandle;
+pub use metadata::leader::MetadataLeader;
 pub use metadata::lease::CATALOGUE_RENEWAL;
 pub use metadata::observer::CommandObserver;
 pub use metadata::route_versions::{RouteDependency, RouteStamp, RouteVersions};

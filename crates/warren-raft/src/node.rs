@@ -29,6 +29,7 @@ use crate::election::step_down_requests::StepDownRequests;
 use crate::membership::announcement;
 use crate::membership::bootstrap_promise;
 use crate::membership::tombstones::Tombstones;
+use crate::metadata::leader::MetadataLeader;
 use crate::metadata::lease::CATALOGUE_LEASE;
 use crate::soundness::{recovery, witness};
 use crate::standby::StandbyAccess;
@@ -217,6 +218,12 @@ impl RaftNode {
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Result<Applied, AmqpError>, ProposeError>> {
         Box::pin(async move { client::propose(&self.shared, &command, deadline).await })
+    }
+
+    /// Returns the handle for this node's decisions as the metadata leader, if it leads a majority.
+    #[must_use]
+    pub fn metadata_leader(&self) -> Option<MetadataLeader> {
+        MetadataLeader::current(&self.shared)
     }
 
     /// Waits until this node's catalogue includes every change that was committed before the call. Cancel

@@ -98,6 +98,8 @@ pub enum InjectedBug {
     TornCut,
     /// A replica that is restored from a checkpoint returns the archived messages to their queues.
     ForgetArchived,
+    /// A command is applied although its preconditions have failed.
+    IgnorePreconditions,
 }
 
 /// Enables the bug on this thread.

@@ -370,6 +370,7 @@ fn plant(bug: Option<&str>) -> Result<(), String> {
         Some("serve-uncommitted") => InjectedBug::ServeUncommitted,
         Some("release-group-early") => InjectedBug::ReleaseGroupEarly,
         Some("forget-archived") => InjectedBug::ForgetArchived,
+        Some("ignore-preconditions") => InjectedBug::IgnorePreconditions,
         Some("torn-cut") => InjectedBug::TornCut,
         Some(other) => return Err(format!("unknown bug: {other}")),
     });

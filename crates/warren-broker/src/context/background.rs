@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
-use warren_proto::catalogue::Command;
+use warren_proto::catalogue::{Command, Precondition};
 use warren_raft::{CATALOGUE_RENEWAL, ShardLeadership};
 use warren_rpc::{PeerState, PeerTable};
 use warren_types::{AmqpError, NodeId, QueueHost, QueueId, ReplyCode, UnixMillis};
@@ -63,10 +63,17 @@ pub(super) async fn delete_queues(broker: Arc<Broker>, running: CancellationToke
         if taken == 0 {
             break;
         }
-        let deletions = batch.drain(..).map(|queue| {
+        let deletions = batch.drain(..).map(|(host, queue)| {
             let broker = Arc::clone(&broker);
             async move {
-                if let Err(error) = broker.change(Command::DeleteQueue { queue, deletion: None }).await {
+                let preconditions = match host {
+                    QueueHost::Node(node) => {
+                        let incarnation = broker.incarnation();
+                        vec![Precondition::Host { queue, node }, Precondition::Incarnation { node, incarnation }]
+                    }
+                    QueueHost::Shard(_) => Vec::new(),
+                };
+                if let Err(error) = broker.change_if(preconditions, Command::DeleteQueue { queue, deletion: None }).await {
                     debug!(%queue, %error, "failed to delete an unused queue; its leader will retry");
                 }
             }

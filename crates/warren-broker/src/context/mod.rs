@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use warren_auth::Login;
 use warren_catalogue::{Applied, ExchangeRecord, Hashing};
-use warren_proto::catalogue::{Command, VhostMetadata};
+use warren_proto::catalogue::{Command, Precondition, VhostMetadata};
 use warren_proto::operate::{OperatorRequest, ProcessStats, Reply};
 use warren_store::simulation::{self, InjectedBug};
 use warren_types::{
@@ -69,7 +69,7 @@ pub struct Broker {
     /// The resources that a host needs. They stay valid across periods of service.
     host_context: HostContext,
     /// The queues whose deletion this node's hosts have requested.
-    pending_deletions: tokio::sync::Mutex<mpsc::Receiver<QueueId>>,
+    pending_deletions: tokio::sync::Mutex<mpsc::Receiver<(QueueHost, QueueId)>>,
     /// The node whose transient queues this node is taking, and the channel to the host.
     adoption: parking_lot::Mutex<Option<(NodeId, mpsc::Sender<Part>)>>,
     pub(crate) sessions: Arc<Sessions>,
@@ -215,7 +215,16 @@ impl Broker {
     /// # Errors
     /// Returns the error for the client if the catalogue rejects the change, or 541 if the metadata group
     /// does not respond in time.
-    pub(crate) async fn change(&self, mut command: Command) -> Result<Applied, AmqpError> {
+    pub(crate) async fn change(&self, command: Command) -> Result<Applied, AmqpError> {
+        self.change_if(Vec::new(), command).await
+    }
+
+    /// Like [`Self::change`], for a change that is based on facts which may no longer hold when it is applied.
+    pub(crate) async fn change_if(
+        &self,
+        preconditions: Vec<Precondition>,
+        mut command: Command,
+    ) -> Result<Applied, AmqpError> {
         if let Some(outcome) = self.events.redeclare_event_exchange(&command) {
             return outcome;
         }
@@ -240,6 +249,7 @@ impl Broker {
                 crate::clock::now(),
             );
         }
+        let command = self.catalogue().read().conditional(preconditions, command)?;
         self.propose(command).await
     }
 

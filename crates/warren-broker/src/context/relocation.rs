@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
-use warren_proto::catalogue::{Command, Duty};
+use warren_proto::catalogue::{Command, Duty, Precondition};
 use warren_proto::operate::{OperatorRequest, Reply};
 use warren_proto::shard::{Import, Op, Record};
 use warren_queue::ExportedQueue;
@@ -129,11 +129,11 @@ impl Broker {
     /// Moves the queues, and waits for the publishes that were routed to this node before that.
     async fn move_in_catalogue(&self, to: NodeId) -> bool {
         let from = self.node();
-        let Ok(Ok(applied)) =
-            self.raft().propose(Command::MoveTransient { from, to }, 2 * STEP_TIMEOUT).await
-        else {
-            return false;
-        };
+        // A late command must not take the queues of this node's next run.
+        let this_run = Precondition::Incarnation { node: from, incarnation: self.incarnation() };
+        let command = self.catalogue().read().conditional(vec![this_run], Command::MoveTransient { from, to });
+        let Ok(command) = command else { return false };
+        let Ok(Ok(applied)) = self.raft().propose(command, 2 * STEP_TIMEOUT).await else { return false };
         let barrier = OperatorRequest::TransientBarrier { revision: applied.revision, node: from.0 };
         let connected = self.peers().table().values().filter(|peer| peer.is_connected()).count();
         if self.broadcast_request(&barrier, STEP_TIMEOUT).await.len() < connected {

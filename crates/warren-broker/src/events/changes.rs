@@ -159,6 +159,7 @@ fn direct_events(catalogue: &Catalogue, command: &Command) -> Vec<Event> {
         | Command::SetShardReplicas(_)
         | Command::AddShards(_)
         | Command::Standby(_)
+        | Command::Conditional { .. }
         | Command::MoveTransient { .. } => Vec::new(),
     }
 }

@@ -78,7 +78,7 @@ pub(crate) struct HostContext {
     pub(crate) cache_bytes: u64,
     pub(crate) commit_delay_ms: u64,
     /// The channel on which hosts request the deletion of queues.
-    pub(crate) deletions: mpsc::Sender<QueueId>,
+    pub(crate) deletions: mpsc::Sender<(QueueHost, QueueId)>,
     /// The mailbox of the node's dead-letter publisher.
     pub(crate) dead_letters: Arc<Mailbox<DeadLetterJob>>,
     pub(crate) losses: Arc<DropReporter>,
@@ -248,7 +248,7 @@ struct HostTask {
     node_cache_bytes: u64,
     catalogue: CatalogueHandle,
     peers: warren_rpc::Peers,
-    deletions: mpsc::Sender<QueueId>,
+    deletions: mpsc::Sender<(QueueHost, QueueId)>,
     dead_letters: Arc<Mailbox<DeadLetterJob>>,
     losses: Arc<DropReporter>,
     dead_letter_completions: Arc<DeadLetterCompletions>,
@@ -509,7 +509,7 @@ impl HostTask {
             }
             Output::DeadLetter(letter) => self.dead_letter(letter, responses),
             Output::DeleteQueue { queue } => {
-                if self.deletions.try_send(queue).is_err() {
+                if self.deletions.try_send((self.host, queue)).is_err() {
                     debug!(%queue, "deletion queue is full; the request will be retried");
                 }
             }

@@ -286,7 +286,7 @@ impl Catalogue {
         Ok(effect)
     }
 
-    pub(super) fn is_current_incarnation(&self, node: NodeId, incarnation: u64) -> bool {
+    pub(crate) fn is_current_incarnation(&self, node: NodeId, incarnation: u64) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.incarnation == incarnation)
     }
 }

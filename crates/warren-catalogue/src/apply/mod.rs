@@ -97,6 +97,8 @@ impl Catalogue {
     /// Returns the error to send to the client, with RabbitMQ's reply code and text, if the command is
     /// refused. The state is unchanged in that case.
     pub fn apply(&mut self, command: &Command) -> Result<Applied, AmqpError> {
+        let (preconditions, command) = command.split();
+        self.check_preconditions(preconditions)?;
         self.check_role_allows(command)?;
         let mut effect = match command {
             Command::Form(form) => self.form(form),
@@ -137,6 +139,7 @@ impl Catalogue {
             }
             Command::ReleaseOwner { owner } => Ok(self.release_owner(*owner)),
             Command::Standby(change) => self.change_pairing(change),
+            Command::Conditional { .. } => return self.apply(command),
         }?;
         self.drop_orphaned_histories(&mut effect);
         if effect.changed {

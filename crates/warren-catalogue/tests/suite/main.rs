@@ -16,6 +16,7 @@ mod naive;
 mod new_queue;
 mod new_shards;
 mod policies;
+mod preconditions;
 mod refusals;
 mod routing;
 mod scale;

@@ -6,7 +6,7 @@ use warren_types::Feature;
 use warren_types::queue_arguments::PolicyKey;
 
 use super::wire;
-use super::{Command, PolicyReach, PolicyRecord};
+use super::{Command, PolicyReach, PolicyRecord, Precondition};
 use crate::DecodeError;
 use crate::convert::{Context, Required, Wire};
 use crate::generated::catalogue as pb;
@@ -52,7 +52,17 @@ impl Command {
             Self::Form(form) if form.is_held => HELD_VERSION,
             Self::AddShards(_) => ADD_SHARDS_VERSION,
             Self::Standby(_) => STANDBY_VERSION,
+            Self::Conditional { command, .. } => command.version().max(Feature::Preconditions.log_format()),
             _ => wire::VERSION,
+        }
+    }
+
+    /// Returns the command's preconditions, and the command without them.
+    #[must_use]
+    pub fn split(&self) -> (&[Precondition], &Self) {
+        match self {
+            Self::Conditional { preconditions, command } => (preconditions, command),
+            _ => (&[], self),
         }
     }
 
@@ -69,7 +79,8 @@ impl Command {
     /// Encodes the command for the log.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        pb::Command { version: self.version(), command: Some(self.to_wire()) }.encode_to_vec().into()
+        let preconditions = self.split().0.iter().map(Precondition::encode).collect();
+        pb::Command { version: self.version(), command: Some(self.to_wire()), preconditions }.encode_to_vec().into()
     }
 
     /// Decodes the output of [`Command::encode`].
@@ -79,8 +90,14 @@ impl Command {
     /// command. The replica must then stop, because it must not skip a command that other replicas apply.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let message = pb::Command::decode(bytes).map_err(|error| CONTEXT.malformed(error))?;
-        let command =
-            message.command.ok_or(CONTEXT.unknown()).and_then(|wire| Self::from_wire(wire, CONTEXT));
+        let command = message.command.ok_or(CONTEXT.unknown()).and_then(|wire| {
+            let command = Self::from_wire(wire, CONTEXT)?;
+            if message.preconditions.is_empty() {
+                return Ok(command);
+            }
+            let preconditions = message.preconditions.into_iter().map(|wire| Precondition::decode(wire, CONTEXT));
+            Ok(Self::Conditional { preconditions: preconditions.collect::<Result<_, _>>()?, command: Box::new(command) })
+        });
         if !command.as_ref().is_ok_and(|command| command.version() == message.version) {
             wire::check_version(MESSAGE_NAME, message.version)?;
         }
@@ -127,6 +144,7 @@ wire_oneof! {
     to_wire {
         Self::SetUserLimits { user, limits } => WireCommand::SetUserLimits((user.clone(), *limits).to_wire()),
         Self::Standby(change) => WireCommand::Standby(change.encode_to_vec().into()),
+        Self::Conditional { command, .. } => Wire::<WireCommand>::to_wire(&**command),
     }
     from_wire {
         WireCommand::SetUserLimits(set) => {

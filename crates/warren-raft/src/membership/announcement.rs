@@ -64,8 +64,10 @@ async fn announce_start(shared: &Shared) {
     }
     let began = Instant::now();
     let mut cleaned_up = false;
-    let commit =
-        |command: Command| async move { client::propose(shared, &command, PROPOSE_TIMEOUT).await.is_ok() };
+    let commit = |host, command| async move {
+        let Ok(command) = shared.catalogue.read().conditional(vec![host], command) else { return false };
+        client::propose(shared, &command, PROPOSE_TIMEOUT).await.is_ok()
+    };
     loop {
         let table = shared.peers.table();
         let all = table.values().all(|peer| peer.is_connected());

@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use warren_proto::catalogue::{Command, ShardRecord};
+use warren_proto::catalogue::{Command, Precondition, ShardRecord};
+use warren_proto::standby::Role;
 use warren_rpc::{ClusterId, PeerStatus};
 use warren_store::StoreError;
 use warren_types::{GroupId, NodeId, QueueHost, QueueId, ShardId};
@@ -377,19 +378,26 @@ impl Controller {
     /// pass, because the peers' states may change while it waits for a commit.
     async fn move_transient(&mut self, leader: &MetadataLeader) {
         let shared = &*self.shared;
+        // These are read first, so that a node that has started again since is never taken for the failed process.
+        let incarnations: BTreeMap<NodeId, Precondition> = {
+            let catalogue = shared.catalogue.read();
+            catalogue.nodes().map(|node| (node.id, catalogue.same_incarnation(node.id))).collect()
+        };
         let (table, me) = (shared.peers.table(), shared.options.node);
         self.moved.retain(|node| table.get(node).is_some_and(|peer| !peer.is_connected()));
         let queue_count = |node: NodeId| shared.catalogue.read().queue_count_of_host(QueueHost::Node(node));
-        let is_member = |node: NodeId| shared.catalogue.read().node(node).is_some();
-        let from = failed_nodes(&table, &change::voters(&leader.group), me, Instant::now())
+        let failed = failed_nodes(&table, &change::voters(&leader.group), me, Instant::now())
             .into_iter()
-            .find(|node| !self.moved.contains(node) && is_member(*node) && queue_count(*node) > 0);
-        let Some(from) = from else { return };
+            .filter(|node| !self.moved.contains(node) && queue_count(*node) > 0)
+            .find_map(|node| Some((node, incarnations.get(&node)?)));
+        let Some((from, incarnation)) = failed else { return };
         let alive = table.iter().filter(|(_, peer)| peer.is_connected()).map(|(node, _)| *node);
         let to = alive.chain([me]).min_by_key(|alive| queue_count(*alive)).unwrap_or(me);
-        let commit = |command| async move { leader.commit(shared, command).await.is_some() };
-        if delete_auto_delete_queues(shared, from, commit).await
-            && leader.propose(shared, Command::MoveTransient { from, to }).await
+        let commit = |host, command| leader.propose(vec![host, incarnation.clone()], command);
+        // Only a primary deletes queues.
+        let is_primary = shared.catalogue.read().role() == Role::Primary;
+        if (!is_primary || delete_auto_delete_queues(shared, from, commit).await)
+            && leader.propose(vec![incarnation.clone()], Command::MoveTransient { from, to }).await
         {
             tracing::warn!(from = %shared.peers.name_of(from), to = %shared.peers.name_of(to), "recreating the transient queues of a failed node; their messages are lost");
             self.moved.insert(from);
@@ -399,11 +407,11 @@ impl Controller {
 
 /// Deletes the transient auto-delete queues of a failed process. Their consumers were usually on the same
 /// node, so nothing else would delete them. Consumers elsewhere are cancelled, as in RabbitMQ. `commit` proposes a
-/// command and returns whether it was committed. Returns false if some queues may remain.
+/// command with its precondition, and returns whether it was committed. Returns false if some queues may remain.
 pub(super) async fn delete_auto_delete_queues<F: Future<Output = bool>>(
     shared: &Shared,
     node: NodeId,
-    commit: impl Fn(Command) -> F,
+    commit: impl Fn(Precondition, Command) -> F,
 ) -> bool {
     let ended: Vec<QueueId> = {
         let catalogue = shared.catalogue.read();
@@ -413,7 +421,7 @@ pub(super) async fn delete_auto_delete_queues<F: Future<Output = bool>>(
     for batch in ended.chunks(DELETIONS_MAX) {
         let deletions: Vec<F> = batch
             .iter()
-            .map(|queue| commit(Command::DeleteQueue { queue: *queue, deletion: None }))
+            .map(|&queue| commit(Precondition::Host { queue, node }, Command::DeleteQueue { queue, deletion: None }))
             .collect();
         if futures_util::future::join_all(deletions).await.contains(&false) {
             return false;

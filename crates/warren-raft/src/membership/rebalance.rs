@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use warren_catalogue::{Duty, NodeView, blocked_by_removal, metadata_voters, next_moves};
-use warren_proto::catalogue::{Command, ShardRecord};
-use warren_types::{Conditions, GroupId, NodeId, QueueHost, Term};
+use warren_proto::catalogue::{Command, Precondition, ShardRecord};
+use warren_types::{Conditions, GroupId, NodeId, QueueHost, ShardId, Term};
 
 use crate::context::Shared;
 use crate::election::transfer;
@@ -47,6 +47,11 @@ struct View {
 }
 
 impl View {
+    /// Returns the preconditions for moving a shard: no other move has been recorded since this view was taken.
+    fn same_placement(&self, shard: ShardId) -> Vec<Precondition> {
+        self.shards.iter().filter(|record| record.shard == shard).cloned().map(Precondition::Placement).collect()
+    }
+
     fn name(&self, node: NodeId) -> String {
         self.names.get(&node).cloned().unwrap_or_else(|| node.to_string())
     }
@@ -117,7 +122,8 @@ impl Rebalancer {
                 node = %shared.peers.name_of(node), "a new node has this member's name and address; removing the old member"
             );
             // The last node with [`Duty::Full`] cannot leave until there is another.
-            leader.propose(shared, Command::SetDuty { node, duty: Duty::Leaving }).await;
+            let incarnation = shared.catalogue.read().same_incarnation(node);
+            leader.propose(vec![incarnation], Command::SetDuty { node, duty: Duty::Leaving }).await;
         }
         if self.roll_back_stuck_moves(shared, leader, &view).await {
             return;
@@ -125,7 +131,7 @@ impl Rebalancer {
         let settled = |shard: &ShardRecord| shared.leader_claims.is_settled(shard.shard, &shard.replicas);
         for moved in plan(&view, settled) {
             log_move(&view, &moved);
-            if !leader.propose(shared, Command::SetShardReplicas(moved)).await {
+            if !leader.propose(view.same_placement(moved.shard), Command::SetShardReplicas(moved)).await {
                 return;
             }
         }
@@ -180,7 +186,7 @@ impl Rebalancer {
                     shard = %shard.shard, from = %shared.peers.names_of(shard.replicas.iter().copied()), to = %shared.peers.names_of(record.replicas.iter().copied()),
                     "rolling back a replica move because its target nodes failed"
                 );
-                changed |= leader.propose(shared, Command::SetShardReplicas(record)).await;
+                changed |= leader.propose(view.same_placement(record.shard), Command::SetShardReplicas(record)).await;
             }
         }
         changed
@@ -215,6 +221,8 @@ impl Rebalancer {
                 }
                 continue;
             }
+            // An operator may have cancelled the removal since the view was taken.
+            let still_leaving = || vec![Precondition::Duty { node: site.node, duty: Duty::Leaving }];
             let hosts = shared.catalogue.read().queue_count_of_host(QueueHost::Node(site.node)) > 0;
             let successor =
                 view.sites.iter().filter(|other| other.alive && other.node != site.node).min_by_key(
@@ -226,12 +234,12 @@ impl Rebalancer {
             if hosts
                 && let Some(successor) = successor
                 && !leader
-                    .propose(shared, Command::MoveTransient { from: site.node, to: successor.node })
+                    .propose(still_leaving(), Command::MoveTransient { from: site.node, to: successor.node })
                     .await
             {
                 return;
             }
-            if leader.propose(shared, Command::RemoveNode { node: site.node }).await {
+            if leader.propose(still_leaving(), Command::RemoveNode { node: site.node }).await {
                 tracing::info!(node = %view.name(site.node), "node removed from the cluster");
             }
         }
@@ -402,8 +410,6 @@ pub(crate) fn votes_in_metadata(shared: &Shared, node: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use warren_types::ShardId;
-
     use super::*;
 
     fn site(node: u64, alive: bool, duty: Duty) -> NodeView {

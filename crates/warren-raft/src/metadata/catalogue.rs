@@ -7,6 +7,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 use warren_catalogue::Catalogue;
 use warren_proto::catalogue::{Applied, Command};
+use warren_store::simulation::{self, InjectedBug};
 use warren_types::{AmqpError, ExclusiveOwner, LogIndex, NodeId, QueueId};
 
 use crate::metadata::deletions::Deletions;
@@ -120,7 +121,7 @@ impl CatalogueHandle {
     /// Encodes a command that this node proposes, and marks it if it is to be observed.
     pub(crate) fn encode(&self, command: &Command) -> Bytes {
         let mark =
-            self.0.observer.get().and_then(|(proposer, observer)| Some((proposer, observer.label(command)?)));
+            self.0.observer.get().and_then(|(proposer, observer)| Some((proposer, observer.label(command.split().1)?)));
         match mark {
             Some((proposer, label)) => proposer.mark(command.encode(), &label),
             None => command.encode(),
@@ -129,6 +130,10 @@ impl CatalogueHandle {
 
     /// Applies a command. `encoded` is the command as it is stored in the log.
     pub(crate) fn apply(&self, command: &Command, encoded: &[u8]) -> Result<Applied, AmqpError> {
+        let (preconditions, command) = command.split();
+        if !simulation::is_bug_injected(InjectedBug::IgnorePreconditions) {
+            self.read().check_preconditions(preconditions)?;
+        }
         let observer = self.0.observer.get();
         let on_change = observer
             .and_then(|(proposer, observer)| observer.before_apply(command, proposer.label_of(encoded)?));

@@ -59,30 +59,37 @@ pub(crate) async fn delete_queue(
     if_unused: bool,
     if_empty: bool,
 ) -> Result<u64, AmqpError> {
-    let messages = match ask(
-        &broker.sessions,
-        spec,
-        SessionRequest::CheckDelete { queue: spec.id, if_unused, if_empty },
-    )
-    .await
-    {
-        Ok(SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages })) => messages,
-        Ok(SessionResponse::CheckDelete(DeleteOutcome::InUse)) => {
-            return Err(precondition_failed(spec, "in use"));
+    let messages = loop {
+        let same_host = broker.catalogue().read().same_host(spec.id);
+        let messages = check(broker, spec, if_unused, if_empty).await?;
+        let preconditions = if if_unused || if_empty { same_host } else { Vec::new() };
+        let command = Command::DeleteQueue { queue: spec.id, deletion: None };
+        let Err(error) = broker.change_if(preconditions.clone(), command).await else { break messages };
+        // If the queue has moved, its new host must check it again.
+        if error.code != ReplyCode::PreconditionFailed
+            || broker.linearize().await.is_err()
+            || broker.catalogue().read().check_preconditions(&preconditions).is_ok()
+        {
+            return Err(error);
         }
-        Ok(SessionResponse::CheckDelete(DeleteOutcome::NotEmpty)) => {
-            return Err(precondition_failed(spec, "not empty"));
-        }
-        Ok(other) => return Err(unexpected(&other)),
-        // Another client has deleted the queue in the meantime.
-        Err(error) if error.code == ReplyCode::NotFound => 0,
-        Err(error) => return Err(error),
     };
-    broker.change(Command::DeleteQueue { queue: spec.id, deletion: None }).await?;
     // From now on, other nodes must neither report this queue nor publish to it.
     broker.wait_for_catalogue_sync().await;
     broker.clients.traffic().add(Traffic { queue_deleted: 1, ..Traffic::default() });
     Ok(messages)
+}
+
+/// Has the queue's leader check the conditions, and returns the number of ready messages.
+async fn check(broker: &Broker, spec: &QueueSpec, if_unused: bool, if_empty: bool) -> Result<u64, AmqpError> {
+    match ask(&broker.sessions, spec, SessionRequest::CheckDelete { queue: spec.id, if_unused, if_empty }).await {
+        Ok(SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages })) => Ok(messages),
+        Ok(SessionResponse::CheckDelete(DeleteOutcome::InUse)) => Err(precondition_failed(spec, "in use")),
+        Ok(SessionResponse::CheckDelete(DeleteOutcome::NotEmpty)) => Err(precondition_failed(spec, "not empty")),
+        Ok(other) => Err(unexpected(&other)),
+        // Another client has deleted the queue in the meantime.
+        Err(error) if error.code == ReplyCode::NotFound => Ok(0),
+        Err(error) => Err(error),
+    }
 }
 
 fn precondition_failed(spec: &QueueSpec, why: &str) -> AmqpError {
