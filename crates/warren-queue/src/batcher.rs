@@ -406,11 +406,6 @@ impl Batcher {
         self.completions.removals.push(ticket);
     }
 
-    /// Starts the time for which a queue refuses consumers once the next record is committed.
-    pub(crate) fn defer_consumer_hold(&mut self, queue: QueueId) {
-        self.completions.consumer_holds.push(queue);
-    }
-
     /// Deletes an unused queue once a new record is committed.
     pub(crate) fn defer_deletion(&mut self, queue: QueueId) {
         self.require_record();

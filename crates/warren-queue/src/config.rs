@@ -53,9 +53,8 @@ pub struct LeaderConfig {
     /// Maximum delay, in milliseconds, for batching publishes. It applies only while it does not slow
     /// publishers down. 0 for a host without a log. Default 2.
     pub publish_delay_ms: u64,
-    /// Time, in milliseconds, for which a queue refuses new consumers after passing a deletion check. This is
-    /// also the retry interval for deleting an auto-delete queue. Default 5000.
-    pub delete_hold_ms: u64,
+    /// The interval, in milliseconds, between sweeps, which repeat the requests to delete queues. Default 5000.
+    pub sweep_interval_ms: u64,
     /// Milliseconds after which a disconnected session is dropped, because its node is not expected
     /// to resume it. Default 24 hours.
     pub session_expiry_ms: u64,
@@ -108,7 +107,7 @@ impl LeaderConfig {
                 QueueHost::Shard(_) => 2,
                 QueueHost::Node(_) => 0,
             },
-            delete_hold_ms: 5000,
+            sweep_interval_ms: 5000,
             session_expiry_ms: 24 * 3600 * 1000,
             term: Term(0),
             confirm_early: false,

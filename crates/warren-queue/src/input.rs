@@ -49,6 +49,11 @@ pub trait QueueDirectory {
         true
     }
 
+    /// Whether every node completes a deletion that an earlier leader has stored.
+    fn supports_stored_deletions(&self) -> bool {
+        true
+    }
+
     /// Whether every node can read the state that groups, pauses and retries store.
     fn supports_groups(&self) -> bool {
         true

@@ -46,6 +46,9 @@ impl LaneId {
     pub(crate) const SETTINGS: Self = Self(2 * LOW_PRIORITY_BASE + 4);
     /// The lane of the receipts for replayed messages (`shard::replay`).
     pub(crate) const RECEIPTS: Self = Self(2 * LOW_PRIORITY_BASE + 5);
+    /// Lanes without messages, whose `used` flag stores the decision to delete the queue (`queue::deletion`).
+    pub(crate) const DELETING: Self = Self(2 * LOW_PRIORITY_BASE + 6);
+    pub(crate) const DELETING_EMPTY: Self = Self(2 * LOW_PRIORITY_BASE + 7);
     /// The bit mask that extracts a time bucket's number from a lane number.
     pub(crate) const BUCKETS_MASK: u64 = 0x7fff;
     /// The first lane that is served after the default lane.

@@ -14,6 +14,7 @@ mod consumers;
 mod control;
 mod deduplication;
 mod delay;
+mod deletion;
 mod delivery_counter;
 mod expiry;
 mod frames;

@@ -98,7 +98,7 @@ pub enum InjectedBug {
     TornCut,
     /// A replica that is restored from a checkpoint returns the archived messages to their queues.
     ForgetArchived,
-    /// A command is applied although its preconditions have failed.
+    /// A command is applied although its preconditions have failed, and a shard does not store its deletions.
     IgnorePreconditions,
 }
 

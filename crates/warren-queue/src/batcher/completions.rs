@@ -16,8 +16,6 @@ pub(crate) struct Completions {
     pub(crate) removals: Vec<u64>,
     /// Unused queues to delete.
     pub(crate) deletions: Vec<QueueId>,
-    /// Queues that have passed an `if_unused` check.
-    pub(crate) consumer_holds: Vec<QueueId>,
     /// Total size of the messages in the record, in bytes.
     pub(crate) bytes: usize,
 }
@@ -28,7 +26,6 @@ impl Completions {
             && self.responses.is_empty()
             && self.removals.is_empty()
             && self.deletions.is_empty()
-            && self.consumer_holds.is_empty()
     }
 
     /// Merges `more` into these completions.
@@ -40,7 +37,6 @@ impl Completions {
         self.responses.extend(more.responses);
         self.removals.extend(more.removals);
         self.deletions.extend(more.deletions);
-        self.consumer_holds.extend(more.consumer_holds);
         self.bytes += more.bytes;
     }
 }

@@ -15,8 +15,7 @@ impl Queue {
             Some("a queue has too many requeued messages")
         } else if self.hold.is_some()
             || !self.inventory.withdrawn().is_empty()
-            || self.usage.deleting().is_some()
-            || self.usage.is_closed(now)
+            || self.usage.deletion().is_decided()
         {
             Some("a queue is being migrated, edited or deleted")
         } else if self.is_loading_groups() || (self.schedule.is_grouped() && self.reserved_undelivered() > 0)

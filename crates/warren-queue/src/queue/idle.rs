@@ -87,15 +87,14 @@ impl IdleQueue {
 
 impl Queue {
     /// Returns the compact form, or `None` if the queue has state that it would lose. Counters are not included.
-    pub(crate) fn to_idle(&self, now: UnixMillis) -> Option<IdleQueue> {
+    pub(crate) fn to_idle(&self) -> Option<IdleQueue> {
         let lane = self.lanes.default_lane();
         let state_next = self.stored.as_ref().map_or(Some(Position(0)), |stored| stored.next_if_empty())?;
         let is_unused = self.consumers.is_empty()
             && !self.consumers.has_gets()
             && self.inventory.ungranted().is_empty()
             && !self.hosting.has_deferred()
-            && self.usage.deleting().is_none()
-            && !self.usage.awaits_checked_deletion(now);
+            && !self.usage.deletion().is_decided();
         let is_settled = !self.hosting.is_touched()
             && self.hosting.timer().is_none()
             && self.hosting.counted_in_flight_bytes() == 0
@@ -146,7 +145,7 @@ impl Queue {
     /// Whether the periodic sweep has work to do for this queue, even if nothing else happens to it.
     pub(crate) fn needs_sweep(&self) -> bool {
         !self.settings.is_known()
-            || self.usage.deleting().is_some()
+            || self.usage.deletion().is_decided()
             || self.hosting.has_deferred()
             || self.deadlines.is_tracking()
             || self.window.is_some()

@@ -30,6 +30,7 @@ mod deadlines;
 mod deduplication;
 mod delayed;
 mod delayed_retry;
+pub(crate) mod deletion;
 mod deliver;
 mod delivery_rate;
 mod enqueue;

@@ -6,6 +6,7 @@ use warren_proto::shard::{QueueState, StoredMessage};
 use warren_types::{Position, PositionRange, SessionId, SubscriptionId, UnixMillis};
 
 use super::cache::enqueued_at;
+use super::deletion::Refusal;
 use super::policy::NO_EXPIRY;
 use super::settings::TtlMark;
 use super::ungranted::Claimant;
@@ -34,6 +35,8 @@ impl Queue {
             LaneId::SETTINGS => return self.settings.set_ttl_mark(TtlMark::new(state.mark)),
             LaneId::GROUP_INDEX => return self.stored.get_or_insert_default().index_mut().open(state),
             LaneId::MESSAGE_KEYS => return self.message_keys.get_or_insert_default().lane_mut().open(state),
+            LaneId::DELETING => return self.usage.deletion_mut().open(Refusal::Consumers, state),
+            LaneId::DELETING_EMPTY => return self.usage.deletion_mut().open(Refusal::ConsumersAndPublishes, state),
             _ => {}
         }
         if state.mark > Position(0) {

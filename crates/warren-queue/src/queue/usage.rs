@@ -2,14 +2,14 @@
 
 use warren_types::UnixMillis;
 
+use super::deletion::PendingDeletion;
+
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     had_consumer: bool,
     is_ranked: bool,
     had_scheduled: bool,
-    deleting: Option<UnixMillis>,
-    refuse_until: UnixMillis,
-    closed_until: UnixMillis,
+    deletion: PendingDeletion,
     last_used: UnixMillis,
     last_polled: UnixMillis,
 }
@@ -38,40 +38,12 @@ impl Usage {
         self.is_ranked = is_ranked;
     }
 
-    /// When the queue's deletion was requested. It accepts no consumers in the meantime.
-    pub(crate) fn deleting(&self) -> Option<UnixMillis> {
-        self.deleting
+    pub(crate) fn deletion(&self) -> &PendingDeletion {
+        &self.deletion
     }
 
-    pub(crate) fn start_deletion(&mut self, now: UnixMillis) {
-        self.deleting = Some(now);
-    }
-
-    pub(crate) fn cancel_deletion(&mut self) {
-        self.deleting = None;
-    }
-
-    /// The time until which the queue refuses new consumers.
-    pub(crate) fn refuse_until(&self) -> UnixMillis {
-        self.refuse_until
-    }
-
-    pub(crate) fn refuse_consumers(&mut self, until: UnixMillis) {
-        self.refuse_until = until;
-    }
-
-    /// Whether the queue refuses publishes, because it has passed an `if_empty` check and may be deleted at any moment.
-    pub(crate) fn is_closed(&self, now: UnixMillis) -> bool {
-        now < self.closed_until
-    }
-
-    pub(crate) fn close(&mut self, until: UnixMillis) {
-        self.closed_until = until;
-    }
-
-    /// Whether the queue has passed a deletion check, whose refusals still apply.
-    pub(crate) fn awaits_checked_deletion(&self, now: UnixMillis) -> bool {
-        now < self.refuse_until || self.is_closed(now)
+    pub(crate) fn deletion_mut(&mut self) -> &mut PendingDeletion {
+        &mut self.deletion
     }
 
     /// When the queue last had a consumer or a `basic.get`.

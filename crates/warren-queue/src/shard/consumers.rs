@@ -99,7 +99,7 @@ impl HostLeader {
             return SubscribeOutcome::NoQueue;
         };
         let known = queue.consumers.contains(key);
-        if !known && (queue.usage.deleting().is_some() || now < queue.usage.refuse_until()) {
+        if !known && queue.usage.deletion().is_decided() {
             return SubscribeOutcome::NoQueue;
         }
         if queue.consumers.refuses(key, subscribe.exclusive) {
@@ -169,10 +169,7 @@ impl HostLeader {
         // Consumers leave an evacuated queue in order to follow it.
         let has_moved_away = self.is_evacuating || self.has_moved_away(id, directory);
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        let hold = self.config.delete_hold_ms;
-        let requested =
-            queue.usage.deleting().is_some_and(|requested| now.0 < requested.0.saturating_add(hold));
-        if requested || !queue.usage.had_consumer() || !queue.consumers.is_empty() {
+        if queue.usage.deletion().is_decided() || !queue.usage.had_consumer() || !queue.consumers.is_empty() {
             return;
         }
         if directory.queue(id).is_some_and(|spec| spec.auto_delete) && !has_moved_away {
@@ -180,9 +177,7 @@ impl HostLeader {
                 self.admission.migrations_mut().defer_auto_delete(id);
                 return;
             }
-            queue.usage.start_deletion(now);
-            self.batcher.defer_deletion(id);
-            self.track(id);
+            self.delete_unused(now, directory, id);
         }
     }
 }

@@ -88,12 +88,8 @@ impl HostLeader {
             }
             // Restoring an idle queue schedules a check, which this one replaces.
             self.expiry_checks.cancel(id);
-            if self.expiry_deadline(now, id).is_some_and(|due| due <= now)
-                && let Some(queue) = self.queues.get_mut(&id)
-            {
-                queue.usage.start_deletion(now);
-                self.batcher.defer_deletion(id);
-                self.track(id);
+            if self.expiry_deadline(now, id).is_some_and(|due| due <= now) {
+                self.delete_unused(now, directory, id);
             }
             self.schedule_expiry(now, id);
         }
@@ -107,9 +103,10 @@ impl HostLeader {
     }
 
     /// Returns when the queue expires, or when it must be polled if it is in use. Returns `None` if it has no
-    /// `x-expires`, or has consumers or scheduled messages, because it is served when the last one leaves.
+    /// `x-expires`, is already being deleted, or has consumers or scheduled messages, because it is served when the last
+    /// one leaves.
     fn expiry_deadline(&mut self, now: UnixMillis, id: QueueId) -> Option<UnixMillis> {
-        let queue = self.queues.get_mut(&id).filter(|queue| queue.consumers.is_empty())?;
+        let queue = self.queues.get_mut(&id).filter(|queue| queue.consumers.is_empty() && !queue.usage.deletion().is_decided())?;
         let lease = queue.settings.expires_ms?;
         // RabbitMQ keeps delayed messages in the exchange, where they outlive the queue.
         // An MQTT session must end on time.
@@ -124,10 +121,6 @@ impl HostLeader {
             return Some(UnixMillis(now.0.saturating_add(POLL_INTERVAL_MS)));
         }
         let due = queue.usage.last_used().max(self.expiry_checks.awaited_claims_at).0.saturating_add(lease);
-        let retry = queue
-            .usage
-            .deleting()
-            .map_or(0, |requested| requested.0.saturating_add(self.config.delete_hold_ms));
-        Some(UnixMillis(due.max(retry)))
+        Some(UnixMillis(due))
     }
 }

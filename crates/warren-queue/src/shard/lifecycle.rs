@@ -257,7 +257,7 @@ impl HostLeader {
                 removed |= !is_pending;
                 return is_pending;
             }
-            if queue.usage.is_closed(now) {
+            if queue.usage.deletion().refuses_publishes() {
                 refused = true;
                 return false;
             }

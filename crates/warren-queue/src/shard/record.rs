@@ -95,7 +95,7 @@ impl HostLeader {
             }
             if ops.is_empty() && !needs_record {
                 // The awaited mark is already in flight.
-                self.defer(now, completions, outputs);
+                self.defer(completions, outputs);
                 break;
             }
             self.proposals.in_flight_bytes += completions.bytes;
@@ -112,7 +112,7 @@ impl HostLeader {
         if !self.batcher.has_ops()
             && let Some(completions) = self.batcher.take_completions()
         {
-            self.defer(now, completions, outputs);
+            self.defer(completions, outputs);
         }
     }
 
@@ -203,10 +203,10 @@ impl HostLeader {
     }
 
     /// Defers completions that need no new record until all records proposed so far are applied.
-    fn defer(&mut self, now: UnixMillis, completions: Completions, outputs: &mut Vec<Output>) {
+    fn defer(&mut self, completions: Completions, outputs: &mut Vec<Output>) {
         match self.proposals.in_flight.back_mut() {
             Some(last) => last.add(completions),
-            None => self.complete(now, completions, outputs),
+            None => self.complete(completions, outputs),
         }
     }
 
@@ -278,7 +278,7 @@ impl HostLeader {
         }
         if let Some(completions) = self.proposals.in_flight.pop_front() {
             self.proposals.in_flight_bytes = self.proposals.in_flight_bytes.saturating_sub(completions.bytes);
-            self.complete(now, completions, outputs);
+            self.complete(completions, outputs);
         }
         self.retry_stalled_requests(now, directory, outputs);
     }
@@ -330,14 +330,9 @@ impl HostLeader {
         self.process_ready_requests(now, directory, enqueue.session, outputs);
     }
 
-    fn complete(&mut self, now: UnixMillis, completions: Completions, outputs: &mut Vec<Output>) {
+    fn complete(&mut self, completions: Completions, outputs: &mut Vec<Output>) {
         for (session, seq) in completions.settled {
             self.sessions.settled(session, seq);
-        }
-        for id in completions.consumer_holds {
-            if let Some(queue) = self.queues.get_mut(&id) {
-                queue.usage.refuse_consumers(UnixMillis(now.0.saturating_add(self.config.delete_hold_ms)));
-            }
         }
         for (session, request, response) in completions.responses {
             self.sessions.send(session, LeaderFrame::Reply { request, response }, outputs);

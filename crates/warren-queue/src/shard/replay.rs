@@ -160,7 +160,7 @@ impl HostLeader {
         let (is_taking_over, wall_offset) = (self.phase.is_taking_over(), self.admission.wall_offset());
         let queue = self
             .queue(now, id, directory)
-            .filter(|queue| !queue.usage.is_closed(now))
+            .filter(|queue| !queue.usage.deletion().refuses_publishes())
             .ok_or(ControlError::NoQueue)?;
         if queue.schedule.is_stream() {
             return Err(ControlError::Stream);

@@ -11,8 +11,6 @@ use crate::{Output, QueueDirectory};
 /// Maximum number of times that a request waits for a delivered mark. Under steady load another mark is
 /// always in flight.
 const STALLS_MAX: u8 = 8;
-/// Maximum time that a queue deletion may take, as a multiple of its retry interval.
-const DELETION_TIMEOUT_FACTOR: u64 = 8;
 
 impl HostLeader {
     /// Handles the request once all earlier publishes of the session are applied.
@@ -195,7 +193,7 @@ impl HostLeader {
             }
             // A declaration creates a new queue once this one is deleted.
             SessionRequest::Info { queue, uses: true, after_deaths: _ }
-                if self.is_being_deleted(now, *queue) =>
+                if self.queues.get(queue).is_some_and(|queue| queue.usage.deletion().is_decided()) =>
             {
                 Some(SessionResponse::NoQueue)
             }
@@ -215,9 +213,6 @@ impl HostLeader {
                     matches!(response, SessionResponse::CheckDelete(DeleteOutcome::Allowed { .. }));
                 if !is_allowed || !(*if_unused || *if_empty) {
                     return Some(response);
-                }
-                if *if_unused {
-                    self.batcher.defer_consumer_hold(*queue);
                 }
                 self.batcher.defer_response(session, request, response);
                 None
@@ -312,65 +307,7 @@ impl HostLeader {
         None
     }
 
-    fn check_delete(
-        &mut self,
-        now: UnixMillis,
-        directory: &dyn QueueDirectory,
-        id: QueueId,
-        if_unused: bool,
-        if_empty: bool,
-    ) -> SessionResponse {
-        if !self.exists(id, directory) {
-            return SessionResponse::NoQueue;
-        }
-        let closed_until = self.deletion_deadline(now);
-        // Create the queue even if it has never had a message, because it must refuse consumers for
-        // a while.
-        let Some(queue) = self.queue(now, id, directory) else { return SessionResponse::NoQueue };
-        // When both conditions fail, RabbitMQ reports `if_empty`.
-        if if_empty && !queue.is_empty() {
-            return SessionResponse::CheckDelete(DeleteOutcome::NotEmpty);
-        }
-        if if_unused && !queue.consumers.is_empty() {
-            return SessionResponse::CheckDelete(DeleteOutcome::InUse);
-        }
-        if if_unused {
-            // The commit of the response replaces this with a shorter hold.
-            queue.usage.refuse_consumers(closed_until);
-        }
-        if if_empty {
-            queue.usage.close(closed_until);
-        }
-        SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages: queue.ready() })
-    }
-
-    /// Whether the queue is being deleted as unused, and has not gained a consumer since.
-    fn is_being_deleted(&self, now: UnixMillis, id: QueueId) -> bool {
-        let until = |requested: UnixMillis| self.deletion_deadline(requested);
-        self.queues.get(&id).is_some_and(|queue| {
-            queue.consumers.is_empty()
-                && queue.usage.deleting().is_some_and(|requested| now < until(requested))
-        })
-    }
-
-    /// Returns the time until which a requested deletion may still take effect. Deletions are delayed while
-    /// the metadata group has no leader, and a client that used the queue in the meantime would lose its
-    /// messages.
-    fn deletion_deadline(&self, requested: UnixMillis) -> UnixMillis {
-        UnixMillis(requested.0.saturating_add(DELETION_TIMEOUT_FACTOR * self.config.delete_hold_ms))
-    }
-
-    /// Makes the queue usable again if its deletion did not happen and was not requested again.
-    pub(super) fn clear_stale_deletion(&mut self, now: UnixMillis, id: QueueId) {
-        let requested = self.queues.get(&id).and_then(|queue| queue.usage.deleting());
-        if requested.is_some_and(|requested| now >= self.deletion_deadline(requested))
-            && let Some(queue) = self.queues.get_mut(&id)
-        {
-            queue.usage.cancel_deletion();
-        }
-    }
-
-    fn exists(&self, id: QueueId, directory: &dyn QueueDirectory) -> bool {
+    pub(super) fn exists(&self, id: QueueId, directory: &dyn QueueDirectory) -> bool {
         self.queues.contains_key(&id) || id > directory.newest() || directory.queue(id).is_some()
     }
 }

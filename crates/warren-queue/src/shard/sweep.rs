@@ -26,18 +26,18 @@ impl HostLeader {
         directory: &dyn QueueDirectory,
         outputs: &mut Vec<Output>,
     ) {
-        let Some(ids) = self.worklist.start_sweep(now, self.config.delete_hold_ms) else { return };
+        let Some(ids) = self.worklist.start_sweep(now, self.config.sweep_interval_ms) else { return };
         self.catalogue.remove_announced(directory);
         self.trim_windows(now, &ids);
         for id in ids {
-            let is_past = |used: UnixMillis| now.0 >= used.0.saturating_add(self.config.delete_hold_ms);
+            let is_past = |used: UnixMillis| now.0 >= used.0.saturating_add(self.config.sweep_interval_ms);
             let is_misplaced = !self.is_evacuating
                 && directory.is_on_other_host(id)
                 && self.queues.get(&id).is_some_and(|queue| is_past(queue.usage.last_used()));
             if is_misplaced || self.is_gone(id, directory) {
                 self.on_queue_deleted(directory, id, outputs);
             } else {
-                self.sweep_queue(now, directory, id, outputs);
+                self.sweep_queue(now, id, outputs);
                 self.untrack_if_quiet(now, directory, id);
             }
         }
@@ -51,13 +51,7 @@ impl HostLeader {
             || self.has_moved_away(id, directory)
     }
 
-    fn sweep_queue(
-        &mut self,
-        now: UnixMillis,
-        directory: &dyn QueueDirectory,
-        id: QueueId,
-        outputs: &mut Vec<Output>,
-    ) {
+    fn sweep_queue(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         queue.prune_expiring();
         let has_obsolete_state = self.catalogue.supports_groups() && queue.has_obsolete_state();
@@ -77,17 +71,15 @@ impl HostLeader {
         // Old requests time out, because a queue that dead-letters constantly always has a dead letter in flight.
         let until = UnixMillis(now.0.saturating_sub(DEAD_LETTER_TIMEOUT_MS));
         queue.respond_after_dead_letters(until, &self.sessions, outputs);
-        if queue.usage.deleting().is_some() {
-            self.auto_delete(now, directory, id);
-            self.clear_stale_deletion(now, id);
+        if queue.usage.deletion_mut().take_retry(now, self.config.sweep_interval_ms) {
+            self.batcher.defer_deletion(id);
         }
     }
 
     /// Takes a quiet queue out of the sweep, and reduces it to its idle form if possible.
     fn untrack_if_quiet(&mut self, now: UnixMillis, directory: &dyn QueueDirectory, id: QueueId) {
         let Some(queue) = self.queues.get_mut(&id) else { return self.worklist.remove(id) };
-        let is_quiet = now.0.saturating_sub(queue.hosting.served_at().0) >= QUIET_MS
-            && !queue.usage.awaits_checked_deletion(now);
+        let is_quiet = now.0.saturating_sub(queue.hosting.served_at().0) >= QUIET_MS;
         // The idle form does not keep the flag that postpones new consumers.
         let awaits_consumers = queue.usage.is_ranked() && self.phase.is_taking_over();
         if !is_quiet || awaits_consumers || queue.needs_sweep() || self.catalogue.is_unannounced(id) {
@@ -96,7 +88,7 @@ impl HostLeader {
         self.worklist.untrack(queue);
         let may_auto_delete =
             queue.usage.had_consumer() && directory.queue(id).is_none_or(|spec| spec.auto_delete);
-        if let Some(idle) = queue.to_idle(now).filter(|_| !may_auto_delete) {
+        if let Some(idle) = queue.to_idle().filter(|_| !may_auto_delete) {
             self.idle.insert(id, idle, &queue.meter);
             self.remove_queue(id);
         }

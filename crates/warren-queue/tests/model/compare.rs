@@ -4,9 +4,8 @@ use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
-use warren_proto::session::DeleteOutcome;
 
-use crate::case::{Case, Fault, Observation, Op, Outcome, Response, Setup};
+use crate::case::{Case, Fault, Observation, Op, Outcome, Setup};
 use crate::cluster::{Cluster, NEVER_IDLE};
 use crate::reference::Model;
 
@@ -67,12 +66,6 @@ pub fn compare(case: &Case) -> Result<(), Difference> {
             }
             models = matching;
             next = models[0].auto_acked().map(|id| Op::Settle(id, Outcome::Ack));
-            if op == Op::DeleteIfEmpty
-                && actual.responses == [Response::Delete(DeleteOutcome::Allowed { messages: 0 })]
-            {
-                // The queue refuses publishes until the deletion can no longer happen.
-                next = Some(Op::Wait(40_000));
-            }
         }
     }
     Ok(())

@@ -109,7 +109,7 @@ impl<'a> Run<'a> {
         }
         self.serve_segments();
         // Retention by age runs in the periodic sweep.
-        self.harness.wait(self.harness.config.delete_hold_ms);
+        self.harness.wait(self.harness.config.sweep_interval_ms);
         self.serve_segments();
         let oldest =
             self.limit("x-max-age").map(|seconds| UnixMillis(self.harness.now.0 - seconds * 1000 + 1));

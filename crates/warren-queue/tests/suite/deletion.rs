@@ -5,7 +5,7 @@ use warren_proto::session::{
 };
 use warren_proto::shard::Op;
 use warren_queue::{Input, SessionKey};
-use warren_types::{Position, SubscriptionId};
+use warren_types::{Position, QueueSettings, SubscriptionId};
 
 use crate::kit::*;
 
@@ -59,29 +59,53 @@ fn delete_honours_if_unused_and_if_empty() {
     harness.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(10) });
     harness.frames(1);
     assert_eq!(harness.request(1, check(true, false)), outcome(DeleteOutcome::Allowed { messages: 1 }));
-    // The queue refuses new consumers for a few seconds.
-    harness.subscribe(1, 11, 1);
-    assert_eq!(harness.outcome(1), [SubscribeOutcome::NoQueue]);
-    harness.wait(5001);
-    harness.subscribe(1, 12, 1);
-    assert_eq!(harness.outcome(1), [SubscribeOutcome::Subscribed]);
 }
 
+/// The command to the catalogue may be delayed for any length of time.
 #[test]
-fn a_queue_that_was_found_empty_refuses_publishes_while_it_may_be_deleted() {
-    let mut harness = Harness::new();
-    harness.attach(1, 1, 1);
-    let check = SessionRequest::CheckDelete { queue: Q, if_unused: false, if_empty: true };
-    assert_eq!(
-        harness.request(1, check),
-        Some(SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages: 0 }))
-    );
-    for (up_to_seq, wait_ms, rejected) in [(1, 0, vec![1]), (2, 39_000, vec![2]), (3, 1000, vec![])] {
-        harness.wait(wait_ms);
-        harness.publish(1, &["a"]);
-        assert!(harness.frames(1).contains(&LeaderFrame::Confirmed { up_to_seq, rejected }), "{up_to_seq}");
+fn a_queue_that_may_be_deleted_stays_unusable_under_every_leader() {
+    for cause in ["auto-delete", "x-expires", "if-unused", "if-empty"] {
+        for fails_over in [false, true] {
+            let mut harness = Harness::new();
+            harness.directory.declare(Q, cause == "auto-delete");
+            if cause == "x-expires" {
+                let settings = QueueSettings { expires_ms: Some(1000), ..QueueSettings::default() };
+                harness.directory.settings.insert(Q, settings.into());
+            }
+            harness.attach(1, 1, 1);
+            harness.subscribe(1, 10, 1);
+            harness.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(10) });
+            harness.wait(1000);
+            if cause.starts_with("if") {
+                let (if_unused, if_empty) = (cause == "if-unused", cause == "if-empty");
+                let response = harness.request(1, SessionRequest::CheckDelete { queue: Q, if_unused, if_empty });
+                assert_eq!(response, Some(SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages: 0 })));
+            } else {
+                assert_eq!(harness.deletes, [Q], "{cause}");
+            }
+            if fails_over {
+                harness.fail_over(0, &[]);
+            }
+            harness.attach(2, 2, 1);
+            for (wait_ms, seq) in [(0, 1), (3_600_000, 2)] {
+                harness.wait(wait_ms);
+                harness.subscribe(2, 20 + seq, 1);
+                assert_eq!(harness.outcome(2), [SubscribeOutcome::NoQueue], "{cause} {fails_over}");
+                let declares = SessionRequest::Info { queue: Q, uses: true, after_deaths: false };
+                assert_eq!(harness.request(2, declares), Some(SessionResponse::NoQueue), "{cause} {fails_over}");
+                harness.publish(2, &["a"]);
+                let rejected = Vec::from_iter((cause == "if-empty").then_some(seq));
+                let confirmed = LeaderFrame::Confirmed { up_to_seq: seq, rejected };
+                assert!(harness.frames(2).contains(&confirmed), "{cause} {fails_over}");
+            }
+            harness.deletes.clear();
+            harness.wait(5000);
+            assert_eq!(harness.deletes, [Q], "the leader completes the deletion: {cause} {fails_over}");
+            harness.directory.queues.clear();
+            harness.input(Input::QueueDeleted(Q));
+            assert!(harness.store.opening_state().queues.iter().all(|lane| lane.queue.0 as u32 != Q.0 as u32));
+        }
     }
-    assert_eq!(harness.counts(), (1, 0));
 }
 
 #[test]
@@ -243,19 +267,4 @@ fn a_leader_that_cannot_commit_confirms_no_purge_of_an_empty_queue() {
         };
         assert!(harness.frames(1).iter().any(is_purged));
     }
-}
-
-#[test]
-fn a_slow_commit_does_not_shorten_the_time_for_which_an_unused_queue_refuses_consumers() {
-    let mut harness = Harness::new();
-    harness.attach(1, 1, 1);
-    harness.hold = true;
-    harness.request(1, SessionRequest::CheckDelete { queue: Q, if_unused: true, if_empty: false });
-    harness.wait(6000);
-    harness.subscribe(1, 10, 1);
-    assert_eq!(harness.outcome(1), [SubscribeOutcome::NoQueue]);
-    harness.commit(1);
-    harness.wait(4999);
-    harness.subscribe(1, 11, 1);
-    assert_eq!(harness.outcome(1), [SubscribeOutcome::NoQueue]);
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use warren_catalogue::{Catalogue, Feature, is_hidden, is_internal, is_stream};
 use warren_queue::QueueDirectory;
+use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_types::history::HistoryLimits;
 use warren_types::{QueueHost, QueueId, QueueSettings, QueueSpec};
 
@@ -52,6 +53,10 @@ impl QueueDirectory for Directory<'_> {
 
     fn supports_unreserve(&self) -> bool {
         self.0.supports(Feature::Unreserve)
+    }
+
+    fn supports_stored_deletions(&self) -> bool {
+        self.0.supports(Feature::Preconditions) && !is_bug_injected(InjectedBug::IgnorePreconditions)
     }
 
     fn supports_groups(&self) -> bool {

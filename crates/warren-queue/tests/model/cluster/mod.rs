@@ -197,7 +197,7 @@ impl<'a> Cluster<'a> {
             self.step(Input::Tick);
             self.run();
         }
-        self.observe(op)
+        self.observe()
     }
 
     fn next_serial(&mut self) -> u64 {

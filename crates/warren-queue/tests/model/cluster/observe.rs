@@ -11,7 +11,7 @@ use warren_types::groups::{GroupQuery, GroupState};
 use warren_types::{Message, Position};
 
 use super::Cluster;
-use crate::case::{Delivered, Listed, Observation, Op, Response, START_MS};
+use crate::case::{Delivered, Listed, Observation, Response, START_MS};
 use crate::kit::Q;
 
 impl Cluster<'_> {
@@ -80,11 +80,9 @@ impl Cluster<'_> {
         all
     }
 
-    pub(super) fn observe(&mut self, op: &Op) -> Observation {
+    pub(super) fn observe(&mut self) -> Observation {
         let mut seen = std::mem::take(&mut self.actual);
-        // After `if-empty` alone, the case goes on as if the client had failed before the deletion.
-        seen.is_deleted |= *op == Op::DeleteIfUnused
-            && matches!(seen.responses[..], [Response::Delete(DeleteOutcome::Allowed { .. })]);
+        seen.is_deleted |= matches!(seen.responses[..], [Response::Delete(DeleteOutcome::Allowed { .. })]);
         for (id, stored) in self.stored() {
             let listed = match self.leader.statuses(Q, &[stored.position])[0] {
                 Some(MessageStatus::Ready { .. }) => Listed::Ready,

@@ -99,8 +99,7 @@ impl Model {
             Op::DeleteIfUnused if self.subscribed().count() > 0 => {
                 self.respond(Response::Delete(DeleteOutcome::InUse))
             }
-            Op::DeleteIfEmpty => self.respond(Response::Delete(DeleteOutcome::Allowed { messages: 0 })),
-            Op::DeleteIfUnused => self.expected.is_deleted = true,
+            Op::DeleteIfEmpty | Op::DeleteIfUnused => self.expected.is_deleted = true,
             Op::Policy(ref policy) => {
                 self.policy.clone_from(policy);
                 self.configure();

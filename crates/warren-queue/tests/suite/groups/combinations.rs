@@ -173,13 +173,13 @@ fn scheduled_messages_fill_a_queue_until_they_are_purged() {
                 );
                 assert!(client.publish("e", &[IN_A_SECOND, KEY, REPLACE]));
                 assert_eq!(client.control(QueueControl::PurgeScheduled), 2);
-                assert!(client.is_empty() && client.harness.store.bytes() == 0);
-                // The leader that allowed the deletion refuses publishes.
-                client.fail_over();
+                assert_eq!(client.harness.store.bytes(), 0);
                 assert!(client.publish("f", &[IN_A_SECOND]) && client.publish("g", &[IN_AN_HOUR]));
                 client.step().wait(3_600_000);
                 assert_eq!(client.drain(), ["f", "g"]);
-                assert!(client.publish("h", &[]) && client.publish("i", &[]));
+                assert!(client.publish("h", &[IN_AN_HOUR]) && client.publish("i", &[IN_AN_HOUR]));
+                assert_eq!(client.control(QueueControl::PurgeScheduled), 2);
+                assert!(client.is_empty());
             },
         );
     }

@@ -239,7 +239,7 @@ fn a_sweep_ends_only_a_long_wait_for_dead_letters() {
     harness.subscribe(1, 1, 0);
     harness.publish(1, &["a"]);
     reject(&mut harness, 1, range(1, 1));
-    let sweep_interval_ms = config().delete_hold_ms;
+    let sweep_interval_ms = config().sweep_interval_ms;
     harness.wait(sweep_interval_ms);
     harness.wait(sweep_interval_ms - 250);
     let (request, kind) = (RequestId(77), SessionRequest::Info { queue: Q, uses: false, after_deaths: true });
