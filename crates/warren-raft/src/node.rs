@@ -29,6 +29,7 @@ use crate::election::step_down_requests::StepDownRequests;
 use crate::membership::announcement;
 use crate::membership::bootstrap_promise;
 use crate::membership::tombstones::Tombstones;
+use crate::membership::failed_nodes;
 use crate::metadata::leader::MetadataLeader;
 use crate::metadata::lease::CATALOGUE_LEASE;
 use crate::soundness::{recovery, witness};
@@ -353,6 +354,12 @@ impl RaftNode {
     #[must_use]
     pub fn has_majority(&self) -> bool {
         self.shared.groups.get(GroupId::METADATA).is_some_and(|metadata| metadata.has_majority())
+    }
+
+    /// Whether a peer has crashed or has long been silent. A partition of this node itself never makes this true.
+    #[must_use]
+    pub fn has_failed(&self, node: NodeId) -> bool {
+        failed_nodes::has_failed(&self.shared, node)
     }
 
     /// Whether a connected peer reports that it leads the metadata group with a majority.

@@ -202,6 +202,21 @@ impl Cluster {
         self.is_incarnation_running(NodeId(node), incarnation)
     }
 
+    /// Returns whether the given incarnation of `node` has ended or has failed. Unlike `!runs`, this is never the result of
+    /// this node's own partition, so it may justify a destructive action.
+    #[must_use]
+    pub fn has_incarnation_ended(&self, node: u64, incarnation: u64) -> bool {
+        let node = NodeId(node);
+        let recorded = self.catalogue().read().node(node).map(|known| known.incarnation);
+        recorded.is_none_or(|recorded| recorded > incarnation) || self.raft.has_failed(node)
+    }
+
+    /// Returns whether this node is in contact with a majority.
+    #[must_use]
+    pub fn has_majority(&self) -> bool {
+        self.raft.has_majority()
+    }
+
     /// Returns the names of the virtual hosts in this node's catalogue.
     #[must_use]
     pub fn vhosts(&self) -> Vec<String> {

@@ -294,7 +294,7 @@ impl Broker {
         shards.filter(|shard| !serves(shard)).collect()
     }
 
-    /// Whether this node's catalogue has every binding that a client may rely on. The lease's clock stands still while
+    /// Whether this node's catalogue has every binding that a client may rely on. The lease's clock pauses while
     /// the machine is suspended.
     pub(crate) fn may_route(&self) -> bool {
         self.raft().has_catalogue_lease() && !self.stall_detector.was_paused()

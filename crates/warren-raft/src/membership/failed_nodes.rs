@@ -1,4 +1,4 @@
-//! Decides which nodes have been down for long enough to lose their transient and exclusive queues.
+//! Decides which nodes have been down for long enough to lose their transient queues and their clients.
 //!
 //! A node that is partitioned hears from no peer, although all of them may be healthy. A peer's silence therefore
 //! counts only while this node is connected to a majority of the metadata group's voters.
@@ -7,15 +7,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use warren_rpc::{PeerState, PeerStatus};
-use warren_types::NodeId;
+use warren_types::{GroupId, NodeId};
 
+use crate::context::Shared;
 use crate::election::partial_partition;
+use crate::membership::change;
 
 /// Time after a node's crash until its transient queues are moved and its exclusive queues are deleted.
 const CRASH_GRACE: Duration = Duration::from_secs(1);
 /// Time after a node goes silent until its transient queues are moved and its exclusive queues are deleted.
 /// The node may only be stalled, or partitioned together with its clients.
 const SILENCE_GRACE: Duration = Duration::from_secs(10);
+
+/// Whether a peer has failed, in the view of this node and of those that it is connected to.
+pub(crate) fn has_failed(shared: &Shared, node: NodeId) -> bool {
+    shared.groups.get(GroupId::METADATA).is_some_and(|metadata| {
+        let (table, voters) = (shared.peers.table(), change::voters(&metadata));
+        failed_nodes(&table, &voters, shared.options.node, Instant::now()).contains(&node)
+    })
+}
 
 /// Returns the peers of node `me` that have failed.
 pub(super) fn failed_nodes(

@@ -259,10 +259,10 @@ impl Store {
     async fn sweep(&self, log: &Arc<QueueSpec>, lost_for: Duration) -> Result<(), AmqpError> {
         info!(vhost = %log.vhost, log = %log.name, "publishing the wills of a failed node's clients");
         loop {
-            // Check again that the node is lost, since it may have been this node that was partitioned.
+            // The node may have returned in the meantime.
             self.journals.refresh().await?;
             if names::will_log_writer(&log.name)
-                .is_some_and(|writer| is_running(self.journals.broker(), writer, log))
+                .is_some_and(|writer| !is_lost(self.journals.broker(), writer, log))
             {
                 return Ok(());
             }
@@ -288,6 +288,12 @@ impl Store {
 fn is_running(broker: &Broker, creator: (u64, u64), queue: &QueueSpec) -> bool {
     let is_inherited = creator == broker.start() && broker.serving_period().has_inherited(queue.id);
     !is_inherited && broker.runs(creator.0, creator.1)
+}
+
+/// Returns whether the node that created a will log or a timer has lost its clients. A peer that this node cannot reach may be neither running nor lost.
+fn is_lost(broker: &Broker, creator: (u64, u64), queue: &QueueSpec) -> bool {
+    !is_running(broker, creator, queue)
+        && (creator == broker.start() || broker.has_incarnation_ended(creator.0, creator.1))
 }
 
 /// Whether the error means that the cluster did not respond, in which case a retry may succeed.

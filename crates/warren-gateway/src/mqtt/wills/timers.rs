@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
@@ -20,7 +21,7 @@ use warren_types::table::integer;
 use warren_types::{AmqpError, QueueId, QueueSpec, ReplyCode};
 
 use super::reader::Reader;
-use super::{RETRY_DELAY, Store, Stores, is_running};
+use super::{RETRY_DELAY, Store, Stores, is_lost, is_running};
 use crate::driver::wall_clock;
 
 /// The arguments of a timer queue: its due time in Unix milliseconds, and the interval for renewing the
@@ -175,11 +176,11 @@ impl Store {
         // If the session has a consumer, it was resumed on a node that runs an older release, and must be
         // kept.
         if let Some(client_id) = timer.name.strip_prefix(names::EXPIRY).filter(|_| fires)
-            && self.renew_session(client_id).await == 0
+            && self.renew_session(client_id).await? == 0
         {
             for name in names::session_queues(client_id) {
                 if let Ok(queue) = self.journals.find(&name) {
-                    self.journals.delete(&queue).await?;
+                    self.journals.delete_if_unused(&queue).await?;
                 }
             }
         }
@@ -187,12 +188,10 @@ impl Store {
     }
 
     /// Restarts the expiry timers of a session's queues, and returns their total number of consumers.
-    async fn renew_session(&self, client_id: &str) -> u32 {
-        let mut consumers = 0;
-        for name in names::session_queues(client_id) {
-            consumers += self.journals.renew(&name).await.unwrap_or_default();
-        }
-        consumers
+    async fn renew_session(&self, client_id: &str) -> Result<u32, AmqpError> {
+        let names = names::session_queues(client_id);
+        let renewed = join_all(names.iter().map(|name| self.journals.renew(name))).await;
+        renewed.into_iter().filter(|result| !matches!(result, Err(error) if error.code == ReplyCode::NotFound)).sum()
     }
 }
 
@@ -211,23 +210,25 @@ struct JobSchedule {
 }
 
 impl JobSchedule {
-    fn next_job(&mut self, journals: &Journals, queue: &QueueSpec, now: u64) -> Option<Job> {
+    fn next_job(&mut self, journals: &Journals, queue: &QueueSpec, now: u64, has_majority: bool) -> Option<Job> {
         let writer = names::will_log_writer(&queue.name);
         if writer.is_some_and(|writer| is_running(journals.broker(), writer, queue)) {
             self.since = Instant::now();
             return None;
         }
-        if let (Some(node), Some(incarnation)) = (argument(queue, NODE), argument(queue, INCARNATION))
-            && is_running(journals.broker(), (node, incarnation), queue)
-        {
+        let home = argument(queue, NODE).zip(argument(queue, INCARNATION));
+        // While this node is partitioned, a peer's silence is not evidence of a failure.
+        if home.is_some_and(|home| is_running(journals.broker(), home, queue)) || !has_majority {
             self.since = Instant::now();
         }
         if Arc::strong_count(&self.running) > 1 {
             return None;
         }
         let delay_ms = if journals.is_led_here(queue) { 0 } else { FOLLOWER_DELAY_MS };
-        let has_lapsed =
-            |ms: u64| self.since.elapsed() >= Duration::from_millis(ms.max(LOST_AFTER_MS) + delay_ms);
+        let has_lapsed = |ms: u64| {
+            self.since.elapsed() >= Duration::from_millis(ms.max(LOST_AFTER_MS) + delay_ms)
+                && writer.or(home).is_none_or(|creator| is_lost(journals.broker(), creator, queue))
+        };
         let (job, pause_ms) = match argument(queue, DUE_ARGUMENT) {
             Some(_) if argument(queue, INTERVAL).is_some_and(has_lapsed) => (Job::Fire, RETRY_MS),
             Some(due) if now >= due.saturating_add(delay_ms) => (Job::Fire, RETRY_MS),
@@ -252,14 +253,14 @@ pub(in crate::mqtt) async fn run(stores: Arc<Stores>, broker: Arc<Broker>) {
     let (mut watched, jobs) = (HashMap::<QueueId, JobSchedule>::new(), Arc::new(Semaphore::new(JOBS_MAX)));
     while !broker.is_stopping() {
         broker.wait_until_serving().await;
-        let mut previous = std::mem::take(&mut watched);
+        let (mut previous, has_majority) = (std::mem::take(&mut watched), broker.has_majority());
         for vhost in broker.vhosts() {
             let journals = Journals::new(&broker, &vhost);
             let prefixes = [names::DELAYED_WILL, names::EXPIRY, names::WILL_LOG];
             for queue in prefixes.into_iter().flat_map(|prefix| journals.with_prefix(prefix)) {
                 let new = || JobSchedule { since: Instant::now(), not_before: 0, running: Arc::new(()) };
                 let state = watched.entry(queue.id).or_insert(previous.remove(&queue.id).unwrap_or_else(new));
-                let Some(job) = state.next_job(&journals, &queue, wall_clock().0) else { continue };
+                let Some(job) = state.next_job(&journals, &queue, wall_clock().0, has_majority) else { continue };
                 let (store, running, jobs) =
                     (stores.for_vhost(&broker, &vhost), Arc::clone(&state.running), Arc::clone(&jobs));
                 broker.spawn_serving(async move {
@@ -268,10 +269,8 @@ pub(in crate::mqtt) async fn run(stores: Arc<Stores>, broker: Arc<Broker>) {
                         Job::Fire => store.finish_timer(&queue, true).await.map(drop),
                         Job::Sweep(lost_for) => store.sweep(&queue, lost_for).await,
                         Job::Renew => {
-                            store
-                                .renew_session(queue.name.strip_prefix(names::EXPIRY).unwrap_or_default())
-                                .await;
-                            Ok(())
+                            let client_id = queue.name.strip_prefix(names::EXPIRY).unwrap_or_default();
+                            store.renew_session(client_id).await.map(drop)
                         }
                     };
                     if let Err(error) = result {
