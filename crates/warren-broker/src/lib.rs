@@ -33,6 +33,7 @@ pub use access::Principal;
 pub use client::Client;
 pub use client::streams::StreamClient;
 pub use cluster::Cluster;
+pub use cluster::decisions::Decider;
 pub use cluster::serving_period::ServingPeriod;
 pub use context::Broker;
 pub use events::state::Events;

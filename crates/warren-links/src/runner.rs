@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use warren_broker::ServingPeriod;
+use warren_broker::{Decider, ServingPeriod};
 use warren_broker::admin::{Admin, NodeInfo, ParameterRecord};
 use warren_broker::interfaces::LocalClients;
-use warren_types::NodeId;
+use warren_types::{NodeId, Term};
 
 use crate::assign::{assign, unassigned};
 use crate::cluster::Cluster;
@@ -105,6 +105,7 @@ async fn run_while_serving(cluster: Cluster, statuses: Statuses, stop: Cancellat
             running: BTreeMap::new(),
             metadata: Arc::default(),
             first_seen: HashMap::new(),
+            term: None,
             unreachable_since: HashMap::new(),
             stale: HashMap::new(),
         };
@@ -146,6 +147,8 @@ struct Supervisor {
     metadata: Arc<LinkMetadata>,
     /// When this node first saw each assignment, by token.
     first_seen: HashMap<String, Instant>,
+    /// The term in which this node leads the metadata group, if it does.
+    term: Option<Term>,
     /// When each unreachable node was first found unreachable.
     unreachable_since: HashMap<NodeId, Instant>,
     /// When each stale record was first found stale.
@@ -187,14 +190,20 @@ impl Supervisor {
     /// Starts and stops links on this node to match the cluster's metadata.
     async fn reconcile(&mut self) {
         let admin = Arc::clone(&self.cluster.admin);
+        let decider = self.cluster.local.broker().decider();
+        // Observations from another term, or from a partition of this node, are not valid.
+        if std::mem::replace(&mut self.term, decider.as_ref().map(Decider::term)) != self.term {
+            self.unreachable_since.clear();
+            self.stale.clear();
+        }
         let Some(metadata) = self.read_metadata().await else { return };
         let LinkMetadata { records, desired, .. } = metadata.as_ref();
         if metadata.is_idle() && self.running.is_empty() {
             return;
         }
         let nodes = admin.nodes();
-        if nodes.iter().any(|node| node.this && node.metadata_leader) {
-            self.assign_links(&nodes, &metadata).await;
+        if let Some(decider) = &decider {
+            self.assign_links(decider, &nodes, &metadata).await;
         }
         let Some(this) = nodes.iter().find(|node| node.this).map(|node| node.id) else { return };
         self.reap(records).await;
@@ -294,7 +303,7 @@ impl Supervisor {
     }
 
     /// Assigns links to nodes, and removes the records of deleted links.
-    async fn assign_links(&mut self, nodes: &[NodeInfo], metadata: &LinkMetadata) {
+    async fn assign_links(&mut self, decider: &Decider, nodes: &[NodeInfo], metadata: &LinkMetadata) {
         let admin = Arc::clone(&self.cluster.admin);
         let LinkMetadata { records, desired, .. } = metadata;
         let now = Instant::now();
@@ -321,16 +330,18 @@ impl Supervisor {
                 format!("{random:016x}")
             };
             let assigned = assign(&unassigned, records, &available, token);
-            write(&*admin, self.stopped_by_promotion(&unassigned, nodes, records)).await;
-            write(&*admin, assigned.iter().map(|(id, assigned)| records::assignment(id, assigned)).collect())
-                .await;
+            let assignments = assigned.iter().map(|(id, assigned)| records::assignment(id, assigned)).collect();
+            for records in [self.stopped_by_promotion(&unassigned, nodes, records), assignments] {
+                // The next reconciliation retries a failed write.
+                let write = async |record| _ = decider.set_parameter(record).await;
+                stream::iter(records).for_each_concurrent(CONCURRENT_WRITES, write).await;
+            }
         }
         let since = |name: &String| (name.clone(), *self.stale.get(name).unwrap_or(&now));
         self.stale = metadata.stale.iter().map(since).collect();
         let old = self.stale.iter().filter(|(_, since)| now - **since >= STALE_AFTER);
         for name in old.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            if let Err(error) = admin.clear_parameter(None, "", &name).await {
-                tracing::debug!(%error, "failed to remove the record of a deleted link");
+            if !decider.clear_parameter(name).await {
                 break;
             }
         }

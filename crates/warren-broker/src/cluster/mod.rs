@@ -3,6 +3,7 @@
 
 pub(crate) mod abandoned;
 mod client_gate;
+pub(crate) mod decisions;
 mod names;
 pub(crate) mod pairing;
 pub(crate) mod requests;
