@@ -1,9 +1,10 @@
 """Restoring deleted queues."""
 
+from kit.faketime import Clock
 from kit.http import http
 from kit.wait import eventually
 
-from .history_vhost import HOUR_MS, now_ms, numbered, payloads
+from .history_vhost import HOUR_MS, Vhost, now_ms, numbered, payloads, small_cluster
 
 
 def bindings(vhost):
@@ -121,3 +122,19 @@ def test_a_new_virtual_host_does_not_inherit_the_history_of_its_name(vhost):
     vhost.create().use(vhost.node)
     assert vhost.deleted_queues() == []
     assert vhost.declare("deleted").entries() == vhost.declare("jobs").entries() == []
+
+
+def test_a_queue_that_was_deleted_through_a_node_with_a_slow_clock_can_be_restored(binary, tmp_path):
+    cluster = small_cluster(binary, tmp_path, 3)
+    *majority, slow = cluster.nodes
+    Clock(*majority).advance(2 * HOUR_MS // 1000)
+    with cluster:
+        vhost = Vhost(majority[0], "skewed").create()
+        queue = vhost.declare()
+        queue.publish("job")
+        eventually(lambda: http(slow, "DELETE", "/queues/skewed/jobs")[0] == 204, "the slow node deletes it")
+        [deleted] = eventually(vhost.deleted_queues, "the queue can be restored")
+        assert deleted["deleted_at"] > now_ms() + HOUR_MS
+        queue.undelete()
+        assert queue.drain() == ["job"]
+        vhost.close()

@@ -21,7 +21,7 @@ use warren_proto::catalogue::{Applied, BindingRecord, Command};
 use warren_raft::{CatalogueHandle, LeaderMap, ProposeError, RaftNode};
 use warren_rpc::Peers;
 use warren_types::request::Binding;
-use warren_types::{AmqpError, GroupId, NodeId, QueueHost, QueueSpec, ReplyCode, SessionId};
+use warren_types::{AmqpError, GroupId, NodeId, QueueHost, QueueSpec, ReplyCode, SessionId, UnixMillis};
 
 use self::client_gate::ClientGate;
 use self::names::Names;
@@ -143,6 +143,15 @@ impl Cluster {
         names::given(&catalogue)
             .or_else(effective)
             .unwrap_or_else(|| configured.unwrap_or_default().to_owned())
+    }
+
+    /// Returns the time, corrected if this node's clock is behind those of a majority. Other nodes count from a stored time.
+    pub(crate) fn majority_time(&self) -> UnixMillis {
+        let mut leads = Vec::from_iter(self.peers.table().keys().map(|node| self.peers.clock_lead(*node)));
+        leads.push(Duration::ZERO);
+        leads.sort_unstable();
+        let lead = leads.get(leads.len() / 2).copied().unwrap_or_default();
+        UnixMillis(crate::clock::now().0.saturating_add(u64::try_from(lead.as_millis()).unwrap_or_default()))
     }
 
     /// Returns whether `node` is this node or a connected peer.

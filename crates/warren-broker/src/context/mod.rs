@@ -243,11 +243,8 @@ impl Broker {
             }
         }
         if let Command::DeleteQueue { queue, deletion } = &mut command {
-            *deletion = self.catalogue().read().deletion(
-                *queue,
-                &crate::audit::Actor::current_user(),
-                crate::clock::now(),
-            );
+            let (user, time) = (crate::audit::Actor::current_user(), self.majority_time());
+            *deletion = self.catalogue().read().deletion(*queue, &user, time);
         }
         let command = self.catalogue().read().conditional(preconditions, command)?;
         self.propose(command).await
