@@ -36,7 +36,7 @@ pub(crate) const HEARTBEAT_MS: u64 = crate::runtime::HEARTBEAT_INTERVAL.as_milli
 /// The range of the election timeout. A follower campaigns once its leader has been silent for the lease
 /// duration (the range's maximum) plus a random time in this range, so that a busy machine keeps its leaders.
 /// After a crash, followers do not wait this long (see `failover`).
-const ELECTION_MIN_MS: u64 = 900;
+const ELECTION_MIN_MS: u64 = crate::runtime::ELECTION_TIMEOUT_MIN.as_millis() as u64;
 const ELECTION_MAX_MS: u64 = 1400;
 /// The duration of a leader's lease. A leader stops accepting records and delivering messages when no
 /// majority has responded for this long.

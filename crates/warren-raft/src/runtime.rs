@@ -27,6 +27,11 @@ pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
 /// leader's lease.
 pub(crate) const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1300);
 
+/// The shortest election timeout that openraft is configured with.
+pub(crate) const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(900);
+/// An upper bound of the timeout that `network` gives a vote request on the slowest network.
+const VOTE_TIMEOUT_MAX: Duration = Duration::from_secs(6);
+
 type Instant = <TokioRuntime as AsyncRuntime>::Instant;
 
 /// The async runtime that openraft uses, which wraps tokio and coalesces timers. See
@@ -111,9 +116,13 @@ impl AsyncRuntime for Runtime {
     }
 
     fn timeout<R, F: Future<Output = R> + Send>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        // openraft has no setting for the heartbeat timeout. It uses the interval, so on a slow network it would
-        // discard every response, and a leader whose lease has expired could never renew it.
-        let duration = if duration == HEARTBEAT_INTERVAL { HEARTBEAT_TIMEOUT } else { duration };
+        // openraft has no settings for these timeouts, and reuses other durations. On a slow network it would discard
+        // every response, so a leader could never renew an expired lease, and no candidate could win.
+        let duration = match duration {
+            HEARTBEAT_INTERVAL => HEARTBEAT_TIMEOUT,
+            ELECTION_TIMEOUT_MIN => VOTE_TIMEOUT_MAX,
+            other => other,
+        };
         TokioRuntime::timeout(duration, future)
     }
 

@@ -280,6 +280,8 @@ impl World {
         if self.mix.theme == Theme::MovingLeaders {
             self.count("MovedLeaders", self.moved_leaders());
             self.check_failover_time();
+        } else if self.mix.theme == Theme::SlowNetwork {
+            self.check_distant_failover();
         }
     }
 

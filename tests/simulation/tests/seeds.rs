@@ -102,7 +102,7 @@ fn nodes_join_and_leave_without_a_loss() {
 
 #[test]
 fn degraded_network_causes_no_elections_or_redeliveries() {
-    pass(1, "--slow-network --amqp");
+    assert!(pass(1, "--slow-network --amqp").contains("DistantFailovers"));
     assert!(pass(5, "--narrow-link --amqp").contains("StalledNodes"), "choose a seed that stalls a node");
 }
 

@@ -252,7 +252,8 @@ impl RaftLogReader<Types> for LogStore {
         match self.read(start, end, READ_BYTES).await {
             Ok(read) => read.into_iter().map(to_entry).collect(),
             // The entry was truncated or purged while a replication task that is about to end was still
-            // reading it. This is not a storage error.
+            // reading it. openraft's contract forbids an empty result, but an error would stop the group. The pinned
+            // version sends a heartbeat instead, which must be checked again with each upgrade.
             Err(StoreError::NoEntry { .. }) => Ok(Vec::new()),
             Err(error) => Err(to_io_error(error)),
         }
