@@ -153,3 +153,29 @@ def test_a_node_that_may_be_out_of_date_does_not_report_that_nothing_is_retained
         for other in others:
             other.resume()
         assert client.answer(mqtt.SUBACK).reasons == [0]
+
+
+def test_a_replaced_connection_does_not_overwrite_its_successors_retained_value(own_nodes):
+    def connect(node, client_id):
+        return mqtt.Client(("127.0.0.1", own_nodes[node].mqtt_port), client_id=client_id, timeout_s=60).open()
+
+    with connect(2, "sensor") as old, connect(1, "display") as display:
+        old.store("door", b"first", retain=1)
+        own_nodes[2].pause()
+        old.publish("door", b"older", qos=1, retain=1, number=2)
+        old.publish("marker", b"older", qos=1, retain=1, number=3)
+        old.abort()
+        with connect(0, "sensor") as new:
+            new.store("door", b"newer", retain=1)
+        own_nodes[2].resume()
+        display.subscribe("marker")
+        assert display.message().payload == b"older", "the paused node has stored the old messages"
+
+    def retained(topic):
+        with connect(1, "reader") as reader:
+            reader.subscribe(topic)
+            reader.publish(topic, b"nothing")
+            return reader.message().payload
+
+    eventually(lambda: retained("marker") == b"older", "the marker is retained")
+    assert retained("door") == b"newer"

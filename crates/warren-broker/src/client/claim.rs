@@ -4,7 +4,7 @@
 //! Each node tracks the holders among its own clients. Claims are sent to all connected nodes in batches.
 //! They are ordered by a hybrid logical clock that is never behind any claim the node has seen, so clock skew
 //! cannot let an earlier holder win. A partitioned node receives no claims, so a client that needs strict
-//! exclusivity also uses an exclusive consumer.
+//! exclusivity also uses an exclusive consumer, or fences the earlier holders by their timestamps.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use warren_proto::operate::{Claim, OperatorRequest, Reply};
+use warren_rpc::PeerState;
 
 use super::Client;
 use crate::clock;
@@ -29,18 +30,29 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const HOLDER_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
+/// The result of a claim.
+#[derive(Debug)]
+pub struct Claimed {
+    /// The nodes that are known to have no previous holder.
+    pub cleared: Vec<u64>,
+    /// Whether that list covers the whole cluster.
+    pub is_complete: bool,
+    /// Whether a previous holder may still act, because its node has neither closed it nor crashed.
+    pub may_overlap: bool,
+}
+
 impl Client {
     /// Claims the client's identifier ([`Client::identify`]) within its virtual host until the client is
     /// dropped. Any previous holder receives [`super::ClientEvent::Replaced`] with the value of `continues`.
     ///
-    /// The future completes when that holder has closed, or after a timeout. It returns the nodes that are
-    /// known to have no previous holder, and whether that list covers the whole cluster.
-    pub fn claim(&mut self, continues: bool) -> impl Future<Output = (Vec<u64>, bool)> + Send + use<> {
+    /// Returns the claim's timestamp, and a future that completes when that holder has closed, or after a timeout.
+    pub fn claim(&mut self, continues: bool) -> (u64, impl Future<Output = Claimed> + Send + use<>) {
         let (broker, name, vhost) =
             (Arc::clone(&self.caller.broker), &self.caller.client_id, &self.caller.vhost);
         let (waiter, first_round) = oneshot::channel();
+        let floor = broker.claim_floor();
         let mut known = broker.claims.0.lock();
-        known.latest = (known.latest + 1).max(clock::now().0 << LOGICAL_CLOCK_BITS);
+        known.latest = known.latest.max(floor).saturating_add(1).max(clock::now().0 << LOGICAL_CLOCK_BITS);
         let (since, node) = (known.latest, broker.node());
         known.replace(vhost, name, (since, node), continues);
         let claim = Claim { vhost: vhost.to_string(), name: name.to_string(), since, node, continues };
@@ -54,7 +66,7 @@ impl Client {
         }
         drop(known);
         self.has_claimed = true;
-        async move {
+        let claimed = async move {
             let (until, mut pause) = (Instant::now() + HOLDER_CLOSE_TIMEOUT, Duration::from_millis(2));
             let mut round = first_round.await.unwrap_or_default();
             while (round.has_holder || broker.claims.on_claims(vec![claim.clone()])) && Instant::now() < until
@@ -70,9 +82,13 @@ impl Client {
             if !broker.claims.on_claims(vec![claim]) {
                 round.cleared.push(node.0);
             }
-            let is_complete = round.cleared.len() >= broker.catalogue().read().nodes().count();
-            (round.cleared, is_complete)
-        }
+            let (cleared, peers) = (round.cleared, broker.peers().table());
+            let mut others = Vec::from_iter(broker.catalogue().read().nodes().map(|node| node.id));
+            others.retain(|node| !cleared.contains(&node.0));
+            let may_overlap = others.iter().any(|node| peers.get(node).is_none_or(|peer| peer.state != PeerState::Dead));
+            Claimed { cleared, is_complete: others.is_empty(), may_overlap }
+        };
+        (since, claimed)
     }
 
     /// Releases the claimed name.

@@ -36,6 +36,7 @@ use warren_types::link::LinkRequest;
 use warren_types::request::{Get, Publish, Reply, Request};
 use warren_types::{AckMode, AmqpError, ChannelNumber, QueueHost, ReplyCode, SubscriptionId};
 
+pub use self::claim::Claimed;
 pub use self::expiry::CREDENTIAL_EXPIRED;
 pub use crate::connections::registry::ClientEntry;
 

@@ -1,6 +1,7 @@
 //! [`Broker`], which assembles the components of a node, and the operations that need several of them.
 
 pub(crate) mod background;
+mod claim_floor;
 mod drain;
 mod generated_names;
 mod queue_waits;
@@ -75,6 +76,7 @@ pub struct Broker {
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) clients: Arc<Clients>,
     pub(crate) claims: Claims,
+    raised_claim_floor: tokio::sync::Mutex<u64>,
     pub(crate) authenticator: Authenticator,
     pub(crate) internal_queues: InternalQueues,
     pub(crate) alarms: Arc<Alarms>,
@@ -127,6 +129,7 @@ impl Broker {
             pending_deletions: tokio::sync::Mutex::new(pending_deletions),
             adoption: parking_lot::Mutex::default(),
             claims: Claims::default(),
+            raised_claim_floor: tokio::sync::Mutex::default(),
             authenticator: Authenticator::new(Arc::clone(&cluster)),
             internal_queues: InternalQueues::default(),
             quotas: Arc::default(),

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use warren_message::{Properties, PublishId, scalar_text};
-use warren_types::{AMQPValue, Message, ShortStr, UnixMillis};
+use warren_types::{AMQPValue, Message, ShortStr, UnixMillis, fnv};
 
 use super::{copy_with_header, header, numbers, numbers_of, string_array, string_array_header};
 use crate::convert::{DEDUPLICATION_KEY, Received};
@@ -20,6 +20,8 @@ use crate::topic::{self, Sparkplug};
 const VERSION_HEADER: &str = "x-mqtt-retained-version";
 /// The header with a message's [`Stamp`].
 const STAMP: &str = "x-mqtt-retained-stamp";
+/// The header with a record's [`Author`].
+const AUTHOR: &str = "x-mqtt-retained-author";
 /// The header with the ID of the migration during which a record has cleared its topic.
 const CLEARED_DURING: &str = "x-mqtt-retained-cleared-during";
 /// The header that holds the subscription filter for which a retained message is replayed.
@@ -50,6 +52,43 @@ impl Stamp {
     pub(crate) fn attach_to(self, message: &Message) -> Message {
         copy_with_header(message, STAMP, Some(&numbers(&[self.connection, self.sequence])))
     }
+}
+
+/// The connection that has published a retained message. A paused or partitioned node can store a message long after its
+/// client has reconnected elsewhere, and that message must not replace one from the later connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Author {
+    /// The hash of the client identifier.
+    client: u64,
+    /// The timestamp of the connection's claim on that identifier.
+    pub claimed_at: u64,
+    /// Whether the client's connections with lower timestamps are known to be earlier, and may still publish.
+    pub fences: bool,
+}
+
+impl Author {
+    /// Describes a connection.
+    #[must_use]
+    pub fn new(client_id: &str, claimed_at: u64, fences: bool) -> Self {
+        Self { client: fnv::hash64(client_id.bytes()), claimed_at, fences }
+    }
+
+    /// Returns the record to store for a message.
+    #[must_use]
+    pub fn attach_to(self, message: &Message) -> Message {
+        copy_with_header(message, AUTHOR, Some(&numbers(&[self.client, self.claimed_at, self.fences.into()])))
+    }
+
+    fn of(record: &Message) -> Option<Self> {
+        numbers_of(record, AUTHOR).map(|[client, claimed_at, fences]| Self { client, claimed_at, fences: fences != 0 })
+    }
+}
+
+/// Whether a record of the first author prevails over one of the second, in whichever order they are stored.
+fn overrides(first: Option<Author>, second: Option<Author>) -> bool {
+    first.zip(second).is_some_and(|(first, second)| {
+        first.fences && first.client == second.client && first.claimed_at > second.claimed_at
+    })
 }
 
 /// Returns the copy of a retained message to enqueue for a subscription with the given filter.
@@ -97,6 +136,7 @@ struct Entry {
     /// The connections whose wills were most recently stored on this topic. Two nodes may publish the same
     /// will, and the second copy must not replace a newer message.
     wills: Vec<u64>,
+    author: Option<Author>,
 }
 
 /// The latest retained message of each topic.
@@ -160,15 +200,16 @@ impl Retained {
         let copied =
             header(record, VERSION_HEADER).as_ref().and_then(scalar_text).and_then(|text| parse(&text));
         // A copy always comes from an earlier generation.
-        let version = copied.filter(|(from, _)| *from < generation).unwrap_or((generation, position));
+        let mut version = copied.filter(|(from, _)| *from < generation).unwrap_or((generation, position));
         let topic = self.topic(record);
-        if let Some(entry) = self.entries.get_mut(&topic)
-            && entry.version >= version
-        {
-            if entry.version == version {
-                entry.generation = entry.generation.max(generation);
-            }
-            return;
+        let author = Author::of(record);
+        match self.entries.get_mut(&topic) {
+            Some(entry) if overrides(entry.author, author) => return,
+            // A node that starts after a compaction can read the overridden record before the copy.
+            Some(entry) if overrides(author, entry.author) => version = version.max(entry.version),
+            Some(entry) if entry.version == version => return entry.generation = entry.generation.max(generation),
+            Some(entry) if entry.version > version => return,
+            Some(_) | None => {}
         }
         let will = will_connection(record);
         let mut wills = Vec::new();
@@ -193,7 +234,7 @@ impl Retained {
             None => self.clears.remove(&topic),
         };
         let length = topic.len();
-        let replaced = self.entries.insert(topic, Entry { version, generation, message, wills });
+        let replaced = self.entries.insert(topic, Entry { version, generation, message, wills, author });
         self.subtract(length, replaced.and_then(|entry| entry.message));
     }
 
@@ -370,6 +411,31 @@ mod tests {
         ]) {
             retained.apply(1, position, &record);
             assert_eq!(found(&retained, "status"), [expected], "record {position}");
+        }
+    }
+
+    #[test]
+    fn a_late_message_of_a_replaced_connection_does_not_replace_its_successors() {
+        let by = |client, claimed_at, fences, body| Author::new(client, claimed_at, fences).attach_to(&message("t", body));
+        for (first, second, expected) in [
+            (by("a", 2, true, "new"), by("a", 1, false, "old"), vec!["new"]),
+            (by("a", 2, true, ""), by("a", 1, true, "old"), vec![]),
+            (by("a", 2, true, "first"), by("a", 2, true, "second"), vec!["second"]),
+            (by("a", 2, true, "first"), by("a", 3, false, "next connection"), vec!["next connection"]),
+            (by("a", 2, true, "first"), by("b", 1, false, "other client"), vec!["other client"]),
+            (by("a", 2, false, "first"), by("a", 1, false, "clock behind"), vec!["clock behind"]),
+        ] {
+            let mut retained = Retained::default();
+            retained.apply(1, 1, &first);
+            let copies = Vec::from_iter(retained.copies_for(2));
+            retained.apply(2, 1, &second);
+            assert_eq!(found(&retained, "t"), expected);
+            if let [copy] = &copies[..] {
+                let mut started_later = Retained::default();
+                started_later.apply(2, 1, &second);
+                started_later.apply(2, 2, copy);
+                assert_eq!(found(&started_later, "t"), expected);
+            }
         }
     }
 

@@ -17,6 +17,7 @@ use warren_broker::{Broker, Client, InjectedBug, is_bug_injected};
 use warren_mqtt::Reason;
 use warren_mqtt::connection::{Action, Connection, Delivery, Event, Failure, Outcome, Response};
 use warren_mqtt::stored::names;
+use warren_mqtt::stored::retained::Author;
 use warren_types::connection::{self, Command, Deliveries};
 use warren_types::request::{Publish, Reply, ReturnReason};
 use warren_types::{DeliveryRef, ReplyCode};
@@ -48,6 +49,10 @@ struct LoggedIn {
     will: Option<requests::OwnWill>,
     /// Set when the server closes the socket. A pending request to open the session then stops taking wills.
     is_aborted: Arc<AtomicBool>,
+    /// The timestamp of the connection's claim on its client identifier.
+    claimed_at: u64,
+    /// Whether an earlier connection of the client may still publish, because its node did not respond.
+    may_overlap: Arc<AtomicBool>,
     /// Set while an external user resumes a session.
     authorized_bindings: Option<Box<resume::AuthorizedBindings>>,
     /// Pending operations that need no ordering relative to the channel's publishes and requests.
@@ -230,6 +235,7 @@ impl LoggedIn {
                 let checks: Vec<_> =
                     messages.iter().map(|message| self.channel.authorize_publish(message)).collect();
                 let store = Arc::clone(&self.store);
+                let mut author = Author::new(&self.id, self.claimed_at, self.may_overlap.load(Ordering::Relaxed));
                 self.tasks.push(Box::pin(async move {
                     let mut authorized = Vec::with_capacity(checks.len());
                     for check in checks {
@@ -240,6 +246,10 @@ impl LoggedIn {
                         results.next().is_some_and(Result::is_ok)
                             || is_bug_injected(InjectedBug::RetainUnauthorized)
                     });
+                    author.fences = author.fences
+                        && !messages.is_empty()
+                        && store.journals.broker().raise_claim_floor(author.claimed_at).await;
+                    let messages = messages.iter().map(|message| author.attach_to(message)).collect();
                     let mut stored = store.retained.put(messages).await.into_iter();
                     let results = authorized
                         .into_iter()

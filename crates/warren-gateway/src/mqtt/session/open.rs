@@ -36,6 +36,7 @@ pub(super) async fn log_in(
         channel.close().await;
         return Err(Failure::new(reason, text));
     }
+    broker.prepare_claim().await;
     describe(&mut channel, &connect, &id, &socket);
     let (store, tasks) = (settings.stores.for_vhost(&broker, &vhost), FuturesUnordered::new());
     Ok(Box::new(LoggedIn {
@@ -45,6 +46,8 @@ pub(super) async fn log_in(
         has_assigned_id,
         will: None,
         is_aborted: Arc::default(),
+        claimed_at: 0,
+        may_overlap: Arc::default(),
         authorized_bindings: None,
         tasks,
         channel_events: Vec::new(),

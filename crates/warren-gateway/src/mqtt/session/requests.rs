@@ -200,16 +200,19 @@ impl LoggedIn {
         let successor =
             Successor { client_id: Arc::clone(&self.id), own_will, is_aborted: Arc::clone(&self.is_aborted) };
         let authorized = self.authorized_bindings.take();
-        let claimed = self.channel.claim(!clean_start);
+        let claimed;
+        (self.claimed_at, claimed) = self.channel.claim(!clean_start);
+        let may_overlap = Arc::clone(&self.may_overlap);
         let (store, id, is_new) = (Arc::clone(&self.store), Arc::clone(&self.id), self.has_assigned_id);
         self.respond(tag, async move {
             let mut session = Box::<StoredSession>::default();
             if is_new || is_bug_injected(InjectedBug::ForgetSession) {
                 return Ok(Response::Session(session));
             }
-            let (cleared, is_complete) = claimed.await;
-            session.is_contended = !is_complete;
-            session.had_delayed_will = store.resolve_previous(&successor, clean_start, &cleared).await?;
+            let claimed = claimed.await;
+            may_overlap.store(claimed.may_overlap, Ordering::Relaxed);
+            session.is_contended = !claimed.is_complete;
+            session.had_delayed_will = store.resolve_previous(&successor, clean_start, &claimed.cleared).await?;
             let journals = &store.journals;
             session.queues = queues.map(|name| {
                 let queue = journals.find(&name).ok().filter(|queue| queue.exclusive.is_none())?;
