@@ -59,7 +59,7 @@ def test_what_came_by_the_binding_is_not_all_there_was(client, name, exchange):
 
 
 @pytest.mark.parametrize("publisher_node", range(3))
-def test_a_new_binding_misses_no_message_that_is_in_flight(connect, name, exchange, publisher_node):
+def test_a_new_binding_gets_the_messages_in_flight_once_and_in_order(connect, name, exchange, publisher_node):
     made, publisher, stopped = exchange(), connect(publisher_node), threading.Event()
     publisher.confirm_channel(1)
     subscribers = [connect(node) for node in range(3)]
@@ -86,8 +86,8 @@ def test_a_new_binding_misses_no_message_that_is_in_flight(connect, name, exchan
     for subscriber, queue in queues:
         count = subscriber.ready(1, queue)
         subscriber.consume(1, queue, no_ack=True)
-        numbers = {int(got.body) for got in subscriber.deliveries(count)}
-        assert numbers == set(range(min(numbers), last + 1))
+        numbers = [int(got.body) for got in subscriber.deliveries(count)]
+        assert numbers == list(range(numbers[0], last + 1))
 
 
 def test_a_message_comes_as_it_was_published(client, name, exchange):

@@ -88,6 +88,15 @@ pub enum OperatorRequest {
         /// The queue.
         queue: QueueId,
     },
+    /// Start or end a hold on the publishes to an `x-recent-history` exchange. The response is `Revision`.
+    HoldHistory {
+        /// The queue that stores the exchange's history.
+        queue: QueueId,
+        /// Identifies the replay that needs the hold.
+        token: u64,
+        /// Whether the hold starts.
+        is_held: bool,
+    },
     /// Like `PublishBarrier`, for the transient queues on a node.
     TransientBarrier {
         /// The revision.
@@ -315,6 +324,7 @@ wire_oneof! {
         Revision(revision) <=> Revision(wire::Revision { revision }),
         PublishBarrier { revision, queue } <=> PublishBarrier(wire::PublishBarrier { revision, queue }),
         TransientBarrier { revision, node } <=> TransientBarrier(wire::TransientBarrier { revision, node }),
+        HoldHistory { queue, token, is_held } <=> HoldHistory(wire::HoldHistory { queue, token, is_held }),
         BeginAdoption { from } <=> BeginAdoption(wire::BeginAdoption { from }),
         Adopt { from, record } <=> Adopt(wire::Adopt { from, record }),
         Flow <=> Flow(_),

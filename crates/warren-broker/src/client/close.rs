@@ -12,6 +12,7 @@ use warren_types::request::Publish;
 
 use super::Client;
 use super::commands::Work;
+use super::publishing::publish::Routed;
 use super::publishing::publisher::View;
 use crate::connections::registry::ClientEvent;
 use crate::session::handle::{SessionHandle, SessionInput};
@@ -86,7 +87,10 @@ impl Client {
         let until =
             Instant::now() + if self.has_claimed { CLAIMED_CHECK_TIMEOUT } else { PUBLISH_DRAIN_TIMEOUT };
         loop {
-            self.route(&View::Current, &mut Vec::new());
+            if let Routed::Held(history, deadline) = self.route(&View::Current, &mut Vec::new()) {
+                self.caller.broker.replay_holds.wait(history, deadline).await;
+                continue;
+            }
             let Some(gate) = self.publisher.as_mut().map(|publisher| publisher.gate()) else { return };
             let Some(request) = gate.ask() else { return };
             match tokio::time::timeout_at(until, request).await {

@@ -405,6 +405,13 @@ impl Client {
         match self.route(view, events) {
             Routed::All => {}
             Routed::NeedsRefresh => self.prepare_retry(view.clone(), Completion::Route),
+            Routed::Held(history, deadline) => {
+                let broker = Arc::clone(&self.caller.broker);
+                self.suspend(async move {
+                    broker.replay_holds.wait(history, deadline).await;
+                    Completion::Route(View::MaybeStale)
+                });
+            }
             Routed::Pause(pause) => self.suspend(async move {
                 tokio::time::sleep(pause).await;
                 Completion::Resume

@@ -43,6 +43,7 @@ use crate::link_reports::LinkReports;
 use crate::mailbox::Mailbox;
 use crate::messages::requests;
 use crate::process;
+use crate::publishing::replay_holds::ReplayHolds;
 use crate::queues::host::HostContext;
 use crate::queues::hosts::Hosts;
 use crate::queues::internal::InternalQueues;
@@ -83,6 +84,7 @@ pub struct Broker {
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) publish_memory: PublishMemory,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) replay_holds: ReplayHolds,
     next_subscription: AtomicU64,
     pub(crate) stream_readers: StreamReaders,
     pub(crate) streams: Arc<Streams>,
@@ -135,6 +137,7 @@ impl Broker {
             quotas: Arc::default(),
             admission: Admission::new(cluster.peers().light_publishers()),
             publish_memory: PublishMemory::new(alarms.resources().memory_limit),
+            replay_holds: ReplayHolds::default(),
             next_subscription: AtomicU64::new(0),
             stream_readers: StreamReaders::default(),
             streams: Streams::new(Arc::clone(&cluster), Arc::clone(&sessions)),

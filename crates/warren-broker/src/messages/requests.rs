@@ -42,6 +42,7 @@ pub(crate) async fn handle_request(sessions: &Arc<Sessions>, question: OperatorR
         | OperatorRequest::Revision(_)
         | OperatorRequest::PublishBarrier { .. }
         | OperatorRequest::TransientBarrier { .. }
+        | OperatorRequest::HoldHistory { .. }
         | OperatorRequest::BeginAdoption { .. }
         | OperatorRequest::Adopt { .. }
         | OperatorRequest::Flow

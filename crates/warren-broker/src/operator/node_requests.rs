@@ -46,6 +46,10 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
             broker.publish_barrier(revision, |_| Some(QueueHost::Node(NodeId(node)))).await;
             Reply::Revision(broker.catalogue().current_revision())
         }
+        OperatorRequest::HoldHistory { queue, token, is_held } => {
+            broker.replay_holds.set(queue, token, is_held);
+            Reply::Revision(broker.catalogue().current_revision())
+        }
         OperatorRequest::BeginAdoption { from } => {
             acceptance(broker, broker.begin_adoption(NodeId(from)).await)
         }

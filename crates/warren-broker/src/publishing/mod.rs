@@ -3,5 +3,6 @@
 pub(crate) mod dead_letter;
 pub(crate) mod delay;
 pub(crate) mod publisher;
+pub(crate) mod replay_holds;
 pub(crate) mod routing;
 mod send_buffer;

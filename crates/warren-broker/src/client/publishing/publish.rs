@@ -4,11 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use warren_proto::operate::Traffic;
 use warren_types::connection::Event;
 use warren_types::request::{Publish, ReturnReason, Settlement};
 use warren_types::{
-    AmqpError, ChannelNumber, DeliveryRef, PublishToken, QueueHost, ReplyCode, SessionPublish,
+    AmqpError, ChannelNumber, DeliveryRef, PublishToken, QueueHost, QueueId, ReplyCode, SessionPublish,
 };
 
 use super::confirms;
@@ -29,6 +30,8 @@ pub(in crate::client) enum Routed {
     /// The next publish's exchange or queue is missing from this node's catalogue, or a backend must be asked
     /// about its permissions. The caller must see to that and route again.
     NeedsRefresh,
+    /// The caller must wait for the replays of this history, until the deadline at most, and route again.
+    Held(QueueId, Instant),
 }
 
 impl Client {
@@ -107,6 +110,7 @@ impl Client {
         self.count_confirms(confirm);
         match (routing, pause) {
             (Routing::NeedsRefresh, _) => Routed::NeedsRefresh,
+            (Routing::Held(history, deadline), _) => Routed::Held(history, deadline),
             (Routing::Done, Some(pause)) => Routed::Pause(pause),
             (Routing::Done, None) => Routed::All,
         }

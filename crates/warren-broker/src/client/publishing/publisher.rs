@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use tokio::time::Instant;
 use warren_proto::operate::Traffic;
 use warren_types::chunk::Chunk;
 use warren_types::request::{Publish, Settlement};
@@ -26,6 +27,7 @@ use crate::client::stats::channel_counts::{ChannelCounters, Subject};
 use crate::connections::sizes::Sizes;
 use crate::connections::traffic::Counters;
 use crate::limits::admission::TURN_BYTES;
+use crate::publishing::replay_holds::HOLD_MAX;
 
 /// Maximum number of publishes that are collected before they are routed.
 const BATCH_MAX: usize = 1024;
@@ -102,6 +104,8 @@ pub(crate) struct Publisher {
     bytes: usize,
     /// The channels that a publish in this batch has closed. Their later entries are discarded.
     closed: Vec<(ChannelNumber, u32)>,
+    /// When the batch stops waiting for replays, if it has begun to.
+    hold_deadline: Option<Instant>,
     /// Whether the client speaks AMQP 1.0, in which a failed publish closes no channel.
     is_amqp_10: bool,
     /// The result of checking that every node supports AMQP 1.0, as of the last refresh.
@@ -127,6 +131,8 @@ pub(crate) enum Routing {
     /// The next publish's exchange or queue is missing from this node's catalogue, or a backend must be asked
     /// about its permissions. The caller must see to that and route again.
     NeedsRefresh,
+    /// The next publish must wait for the replays of this history, until the deadline at most.
+    Held(QueueId, Instant),
 }
 
 impl Publisher {
@@ -146,6 +152,7 @@ impl Publisher {
             previous_len: 0,
             bytes: 0,
             closed: Vec::new(),
+            hold_deadline: None,
             is_amqp_10: protocol == Protocol::Amqp10,
             upgrade_check: Ok(()),
             reply_queues: HashMap::new(),
@@ -399,31 +406,34 @@ impl Publisher {
                 self.route_one(caller, &mut publish)
             };
             let is_undecided = route.is_err() && self.router.gate.is_undecided();
-            if is_undecided || is_miss(&route) {
-                match if is_undecided { &View::MaybeStale } else { view } {
-                    View::MaybeStale => {
-                        if let Some(properties) = properties {
-                            publish.message.properties = properties;
-                        }
-                        self.batch.push(match is_rerouted {
-                            true => BatchEntry::Rerouted(publish),
-                            false => BatchEntry::Publish(publish),
-                        });
-                        self.batch.extend(entries);
-                        self.bytes = self.batch.iter().map(BatchEntry::message_bytes).sum();
-                        self.closed = closed;
-                        if is_undecided {
-                            self.collect_undecided(caller);
-                        }
-                        return Routing::NeedsRefresh;
-                    }
-                    View::Current => {}
-                    View::Unknown(_) if route.is_ok() => {
-                        verdicts.push(Verdict::Rejected(publish));
-                        continue;
-                    }
-                    View::Unknown(error) => route = Err(error.clone()),
+            let is_miss = is_miss(&route);
+            let wait = match &route {
+                Ok(route) if route.has_history => self.wait_for_replays(caller, route),
+                Ok(_) | Err(_) => None,
+            };
+            let needs_refresh = is_undecided || (is_miss && matches!(view, View::MaybeStale));
+            if let Some(wait) = wait.or(needs_refresh.then_some(Routing::NeedsRefresh)) {
+                if let Some(properties) = properties {
+                    publish.message.properties = properties;
                 }
+                self.batch.push(match is_rerouted {
+                    true => BatchEntry::Rerouted(publish),
+                    false => BatchEntry::Publish(publish),
+                });
+                self.batch.extend(entries);
+                self.bytes = self.batch.iter().map(BatchEntry::message_bytes).sum();
+                self.closed = closed;
+                if is_undecided {
+                    self.collect_undecided(caller);
+                }
+                return wait;
+            }
+            if is_miss && let View::Unknown(error) = view {
+                if route.is_ok() {
+                    verdicts.push(Verdict::Rejected(publish));
+                    continue;
+                }
+                route = Err(error.clone());
             }
             if is_rerouted && let Some(verdict) = check_reroute(&route, token, &mut self.reroute_order) {
                 verdicts.push(verdict(publish));
@@ -466,7 +476,14 @@ impl Publisher {
             }
         }
         self.router.gate.finish();
+        self.hold_deadline = None;
         Routing::Done
+    }
+
+    fn wait_for_replays(&mut self, caller: &Caller, route: &Route) -> Option<Routing> {
+        let history = route.queues().find(|queue| caller.broker.replay_holds.end_of(*queue).is_some())?;
+        let deadline = *self.hold_deadline.get_or_insert_with(|| Instant::now() + HOLD_MAX);
+        (Instant::now() < deadline).then_some(Routing::Held(history, deadline))
     }
 
     /// Has the gate note the checks of the rest of the batch, so that the backend gets them together.

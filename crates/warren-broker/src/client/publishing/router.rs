@@ -36,6 +36,8 @@ pub(crate) struct Route {
     immediate_count: usize,
     /// Whether the message has routing keys in `CC` or `BCC`.
     has_extra_keys: bool,
+    /// Whether one of the queues stores an exchange's history.
+    pub(crate) has_history: bool,
 }
 
 impl Route {
@@ -209,6 +211,7 @@ impl Router {
         let mut route = Route {
             unroutable: !set.iter().any(|target| is_public(&target)),
             has_extra_keys: !extra.is_empty(),
+            has_history: set.histories().next().is_some(),
             ..Route::default()
         };
         for later in [false, true] {

@@ -44,7 +44,7 @@ pub(in crate::client) async fn queue(
         Err(error)
             if change == Change::Unbind
                 && error.code == ReplyCode::ResourceLocked
-                && !is_bound(caller, &record) =>
+                && !history::is_bound(&caller.broker.catalogue().read(), &record) =>
         {
             return Ok(Reply::Done);
         }
@@ -57,14 +57,6 @@ pub(in crate::client) async fn queue(
         }
     }
     apply(caller, record, change).await
-}
-
-/// Returns whether this node's catalogue contains the given queue binding.
-fn is_bound(caller: &Caller, record: &BindingRecord) -> bool {
-    let Destination::Queue(name) = &record.destination else { return false };
-    let Some(spec) = caller.local_queue(name) else { return false };
-    let catalogue = caller.broker.catalogue().read();
-    catalogue.bindings_of_queue(spec.id).any(|bound| bound == *record)
 }
 
 /// Binds or unbinds an exchange.

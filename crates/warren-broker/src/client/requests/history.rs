@@ -1,25 +1,28 @@
 //! Replays the history of an `x-recent-history` exchange to a newly bound queue or exchange.
 //!
-//! The history is read once the nodes use the binding and the publishes in their sessions are stored. Such a publish
-//! therefore arrives through the binding, the history, or both. One that its connection still holds, for example in
-//! an open transaction, keeps its earlier route.
+//! The nodes hold back new publishes to the exchange from before the binding until after the replay, and the history is
+//! read once the earlier ones are stored. A message therefore arrives either through the history or, after it, through
+//! the binding.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use warren_catalogue::Catalogue;
 use warren_catalogue::routing::RouteSet;
 use warren_message::Properties;
 use warren_proto::catalogue::{BindingRecord, Command, Destination};
 use warren_proto::operate::OperatorRequest;
 use warren_proto::session::{Delivery, SessionRequest, SessionResponse};
-use warren_types::{AmqpError, Message, Position, QueueHost, ReplyCode, SessionPublish};
+use warren_types::{AmqpError, Message, Position, QueueHost, QueueId, ReplyCode, SessionPublish};
 
 use crate::cluster::requests::NODE_TIMEOUT;
 use crate::context::Broker;
 use crate::publishing::delay::MessageVariants;
 use crate::publishing::publisher::InternalPublisher;
+use crate::publishing::replay_holds::HOLD_MAX;
 use crate::publishing::routing::route_message;
+use crate::random::random_u64;
 use crate::session::ask::{ask, unexpected};
 
 /// The number of history messages that are read and published per batch.
@@ -37,6 +40,14 @@ pub(crate) async fn bind(broker: &Arc<Broker>, record: BindingRecord) -> Result<
     if let Destination::Queue(name) = &record.destination {
         crate::queues::internal::check_not_internal(&record.vhost, name)?;
     }
+    let history = {
+        let catalogue = broker.catalogue().read();
+        catalogue
+            .history(&record.vhost, &record.source)
+            .filter(|_| !is_bound(&catalogue, &record))
+            .map(|spec| spec.id)
+    };
+    let _hold = OptionFuture::from(history.map(|history| Hold::start(broker, history))).await;
     let applied = broker.change(Command::Bind(record.clone())).await?;
     // Another client may have created the same binding a moment ago.
     broker.wait_for_catalogue_sync().await;
@@ -46,6 +57,40 @@ pub(crate) async fn bind(broker: &Arc<Broker>, record: BindingRecord) -> Result<
         replay.run().await?;
     }
     Ok(applied.created)
+}
+
+/// Returns whether the catalogue contains the given queue binding.
+pub(super) fn is_bound(catalogue: &Catalogue, record: &BindingRecord) -> bool {
+    let Destination::Queue(name) = &record.destination else { return false };
+    let queue = catalogue.queue(&record.vhost, name);
+    queue.is_some_and(|spec| catalogue.bindings_of_queue(spec.id).any(|bound| bound == *record))
+}
+
+/// A hold on all nodes' publishes to a history, which ends when it is dropped.
+struct Hold {
+    broker: Arc<Broker>,
+    queue: QueueId,
+    token: u64,
+}
+
+impl Hold {
+    /// A node that does not respond must not prevent new bindings.
+    async fn start(broker: &Arc<Broker>, queue: QueueId) -> Self {
+        let hold = Self { broker: Arc::clone(broker), queue, token: random_u64() };
+        set_hold(Arc::clone(broker), queue, hold.token, true).await;
+        hold
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.broker.spawn_serving(set_hold(Arc::clone(&self.broker), self.queue, self.token, false));
+    }
+}
+
+async fn set_hold(broker: Arc<Broker>, queue: QueueId, token: u64, is_held: bool) {
+    broker.replay_holds.set(queue, token, is_held);
+    broker.broadcast_request(&OperatorRequest::HoldHistory { queue, token, is_held }, HOLD_MAX / 3).await;
 }
 
 /// A replay in progress.
