@@ -3,8 +3,10 @@
 import collections
 import contextlib
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from kit import amqp
+from kit.wait import eventually
 
 BODIES = [str(number).encode() for number in range(50)]
 
@@ -120,8 +122,40 @@ def test_an_exclusive_queue_delivers_until_its_connection_closes(single):
     assert seen["basic.ack"] - seen["basic.deliver"] <= 2, seen
 
 
-def test_a_node_can_be_removed_through_itself(cluster):
+def test_a_node_that_removes_itself_hands_over_its_transient_queues_and_exits_with_0(cluster):
     node = cluster.nodes[2]
+    fill(node, "hello")
+    consumer, _ = hold(node, "hello", 3)
     status, output = node.ask("nodes", "remove", node.name, "--wait", "100")
     assert status == 0, output
+    consumer.expect("connection.close", reply_code=320)
+    consumer.abort()
     assert node.process.wait(timeout=60) == 0
+    assert take_all(cluster.nodes[0], "hello") == [(body, at < 3) for at, body in enumerate(BODIES)]
+
+
+def test_a_node_serves_again_if_its_removal_is_cancelled_at_the_last_step(cluster):
+    first, _, node = cluster.nodes
+    # The node waits for a worker that keeps sending, for a tenth of the shutdown timeout.
+    node.restart("--shutdown-timeout-ms", "600000")
+    fill(node, "jobs")
+    worker, _ = hold(node, "jobs", 1)
+    status, output = first.ask("nodes", "remove", node.name, "--wait", "0")
+    assert status == 0, output
+
+    def is_evacuating():
+        worker.publish(1, "", "nowhere")
+        return "before this node's removal" in node.log_path.read_text()
+
+    eventually(is_evacuating, "the node starts to evacuate", 60)
+    with ThreadPoolExecutor() as pool:
+        cancelling = pool.submit(first.ask, "nodes", "undrain", node.name)
+        with contextlib.suppress(OSError):
+            while not cancelling.done():
+                worker.publish(1, "", "nowhere")
+                time.sleep(0.02)
+    assert cancelling.result()[0] == 0
+    worker.abort()
+    eventually(lambda: "removal was cancelled" in node.log_path.read_text(), "the node resumes", 60)
+    fill(node, "later")
+    assert [body for queue in ("jobs", "later") for body, _ in take_all(node, queue)] == 2 * BODIES

@@ -23,6 +23,7 @@ use crate::election::peer_health;
 use crate::election::step_down_requests::StepDownRequests;
 use crate::groups::Groups;
 use crate::membership::bootstrap_promise::Promise;
+use crate::membership::evacuation::Evacuation;
 use crate::membership::seeds::Seeds;
 use crate::membership::tombstones::Tombstones;
 use crate::metadata::catalogue::CatalogueHandle;
@@ -58,6 +59,7 @@ pub(crate) struct Shared {
     pub(crate) stopping: AtomicBool,
     /// Whether this node is in maintenance mode (see `election::maintenance`).
     pub(crate) maintenance: AtomicBool,
+    pub(crate) evacuation: watch::Sender<Evacuation>,
     /// This node's health issues.
     pub(crate) conditions: watch::Sender<Conditions>,
     /// Held while this node transfers leadership of its groups, to prevent concurrent transfers.

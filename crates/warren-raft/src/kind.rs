@@ -51,5 +51,7 @@ pub(crate) const END_MAINTENANCE: u32 = 35;
 pub(crate) const REMAINING_LEASE: u32 = 36;
 /// Asks for the latest term that a replica knows (see `election::term_probe`).
 pub(crate) const TERM: u32 = 37;
+/// Asks a node that is about to be removed to evacuate (see `membership::evacuation`).
+pub(crate) const EVACUATE: u32 = 38;
 /// A request that concerns a standby cluster, which the broker handles (see `standby`).
 pub(crate) const STANDBY: u32 = 40;

@@ -29,6 +29,7 @@ use crate::election::step_down_requests::StepDownRequests;
 use crate::membership::announcement;
 use crate::membership::bootstrap_promise;
 use crate::membership::tombstones::Tombstones;
+use crate::membership::evacuation::Evacuation;
 use crate::membership::failed_nodes;
 use crate::metadata::leader::MetadataLeader;
 use crate::metadata::lease::CATALOGUE_LEASE;
@@ -136,6 +137,7 @@ impl RaftNode {
                 checkpoint_lock: tokio::sync::Mutex::new(retention),
                 stopping: AtomicBool::new(false),
                 maintenance: AtomicBool::new(false),
+                evacuation: watch::Sender::default(),
                 conditions: watch::Sender::default(),
                 transfer_lock: tokio::sync::Mutex::default(),
                 has_cluster: AtomicBool::new(false),
@@ -450,6 +452,12 @@ impl RaftNode {
     /// Marks the node as failed, so that [`RaftNode::fatal`] reports `reason`.
     pub fn fail(&self, reason: &str) {
         self.shared.fail(reason);
+    }
+
+    /// The progress of this node's evacuation before its removal. The removal waits for a subscriber to report it as done.
+    #[must_use]
+    pub fn evacuation(&self) -> &watch::Sender<Evacuation> {
+        &self.shared.evacuation
     }
 
     /// Whether this node must stop because the cluster has removed it.

@@ -29,6 +29,7 @@ use crate::kind;
 use crate::membership::bootstrap::{self, DryRun};
 use crate::membership::change;
 use crate::membership::check;
+use crate::membership::evacuation;
 use crate::membership::rejoin;
 use crate::membership::replica_removal;
 use crate::metadata::client;
@@ -199,6 +200,7 @@ impl MemberService for Service {
                 maintenance::set_local(&shared, request == kind::START_MAINTENANCE);
                 Ok(Bytes::new())
             }
+            kind::EVACUATE => Ok(evacuation::handle(&self.group(from, GroupId::METADATA)?.0)),
             kind::STEPPED_DOWN => {
                 let (shared, _) = self.group(from, GroupId::METADATA)?;
                 step_down::on_stepped_down(&shared, payload).map_err(not_understood)?;

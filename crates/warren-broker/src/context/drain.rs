@@ -25,6 +25,11 @@ impl Broker {
     /// Closes the gate, stops the links, and closes all connections with 320. Returns when their publishes are stored
     /// and their acks are committed, or after `timeout`. The hosts must still be running.
     pub async fn drain_clients(&self, reason: &str, timeout: Duration) {
+        self.drain_clients_with_grace(reason, timeout, CLIENT_GRACE).await;
+    }
+
+    /// Like [`Self::drain_clients`]. A client has `grace` to acknowledge its deliveries and to respond to the close.
+    pub(super) async fn drain_clients_with_grace(&self, reason: &str, timeout: Duration, grace: Duration) {
         let started = Instant::now();
         self.refuse_clients(reason);
         if timeout.is_zero() {
@@ -37,7 +42,7 @@ impl Broker {
         let drain = async {
             let error = AmqpError::new(ReplyCode::ConnectionForced, reason);
             // The rest of the time is needed to close the connections whose confirms have timed out.
-            self.close_clients(&error, started + timeout / 4 * 3).await;
+            self.close_clients(&error, grace, started + timeout / 4 * 3).await;
             self.events.flush_events().await;
             self.sessions.publishes_confirmed().await;
             self.sessions.settlements_committed().await;
@@ -91,8 +96,8 @@ impl Broker {
 
     /// Closes every connection, and waits until it has passed its last publishes and acks to the sessions. Its socket
     /// may stay open for longer.
-    async fn close_clients(&self, error: &AmqpError, confirms_deadline: Instant) {
-        let grace_end = Instant::now() + CLIENT_GRACE;
+    async fn close_clients(&self, error: &AmqpError, grace: Duration, confirms_deadline: Instant) {
+        let grace_end = Instant::now() + grace;
         let mut open = self.clients.all();
         for client in &open {
             let _gone = client.close_gracefully(error.clone(), confirms_deadline);

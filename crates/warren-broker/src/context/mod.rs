@@ -3,6 +3,7 @@
 pub(crate) mod background;
 mod claim_floor;
 mod drain;
+mod evacuation;
 mod generated_names;
 mod queue_waits;
 pub(crate) mod quota_rounds;
@@ -58,6 +59,8 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The maximum number of pending queue deletions.
 const DELETIONS_MAX: usize = 4096;
 
+/// RabbitMQ's reply text for connections that a stopping node closes.
+pub(crate) const SHUTDOWN_REASON: &str = "broker forced connection closure with reason 'shutdown'";
 /// The error text sent to clients when the node is partitioned.
 pub(crate) const PARTITIONED_REASON: &str =
     "this node is partitioned from its cluster; connect to another node";

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use warren_types::{ConnectionId, ExclusiveOwner, QueueHost, QueueId};
 
 use super::Broker;
-use super::{background, quota_rounds};
+use super::{background, evacuation, quota_rounds};
 use crate::publishing::dead_letter;
 use crate::queues::host;
 
@@ -60,6 +60,7 @@ impl Broker {
         period.spawn(
             running.clone().run_until_cancelled_owned(background::forget_deleted_queues(Arc::clone(self))),
         );
+        period.spawn(running.clone().run_until_cancelled_owned(evacuation::run(Arc::clone(self))));
         period.spawn(background::attach_to_all_shards(Arc::clone(self), running.clone()));
         let (cluster, hosts) = (Arc::clone(&self.cluster), Arc::clone(&self.hosts));
         let rounds = quota_rounds::run(cluster, hosts, Arc::clone(&self.clients), Arc::clone(&self.quotas));

@@ -42,16 +42,12 @@ pub use self::restore::{needs_log_format_10, restore, restore_from_nodes};
 pub use self::store_rebuild::is_rebuild_request;
 use crate::clock;
 use crate::cluster::{Cluster, stall_detector};
-use crate::context::Broker;
-use crate::context::background;
+use crate::context::{Broker, SHUTDOWN_REASON, background};
 use crate::limits::slow_consumers;
 use crate::operator::Operator;
 use crate::operator::admin::Admin;
 use crate::operator::topology::Topology;
 use crate::random::random;
-
-/// RabbitMQ's reply text for connections that a stopping node closes.
-const SHUTDOWN_REASON: &str = "broker forced connection closure with reason 'shutdown'";
 
 /// Three times the interval at which `warren nodes remove` polls.
 const REMOVAL_LINGER: Duration = Duration::from_secs(3);
@@ -348,7 +344,7 @@ impl Node {
         self.broker.raft().is_removed()
     }
 
-    /// Disconnects the clients of a removed node, which can no longer store anything. Then it waits for a moment, because
+    /// Disconnects any remaining clients of a removed node, which can no longer store anything. Then it waits for a moment, because
     /// `warren nodes remove` may be polling this node for the result. The caller must still stop the node.
     pub async fn finish_removal(&self) {
         if let Some(reason) = self.fatal().borrow().as_deref() {
