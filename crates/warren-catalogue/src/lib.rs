@@ -78,6 +78,6 @@ pub use settings::{queue_settings, settings_under_policy};
 pub use state::Catalogue;
 pub use warren_proto::catalogue::{
     Applied, ApplyTo, BindingRecord, ClusterRecord, Destination, Duty, ExchangeKind, ExchangeRecord, Hashing,
-    NodeRecord, NodeState, ParameterRecord, PermissionRecord, PolicyReach, PolicyRecord, Precondition, ShardRecord,
-    TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata,
+    NodeRecord, NodeState, ParameterRecord, PermissionRecord, PolicyReach, PolicyRecord, Precondition,
+    ShardRecord, TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata,
 };

@@ -12,7 +12,11 @@ impl Catalogue {
     ///
     /// # Errors
     /// Returns 406 if one of them has already failed.
-    pub fn conditional(&self, preconditions: Vec<Precondition>, command: Command) -> Result<Command, AmqpError> {
+    pub fn conditional(
+        &self,
+        preconditions: Vec<Precondition>,
+        command: Command,
+    ) -> Result<Command, AmqpError> {
         self.check_preconditions(&preconditions)?;
         if preconditions.is_empty() || !self.supports(Feature::Preconditions) {
             return Ok(command);
@@ -45,7 +49,9 @@ impl Catalogue {
     #[must_use]
     pub fn same_host(&self, queue: QueueId) -> Vec<Precondition> {
         match self.queue_by_id(queue).map(|spec| spec.host) {
-            Some(QueueHost::Node(node)) => vec![Precondition::Host { queue, node }, self.same_incarnation(node)],
+            Some(QueueHost::Node(node)) => {
+                vec![Precondition::Host { queue, node }, self.same_incarnation(node)]
+            }
             Some(QueueHost::Shard(_)) | None => Vec::new(),
         }
     }
@@ -69,7 +75,9 @@ impl Catalogue {
             Precondition::Host { queue, node } => {
                 self.queue_by_id(*queue).is_none_or(|spec| spec.host == QueueHost::Node(*node))
             }
-            Precondition::Incarnation { node, incarnation } => self.is_current_incarnation(*node, *incarnation),
+            Precondition::Incarnation { node, incarnation } => {
+                self.is_current_incarnation(*node, *incarnation)
+            }
             Precondition::Duty { node, duty } => self.node(*node).is_some_and(|node| node.duty == *duty),
             Precondition::Placement(record) => self.shard(record.shard) == Some(record),
             Precondition::Parameters { .. } => self.same_parameters() == *precondition,

@@ -187,7 +187,8 @@ impl Catalogue {
 
     /// The values of the global parameters whose names begin with `prefix`.
     pub fn global_parameters<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
-        let from = self.parameters.range((None, String::new(), prefix.to_owned())..).map(|(_, record)| record);
+        let from =
+            self.parameters.range((None, String::new(), prefix.to_owned())..).map(|(_, record)| record);
         from.take_while(move |record| record.vhost.is_none() && record.name.starts_with(prefix))
             .map(|record| record.value.as_str())
     }

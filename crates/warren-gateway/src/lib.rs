@@ -23,5 +23,5 @@ mod stream;
 mod websocket;
 
 pub use gateway::{ActiveListener, Gateway, GatewayError, serve_simulated};
-pub use simulated::serve_simulated_protocols;
+pub use simulated::{serve_simulated_protocols, simulated_local_clients};
 pub use websocket::WebSockets;

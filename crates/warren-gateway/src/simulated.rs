@@ -5,11 +5,24 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use warren_broker::Admission;
+use warren_broker::interfaces::LocalClients;
 use warren_config::{GatewayConfig, Protocol};
 use warren_rpc::network::Wire;
 
+use crate::local::LocalGateway;
 use crate::service::Services;
 use crate::socket::{Capacity, Socket};
+
+/// Returns the entry point for the links of a simulated node.
+#[must_use]
+pub fn simulated_local_clients(config: &GatewayConfig, admission: Admission) -> Arc<dyn LocalClients> {
+    let services = Services::new(config, admission.broker.config());
+    Arc::new(LocalGateway {
+        settings: Arc::clone(services.amqp()),
+        mqtt: Arc::clone(services.mqtt()),
+        admission,
+    })
+}
 
 /// Starts the protocols' background tasks, and serves each port's connections with its protocol.
 pub fn serve_simulated_protocols(

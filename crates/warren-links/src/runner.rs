@@ -11,9 +11,9 @@ use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use warren_broker::{Decider, ServingPeriod};
 use warren_broker::admin::{Admin, NodeInfo, ParameterRecord};
 use warren_broker::interfaces::LocalClients;
+use warren_broker::{Decider, ServingPeriod};
 use warren_types::{NodeId, Term};
 
 use crate::assign::{assign, unassigned};
@@ -181,7 +181,7 @@ impl Supervisor {
         if self.metadata.revision != self.cluster.admin.revision() {
             // With a federation policy for queues, this scans all queues of the virtual host.
             let reader = Arc::clone(&self.cluster.admin);
-            let read = tokio::task::spawn_blocking(move || LinkMetadata::read(reader.as_ref()));
+            let read = warren_broker::blocking(move || LinkMetadata::read(reader.as_ref()));
             self.metadata = Arc::new(read.await.ok()?);
         }
         Some(Arc::clone(&self.metadata))
@@ -330,7 +330,8 @@ impl Supervisor {
                 format!("{random:016x}")
             };
             let assigned = assign(&unassigned, records, &available, token);
-            let assignments = assigned.iter().map(|(id, assigned)| records::assignment(id, assigned)).collect();
+            let assignments =
+                assigned.iter().map(|(id, assigned)| records::assignment(id, assigned)).collect();
             for records in [self.stopped_by_promotion(&unassigned, nodes, records), assignments] {
                 // The next reconciliation retries a failed write.
                 let write = async |record| _ = decider.set_parameter(record).await;

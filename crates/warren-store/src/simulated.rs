@@ -100,6 +100,12 @@ pub enum InjectedBug {
     ForgetArchived,
     /// A command is applied although its preconditions have failed, and a shard does not store its deletions.
     IgnorePreconditions,
+    /// A partitioned node counts the silence of its peers, and retries its decisions with the next metadata leader.
+    DecideWhileIsolated,
+    /// A handover leaves the delivered marks where they are.
+    KeepReservations,
+    /// A node routes without a lease on the catalogue.
+    RouteWithoutLease,
 }
 
 /// Enables the bug on this thread.

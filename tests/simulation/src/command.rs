@@ -51,6 +51,8 @@ BUG: skip-sync, confirm-early, forget-sequence, serve-early, count-untaken, clos
     with --streams: forget-producers, forget-stored-offsets, serve-uncommitted
     with --groups: release-group-early
     with --history: forget-archived
+    with --maintenance: keep-reservations
+    with --partitions: decide-while-isolated, route-without-lease, ignore-preconditions
     with --standby: torn-cut";
 
 /// The CPU time after which a run counts as hung. Wall-clock time would fail runs on a busy machine.
@@ -371,6 +373,9 @@ fn plant(bug: Option<&str>) -> Result<(), String> {
         Some("release-group-early") => InjectedBug::ReleaseGroupEarly,
         Some("forget-archived") => InjectedBug::ForgetArchived,
         Some("ignore-preconditions") => InjectedBug::IgnorePreconditions,
+        Some("decide-while-isolated") => InjectedBug::DecideWhileIsolated,
+        Some("keep-reservations") => InjectedBug::KeepReservations,
+        Some("route-without-lease") => InjectedBug::RouteWithoutLease,
         Some("torn-cut") => InjectedBug::TornCut,
         Some(other) => return Err(format!("unknown bug: {other}")),
     });

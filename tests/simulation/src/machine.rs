@@ -13,11 +13,13 @@ use tokio::sync::mpsc;
 use warren_broker::admin::{Admin, NodeChange};
 use warren_broker::{BrokerConfig, Checkpoints, MemoryWatermark, Node, SimulatedWorld};
 use warren_config::{GatewayConfig, Protocol};
+use warren_links::Links;
 use warren_store::simulation::LogWriter;
 use warren_store::{Store, StoreOptions};
 use warren_types::{NodeId, ShardId};
 
 use crate::disk::Disk;
+use crate::faults::Theme;
 use crate::mix::{Mix, Workload};
 use crate::network::{Host, Net, NodeNet, Port};
 use crate::rng::Rng;
@@ -75,7 +77,9 @@ impl Plan {
             (Workload::Streams, Protocol::Stream, Port::Stream),
         ];
         all.into_iter()
-            .filter(|(workload, ..)| mix.has(*workload))
+            .filter(|(workload, ..)| {
+                mix.has(*workload) || (*workload == Workload::Mqtt && mix.theme == Theme::Partitions)
+            })
             .map(|(_, protocol, port)| (protocol, port))
             .collect()
     }
@@ -120,6 +124,8 @@ pub(crate) struct Machine {
     ports: Vec<(Protocol, Port)>,
     /// The size of the log's segments. The log is limited to four of them.
     pub(crate) segment_bytes: u64,
+    /// Whether the node runs shovels.
+    pub(crate) runs_links: bool,
     /// The maximum duration of an fsync in milliseconds.
     pub(crate) sync_ms: u64,
     /// Whether the node's memory use is above its limit.
@@ -140,6 +146,7 @@ struct Process {
     runtime: NodeRuntime,
     started: StartResult,
     node: Option<Node>,
+    links: Option<Links>,
     stopped: Option<Arc<Mutex<bool>>>,
     writer: LogWriter,
     store: Store,
@@ -209,6 +216,7 @@ impl Machine {
             checkpoints: plan.checkpoints,
             ports: plan.ports.clone(),
             segment_bytes: SEGMENT_BYTES,
+            runs_links: false,
             sync_ms: 3,
             low_memory: false,
             clock_skew_s: 0,
@@ -301,6 +309,7 @@ impl Machine {
             runtime,
             started,
             node: None,
+            links: None,
             stopped: None,
             writer,
             store,
@@ -401,7 +410,11 @@ impl Machine {
         let Some(node) = process.node.take() else { return };
         let stopped = Arc::new(Mutex::new(false));
         process.stopped = Some(Arc::clone(&stopped));
+        let links = process.links.take();
         process.runtime.spawn(async move {
+            if let Some(links) = links {
+                links.stop().await;
+            }
             node.stop().await;
             *stopped.lock() = true;
         });
@@ -435,7 +448,13 @@ impl Machine {
             process.busy_until = Some(now + self.rng.range(1, self.sync_ms + 1));
         }
         match process.started.lock().take() {
-            Some(Ok(node)) => process.node = Some(node),
+            Some(Ok(node)) => {
+                let local =
+                    || warren_gateway::simulated_local_clients(&GatewayConfig::default(), node.admission());
+                process.links =
+                    self.runs_links.then(|| process.runtime.enter(|| Links::start(node.admin(), local())));
+                process.node = Some(node);
+            }
             Some(Err(reason)) => return Turn::Fatal(format!("does not start: {reason}")),
             None => {}
         }

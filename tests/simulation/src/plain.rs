@@ -21,13 +21,21 @@ async fn connect(context: &ClientContext, host: Host) -> io::Result<Client> {
     Client::open(context.net.connect(CLIENTS, host, Port::Amqp).await?).await
 }
 
-fn must_stop(context: &ClientContext) -> bool {
+pub(crate) fn must_stop(context: &ClientContext) -> bool {
     context.controls.stop.load(Ordering::Relaxed)
 }
 
 async fn declare(client: &mut Client, queue: &str, flags: u8, arguments: &[(&str, Value)]) -> io::Result<()> {
     client
         .call(Method::new(50, 10).short(0).shortstr(queue).octet(flags).arguments(arguments), 50, 11)
+        .await
+        .map(drop)
+}
+
+async fn consume(client: &mut Client, queue: &str, prefetch: u16) -> io::Result<()> {
+    client.call(Method::new(60, 10).long(0).short(prefetch).octet(0), 60, 11).await?;
+    client
+        .call(Method::new(60, 20).short(0).shortstr(queue).shortstr("").octet(0).table(), 60, 21)
         .await
         .map(drop)
 }

@@ -11,7 +11,7 @@
 //!
 //! [`ledger`] holds the checks.
 
-mod device;
+pub(crate) mod device;
 mod intruder;
 mod ledger;
 mod mqtt;

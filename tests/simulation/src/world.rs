@@ -232,6 +232,7 @@ impl World {
         if checkpoints.bytes == SMALL_SEGMENT_BYTES && !self.mix.theme.degrades_network() {
             self.machines.iter_mut().for_each(|machine| machine.segment_bytes = SMALL_SEGMENT_BYTES);
         }
+        self.machines.iter_mut().for_each(|machine| machine.runs_links = self.mix.theme.has_plain_clients());
         self.serving = 1..=nodes + spare;
         self.spare = (nodes + 1..=nodes + spare).collect();
         self.context.controls.nodes.store(nodes, Ordering::Relaxed);

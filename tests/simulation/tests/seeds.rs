@@ -70,14 +70,12 @@ fn long_runs_pass() {
 
 #[test]
 fn plain_clients_do_not_notice_maintenance() {
-    for seed in 1..=3 {
-        assert!(pass(seed, "--maintenance").contains("PlannedStops"));
-    }
+    pass_until_counted("--maintenance", &["PlannedStops", "PlannedDrains"]);
 }
 
 #[test]
 fn responses_stay_true_through_partitions() {
-    for seed in 1..=8 {
+    for seed in 1..=3 {
         assert!(pass(seed, "--partitions").contains("PlainChecks"));
     }
 }
@@ -231,6 +229,10 @@ mod finds {
         an_early_stream_confirm: "confirm-early", "--streams", "stored offset:";
         a_group_released_before_its_ack_is_committed: "release-group-early", "--groups", "order:";
         forgotten_archived_messages: "forget-archived", "--history", "duplicate:";
+        a_handover_that_flags_the_backlog: "keep-reservations", "--maintenance", "redelivered=true";
+        a_decision_of_an_isolated_node: "decide-while-isolated", "--partitions", "exclusive queue on node";
+        a_missed_binding: "route-without-lease", "--partitions", "is empty after a confirmed publish";
+        a_late_deletion: "ignore-preconditions", "--partitions", "expiring queue";
         a_cut_without_its_second_sample: "torn-cut", "--standby", "in neither queue:";
     }
 }

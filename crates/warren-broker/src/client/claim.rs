@@ -85,7 +85,8 @@ impl Client {
             let (cleared, peers) = (round.cleared, broker.peers().table());
             let mut others = Vec::from_iter(broker.catalogue().read().nodes().map(|node| node.id));
             others.retain(|node| !cleared.contains(&node.0));
-            let may_overlap = others.iter().any(|node| peers.get(node).is_none_or(|peer| peer.state != PeerState::Dead));
+            let may_overlap =
+                others.iter().any(|node| peers.get(node).is_none_or(|peer| peer.state != PeerState::Dead));
             Claimed { cleared, is_complete: others.is_empty(), may_overlap }
         };
         (since, claimed)

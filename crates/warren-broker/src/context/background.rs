@@ -69,11 +69,16 @@ pub(super) async fn delete_queues(broker: Arc<Broker>, running: CancellationToke
                 let preconditions = match host {
                     QueueHost::Node(node) => {
                         let incarnation = broker.incarnation();
-                        vec![Precondition::Host { queue, node }, Precondition::Incarnation { node, incarnation }]
+                        vec![
+                            Precondition::Host { queue, node },
+                            Precondition::Incarnation { node, incarnation },
+                        ]
                     }
                     QueueHost::Shard(_) => Vec::new(),
                 };
-                if let Err(error) = broker.change_if(preconditions, Command::DeleteQueue { queue, deletion: None }).await {
+                if let Err(error) =
+                    broker.change_if(preconditions, Command::DeleteQueue { queue, deletion: None }).await
+                {
                     debug!(%queue, %error, "failed to delete an unused queue; its leader will retry");
                 }
             }

@@ -15,7 +15,8 @@ use crate::queues::host;
 pub(super) async fn run(broker: Arc<Broker>) {
     let (state, mut revisions) = (broker.raft().evacuation(), broker.catalogue().revision());
     let mut changes = state.subscribe();
-    let is_leaving = || broker.catalogue().read().node(broker.node()).is_none_or(|node| node.duty == Duty::Leaving);
+    let is_leaving =
+        || broker.catalogue().read().node(broker.node()).is_none_or(|node| node.duty == Duty::Leaving);
     loop {
         state.send_replace(Evacuation::NotRequested);
         drop(changes.wait_for(|state| *state == Evacuation::Requested).await);

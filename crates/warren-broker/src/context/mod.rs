@@ -303,7 +303,8 @@ impl Broker {
     /// Whether this node's catalogue has every binding that a client may rely on. The lease's clock pauses while
     /// the machine is suspended.
     pub(crate) fn may_route(&self) -> bool {
-        self.raft().has_catalogue_lease() && !self.stall_detector.was_paused()
+        (self.raft().has_catalogue_lease() && !self.stall_detector.was_paused())
+            || simulation::is_bug_injected(InjectedBug::RouteWithoutLease)
     }
 
     /// Returns whether the node is shutting down and closing its client connections.

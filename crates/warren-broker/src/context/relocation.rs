@@ -131,7 +131,8 @@ impl Broker {
         let from = self.node();
         // A late command must not take the queues of this node's next run.
         let this_run = Precondition::Incarnation { node: from, incarnation: self.incarnation() };
-        let command = self.catalogue().read().conditional(vec![this_run], Command::MoveTransient { from, to });
+        let command =
+            self.catalogue().read().conditional(vec![this_run], Command::MoveTransient { from, to });
         let Ok(command) = command else { return false };
         let Ok(Ok(applied)) = self.raft().propose(command, 2 * STEP_TIMEOUT).await else { return false };
         let barrier = OperatorRequest::TransientBarrier { revision: applied.revision, node: from.0 };

@@ -80,7 +80,11 @@ impl Author {
     }
 
     fn of(record: &Message) -> Option<Self> {
-        numbers_of(record, AUTHOR).map(|[client, claimed_at, fences]| Self { client, claimed_at, fences: fences != 0 })
+        numbers_of(record, AUTHOR).map(|[client, claimed_at, fences]| Self {
+            client,
+            claimed_at,
+            fences: fences != 0,
+        })
     }
 }
 
@@ -207,7 +211,9 @@ impl Retained {
             Some(entry) if overrides(entry.author, author) => return,
             // A node that starts after a compaction can read the overridden record before the copy.
             Some(entry) if overrides(author, entry.author) => version = version.max(entry.version),
-            Some(entry) if entry.version == version => return entry.generation = entry.generation.max(generation),
+            Some(entry) if entry.version == version => {
+                return entry.generation = entry.generation.max(generation);
+            }
             Some(entry) if entry.version > version => return,
             Some(_) | None => {}
         }
@@ -416,7 +422,9 @@ mod tests {
 
     #[test]
     fn a_late_message_of_a_replaced_connection_does_not_replace_its_successors() {
-        let by = |client, claimed_at, fences, body| Author::new(client, claimed_at, fences).attach_to(&message("t", body));
+        let by = |client, claimed_at, fences, body| {
+            Author::new(client, claimed_at, fences).attach_to(&message("t", body))
+        };
         for (first, second, expected) in [
             (by("a", 2, true, "new"), by("a", 1, false, "old"), vec!["new"]),
             (by("a", 2, true, ""), by("a", 1, true, "old"), vec![]),

@@ -80,7 +80,9 @@ impl Command {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let preconditions = self.split().0.iter().map(Precondition::encode).collect();
-        pb::Command { version: self.version(), command: Some(self.to_wire()), preconditions }.encode_to_vec().into()
+        pb::Command { version: self.version(), command: Some(self.to_wire()), preconditions }
+            .encode_to_vec()
+            .into()
     }
 
     /// Decodes the output of [`Command::encode`].
@@ -95,8 +97,12 @@ impl Command {
             if message.preconditions.is_empty() {
                 return Ok(command);
             }
-            let preconditions = message.preconditions.into_iter().map(|wire| Precondition::decode(wire, CONTEXT));
-            Ok(Self::Conditional { preconditions: preconditions.collect::<Result<_, _>>()?, command: Box::new(command) })
+            let preconditions =
+                message.preconditions.into_iter().map(|wire| Precondition::decode(wire, CONTEXT));
+            Ok(Self::Conditional {
+                preconditions: preconditions.collect::<Result<_, _>>()?,
+                command: Box::new(command),
+            })
         });
         if !command.as_ref().is_ok_and(|command| command.version() == message.version) {
             wire::check_version(MESSAGE_NAME, message.version)?;

@@ -386,7 +386,13 @@ impl Queue {
             .filter(|_| self.has_side_lanes());
         let settings = self.settings.ttl_mark().is_used().then_some(LaneId::SETTINGS);
         let others = self.lanes.others.keys().copied();
-        others.chain(buckets).chain(keys).chain(side).chain(settings).chain(self.usage.deletion().lanes()).collect()
+        others
+            .chain(buckets)
+            .chain(keys)
+            .chain(side)
+            .chain(settings)
+            .chain(self.usage.deletion().lanes())
+            .collect()
     }
 
     /// Records that a lane's delivered mark is committed.

@@ -36,7 +36,9 @@ impl Queue {
             LaneId::GROUP_INDEX => return self.stored.get_or_insert_default().index_mut().open(state),
             LaneId::MESSAGE_KEYS => return self.message_keys.get_or_insert_default().lane_mut().open(state),
             LaneId::DELETING => return self.usage.deletion_mut().open(Refusal::Consumers, state),
-            LaneId::DELETING_EMPTY => return self.usage.deletion_mut().open(Refusal::ConsumersAndPublishes, state),
+            LaneId::DELETING_EMPTY => {
+                return self.usage.deletion_mut().open(Refusal::ConsumersAndPublishes, state);
+            }
             _ => {}
         }
         if state.mark > Position(0) {

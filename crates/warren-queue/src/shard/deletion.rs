@@ -45,7 +45,13 @@ impl HostLeader {
     }
 
     /// The caller must not act on the decision before the next record is committed.
-    fn decide_deletion(&mut self, now: UnixMillis, directory: &dyn QueueDirectory, id: QueueId, refusal: Refusal) {
+    fn decide_deletion(
+        &mut self,
+        now: UnixMillis,
+        directory: &dyn QueueDirectory,
+        id: QueueId,
+        refusal: Refusal,
+    ) {
         let Some(deletion) = self.queues.get_mut(&id).map(|queue| queue.usage.deletion_mut()) else { return };
         deletion.decide(now, refusal);
         // The next host of a transient queue decides for itself, and the catalogue refuses this host's request.

@@ -106,7 +106,10 @@ impl HostLeader {
     /// `x-expires`, is already being deleted, or has consumers or scheduled messages, because it is served when the last
     /// one leaves.
     fn expiry_deadline(&mut self, now: UnixMillis, id: QueueId) -> Option<UnixMillis> {
-        let queue = self.queues.get_mut(&id).filter(|queue| queue.consumers.is_empty() && !queue.usage.deletion().is_decided())?;
+        let queue = self
+            .queues
+            .get_mut(&id)
+            .filter(|queue| queue.consumers.is_empty() && !queue.usage.deletion().is_decided())?;
         let lease = queue.settings.expires_ms?;
         // RabbitMQ keeps delayed messages in the exchange, where they outlive the queue.
         // An MQTT session must end on time.

@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
-
 use crate::case::{Case, Fault, Observation, Op, Outcome, Setup};
 use crate::cluster::{Cluster, NEVER_IDLE};
 use crate::reference::Model;

@@ -78,8 +78,12 @@ fn a_queue_that_may_be_deleted_stays_unusable_under_every_leader() {
             harness.wait(1000);
             if cause.starts_with("if") {
                 let (if_unused, if_empty) = (cause == "if-unused", cause == "if-empty");
-                let response = harness.request(1, SessionRequest::CheckDelete { queue: Q, if_unused, if_empty });
-                assert_eq!(response, Some(SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages: 0 })));
+                let response =
+                    harness.request(1, SessionRequest::CheckDelete { queue: Q, if_unused, if_empty });
+                assert_eq!(
+                    response,
+                    Some(SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages: 0 }))
+                );
             } else {
                 assert_eq!(harness.deletes, [Q], "{cause}");
             }
@@ -92,7 +96,11 @@ fn a_queue_that_may_be_deleted_stays_unusable_under_every_leader() {
                 harness.subscribe(2, 20 + seq, 1);
                 assert_eq!(harness.outcome(2), [SubscribeOutcome::NoQueue], "{cause} {fails_over}");
                 let declares = SessionRequest::Info { queue: Q, uses: true, after_deaths: false };
-                assert_eq!(harness.request(2, declares), Some(SessionResponse::NoQueue), "{cause} {fails_over}");
+                assert_eq!(
+                    harness.request(2, declares),
+                    Some(SessionResponse::NoQueue),
+                    "{cause} {fails_over}"
+                );
                 harness.publish(2, &["a"]);
                 let rejected = Vec::from_iter((cause == "if-empty").then_some(seq));
                 let confirmed = LeaderFrame::Confirmed { up_to_seq: seq, rejected };
@@ -103,7 +111,9 @@ fn a_queue_that_may_be_deleted_stays_unusable_under_every_leader() {
             assert_eq!(harness.deletes, [Q], "the leader completes the deletion: {cause} {fails_over}");
             harness.directory.queues.clear();
             harness.input(Input::QueueDeleted(Q));
-            assert!(harness.store.opening_state().queues.iter().all(|lane| lane.queue.0 as u32 != Q.0 as u32));
+            assert!(
+                harness.store.opening_state().queues.iter().all(|lane| lane.queue.0 as u32 != Q.0 as u32)
+            );
         }
     }
 }

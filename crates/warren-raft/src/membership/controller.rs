@@ -421,7 +421,9 @@ pub(super) async fn delete_auto_delete_queues<F: Future<Output = bool>>(
     for batch in ended.chunks(DELETIONS_MAX) {
         let deletions: Vec<F> = batch
             .iter()
-            .map(|&queue| commit(Precondition::Host { queue, node }, Command::DeleteQueue { queue, deletion: None }))
+            .map(|&queue| {
+                commit(Precondition::Host { queue, node }, Command::DeleteQueue { queue, deletion: None })
+            })
             .collect();
         if futures_util::future::join_all(deletions).await.contains(&false) {
             return false;

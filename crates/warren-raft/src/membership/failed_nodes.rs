@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use warren_rpc::{PeerState, PeerStatus};
+use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_types::{GroupId, NodeId};
 
 use crate::context::Shared;
@@ -39,7 +40,8 @@ pub(super) fn failed_nodes(
         let is_witness = |voter: &&NodeId| {
             **voter == me || table.get(*voter).is_some_and(|peer| peer.is_connected() && is_old(peer.since))
         };
-        is_old(since) && voters.iter().filter(is_witness).count() * 2 > voters.len()
+        let has_majority = voters.iter().filter(is_witness).count() * 2 > voters.len();
+        is_old(since) && (has_majority || is_bug_injected(InjectedBug::DecideWhileIsolated))
     };
     let is_down = |peer: &PeerStatus| match peer.state {
         PeerState::Dead => has_lasted(peer.since, CRASH_GRACE),

@@ -54,7 +54,12 @@ struct View {
 impl View {
     /// Returns the preconditions for moving a shard: no other move has been recorded since this view was taken.
     fn same_placement(&self, shard: ShardId) -> Vec<Precondition> {
-        self.shards.iter().filter(|record| record.shard == shard).cloned().map(Precondition::Placement).collect()
+        self.shards
+            .iter()
+            .filter(|record| record.shard == shard)
+            .cloned()
+            .map(Precondition::Placement)
+            .collect()
     }
 
     fn name(&self, node: NodeId) -> String {
@@ -191,7 +196,9 @@ impl Rebalancer {
                     shard = %shard.shard, from = %shared.peers.names_of(shard.replicas.iter().copied()), to = %shared.peers.names_of(record.replicas.iter().copied()),
                     "rolling back a replica move because its target nodes failed"
                 );
-                changed |= leader.propose(view.same_placement(record.shard), Command::SetShardReplicas(record)).await;
+                changed |= leader
+                    .propose(view.same_placement(record.shard), Command::SetShardReplicas(record))
+                    .await;
             }
         }
         changed
@@ -215,7 +222,8 @@ impl Rebalancer {
         view: &View,
         voters: &BTreeSet<NodeId>,
     ) {
-        let is_leaving = |node: &NodeId| view.sites.iter().any(|site| site.node == *node && site.duty == Duty::Leaving);
+        let is_leaving =
+            |node: &NodeId| view.sites.iter().any(|site| site.node == *node && site.duty == Duty::Leaving);
         self.last_logged.retain(|node, _| is_leaving(node));
         self.evacuating.retain(|node, _| is_leaving(node));
         for site in view.sites.iter().filter(|site| site.duty == Duty::Leaving) {
@@ -228,7 +236,8 @@ impl Rebalancer {
                 continue;
             }
             if site.alive
-                && self.evacuating.entry(site.node).or_insert_with(Instant::now).elapsed() < EVACUATION_TIMEOUT
+                && self.evacuating.entry(site.node).or_insert_with(Instant::now).elapsed()
+                    < EVACUATION_TIMEOUT
                 && !evacuation::request(shared, site.node).await
             {
                 continue;

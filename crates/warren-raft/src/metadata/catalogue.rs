@@ -120,8 +120,11 @@ impl CatalogueHandle {
 
     /// Encodes a command that this node proposes, and marks it if it is to be observed.
     pub(crate) fn encode(&self, command: &Command) -> Bytes {
-        let mark =
-            self.0.observer.get().and_then(|(proposer, observer)| Some((proposer, observer.label(command.split().1)?)));
+        let mark = self
+            .0
+            .observer
+            .get()
+            .and_then(|(proposer, observer)| Some((proposer, observer.label(command.split().1)?)));
         match mark {
             Some((proposer, label)) => proposer.mark(command.encode(), &label),
             None => command.encode(),

@@ -11,10 +11,12 @@ use std::time::Duration;
 use openraft::raft::ClientWriteResult;
 use tokio::sync::oneshot;
 use warren_proto::catalogue::{Applied, Command, Precondition};
+use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_types::{AmqpError, GroupId, Term};
 
 use crate::context::Shared;
 use crate::group::Group;
+use crate::metadata::client;
 use crate::types::{Data, LeaderTerm, Reply, Response, Types};
 
 /// Timeout for a command. The command may still commit afterwards, but only at the log index that it already has.
@@ -34,7 +36,8 @@ impl MetadataLeader {
     pub(crate) fn current(shared: &Arc<Shared>) -> Option<Self> {
         let group = shared.groups.get(GroupId::METADATA)?;
         let term = Term(group.vote().leader_id.term);
-        let leads = group.leads_with_applied_log() && !group.has_lost_quorum();
+        let leads = group.leads_with_applied_log()
+            && (!group.has_lost_quorum() || is_bug_injected(InjectedBug::DecideWhileIsolated));
         leads.then(|| Self { shared: Arc::clone(shared), group, term })
     }
 
@@ -47,6 +50,9 @@ impl MetadataLeader {
     /// Proposes a command, and waits until this node's catalogue shows the result. Returns false if the command was
     /// refused, the term or the lease has ended, or the outcome is unknown.
     pub async fn propose(&self, preconditions: Vec<Precondition>, command: Command) -> bool {
+        if is_bug_injected(InjectedBug::DecideWhileIsolated) {
+            return client::propose(&self.shared, &command, COMMIT_TIMEOUT).await.is_ok();
+        }
         let catalogue = &self.shared.catalogue;
         let command = catalogue.read().conditional(preconditions, command);
         let committed = async {

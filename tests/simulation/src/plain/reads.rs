@@ -1,13 +1,13 @@
 //! Checks that a response stays true through partitions: a binding applies, a queue with a message is not empty, and
-//! an open connection has its exclusive queue.
+//! an open connection has its exclusive queue and its consumer's queue.
 
 use std::io;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::{DURABLE, EXCLUSIVE, PASSIVE, connect, declare, must_stop, publish};
-use crate::amqp::{Client, Event, Method};
+use super::{DURABLE, EXCLUSIVE, PASSIVE, connect, consume, declare, must_stop, publish};
+use crate::amqp::{Client, Event, Method, Value};
 use crate::clients::ClientContext;
 use crate::network::Host;
 use crate::rng::Rng;
@@ -79,4 +79,21 @@ pub(crate) async fn hold_exclusive_queue(
         Err(error) if !may_close || error.to_string().starts_with("closed: 404") => Err(error),
         Ok(()) | Err(_) => Ok(1),
     }
+}
+
+/// Consumes on `home` from a transient queue of `host`, which would expire the queue while it is partitioned. The queue
+/// moves instead, and the late deletion must not remove it.
+pub(crate) async fn hold_expiring_queue(
+    context: ClientContext,
+    (home, host): (Host, Host),
+) -> io::Result<u64> {
+    let (mut client, mut declarer) = (connect(&context, home).await?, connect(&context, host).await?);
+    declare(&mut declarer, "expiring", 0, &[("x-expires", Value::Number(3000))]).await?;
+    declarer.close().await?;
+    consume(&mut client, "expiring", 1).await?;
+    while !must_stop(&context) {
+        client.send_heartbeat().await?;
+        sleep(PAUSE).await;
+    }
+    declare(&mut client, "expiring", PASSIVE, &[]).await.map(|()| 1)
 }

@@ -8,6 +8,9 @@ use tokio::time::Instant;
 use super::ledger::Payload;
 use super::mqtt::{Client, Connect, PUBACK, Packet, Publish, SUBACK, Will};
 use super::{CloseMode, MqttWorkload, invalid, pause};
+use crate::clients::ClientContext;
+use crate::network::{CLIENTS, Host, Port};
+use crate::plain::must_stop;
 use crate::rng::Rng;
 
 /// Runs a device. On each connection, it announces that it is online and then publishes increasing values,
@@ -60,6 +63,19 @@ pub(super) async fn run(workload: MqttWorkload, device: u32, mut rng: Rng) {
         let max_ms = rng.of([2, 300, 3000]);
         pause(&mut rng, max_ms).await;
     }
+}
+
+/// Stays connected to a healthy node, which closes the connection if another node publishes its will.
+pub(crate) async fn keep_will(context: ClientContext, host: Host) -> io::Result<u64> {
+    let id = format!("bystander{host}");
+    let will = Some(Will { topic: id.clone(), payload: "offline".to_owned(), delay_s: 0 });
+    let stream = context.net.connect(CLIENTS, host, Port::Mqtt).await?;
+    let (mut client, _) = Client::open(stream, &Connect { will, ..Connect::persistent(&id, true) }).await?;
+    while !must_stop(&context) {
+        idle(&mut client, 300).await?;
+    }
+    client.disconnect().await;
+    Ok(1)
 }
 
 /// Publishes a retained QoS 1 message, and waits for its PUBACK.

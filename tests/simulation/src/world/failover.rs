@@ -18,7 +18,8 @@ impl World {
 
     /// Checks that a leader is elected although a round trip takes longer than the shortest election timeout.
     pub(super) fn check_distant_failover(&mut self) {
-        for (from, to) in self.serving.clone().flat_map(|from| self.serving.clone().map(move |to| (from, to))) {
+        for (from, to) in self.serving.clone().flat_map(|from| self.serving.clone().map(move |to| (from, to)))
+        {
             self.net.slow(from, to, DISTANT_DELAY_MS..=DISTANT_DELAY_MS + 20);
         }
         // The nodes measure the latency first.

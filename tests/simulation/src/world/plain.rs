@@ -1,18 +1,22 @@
 //! Runs with plain clients: one theme with planned operations only, and one with partitions that outlast every timeout.
 
 use std::io;
+use std::sync::Arc;
 
 use tokio::sync::oneshot;
+use warren_broker::admin::NodeChange;
 
 use super::{FORMATION_TIMEOUT_MS, World};
+use crate::clients::ClientContext;
 use crate::faults::Fault;
 use crate::machine::Machine;
 use crate::network::Host;
-use crate::plain::flow::{self, Path};
+use crate::plain::flow::{self, Path, Promise};
 use crate::plain::reads;
+use crate::protocols::device;
 
-/// Longer than the time after which a silent node loses its exclusive queues.
-const LONG_OUTAGE_MS: u64 = 14_000;
+/// Longer than the time after which a silent node loses its exclusive queues, and than the longest timeout, of 30 s.
+const LONG_OUTAGES_MS: [u64; 3] = [16_000, 16_000, 36_000];
 /// Longer than the time after which leadership returns to a restarted node.
 const PREFERRED_RETURN_MS: u64 = 13_000;
 const FINISH_TIMEOUT_MS: u64 = 60_000;
@@ -26,13 +30,19 @@ impl World {
         self.await_readiness();
         let mut others = Vec::from_iter(self.serving.clone());
         let home = others.remove(self.rng.index(others.len()));
-        let mut running = Vec::new();
-        for (path, other) in Path::ALL.into_iter().zip(others.iter().cycle()) {
-            let client = flow::run(self.context.clone(), path, (home, *other), self.rng.fork());
-            running.push(self.start_plain_client(format!("{path:?} flow"), client));
-        }
+        let paths = Path::REPLICATED.into_iter().chain(Path::TRANSIENT);
+        let running = self.start_flows(&self.context.clone(), paths, Promise::Exact, home, &others);
         for host in others {
             self.wait_between(1000, 2000);
+            if self.rng.chance_permille(500) {
+                let drain =
+                    if self.rng.chance_permille(500) { NodeChange::Drain } else { NodeChange::Maintenance };
+                for change in [drain, NodeChange::Undrain] {
+                    self.machines.iter().take(1).for_each(|machine| machine.change_node(host, change));
+                    self.wait_between(1000, 2000);
+                }
+                self.count("PlannedDrains", 1);
+            }
             self.record_and_inject(Fault::TransferLeadership { host: home });
             self.wait_between(1, 1000);
             let restart_after_ms = self.rng.range(100, 2000);
@@ -44,7 +54,7 @@ impl World {
         if self.rng.chance_permille(250) {
             self.until(PREFERRED_RETURN_MS, |_| false);
         }
-        self.finish_plain_clients(running);
+        self.finish_plain_clients(&self.context.clone(), running);
     }
 
     /// Isolates or pauses the metadata leader for long, and then random nodes briefly.
@@ -63,13 +73,61 @@ impl World {
             let reader = reads::bind_publish_get(self.context.clone(), hosts, self.rng.fork());
             running.push(self.start_plain_client(format!("binding through {hosts:?}"), reader));
         }
-        self.wait_between(1000, 2000);
-        self.cut_off(victim, LONG_OUTAGE_MS);
+        // These clients must not notice the long outage, and leave before their own nodes have faults.
+        let context = ClientContext { controls: Arc::default(), ..self.context.clone() };
+        let home = victim % self.machines.len() + 1;
+        let mut bystanders = self.start_flows(&context, Path::REPLICATED, Promise::NoLoss, home, &[home]);
+        let consumer = reads::hold_expiring_queue(context.clone(), (home, victim));
+        bystanders.push(self.start_plain_client("expiring queue".to_owned(), consumer));
+        for host in self.serving.clone().filter(|host| *host != victim) {
+            bystanders.push(self.start_plain_client(
+                format!("will on node {host}"),
+                device::keep_will(context.clone(), host),
+            ));
+        }
+        self.wait_between(1500, 2500);
+        let outage_ms = self.rng.of(LONG_OUTAGES_MS);
+        let assignment = self.shovel_assignment(home);
+        self.cut_off(victim, outage_ms);
+        if leader.is_some_and(|leader| !assignment.contains(&format!("{:x}", leader.0)))
+            && assignment != self.shovel_assignment(home)
+        {
+            self.history.violation(format_args!("plain: the shovel of a healthy node has moved"));
+        }
+        self.finish_plain_clients(&context, bystanders);
         for _ in 0..3 {
             let (host, duration_ms) = (1 + self.rng.index(self.machines.len()), self.rng.range(500, 5000));
             self.cut_off(host, duration_ms);
         }
-        self.finish_plain_clients(running);
+        self.finish_plain_clients(&self.context.clone(), running);
+    }
+
+    fn start_flows(
+        &mut self,
+        context: &ClientContext,
+        paths: impl IntoIterator<Item = Path>,
+        promise: Promise,
+        home: Host,
+        others: &[Host],
+    ) -> Vec<Running> {
+        self.machines.iter().take(1).for_each(|machine| machine.with_admin(flow::define_shovel));
+        let start = |(path, other): (Path, &Host)| {
+            let client = flow::run(context.clone(), (path, promise), (home, *other), self.rng.fork());
+            self.start_plain_client(format!("{path:?} flow"), client)
+        };
+        paths.into_iter().zip(others.iter().cycle()).map(start).collect()
+    }
+
+    /// Returns the record that assigns the shovel to a node, as `host` knows it.
+    fn shovel_assignment(&self, host: Host) -> String {
+        let parameters =
+            self.machines.get(host - 1).and_then(Machine::node).map(|node| node.admin().parameters());
+        parameters
+            .into_iter()
+            .flatten()
+            .filter(|one| one.name.starts_with("internal_link_node_"))
+            .map(|one| one.value)
+            .collect()
     }
 
     fn cut_off(&mut self, host: Host, duration_ms: u64) {
@@ -115,8 +173,8 @@ impl World {
         (name, result)
     }
 
-    fn finish_plain_clients(&mut self, running: Vec<Running>) {
-        self.context.controls.stop.store(true, std::sync::atomic::Ordering::Relaxed);
+    fn finish_plain_clients(&mut self, context: &ClientContext, running: Vec<Running>) {
+        context.controls.stop.store(true, std::sync::atomic::Ordering::Relaxed);
         self.until(FINISH_TIMEOUT_MS, |_| running.iter().all(|(_, result)| !result.is_empty()));
         for (name, mut result) in running {
             match result.try_recv() {

@@ -81,10 +81,14 @@ pub(crate) async fn delete_queue(
 
 /// Has the queue's leader check the conditions, and returns the number of ready messages.
 async fn check(broker: &Broker, spec: &QueueSpec, if_unused: bool, if_empty: bool) -> Result<u64, AmqpError> {
-    match ask(&broker.sessions, spec, SessionRequest::CheckDelete { queue: spec.id, if_unused, if_empty }).await {
+    match ask(&broker.sessions, spec, SessionRequest::CheckDelete { queue: spec.id, if_unused, if_empty })
+        .await
+    {
         Ok(SessionResponse::CheckDelete(DeleteOutcome::Allowed { messages })) => Ok(messages),
         Ok(SessionResponse::CheckDelete(DeleteOutcome::InUse)) => Err(precondition_failed(spec, "in use")),
-        Ok(SessionResponse::CheckDelete(DeleteOutcome::NotEmpty)) => Err(precondition_failed(spec, "not empty")),
+        Ok(SessionResponse::CheckDelete(DeleteOutcome::NotEmpty)) => {
+            Err(precondition_failed(spec, "not empty"))
+        }
         Ok(other) => Err(unexpected(&other)),
         // Another client has deleted the queue in the meantime.
         Err(error) if error.code == ReplyCode::NotFound => Ok(0),

@@ -52,7 +52,7 @@ impl QueueDirectory for Directory<'_> {
     }
 
     fn supports_unreserve(&self) -> bool {
-        self.0.supports(Feature::Unreserve)
+        self.0.supports(Feature::Unreserve) && !is_bug_injected(InjectedBug::KeepReservations)
     }
 
     fn supports_stored_deletions(&self) -> bool {

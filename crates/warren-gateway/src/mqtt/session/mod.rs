@@ -235,7 +235,8 @@ impl LoggedIn {
                 let checks: Vec<_> =
                     messages.iter().map(|message| self.channel.authorize_publish(message)).collect();
                 let store = Arc::clone(&self.store);
-                let mut author = Author::new(&self.id, self.claimed_at, self.may_overlap.load(Ordering::Relaxed));
+                let mut author =
+                    Author::new(&self.id, self.claimed_at, self.may_overlap.load(Ordering::Relaxed));
                 self.tasks.push(Box::pin(async move {
                     let mut authorized = Vec::with_capacity(checks.len());
                     for check in checks {

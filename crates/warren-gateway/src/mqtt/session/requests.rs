@@ -212,7 +212,8 @@ impl LoggedIn {
             let claimed = claimed.await;
             may_overlap.store(claimed.may_overlap, Ordering::Relaxed);
             session.is_contended = !claimed.is_complete;
-            session.had_delayed_will = store.resolve_previous(&successor, clean_start, &claimed.cleared).await?;
+            session.had_delayed_will =
+                store.resolve_previous(&successor, clean_start, &claimed.cleared).await?;
             let journals = &store.journals;
             session.queues = queues.map(|name| {
                 let queue = journals.find(&name).ok().filter(|queue| queue.exclusive.is_none())?;

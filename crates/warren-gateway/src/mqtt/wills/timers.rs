@@ -191,7 +191,10 @@ impl Store {
     async fn renew_session(&self, client_id: &str) -> Result<u32, AmqpError> {
         let names = names::session_queues(client_id);
         let renewed = join_all(names.iter().map(|name| self.journals.renew(name))).await;
-        renewed.into_iter().filter(|result| !matches!(result, Err(error) if error.code == ReplyCode::NotFound)).sum()
+        renewed
+            .into_iter()
+            .filter(|result| !matches!(result, Err(error) if error.code == ReplyCode::NotFound))
+            .sum()
     }
 }
 
@@ -210,7 +213,13 @@ struct JobSchedule {
 }
 
 impl JobSchedule {
-    fn next_job(&mut self, journals: &Journals, queue: &QueueSpec, now: u64, has_majority: bool) -> Option<Job> {
+    fn next_job(
+        &mut self,
+        journals: &Journals,
+        queue: &QueueSpec,
+        now: u64,
+        has_majority: bool,
+    ) -> Option<Job> {
         let writer = names::will_log_writer(&queue.name);
         if writer.is_some_and(|writer| is_running(journals.broker(), writer, queue)) {
             self.since = Instant::now();
@@ -260,7 +269,9 @@ pub(in crate::mqtt) async fn run(stores: Arc<Stores>, broker: Arc<Broker>) {
             for queue in prefixes.into_iter().flat_map(|prefix| journals.with_prefix(prefix)) {
                 let new = || JobSchedule { since: Instant::now(), not_before: 0, running: Arc::new(()) };
                 let state = watched.entry(queue.id).or_insert(previous.remove(&queue.id).unwrap_or_else(new));
-                let Some(job) = state.next_job(&journals, &queue, wall_clock().0, has_majority) else { continue };
+                let Some(job) = state.next_job(&journals, &queue, wall_clock().0, has_majority) else {
+                    continue;
+                };
                 let (store, running, jobs) =
                     (stores.for_vhost(&broker, &vhost), Arc::clone(&state.running), Arc::clone(&jobs));
                 broker.spawn_serving(async move {
