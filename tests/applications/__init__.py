@@ -1,0 +1,1 @@
+"""Applications with default settings, behind HAProxy, during a rolling restart."""
