@@ -131,7 +131,7 @@ impl Client {
                 }
                 // The deliveries that used the credit are withheld from a closing connection.
                 ClientEvent::CreditDrained { .. } | ClientEvent::Link(LinkEvent::Available(..))
-                    if self.inbox.is_draining || self.inbox.is_finishing => {}
+                    if self.inbox.is_draining => {}
                 ClientEvent::CreditDrained { subscription, limit } => {
                     self.on_credit_drained(subscription, limit);
                     events.push(Event::CreditDrained { subscription, limit });
@@ -149,12 +149,12 @@ impl Client {
                 ClientEvent::Close(error) => {
                     let deadline = self.entry.drain_deadline.get();
                     let grace = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-                    self.inbox.is_draining = self.mode == Mode::Multiplexed;
+                    self.start_draining();
                     let broker = &self.caller.broker;
                     let is_shutdown = broker.is_stopping() || !broker.is_admitting_clients();
                     events.push(Event::Close { error, grace, is_shutdown });
                 }
-                ClientEvent::StopDeliveries => self.inbox.is_finishing = self.mode == Mode::Multiplexed,
+                ClientEvent::StopDeliveries => self.stop_deliveries(),
                 ClientEvent::GraceExpired(error) => self.on_grace_expired(error, events),
                 ClientEvent::Replaced { continues } => events.push(Event::Replaced { resumes: continues }),
                 ClientEvent::Disconnect => events.push(Event::Disconnect),

@@ -29,7 +29,7 @@ pub(in crate::client) struct Consumer {
     pub(in crate::client) channel: ChannelNumber,
     pub(in crate::client) ack_mode: AckMode,
     host: QueueHost,
-    queue: QueueId,
+    pub(super) queue: QueueId,
     /// Whether the queue may be auto-deleted when its last consumer is cancelled.
     auto_delete: bool,
     /// Whether deliveries carry `x-acquired-count` and `x-delivery-count`.
@@ -101,8 +101,12 @@ impl Client {
         async move { drop(join_all(responses).await) }
     }
 
+    pub(super) fn subscriptions(&self) -> Vec<SubscriptionId> {
+        self.consumers.registered.keys().copied().collect()
+    }
+
     pub(in crate::client) fn unsubscribe_all(&mut self) {
-        for subscription in self.consumers.registered.keys().copied().collect::<Vec<_>>() {
+        for subscription in self.subscriptions() {
             self.unsubscribe(subscription);
         }
     }

@@ -1,5 +1,7 @@
 //! Passes deliveries and cancellations from the mailbox to the protocol, in the order that clients expect.
 
+use std::collections::BTreeMap;
+
 use warren_message::amqp10::to_amqp_091;
 use warren_message::with_header;
 use warren_queue::serving_order;
@@ -28,7 +30,7 @@ pub(in crate::client) struct Inbox {
     pub(super) link_events: Vec<LinkEvent>,
     /// Whether the connection has been asked to close. A draining connection receives no more deliveries.
     pub(in crate::client) is_draining: bool,
-    /// Whether the node is stopping, and leaves the messages of lasting queues to other consumers.
+    /// Whether the node is stopping, and leaves the messages of queues that outlive the connection to other consumers.
     pub(in crate::client) is_finishing: bool,
     /// The value of the client's [`NATIVE_MARKER_PROPERTY`](warren_types::NATIVE_MARKER_PROPERTY).
     pub(in crate::client) native_marker: Option<String>,
@@ -50,11 +52,12 @@ impl Inbox {
 
 impl Client {
     pub(in crate::client) fn deliver(&mut self, batch: Batch, events: &mut Vec<Event>) {
-        if self.inbox.is_draining
-            || (self.inbox.is_finishing && self.outlasts_connection(batch.2))
-            || self.requests.is_starting_consumer(batch.0)
-        {
+        if self.inbox.is_draining || self.requests.is_starting_consumer(batch.0) {
             return self.inbox.deferred.push(batch);
+        }
+        if self.inbox.is_finishing {
+            // The consumer may be new, or may have changed its prefetch count.
+            self.pause_if_queue_outlives_connection(batch.0);
         }
         let (subscription, host, queue, mut messages) = batch;
         let Some(consumer) = self.update_consumer_host(subscription, host) else {
@@ -89,14 +92,36 @@ impl Client {
         events.push(Event::Deliveries(Deliveries { origin, messages }));
     }
 
-    /// Whether a queue is sure to keep the messages that this connection does not take.
-    fn outlasts_connection(&self, queue: QueueId) -> bool {
-        self.caller
-            .broker
-            .catalogue()
-            .read()
-            .queue_by_id(queue)
-            .is_some_and(|spec| spec.exclusive.is_none() && !spec.auto_delete)
+    /// Pauses the consumers at their leaders, which then serve other consumers. The deliveries in flight still reach
+    /// the client, because they would be flagged if they returned behind later ones.
+    pub(in crate::client) fn stop_deliveries(&mut self) {
+        self.inbox.is_finishing = self.mode == Mode::Multiplexed;
+        if self.inbox.is_finishing {
+            self.subscriptions()
+                .into_iter()
+                .for_each(|subscription| self.pause_if_queue_outlives_connection(subscription));
+        }
+    }
+
+    /// Withholds all further deliveries from a connection that is about to close.
+    pub(in crate::client) fn start_draining(&mut self) {
+        self.inbox.is_draining = self.mode == Mode::Multiplexed;
+        if self.inbox.is_draining {
+            self.subscriptions().into_iter().for_each(|subscription| self.pause_consumer(subscription));
+        }
+    }
+
+    /// Pauses a consumer whose queue is sure to keep the messages that this connection does not take.
+    fn pause_if_queue_outlives_connection(&mut self, subscription: SubscriptionId) {
+        let outlives = self.consumer(subscription).is_some_and(|consumer| {
+            let catalogue = self.caller.broker.catalogue().read();
+            catalogue
+                .queue_by_id(consumer.queue)
+                .is_some_and(|spec| spec.exclusive.is_none() && !spec.auto_delete)
+        });
+        if outlives {
+            self.pause_consumer(subscription);
+        }
     }
 
     /// Converts AMQP 1.0 messages for another protocol. The protocol returns credit for the converted size, so the
@@ -147,7 +172,13 @@ impl Client {
     /// Requeues the deferred deliveries, which were never passed to the protocol layer.
     pub(in crate::client) fn requeue_deferred(&mut self) {
         (self.inbox.is_draining, self.inbox.is_finishing) = (false, false);
+        // The leader flags a message that returns while a later one is still held, so each queue gets one return.
+        let mut by_queue = BTreeMap::<_, Vec<Delivery>>::new();
         for (_, host, queue, messages) in std::mem::take(&mut self.inbox.deferred) {
+            by_queue.entry((host, queue)).or_default().extend(messages);
+        }
+        for ((host, queue), mut messages) in by_queue {
+            messages.sort_unstable_by_key(|delivery| delivery.position);
             self.return_unsent(host, queue, &messages);
         }
     }
