@@ -35,6 +35,8 @@ pub(super) struct Shutdown {
     pub(super) disconnect_deadline: Option<Duration>,
     /// The deadline until which `connection.close` is held back while exclusive queues are being deleted.
     pub(super) holds_output_until: Option<Duration>,
+    /// Whether the connection was drained because the node is stopping.
+    pub(super) is_node_stopping: bool,
     /// Whether the node is stopping, and the client has sent nothing since the close.
     pub(super) is_idle: bool,
     /// The deadline for such a client. It starts when the close has been written.
@@ -144,7 +146,9 @@ impl Machine {
     /// for a client that is losing publishes.
     pub(super) fn continue_close(&mut self, now: Duration, input: &mut BytesMut, out: &BytesMut) {
         if let Some(ending) = self.shutdown.ending {
-            if self.shutdown.is_input_closed {
+            // As in RabbitMQ, the next write of such a publisher is the only one that it loses.
+            let cuts_off_publisher = self.shutdown.is_node_stopping && self.is_write_only() && out.is_empty();
+            if self.shutdown.is_input_closed || cuts_off_publisher {
                 self.finish();
             } else if input.len() > DISCARDED_MAX_BYTES {
                 input.clear();

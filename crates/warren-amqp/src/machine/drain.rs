@@ -146,6 +146,7 @@ impl Machine {
 
     pub(super) fn finish_drain(&mut self, out: &mut BytesMut) {
         if let Some(drain) = self.drain.take() {
+            self.shutdown.is_node_stopping = drain.is_shutdown;
             // A busy publisher may be behind with reading its confirms.
             self.shutdown.is_idle =
                 drain.is_shutdown && !drain.has_confirmed && !self.connection.is_discarding();

@@ -203,12 +203,19 @@ fn a_drain_ends_at_its_deadline_even_without_capacity() {
 }
 
 #[test]
-fn an_idle_publisher_does_not_delay_a_stop() {
+fn a_stop_closes_the_socket_of_a_publisher_without_confirms_before_its_next_write() {
     let mut driver = Driver::open_without_confirms();
     driver.publish();
     assert_eq!(driver.steps(), ["Publish"]);
     driver.shut_down();
     assert!(driver.machine.is_write_only(), "a drain that skips close-ok must not linger for long");
+    assert_eq!(driver.steps(), ["Finish"]);
+}
+
+#[test]
+fn an_idle_client_does_not_delay_a_stop() {
+    let mut driver = Driver::open_without_confirms();
+    driver.shut_down();
     assert!(driver.steps().is_empty());
     assert_eq!(driver.expire(), ["Finish"]);
     assert_eq!(driver.now, Duration::from_millis(500));
@@ -221,9 +228,7 @@ fn a_close_in_the_middle_of_a_large_message_promptly_ends_the_connection() {
     // The start of a body frame of almost 128 KiB on channel 1.
     driver.input.extend_from_slice(&[3, 0, 1, 0, 1, 0xff, 0]);
     driver.input.resize(100_000, 0);
-    assert!(driver.steps().is_empty());
-    assert_eq!(driver.expire(), ["Finish"]);
-    assert_eq!(driver.now, Duration::from_millis(250));
+    assert_eq!(driver.steps(), ["Finish"]);
 }
 
 #[test]
@@ -240,7 +245,7 @@ fn a_connection_error_promptly_ends_the_connection_of_a_publisher_that_only_writ
 fn an_unused_confirm_channel_does_not_prolong_the_loss() {
     let mut driver = Driver::open();
     driver.shut_down();
-    assert_eq!(driver.publish_until_finished(), 3);
+    assert_eq!(driver.publish_until_finished(), 0);
 }
 
 #[test]
@@ -248,7 +253,7 @@ fn a_publisher_that_starts_after_the_close_loses_few_messages() {
     let mut driver = Driver::open_without_confirms();
     driver.shut_down();
     driver.now += Duration::from_secs(2);
-    assert_eq!(driver.publish_until_finished(), 3);
+    assert_eq!(driver.publish_until_finished(), 0);
 }
 
 #[test]
