@@ -249,7 +249,7 @@ def unavailability(history):
 
 def check(history):
     """The verdict on a run that is over."""
-    violations = [violation for rule in RULES for violation in rule(history)]
+    violations = [violation for rule in RULES for violation in rule(history)] + history.plain_violations
     waits = defaultdict(list)
     for kind, _, seconds in unavailability(history):
         waits[kind].append(seconds)

@@ -85,6 +85,7 @@ class History:
     corrupt: list = field(default_factory=list)  # (time, queue, consumer): bodies that nobody sent
     unexpected: list = field(default_factory=list)  # (time, client, text)
     blocked: list = field(default_factory=list)  # (time, client, reason or None)
+    plain_violations: list = field(default_factory=list)  # found by the checks of `kit.plain`
     # Messages that a forced promotion left behind and `warren standby rejoin` saved, and the promoted cut.
     saved: set = field(default_factory=set)
     cut: float = float("inf")

@@ -9,7 +9,7 @@ from pathlib import Path
 from kit import amqp, mqtt_load
 from kit.wait import eventually
 
-from . import damage, degraded, region_loss, sick, workload_amqp10
+from . import damage, degraded, plain, region_loss, sick, workload_amqp10
 from .history import make_body
 from .lab import Lab, run
 from .regions import Regions, url
@@ -662,6 +662,8 @@ ALL = [
     Scenario("kill-often", kill_often),
     Scenario("term", terminate),
     Scenario("rolling", rolling),
+    Scenario("plain-maintenance", plain.maintenance, queues=1, rate=6, timed=True),
+    Scenario("plain-partition", plain.long_partition, queues=1, rate=6, timed=True),
     Scenario("upgrade", upgrade, prepare=begin_with_the_old_build, needs="WARREN_OLD_BIN"),
     Scenario("upgrade-and-back", upgrade_and_back, prepare=begin_with_the_old_build, needs="WARREN_OLD_BIN"),
     Scenario("pause", pause),

@@ -84,7 +84,11 @@ ALL = (
     ),
     Part("kubernetes", (Command("./warren.sh kubernetes", PYTEST_PASSED),)),
     Part("systemd", (Command('tests/package/systemd.sh "$WARREN_DEB"'),)),
-    Part("soak", (Command("./warren.sh soak", r"^soak passed$"),)),
+    Part(
+        "soak",
+        # The soak's partitions need the chaos suite's tools.
+        (Command("tests/setup/install.sh chaos"), Command("./warren.sh soak", r"^soak passed$")),
+    ),
     Part(
         "narrow-link",
         (chaos(f"narrow-link --seed 1 --rounds 100 --timed-jobs {CORES}", "100"),),

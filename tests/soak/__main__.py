@@ -12,7 +12,7 @@ from pathlib import Path
 
 from kit.cluster import find_binary
 
-from . import report
+from . import faults, firewall, report
 from .deployment import Deployment
 from .run import Plan, Run
 
@@ -23,13 +23,19 @@ GROWTH_DURATION_MIN_S = 3600
 
 def main() -> int:
     options = parse_arguments()
-    plan = Plan(options.duration, options.fault_interval, options.rate, options.seed)
+    kinds = list(options.fault or faults.IMPACTS)
+    if faults.PARTITION in kinds and (reason := firewall.isolate()):
+        if options.fault:
+            sys.exit(f"the fault 'partition' {reason}")
+        print(f"SKIPPED: the fault 'partition' {reason}")
+        kinds.remove(faults.PARTITION)
+    plan = Plan(options.duration, options.fault_interval, options.rate, options.seed, tuple(kinds))
     binary = find_binary() or sys.exit("no warren binary: run ./warren.sh build, or set WARREN_BIN")
     directory = Path(tempfile.mkdtemp(prefix="warren-soak-", dir=options.directory))
     print(f"seed {plan.seed}, {plan.duration_s:.0f} s, {binary}; logs and samples in {directory}", flush=True)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     failures = []
-    with Deployment(binary, directory) as deployment:
+    with Deployment(binary, directory, is_isolated=faults.PARTITION in kinds) as deployment:
         deployment.start()
         run = Run(deployment, plan)
         try:
@@ -57,6 +63,7 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--duration", type=duration, default="1h", help="such as 10m or 3d [default: 1h]")
     add("--fault-interval", type=duration, default="3m", help="time between two faults [default: 3m]")
+    add("--fault", action="append", choices=faults.IMPACTS, help="fault to inject; repeatable [default: all]")
     add("--rate", type=int, default=100, help="messages per second and workload [default: 100]")
     add("--seed", type=int, default=random.randrange(2**31), help="seed of the faults [default: random]")
     add("--directory", default="/var/tmp", help="parent directory of the nodes' data [default: /var/tmp]")

@@ -21,12 +21,18 @@ ERRORS = (
 )
 
 
+def dial_amqp(deployment: Deployment, node: Node) -> amqp.Client:
+    """Returns a client that is not logged in yet."""
+    client = amqp.Client(*deployment.address(node, "amqps"), timeout_s=CLIENT_TIMEOUT_S)
+    client.socket = deployment.secure(client.socket)
+    return client
+
+
 @contextlib.contextmanager
 def over_amqp(deployment: Deployment, node: Node) -> Iterator[amqp.Client]:
     """Channel 1 is open, in confirm mode."""
-    client = amqp.Client(*deployment.address(node, "amqps"), timeout_s=CLIENT_TIMEOUT_S)
+    client = dial_amqp(deployment, node)
     try:
-        client.socket = deployment.secure(client.socket)
         client.login().confirm_channel(1)
         yield client
     finally:

@@ -15,6 +15,8 @@ from kit.certificates import Authority
 from kit.cluster import Cluster, Node, free_port
 from kit.wait import eventually
 
+from .firewall import Firewall
+
 LISTENERS = ("amqps", "mqtts", "stomps", "stream-tls")
 CLIENT_TIMEOUT_S = 20.0
 RECOVERY_TIMEOUT_S = 180.0
@@ -22,9 +24,11 @@ CERTIFICATE_DAYS = 365
 
 
 class Deployment(contextlib.ExitStack):
-    """Two clusters of three nodes, which encrypt all traffic except HTTP."""
+    """Two clusters of three nodes, which encrypt all traffic except HTTP.
 
-    def __init__(self, binary: Path, directory: Path) -> None:
+    There is a `firewall` only if the process has its own network namespace (`is_isolated`)."""
+
+    def __init__(self, binary: Path, directory: Path, is_isolated: bool) -> None:
         super().__init__()
         self.directory = directory
         self.primary: Cluster = standby.cluster(binary, directory / "primary")
@@ -37,6 +41,7 @@ class Deployment(contextlib.ExitStack):
         # A restart would hide a leak of memory, and a new disk a leak of disk space.
         self.keeps_process = [*self.primary.nodes[:1], *self.standby.nodes[:1]]
         self.keeps_disk = [*self.primary.nodes[:2], *self.standby.nodes[:2]]
+        self.firewall = Firewall(list(self.nodes.values())) if is_isolated else None
         self._calm_since_s = 0.0
         authority = Authority(directory, days=CERTIFICATE_DAYS)
         certificate, key = authority.issue("server", "/CN=localhost", days=CERTIFICATE_DAYS)

@@ -13,6 +13,9 @@ def print_messages(run: Run) -> None:
         ledger = driver.ledger
         counts = ledger.confirmed, ledger.received, len(driver.missing()), ledger.in_doubt, ledger.duplicates
         print(row(ledger.name, *counts, driver.errors))
+    print()
+    for period, totals in sorted(run.plain_counts.items()):
+        print(f"plain clients, {period}: " + ", ".join(f"{name}: {count}" for name, count in totals.items()))
     print("\n" + ", ".join(f"{event}: {count}" for event, count in sorted(run.events.items())))
 
 

@@ -1,14 +1,20 @@
 """One soak: load, faults and backups until the time is up, and then a promotion and a drain."""
 
+import functools
 import shutil
 import time
 from collections import Counter
 from dataclasses import dataclass
 
 from kit import standby
+from kit.cluster import Node
+from kit.plain import operations
+from kit.plain.checks import Impact
+from kit.plain.round import Round
 from kit.wait import eventually
 
 from . import faults, workloads
+from .clients import dial_amqp
 from .deployment import RECOVERY_TIMEOUT_S, Deployment
 from .driver import Driver
 from .monitor import Monitor
@@ -24,6 +30,7 @@ class Plan:
     fault_interval_s: float
     rate: int
     seed: int
+    faults: tuple[str, ...]
 
 
 class Run:
@@ -33,6 +40,8 @@ class Run:
         self.deployment, self.plan, self.monitor = deployment, plan, Monitor(deployment)
         self.drivers = [Driver(kind(deployment, plan.rate), plan.fault_interval_s) for kind in workloads.ALL]
         self.events: Counter[str] = Counter()
+        # The plain clients' totals, with and without a failure in the primary.
+        self.plain_counts: dict[str, Counter[str]] = {}
         self._began_s = time.monotonic()
 
     def run(self) -> None:
@@ -41,12 +50,16 @@ class Run:
             driver.workload.declare(self.deployment.primary.nodes[0])
             driver.consumer.enabled.set()
             driver.publisher.enabled.set()
-        schedule = faults.schedule(self.deployment, plan.seed, min(OUTAGE_MAX_S, plan.fault_interval_s / 4))
+        outage_max_s = min(OUTAGE_MAX_S, plan.fault_interval_s / 4)
+        schedule = faults.schedule(self.deployment, plan.faults, plan.seed, outage_max_s)
         due_s = plan.fault_interval_s
         while due_s < plan.duration_s:
+            fault = next(schedule)
+            clients = self._start_plain_clients(fault)
             self._observe(due_s)
             due_s = self._elapsed_s() + plan.fault_interval_s
-            self._inject(next(schedule))
+            self._inject(fault, clients)
+            self._finish_plain_clients(clients)
             self._back_up()
             self._verify_standby()
             # A slow recovery must leave time to sample.
@@ -76,17 +89,32 @@ class Run:
                 )
         assert not violations, "\n".join(violations)
 
-    def _inject(self, fault: faults.Fault) -> None:
-        kind = fault.inject.__name__.replace("_", " ")
-        self._log(
-            f"{kind}: {self.deployment.name_of(fault.node)}, for {fault.outage_s:.0f} s after detection"
-        )
+    def _start_plain_clients(self, fault: faults.Fault) -> Round[Node]:
+        nodes, dial = self.deployment.primary.nodes, functools.partial(dial_amqp, self.deployment)
+        if fault.node in nodes:
+            clients = Round(nodes, fault.node, faults.IMPACTS[fault.kind], dial)
+        else:
+            clients = Round(nodes, nodes[0], Impact.NONE, dial)
+        clients.start()
+        return clients
+
+    def _finish_plain_clients(self, clients: Round[Node]) -> None:
+        operations.wait_for_preferred_leaders(clients.target)
+        outcome = clients.finish()
+        self._log(f"plain clients: {outcome.summary()}")
+        period = "planned" if clients.impact.is_planned else "failures"
+        self.plain_counts.setdefault(period, Counter()).update(outcome.counts)
+        assert not outcome.violations, "\n".join(f"{one.rule}: {one.text}" for one in outcome.violations)
+
+    def _inject(self, fault: faults.Fault, clients: Round[Node]) -> None:
+        outage = "" if fault.kind in faults.PRIMARY_ONLY else f", for {fault.outage_s:.0f} s after detection"
+        self._log(f"{fault.kind}: {self.deployment.name_of(fault.node)}{outage}")
         with self.deployment.disturbance():
-            fault.inject(fault.node, fault.outage_s)
+            fault.inject(self.deployment, clients)
             self.deployment.wait_healthy()
             self._wait_for("confirmed")
             self._wait_for("received")
-        self.events[kind] += 1
+        self.events[fault.kind] += 1
         self._log(f"recovered; {sum(driver.ledger.confirmed for driver in self.drivers)} messages confirmed")
 
     def _wait_for(self, counter: str) -> None:
