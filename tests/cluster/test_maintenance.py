@@ -159,3 +159,23 @@ def test_a_node_serves_again_if_its_removal_is_cancelled_at_the_last_step(cluste
     eventually(lambda: "removal was cancelled" in node.log_path.read_text(), "the node resumes", 60)
     fill(node, "later")
     assert [body for queue in ("jobs", "later") for body, _ in take_all(node, queue)] == 2 * BODIES
+
+
+def test_a_client_that_recovers_from_a_crash_can_bind_to_its_auto_delete_exchange(cluster):
+    first, second, _ = cluster.nodes
+    old, new = connect(first), connect(second)
+
+    def declare_exchange(client):
+        client.call(1, "exchange.declare", exchange="events", type="fanout", auto_delete=True)
+
+    def subscribe(client):
+        client.declare(1, "mine", exclusive=True)
+        client.call(1, "queue.bind", queue="mine", exchange="events")
+
+    declare_exchange(old)
+    subscribe(old)
+    declare_exchange(new)
+    first.kill()
+    subscribe(new)
+    new.publish_confirmed(1, "events", "", b"event")
+    assert new.get_all(1, "mine") == [b"event"]

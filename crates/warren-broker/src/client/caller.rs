@@ -1,8 +1,10 @@
 //! The identity behind a request: a connection with its user and virtual host, or an operator acting as a
 //! client.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use warren_catalogue::no_queue;
 use warren_types::request::is_reply_queue;
 use warren_types::{AmqpError, ConnectionId, ExclusiveOwner, QueueSpec, ReplyCode};
@@ -24,6 +26,8 @@ pub(crate) struct Caller {
     /// The protocol's client identifier; empty if it has none.
     pub(crate) client_id: Arc<str>,
     pub(crate) mailbox: Arc<Mailbox<ClientEvent>>,
+    /// The names of the existing auto-delete exchanges that the connection has declared last.
+    pub(crate) redeclared_exchanges: Arc<Mutex<VecDeque<String>>>,
 }
 
 impl Caller {

@@ -213,6 +213,7 @@ impl Client {
                 vhost: Arc::from(""),
                 client_id: Arc::from(""),
                 mailbox,
+                redeclared_exchanges: Arc::default(),
             },
             protocol,
             name,

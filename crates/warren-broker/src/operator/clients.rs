@@ -195,6 +195,7 @@ impl Clients for Operator {
             principal: user,
             vhost: Arc::from(vhost),
             mailbox: Arc::new(Mailbox::new()),
+            redeclared_exchanges: Arc::default(),
         };
         let mut publisher = Publisher::new(&caller, crate::audit::Protocol::Http);
         let published = publish_as(&caller, &mut publisher, message).await;

@@ -47,7 +47,15 @@ pub(in crate::client) async fn declare(
     let exclusive = declare.exclusive && !declare.passive;
     let reply = match declare.passive {
         true => passive(caller, &declare).await,
-        false => declare_active(caller, declare, generated_name).await,
+        false => {
+            let name = declare.name.clone();
+            super::exchange::keeping_exchanges(
+                caller,
+                &name,
+                Box::pin(declare_active(caller, declare, generated_name)),
+            )
+            .await
+        }
     };
     // The connection counts as an owner even after an error, since the queue may have been created.
     RequestResult::with(reply, if exclusive { Effect::Owner } else { Effect::Nothing })

@@ -1,5 +1,7 @@
 //! `exchange.declare` and `exchange.delete` (0-9-1 §1.6).
 
+use std::collections::BTreeSet;
+
 use warren_catalogue::{
     ExchangeKind, ExchangeRecord, Hashing, Resource, check_exchange_equivalence, check_exchange_name,
     no_exchange,
@@ -9,6 +11,9 @@ use warren_types::request::{ExchangeDeclare, ExchangeDelete, Reply};
 use warren_types::{AMQPValue, AmqpError};
 
 use crate::client::caller::Caller;
+
+/// The number of auto-delete exchanges that a connection can have declared ahead of their queues.
+const REDECLARED_MAX: usize = 64;
 
 /// Declares an exchange, or finds an equivalent one.
 ///
@@ -41,6 +46,12 @@ pub(in crate::client) async fn declare(
         .exchange(vhost, &record.name)
         .map(|existing| check_exchange_equivalence(vhost, existing, &record).is_ok());
     if known == Some(true) {
+        if record.auto_delete {
+            let mut names = caller.redeclared_exchanges.lock();
+            names.retain(|name| *name != record.name);
+            names.truncate(REDECLARED_MAX - 1);
+            names.push_front(record.name);
+        }
         return Ok(Reply::Done);
     }
     if known.is_none() {
@@ -51,6 +62,43 @@ pub(in crate::client) async fn declare(
     }
     broker.change(broker.exchange_declaration(vhost.to_string(), record, None)).await?;
     Ok(Reply::Done)
+}
+
+/// Runs the declaration of a queue, and keeps the auto-delete exchanges that the connection has declared before it.
+///
+/// A recovering client declares its exchange, its queue and their binding. The queue's declaration may have to wait until
+/// the queue of the previous connection is deleted, which deletes the exchange too.
+pub(super) async fn keeping_exchanges(
+    caller: &Caller,
+    queue: &str,
+    declare: impl Future<Output = Result<Reply, AmqpError>>,
+) -> Result<Reply, AmqpError> {
+    let (broker, vhost) = (&caller.broker, &caller.vhost);
+    let names = caller.redeclared_exchanges.lock().clone();
+    let Some(previous) = (!names.is_empty()).then(|| caller.local_queue(queue)).flatten() else {
+        return declare.await;
+    };
+    let exchanges: Vec<ExchangeRecord> = {
+        let catalogue = broker.catalogue().read();
+        let sources =
+            BTreeSet::from_iter(catalogue.bindings_of_queue(previous.id).map(|binding| binding.source));
+        let declared = names.iter().filter(|name| sources.contains(*name));
+        declared
+            .filter_map(|name| catalogue.exchange(vhost, name))
+            .filter(|one| one.auto_delete)
+            .cloned()
+            .collect()
+    };
+    let reply = declare.await?;
+    if caller.local_queue(queue).is_some_and(|current| current.id != previous.id) {
+        for exchange in exchanges {
+            if broker.catalogue().read().exchange(vhost, &exchange.name).is_none() {
+                let exchange = ExchangeRecord { hashing: Hashing::default(), ..exchange };
+                broker.change(broker.exchange_declaration(vhost.to_string(), exchange, None)).await?;
+            }
+        }
+    }
+    Ok(reply)
 }
 
 /// Checks that an exchange exists. A miss is confirmed by a linearizable read before it is reported to the
