@@ -173,7 +173,7 @@ fn scheduled_messages_fill_a_queue_until_they_are_purged() {
                 );
                 assert!(client.publish("e", &[IN_A_SECOND, KEY, REPLACE]));
                 assert_eq!(client.control(QueueControl::PurgeScheduled), 2);
-                assert_eq!(client.harness.store.bytes(), 0);
+                assert_eq!(client.step().store.bytes(), 0);
                 assert!(client.publish("f", &[IN_A_SECOND]) && client.publish("g", &[IN_AN_HOUR]));
                 client.step().wait(3_600_000);
                 assert_eq!(client.drain(), ["f", "g"]);
