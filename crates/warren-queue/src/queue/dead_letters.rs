@@ -119,6 +119,18 @@ impl DeadLetters {
         self.next += 1;
     }
 
+    /// Moves these unread dead letters ahead of the others, in the given order.
+    pub(super) fn move_to_front(&mut self, first: Vec<Position>) {
+        let (earlier_order, start) = (std::mem::take(&mut self.order), self.next);
+        for position in first.into_iter().chain(earlier_order.into_values()) {
+            if let Some(unread) = self.unread.get_mut(&position).filter(|unread| unread.rank < start) {
+                unread.rank = self.next;
+                self.order.insert(self.next, position);
+                self.next += 1;
+            }
+        }
+    }
+
     /// Records that the rejection of this unread dead letter was a failed delivery.
     pub(crate) fn count_failed_rejection(&mut self, position: Position) {
         if let Some(unread) = self.unread.get_mut(&position) {

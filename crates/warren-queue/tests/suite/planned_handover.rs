@@ -227,3 +227,33 @@ fn a_queue_keeps_its_counters_and_the_totals_do_not_repeat_them() {
     harness.input(Input::QueueDeleted(Q));
     assert_eq!(harness.leader.counters_to_pass_on(), []);
 }
+
+#[test]
+fn rejections_that_reach_the_next_leader_before_its_stored_state_keep_their_order() {
+    let reject = |at| HomeFrame::Settle {
+        seq: at,
+        queue: Q,
+        ranges: vec![range(at, at)],
+        rejected: true,
+        failed: true,
+        deferrable: true,
+    };
+    for (stored, resent) in [(1, 2), (2, 1)] {
+        let settings =
+            QueueSettings { dead_letter_exchange: Some("dead".into()), ..QueueSettings::default() };
+        let mut harness = with_backlog(settings, consumer(7, 2));
+        harness.leader.start_handover_stage(HandoverStage::Finishing);
+        (1..=stored).for_each(|at| harness.frame(1, reject(at)));
+        harness.prepare_handover();
+        harness.hold_reads = true;
+        harness.fail_over(0, &[1]);
+        harness.attach_with(2, 1, 2, vec![], vec![held(None, &[range(resent, 2)])]);
+        harness.frame(2, reject(resent));
+        assert!(harness.dead_letters.is_empty() && !harness.pending_reads.is_empty());
+        harness.hold_reads = false;
+        while let Some(read) = harness.pending_reads.pop_front() {
+            harness.input(read);
+        }
+        assert_eq!(dead_letters(&harness), ["a", "b"], "{stored} stored");
+    }
+}

@@ -280,8 +280,10 @@ impl Queue {
         let Some(returns) = self.stored.as_ref().map(|stored| &stored.returns) else { return };
         let (mut entries, has_pending) =
             (Vec::from_iter(returns.entries.clone()), !returns.pending.is_empty());
-        // Dead letters keep the order of their deaths.
+        // Dead letters keep the order of their deaths. Those that died while the state was being read go last.
         entries.sort_unstable_by_key(|(_, (_, at))| *at);
+        let deaths = entries.iter().filter(|(_, (entry, _))| entry.death.is_some());
+        let deaths = Vec::from_iter(deaths.map(|(message, _)| *message));
         let dead: PositionSet = self.inventory.dead_letters().positions().map(PositionRange::one).collect();
         for (message, (entry, _)) in entries {
             let is_live = self.status_of(message).is_some();
@@ -301,6 +303,7 @@ impl Queue {
             }
             self.redeliveries.annotations_mut().restore(message, &entry.annotations);
         }
+        self.inventory.dead_letters_mut().move_to_front(deaths);
         let stored = self.stored.get_or_insert_default();
         let mut added = std::mem::take(&mut stored.returns.pending_annotations);
         added.retain(|(frame, message, _)| !stored.includes_return(*message, *frame));
