@@ -22,8 +22,14 @@ pub struct HandoverRequest {
 
 /// Keeps a prepared host from reopening its shard, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Prepared {
+struct Prepared {
     _release: oneshot::Sender<()>,
+}
+
+/// Keeps shards closed until it is dropped, including those that had no host yet.
+pub(crate) struct Closed {
+    _hosts: Vec<Prepared>,
+    _slots: Vec<Arc<()>>,
 }
 
 impl HandoverRequest {
@@ -44,18 +50,27 @@ impl HandoverRequest {
 
 /// The way to a group's current host, if it has one.
 #[derive(Default)]
-pub(crate) struct HostSlot(Mutex<Option<mpsc::Sender<HandoverRequest>>>);
+pub(crate) struct HostSlot {
+    host: Mutex<Option<mpsc::Sender<HandoverRequest>>>,
+    /// Each handover in progress holds a reference.
+    handovers: Arc<()>,
+}
 
 impl HostSlot {
+    /// Whether a handover is in progress. A host that started now could publish dead letters, but not settle them.
+    pub(crate) fn is_closed(&self) -> bool {
+        Arc::strong_count(&self.handovers) > 1
+    }
+
     /// Replaces the previous host.
     pub(crate) fn register(&self) -> mpsc::Receiver<HandoverRequest> {
         let (sender, receiver) = mpsc::channel(1);
-        *self.0.lock() = Some(sender);
+        *self.host.lock() = Some(sender);
         receiver
     }
 
     async fn prepare(&self, publishing: Arc<()>) -> Option<Prepared> {
-        let host = self.0.lock().clone()?;
+        let host = self.host.lock().clone()?;
         let (prepared, response) = oneshot::channel();
         let publishers = Arc::downgrade(&publishing);
         host.send(HandoverRequest { prepared, publishers, publishing: Some(publishing) }).await.ok()?;
@@ -64,12 +79,13 @@ impl HostSlot {
 }
 
 /// Prepares hosts together. The leadership of one that does not respond in time ends as it would in a crash.
-pub(crate) async fn prepare(hosts: &[&HostSlot]) -> Vec<Prepared> {
+pub(crate) async fn prepare(hosts: &[&HostSlot]) -> Closed {
+    let _slots = hosts.iter().map(|slot| Arc::clone(&slot.handovers)).collect();
     let publishing = Arc::new(());
     let requests = hosts
         .iter()
         .map(|host| tokio::time::timeout(HANDOVER_TIMEOUT, host.prepare(Arc::clone(&publishing))));
     let responses = join_all(requests);
     drop(publishing);
-    responses.await.into_iter().flatten().flatten().collect()
+    Closed { _hosts: responses.await.into_iter().flatten().flatten().collect(), _slots }
 }

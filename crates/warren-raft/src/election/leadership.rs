@@ -262,7 +262,7 @@ impl LeadershipTracker {
     }
 
     async fn announce(&mut self, machine: &ShardMachine) {
-        let Some(leading) = &mut self.leading else { return };
+        let Some(leading) = self.leading.as_mut().filter(|_| !self.group.host.is_closed()) else { return };
         let (opening, applied) = match std::mem::replace(&mut leading.stage, Stage::Open) {
             Stage::Ready(opening, applied) => (opening, applied),
             stage @ (Stage::Opening(..) | Stage::Ended | Stage::Open) => {
