@@ -58,7 +58,8 @@ def running(directory: Path) -> Iterator[SimpleNamespace]:
             Side(cluster).connect().close()
             return http(node, "GET", "/shovels")[0] == 200
 
-        eventually(is_ready, f"RabbitMQ is ready; see {log}", 110, every_s=0.25)
+        # Erlang compiles its modules at boot, which takes well over a minute beside the other workers.
+        eventually(is_ready, f"RabbitMQ is ready; see {log}", 200, every_s=0.25)
         yield cluster
 
 
