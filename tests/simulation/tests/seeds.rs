@@ -73,6 +73,14 @@ fn plain_clients_do_not_notice_maintenance() {
     pass_until_counted("--maintenance", &["PlannedStops", "PlannedDrains"]);
 }
 
+/// These seeds stop a node just after its election, and while it returns a shard to its preferred leader.
+#[test]
+fn plain_clients_do_not_notice_overlapping_maintenance() {
+    for seed in [9_820_017, 9_820_037] {
+        assert!(pass(seed, "--maintenance").contains("PlannedStops"));
+    }
+}
+
 #[test]
 fn responses_stay_true_through_partitions() {
     for seed in 1..=3 {

@@ -54,6 +54,8 @@ pub(crate) struct HostSlot {
     host: Mutex<Option<mpsc::Sender<HandoverRequest>>>,
     /// Each handover in progress holds a reference.
     handovers: Arc<()>,
+    /// Held for a whole planned transfer, because two at once could produce competing candidates.
+    pub(super) transfer_lock: tokio::sync::Mutex<()>,
 }
 
 impl HostSlot {

@@ -99,6 +99,7 @@ pub(crate) async fn hand_over(shared: &Shared, group: &Group, wanted: &[NodeId])
     if wanted.is_empty() {
         return false;
     }
+    let _one_at_a_time = group.host.transfer_lock.lock().await;
     // The successor can catch up in the meantime.
     group.deferred_followers.disable_temporarily(Instant::now());
     let _prepared = handover::prepare(&[&group.host]).await;

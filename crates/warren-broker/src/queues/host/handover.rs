@@ -155,8 +155,8 @@ impl HostTask {
     /// A home node closes its stream when it reads the last frame, so it has then received every delivery and can claim
     /// it from the next leader. It resends the frames that are discarded here.
     async fn stop_serving(&mut self) {
-        // Later requests have nothing to wait for.
-        self.handover_requests = None;
+        // Later requests wait until this function returns and drops them.
+        let _later_requests = self.handover_requests.take();
         let mut uncommitted = self.machine.stats().in_flight;
         let last =
             self.machine.release_marks(self.clock.now(), &Directory(&self.catalogue.read(), self.host));
