@@ -177,7 +177,8 @@ fn scheduled_messages_fill_a_queue_until_they_are_purged() {
                 assert!(client.publish("f", &[IN_A_SECOND]) && client.publish("g", &[IN_AN_HOUR]));
                 client.step().wait(3_600_000);
                 assert_eq!(client.drain(), ["f", "g"]);
-                assert!(client.publish("h", &[IN_AN_HOUR]) && client.publish("i", &[IN_AN_HOUR]));
+                let later = [(DELIVERY_TIME, "8200000")];
+                assert!(client.publish("h", &later) && client.publish("i", &later));
                 assert_eq!(client.control(QueueControl::PurgeScheduled), 2);
                 assert!(client.is_empty());
             },
