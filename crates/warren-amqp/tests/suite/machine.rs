@@ -228,7 +228,9 @@ fn a_close_in_the_middle_of_a_large_message_promptly_ends_the_connection() {
     // The start of a body frame of almost 128 KiB on channel 1.
     driver.input.extend_from_slice(&[3, 0, 1, 0, 1, 0xff, 0]);
     driver.input.resize(100_000, 0);
-    assert_eq!(driver.steps(), ["Finish"]);
+    assert!(driver.steps().is_empty());
+    assert_eq!(driver.expire(), ["Finish"]);
+    assert_eq!(driver.now, Duration::from_millis(250));
 }
 
 #[test]
