@@ -221,7 +221,7 @@ mod finds {
         an_early_confirm: "confirm-early", "--amqp", "lost:";
         an_early_amqp10_outcome: "confirm-early", "--amqp10", "lost:";
         a_forgotten_sequence: "forget-sequence", "--amqp10", "";
-        a_leader_that_serves_early: "serve-early", "--amqp10", "";
+        a_leader_that_serves_early: "serve-early", "--amqp --amqp10", "";
         an_early_puback: "puback-early", "--mqtt", "lost:";
         a_skipped_session_log: "skip-session-log", "--mqtt", "session:";
         an_ignored_publish_id: "ignore-publish-id", "--mqtt", "duplicate:";
