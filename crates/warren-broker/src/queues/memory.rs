@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::Notify;
+use warren_catalogue::SHARD_COUNT_MAX;
 use warren_proto::shard::ImportedMessage;
 use warren_store::{Spill, Store, simulation};
 
@@ -54,7 +55,7 @@ impl HostMemory {
 
     /// Returns one host's part of the node's cache, which shrinks when shards are added.
     pub(super) fn cache_share(&self, shards: u32) -> u64 {
-        self.shrunk(self.cache_bytes) / u64::from(shards.max(1))
+        share(self.shrunk(self.cache_bytes), shards)
     }
 
     /// Returns the memory for one slot's newest messages.
@@ -110,5 +111,23 @@ impl HostMemory {
 
     fn shrunk(&self, bytes: u64) -> u64 {
         if self.is_short() { bytes / SHORT_DIVISOR } else { bytes }
+    }
+}
+
+/// The hosts of transient queues start before a new node has the catalogue, and so with 0 `shards`. They get the
+/// smallest share until then, because a share that shrinks later does not evict the messages that are already cached.
+fn share(cache_bytes: u64, shards: u32) -> u64 {
+    cache_bytes / u64::from(if shards == 0 { SHARD_COUNT_MAX } else { shards })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_share_of_the_cache_does_not_shrink_when_the_catalogue_arrives() {
+        let cache_bytes = 128 << 20;
+        assert_eq!(share(cache_bytes, 16), 8 << 20);
+        assert!((1..=SHARD_COUNT_MAX).all(|shards| share(cache_bytes, 0) <= share(cache_bytes, shards)));
     }
 }
