@@ -200,6 +200,10 @@ class Node:
         with urllib.request.urlopen(request, timeout=timeout_s) as answer:
             return json.load(answer)
 
+    def set_memory_watermark(self, size):
+        command = [self.lab.binary, "rabbitmqctl", "set_vm_memory_high_watermark", "absolute", size]
+        run(*command, env={**os.environ, "WARREN_DATA_DIR": str(self.data)}, timeout=30)
+
     def is_ready(self):
         try:
             self.http("/api/health/checks/ready-to-serve-clients", login=False)

@@ -13,6 +13,7 @@ from .workload import Consumer, Publisher
 BACKS_OFF_S = 15.0  # after so long, a sick node leads nothing
 WELL_AGAIN_S = 180.0
 MEMORY_MAX = 400 << 20  # of a healthy node; about 100 MiB without a sick one
+WATERMARK = "500MB"
 BEHIND_MAX = 200  # entries of a shard that are on their way under this load
 FLOW = "chaos-flow"
 AWAY = "away"  # the kind of trouble of a node that is not in contact
@@ -189,29 +190,32 @@ def low_disk_one(world):
         watch.victim.free_disk()
 
 
-def _fill_memory(client):
+def _publish_until_told(client):
     """Publishes until the node says something, and returns that."""
-    while True:
-        client.socket.settimeout(30)
-        client.publish(1, "", "hoard", bytes(100_000))
+    deadline = time.monotonic() + 30
+    while time.monotonic() < deadline:
+        client.publish(1, "", "hoard", b"waits")
         with contextlib.suppress(TimeoutError):
-            return client.recv(timeout_s=0.002)
+            return client.recv(timeout_s=0.1)
+    raise AssertionError("a publisher at the node that is low on memory is not blocked")
 
 
 def low_memory_one(world):
-    """One client fills a node's memory, and is the only one that waits."""
+    """One node is above its memory watermark, and only its own publishers wait."""
     with _one_sick(world, "low on memory") as watch:
-        hoarder = amqp.Client(*watch.victim.address, timeout_s=30).login()
-        hoarder.channel(1)
-        hoarder.declare(1, "hoard")
-        got = _fill_memory(hoarder)
+        own = amqp.Client(*watch.victim.address, timeout_s=30).login()
+        own.channel(1)
+        own.declare(1, "hoard")
+        # A backlog would not raise the alarm, because it moves to the disk.
+        watch.victim.set_memory_watermark("1MB")
+        got = _publish_until_told(own)
         if not got.reason.startswith("low on memory"):
-            watch.fail(f"who fills a node's memory is told: {got.reason}")
+            watch.fail(f"a publisher at the node that is low on memory is told: {got.reason}")
         watch.sick({"low_memory"}, 30)
-        consumer = amqp.Client(*watch.victim.address, timeout_s=30).login()
-        consumer.channel(1)
-        consumer.call(1, "queue.delete", queue="hoard")
-        hoarder.abort()
+        watch.victim.set_memory_watermark(WATERMARK)
+        own.expect("connection.unblocked", 0)
+        own.call(1, "queue.delete", queue="hoard")
+        own.abort()
 
 
 def slow_disk_long(world):
@@ -267,7 +271,7 @@ def cut_off_node(world):
 # Each with what its cluster needs besides.
 ALL = {
     low_disk_one: dict(options=("--disk-free-limit", "300MB")),
-    low_memory_one: dict(options=("--memory-high-watermark", "500MB")),
+    low_memory_one: dict(options=("--memory-high-watermark", WATERMARK)),
     slow_disk_long: dict(disk_mb=700),
     stalling_disk: dict(disk_mb=700),
     starved_node: {},
