@@ -128,7 +128,8 @@ def test_a_deleted_queue_follows_changes_of_its_policy(vhost):
 @pytest.mark.scale
 @pytest.mark.limit(600)
 def test_histories_keep_to_a_quarter_of_the_memory_limit(binary, tmp_path, size):
-    queues, count, limit = size((30, 350, "2600kB"), (300, 3500, "260MB"))
+    # A node that takes less than the quarter drops nothing, so the quarter is below the size of an idle one.
+    queues, count, limit = size((30, 350, "2600kB"), (150, 3500, "130MB"))
     cluster = small_cluster(binary, tmp_path, 1)
     [node] = cluster.nodes
     with cluster:
