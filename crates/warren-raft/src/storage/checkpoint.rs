@@ -129,6 +129,8 @@ pub(crate) async fn write_checkpoint(
 ) -> Result<MoveOutcome, StoreError> {
     // The lock serializes checkpoints.
     let mut retention = shared.checkpoint_lock.lock().await;
+    // A compaction or a full disk can need a checkpoint before the first poll.
+    enable_body_files(shared);
     let started = Instant::now();
     let mut room_bytes = if reason == Reason::LowDisk { Some(room_to_move(shared).await) } else { None };
     let (surplus, cold) = (shared.store.log_surplus(), shared.store.cold_log());

@@ -1,11 +1,13 @@
-//! Tests that deleted data leaves the disks without a request.
+//! Tests of full compactions.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use std::path::Path;
 use std::time::Duration;
 
+use warren_catalogue::Feature;
 use warren_proto::shard::{Op, Record};
+use warren_raft::CompactionProgress;
 use warren_types::{QueueId, ShardId};
 
 use crate::kit::{TestCluster, wait_for};
@@ -43,4 +45,17 @@ fn a_dropped_queue_leaves_every_file_at_the_next_routine_compaction() {
         std::thread::sleep(Duration::from_millis(500));
         !(0..3).any(|node| has_body(&world.path(node)))
     });
+}
+
+#[test]
+fn a_compaction_right_after_the_start_puts_bodies_into_body_files() {
+    let world = TestCluster::formed(3);
+    let node = world.node(0);
+    wait_for("body files may be used", || node.raft.catalogue().read().supports(Feature::BodyFiles));
+    world.publish(SHARD, 5, 1..=100, 10_000);
+    // As in a store that has just been opened.
+    node.store.enable_body_files(false);
+    wait_for("the compaction is done", || node.raft.compact(1) == CompactionProgress::Done);
+    let files = std::fs::read_dir(world.path(0).join("bodies"));
+    assert!(files.is_ok_and(|mut files| files.next().is_some()), "the bodies are in the message store");
 }
