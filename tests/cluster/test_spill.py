@@ -56,13 +56,27 @@ def node(binary, tmp_path_factory):
         yield cluster.nodes[0]
 
 
-def test_an_exclusive_backlog_above_the_watermark_blocks_nobody(node):
+def assert_backlog_blocks_nobody(node):
     client = connect(node)
     queue = client.declare(1, exclusive=True).queue
     fill(client, queue, range(30_000))
     assert node.resident_bytes() < 200 * MIB
     assert drain(client, queue, 30_000) == list(range(30_000))
     assert "low on memory" not in node.log_path.read_text()
+
+
+def test_an_exclusive_backlog_above_the_watermark_blocks_nobody(node):
+    assert_backlog_blocks_nobody(node)
+
+
+def test_the_backlog_does_not_take_the_cache_of_a_single_shard(binary, tmp_path):
+    cluster = start(binary, tmp_path)
+    node = cluster.nodes[0]
+    node.options += ["--shards", "1"]
+    with cluster:
+        # The hosts then start with the number of shards.
+        node.restart(*node.options)
+        assert_backlog_blocks_nobody(node)
 
 
 def test_spilled_messages_keep_their_priority_and_return_when_requeued(node):

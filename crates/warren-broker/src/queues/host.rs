@@ -175,7 +175,7 @@ fn start(
     let (inputs, receiver) = mpsc::channel(INPUTS_MAX);
     let stop = CancellationToken::new();
     let config = LeaderConfig {
-        cache_bytes: context.memory.cache_share(context.catalogue.read().shard_count()),
+        cache_bytes: context.memory.cache_share(host, context.catalogue.read().shard_count()),
         publish_delay_ms: match host {
             QueueHost::Shard(_) => context.commit_delay_ms,
             QueueHost::Node(..) => 0,

@@ -6,6 +6,7 @@ use tokio::sync::Notify;
 use warren_catalogue::SHARD_COUNT_MAX;
 use warren_proto::shard::ImportedMessage;
 use warren_store::{Spill, Store, simulation};
+use warren_types::QueueHost;
 
 /// The share of the memory watermark that the newest transient messages may take, and its bounds in bytes.
 const WINDOW_DIVISOR: u64 = 12;
@@ -15,6 +16,8 @@ const WINDOW_MAX_BYTES: u64 = 64 << 20;
 const SIMULATED_WINDOW_BYTES: u64 = 4 << 10;
 /// Spilled messages up to the window divided by this are not written. They are mostly a few stragglers.
 const UNWRITTEN_DIVISOR: u64 = 8;
+/// A host of transient queues gets at most the cache divided by this, because its share comes on top of the shards'.
+const TRANSIENT_CACHE_DIVISOR: u32 = 16;
 /// The factor by which the caches shrink.
 const SHORT_DIVISOR: u64 = 8;
 
@@ -54,8 +57,8 @@ impl HostMemory {
     }
 
     /// Returns one host's part of the node's cache, which shrinks when shards are added.
-    pub(super) fn cache_share(&self, shards: u32) -> u64 {
-        share(self.shrunk(self.cache_bytes), shards)
+    pub(super) fn cache_share(&self, host: QueueHost, shards: u32) -> u64 {
+        share(self.shrunk(self.cache_bytes), host, shards)
     }
 
     /// Returns the memory for one slot's newest messages.
@@ -116,18 +119,34 @@ impl HostMemory {
 
 /// The hosts of transient queues start before a new node has the catalogue, and so with 0 `shards`. They get the
 /// smallest share until then, because a share that shrinks later does not evict the messages that are already cached.
-fn share(cache_bytes: u64, shards: u32) -> u64 {
-    cache_bytes / u64::from(if shards == 0 { SHARD_COUNT_MAX } else { shards })
+fn share(cache_bytes: u64, host: QueueHost, shards: u32) -> u64 {
+    let divisor = match host {
+        _ if shards == 0 => SHARD_COUNT_MAX,
+        QueueHost::Shard(_) => shards,
+        QueueHost::Node(..) => shards.max(TRANSIENT_CACHE_DIVISOR),
+    };
+    cache_bytes / u64::from(divisor)
 }
 
 #[cfg(test)]
 mod tests {
+    use warren_types::{NodeId, ShardId, Slot};
+
     use super::*;
+
+    const CACHE_BYTES: u64 = 128 << 20;
+    const TRANSIENT: QueueHost = QueueHost::Node(NodeId(1), Slot(0));
 
     #[test]
     fn a_share_of_the_cache_does_not_shrink_when_the_catalogue_arrives() {
-        let cache_bytes = 128 << 20;
-        assert_eq!(share(cache_bytes, 16), 8 << 20);
-        assert!((1..=SHARD_COUNT_MAX).all(|shards| share(cache_bytes, 0) <= share(cache_bytes, shards)));
+        let share = |shards| share(CACHE_BYTES, TRANSIENT, shards);
+        assert_eq!(share(16), 8 << 20);
+        assert!((1..=SHARD_COUNT_MAX).all(|shards| share(0) <= share(shards)));
+    }
+
+    #[test]
+    fn only_a_shard_gets_the_whole_cache_of_a_cluster_with_one_shard() {
+        assert_eq!(share(CACHE_BYTES, QueueHost::Shard(ShardId(1)), 1), CACHE_BYTES);
+        assert_eq!(share(CACHE_BYTES, TRANSIENT, 1), 8 << 20);
     }
 }

@@ -11,7 +11,8 @@ use crate::queues::overflow::Decision;
 impl HostTask {
     /// Applies the node's current limits, and reports the cache's size.
     pub(super) fn fit_memory(&mut self) {
-        self.machine.set_cache_limit(self.memory.cache_share(self.catalogue.read().shard_count()));
+        let shards = self.catalogue.read().shard_count();
+        self.machine.set_cache_limit(self.memory.cache_share(self.host, shards));
         self.machine.set_short_of_memory(self.memory.is_short());
         if self.memory.is_short() {
             self.machine.shrink_cache();
