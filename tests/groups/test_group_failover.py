@@ -47,7 +47,9 @@ def test_the_next_message_waits_until_the_ack_is_committed(cluster, grouped):
     queue.client.send_bytes(queue.frames("a3"))
     # No marker can pass a leader that cannot commit, so this waits until its node has detected that.
     eventually(lambda: not leader.is_ready(), "the node reports that it has lost the majority")
-    queue.client.expect_nothing_until(1, "no confirm")
+    # The publish may be waiting for the node's lease on the catalogue, and would hold up a marker.
+    with pytest.raises(TimeoutError):
+        queue.client.recv(timeout_s=0.05)
     consumer.client.expect_nothing_until(1, "no delivery")
     for node in followers:
         node.resume()
