@@ -7,7 +7,6 @@ import argparse
 import fnmatch
 import json
 import os
-import re
 import subprocess
 import sys
 import tempfile
@@ -23,7 +22,6 @@ from report_tables import BROKERS, CASES, Results
 from streams import Figure
 
 ROOT = Path(__file__).resolve().parents[1]
-PAGE, CHART = ROOT / "benches/results.md", ROOT / "benches/results.svg"
 STREAMS, PROTOCOLS = "stream-1KiB", "protocols"
 # Publishing ends early when the stream's three replicas reach this size.
 STREAM_DISK_GB = 50
@@ -107,7 +105,7 @@ def read_results(directory: Path) -> tuple[Results, list[str]]:
     """Returns the valid results, and a description of each invalid one."""
     results, problems = {}, []
     for case, title in CASES.items():
-        for broker, (name, _) in BROKERS.items():
+        for broker, name in BROKERS.items():
             if not (path := directory / f"{case}.{broker}").exists():
                 continue
             runs = read_lines(path)
@@ -157,7 +155,6 @@ def parse_options() -> argparse.Namespace:
         default=["warren", "rabbitmq"],
         help="[default: without nats]",
     )
-    add("--write", action="store_true", help="also rewrite the tables and the chart of benches/results.md")
     options = parser.parse_args()
     if min(options.runs, options.seconds, options.warmup + 1, options.scale) <= 0:
         parser.error("--runs, --seconds and --scale must be positive, and --warmup must not be negative")
@@ -186,10 +183,6 @@ def main() -> None:
     ]
     if problems or incomplete or failed:
         sys.exit(f"some results are invalid or missing; see {directory}")
-    if options.write:
-        markers = re.compile(r"(?<=<!-- results -->\n).*(?=<!-- /results -->)", re.DOTALL)
-        PAGE.write_text(markers.sub(lambda _: text, PAGE.read_text()))
-        CHART.write_text(tables.chart(results))
 
 
 if __name__ == "__main__":

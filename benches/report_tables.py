@@ -1,8 +1,7 @@
-"""The tables and the chart of report.py, computed from saved runs."""
+"""The tables of report.py, computed from saved runs."""
 
 import statistics
 from dataclasses import dataclass
-from html import escape
 from typing import Any
 
 from streams import Figure
@@ -26,8 +25,7 @@ CASES = {
     "r3-classic-window-1-transient": "classic queue, one synchronous publisher of transient messages",
 }
 STREAM_TARGET = 1
-CHARTED = ["r3-1KiB", "r3-1KiB-amqp10", "r3-16-queues", "r3-fanout-10", "r3-100KiB", "r3-window-1"]
-BROKERS = {"warren": ("Warren", "#1b6ca8"), "rabbitmq": ("RabbitMQ", "#d9730d"), "nats": ("NATS", "#6b7280")}
+BROKERS = {"warren": "Warren", "rabbitmq": "RabbitMQ", "nats": "NATS"}
 # A figure's place in a run's report, its divisor, and its format.
 FIGURES = {
     "throughput": ("rates", "delivered", 1, "{:,.0f}/s"),
@@ -114,8 +112,7 @@ def targets(results: Results, disk: list[Run]) -> str:
                 share = ours.median(figure) / disk_messages_per_second(disk)
                 outcome = f"{verdict(share >= DISK_BOUND_SHARE)}: {share:.0%} of the disk's limit"
         rows.append([CASES[case], figure, *cells, ratio, goal, outcome])
-    names = [name for name, _ in BROKERS.values()]
-    return markdown(["Load", "Figure", *names, "Warren / RabbitMQ", "Target", "Result"], rows)
+    return markdown(["Load", "Figure", *BROKERS.values(), "Warren / RabbitMQ", "Target", "Result"], rows)
 
 
 def stream_target(runs: list[Run]) -> str:
@@ -148,7 +145,7 @@ def disk_limit(results: Results, disk: list[Run]) -> str:
     rows.append(["one 4 KiB write", f"{statistics.median(run['small_write_ms'] for run in disk):.2f} ms"])
     limit = disk_messages_per_second(disk)
     rows.append(["limit for three copies of 100 KiB", f"{limit:,.0f} messages/s"])
-    for broker, (name, _) in BROKERS.items():
+    for broker, name in BROKERS.items():
         if result := results.get(("r3-100KiB", broker)):
             rows.append([f"{name}'s share of that limit", f"{result.median('throughput') / limit:.0%}"])
     return markdown(["Disk: three writers, synced writes to reused blocks", "Result"], rows)
@@ -161,7 +158,7 @@ def figures(results: Results) -> str:
         rates, median = result.values("throughput"), result.median("throughput")
         throughput = f"{median:,.0f} ±{(max(rates) - min(rates)) / 2 / median:.0%}"
         title = "" if case == previous else CASES[case]
-        rows.append([title, BROKERS[broker][0], throughput, *map(result.cell, columns)])
+        rows.append([title, BROKERS[broker], throughput, *map(result.cell, columns)])
         previous = case
     return markdown(["Load", "Broker", "Messages/s", *(name[0].upper() + name[1:] for name in columns)], rows)
 
@@ -174,29 +171,3 @@ def protocols(columns: dict[str, dict[str, Figure]]) -> str:
         ratio = f"{ours.value / theirs.value:.2f}" if is_compared and ours and theirs and theirs.value else ""
         rows.append([row, str(ours or ""), str(theirs or ""), ratio])
     return markdown(["Load", "Warren", "RabbitMQ", "Warren / RabbitMQ"], rows) if rows else ""
-
-
-def chart(results: Results) -> str:
-    """One group of bars per load. Each group has its own scale, so every bar is labelled."""
-    parts, y = (
-        ['<text x="16" y="28" font-weight="bold" font-size="16">Messages per second, three nodes</text>'],
-        40,
-    )
-    for case in CHARTED:
-        brokers = {key: broker for key, broker in BROKERS.items() if (case, key) in results}
-        if not brokers:
-            continue
-        y += 22
-        parts.append(f'<text x="16" y="{y}" font-weight="bold">{escape(CASES[case])}</text>')
-        y += 8
-        highest = max(results[case, broker].median("throughput") for broker in brokers)
-        for broker, (name, colour) in brokers.items():
-            throughput = results[case, broker].median("throughput")
-            width = max(1, round(throughput / highest * 480))
-            parts.append(f'<text x="100" y="{y + 13}" text-anchor="end">{name}</text>')
-            parts.append(f'<rect x="108" y="{y}" width="{width}" height="16" fill="{colour}"/>')
-            parts.append(f'<text x="{114 + width}" y="{y + 13}">{throughput:,.0f}</text>')
-            y += 20
-    head = f'<svg xmlns="http://www.w3.org/2000/svg" width="670" height="{y + 12}" font-family="sans-serif" '
-    head += 'font-size="13" fill="#1f2328">\n<rect width="100%" height="100%" fill="#fff"/>'
-    return "\n".join([head, *parts, "</svg>\n"])
