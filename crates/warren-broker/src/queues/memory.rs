@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     const CACHE_BYTES: u64 = 128 << 20;
-    const TRANSIENT: QueueHost = QueueHost::Node(NodeId(1), Slot(0));
+    const TRANSIENT: QueueHost = QueueHost::Node(NodeId(1), Slot::FIRST);
 
     #[test]
     fn a_share_of_the_cache_does_not_shrink_when_the_catalogue_arrives() {
