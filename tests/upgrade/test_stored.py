@@ -1,6 +1,7 @@
 """What an earlier build stored opens whole: this build's node is started on a copy of that build's data
 directory."""
 
+import lzma
 import subprocess
 import tarfile
 import time
@@ -13,6 +14,7 @@ from . import (
     FOLDER,
     single,
     stored,
+    stored_alterations,
     stored_amqp10,
     stored_backlog,
     stored_deduplication,
@@ -44,19 +46,32 @@ FORMATS = {
         stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
         stored_shards: 3, stored_takeover: 10, stored_history: 12,
     },
+    "b2b2a89": {
+        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
+        stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
+        stored_shards: 3, stored_takeover: 10, stored_history: 12, stored_alterations: 7,
+    },
 }  # fmt: skip
 
 
 # The builds that have left a backup besides.
 BACKUPS = sorted(path.parent.name for path in FOLDER.glob("*/backup.tar.xz"))
+PIPED_BACKUPS = sorted(path.parent.name for path in FOLDER.glob("*/backup.xz"))
 BACKLOGS = sorted(path.parent.name for path in FOLDER.glob("*/backlog.tar.xz"))
 
 
 @pytest.fixture
-def opened(binary, tmp_path):
-    """Starts this build's node on a copy of what a build stored, or on what is restored from its backup."""
+def unstarted(binary, tmp_path):
+    """A single node of this build, which has not started yet."""
     cluster = single(binary, tmp_path)
-    node = cluster.nodes[0]
+    yield cluster
+    cluster.destroy()
+
+
+@pytest.fixture
+def opened(binary, unstarted, tmp_path):
+    """Starts this build's node on a copy of what a build stored, or on what is restored from its backup."""
+    node = unstarted.nodes[0]
 
     def start(build, kept="stored", is_restored=False):
         with tarfile.open(FOLDER / build / f"{kept}.tar.xz") as archive:
@@ -65,11 +80,10 @@ def opened(binary, tmp_path):
             subprocess.run([binary, "restore", tmp_path / build, "--data-dir", node.data_path], check=True)
         else:
             (tmp_path / build).rename(node.data_path)
-        cluster.start()
+        unstarted.start()
         return node
 
-    yield start
-    cluster.destroy()
+    return start
 
 
 @pytest.mark.parametrize(("build", "parts"), FORMATS.items())
@@ -106,6 +120,15 @@ def test_a_backup_of_the_build_is_restored(opened, build):
     assert_restored(opened(build, "backup"), build)
 
 
+@pytest.mark.parametrize("build", PIPED_BACKUPS)
+def test_a_piped_backup_of_the_build_is_restored(binary, unstarted, build):
+    node = unstarted.nodes[0]
+    backup = lzma.decompress((FOLDER / build / "backup.xz").read_bytes())
+    subprocess.run([binary, "restore", "-", "--data-dir", node.data_path], input=backup, check=True)
+    unstarted.start()
+    assert_restored(node, build)
+
+
 @pytest.mark.parametrize("build", ["13f58c4", "b1f7691"])
 def test_a_data_directory_of_the_build_is_restored(opened, build):
     assert_restored(opened(build, is_restored=True), build)
@@ -125,6 +148,7 @@ def assert_restored(node, build):
         *(stored_routing.inspect(node) if stored_routing in FORMATS[build] else ()),
         *(stored_takeover.inspect(node) if stored_takeover in FORMATS[build] else ()),
         *(stored_history.inspect(node) if stored_history in FORMATS[build] else ()),
+        *(stored_alterations.inspect(node) if stored_alterations in FORMATS[build] else ()),
     ]
     assert [(name, seen) for name, right, seen in findings if not right] == []
 
