@@ -17,7 +17,12 @@ def desk_of(shop):
 
 
 def count(shop, queue):
-    return http(shop.node, "GET", f"/queues/{shop.path}/{queue}")[1]["messages"]
+    def described():
+        found = http(shop.node, "GET", f"/queues/{shop.path}/{queue}")[1]
+        # A queue has no statistics while its leader does not respond.
+        return found if "messages" in found else None
+
+    return eventually(described, f"queue '{queue}' has statistics")["messages"]
 
 
 def do(page, action):
