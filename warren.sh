@@ -7,7 +7,7 @@ CACHE=${WARREN_CACHE:-$HOME/.cache/warren}
 export WARREN_CACHE=$CACHE
 # Outside the clone, so that a fresh clone does not build every dependency again.
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$CACHE/target}
-export PREVIOUS_RELEASE=b1f76911
+export PREVIOUS_RELEASE=569e7ab1
 export WARREN_PREVIOUS_BIN=$CACHE/releases/$PREVIOUS_RELEASE/warren
 export PATH=$PATH:$CACHE/bin
 RUN=$ROOT/.warren

@@ -12,7 +12,7 @@ pub use warren_types::Feature;
 use crate::state::Catalogue;
 
 /// The newest log format that this build supports.
-pub const LOG_FORMAT: u32 = 11;
+pub const LOG_FORMAT: u32 = 12;
 
 /// The global parameter that holds an upgrade. Its value is the log format to keep. Any other value stands for the
 /// format that is enabled, because older releases do not report theirs.

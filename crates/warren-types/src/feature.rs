@@ -63,6 +63,24 @@ pub enum Feature {
     QueueAlterations,
     /// Pinned histories, message origins, the IDs of purges, and histories that outlast their policy.
     ExactReplays,
+    /// Keeping a message that cannot be delivered or forwarded in its queue's history.
+    Parking,
+    /// A durable queue for a shovel from an exchange, and a stored count for `src-delete-after`.
+    ShovelQueues,
+    /// Routing a delayed message that matches nothing yet when it is due.
+    LateRouting,
+    /// MQTT sessions without a default maximum age.
+    UnlimitedSessions,
+    /// The deduplication plugin's scope as the default for its argument.
+    PluginDeduplication,
+    /// A secret that a cluster without credentials generates for itself.
+    ClusterSecret,
+    /// A login by default for the metrics that have names.
+    PrivateMetrics,
+    /// Recording the user of an MQTT session.
+    SessionOwners,
+    /// A previous password that stays valid for a time.
+    PasswordRotation,
 }
 
 /// How a feature treats a member that has not announced its format yet.
@@ -112,6 +130,15 @@ impl Feature {
             Self::QueueDeclarers | Self::DeadLetterFailures | Self::RabbitMqRouting | Self::Takeover => {
                 (10, Unannounced::Ignore)
             }
+            Self::Parking => (12, Unannounced::Ignore),
+            Self::ShovelQueues => (12, Unannounced::Ignore),
+            Self::LateRouting => (12, Unannounced::Ignore),
+            Self::UnlimitedSessions => (12, Unannounced::Ignore),
+            Self::PluginDeduplication => (12, Unannounced::Ignore),
+            Self::ClusterSecret => (12, Unannounced::Await),
+            Self::PrivateMetrics => (12, Unannounced::Ignore),
+            Self::SessionOwners => (12, Unannounced::Ignore),
+            Self::PasswordRotation => (12, Unannounced::Ignore),
         }
     }
 }
