@@ -105,6 +105,46 @@ def test_a_wrong_password_is_told_and_the_page_stays_after_a_new_login(window, n
     assert "name=billing" in page.url
 
 
+@pytest.mark.parametrize("next_user", ["guest", "second-admin"])
+def test_an_action_is_not_resumed_after_a_login(window, nodes, next_user):
+    assert (
+        http(nodes[0], "PUT", "/users/second-admin", {"password": "guest", "tags": "administrator"})[0] < 300
+    )
+    assert http(nodes[0], "PUT", "/vhosts/doomed", {})[0] < 300
+    here = window(nodes[0]).login()
+    page = here.open("vhosts", "Virtual hosts")
+    page.get_by_role("row").filter(has_text="doomed").get_by_role("button", name="Delete").click()
+    page.get_by_label("Type").fill("doomed")
+    # The session ends while the request is in flight, so the page cannot have noticed it before.
+    cookie = here.context.cookies(f"{here.base}api/")[0]
+    deletions = []
+
+    def end_session(route):
+        deletions.append(route.request.method)
+        ask(nodes[1], "DELETE", "/session", headers=OWN, cookie=f"{cookie['name']}={cookie['value']}")
+        route.continue_()
+
+    page.route("**/api/vhosts/doomed", end_session)
+    page.get_by_role("button", name="Delete virtual host").click()
+    expect(page.get_by_label("Username")).to_be_visible()
+    for key in ["Escape", "Escape"] + ["Tab"] * 8:
+        page.keyboard.press(key)
+        expect(page.get_by_label("Username")).to_be_visible()
+        assert page.evaluate("!document.activeElement.closest('main, aside')")
+    page.get_by_label("Username").fill(next_user)
+    page.get_by_label("Password").fill("guest")
+    page.get_by_role("button", name="Log in").click()
+    expect(page.get_by_label("Username")).to_be_hidden()
+    if next_user == "guest":
+        expect(page.get_by_role("alert")).to_contain_text("The session had ended")
+    else:
+        expect(page.get_by_role("dialog")).to_have_count(0)
+    expect(page.get_by_title(f"Logged in as {next_user}")).to_be_visible()
+    assert deletions == ["DELETE"]
+    assert http(nodes[0], "DELETE", "/vhosts/doomed")[0] == 204
+    assert http(nodes[0], "DELETE", "/users/second-admin")[0] == 204
+
+
 @pytest.mark.parametrize("holds_back", [False, True])
 def test_pages_work_below_a_path_and_through_a_proxy_that_holds_streams_back(window, nodes, shop, holds_back):
     with Proxy(nodes[0].http_port, "/tools/warren", holds_back) as proxy:

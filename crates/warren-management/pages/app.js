@@ -8,7 +8,7 @@ import { Live } from "./core/live.js";
 import { updateRole } from "./core/role.js";
 import { href, parse } from "./core/route.js";
 import { canLogOutAtProvider, finishLogin, forgetTokens, logOutAtProvider, methods, scheduleRefresh, startLogin } from "./core/sso.js";
-import { reportResult, errorMessage, valuesOf } from "./ui/dialog.js";
+import { closeDialogs, errorMessage, notify, reportResult, valuesOf } from "./ui/dialog.js";
 import { openFinder } from "./ui/finder.js";
 import { empty, state } from "./ui/parts.js";
 import "./ui/plot.js";
@@ -70,6 +70,8 @@ function refresh() {
   requestAnimationFrame(() => {
     isRenderScheduled = false;
     render(layout(), document.body);
+    // A modal dialog keeps the keyboard away from the page, and lies above any dialog that is open.
+    /** @type {HTMLDialogElement | null} */ (document.querySelector("dialog.login:not([open])"))?.showModal();
     document.title = [currentView?.title, live.responses[0]?.cluster, "Warren"].filter(Boolean).join(" · ");
   });
 }
@@ -180,7 +182,7 @@ async function endSession() {
   refresh();
 }
 
-const loginForm = () => html`<div class="login">
+const loginForm = () => html`<dialog class="login" aria-label="Log in" @cancel=${(/** @type {Event} */ event) => event.preventDefault()} @close=${refresh}>
   <form @submit=${login}>
     <img src="icon.svg" alt="" width="48" height="48" />
     <h1>Warren</h1>
@@ -194,7 +196,7 @@ const loginForm = () => html`<div class="login">
     ${methods.password ? html`<button class="main">Log in</button>` : nothing}
     ${loginFailed && canLogOutAtProvider() ? html`<button class="quiet" type="button" @click=${logOutAtProvider}>Use another account</button>` : nothing}
   </form>
-</div>`;
+</dialog>`;
 
 /** @param {unknown} error */
 function showLoginError(error) {
@@ -215,6 +217,7 @@ async function login(event) {
     // The same user keeps the page as it was. Another user may have different permissions.
     if (context && before === user.name) live.reload();
     else {
+      closeDialogs();
       context = null;
       navigate();
     }
@@ -249,6 +252,12 @@ function onKeyDown(event) {
 watchLogin(refresh);
 addEventListener("hashchange", navigate);
 addEventListener("keydown", onKeyDown);
+// A button that must load data before it opens its dialog has no other place for an error.
+addEventListener("unhandledrejection", (event) => {
+  if (!(event.reason instanceof ApiError)) return;
+  event.preventDefault();
+  notify(event.reason.message, "bad");
+});
 // Keep the time since the last response up to date while the node is unreachable.
 setInterval(() => Date.now() - live.lastResponseAt > 5_000 && refresh(), 1_000);
 setInterval(() => user && !document.hidden && send("PUT", "/session").catch(() => {}), 3_600_000);

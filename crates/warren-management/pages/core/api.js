@@ -61,21 +61,21 @@ async function apiError(response) {
  * @returns {Promise<string>} the response body
  */
 async function request(method, path, body, headers = {}) {
-  for (;;) {
-    const response = await fetch(`api${path}`, {
-      method,
-      headers: { ...HEADERS, "content-type": "application/json", ...headers },
-      signal: AbortSignal.timeout(method === "GET" ? 15_000 : 120_000),
-      body: body === undefined ? undefined : body instanceof Blob ? body : stringify(body),
-    }).catch(() => {
-      throw new ApiError(0, "failed to reach the node");
-    });
-    if (response.ok) return response.text();
-    const { code, apiError: error } = await apiError(response);
-    // `not_authorised` means that the user is logged in but lacks permission.
-    if (response.status !== 401 || code === "not_authorised" || path.startsWith("/session")) throw error;
-    await waitForLogin();
-  }
+  const response = await fetch(`api${path}`, {
+    method,
+    headers: { ...HEADERS, "content-type": "application/json", ...headers },
+    signal: AbortSignal.timeout(method === "GET" ? 15_000 : 120_000),
+    body: body === undefined ? undefined : body instanceof Blob ? body : stringify(body),
+  }).catch(() => {
+    throw new ApiError(0, "failed to reach the node");
+  });
+  if (response.ok) return response.text();
+  const { code, apiError: error } = await apiError(response);
+  // `not_authorised` means that the user is logged in but lacks permission.
+  if (response.status !== 401 || code === "not_authorised" || path.startsWith("/session")) throw error;
+  // No request is resumed after the login, not even a read: its caller would continue an action as whichever user logs in.
+  void waitForLogin();
+  throw new ApiError(401, "The session had ended, so the request was refused. Try again.");
 }
 
 /** Sends a request, and returns the parsed response, or `null` if it is empty.

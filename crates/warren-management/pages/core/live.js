@@ -162,6 +162,10 @@ export class Live {
   /** @param {number} generation */
   async #poll(generation) {
     const responses = await Promise.all(this.#paths.map((path) => get(path).catch((apiError) => apiError)));
+    if (needsLogin()) {
+      await waitForLogin();
+      return 0;
+    }
     if (generation === this.#generation) {
       const isReachable = responses.some((response) => !(response instanceof ApiError && response.status === 0));
       if (isReachable) {

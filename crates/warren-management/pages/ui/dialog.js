@@ -78,6 +78,11 @@ export function openDialog({ title, body = [], action, danger = false, confirmat
   });
 }
 
+/** Cancels all open dialogs. */
+export function closeDialogs() {
+  for (const dialog of document.querySelectorAll("dialog")) dialog.close();
+}
+
 /** @param {unknown} error */
 export const errorMessage = (error) => (error instanceof ApiError || error instanceof Error ? error.message : String(error));
 
