@@ -289,6 +289,32 @@ def test_a_shovel_is_made_seen_at_work_and_deleted(desk, shop, nodes):
         assert http(nodes[0], "DELETE", f"/queues/%2F/{queue}")[0] == 204
 
 
+def test_a_new_shovel_reads_from_the_vhost_that_it_is_added_to(desk, shop, nodes):
+    for vhost in ("%2F", shop.path):
+        assert http(nodes[0], "PUT", f"/queues/{vhost}/inbox", {"durable": True})[0] == 201
+        body = {"routing_key": "inbox", "payload": vhost, "payload_encoding": "string", "properties": {}}
+        assert http(nodes[0], "POST", f"/exchanges/{vhost}/amq.default/publish", body)[1]["routed"]
+
+    def peek(vhost, queue):
+        options = {"count": 5, "ackmode": "ack_requeue_true", "encoding": "auto"}
+        status, messages = http(nodes[0], "POST", f"/queues/{vhost}/{queue}/get", options)
+        return [message["payload"] for message in messages] if status == 200 else []
+
+    page = desk.open("links", "Shovels and federation")
+    page.get_by_role("button", name="Add a new shovel").click()
+    page.get_by_role("dialog").locator("select[name=vhost]").select_option(shop.vhost)
+    page.get_by_label("Name", exact=True).fill("tenant")
+    page.get_by_label("Source queue").fill("inbox")
+    page.get_by_label("Destination queue").fill("outbox")
+    do(page, "Add shovel")
+    eventually(lambda: peek(shop.path, "outbox") == [shop.path], "the shovel has moved its vhost's message")
+    assert peek("%2F", "inbox") == ["%2F"]
+    expect(row(page, "tenant").get_by_text(f"in {shop.vhost}")).to_have_count(2)
+    assert http(nodes[0], "DELETE", f"/parameters/shovel/{shop.path}/tenant")[0] == 204
+    for vhost, queue in ("%2F", "inbox"), (shop.path, "inbox"), (shop.path, "outbox"):
+        assert http(nodes[0], "DELETE", f"/queues/{vhost}/{queue}")[0] == 204
+
+
 def test_an_import_shows_first_what_it_would_change(desk, nodes, tmp_path):
     status, definitions = http(nodes[0], "GET", "/definitions")
     assert status == 200

@@ -10,7 +10,7 @@ import { card, empty, head, loaded, state } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 import { vhostField } from "./create.js";
 
-/** @typedef {{ name: string, vhost: string, node?: string, state: string, reason?: string, blocked_status?: string, forwarded?: number, remaining?: number | string, src_uri?: string, src_queue?: string, src_exchange?: string, src_address?: string, dest_uri?: string, dest_queue?: string, dest_exchange?: string, dest_address?: string }} Shovel */
+/** @typedef {{ name: string, vhost: string, node?: string, state: string, reason?: string, blocked_status?: string, forwarded?: number, remaining?: number | string, src_uri?: string, src_vhost?: string, dest_vhost?: string, src_queue?: string, src_exchange?: string, src_address?: string, dest_uri?: string, dest_queue?: string, dest_exchange?: string, dest_address?: string }} Shovel */
 /** @typedef {{ id: string, type: "exchange" | "queue", vhost: string, node?: string, status: string, error?: string, uri?: string, upstream: string, exchange?: string, queue?: string, upstream_exchange?: string, upstream_queue?: string }} Link */
 
 /** @param {string} status
@@ -22,8 +22,13 @@ const linkState = (status, reason, blocked) => html`${
 
 /** One endpoint of a link. Its URI is known only while the link is running.
  * @param {unknown} what
- * @param {string | undefined} uri */
-const end = (what, uri) => html`<b>${what}</b>${uri === undefined ? nothing : html`<small>${uri.startsWith("amqp:///") || uri === "amqp://" ? "this cluster" : uri}</small>`}`;
+ * @param {string | undefined} uri
+ * @param {string | undefined} vhost */
+const end = (what, uri, vhost) => html`<b>${what}</b>${vhost === undefined ? nothing : html`<small>in ${vhost}</small>`}${uri === undefined ? nothing : html`<small>${uri.startsWith("amqp:///") || uri === "amqp://" ? "this cluster" : uri}</small>`}`;
+
+/** A URI without a path means the virtual host `/`, whichever one the shovel belongs to.
+ * @param {string} vhost */
+const localUri = (vhost) => `amqp:///${encodeURIComponent(vhost)}`;
 
 /** @param {import("../app.js").Context} context
  * @returns {import("../app.js").View} */
@@ -33,19 +38,19 @@ export function links(context) {
     const vhosts = await get("/vhosts?columns=name");
     const succeeded = await openDialog({
       title: "Add a new shovel",
-      body: () => html`
+      body: ({ vhost = "/" }) => html`
         ${vhostField(undefined, vhosts)}
         <label>Name <input name="name" required autocomplete="off" /></label>
         <div class="two">
-          <label>Source URI <input name="source" required spellcheck="false" value="amqp://" /></label>
+          <label>Source URI <input name="source" required spellcheck="false" value=${localUri(vhost)} /></label>
           <label>Source queue <input name="from" required autocomplete="off" /></label>
         </div>
         <div class="two">
-          <label>Destination URI <input name="destination" required spellcheck="false" value="amqp://" /></label>
+          <label>Destination URI <input name="destination" required spellcheck="false" value=${localUri(vhost)} /></label>
           <label>Destination queue <input name="to" required autocomplete="off" /></label>
         </div>
         <label>Auto-delete <select name="end"><option value="never">Never</option><option value="queue-length">After initial length transferred</option></select></label>
-        <p class="effect"><code>amqp://</code> means this cluster. For another broker, use <code>amqp://user:password@host</code>.</p>
+        <p class="effect"><code>${localUri(vhost)}</code> means the virtual host <b>${vhost}</b> of this cluster. For another broker, use <code>amqp://user:password@host/vhost</code>. A URI without a path means the virtual host <b>/</b>.</p>
       `,
       action: "Add shovel",
       run: ({ vhost = "/", name = "", source, from, destination, to, end }) =>
@@ -76,8 +81,8 @@ export function links(context) {
         columns: [
           { key: "name", label: "Name", cell: ({ name, vhost }) => html`<b>${name}</b>${vhost === "/" ? nothing : html`<small>${vhost}</small>`}` },
           { key: "state", label: "State", cell: (item) => linkState(item.state, item.reason, item.blocked_status) },
-          { key: "from", label: "Source", cell: (item) => end(item.src_queue ?? item.src_exchange ?? item.src_address, item.src_uri) },
-          { key: "to", label: "Destination", cell: (item) => end(item.dest_queue ?? item.dest_exchange ?? item.dest_address ?? "original exchange", item.dest_uri) },
+          { key: "from", label: "Source", cell: (item) => end(item.src_queue ?? item.src_exchange ?? item.src_address, item.src_uri, item.src_vhost) },
+          { key: "to", label: "Destination", cell: (item) => end(item.dest_queue ?? item.dest_exchange ?? item.dest_address ?? "original exchange", item.dest_uri, item.dest_vhost) },
           { key: "moved", label: "Forwarded", number: true, cell: ({ forwarded = 0, remaining }) => html`${forwarded.toLocaleString()}${typeof remaining === "number" ? html`<small>${plural(remaining, "message")} remaining</small>` : nothing}` },
           { key: "node", label: "Node", wide: true, cell: ({ node }) => node ?? nothing },
           { key: "tools", label: "", cell: ({ vhost, name }) => (mayChange ? html`<div class="tools"><button data-write class="quiet" @click=${() => confirmAction(`Restart ${name}?`, path("shovels", "vhost", vhost, name, "restart"), false)}>Restart …</button><button data-write class="quiet" @click=${() => confirmAction(`Delete shovel ${name}?`, path("shovels", "vhost", vhost, name), true)}>Delete …</button></div>` : nothing) },
