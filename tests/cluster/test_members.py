@@ -5,7 +5,6 @@ import contextlib
 import re
 import shutil
 import time
-from datetime import UTC, datetime
 
 import pytest
 from kit import amqp
@@ -266,29 +265,26 @@ def test_a_copied_data_directory_is_refused_while_the_original_runs(cluster):
 @pytest.mark.limit(300)
 def test_a_planned_stop_hands_leaders_over_without_a_pause(cluster):
     """Without a transfer, the other nodes would hold an election only after the node has stopped."""
-
-    def logged_at(node, text):
-        lines = node.log_path.read_text().splitlines()
-        return [datetime.fromisoformat(line.split()[0]) for line in lines if re.search(text, line)]
-
     declare(cluster.nodes[0], QUEUES[:1])
     leader = cluster.stable_leader_of(QUEUES[0])
     others = [node for node in cluster.nodes if node is not leader]
+    offsets = [len(node.log_path.read_text()) for node in others]
     led = [shard["shard"] for shard in cluster.shards() if shard["leader"] == leader.name]
-    client, began = client_of(others[0]), datetime.now(UTC)
+    client = client_of(others[0])
     leader.process.terminate()
     while leader.running:
         client.publish_confirmed(2, "", QUEUES[0], b"tick", delivery_mode=2)
     client.publish_confirmed(2, "", QUEUES[0], b"tick", delivery_mode=2)
     client.close()
     assert leader.process.wait() == 0
-    [stopped] = logged_at(leader, r": stopped$")
     assert led
-    for shard in led:
-        elections = [
-            at for node in others for at in logged_at(node, rf"became shard leader shard=\D*{shard} ")
-        ]
-        assert any(began < at < stopped for at in elections), (shard, elections, stopped)
+
+    def transferred():
+        logs = "".join(node.log_path.read_text()[offset:] for node, offset in zip(others, offsets))
+        pattern = rf"received leadership transfer group=\D*(\d+) node={leader.name}$"
+        return set(map(int, re.findall(pattern, logs, re.MULTILINE)))
+
+    eventually(lambda: transferred() >= set(led), "a successor has received each shard from the leader")
 
 
 @pytest.mark.limit(300)

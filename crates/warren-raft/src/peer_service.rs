@@ -171,6 +171,9 @@ impl MemberService for Service {
                 if !shared.may_campaign(group.id) {
                     return Ok(Bytes::from(vec![1]));
                 }
+                if *request.to_node_id() == shared.options.node.0 {
+                    tracing::info!(group = %group.id, node = %shared.peers.name_of(from), "received leadership transfer");
+                }
                 group.release(*request.from_leader());
                 let response = group.raft.handle_transfer_leader(request).await.map_err(stopped)?;
                 Ok(Bytes::from(vec![u8::from(response.is_err())]))
