@@ -345,6 +345,34 @@ def test_workers_of_a_full_vhost_can_reply_to_a_waiting_consumer(nodes, reply_op
     assert http(nodes[0], "DELETE", f"/vhosts/{vhost}")[0] == 204
 
 
+@pytest.mark.parametrize("copy", [True, False], ids=["copy", "move to two queues"])
+def test_a_move_that_adds_bytes_stops_at_max_bytes(nodes, copy):
+    node, vhost, size = nodes[0], f"moves-{copy}", 100_000
+    add_vhost(node, vhost)
+    client = connect(node, vhost)
+    for queue in "source", "first", "second":
+        client.declare(1, queue, durable=True)
+    for queue in ["first"] if copy else ["first", "second"]:
+        client.call(1, "queue.bind", queue=queue, exchange="amq.fanout")
+    for _ in range(6):
+        client.publish_confirmed(1, "", "source", bytes(size))
+    set_limit(node, "max-bytes", int(9.5 * size), vhost)
+    eventually(lambda: usage(node, vhost)["bytes"] >= 6 * size, "the backlog is measured")
+
+    def move(**options):
+        return http(nodes[1], "POST", f"/warren/queues/{vhost}/source/move", options)
+
+    to = {"exchange": "amq.fanout"}
+    status, done = move(copy=copy, to=to)
+    assert (status, done["moved"], done["left"], done["refused"]) == (200, 3, 3, 0)
+    status, error = move(copy=copy, to=to, **{"from": done["next"]})
+    assert status == 503 and "max-bytes (950000)" in error["reason"]
+    # A move to one queue adds nothing, so it can still make space.
+    assert move(to={"exchange": "", "routing_key": "second"})[1]["moved"] == (6 if copy else 3)
+    assert client.call(1, "queue.declare", queue="first", passive=True).message_count == 3
+    assert http(node, "DELETE", f"/vhosts/{vhost}")[0] == 204
+
+
 def test_a_throttled_tenant_can_see_it(nodes, consumer):
     set_limit(nodes[0], "max-publish-rate", 20)
     eventually(lambda: usage(nodes[0], "%2F").get("throttled") is False, "an idle vhost is not throttled")

@@ -33,6 +33,17 @@ const UNMEASURED_MAX_BYTES: u64 = 256 << 20;
 #[derive(Clone, Copy, Debug)]
 pub struct Ticket(f64);
 
+/// Whether an operator's copy may add bytes to the virtual host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Space {
+    /// The bytes fit, and count as sent.
+    Reserved,
+    /// The next rounds must measure what this node has sent.
+    Unknown,
+    /// The bytes would exceed this value of `max-bytes`.
+    Exceeds(u64),
+}
+
 /// A node's use of credit, as of its last report.
 #[derive(Clone, Copy, Debug)]
 struct CreditUse {
@@ -199,6 +210,22 @@ impl QuotaMachine {
         let unmeasured = self.unmeasured.into_iter().fold(0, u64::saturating_add);
         let share = self.node_count.map_or(0, |nodes| free / nodes);
         unmeasured < share.clamp(UNMEASURED_MIN_BYTES, UNMEASURED_MAX_BYTES)
+    }
+
+    /// Reserves space for bytes that must fit below `max-bytes`. Unlike a publish, they never overshoot it, and
+    /// never wait for consumers to free space.
+    pub fn reserve_space(&mut self, bytes: u64) -> Space {
+        let Some(max) = self.limits.max_bytes else { return Space::Reserved };
+        let needed = self.used_bytes.saturating_add(bytes);
+        let unmeasured = self.unmeasured.into_iter().fold(0, u64::saturating_add);
+        if needed > max {
+            return Space::Exceeds(max);
+        }
+        if self.node_count.is_none() || needed.saturating_add(unmeasured) > max || !self.has_share_left() {
+            return Space::Unknown;
+        }
+        self.record_sent(bytes);
+        Space::Reserved
     }
 
     /// Records the bytes that this node has sent to hosts, counted once for each queue.

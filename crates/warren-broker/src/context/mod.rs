@@ -192,7 +192,7 @@ impl Broker {
         request: OperatorRequest,
     ) -> BoxFuture<'a, Result<Reply, AdminError>> {
         Box::pin(async move {
-            let local = || requests::handle_request(&self.sessions, request.clone());
+            let local = || requests::handle_request(&self.sessions, &self.quotas, request.clone());
             self.ask_host(spec.host, &request, local).await
         })
     }

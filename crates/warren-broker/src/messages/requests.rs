@@ -7,10 +7,15 @@ use warren_proto::operate::{OperatorRequest, Reply};
 use super::browse::{browse, release, remove};
 use super::find::find;
 use super::{control, history, transfer};
+use crate::limits::quota::Quotas;
 use crate::session::Sessions;
 
 /// Handles a request about a queue's messages.
-pub(crate) async fn handle_request(sessions: &Arc<Sessions>, question: OperatorRequest) -> Reply {
+pub(crate) async fn handle_request(
+    sessions: &Arc<Sessions>,
+    quotas: &Arc<Quotas>,
+    question: OperatorRequest,
+) -> Reply {
     let handle_request = match question {
         OperatorRequest::Browse(question) => browse(sessions, question).await.map(Reply::Browsed),
         OperatorRequest::Find(request) => Box::pin(find(sessions, request)).await.map(Reply::Found),
@@ -22,7 +27,11 @@ pub(crate) async fn handle_request(sessions: &Arc<Sessions>, question: OperatorR
         }
         OperatorRequest::Move(moving) => {
             // The operation completes even if the caller stops waiting.
-            match sessions.cluster.spawn_serving(transfer::run(Arc::clone(sessions), moving)) {
+            match sessions.cluster.spawn_serving(transfer::run(
+                Arc::clone(sessions),
+                Arc::clone(quotas),
+                moving,
+            )) {
                 Some(task) => task.await.ok().flatten().map(Reply::Moved),
                 None => None,
             }

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+use warren_catalogue::quota::{ROUND, Space};
 use warren_message::scheduling::{DELIVERY_TIME, delivery_time};
 use warren_message::{Lineage, Matcher, restore_dead_lettered, with_header};
 use warren_proto::operate::{Move, MoveTo, Moved};
@@ -17,6 +19,7 @@ use super::scan::{Inspector, MessageSource as _, Scan, ScannedMessage, WorkLimit
 use crate::clock;
 use crate::cluster::Cluster;
 use crate::connections::registry::Outcome;
+use crate::limits::quota::{Quota, Quotas};
 use crate::publishing::dead_letter::removes_lineage;
 use crate::publishing::delay::MessageVariants;
 use crate::publishing::publisher::InternalPublisher;
@@ -31,10 +34,12 @@ const BATCH_MESSAGES: u32 = 256;
 /// How long to wait for the confirms of one batch. Messages that are not confirmed in time count as rejected
 /// and stay in the source queue.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long one batch waits for the usage of a virtual host with `max-bytes` to be measured.
+const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Moves as many of the requested messages as the work limit allows. Returns `None` if this node does not
 /// serve the queue.
-pub(super) async fn run(sessions: Arc<Sessions>, moving: Move) -> Option<Moved> {
+pub(super) async fn run(sessions: Arc<Sessions>, quotas: Arc<Quotas>, moving: Move) -> Option<Moved> {
     let vhost = sessions.cluster.catalogue().read().queue_by_id(moving.queue)?.vhost.clone();
     let inspector = Inspector::new(&sessions, moving.queue)?;
     let mut wanted: BTreeSet<u64> = moving.numbers.iter().copied().collect();
@@ -47,7 +52,9 @@ pub(super) async fn run(sessions: Arc<Sessions>, moving: Move) -> Option<Moved> 
     let mut moved = Moved { until, ..Moved::default() };
     // Number of ready messages that were scanned and remain in the queue.
     let mut stayed = 0;
-    while !scan.is_exhausted() {
+    // The first message that did not fit below `max-bytes`.
+    let mut stopped_at = None;
+    while !scan.is_exhausted() && stopped_at.is_none() {
         let mut limit = BATCH_MESSAGES;
         if !moves_all {
             let Some(first) = wanted.first().copied() else { break };
@@ -72,11 +79,16 @@ pub(super) async fn run(sessions: Arc<Sessions>, moving: Move) -> Option<Moved> 
         read.retain(came_before);
         let chosen = search(read, Matcher::text(&moving.search, moving.ignore_case)).await;
         let batch = Batch::take(&scan.inspector, all, chosen, &moving).await?;
-        let routed = |stored: StoredMessage| {
-            (stored.position, route(&sessions.cluster, &vhost, &moving.to, stored.message))
+        let routed = |found: &ScannedMessage| {
+            route(&sessions.cluster, &vhost, &moving.to, found.stored.message.clone())
         };
-        let (positions, messages): (Vec<_>, _) = batch.messages.into_iter().map(routed).unzip();
-        let outcomes = InternalPublisher::new(&sessions).publish(messages, CONFIRM_TIMEOUT).await;
+        let messages = batch.messages.iter().map(routed).collect();
+        let (outcomes, reached_max_bytes) = send(&sessions, quotas.get(&vhost), messages, &moving).await;
+        moved.reached_max_bytes = reached_max_bytes;
+        let mut positions = Vec::from_iter(batch.messages.iter().map(|found| found.stored.position));
+        let unsent = positions.split_off(outcomes.len().min(positions.len()));
+        stopped_at = batch.messages.get(outcomes.len()).map(|found| found.number);
+        moved.left = unsent.len() as u64;
         let mut outcomes = outcomes.into_iter();
         let (stored_positions, refused): (Vec<_>, Vec<_>) =
             positions.into_iter().partition(|_| outcomes.next().flatten() == Some(Outcome::Stored));
@@ -89,7 +101,7 @@ pub(super) async fn run(sessions: Arc<Sessions>, moving: Move) -> Option<Moved> 
             moved.held += batch.held;
         }
         if !moving.copy {
-            scan.inspector.restore(refused).await?;
+            scan.inspector.restore([refused, unsent].concat()).await?;
             scan.inspector
                 .remove(stored_positions, Cause::by_user(RemovalReason::Moved, &moving.user))
                 .await?;
@@ -98,9 +110,12 @@ pub(super) async fn run(sessions: Arc<Sessions>, moving: Move) -> Option<Moved> 
     let (_, counts) = scan.inspector.parts().await?;
     moved.delayed_left = counts.delayed;
     if moves_all {
-        moved.next = scan.next();
+        moved.next = stopped_at.or(scan.next());
         let movable = counts.ready + if moving.include_delayed { counts.delayed } else { 0 };
         moved.left = if moved.next.is_some() { movable.saturating_sub(stayed) } else { 0 };
+    } else if stopped_at.is_some() {
+        moved.next = stopped_at;
+        moved.left += wanted.len() as u64;
     } else if scan.next().is_none() {
         // The remaining positions are beyond the last message.
         moved.held += wanted.len() as u64;
@@ -111,9 +126,50 @@ pub(super) async fn run(sessions: Arc<Sessions>, moving: Move) -> Option<Moved> 
     Some(moved)
 }
 
+/// The publishes that one message has been routed to.
+type Publishes = Vec<(QueueHost, SessionPublish)>;
+
+/// Publishes messages in order, and stops at the first one that would take the virtual host beyond `max-bytes`. Returns
+/// the outcomes of those that were sent, and the limit if it was reached.
+async fn send(
+    sessions: &Arc<Sessions>,
+    quota: Option<Arc<Quota>>,
+    mut messages: Vec<Publishes>,
+    moving: &Move,
+) -> (Vec<Option<Outcome>>, Option<u64>) {
+    let mut outcomes = Vec::new();
+    let deadline = Instant::now() + MEASUREMENT_TIMEOUT;
+    loop {
+        let space = |publishes: &Publishes| match (&quota, growth_bytes(publishes, moving)) {
+            (None, _) | (_, 0) => Space::Reserved,
+            (Some(quota), bytes) => quota.with(|machine, _| machine.reserve_space(bytes)),
+        };
+        let misfit = messages.iter().map(space).enumerate().find(|(_, space)| *space != Space::Reserved);
+        let rest = messages.split_off(misfit.map_or(messages.len(), |(index, _)| index));
+        outcomes.extend(InternalPublisher::new(sessions).publish(messages, CONFIRM_TIMEOUT).await);
+        messages = rest;
+        match misfit {
+            Some((_, Space::Exceeds(max))) => return (outcomes, Some(max)),
+            Some(_) if Instant::now() < deadline => tokio::time::sleep(ROUND).await,
+            // The usage is unknown, for example because a node does not respond, so the rest counts as refused.
+            Some(_) | None => {
+                outcomes.resize(outcomes.len() + messages.len(), None);
+                return (outcomes, None);
+            }
+        }
+    }
+}
+
+/// Returns the bytes that a message adds to its virtual host. A move adds them only if it reaches several queues.
+fn growth_bytes(publishes: &Publishes, moving: &Move) -> u64 {
+    let sizes =
+        publishes.iter().flat_map(|(_, publish)| publish.queues.iter().map(|_| publish.message.size()));
+    sizes.skip(usize::from(!moving.copy)).sum::<usize>() as u64
+}
+
 /// A batch of messages that is being moved.
 struct Batch {
-    messages: Vec<StoredMessage>,
+    messages: Vec<ScannedMessage>,
     /// The number of selected messages that are not ready and cannot be moved.
     held: u64,
     /// The number of ready messages that were not selected.
@@ -148,7 +204,12 @@ impl Batch {
             chosen.retain(|found| withdrawn.contains(&found.stored.position));
         }
         let held = asked - chosen.len() as u64;
-        Some(Self { messages: chosen.into_iter().map(keep_due_time).collect(), held, unselected })
+        let with_due_time = |found: ScannedMessage| ScannedMessage {
+            number: found.number,
+            due_at: None,
+            stored: keep_due_time(found),
+        };
+        Some(Self { messages: chosen.into_iter().map(with_due_time).collect(), held, unselected })
     }
 }
 
@@ -162,12 +223,7 @@ pub(super) fn keep_due_time(ScannedMessage { mut stored, due_at, .. }: ScannedMe
 }
 
 /// Builds the publishes for one message. Returns an empty list if the message is unroutable.
-fn route(
-    cluster: &Cluster,
-    vhost: &str,
-    to: &MoveTo,
-    mut message: Message,
-) -> Vec<(QueueHost, SessionPublish)> {
+fn route(cluster: &Cluster, vhost: &str, to: &MoveTo, mut message: Message) -> Publishes {
     let lineage = Lineage { failures: 0, ..Lineage::take(&mut message.properties) };
     let catalogue = &*cluster.catalogue().read();
     let origin = restore_dead_lettered(&message)

@@ -97,6 +97,12 @@ impl Messages for Operator {
             user: Actor::current_user(),
         };
         match self.broker.ask_server(&spec, OperatorRequest::Move(moving)).await? {
+            // A request that has made progress reports it. The caller's next request then gets this error.
+            Reply::Moved(Moved { moved: 0, reached_max_bytes: Some(max), .. }) => {
+                Err(AdminError::Unavailable(format!(
+                    "the next message would exceed vhost limit max-bytes ({max})"
+                )))
+            }
             Reply::Moved(moved) => Ok(moved),
             other => Err(unexpected(&other)),
         }

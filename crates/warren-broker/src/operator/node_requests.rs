@@ -95,7 +95,9 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
         | OperatorRequest::Control { .. }
         | OperatorRequest::Groups { .. }
         | OperatorRequest::ActOnScheduled { .. }
-        | OperatorRequest::Release { .. } => requests::handle_request(&broker.sessions, question).await,
+        | OperatorRequest::Release { .. } => {
+            requests::handle_request(&broker.sessions, &broker.quotas, question).await
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use warren_proto::catalogue::VhostLimits;
 use warren_proto::operate::{HostBytes, QuotaUsage};
 use warren_types::{NodeId, QueueId};
 
-use super::{QuotaMachine, Ticket};
+use super::{QuotaMachine, Space, Ticket};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const START: Duration = Duration::ZERO;
@@ -245,4 +245,15 @@ fn a_node_admits_its_share_only_once_while_another_does_not_report() {
     assert_eq!(flood(&mut machine), 0);
     (0..3).for_each(|_| machine.end_round(START, &NODES[..2], &reports[..2]));
     assert_eq!(flood(&mut machine), 256 * MIB, "an unreachable node is not awaited");
+}
+
+#[test]
+fn copies_reserve_only_the_space_that_is_known_to_be_free() {
+    let mut machine = machine(NODES[0], Some(1000), None);
+    assert_eq!(machine.reserve_space(1), Space::Unknown);
+    machine.end_round(START, &NODES[..1], &[stored(0, Some(1), 400)]);
+    let outcomes = [601, 500, 101, 100].map(|bytes| machine.reserve_space(bytes));
+    assert_eq!(outcomes, [Space::Exceeds(1000), Space::Reserved, Space::Unknown, Space::Reserved]);
+    machine.end_round(START, &NODES[..1], &[stored(0, Some(1), 1000)]);
+    assert_eq!(machine.reserve_space(1), Space::Exceeds(1000));
 }

@@ -71,6 +71,7 @@ impl Messages for FakeBroker {
             delayed_left: 3,
             next: Some(9),
             until: UnixMillis(5),
+            reached_max_bytes: None,
         })
     }
 

@@ -137,6 +137,8 @@ pub struct Moved {
     pub next: Option<u64>,
     /// The cutoff time. Messages that arrived later are not moved.
     pub until: UnixMillis,
+    /// The virtual host's `max-bytes`, if the message at `next` would exceed it.
+    pub reached_max_bytes: Option<u64>,
 }
 
 impl Wire<wire::Message> for BrowsedMessage {
@@ -185,7 +187,7 @@ wire_structs! {
     Move <=> wire::Move {
         queue, numbers, from, until as until_ms, search, ignore_case, copy, include_delayed, to, user
     }
-    Moved <=> wire::Moved { moved, held, refused, left, delayed_left, next, until as until_ms }
+    Moved <=> wire::Moved { moved, held, refused, left, delayed_left, next, until as until_ms, reached_max_bytes }
 }
 
 wire_enums! {
@@ -262,6 +264,7 @@ mod tests {
             delayed_left: 7,
             next: Some(5),
             until: UnixMillis(6),
+            reached_max_bytes: Some(8),
         };
         for reply in [
             Reply::Browsed(Browsed { messages, next: Some(3), searched: 4 }),

@@ -151,7 +151,7 @@ impl ApiRequest<'_> {
         let moved = self.admin.move_messages(user.as_ref(), vhost, queue, self.queue_id()?, request).await;
         self.audit_count(moved.as_ref().map(|done| done.moved), &action);
         let moved = moved.map_err(|error| ApiError::from_put_error(error, "queue_not_found"))?;
-        let Moved { moved, held, refused, left, delayed_left, next, until } = moved;
+        let Moved { moved, held, refused, left, delayed_left, next, until, .. } = moved;
         Ok(Reply::document(&MoveResult { moved, held, refused, left, delayed_left, next, until: until.0 }))
     }
 
