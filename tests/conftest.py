@@ -14,6 +14,7 @@ sys.path.append(str(Path(__file__).resolve().parent))
 
 from kit import amqp, skips
 from kit import cluster as clusters
+from kit.releases import release_binary
 
 pytest_plugins = ["kit.plugins.selection", "kit.plugins.pool", "kit.plugins.costs"]
 
@@ -46,6 +47,15 @@ def previous_release():
     found = Path(os.environ.get("WARREN_PREVIOUS_BIN", ""))
     if not found.is_file():
         pytest.skip("the previous release is missing: ./warren.sh test --all builds it")
+    return found
+
+
+@pytest.fixture(scope="session")
+def release_0_2():
+    """The binary of 0.2.0, which `./warren.sh test --all` builds from git history."""
+    found = release_binary("b1f76911")
+    if not found.is_file():
+        pytest.skip("tests/upgrade/release.sh b1f76911 builds 0.2.0")
     return found
 
 

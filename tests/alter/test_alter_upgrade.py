@@ -1,17 +1,13 @@
 """`warren queues alter` during a rolling upgrade from 0.2.0."""
 
-import pytest
-from kit.releases import release_binary, small_cluster
+from kit.releases import small_cluster
 from kit.wait import eventually
 
 from .jobs import QUORUM, Jobs
 
-OLD_BINARY = release_binary("b1f76911")
 
-
-@pytest.mark.skipif(not OLD_BINARY.is_file(), reason="tests/upgrade/release.sh b1f76911 builds 0.2.0")
-def test_an_alteration_waits_for_the_last_node(binary, tmp_path):
-    with small_cluster(OLD_BINARY, tmp_path) as cluster:
+def test_an_alteration_waits_for_the_last_node(binary, release_0_2, tmp_path):
+    with small_cluster(release_0_2, tmp_path) as cluster:
         first, second, last = cluster.nodes
         jobs = Jobs(first, "/")
         assert jobs.accepts({})

@@ -118,9 +118,9 @@ def test_only_a_backup_with_packed_entries_has_format_2(binary, single, tmp_path
     assert run(binary, "restore", backup, "--data-dir", tmp_path / "new").returncode == 0
 
 
-def test_the_previous_release_refuses_a_backup_with_format_2(previous_release, single, tmp_path):
+def test_an_old_release_refuses_a_backup_with_format_2(release_0_2, single, tmp_path):
     backup = backup_with_format_2(single, tmp_path)
-    refusal = run(previous_release, "restore", backup, "--data-dir", tmp_path / "old")
+    refusal = run(release_0_2, "restore", backup, "--data-dir", tmp_path / "old")
     assert "written by a newer release" in refusal.stderr
 
 

@@ -280,7 +280,9 @@ def test_a_planned_stop_hands_leaders_over_without_a_pause(cluster):
     assert led
 
     def transferred():
-        logs = "".join(node.log_path.read_text()[offset:] for node, offset in zip(others, offsets))
+        logs = "".join(
+            node.log_path.read_text()[offset:] for node, offset in zip(others, offsets, strict=True)
+        )
         pattern = rf"received leadership transfer group=\D*(\d+) node={leader.name}$"
         return set(map(int, re.findall(pattern, logs, re.MULTILINE)))
 

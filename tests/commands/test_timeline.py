@@ -196,8 +196,8 @@ def test_a_flood_leaves_the_file_bounded_and_the_rare_entries_in_it(binary, tmp_
         assert "were dropped" in output and "--expand lists" in output
 
 
-def test_a_node_of_the_previous_release_is_named(binary, previous_release, tmp_path):
-    with clusters.Cluster(previous_release, tmp_path, size=2) as cluster:
+def test_a_node_without_a_timeline_is_named(binary, release_0_2, tmp_path):
+    with clusters.Cluster(release_0_2, tmp_path, size=2) as cluster:
         cluster.binary = binary
         upgraded = cluster.nodes[0]
         upgraded.restart()

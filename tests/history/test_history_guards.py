@@ -177,11 +177,11 @@ def test_invalid_limits_are_refused(vhost):
         assert key in by_argument and "history" in by_policy
 
 
-def test_the_keys_are_refused_until_the_last_node_is_upgraded(binary, previous_release, tmp_path):
-    with small_cluster(previous_release, tmp_path, 3) as cluster:
+def test_the_keys_are_refused_until_the_last_node_is_upgraded(binary, release_0_2, tmp_path):
+    with small_cluster(release_0_2, tmp_path, 3) as cluster:
         first, second, last = cluster.nodes
         vhost = Vhost(last, "mixed").create()
-        # The previous release stores arguments that it does not know.
+        # 0.2.0 stores arguments that it does not know.
         early = vhost.declare("early")
         vhost.close()
         cluster.binary = binary

@@ -81,9 +81,9 @@ def warren_pair(binary, tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def previous(previous_release, tmp_path_factory):
-    """The previous release, which links read with both protocols, like RabbitMQ 4."""
-    with warren(previous_release, tmp_path_factory.mktemp("previous")) as made:
+def previous(release_0_2, tmp_path_factory):
+    """Warren 0.2.0, which links read with both protocols, like RabbitMQ 4."""
+    with warren(release_0_2, tmp_path_factory.mktemp("previous")) as made:
         yield Side(made)
 
 

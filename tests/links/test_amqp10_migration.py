@@ -204,10 +204,10 @@ def test_queues_that_are_read_once_move_unchanged_or_block_the_plan(migration):
 
 
 def test_a_publisher_that_has_disconnected_blocks_a_conversion(
-    binary, previous_release, new, tmp_path_factory, name
+    binary, release_0_2, new, tmp_path_factory, name
 ):
     with (
-        warren(previous_release, tmp_path_factory.mktemp("old")) as cluster,
+        warren(release_0_2, tmp_path_factory.mktemp("old")) as cluster,
         places.vhost(Side(cluster), name) as old,
     ):
         migration = Migration(binary, old, new)

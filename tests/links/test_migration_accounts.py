@@ -198,10 +198,10 @@ def test_an_unknown_hash_ring_blocks_the_plan_and_a_sync(binary, rabbit, new, na
 
 
 def test_an_upgrade_during_a_migration_imports_no_policy_again(
-    binary, previous_release, warren_pair, tmp_path, name
+    binary, release_0_2, warren_pair, tmp_path, name
 ):
-    with warren(previous_release, tmp_path) as cluster, places.vhost(warren_pair[0], name) as old:
-        migration, node = Migration(previous_release, old, Side(cluster)), cluster.nodes[0]
+    with warren(release_0_2, tmp_path) as cluster, places.vhost(warren_pair[0], name) as old:
+        migration, node = Migration(release_0_2, old, Side(cluster)), cluster.nodes[0]
         policy(old, "mirrors", "", {"ha-mode": "all"})
         policy(old, "limit", "", {"ha-mode": "all", "max-length": 10})
         migration.run("start")
@@ -213,8 +213,8 @@ def test_an_upgrade_during_a_migration_imports_no_policy_again(
         assert [one["name"] for one in node.http(f"/api/policies/{name}")] == ["later"]
 
 
-def test_an_upgrade_hold_blocks_the_plan(binary, previous_release, warren_pair, tmp_path, name):
-    with warren(previous_release, tmp_path) as cluster, places.vhost(warren_pair[0], name) as place:
+def test_an_upgrade_hold_blocks_the_plan(binary, release_0_2, warren_pair, tmp_path, name):
+    with warren(release_0_2, tmp_path) as cluster, places.vhost(warren_pair[0], name) as place:
         side, node = Side(cluster), cluster.nodes[0]
         assert side.http("PUT", "/global-parameters/warren_upgrade_hold", {"value": "current"})[0] == 201
         cluster.binary = binary

@@ -78,6 +78,7 @@ ALL = (
         (
             PREVIOUS_RELEASE,
             Command("tests/upgrade/release.sh 9bc9bb5"),
+            Command("tests/upgrade/release.sh b1f76911"),
             Command("tests/upgrade/release.sh c20c0a60"),
             Command("./warren.sh suite --full tests/upgrade", PYTEST_PASSED),
             chaos("upgrade upgrade-and-back", "2"),

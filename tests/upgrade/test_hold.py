@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
-from kit import problems, standby
+from kit import standby
 from kit.http import http
 from kit.releases import small_cluster
 from kit.wait import eventually
@@ -12,7 +12,7 @@ from kit.wait import eventually
 from .stored import connect, durable, numbers, take
 from .test_mixed_groups import switch
 
-OLD_FORMAT = 9
+OLD_FORMAT = 11
 
 
 def upgrade(node, binary, command, *options):
@@ -57,8 +57,6 @@ def test_a_held_cluster_can_return_to_the_previous_release(binary, previous_rele
         switch(last, binary)
         assert state(last, binary) == (True, True, True)
         use_features_of_the_new_format(first)
-        status, refusal = http(first, "DELETE", "/warren/queues/%2F/jobs/history?search=a&ignore_case=true")
-        assert status == 400 and "cannot ignore case until" in refusal["reason"], refusal
         assert "hold" not in json.dumps(http(first, "GET", "/definitions")[1]["global_parameters"])
 
         # After a kill, the previous release must replay everything that the new one has logged.
@@ -98,11 +96,6 @@ def test_without_a_hold_the_last_node_enables_the_new_format(binary, previous_re
         with connect(last) as connection:
             assert numbers(take(connection.channel(), "jobs")) == [7]
 
-        # The old node has no list of problems, so `doctor` computes one.
-        problems.run(first, ["warren", "queues", "pause", "jobs"])
-        problems.reported(first, "paused_queues", "jobs")
-        problems.fix(last, "paused_queues", "jobs", QUEUE="jobs")
-
         def finalize_names_the_old_node():
             status, output = first.ask("upgrade", "finalize", "--timeout", "2")
             assert status == 8 and "runs on n3." in output, output
@@ -132,9 +125,7 @@ def test_an_older_standby_does_not_undo_the_new_format(binary, previous_release,
         standby.wait_for_cut(other)
 
 
-def test_a_held_cluster_refuses_an_import_whose_policies_have_no_safe_order(
-    binary, previous_release, tmp_path
-):
+def test_a_held_cluster_refuses_an_import_whose_policies_have_no_safe_order(binary, release_0_2, tmp_path):
     def swapped(first, second):
         common = {"vhost": "/", "apply-to": "queues"}
         return [
@@ -142,7 +133,7 @@ def test_a_held_cluster_refuses_an_import_whose_policies_have_no_safe_order(
             for name, pattern in (("a", first), ("b", second))
         ]
 
-    with small_cluster(previous_release, tmp_path, 1) as cluster:
+    with small_cluster(release_0_2, tmp_path, 1) as cluster:
         [node] = cluster.nodes
         queues = [{"vhost": "/", "name": name} for name in "xy"]
         assert (

@@ -19,11 +19,11 @@ def forwards(node, tag):
     return http(node, "GET", f"/queues/%2F/{tag}-out")[1].get("messages")
 
 
-def test_stored_links_keep_running_and_policymakers_wait_for_the_format(binary, previous_release, tmp_path):
+def test_stored_links_keep_running_and_policymakers_wait_for_the_format(binary, release_0_2, tmp_path):
     with AuthServer() as service:
         for tag in ("administrator", "policymaker"):
             service.add_user(tag, tags=tag)
-        conf, cluster = tmp_path / "rabbitmq.conf", Cluster(previous_release, tmp_path, 1)
+        conf, cluster = tmp_path / "rabbitmq.conf", Cluster(release_0_2, tmp_path, 1)
         conf.write_text(f"auth_backends.1 = internal\nauth_backends.2 = http\n{service.settings()}")
         [node] = cluster.nodes
         node.options += ["--config", str(conf), "--shards", "1"]

@@ -116,8 +116,8 @@ def test_a_promoted_standby_keeps_both_kinds_of_routing(node, binary, tmp_path):
 
 
 @pytest.mark.limit(300)
-def test_new_routing_waits_for_the_last_node(previous_release, binary, tmp_path):
-    with small_cluster(previous_release, tmp_path) as cluster:
+def test_new_routing_waits_for_the_last_node(release_0_2, binary, tmp_path):
+    with small_cluster(release_0_2, tmp_path) as cluster:
         first, second, last = cluster.nodes
         switch(first, binary)
         switch(second, binary)
@@ -133,9 +133,9 @@ def test_new_routing_waits_for_the_last_node(previous_release, binary, tmp_path)
         assert legacy(last) == LEGACY - {"version"}
 
 
-def test_a_stored_pattern_keeps_its_meaning_until_it_is_set_again(previous_release, binary, tmp_path):
+def test_a_stored_pattern_keeps_its_meaning_until_it_is_set_again(release_0_2, binary, tmp_path):
     policy, queue = "/policies/%2F/symbols", "/queues/%2F/%C3%A9"
-    with Cluster(previous_release, tmp_path, size=1) as cluster:
+    with Cluster(release_0_2, tmp_path, size=1) as cluster:
         (node,) = cluster.nodes
         assert http(node, "PUT", queue, {"durable": True})[0] == 201
         assert http(node, "PUT", policy, {"pattern": r"\W", "definition": {"max-length": 0}})[0] == 201
@@ -147,7 +147,7 @@ def test_a_stored_pattern_keeps_its_meaning_until_it_is_set_again(previous_relea
         assert http(node, "GET", queue)[1]["policy"] == "symbols"
 
 
-def test_a_hold_refuses_imports_that_need_rabbitmqs_routing(previous_release, binary, tmp_path):
+def test_a_hold_refuses_imports_that_need_rabbitmqs_routing(release_0_2, binary, tmp_path):
     def document(name, **fields):
         common = {"vhost": "/", "name": name, **fields}
         return {
@@ -160,7 +160,7 @@ def test_a_hold_refuses_imports_that_need_rabbitmqs_routing(previous_release, bi
             "policies": [document("m", priority=priority)["policies"][0] | {"definition": {"ha-mode": "all"}}]
         }
 
-    with Cluster(previous_release, tmp_path, size=1) as cluster:
+    with Cluster(release_0_2, tmp_path, size=1) as cluster:
         (node,) = cluster.nodes
         assert http(node, "POST", "/definitions", document("stored"))[0] == 204
         export = node.http("/api/definitions/%2F")

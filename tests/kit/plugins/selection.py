@@ -8,7 +8,7 @@ TESTS = Path(__file__).resolve().parents[2]
 # These have their own commands in warren.sh.
 NAMED_ONLY = {TESTS / "overload", TESTS / "package", TESTS / "deploy/test_on_kubernetes.py"}
 EXTENDED_FOLDERS = {TESTS / "applications", TESTS / "deploy", TESTS / "web"}
-EXTENDED_FIXTURES = {"chromium", "previous_release", "rabbit"}
+EXTENDED_FIXTURES = {"chromium", "previous_release", "rabbit", "release_0_2"}
 
 
 def pytest_addoption(parser):
