@@ -256,6 +256,8 @@ pub enum SessionRequest {
         uses: bool,
         /// Respond only after consumers have received the messages that they can take.
         after_deliveries: bool,
+        /// The name of the connection, if it is declaring an auto-delete queue. The leader keeps the queue for its consumer.
+        declarer: Option<std::sync::Arc<str>>,
     },
     /// Removes all ready messages from a queue (`queue.purge`).
     Purge {

@@ -111,6 +111,9 @@ pub enum Input {
     SessionLost(SessionKey),
     /// A node is known to have failed. The deliveries of its sessions are requeued immediately.
     NodeDead(NodeId),
+    /// Like `NodeDead`, for a node that refuses connections. It may still be running, so the queues that its consumers
+    /// were using are not deleted for a while.
+    NodeRefusing(NodeId),
     /// A node is reachable and serving clients, so the leader extends the grace period for it to claim its
     /// deliveries. Send this before each tick while
     /// [`HostLeader::awaits_claims`](crate::HostLeader::awaits_claims) returns true.

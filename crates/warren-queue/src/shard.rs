@@ -38,6 +38,7 @@ mod relocation;
 mod replay;
 mod replayed_keys;
 mod request;
+mod reservations;
 mod serve;
 mod sweep;
 mod takeover;
@@ -88,6 +89,7 @@ pub struct HostLeader {
     proposals: record::Proposals,
     catalogue: refresh::CatalogueSync,
     expiry_checks: expiry::ExpiryChecks,
+    reservations: reservations::Reservations,
     histories: history::Histories,
     flow: transit::FlowControl,
     metrics: totals::Metrics,
@@ -179,6 +181,7 @@ impl HostLeader {
             proposals: record::Proposals::new(config.publish_delay_ms, now),
             catalogue: refresh::CatalogueSync::new(used_settings),
             expiry_checks: expiry::ExpiryChecks::new(config.claim_deadline(now, now)),
+            reservations: reservations::Reservations::default(),
             histories,
             flow: transit::FlowControl::default(),
             metrics: totals::Metrics::default(),
@@ -219,6 +222,7 @@ impl HostLeader {
                 }
             }
             Input::NodeDead(node) => self.on_node_dead(now, directory, node, outputs),
+            Input::NodeRefusing(node) => self.on_node_refusing(now, directory, node, outputs),
             Input::NodeReachable(node) => self.on_node_reachable(now, node),
             Input::Applied(records) => {
                 for record in records {
@@ -418,6 +422,7 @@ impl HostLeader {
         self.update_paces(now, outputs);
         self.refresh(now, directory);
         self.examine_inherited();
+        self.expire_reservations(now, directory);
         self.expire_queues(now, directory);
         self.sweep(now, directory, outputs);
         self.check_histories(now, directory, outputs);

@@ -124,8 +124,9 @@ wire_oneof! {
         Self::Info { queue, uses, after_deaths } => {
             Kind::Info(wire::QueueInfo { queue: queue.0, uses: *uses, after_deaths: *after_deaths, declaration: None })
         }
-        Self::Declare { queue, uses, after_deliveries } => {
-            let declaration = Some(wire::Declaration { after_deliveries: *after_deliveries });
+        Self::Declare { queue, uses, after_deliveries, declarer } => {
+            let declarer = declarer.as_deref().unwrap_or_default().to_owned();
+            let declaration = Some(wire::Declaration { after_deliveries: *after_deliveries, declarer });
             Kind::Info(wire::QueueInfo { queue: queue.0, uses: *uses, after_deaths: false, declaration })
         }
     }
@@ -139,7 +140,10 @@ wire_oneof! {
         }
         Kind::Info(wire::QueueInfo { queue, uses, after_deaths, declaration }) => match declaration {
             None => Self::Info { queue: QueueId(queue), uses, after_deaths },
-            Some(wire::Declaration { after_deliveries }) => Self::Declare { queue: QueueId(queue), uses, after_deliveries },
+            Some(wire::Declaration { after_deliveries, declarer }) => {
+                let declarer = (!declarer.is_empty()).then(|| declarer.into());
+                Self::Declare { queue: QueueId(queue), uses, after_deliveries, declarer }
+            }
         },
     }
 }

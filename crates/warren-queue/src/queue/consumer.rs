@@ -223,7 +223,7 @@ impl Consumers {
     }
 
     /// Returns a consumer's user and tag.
-    pub(super) fn actor(&self, key: Option<ConsumerKey>) -> Option<Actor> {
+    pub(crate) fn actor(&self, key: Option<ConsumerKey>) -> Option<Actor> {
         Some(self.all.get(&key?)?.actor.clone())
     }
 

@@ -123,6 +123,7 @@ impl HostLeader {
         }
         let id = subscribe.queue;
         self.touch(id);
+        self.reservations.on_subscribed(id, session, &subscribe.actor);
         if record_rank {
             self.batcher.mark_used(LaneId::STATE.of(id));
         }
@@ -153,6 +154,9 @@ impl HostLeader {
         };
         let Some(queue) = self.queues.get_mut(&id) else { return };
         queue.remember_consumer((session, subscription));
+        if let Some(consumer) = queue.consumers.actor(Some((session, subscription))) {
+            self.reservations.on_unsubscribed(id, session, &consumer);
+        }
         if queue.consumers.remove((session, subscription)) {
             queue.stop_reading((session, subscription));
             queue.usage.record_use(now);
@@ -177,7 +181,9 @@ impl HostLeader {
                 self.admission.migrations_mut().defer_auto_delete(id);
                 return;
             }
-            self.delete_unused(now, directory, id);
+            if !self.reservations.postpone_auto_delete(now, id) {
+                self.delete_unused(now, directory, id);
+            }
         }
     }
 }

@@ -124,6 +124,6 @@ impl HostLeader {
             return Some(UnixMillis(now.0.saturating_add(POLL_INTERVAL_MS)));
         }
         let due = queue.usage.last_used().max(self.expiry_checks.awaited_claims_at).0.saturating_add(lease);
-        Some(UnixMillis(due))
+        Some(UnixMillis(due).max(self.reservations.earliest_expiry(id)))
     }
 }

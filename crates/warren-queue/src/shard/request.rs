@@ -25,7 +25,10 @@ impl HostLeader {
         mut kind: SessionRequest,
         outputs: &mut Vec<Output>,
     ) {
-        if let SessionRequest::Declare { queue, uses, after_deliveries } = kind {
+        if let SessionRequest::Declare { queue, uses, after_deliveries, ref mut declarer } = kind {
+            if let Some(connection) = declarer.take() {
+                self.reserve_for_declarer(now, queue, id, connection);
+            }
             kind = SessionRequest::Info { queue, uses, after_deaths: false };
             if let Some(ready) = self.forecast_ready(now, queue, &kind, after_deliveries, outputs) {
                 let mut response = self.info(now, directory, queue, uses);

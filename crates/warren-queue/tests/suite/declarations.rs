@@ -25,7 +25,10 @@ fn ready(response: Option<SessionResponse>) -> Option<u64> {
 }
 
 fn declare(harness: &mut Harness, after_deliveries: bool) -> Option<u64> {
-    ready(harness.request(1, SessionRequest::Declare { queue: Q, uses: true, after_deliveries }))
+    ready(
+        harness
+            .request(1, SessionRequest::Declare { queue: Q, uses: true, after_deliveries, declarer: None }),
+    )
 }
 
 #[test]

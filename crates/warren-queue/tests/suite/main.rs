@@ -33,6 +33,7 @@ mod priorities;
 mod publishing;
 mod queue_history;
 mod resent_returns;
+mod reservations;
 mod sessions;
 mod single_active;
 mod streams;

@@ -18,6 +18,7 @@ use warren_types::{AMQPValue, AmqpError, QueueSpec, ReplyCode};
 
 use super::direct_reply;
 use super::performed::{Effect, RequestResult};
+use crate::audit::Actor;
 use crate::client::caller::Caller;
 use crate::context::Broker;
 use crate::session::ask::{LEADER_TIMEOUT, counts, leader_counts, leader_timeout};
@@ -66,7 +67,12 @@ async fn passive(caller: &Caller, declare: &QueueDeclare) -> Result<Reply, AmqpE
     let spec = caller.queue(&declare.name).await?;
     // As in RabbitMQ, a passive declare restarts the expiry timer only for classic queues.
     let counts_as_use = caller.broker.catalogue().read().serves_classic_clients(&spec);
-    let request = SessionRequest::Declare { queue: spec.id, uses: counts_as_use, after_deliveries: true };
+    let request = SessionRequest::Declare {
+        queue: spec.id,
+        uses: counts_as_use,
+        after_deliveries: true,
+        declarer: None,
+    };
     if let Some(reply) =
         existing_queue_reply(caller, &spec, request, declare.no_wait, PASSIVE_DECLARE_TIMEOUT).await?
     {
@@ -166,7 +172,12 @@ async fn declare_active(
         if let Some(spec) = known(&applied)
             && expires(broker, &spec)
         {
-            let request = SessionRequest::Declare { queue: spec.id, uses: true, after_deliveries: false };
+            let request = SessionRequest::Declare {
+                queue: spec.id,
+                uses: true,
+                after_deliveries: false,
+                declarer: None,
+            };
             let _begins_later = counts(&broker.sessions, &spec, request, PASSIVE_DECLARE_TIMEOUT).await;
         }
     }
@@ -227,7 +238,10 @@ async fn redeclare(
     // A client that consumes may rely on receiving its own earlier publishes before the response.
     let after_deliveries =
         caller.broker.clients.get(caller.connection).is_none_or(|client| client.has_consumers());
-    let request = SessionRequest::Declare { queue: spec.id, uses: true, after_deliveries };
+    // The connection's consumers carry the same name.
+    let connection = spec.auto_delete.then(|| Actor::for_history(Arc::clone(&caller.user)).connection);
+    let declarer = connection.flatten().map(|connection| Arc::clone(&connection.name));
+    let request = SessionRequest::Declare { queue: spec.id, uses: true, after_deliveries, declarer };
     if !spec.auto_delete {
         return existing_queue_reply(caller, spec, request, no_wait, DECLARE_TIMEOUT).await;
     }

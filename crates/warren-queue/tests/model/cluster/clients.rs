@@ -48,7 +48,12 @@ impl Cluster<'_> {
             Op::GetNoAck(_) => {
                 request(SessionRequest::Get { queue: Q, ack_mode: AckMode::Automatic, user: "app".into() })
             }
-            Op::Declare => request(SessionRequest::Declare { queue: Q, uses: true, after_deliveries: false }),
+            Op::Declare => request(SessionRequest::Declare {
+                queue: Q,
+                uses: true,
+                after_deliveries: false,
+                declarer: None,
+            }),
             Op::Purge => request(SessionRequest::Purge {
                 queue: Q,
                 user: warren_types::history::Actor { operation, .."ops".into() },
