@@ -61,6 +61,8 @@ pub(crate) struct Shared {
     pub(crate) checkpoint_lock: tokio::sync::Mutex<LogRetention>,
     /// Whether this node is about to stop and must not lead any group.
     pub(crate) stopping: AtomicBool,
+    /// Whether this process will serve no client and no queue again.
+    pub(crate) exiting: AtomicBool,
     /// Whether this node is in maintenance mode (see `election::maintenance`).
     pub(crate) maintenance: AtomicBool,
     pub(crate) evacuation: watch::Sender<Evacuation>,

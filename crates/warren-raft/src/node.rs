@@ -140,6 +140,7 @@ impl RaftNode {
                 promise: tokio::sync::Mutex::new(promise.clone()),
                 checkpoint_lock: tokio::sync::Mutex::new(retention),
                 stopping: AtomicBool::new(false),
+                exiting: AtomicBool::new(false),
                 maintenance: AtomicBool::new(false),
                 evacuation: watch::Sender::default(),
                 conditions: watch::Sender::default(),
@@ -369,10 +370,25 @@ impl RaftNode {
         self.shared.groups.get(GroupId::METADATA).is_some_and(|metadata| metadata.has_majority())
     }
 
-    /// Whether a peer has crashed or has long been silent. A partition of this node itself never makes this true.
+    /// Whether a peer has exited or has long been unreachable. A partition of this node itself never makes this true.
     #[must_use]
     pub fn has_failed(&self, node: NodeId) -> bool {
         failed_nodes::has_failed(&self.shared, node)
+    }
+
+    /// Whether the last run of a peer that the catalogue records has announced its exit. A crash never makes this true.
+    #[must_use]
+    pub fn has_exited(&self, node: NodeId) -> bool {
+        let recorded = self.shared.catalogue.read().node(node).map_or(0, |node| node.incarnation);
+        let table = self.shared.peers.table();
+        table.get(&node).is_some_and(|peer| peer.incarnation >= recorded && leader_claims::has_exited(peer))
+    }
+
+    /// Announces that this process will serve no client and no transient queue again, so that its peers need not wait for
+    /// its lease or its return.
+    pub fn announce_exit(&self) {
+        self.shared.exiting.store(true, Ordering::Release);
+        leader_gossip::publish_now(&self.shared);
     }
 
     /// Whether a connected peer reports that it leads the metadata group with a majority.

@@ -161,7 +161,14 @@ mod tests {
         for read_at in [NOW, NOW + HOUR] {
             assert_eq!(verdict(PeerState::Connected, HOUR.unsigned_abs(), &[Some(read_at); 2]), Plausible);
         }
-        assert_eq!(verdict(PeerState::Dead, 1, &[Some(NOW - HOUR); 2]), Plausible);
+        assert_eq!(
+            verdict(
+                PeerState::Refusing { silent_since: std::time::Instant::now() },
+                1,
+                &[Some(NOW - HOUR); 2]
+            ),
+            Plausible
+        );
         assert_eq!(verdict(PeerState::Connected, 1, &[Some(0); 2]), Plausible);
     }
 
@@ -170,6 +177,13 @@ mod tests {
         assert_eq!(verdict(PeerState::Connected, 1, &[None, None]), Pending);
         assert_eq!(verdict(PeerState::Connected, 1, &[Some(NOW + HOUR), None]), Pending);
         assert_eq!(verdict(PeerState::Connected, 1, &[Some(NOW), None]), Plausible);
-        assert_eq!(verdict(PeerState::Dead, 1, &[Some(NOW + HOUR), None]), Plausible);
+        assert_eq!(
+            verdict(
+                PeerState::Refusing { silent_since: std::time::Instant::now() },
+                1,
+                &[Some(NOW + HOUR), None]
+            ),
+            Plausible
+        );
     }
 }

@@ -117,17 +117,19 @@ pub(crate) async fn run(shared: Arc<Shared>, link: Arc<Link>) {
     let mut last_error: Option<HelloError> = None;
     while shared.is_current_link(&link) {
         let address = shared.address_of(link.node);
-        match connect_or_relay(&shared, link.node, &address).await {
+        match connect_or_relay(&shared, link.node, &address, last_response).await {
             Ok(established) => {
                 backoff = BACKOFF_MIN;
                 last_error = None;
                 last_response = maintain(&shared, &link, established).await;
-                // Redialing immediately shows whether the peer's process has exited.
+                // Redialing immediately shows whether the peer refuses connections.
                 continue;
             }
             Err(error) => {
                 let state = match &error {
-                    HelloError::ConnectionRefused { .. } | HelloError::OtherNode { .. } => PeerState::Dead,
+                    HelloError::ConnectionRefused { .. } | HelloError::OtherNode { .. } => {
+                        PeerState::Refusing { silent_since: last_response }
+                    }
                     HelloError::Unreachable { .. }
                     | HelloError::Unauthenticated { .. }
                     | HelloError::Protocol { .. }
@@ -175,14 +177,20 @@ struct HeartbeatStream {
     inbound: Streaming<Beat>,
 }
 
-/// Connects to a peer. If it is unreachable, tries a relay through a node that is connected to it.
+/// Connects to a peer. If it is unreachable or refuses, tries a relay through a node that is connected to it.
 async fn connect_or_relay(
     shared: &Arc<Shared>,
     node: NodeId,
     address: &str,
+    silent_since: Instant,
 ) -> Result<PeerConnection, HelloError> {
     let error = match connect(shared, node, address, Route::Direct(shared.security.clone())).await {
         Err(error @ HelloError::Unreachable { .. }) => error,
+        Err(error @ HelloError::ConnectionRefused { .. }) => {
+            // After a crash, the elections must not wait for the relay to fail.
+            shared.set_state(node, PeerState::Refusing { silent_since });
+            error
+        }
         established => return established,
     };
     match shared.relay_to(node) {

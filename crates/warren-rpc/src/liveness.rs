@@ -19,13 +19,17 @@ pub enum PeerState {
     Connecting,
     /// The peer is connected and responding.
     Connected,
-    /// The peer is silent or unreachable, but there is no evidence that its process has exited.
+    /// The peer is silent or unreachable.
     Suspect {
         /// The time of the peer's last response.
         silent_since: Instant,
     },
-    /// The peer's process has exited: its machine refuses connections, or another node responds at its address.
-    Dead,
+    /// The peer's address refuses connections, or another node responds there. Its process has probably exited, but a
+    /// firewall or a proxy has the same effect. This justifies only actions that are safe if the peer is still running.
+    Refusing {
+        /// The time of the peer's last response.
+        silent_since: Instant,
+    },
 }
 
 /// This node's view of a peer.
@@ -65,6 +69,12 @@ impl PeerStatus {
     #[must_use]
     pub fn is_connected(&self) -> bool {
         self.state == PeerState::Connected
+    }
+
+    /// Whether the peer's address refuses connections (see [`PeerState::Refusing`]).
+    #[must_use]
+    pub fn is_refusing(&self) -> bool {
+        matches!(self.state, PeerState::Refusing { .. })
     }
 
     /// Whether the peer is connected directly, without a relay.

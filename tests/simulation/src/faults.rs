@@ -19,6 +19,8 @@ pub(crate) enum Fault {
     Pause { host: Host, suspended: bool, duration_ms: u64 },
     /// Links are cut in the given direction.
     Cut { links: Vec<(Host, Host)>, duration_ms: u64 },
+    /// A firewall resets and refuses the connections that are opened in the given direction.
+    Reject { links: Vec<(Host, Host)>, duration_ms: u64 },
     /// Links are slow.
     Slow { links: Vec<(Host, Host)>, delay_ms: u64, duration_ms: u64 },
     /// Some of a node's connections are reset.

@@ -58,6 +58,8 @@ struct State {
     next: u64,
     /// Links that are cut, as (from, to).
     cut: BTreeSet<(Host, Host)>,
+    /// Links on which a firewall refuses connections, as (from, to).
+    rejected: BTreeSet<(Host, Host)>,
     slow: Delays,
     /// The cut links that [`Net::heal`] does not restore.
     severed: BTreeSet<(Host, Host)>,
@@ -132,6 +134,7 @@ impl Net {
             dials: Vec::new(),
             next: 0,
             cut: BTreeSet::new(),
+            rejected: BTreeSet::new(),
             slow: BTreeMap::new(),
             severed: BTreeSet::new(),
             distances: BTreeMap::new(),
@@ -204,6 +207,18 @@ impl Net {
         self.0.lock().cut.insert((from, to));
     }
 
+    /// Resets the connections that `from` has opened to `to`, and refuses new ones.
+    pub(crate) fn reject(&self, from: Host, to: Host) {
+        let mut state = self.0.lock();
+        let State { connections, rejected, rng, slow, trace, .. } = &mut *state;
+        rejected.insert((from, to));
+        for connection in connections.values_mut().filter(|connection| connection.hosts == [from, to]) {
+            for side in 0..2 {
+                connection.send(side, Segment::End(End::Reset), trace.now_ms(), rng, slow);
+            }
+        }
+    }
+
     pub(crate) fn slow(&self, from: Host, to: Host, delay_ms: RangeInclusive<u64>) {
         self.0.lock().slow.insert((from, to), delay_ms);
     }
@@ -253,6 +268,7 @@ impl Net {
     pub(crate) fn heal(&self) {
         let mut state = self.0.lock();
         state.cut = state.severed.clone();
+        state.rejected.clear();
         state.slow = state.distances.clone();
         let State { connections, bottlenecks, rng, slow, trace, .. } = &mut *state;
         if bottlenecks.take().is_some() {
@@ -330,7 +346,7 @@ impl State {
                 continue;
             };
             let (generation, listener) = (machine.generation, machine.listeners.get(&dial.port).cloned());
-            let Some(listener) = listener else {
+            let Some(listener) = listener.filter(|_| !self.rejected.contains(&(dial.from, dial.to))) else {
                 answers.push((dial.reply, Err(io::ErrorKind::ConnectionRefused.into())));
                 continue;
             };

@@ -12,7 +12,6 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use warren_proto::operate::{Claim, OperatorRequest, Reply};
-use warren_rpc::PeerState;
 
 use super::Client;
 use crate::clock;
@@ -37,7 +36,7 @@ pub struct Claimed {
     pub cleared: Vec<u64>,
     /// Whether that list covers the whole cluster.
     pub is_complete: bool,
-    /// Whether a previous holder may still act, because its node has neither closed it nor crashed.
+    /// Whether a previous holder may still act, because its node has neither closed it nor announced its exit.
     pub may_overlap: bool,
 }
 
@@ -82,11 +81,10 @@ impl Client {
             if !broker.claims.on_claims(vec![claim]) {
                 round.cleared.push(node.0);
             }
-            let (cleared, peers) = (round.cleared, broker.peers().table());
+            let cleared = round.cleared;
             let mut others = Vec::from_iter(broker.catalogue().read().nodes().map(|node| node.id));
             others.retain(|node| !cleared.contains(&node.0));
-            let may_overlap =
-                others.iter().any(|node| peers.get(node).is_none_or(|peer| peer.state != PeerState::Dead));
+            let may_overlap = others.iter().any(|node| !broker.raft().has_exited(*node));
             Claimed { cleared, is_complete: others.is_empty(), may_overlap }
         };
         (since, claimed)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use warren_proto::operate::{OperatorRequest, Reply};
-use warren_rpc::{CallError, PeerState, RpcError};
+use warren_rpc::{CallError, RpcError};
 use warren_types::{AmqpError, NodeId, QueueHost};
 
 use super::Cluster;
@@ -98,7 +98,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until no node can route with an older catalogue than this node's, because each has caught up, has crashed
+    /// Waits until no node can route with an older catalogue than this node's, because each has caught up, has exited
     /// or has lost its lease. A binding then applies to all publishes that follow the client's response.
     pub(crate) fn wait_for_catalogue_sync(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -116,7 +116,7 @@ impl Cluster {
 
     async fn sync_node(&self, node: NodeId, revision: u64) {
         let caught_up = async {
-            while self.peers().table().get(&node).is_none_or(|peer| peer.state != PeerState::Dead) {
+            while !self.raft().has_exited(node) {
                 let reply =
                     self.request_node(node, OperatorRequest::Revision(revision).encode(), NODE_TIMEOUT).await;
                 if matches!(reply, Some(Reply::Revision(reached)) if reached >= revision) {

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 use warren_proto::catalogue::{Command, Precondition};
 use warren_raft::{CATALOGUE_RENEWAL, ShardLeadership};
-use warren_rpc::{PeerState, PeerTable};
+use warren_rpc::PeerTable;
 use warren_types::{AmqpError, NodeId, QueueHost, QueueId, ReplyCode, UnixMillis};
 
 use super::Broker;
@@ -44,8 +44,8 @@ impl Broker {
         });
         host::lead_shard(&self.host_context, leadership, placement, handovers, &nodes, catalogue_current);
         // The new host must not wait for crashed nodes to claim their unacknowledged deliveries.
-        for node in dead(&self.peers().table()) {
-            notify_node_dead(self, node);
+        for node in refusing(&self.peers().table()) {
+            notify_hosts(self, node);
         }
     }
 }
@@ -196,7 +196,7 @@ pub(super) async fn attach_to_all_shards(broker: Arc<Broker>, running: Cancellat
     }
 }
 
-/// Notifies this node's hosts when another node's process has exited, so that they do not wait for that node
+/// Notifies this node's hosts when another node refuses connections, so that they do not wait for that node
 /// to claim its unacknowledged deliveries.
 pub(crate) async fn watch_peers(broker: Arc<Broker>, running: CancellationToken) {
     let mut changes = broker.peers().liveness();
@@ -206,29 +206,31 @@ pub(crate) async fn watch_peers(broker: Arc<Broker>, running: CancellationToken)
             () = running.cancelled() => break,
             changed = changes.changed() => if changed.is_err() { break },
         }
-        let now: Vec<NodeId> = dead(&changes.borrow_and_update()).collect();
+        let now: Vec<NodeId> = refusing(&changes.borrow_and_update()).collect();
         for node in now.iter().filter(|node| !known.contains(node)) {
-            notify_node_dead(&broker, *node);
+            notify_hosts(&broker, *node);
         }
         known = now;
     }
 }
 
-fn dead(table: &PeerTable) -> impl Iterator<Item = NodeId> {
-    let dead: Vec<NodeId> =
-        table.iter().filter(|(_, peer)| peer.state == PeerState::Dead).map(|(node, _)| *node).collect();
-    dead.into_iter()
+fn refusing(table: &PeerTable) -> impl Iterator<Item = NodeId> {
+    let refusing: Vec<NodeId> =
+        table.iter().filter(|(_, peer)| peer.is_refusing()).map(|(node, _)| *node).collect();
+    refusing.into_iter()
 }
 
-/// Notifies all local hosts that `node` is dead. Never waits for a host, so that a busy host cannot delay
+/// Notifies all local hosts that `node` refuses connections. Never waits for a host, so that a busy host cannot delay
 /// other hosts or leadership events.
-fn notify_node_dead(broker: &Broker, node: NodeId) {
+fn notify_hosts(broker: &Broker, node: NodeId) {
+    let is_dead = broker.raft().has_exited(node) || broker.raft().has_failed(node);
     for handle in broker.hosts.all() {
+        let input = if is_dead { HostInput::NodeDead(node) } else { HostInput::NodeRefusing(node) };
         // A host that has stopped needs no notification.
-        if let Err(TrySendError::Full(dead)) = handle.inputs().try_send(HostInput::NodeDead(node)) {
+        if let Err(TrySendError::Full(input)) = handle.inputs().try_send(input) {
             let inputs = handle.inputs().clone();
             tokio::spawn(async move {
-                let _stopped = inputs.send(dead).await;
+                let _stopped = inputs.send(input).await;
             });
         }
     }

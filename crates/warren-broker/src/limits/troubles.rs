@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use warren_rpc::PeerState;
 use warren_types::{Condition, Conditions, NodeId};
 
 use super::alarms::{AlarmSet, Alarms, IssueStartTimes};
@@ -254,7 +253,7 @@ pub(crate) fn conditions_of(cluster: &Cluster, alarms: &Alarms, node: NodeId) ->
         return alarms.own();
     }
     let table = cluster.peers().table();
-    let peer = table.get(&node).filter(|peer| peer.state != PeerState::Dead);
+    let peer = table.get(&node).filter(|peer| !peer.is_refusing());
     peer.map(|peer| Conditions::from_bits(peer.alarms)).unwrap_or_default()
 }
 

@@ -422,6 +422,9 @@ impl Node {
                 );
             }
             self.broker.relocate_transient_queues().await;
+            if self.broker.clients.len() == 0 {
+                self.broker.raft().announce_exit();
+            }
             self.broker.raft().shutdown().await;
             self.running.cancel();
             let store = self.store.clone();

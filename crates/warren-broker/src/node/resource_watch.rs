@@ -156,7 +156,8 @@ fn responds_late(broker: &Broker) -> bool {
 }
 
 /// Returns whether this node has no quorum while the other nodes probably do. That is the case if they report
-/// a quorum, or if enough nodes are unreachable to form one. Nodes whose process has exited do not count.
+/// a quorum, or if enough nodes are unreachable to form one. Nodes that refuse connections do not count,
+/// because they may have crashed, and closing the clients would delete their exclusive queues.
 fn is_partitioned(broker: &Broker) -> bool {
     if broker.raft().has_majority() || !broker.is_announced() {
         return false;

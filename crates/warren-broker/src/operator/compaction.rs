@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use warren_proto::operate::{OperatorRequest, Reply};
 use warren_raft::CompactionProgress;
-use warren_rpc::PeerState;
+use warren_rpc::PeerStatus;
 
 use super::Operator;
 use super::admin::Compaction;
@@ -23,7 +23,7 @@ impl Compaction for Operator {
                 Some(CompactionProgress::Done)
             }
             Some((_, Reply::Compacted { failure, .. })) => Some(CompactionProgress::Failed(failure.clone())),
-            _ if peers.get(&node).is_some_and(|peer| peer.state == PeerState::Dead) => None,
+            _ if peers.get(&node).is_some_and(PeerStatus::is_refusing) => None,
             // A node that is only unreachable may be running.
             _ => Some(CompactionProgress::Failed("it does not respond, or runs an older release".to_owned())),
         };

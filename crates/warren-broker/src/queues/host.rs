@@ -461,6 +461,7 @@ impl HostTask {
                     self.step(Input::SessionLost(key));
                 }
                 HostInput::NodeDead(node) => self.step(Input::NodeDead(node)),
+                HostInput::NodeRefusing(node) => self.step(Input::NodeRefusing(node)),
                 HostInput::Inspect(inspection) => self.inspect(inspection),
                 HostInput::Relocate(request) => self.relocations.push(request),
                 HostInput::QueuesDeleted(queues) => {

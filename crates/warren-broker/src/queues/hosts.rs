@@ -30,6 +30,8 @@ pub(crate) enum HostInput {
     Gone(SessionKey),
     /// A node's process has exited. The deliveries held by its sessions are requeued immediately.
     NodeDead(NodeId),
+    /// A node refuses connections, but may still be running.
+    NodeRefusing(NodeId),
     /// Queues were deleted from the catalogue.
     QueuesDeleted(Arc<[QueueId]>),
     /// An operator's request to browse or remove messages.

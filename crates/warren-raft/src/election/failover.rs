@@ -38,7 +38,8 @@ pub(crate) const NO_NODE: u64 = 0;
 
 fn is_gone(shared: &Shared, peer: &PeerStatus) -> bool {
     match peer.state {
-        PeerState::Dead => true,
+        // An election is safe even if the peer is still running.
+        PeerState::Refusing { .. } => true,
         // Congestion may be detected only after the peer became suspect.
         PeerState::Suspect { silent_since } => {
             silent_since.elapsed() >= SILENCE_TIMEOUT + shared.peers.congestion_timeout()

@@ -26,6 +26,11 @@ pub(crate) const fn halted(group: GroupId) -> Claim {
     Claim { group: GroupId(u32::MAX - 2), members: group.0, ..STOPPING }
 }
 
+/// Returns the sentinel claim with which a run of a node announces that it will serve no client and no queue again.
+pub(crate) const fn exiting(incarnation: u64) -> Claim {
+    Claim { group: GroupId(u32::MAX - 3), term: Term(incarnation), ..STOPPING }
+}
+
 /// A node's announcement that it is the leader of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
@@ -141,6 +146,13 @@ pub(crate) fn is_in_maintenance(peer: &PeerStatus) -> bool {
 /// Whether a peer has announced that it is shutting down, or preparing for that in maintenance mode.
 pub(crate) fn is_stopping(peer: &PeerStatus) -> bool {
     decode(peer.gossip.clone()).is_ok_and(|claims| claims.contains(&STOPPING))
+}
+
+/// Whether the last run of a peer that this node has seen has announced its exit, and has disconnected. Nothing else
+/// proves that a process has ended. A later run may have started since.
+pub(crate) fn has_exited(peer: &PeerStatus) -> bool {
+    !peer.is_connected()
+        && decode(peer.gossip.clone()).is_ok_and(|claims| claims.contains(&exiting(peer.incarnation)))
 }
 
 #[cfg(test)]

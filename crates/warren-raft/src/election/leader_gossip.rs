@@ -14,7 +14,7 @@ use warren_types::{GroupId, NodeId, Term};
 
 use crate::context::Shared;
 use crate::election::leader_claims::{
-    Claim, MAINTENANCE, STOPPING, UNSETTLED, decode, digest, encode, halted,
+    Claim, MAINTENANCE, STOPPING, UNSETTLED, decode, digest, encode, exiting, halted,
 };
 use crate::election::node_health;
 use crate::group::Group;
@@ -63,6 +63,7 @@ pub(crate) fn publish_now(shared: &Shared) {
     } else if is_unfit || shared.stopping.load(Ordering::Acquire) {
         claims.push(STOPPING);
     }
+    claims.extend(shared.exiting.load(Ordering::Acquire).then(|| exiting(shared.options.incarnation)));
     claims.extend(shared.soundness.halted().into_iter().map(halted));
     shared.peers.set_gossip(encode(&claims));
 }

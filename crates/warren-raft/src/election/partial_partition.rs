@@ -112,7 +112,7 @@ fn silent_since(peer: &PeerStatus, now: Instant) -> Instant {
         PeerState::Connected if peer.relay.is_none() => now,
         PeerState::Connected => peer.since,
         PeerState::Suspect { silent_since } => silent_since,
-        PeerState::Connecting | PeerState::Dead => peer.since,
+        PeerState::Connecting | PeerState::Refusing { .. } => peer.since,
     }
 }
 
@@ -256,7 +256,7 @@ mod tests {
     #[test]
     fn a_starting_node_that_connects_to_another_peer_first_is_not_lost() {
         let began = Instant::now();
-        let down = || peer(PeerState::Dead, began, &[]);
+        let down = || peer(PeerState::Refusing { silent_since: began }, began, &[]);
         let mut witnesses = Witnesses::default();
         let alone = table(down(), peer(PeerState::Connected, began, &[1, 3]));
         assert!(better(&mut witnesses, &alone, at(began, 60_000)).is_empty(), "no peer reaches it");

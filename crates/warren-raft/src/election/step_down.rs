@@ -46,7 +46,8 @@ pub(crate) async fn delay_ignored_leader(shared: &Shared) {
 
 /// Returns the peers that are suspected by this node and by most other nodes.
 fn unresponsive_peers(table: &BTreeMap<NodeId, PeerStatus>) -> Vec<NodeId> {
-    let is_running = |peer: &PeerStatus| !matches!(peer.state, PeerState::Connecting | PeerState::Dead);
+    let is_running =
+        |peer: &PeerStatus| !matches!(peer.state, PeerState::Connecting | PeerState::Refusing { .. });
     let reported_suspicion = |peer: &PeerStatus, of: NodeId| {
         let counts = peer.is_connected() && peer.suspicion == Suspicion::None;
         let suspicion = peer.suspicions.iter().find(|(node, _)| *node == of).map(|(_, suspicion)| *suspicion);

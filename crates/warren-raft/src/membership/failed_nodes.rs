@@ -11,13 +11,13 @@ use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_types::{GroupId, NodeId};
 
 use crate::context::Shared;
-use crate::election::partial_partition;
+use crate::election::{leader_claims, partial_partition};
 use crate::membership::change;
 
-/// Time after a node's crash until its transient queues are moved and its exclusive queues are deleted.
-const CRASH_GRACE: Duration = Duration::from_secs(1);
-/// Time after a node goes silent until its transient queues are moved and its exclusive queues are deleted.
-/// The node may only be stalled, or partitioned together with its clients.
+/// Time after a node's announced exit until its transient queues are moved and its exclusive queues are deleted.
+const EXIT_GRACE: Duration = Duration::from_secs(1);
+/// Time after a node's last response until its transient queues are moved and its exclusive queues are deleted.
+/// The node may only be stalled, or partitioned together with its clients, even if it refuses connections.
 const SILENCE_GRACE: Duration = Duration::from_secs(10);
 
 /// Whether a peer has failed, in the view of this node and of those that it is connected to.
@@ -44,8 +44,9 @@ pub(super) fn failed_nodes(
         is_old(since) && (has_majority || is_bug_injected(InjectedBug::DecideWhileIsolated))
     };
     let is_down = |peer: &PeerStatus| match peer.state {
-        PeerState::Dead => has_lasted(peer.since, CRASH_GRACE),
-        PeerState::Suspect { silent_since } => has_lasted(silent_since, SILENCE_GRACE),
+        PeerState::Suspect { silent_since } | PeerState::Refusing { silent_since } => {
+            has_lasted(silent_since, if leader_claims::has_exited(peer) { EXIT_GRACE } else { SILENCE_GRACE })
+        }
         PeerState::Connecting => has_lasted(peer.since, SILENCE_GRACE),
         PeerState::Connected => false,
     };
@@ -76,6 +77,23 @@ mod tests {
             suspicions: Vec::new(),
             alarms: 0,
         }
+    }
+
+    #[test]
+    fn a_refusal_counts_as_silence_unless_the_same_run_has_announced_its_exit() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let has_failed = |claims: &[leader_claims::Claim], now| {
+            let refusing = peer(PeerState::Refusing { silent_since: at(20) }, at(20));
+            let refusing = PeerStatus { gossip: leader_claims::encode(claims), ..refusing };
+            let table =
+                BTreeMap::from([(NodeId(2), peer(PeerState::Connected, at(0))), (NodeId(3), refusing)]);
+            failed_nodes(&table, &BTreeSet::from([1, 2, 3].map(NodeId)), NodeId(1), at(now)) == [NodeId(3)]
+        };
+        assert!(!has_failed(&[], 29) && has_failed(&[], 30));
+        assert!(!has_failed(&[leader_claims::STOPPING], 29), "a node in maintenance still has clients");
+        assert!(!has_failed(&[leader_claims::exiting(0)], 29), "that was an earlier run");
+        assert!(has_failed(&[leader_claims::exiting(1)], 21));
     }
 
     #[test]

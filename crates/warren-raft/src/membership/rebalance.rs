@@ -14,7 +14,7 @@ use crate::context::Shared;
 use crate::election::transfer;
 use crate::group::Group;
 use crate::membership::change::{self, DesiredMembers};
-use crate::membership::evacuation;
+use crate::membership::{evacuation, failed_nodes};
 use crate::metadata::leader::MetadataLeader;
 use crate::types::Member;
 
@@ -242,9 +242,13 @@ impl Rebalancer {
             {
                 continue;
             }
+            let hosts = shared.catalogue.read().queue_count_of_node(site.node) > 0;
+            // A node that is only briefly unreachable still has the messages of its transient queues.
+            if !site.alive && hosts && !failed_nodes::has_failed(shared, site.node) {
+                continue;
+            }
             // An operator may have cancelled the removal since the view was taken.
             let still_leaving = || vec![Precondition::Duty { node: site.node, duty: Duty::Leaving }];
-            let hosts = shared.catalogue.read().queue_count_of_node(site.node) > 0;
             let successor =
                 view.sites.iter().filter(|other| other.alive && other.node != site.node).min_by_key(
                     |other| {

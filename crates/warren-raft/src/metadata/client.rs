@@ -8,11 +8,12 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 use warren_catalogue::Pattern;
 use warren_proto::catalogue::{Applied, Command, Outcome};
-use warren_rpc::{CallError, PeerState, Peers, RpcError};
+use warren_rpc::{CallError, Peers, RpcError};
 use warren_types::{AmqpError, GroupId, LogIndex, NodeId, ReplyCode, Term};
 
 use crate::ProposeError;
 use crate::context::Shared;
+use crate::election::leader_claims;
 use crate::group::Group;
 use crate::kind;
 use crate::metadata::attempt::Attempt;
@@ -97,15 +98,17 @@ pub(crate) async fn linearize(shared: &Shared, deadline: Duration) -> Result<(),
     Ok(())
 }
 
-/// Whether so many voters have exited that the catalogue cannot change. Transient queues then keep working without a lease.
+/// Whether so many voters have stopped gracefully that the catalogue cannot change. Transient queues then keep working
+/// without a lease. A refusal alone is not enough, because this node may be the one that a firewall isolates.
 pub(crate) fn is_catalogue_frozen(shared: &Shared) -> bool {
     let Some(metadata) = shared.groups.get(GroupId::METADATA) else { return false };
     let voters =
         Vec::from_iter(metadata.raft.server_metrics().borrow_watched().membership_config.voter_ids());
     let table = shared.peers.table();
-    let is_dead =
-        |voter: &&u64| table.get(&NodeId(**voter)).is_some_and(|peer| peer.state == PeerState::Dead);
-    !voters.is_empty() && voters.iter().filter(is_dead).count() * 2 >= voters.len()
+    let has_stopped = |voter: &&u64| {
+        table.get(&NodeId(**voter)).is_some_and(|peer| peer.is_refusing() && leader_claims::has_exited(peer))
+    };
+    !voters.is_empty() && voters.iter().filter(has_stopped).count() * 2 >= voters.len()
 }
 
 /// Waits until every lease that `node` had at the time of the call has ended.

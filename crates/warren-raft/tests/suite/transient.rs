@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use warren_proto::catalogue::{Command, DeclareQueue};
-use warren_rpc::{PeerState, PeerStatus};
+use warren_rpc::PeerStatus;
 use warren_types::{FieldTable, GroupId, NodeId, QueueHost};
 
 use crate::kit::{TestCluster, wait_for};
@@ -45,15 +45,14 @@ fn a_metadata_leader_that_returns_from_a_partition_leaves_the_queues_of_healthy_
     };
     let at_home = |node: usize| Some(QueueHost::Node(world.ids[node], Default::default()));
 
-    // Refused connections count as a crash, whose grace period is only a second.
     healthy.iter().for_each(|node| world.reject(isolated, *node));
     let peers = || world.node(isolated).peers.table();
-    wait_for("the isolated leader believes that both peers have crashed", || {
-        let has_crashed = |peer: &PeerStatus| {
-            peer.state == PeerState::Dead && peer.since.elapsed() > Duration::from_millis(1500)
-        };
-        peers().values().all(has_crashed)
+    wait_for("the isolated leader has been refused for longer than the grace period", || {
+        let is_overdue =
+            |peer: &PeerStatus| peer.is_refusing() && peer.since.elapsed() > Duration::from_millis(10_500);
+        peers().values().all(is_overdue)
     });
+    assert!(!world.node(isolated).raft.has_catalogue_lease(), "refusals must not replace the lease");
     wait_for("the majority has taken the isolated node's queues", || {
         let [transient, auto_delete] = hosts(isolated);
         transient != at_home(isolated) && auto_delete.is_none()

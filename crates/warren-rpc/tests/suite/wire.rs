@@ -253,7 +253,9 @@ fn peer_crash_and_restart_are_detected() {
         a.peers.set(B, &b.address.to_string());
         wait_state(&a.peers, B, |state| state == PeerState::Connected).await;
         let peers = a.peers.clone();
-        let waited = tokio::spawn(async move { wait_state(&peers, B, |s| s == PeerState::Dead).await });
+        let waited = tokio::spawn(async move {
+            wait_state(&peers, B, |state| matches!(state, PeerState::Refusing { .. })).await
+        });
         (a, waited)
     });
     let address = b.address;
@@ -275,7 +277,7 @@ fn peer_crash_and_restart_are_detected() {
 async fn different_node_at_a_peer_address_is_rejected() {
     let (a, other) = (node(A, Some(5)).await, node(NodeId(3), Some(5)).await);
     a.peers.set(B, &other.address.to_string());
-    wait_state(&a.peers, B, |state| state == PeerState::Dead).await;
+    wait_state(&a.peers, B, |state| matches!(state, PeerState::Refusing { .. })).await;
     let call = a.peers.call(B, GroupId(3), 7, Bytes::new(), TIMEOUT).await;
     assert_eq!(call, Err(RpcError::NotConnected(B)));
 }
@@ -304,7 +306,7 @@ async fn broken_bulk_connection_does_not_reach_the_next_node_at_the_address() {
     bulk.abort();
     assert!(bulk.await.unwrap_err().is_cancelled());
     let began = Instant::now();
-    while a.peers.table()[&B].state != PeerState::Dead {
+    while !a.peers.table()[&B].is_refusing() {
         assert!(large_call().await.is_err(), "the successor responded in B's place");
         assert!(began.elapsed() < TIMEOUT, "the handshake was not repeated");
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -397,7 +399,7 @@ async fn silent_peer_is_suspected_despite_an_open_connection() {
             assert!((Duration::from_millis(800)..Duration::from_secs(10)).contains(&silence), "{silence:?}");
             true
         }
-        PeerState::Connecting | PeerState::Connected | PeerState::Dead => false,
+        PeerState::Connecting | PeerState::Connected | PeerState::Refusing { .. } => false,
     };
     wait_state(&a.peers, B, is_suspect).await;
 }

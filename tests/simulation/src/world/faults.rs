@@ -123,6 +123,13 @@ impl World {
                 }
                 self.heal_at = Some(now + duration_ms);
             }
+            Fault::Reject { links, duration_ms } => {
+                for (from, to) in links {
+                    self.net.reject(from, to);
+                    self.cut.extend([from, to]);
+                }
+                self.heal_at = Some(now + duration_ms);
+            }
             Fault::Slow { links, delay_ms, duration_ms } => {
                 for (from, to) in links {
                     self.net.slow(from, to, delay_ms / 2..=delay_ms);

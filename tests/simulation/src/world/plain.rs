@@ -58,7 +58,7 @@ impl World {
         self.finish_plain_clients(&self.context.clone(), running);
     }
 
-    /// Isolates or pauses the metadata leader for long, and then random nodes briefly.
+    /// Isolates or pauses the metadata leader for long, and then random nodes briefly. Last, a firewall refuses a node's connections.
     pub(super) fn partition_nodes(&mut self) {
         self.await_readiness();
         let nodes =
@@ -101,6 +101,10 @@ impl World {
             let (host, duration_ms) = (1 + self.rng.index(self.machines.len()), self.rng.range(500, 5000));
             self.cut_off(host, duration_ms);
         }
+        // This outlasts the catalogue lease, but not the time for which a node keeps its exclusive queues.
+        let (host, duration_ms) = (1 + self.rng.index(self.machines.len()), self.rng.range(3000, 6000));
+        self.endure(Fault::Reject { links: self.links_of(host), duration_ms }, duration_ms);
+        self.count("RefusingPartitions", 1);
         self.finish_plain_clients(&self.context.clone(), running);
     }
 
@@ -142,15 +146,20 @@ impl World {
     }
 
     fn cut_off(&mut self, host: Host, duration_ms: u64) {
-        let others = self.serving.clone().filter(|other| *other != host);
         let fault = if self.rng.chance_permille(400) {
             Fault::Pause { host, suspended: self.rng.chance_permille(500), duration_ms }
         } else {
-            Fault::Cut {
-                links: others.flat_map(|other| [(host, other), (other, host)]).collect(),
-                duration_ms,
-            }
+            Fault::Cut { links: self.links_of(host), duration_ms }
         };
+        self.endure(fault, duration_ms);
+    }
+
+    fn links_of(&self, host: Host) -> Vec<(Host, Host)> {
+        let others = self.serving.clone().filter(|other| *other != host);
+        others.flat_map(|other| [(host, other), (other, host)]).collect()
+    }
+
+    fn endure(&mut self, fault: Fault, duration_ms: u64) {
         self.record_and_inject(fault);
         self.until(duration_ms, |_| false);
         self.await_readiness();

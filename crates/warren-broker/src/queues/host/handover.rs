@@ -190,6 +190,7 @@ impl HostTask {
                 HostInput::Frame(..)
                 | HostInput::Term { .. }
                 | HostInput::NodeDead(_)
+                | HostInput::NodeRefusing(_)
                 | HostInput::Inspect(_)
                 | HostInput::Relocate(_)
                 | HostInput::QueuesDeleted(_) => {}
