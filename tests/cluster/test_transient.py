@@ -55,7 +55,7 @@ def test_who_consumes_from_a_queue_whose_node_has_just_died_gets_its_answer(clus
     host, other = cluster.nodes[0], cluster.nodes[1]
     owner = connect(host)
     owner.declare(1, "hello")
-    client = connect(other, timeout_s=15)
+    client = connect(other, timeout_s=25)
     assert client.ready(1, "hello") == 0
     host.kill()
     client.consume(1, "hello", no_ack=True)
@@ -88,3 +88,17 @@ def test_an_auto_delete_queue_ends_with_its_node_and_consumers(cluster, is_back)
 
     eventually(is_gone, "nobody is left who would delete it")
     client.close()
+
+
+@pytest.mark.parametrize("durable", [False, True])
+def test_an_auto_delete_queue_waits_for_the_client_that_has_just_declared_it(cluster, durable):
+    old, new = connect(cluster.nodes[0]), connect(cluster.nodes[1])
+    old.declare(1, "jobs", durable=durable, auto_delete=True)
+    old.consume(1, "jobs", tag="old")
+    new.declare(1, "jobs", durable=durable, auto_delete=True)
+    old.call(1, "basic.cancel", consumer_tag="old")
+    assert old.declare(1, "jobs", passive=True).consumer_count == 0
+    new.consume(1, "jobs", tag="new")
+    new.call(1, "basic.cancel", consumer_tag="new")
+    new.send(1, "queue.declare", queue="jobs", passive=True)
+    new.expect("channel.close", 1, reply_code=404)

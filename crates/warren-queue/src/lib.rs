@@ -47,14 +47,16 @@ pub use locality::{
 pub use number::{QueueLane, number as message_number};
 pub use output::{DeadLetter, DeathReason, Output};
 pub use positions::PositionSet;
-pub use queue::{BacklogState, MessageStatus, reencode_key_record, reencode_side_entry};
+pub use queue::{
+    BacklogState, MessageStatus, is_scheduled_lane, reencode_key_record, reencode_side_entry, republish,
+};
 pub use read::{ReadTicket, read_ranges};
 pub use session::home::{HomeOutput, HomeSession};
 pub use shard::{
     ControlError, Controlled, HandoverStage, HostLeader, LeaderStats, PIN_LEASE_MS, RECEIPT_GRACE_MS,
     StoredAt, Totals, TotalsByType, VhostUsage, is_pinned,
 };
-pub use store::{ExportedQueue, MemoryStore};
+pub use store::{ExportedLane, MemoryStore};
 pub use stored_counts::stored_counts;
 pub use stored_queue::StoredQueue;
 pub use wait_times::WaitTimes;

@@ -17,7 +17,7 @@ use warren_types::{LogIndex, Message, Position, PositionRange, QueueId, SessionI
 
 use crate::buffers::detach_scattered;
 
-pub use transfer::ExportedQueue;
+pub use transfer::ExportedLane;
 
 #[derive(Clone, Debug, Default)]
 struct MemoryQueue {

@@ -63,6 +63,8 @@ pub(crate) struct Shared {
     pub(crate) stopping: AtomicBool,
     /// Whether this process will serve no client and no queue again.
     pub(crate) exiting: AtomicBool,
+    /// Whether this node has saved messages of transient queues, or may be about to.
+    pub(crate) has_saved_messages: AtomicBool,
     /// Whether this node is in maintenance mode (see `election::maintenance`).
     pub(crate) maintenance: AtomicBool,
     pub(crate) evacuation: watch::Sender<Evacuation>,

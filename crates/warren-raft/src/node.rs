@@ -123,6 +123,7 @@ impl RaftNode {
             let rate_limiter = Arc::new(RateLimiter::new(options.snapshot_bytes_per_s));
             let retention = LogRetention::new(options.snapshot_log_retention_bytes);
             let shared = Arc::new(Shared {
+                has_saved_messages: AtomicBool::new(options.has_saved_messages),
                 incoming_rate: RateLimiter::new(options.snapshot_bytes_per_s),
                 options,
                 store,
@@ -389,6 +390,33 @@ impl RaftNode {
     pub fn announce_exit(&self) {
         self.shared.exiting.store(true, Ordering::Release);
         leader_gossip::publish_now(&self.shared);
+    }
+
+    /// Announces whether this node has saved messages of transient queues, or may be about to.
+    pub fn set_saved_messages(&self, has_saved: bool) {
+        if self.shared.has_saved_messages.swap(has_saved, Ordering::AcqRel) != has_saved {
+            leader_gossip::publish_now(&self.shared);
+        }
+    }
+
+    /// Whether a member may have saved messages of transient queues. That is assumed if it is unreachable.
+    #[must_use]
+    pub fn may_have_saved_messages(&self, node: NodeId) -> bool {
+        if node == self.shared.options.node {
+            return self.shared.has_saved_messages.load(Ordering::Acquire);
+        }
+        let table = self.shared.peers.table();
+        let known = table.get(&node).filter(|peer| peer.is_connected() || self.has_exited(node));
+        known.and_then(leader_claims::has_saved_messages).unwrap_or(true)
+    }
+
+    /// Whether a peer has announced that it is shutting down or cannot serve. Maintenance mode does not count.
+    #[must_use]
+    pub fn is_peer_stopping(&self, node: NodeId) -> bool {
+        let table = self.shared.peers.table();
+        table
+            .get(&node)
+            .is_some_and(|peer| leader_claims::is_stopping(peer) && !leader_claims::is_in_maintenance(peer))
     }
 
     /// Whether a connected peer reports that it leads the metadata group with a majority.

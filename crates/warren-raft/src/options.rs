@@ -58,6 +58,8 @@ pub struct RaftOptions {
     pub default_permissions: Option<AccessPatterns>,
     /// Whether a new cluster starts held.
     pub forms_held: bool,
+    /// Whether an earlier run has saved messages of transient queues.
+    pub has_saved_messages: bool,
     /// The first virtual host of a new cluster.
     pub default_vhost: String,
     /// The name of a new cluster.
@@ -108,6 +110,7 @@ impl Default for RaftOptions {
             default_user_tags: vec!["administrator".to_owned()],
             default_permissions: None,
             forms_held: false,
+            has_saved_messages: false,
             default_vhost: "/".to_owned(),
             cluster_name: "warren".to_owned(),
             checkpoint_bytes: 16 << 20,

@@ -14,6 +14,7 @@ mod log;
 mod options;
 mod paging;
 mod replica;
+mod saved;
 mod segments;
 pub mod shard;
 mod simulated;
@@ -38,6 +39,7 @@ pub use replica::snapshot::{
     LostMessages, SnapshotMeta, SnapshotReader, SnapshotWriter, needs_log_format_10,
 };
 pub use replica::streams::{StreamBounds, StreamWatch};
+pub use saved::{SavedAt, SavedBatch, SavedIndex, SavedWriter};
 pub use segments::LocatedChunk;
 pub use spill::{Spill, SpillUsage, SpilledRead};
 pub use store::large_blob::BlobWriter;

@@ -17,6 +17,7 @@ pub mod oauth2;
 pub mod pcre;
 pub mod records;
 pub mod rpc;
+pub mod saved;
 pub mod search;
 pub mod standby;
 pub mod stomp;
@@ -76,6 +77,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "shard-log", seeds: records::log_seeds, run: records::log },
     Target { name: "shard-import", seeds: records::import_seeds, run: records::log },
     Target { name: "standby-response", seeds: standby::seeds, run: standby::response },
+    Target { name: "saved-messages", seeds: saved::seeds, run: saved::run },
     Target { name: "live-set", seeds: records::live_set_seeds, run: records::live_set },
     Target { name: "key-record", seeds: records::key_record_seeds, run: records::key_record },
     Target { name: "side-lane-entry", seeds: records::side_entry_seeds, run: records::side_entry },

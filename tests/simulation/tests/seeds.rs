@@ -84,7 +84,8 @@ fn plain_clients_do_not_notice_overlapping_maintenance() {
 #[test]
 fn responses_stay_true_through_partitions() {
     for seed in 1..=3 {
-        assert!(pass(seed, "--partitions").contains("PlainChecks"));
+        let counts = pass(seed, "--partitions");
+        assert!(counts.contains("PlainChecks") && counts.contains("RefusingPartitions"));
     }
 }
 

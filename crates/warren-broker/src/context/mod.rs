@@ -1,5 +1,6 @@
 //! [`Broker`], which assembles the components of a node, and the operations that need several of them.
 
+mod adoption;
 pub(crate) mod background;
 mod claim_floor;
 pub(crate) mod compaction;
@@ -10,7 +11,9 @@ mod generated_names;
 pub(crate) mod memory_account;
 mod queue_waits;
 pub(crate) mod quota_rounds;
-mod relocation;
+pub(crate) mod relocation;
+mod saved_messages;
+pub(crate) mod saved_purges;
 mod serving;
 
 use std::sync::Arc;
@@ -81,6 +84,9 @@ pub struct Broker {
     pending_deletions: tokio::sync::Mutex<mpsc::Receiver<(QueueHost, QueueId)>>,
     /// The node whose transient queues this node is taking, and the channel to each slot.
     adoption: parking_lot::Mutex<Option<(NodeId, Vec<mpsc::Sender<Part>>)>>,
+    /// Held while this node hands over or saves its transient queues.
+    relocation: tokio::sync::Mutex<()>,
+    saved: saved_messages::SavedMessages,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) clients: Arc<Clients>,
     pub(crate) claims: Claims,
@@ -145,6 +151,8 @@ impl Broker {
             },
             pending_deletions: tokio::sync::Mutex::new(pending_deletions),
             adoption: parking_lot::Mutex::default(),
+            relocation: tokio::sync::Mutex::default(),
+            saved: Default::default(),
             claims: Claims::default(),
             raised_claim_floor: tokio::sync::Mutex::default(),
             authenticator: Authenticator::new(Arc::clone(&cluster)),

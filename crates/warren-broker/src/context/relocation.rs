@@ -2,167 +2,164 @@
 //!
 //! 1. Deliveries stop, and consumers get a moment to acknowledge theirs.
 //! 2. The new host pauses, and the catalogue moves the queues. Consumers and new publishes now wait at the new host.
-//! 3. The old host stores the publishes that were routed before the move, and then sends everything.
+//! 3. The old host stores the publishes that were routed before the move, and then sends the queues that fit into the pause.
+//! 4. It saves the messages of the other queues, and publishes them to the new host while it has time. Its next start
+//!    continues with the rest (`saved_messages`).
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use warren_proto::catalogue::{Command, Duty, Precondition};
 use warren_proto::operate::{OperatorRequest, Reply};
-use warren_proto::shard::{Import, Op, Record};
-use warren_queue::ExportedQueue;
 use warren_raft::blocking;
-use warren_types::{NodeId, QueueHost, QueueId, Slot, UnixMillis};
+use warren_store::SavedAt;
+use warren_types::{NodeId, QueueId};
 
 use super::Broker;
+use super::saved_messages::{Returned, file_operation};
 use crate::limits::troubles;
-use crate::process;
-use crate::queues::hosts::HostInput;
+use crate::queues::outgoing::{Outgoing, OutgoingQueue};
 use crate::queues::relocation::{ADOPTION_TIMEOUT, Relocation};
-use crate::queues::transient::{SpilledQueue, imported_queue};
+use crate::queues::saved_files;
 
 /// Timeout for each step before the messages are sent.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// The size at which a record is sent.
-const RECORD_BYTES: usize = 1 << 20;
-const RECORD_OPS: usize = 4096;
+/// How long the new host's pause may last. The maximum is below the host's own limit.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_MAX: Duration = Duration::from_secs(8);
+/// How long the throughput is measured before it decides whether a queue fits into the pause.
+const MEASURING_TIME: Duration = Duration::from_secs(1);
+/// The interval between attempts to publish saved messages.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a stopping node waits for a quorum. This is longer than an election takes.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Why a node gives up its transient queues.
+#[derive(Clone, Copy)]
+pub(crate) enum Departure {
+    /// The node stops, and should have exited by this time.
+    Stop(Instant),
+    /// The node is being removed, which waits for the move.
+    Removal,
+}
+
+/// The queues that the new host has not adopted.
+struct Remainder {
+    queues: Vec<Outgoing>,
+    /// The revision from which they were no longer served here.
+    revision: u64,
+}
 
 impl Broker {
-    /// Ends the hosts of transient queues, and moves them if another node takes them in time. This node's clients must be gone.
-    pub(crate) async fn relocate_transient_queues(&self) {
+    /// Ends the hosts of transient queues, and moves or saves their messages. This node's clients must be gone.
+    pub(crate) async fn relocate_transient_queues(&self, departure: Departure) {
+        let unsaved = {
+            // A node can be stopped during its removal.
+            let _exclusive = self.relocation.lock().await;
+            self.begin_departure();
+            let remainder = self.hand_over(departure).await;
+            self.save(remainder).await
+        };
+        let forward = async {
+            self.forward_saved(departure).await && self.forward_unsaved(departure, unsaved.as_ref()).await
+        };
+        let is_complete = tokio::select! {
+            biased;
+            is_complete = forward => is_complete,
+            () = self.out_of_time(departure) => false,
+        };
+        if is_complete {
+            self.raft().set_saved_messages(false);
+        } else if unsaved.is_some() {
+            warn!(
+                "discarding messages of transient queues, because they could be neither saved nor moved in time"
+            );
+        } else {
+            info!("keeping the saved messages of transient queues until this node serves again");
+        }
+    }
+
+    /// Ends the hosts, and lets another node adopt as many queues as it can.
+    async fn hand_over(&self, departure: Departure) -> Remainder {
         self.poll_slots(Relocation::StopDeliveries).await;
         self.poll_slots(Relocation::StopDeadLetters).await;
-        let successor = self.find_successor().await;
-        let has_moved = match successor {
-            Some(to) => self.move_in_catalogue(to).await,
-            None => false,
-        };
+        let me = self.node();
+        let own =
+            BTreeSet::<QueueId>::from_iter(self.catalogue().read().queues_of_node(me).map(|spec| spec.id));
+        let successor = if own.is_empty() { None } else { self.move_to_successor().await };
         let exported = self.ask_slots(Relocation::Export).await;
-        let mut queues = BTreeMap::from_iter(exported.into_iter().flatten().flatten());
-        queues.retain(|id, _| {
-            self.catalogue()
-                .read()
-                .queue_by_id(*id)
-                .is_some_and(|spec| spec.exclusive.is_none_or(|owner| owner.node != self.node()))
-        });
-        let mut lost: u64 = queues.values().map(|(messages, _)| messages).sum();
-        if let Some(to) = successor {
-            if has_moved {
-                // A queue that moved elsewhere during a partition may have left state here.
-                queues.retain(|id, _| {
-                    self.catalogue().read().queue_by_id(*id).is_some_and(|spec| spec.host.is_on(to))
-                });
-                let messages = self.send_queues(to, queues).await;
-                info!(to = %self.peers().name_of(to), messages, "moved the transient queues");
-                lost -= messages;
+        let (mut moved, mut others) = (Vec::new(), Vec::new());
+        for (id, (messages, lanes)) in exported.into_iter().flatten().flatten() {
+            let Some(spec) = self.catalogue().read().queue_by_id(id).cloned() else { continue };
+            if spec.exclusive.is_some_and(|owner| owner.node == me) {
+                continue;
             }
+            if successor.is_some_and(|(to, _)| spec.host.is_on(to)) {
+                moved.push(OutgoingQueue { spec, messages, lanes });
+            } else if own.contains(&id) || spec.host.is_on(me) {
+                // Any other queue has moved elsewhere during a partition, and left stale state here.
+                others.push(OutgoingQueue { spec, messages, lanes });
+            }
+        }
+        let [mut moved, others] = [moved, others].map(|queues| Outgoing::new(self.host_memory(), queues));
+        let mut revision = self.catalogue().current_revision();
+        if let Some((to, moved_at)) = successor {
+            let total = moved.remaining_messages();
+            self.send_queues(to, &mut moved, departure).await;
             self.send_part(to, Bytes::new()).await;
+            info!(to = %self.peers().name_of(to), messages = total - moved.remaining_messages(), "moved the transient queues");
+            revision = moved_at;
         }
-        if lost > 0 {
-            warn!(
-                messages = lost,
-                "discarding the messages of transient queues, because no other node took them in time"
-            );
-        }
+        Remainder { queues: vec![moved, others], revision }
     }
 
-    /// Pauses this node's transient queues in order to take those of `from`. Returns `None` if this node refuses.
-    pub(crate) async fn begin_adoption(&self, from: NodeId) -> Option<()> {
-        let (senders, receivers): (Vec<_>, Vec<_>) = (0..Slot::COUNT).map(|_| mpsc::channel(1)).unzip();
-        {
-            let mut adoption = self.adoption.lock();
-            let is_busy = adoption.iter().flat_map(|(_, slots)| slots).any(|parts| !parts.is_closed());
-            if self.is_stopping() || is_busy {
-                return None;
-            }
-            *adoption = Some((from, senders));
-        }
-        let pauses = QueueHost::all_on(self.node()).zip(receivers);
-        let pauses =
-            pauses.map(|(host, parts)| self.ask_slot(host, |paused| Relocation::Adopt(paused, parts)));
-        join_all(pauses).await.into_iter().collect()
-    }
-
-    /// Takes a part of the queues of `from`, or ends the pause if `record` is empty. Returns `None` if it is too late,
-    /// or memory is short.
-    pub(crate) async fn adopt(&self, from: NodeId, record: Bytes) -> Option<()> {
-        if record.is_empty() {
-            return self.adoption.lock().take_if(|(node, _)| *node == from).map(drop);
-        }
-        let (_, slots) = self.adoption.lock().clone().filter(|(node, _)| *node == from)?;
-        // Another node's backlog must not block this node's publishers.
-        if process::memory_used() > self.alarms.resources().memory_limit / 10 * 9 {
-            return None;
-        }
-        let ops = Record::decode(record).ok()?.ops;
-        // This node may not have applied the latest declarations yet.
-        let next_queue = self.catalogue().read().next_queue_id();
-        if ops.iter().filter_map(imported_queue).any(|queue| queue >= next_queue) {
-            self.linearize().await.ok()?;
-        }
-        let mut by_slot = vec![Vec::new(); slots.len()];
-        {
-            let catalogue = self.catalogue().read();
-            for op in ops {
-                // A queue that the catalogue now lacks was deleted.
-                let queue = imported_queue(&op).filter(|queue| *queue < catalogue.next_queue_id())?;
-                let host = catalogue.queue_by_id(queue).map(|spec| spec.host);
-                if let Some(QueueHost::Node(_, slot)) = host {
-                    by_slot.get_mut(usize::from(slot.number()))?.push(op);
-                }
-            }
-        }
-        // An empty part keeps a slot paused.
-        let parts = slots.iter().zip(by_slot).map(|(parts, ops)| async move {
-            let (taken, response) = oneshot::channel();
-            parts.send((Record { ops, ..Record::default() }, taken)).await.ok()?;
-            response.await.ok()
-        });
-        join_all(parts).await.into_iter().collect()
-    }
-
-    /// Returns a node that has paused in order to take this node's queues, if there are any.
-    async fn find_successor(&self) -> Option<NodeId> {
-        let mut candidates = {
-            let catalogue = self.catalogue().read();
-            let queues = |node| catalogue.queue_count_of_node(node);
-            if queues(self.node()) == 0 {
-                return None;
-            }
-            let others =
-                catalogue.nodes().filter(|node| node.id != self.node() && node.duty != Duty::Leaving);
-            Vec::from_iter(others.map(|node| {
-                (node.duty != Duty::Full || self.raft().is_in_maintenance(node.id), queues(node.id), node.id)
-            }))
-        };
-        candidates.sort_unstable();
+    /// Moves the queues to the first node that pauses for them. Returns that node, and the revision of the move.
+    async fn move_to_successor(&self) -> Option<(NodeId, u64)> {
         let request = OperatorRequest::BeginAdoption { from: self.node().0 }.encode();
-        for (.., node) in candidates {
-            if self.is_reachable(node)
-                && troubles::conditions_of(self, &self.alarms, node).is_healthy()
-                && let Some(Reply::Revision(_)) = self.request_node(node, request.clone(), STEP_TIMEOUT).await
-            {
-                return Some(node);
+        for node in self.successors() {
+            if let Some(Reply::Revision(_)) = self.request_node(node, request.clone(), STEP_TIMEOUT).await {
+                if let Some(revision) = self.move_in_catalogue(node).await {
+                    return Some((node, revision));
+                }
+                self.send_part(node, Bytes::new()).await;
             }
         }
         None
     }
 
-    /// Moves the queues, and waits for the publishes that were routed to this node before that.
-    async fn move_in_catalogue(&self, to: NodeId) -> bool {
+    /// Returns the nodes that can take transient queues, best first.
+    fn successors(&self) -> Vec<NodeId> {
+        let mut candidates = {
+            let catalogue = self.catalogue().read();
+            let others =
+                catalogue.nodes().filter(|node| node.id != self.node() && node.duty != Duty::Leaving);
+            Vec::from_iter(others.map(|node| {
+                let is_drained = node.duty != Duty::Full || self.raft().is_in_maintenance(node.id);
+                (is_drained, catalogue.queue_count_of_node(node.id), node.id)
+            }))
+        };
+        candidates.sort_unstable();
+        let is_fit = |node: &NodeId| {
+            self.is_reachable(*node)
+                && !self.raft().is_peer_stopping(*node)
+                && troubles::conditions_of(self, &self.alarms, *node).is_healthy()
+        };
+        candidates.into_iter().map(|(.., node)| node).filter(is_fit).collect()
+    }
+
+    /// Moves the queues, and waits for the publishes that were routed to this node before that. Returns the revision.
+    async fn move_in_catalogue(&self, to: NodeId) -> Option<u64> {
         let from = self.node();
         // A late command must not take the queues of this node's next run.
         let this_run = Precondition::Incarnation { node: from, incarnation: self.incarnation() };
         let command =
-            self.catalogue().read().conditional(vec![this_run], Command::MoveTransient { from, to });
-        let Ok(command) = command else { return false };
-        let Ok(Ok(applied)) = self.raft().propose(command, 2 * STEP_TIMEOUT).await else { return false };
+            self.catalogue().read().conditional(vec![this_run], Command::MoveTransient { from, to }).ok()?;
+        let applied = self.raft().propose(command, 2 * STEP_TIMEOUT).await.ok()?.ok()?;
         let barrier = OperatorRequest::TransientBarrier { revision: applied.revision, node: from.0 };
         let connected = self.peers().table().values().filter(|peer| peer.is_connected()).count();
         if self.broadcast_request(&barrier, STEP_TIMEOUT).await.len() < connected {
@@ -170,59 +167,160 @@ impl Broker {
                 "a node did not confirm the move of the transient queues; its publishes in flight may be lost"
             );
         }
-        true
+        Some(applied.revision)
     }
 
-    /// Returns the number of messages in the queues that `to` has taken.
-    async fn send_queues(&self, to: NodeId, queues: BTreeMap<QueueId, (u64, ExportedQueue)>) -> u64 {
-        let mut spilled = SpilledQueue::all(self.host_memory());
-        let mut queues = Vec::from_iter(
-            queues.into_iter().map(|(id, (messages, queue))| (messages, queue, spilled.remove(&id))),
-        );
-        // One large backlog must not use up the time of all other queues.
-        queues.sort_by_cached_key(|(_, queue, spilled)| {
-            spilled.as_ref().map_or(0, |spilled| spilled.bytes)
-                + queue.entries.iter().map(size_of_entry).sum::<usize>() as u64
-        });
-        let (mut taken, mut in_memory) = (0, Vec::new());
-        for (messages, queue, spilled) in queues {
-            if let Some(spilled) = spilled
-                && !(self.send_records(to, std::mem::take(&mut in_memory), &mut taken).await
-                    && self.send_spilled(to, spilled).await)
-            {
-                return taken;
+    /// Sends queues until one does not fit into the pause, and leaves `queues` at the first that `to` has not taken.
+    async fn send_queues(&self, to: NodeId, queues: &mut Outgoing, departure: Departure) {
+        let (started, mut sent_bytes) = (Instant::now(), 0);
+        let pause = match departure {
+            Departure::Stop(deadline) => (deadline.duration_since(started) / 2).clamp(PAUSE_MIN, PAUSE_MAX),
+            Departure::Removal => PAUSE_MAX,
+        };
+        while fits(queues.remaining_bytes_of_queue(), sent_bytes, started.elapsed(), pause) {
+            let mut next = queues.clone();
+            let Ok((Some(record), next)) = blocking(move || (next.next_part(), next)).await else { break };
+            let record = record.encode();
+            sent_bytes += record.len() as u64;
+            if !self.send_part(to, record).await {
+                break;
             }
-            in_memory.push((messages, queue));
+            *queues = next;
         }
-        self.send_records(to, in_memory, &mut taken).await;
-        taken
-    }
-
-    /// Adds the messages of each queue that `to` has taken to `taken`, and returns whether it has taken all.
-    async fn send_records(&self, to: NodeId, queues: Vec<(u64, ExportedQueue)>, taken: &mut u64) -> bool {
-        for (messages, ops) in split_into_records(queues) {
-            if !self.send_part(to, Record { time: UnixMillis(0), ops }.encode()).await {
-                return false;
-            }
-            *taken += messages;
-        }
-        true
-    }
-
-    async fn send_spilled(&self, to: NodeId, mut queue: SpilledQueue) -> bool {
-        loop {
-            let Ok((ops, rest)) = blocking(move || (queue.read(), queue)).await else { return false };
-            let Some(ops) = ops else { return true };
-            if !self.send_part(to, Record { time: UnixMillis(0), ops }.encode()).await {
-                return false;
-            }
-            queue = rest;
-        }
+        // The new host drops an incomplete queue.
+        queues.rewind_queue();
     }
 
     async fn send_part(&self, to: NodeId, record: Bytes) -> bool {
         let request = OperatorRequest::Adopt { from: self.node().0, record }.encode();
         matches!(self.request_node(to, request, ADOPTION_TIMEOUT).await, Some(Reply::Revision(_)))
+    }
+
+    /// Saves the messages. Returns them if that fails, but another node may still take them.
+    async fn save(&self, remainder: Remainder) -> Option<Remainder> {
+        let messages: u64 = remainder.queues.iter().map(Outgoing::remaining_messages).sum();
+        if messages == 0 {
+            return None;
+        }
+        let (cluster, is_alone) = {
+            let catalogue = self.catalogue().read();
+            (catalogue.cluster()?.id, catalogue.nodes().count() == 1)
+        };
+        if is_alone {
+            // As on RabbitMQ, the restart of a single node deletes its transient queues.
+            warn!(
+                messages,
+                "discarding the messages of transient queues, because no other node took them in time"
+            );
+            return None;
+        }
+        let (data_dir, incarnation) = (self.config().data_dir.clone(), self.incarnation());
+        let (at, queues) = (SavedAt { cluster, revision: remainder.revision }, remainder.queues.clone());
+        let directory = data_dir.clone();
+        let error = match file_operation(move || saved_files::save(&directory, incarnation, at, queues)).await
+        {
+            Ok(path) => {
+                info!(messages, path = %path.display(), "saved the messages of transient queues");
+                return None;
+            }
+            Err(error) => error,
+        };
+        warn!(messages, %error, "failed to save the messages of transient queues");
+        // If no node can take them either, the part that was written is kept for the next start.
+        if !self.successors().is_empty() {
+            drop(file_operation(move || saved_files::discard_incomplete(&data_dir)).await);
+        }
+        Some(remainder)
+    }
+
+    /// Publishes the saved messages to their queues' new hosts, and returns whether none is left.
+    async fn forward_saved(&self, departure: Departure) -> bool {
+        let may_continue = || self.has_time(departure);
+        while !self.return_saved(&|| self.is_rid_of_queues() && may_continue()).await {
+            if !self.prepare_retry(departure).await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Like [`Self::forward_saved`], for the messages that could not be saved.
+    async fn forward_unsaved(&self, departure: Departure, unsaved: Option<&Remainder>) -> bool {
+        let Some(Remainder { queues, revision }) = unsaved else { return true };
+        for mut queues in queues.iter().cloned() {
+            while let Ok((Some((_, lane, messages)), next)) =
+                blocking(move || (queues.next_batch(), queues)).await
+            {
+                while !self.is_rid_of_queues()
+                    || self.return_batch((lane, *revision), |_| true, messages.clone()).await
+                        == Returned::Postponed
+                {
+                    if !self.prepare_retry(departure).await {
+                        return false;
+                    }
+                }
+                queues = next;
+            }
+        }
+        true
+    }
+
+    /// Moves the queues if no node has adopted them, or else waits. Returns false if the node should give up.
+    async fn prepare_retry(&self, departure: Departure) -> bool {
+        let successor = self.successors().first().copied();
+        let is_alone = || {
+            self.peers()
+                .table()
+                .keys()
+                .all(|node| !self.is_reachable(*node) || self.raft().is_peer_stopping(*node))
+        };
+        if !self.has_time(departure) || (matches!(departure, Departure::Stop(_)) && is_alone()) {
+            return false;
+        }
+        if let Some(to) = successor.filter(|_| !self.is_rid_of_queues())
+            && self.move_in_catalogue(to).await.is_some()
+        {
+            return true;
+        }
+        sleep(RETRY_INTERVAL).await;
+        true
+    }
+
+    fn is_rid_of_queues(&self) -> bool {
+        self.catalogue().read().queue_count_of_node(self.node()) == 0
+    }
+
+    /// Whether another batch may be sent. The end of a stop is left for the batch in flight, and for closing the store.
+    fn has_time(&self, departure: Departure) -> bool {
+        match departure {
+            Departure::Stop(deadline) => Instant::now() + 3 * self.stop_margin() < deadline,
+            Departure::Removal => self.is_leaving(),
+        }
+    }
+
+    /// Completes when a stopping node must stop waiting even for the batch in flight.
+    async fn out_of_time(&self, departure: Departure) {
+        let Departure::Stop(deadline) = departure else { return std::future::pending().await };
+        let mut had_quorum = Instant::now();
+        // A node that has nothing to send finishes within the first interval.
+        loop {
+            sleep(RETRY_INTERVAL).await;
+            if self.has_majority() {
+                had_quorum = Instant::now();
+            }
+            if Instant::now() + self.stop_margin() >= deadline || had_quorum.elapsed() >= QUORUM_TIMEOUT {
+                return;
+            }
+        }
+    }
+
+    fn stop_margin(&self) -> Duration {
+        Duration::from_millis(self.config().shutdown_timeout_ms / 20)
+    }
+
+    /// Whether this node is being removed, or has been.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.catalogue().read().node(self.node()).is_none_or(|node| node.duty == Duty::Leaving)
     }
 
     /// Repeats a request until all slots report that they are done, or the step times out.
@@ -232,41 +330,24 @@ impl Broker {
             sleep(POLL_INTERVAL).await;
         }
     }
-
-    async fn ask_slots<T>(&self, request: fn(oneshot::Sender<T>) -> Relocation) -> Vec<Option<T>> {
-        join_all(QueueHost::all_on(self.node()).map(|host| self.ask_slot(host, request))).await
-    }
-
-    async fn ask_slot<T>(
-        &self,
-        host: QueueHost,
-        request: impl FnOnce(oneshot::Sender<T>) -> Relocation,
-    ) -> Option<T> {
-        let (sender, response) = oneshot::channel();
-        self.hosts.get(host)?.inputs().send(HostInput::Relocate(request(sender))).await.ok()?;
-        response.await.ok()
-    }
 }
 
-/// Returns the operations of each record, with the number of messages in the queues that it completes.
-fn split_into_records(queues: Vec<(u64, ExportedQueue)>) -> Vec<(u64, Vec<Op>)> {
-    let (mut records, mut ops, mut completed, mut bytes) = (Vec::new(), Vec::new(), 0, 0);
-    for (messages, ExportedQueue { entries, lanes }) in queues {
-        for entry in entries {
-            bytes += size_of_entry(&entry);
-            ops.push(entry);
-            if bytes >= RECORD_BYTES || ops.len() >= RECORD_OPS {
-                records.push((std::mem::take(&mut completed), std::mem::take(&mut ops)));
-                bytes = 0;
-            }
-        }
-        ops.extend(lanes);
-        completed += messages;
-    }
-    records.extend((!ops.is_empty()).then_some((completed, ops)));
-    records
+/// Whether `bytes` more can be sent within `pause`, at the throughput so far.
+fn fits(bytes: u64, sent_bytes: u64, elapsed: Duration, pause: Duration) -> bool {
+    let total_ms =
+        elapsed.as_millis() * u128::from(sent_bytes.saturating_add(bytes)) / u128::from(sent_bytes.max(1));
+    elapsed < MEASURING_TIME || (elapsed < pause && total_ms <= pause.as_millis())
 }
 
-fn size_of_entry(entry: &Op) -> usize {
-    if let Op::Import(Import::Message(imported)) = entry { imported.message.size() } else { 0 }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_ends_as_soon_as_a_queue_cannot_finish_in_it() {
+        let fits = |bytes, elapsed_ms| fits(bytes, 1000, Duration::from_millis(elapsed_ms), PAUSE_MAX);
+        assert!(fits(1 << 40, 500), "the throughput is not known yet");
+        assert!(fits(3000, 2000) && !fits(3100, 2000));
+        assert!(!fits(0, 8000));
+    }
 }

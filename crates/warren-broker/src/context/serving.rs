@@ -9,7 +9,7 @@ use std::sync::Arc;
 use warren_types::{ConnectionId, ExclusiveOwner};
 
 use super::Broker;
-use super::{background, evacuation, quota_rounds};
+use super::{background, evacuation, quota_rounds, saved_messages};
 use crate::publishing::dead_letter;
 use crate::queues::host;
 
@@ -56,6 +56,7 @@ impl Broker {
         let (losses, jobs) = (Arc::clone(&context.losses), Arc::clone(&context.dead_letters));
         period.spawn(dead_letter::run(Arc::clone(&self.sessions), losses, jobs, running.clone()));
         host::host_transient(context, self.node());
+        self.resume_hosting();
         period.spawn(background::delete_queues(Arc::clone(self), running.clone()));
         period.spawn(
             running.clone().run_until_cancelled_owned(background::forget_deleted_queues(Arc::clone(self))),
@@ -64,6 +65,7 @@ impl Broker {
             running.clone().run_until_cancelled_owned(super::declarations::commit_uses(Arc::clone(self))),
         );
         period.spawn(running.clone().run_until_cancelled_owned(evacuation::run(Arc::clone(self))));
+        period.spawn(running.clone().run_until_cancelled_owned(saved_messages::run(Arc::clone(self))));
         period.spawn(background::attach_to_all_shards(Arc::clone(self), running.clone()));
         let (cluster, hosts) = (Arc::clone(&self.cluster), Arc::clone(&self.hosts));
         let rounds = quota_rounds::run(cluster, hosts, Arc::clone(&self.clients), Arc::clone(&self.quotas));

@@ -44,11 +44,13 @@ pub use self::restore::{needs_log_format_10, restore, restore_from_nodes, restor
 pub use self::store_rebuild::is_rebuild_request;
 use crate::clock;
 use crate::cluster::{Cluster, stall_detector};
+use crate::context::relocation::Departure;
 use crate::context::{Broker, SHUTDOWN_REASON, background};
 use crate::limits::slow_consumers;
 use crate::operator::Operator;
 use crate::operator::admin::Admin;
 use crate::operator::topology::Topology;
+use crate::queues::saved_files;
 use crate::random::random;
 
 /// Three times the interval at which `warren nodes remove` polls.
@@ -215,7 +217,10 @@ impl Node {
         let peers = Peers::secured(hello, security);
         // Each retained log segment holds an open file descriptor.
         let retained_files = u64::try_from(config.store_open_files / 4).unwrap_or(0);
+        // After an error, the task that returns the messages retries and reports it.
+        let has_saved_messages = saved_files::recover(&config.data_dir).unwrap_or(true);
         let options = RaftOptions {
+            has_saved_messages,
             snapshot_log_retention_bytes: RaftOptions::default()
                 .snapshot_log_retention_bytes
                 .min(retained_files * (16 << 20)),
@@ -392,12 +397,13 @@ impl Node {
     }
 
     /// Shuts down gracefully: stops accepting clients, transfers leaderships, drains and closes the connections
-    /// (320), waits until their publishes and acks are recorded, moves the transient queues, stops the groups,
+    /// (320), waits until their publishes and acks are recorded, moves or saves the transient queues, stops the groups,
     /// and closes the store. The wait
     /// for clients is bounded by `shutdown_timeout_ms`.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let timeout = Duration::from_millis(self.broker.config().shutdown_timeout_ms);
+            let departure = Departure::Stop(tokio::time::Instant::now() + timeout);
             self.accepting.cancel();
             self.admin.draining();
             self.broker.timeline().begin_stop();
@@ -421,7 +427,7 @@ impl Node {
                     "timed out waiting for clients to disconnect; stopping anyway"
                 );
             }
-            self.broker.relocate_transient_queues().await;
+            self.broker.relocate_transient_queues(departure).await;
             if self.broker.clients.len() == 0 {
                 self.broker.raft().announce_exit();
             }

@@ -12,7 +12,7 @@ const OWNER_BITS: u32 = 0o700;
 const GROUP_OTHER_BITS: u32 = 0o077;
 const STICKY_BIT: u32 = 0o1000;
 /// The files and directories that a node creates in its data directory.
-const NODE_FILES: [&str; 13] = [
+const NODE_FILES: [&str; 14] = [
     "chosen-by-default",
     "default-user",
     "node-id",
@@ -26,6 +26,7 @@ const NODE_FILES: [&str; 13] = [
     "leaving-cluster",
     "left-cluster",
     "timeline",
+    crate::queues::saved_files::DIRECTORY,
 ];
 /// The suffix of a file that is being written.
 const TEMPORARY_SUFFIX: &str = ".new";

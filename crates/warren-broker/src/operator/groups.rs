@@ -16,6 +16,7 @@ use super::admin::{AdminError, Groups};
 use super::clients::check_not_locked;
 use super::messages::{check_id, unexpected};
 use crate::audit::Actor;
+use crate::context::saved_purges::PurgeScope;
 use crate::messages::history::Purge;
 use crate::queues::internal::check_not_internal;
 
@@ -89,7 +90,8 @@ impl Groups for Operator {
             ));
         }
         let user = self.purger(&spec, purge);
-        purge.messages += self.control(&spec, QueueControl::PurgeScheduled, user).await?.0;
+        let control = self.control(&spec, QueueControl::PurgeScheduled, user);
+        purge.messages += self.broker.purge_with_saved(&spec, PurgeScope::Scheduled, control).await?.0;
         Ok(())
     }
 

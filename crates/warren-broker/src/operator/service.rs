@@ -19,6 +19,7 @@ use crate::audit::Audit;
 use crate::client::requests::delete::delete_queue;
 use crate::client::requests::history;
 use crate::client::requests::stream;
+use crate::context::saved_purges::PurgeScope;
 use crate::messages::history::Purge;
 use crate::random::random;
 
@@ -318,10 +319,8 @@ impl Admin for Operator {
         crate::queues::internal::check_not_internal(vhost, name)?;
         stream::refuse("queue.purge", &spec)?;
         self.broker.check_admitting()?;
-        match self
-            .ask(spec.host, SessionRequest::Purge { queue: spec.id, user: self.purger(&spec, purge) })
-            .await
-        {
+        let request = SessionRequest::Purge { queue: spec.id, user: self.purger(&spec, purge) };
+        match self.broker.purge_with_saved(&spec, PurgeScope::Ready, self.ask(spec.host, request)).await {
             Some(SessionResponse::Purged(count)) => {
                 crate::audit::log_purge(self.broker.timeline(), &spec, count);
                 purge.messages += count;

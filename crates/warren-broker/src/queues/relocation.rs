@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use warren_proto::shard::Record;
-use warren_queue::ExportedQueue;
+use warren_queue::ExportedLane;
 use warren_types::QueueId;
 
 /// How long the receiving node waits for the next part, while its own transient queues pause.
@@ -21,7 +21,7 @@ pub(crate) enum Relocation {
     /// Start no more dead letters, and report whether those in flight have finished.
     StopDeadLetters(oneshot::Sender<bool>),
     /// End the host, and return each queue with its number of messages.
-    Export(oneshot::Sender<BTreeMap<QueueId, (u64, ExportedQueue)>>),
+    Export(oneshot::Sender<BTreeMap<QueueId, (u64, Vec<ExportedLane>)>>),
     /// Pause, report that, and take queues until the channel closes.
     Adopt(oneshot::Sender<()>, mpsc::Receiver<Part>),
 }

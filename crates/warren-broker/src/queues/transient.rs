@@ -1,14 +1,12 @@
 //! The store of one slot's transient queues. The newest messages are in memory, and the others are spilled to disk.
 //! Within a queue, every spilled message is older than those in memory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use warren_proto::history::queue_of;
-use warren_proto::shard::{
-    AppliedRecord, Import, ImportedMessage, ImportedPlace, Op, QueueState, Record, StoredMessage,
-};
+use warren_proto::shard::{AppliedRecord, Import, Op, QueueState, Record, StoredMessage};
 use warren_queue::MemoryStore;
 use warren_types::{Position, QueueId, Slot, UnixMillis};
 
@@ -16,9 +14,6 @@ use super::memory::HostMemory;
 
 /// Messages are spilled in this many steps per window, so that no step delays the host for long.
 const STEPS_PER_WINDOW: u64 = 8;
-/// The size of one read of spilled messages for another node.
-const EXPORT_MESSAGES: usize = 4096;
-const EXPORT_BYTES: usize = 1 << 20;
 
 /// The messages of one host of transient queues.
 pub(crate) struct TransientStore {
@@ -147,47 +142,5 @@ pub(crate) fn imported_queue(op: &Op) -> Option<QueueId> {
         Some(queue_of(*queue))
     } else {
         None
-    }
-}
-
-/// The spilled messages of one queue that is moving to another node.
-pub(crate) struct SpilledQueue {
-    memory: Arc<HostMemory>,
-    /// The lanes that are left, each with the last position that has been read.
-    lanes: Vec<(QueueId, Position)>,
-    /// The size of their bodies.
-    pub(crate) bytes: u64,
-}
-
-impl SpilledQueue {
-    /// Returns every queue that has spilled messages. Their host must have ended.
-    pub(crate) fn all(memory: &Arc<HostMemory>) -> BTreeMap<QueueId, Self> {
-        let mut queues = BTreeMap::<QueueId, Self>::new();
-        for (lane, bytes) in memory.spill().queues() {
-            let new = || Self { memory: Arc::clone(memory), lanes: Vec::new(), bytes: 0 };
-            let queue = queues.entry(queue_of(lane)).or_insert_with(new);
-            queue.lanes.push((lane, Position(0)));
-            queue.bytes += bytes;
-        }
-        queues
-    }
-
-    /// Returns the operations that recreate the next messages, or `None` after the last one. Blocks.
-    pub(crate) fn read(&mut self) -> Option<Vec<Op>> {
-        loop {
-            let (queue, after) = self.lanes.last_mut()?;
-            let read = self.memory.spill().plan(*queue, *after, EXPORT_MESSAGES);
-            let messages = read.map(|read| read.execute(EXPORT_BYTES)).unwrap_or_default();
-            let Some(last) = messages.last() else {
-                self.lanes.pop();
-                continue;
-            };
-            *after = last.position;
-            let import = |StoredMessage { position, delivery_count, time, message }| {
-                let places = vec![ImportedPlace { queue: *queue, position, delivery_count }];
-                Op::Import(Import::Message(Box::new(ImportedMessage { places, time, message })))
-            };
-            return Some(messages.into_iter().map(import).collect());
-        }
     }
 }

@@ -16,7 +16,7 @@ use super::deliver::Head;
 use crate::lane::LaneId;
 
 /// The header in which other brokers report a message's failed deliveries.
-const DELIVERY_COUNT_HEADER: &str = "x-delivery-count";
+pub(super) const DELIVERY_COUNT_HEADER: &str = "x-delivery-count";
 /// How long a client that polls with `basic.get` counts as a consumer.
 const POLL_ACTIVITY_WINDOW_MS: u64 = 30_000;
 

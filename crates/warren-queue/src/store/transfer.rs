@@ -8,32 +8,67 @@ use warren_types::{Position, QueueId};
 
 use super::eviction::memory_of;
 use super::{MemoryMessage, MemoryStore};
-use crate::lane::LaneId;
+use crate::lane::{LaneId, serving_order};
 
-/// The operations that recreate one queue.
-#[derive(Debug, Default)]
-pub struct ExportedQueue {
-    /// Its stored entries, which may be split among records.
-    pub entries: Vec<Op>,
-    /// The operations that complete the queue. They must follow the entries, in one record.
-    pub lanes: Vec<Op>,
+/// One lane of a queue that leaves its store.
+#[derive(Debug)]
+pub struct ExportedLane {
+    /// Its ID in the store.
+    pub id: QueueId,
+    /// Its entries that were in memory.
+    pub entries: Vec<ImportedMessage>,
+    next: Position,
+    mark: Position,
+    used: bool,
+}
+
+impl ExportedLane {
+    /// Returns the operation that completes the lane. Those of a queue must follow all of its entries, in one record.
+    #[must_use]
+    pub fn completion(&self) -> Op {
+        Op::Import(Import::Queue { queue: self.id, next: self.next, mark: self.mark, used: self.used })
+    }
+
+    /// Prepares entries of this lane for [`republish`](crate::republish), which knows no delivered mark. Drops the
+    /// leader's own entries.
+    #[must_use]
+    pub fn to_saved(&self, mut entries: Vec<ImportedMessage>) -> Vec<ImportedMessage> {
+        let lane = LaneId::split(self.id).1;
+        entries.retain(|_| lane.holds_messages());
+        for place in entries.iter_mut().flat_map(|entry| &mut entry.places) {
+            place.delivery_count =
+                place.delivery_count.max((lane.is_ready() && place.position <= self.mark).into());
+        }
+        entries
+    }
 }
 
 impl MemoryStore {
-    /// Converts the store to operations. `mark_of` returns the delivered mark of a lane.
+    /// Returns the lanes of each queue, in the order in which they are served. `mark_of` returns the delivered mark of a lane.
     #[must_use]
-    pub fn export(self, mark_of: impl Fn(QueueId) -> Option<Position>) -> BTreeMap<QueueId, ExportedQueue> {
-        let mut exported = BTreeMap::<QueueId, ExportedQueue>::new();
+    pub fn export(
+        self,
+        mark_of: impl Fn(QueueId) -> Option<Position>,
+    ) -> BTreeMap<QueueId, Vec<ExportedLane>> {
+        let mut exported = BTreeMap::<QueueId, Vec<ExportedLane>>::new();
         for (queue, lane) in self.queues {
-            let ExportedQueue { entries, lanes } = exported.entry(LaneId::split(queue).0).or_default();
-            entries.extend(lane.messages.into_iter().map(
-                |(position, MemoryMessage { delivery_count, time, message, .. })| {
-                    let places = vec![ImportedPlace { queue, position, delivery_count }];
-                    Op::Import(Import::Message(Box::new(ImportedMessage { places, time, message })))
+            let entries = lane.messages.into_iter().map(
+                |(position, MemoryMessage { delivery_count, time, message, .. })| ImportedMessage {
+                    places: vec![ImportedPlace { queue, position, delivery_count }],
+                    time,
+                    message,
                 },
-            ));
-            let mark = mark_of(queue).unwrap_or(lane.mark);
-            lanes.push(Op::Import(Import::Queue { queue, next: lane.last.next(), mark, used: lane.used }));
+            );
+            exported.entry(LaneId::split(queue).0).or_default().push(ExportedLane {
+                id: queue,
+                entries: entries.collect(),
+                next: lane.last.next(),
+                mark: mark_of(queue).unwrap_or(lane.mark),
+                used: lane.used,
+            });
+        }
+        for lanes in exported.values_mut() {
+            lanes.sort_by_key(|lane| serving_order(LaneId::split(lane.id).1.start()));
         }
         exported
     }

@@ -21,6 +21,9 @@ pub(crate) const STOPPING: Claim = Claim { group: GroupId(u32::MAX), term: Term(
 /// A sentinel claim that accompanies [`STOPPING`] while a node is in maintenance mode.
 pub(crate) const MAINTENANCE: Claim = Claim { group: GroupId(u32::MAX - 1), ..STOPPING };
 
+/// A sentinel claim announcing that a node has saved messages of transient queues, or may be about to.
+pub(crate) const SAVED_MESSAGES: Claim = Claim { group: GroupId(u32::MAX - 4), ..STOPPING };
+
 /// Returns the sentinel claim with which a node announces that its replica of a group has halted.
 pub(crate) const fn halted(group: GroupId) -> Claim {
     Claim { group: GroupId(u32::MAX - 2), members: group.0, ..STOPPING }
@@ -153,6 +156,11 @@ pub(crate) fn is_stopping(peer: &PeerStatus) -> bool {
 pub(crate) fn has_exited(peer: &PeerStatus) -> bool {
     !peer.is_connected()
         && decode(peer.gossip.clone()).is_ok_and(|claims| claims.contains(&exiting(peer.incarnation)))
+}
+
+/// Whether a peer's last gossip had [`SAVED_MESSAGES`], or `None` if it has sent none.
+pub(crate) fn has_saved_messages(peer: &PeerStatus) -> Option<bool> {
+    decode(peer.gossip.clone()).ok().map(|claims| claims.contains(&SAVED_MESSAGES))
 }
 
 #[cfg(test)]

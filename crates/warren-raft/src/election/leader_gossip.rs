@@ -14,7 +14,7 @@ use warren_types::{GroupId, NodeId, Term};
 
 use crate::context::Shared;
 use crate::election::leader_claims::{
-    Claim, MAINTENANCE, STOPPING, UNSETTLED, decode, digest, encode, exiting, halted,
+    Claim, MAINTENANCE, SAVED_MESSAGES, STOPPING, UNSETTLED, decode, digest, encode, exiting, halted,
 };
 use crate::election::node_health;
 use crate::group::Group;
@@ -64,6 +64,7 @@ pub(crate) fn publish_now(shared: &Shared) {
         claims.push(STOPPING);
     }
     claims.extend(shared.exiting.load(Ordering::Acquire).then(|| exiting(shared.options.incarnation)));
+    claims.extend(shared.has_saved_messages.load(Ordering::Acquire).then_some(SAVED_MESSAGES));
     claims.extend(shared.soundness.halted().into_iter().map(halted));
     shared.peers.set_gossip(encode(&claims));
 }

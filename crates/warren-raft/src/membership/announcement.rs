@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use warren_proto::catalogue::{Command, NodeUp};
@@ -10,6 +11,7 @@ use warren_store::simulation::max_log_format;
 use warren_types::NodeId;
 
 use crate::context::Shared;
+use crate::election::leader_claims;
 use crate::membership::bootstrap;
 use crate::membership::controller::delete_auto_delete_queues;
 use crate::metadata::client;
@@ -104,14 +106,13 @@ async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> 
             tracing::debug!(%error, "failed to record this node's zone; retrying");
         }
     }
-    let alive = table.iter().filter(|(_, peer)| peer.is_connected());
     let command = Command::NodeUp(NodeUp {
         node: me,
         incarnation: shared.options.incarnation,
         address: shared.options.advertise.clone(),
         name: name_to_announce(shared),
         http_address: shared.options.http_address.clone(),
-        alive: alive.map(|(node, peer)| (*node, peer.incarnation)).collect(),
+        alive: survivors(shared, table),
         log_format: shared.catalogue.read().log_format_to_announce().min(max_log_format()),
     });
     match client::propose(shared, &command, PROPOSE_TIMEOUT).await {
@@ -135,4 +136,18 @@ async fn record_start(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> 
             false
         }
     }
+}
+
+/// Returns the runs of other nodes that count as having outlived this node's previous run. Without any, the catalogue takes
+/// the start for a restart of the whole cluster, and deletes this node's transient queues.
+fn survivors(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> Vec<(NodeId, u64)> {
+    let mut connected = table.iter().filter(|(_, peer)| peer.is_connected());
+    let mut alive = Vec::from_iter(connected.clone().map(|(node, peer)| (*node, peer.incarnation)));
+    // Saved messages need their queues, so the runs that have ended count too.
+    if shared.has_saved_messages.load(Ordering::Acquire)
+        || connected.any(|(_, peer)| leader_claims::has_saved_messages(peer) == Some(true))
+    {
+        alive.extend(shared.catalogue.read().nodes().map(|node| (node.id, node.incarnation)));
+    }
+    alive
 }

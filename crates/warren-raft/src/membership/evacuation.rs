@@ -8,7 +8,9 @@ use warren_rpc::{CallError, RpcError};
 use warren_types::{GroupId, NodeId};
 
 use crate::context::Shared;
+use crate::election::leader_claims;
 use crate::kind;
+use crate::membership::failed_nodes;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -24,8 +26,21 @@ pub enum Evacuation {
     Done,
 }
 
-/// Asks a node to evacuate, and returns whether it has finished.
-pub(super) async fn request(shared: &Shared, node: NodeId) -> bool {
+/// Asks a running node to evacuate, and returns why its removal must wait. There is no timeout, because the removal would
+/// delete the messages that are left.
+pub(super) async fn blocker(shared: &Shared, node: NodeId, is_alive: bool) -> Option<&'static str> {
+    if is_alive {
+        return (!request(shared, node).await)
+            .then_some("it is closing its clients and moving its transient queues");
+    }
+    let has_saved = shared.peers.table().get(&node).and_then(leader_claims::has_saved_messages) == Some(true);
+    let has_messages = has_saved || shared.catalogue.read().queue_count_of_node(node) > 0;
+    (has_messages && !failed_nodes::has_failed(shared, node))
+        .then_some("it has transient queues, and may be unreachable only briefly")
+}
+
+/// Returns whether the node has finished.
+async fn request(shared: &Shared, node: NodeId) -> bool {
     match shared.peers.call(node, GroupId::METADATA, kind::EVACUATE, Bytes::new(), REQUEST_TIMEOUT).await {
         Ok(is_done) => *is_done == [1],
         // Release 0.3.0 has no such step.

@@ -14,7 +14,7 @@ use crate::context::Shared;
 use crate::election::transfer;
 use crate::group::Group;
 use crate::membership::change::{self, DesiredMembers};
-use crate::membership::{evacuation, failed_nodes};
+use crate::membership::evacuation;
 use crate::metadata::leader::MetadataLeader;
 use crate::types::Member;
 
@@ -26,8 +26,6 @@ const PLAN_INTERVAL: Duration = Duration::from_millis(300);
 const FAILED_AFTER: Duration = Duration::from_secs(30);
 /// Interval between checks for stuck moves. Each check sends a request to the shard's leader.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a removal waits for the node to close its clients and move its transient queues.
-const EVACUATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The metadata leader's state between passes.
 #[derive(Default)]
@@ -39,8 +37,6 @@ pub(crate) struct Rebalancer {
     down_nodes: BTreeMap<NodeId, Instant>,
     /// For each leaving node, the last logged reason why it is still a member.
     last_logged: BTreeMap<NodeId, String>,
-    /// When each leaving node was first asked to evacuate.
-    evacuating: BTreeMap<NodeId, Instant>,
 }
 
 struct View {
@@ -225,9 +221,12 @@ impl Rebalancer {
         let is_leaving =
             |node: &NodeId| view.sites.iter().any(|site| site.node == *node && site.duty == Duty::Leaving);
         self.last_logged.retain(|node, _| is_leaving(node));
-        self.evacuating.retain(|node, _| is_leaving(node));
         for site in view.sites.iter().filter(|site| site.duty == Duty::Leaving) {
-            if let Some(blocker) = removal_blocker(shared, view, site, voters) {
+            let blocker = match removal_blocker(shared, view, site, voters) {
+                None => evacuation::blocker(shared, site.node, site.alive).await.map(str::to_owned),
+                blocker => blocker,
+            };
+            if let Some(blocker) = blocker {
                 let last_logged = self.last_logged.entry(site.node).or_default();
                 if *last_logged != blocker {
                     tracing::info!(node = %view.name(site.node), "waiting to remove the node: {blocker}");
@@ -235,18 +234,7 @@ impl Rebalancer {
                 }
                 continue;
             }
-            if site.alive
-                && self.evacuating.entry(site.node).or_insert_with(Instant::now).elapsed()
-                    < EVACUATION_TIMEOUT
-                && !evacuation::request(shared, site.node).await
-            {
-                continue;
-            }
             let hosts = shared.catalogue.read().queue_count_of_node(site.node) > 0;
-            // A node that is only briefly unreachable still has the messages of its transient queues.
-            if !site.alive && hosts && !failed_nodes::has_failed(shared, site.node) {
-                continue;
-            }
             // An operator may have cancelled the removal since the view was taken.
             let still_leaving = || vec![Precondition::Duty { node: site.node, duty: Duty::Leaving }];
             let successor =

@@ -69,3 +69,13 @@ fn a_metadata_leader_that_returns_from_a_partition_leaves_the_queues_of_healthy_
         assert_eq!(hosts(node), [at_home(node); 2], "the queues of node {node}");
     }
 }
+
+#[test]
+fn nodes_that_refuse_each_other_connect_through_a_third() {
+    let world = TestCluster::formed(3);
+    world.reject(0, 1);
+    wait_for("the connection is relayed", || {
+        let peer = world.node(0).peers.table()[&world.ids[1]].clone();
+        peer.is_connected() && peer.relay == Some(world.ids[2])
+    });
+}

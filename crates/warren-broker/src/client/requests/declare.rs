@@ -31,7 +31,7 @@ const PASSIVE_DECLARE_TIMEOUT: Duration = Duration::from_secs(6);
 const DECLARE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a declare waits for a lost node's exclusive queue to be deleted. This is longer than the cluster
 /// keeps such a queue.
-const ORPHAN_DELETION_TIMEOUT: Duration = Duration::from_secs(12);
+const ORPHAN_DELETION_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often to check whether a lost node's exclusive queue has been deleted.
 const ORPHAN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 

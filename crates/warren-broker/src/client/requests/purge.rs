@@ -6,6 +6,7 @@ use warren_types::request::Reply;
 
 use super::stream;
 use crate::client::caller::Caller;
+use crate::context::saved_purges::PurgeScope;
 use crate::messages::history::Purge;
 use crate::session::ask::{ask, unexpected};
 
@@ -18,7 +19,8 @@ pub(in crate::client) async fn purge(caller: &Caller, name: &str) -> Result<Repl
     let spec = caller.queue(name).await?;
     stream::refuse("queue.purge", &spec)?;
     let user = Purge::default().actor(&caller.broker.catalogue().read(), &spec, caller.user.clone());
-    match ask(&caller.broker.sessions, &spec, SessionRequest::Purge { queue: spec.id, user }).await? {
+    let purge = ask(&caller.broker.sessions, &spec, SessionRequest::Purge { queue: spec.id, user });
+    match caller.broker.purge_with_saved(&spec, PurgeScope::Ready, purge).await? {
         SessionResponse::Purged(count) => {
             crate::audit::log_purge(caller.broker.timeline(), &spec, count);
             Ok(Reply::Purged(count))

@@ -1,0 +1,128 @@
+"""A stopping node saves the transient messages that it cannot move, and returns them at its next start."""
+
+import os
+import stat
+
+import pytest
+from kit import amqp
+from kit.cluster import Cluster
+from kit.network import Network
+from kit.wait import eventually
+
+pytestmark = pytest.mark.limit(300)
+FILLER = os.urandom(1 << 18)
+BODIES = [b"%03d" % number for number in range(20)]
+
+
+def connect(node):
+    client = amqp.Client(*node.address, timeout_s=60).login()
+    client.confirm_channel(1)
+    return client
+
+
+def fill(client, queue, bodies):
+    client.declare(1, queue)
+    client.publish_confirmed(1, "", queue, *bodies)
+
+
+def take_all(node, queue):
+    client = connect(node)
+    taken = [(got.body[:3], got.redelivered) for got in iter(lambda: client.get(1, queue, no_ack=True), None)]
+    client.close()
+    return taken
+
+
+def saved_files(node):
+    return list(node.data_path.glob("saved-messages/*"))
+
+
+def stop_last(host):
+    """Stops the whole cluster, so that no node is left to take the host's queues. Returns the saved file."""
+    for node in sorted(host.cluster.nodes, key=lambda node: node is host):
+        assert node.stop() == 0
+    [path] = saved_files(host)
+    return path
+
+
+def start(*nodes):
+    for node in nodes:
+        node.start()
+    for node in nodes:
+        node.wait_ready()
+
+
+def test_saved_messages_return_unless_their_queue_was_purged_or_deleted(cluster):
+    host, *others = cluster.nodes
+    client = connect(host)
+    for queue in "kept", "purged", "deleted":
+        fill(client, queue, BODIES)
+    assert client.get(1, "kept").body == BODIES[0]
+    client.close()
+    assert stat.S_IMODE(stop_last(host).stat().st_mode) == 0o600
+
+    start(*others)
+    eventually(
+        lambda: any("recreating the transient queues" in node.log_path.read_text() for node in others),
+        "another node hosts the queues",
+        60,
+    )
+    client = connect(others[0])
+    client.call(1, "queue.purge", queue="purged")
+    client.call(1, "queue.delete", queue="deleted")
+    for queue in "kept", "purged", "deleted":
+        fill(client, queue, [b"new"])
+    start(host)
+    eventually(lambda: not saved_files(host), "the messages have returned")
+    assert take_all(host, "kept") == [(body, at == 0) for at, body in enumerate([*BODIES, b"new"])]
+    assert take_all(host, "purged") == take_all(host, "deleted") == [(b"new", False)]
+
+
+def test_a_crash_while_saving_keeps_the_written_part_through_a_restart_of_all_nodes(cluster):
+    host = cluster.nodes[0]
+    client = connect(host)
+    fill(client, "jobs", [body + FILLER for body in BODIES[:6]])
+    client.close()
+    path = stop_last(host)
+    # The first batch has four messages. This leaves the file as a crash during the second would.
+    os.truncate(path, path.stat().st_size - 1)
+    path.rename(path.with_suffix(".new"))
+    start(*cluster.nodes)
+    eventually(lambda: not saved_files(host), "the messages have returned")
+    assert take_all(host, "jobs") == [(body, False) for body in BODIES[:4]]
+    assert "was interrupted" in host.log_path.read_text()
+
+
+@pytest.mark.parametrize("departure", ["stop", "crash", "removal"])
+def test_a_backlog_keeps_moving_over_a_slow_link(binary, tmp_path, departure):
+    cluster = Cluster(binary, tmp_path)
+    other, _, host = cluster.nodes
+    for node in cluster.nodes:
+        node.options += ["--shards", "1"]
+    # A removal must not depend on this timeout.
+    host.options += ["--shutdown-timeout-ms", "1000" if departure == "removal" else "200000"]
+    numbers = [b"%03d" % number for number in range(48)]
+    with Network(cluster) as network, cluster:
+        client = connect(host)
+        fill(client, "jobs", [number + FILLER for number in numbers])
+        client.close()
+        # The proxy forwards 64 KiB per delay, so the backlog takes longer than the new host pauses.
+        network.delays_s[host] = 0.05
+        if departure == "removal":
+            status, output = other.ask("nodes", "remove", host.name, "--wait", "0")
+            assert status == 0, output
+        else:
+            host.process.terminate()
+        eventually(lambda: "saved the messages" in host.log_path.read_text(), "the backlog is saved", 120)
+        if departure == "crash":
+            observer = connect(other)
+            eventually(lambda: observer.ready(1, "jobs") >= 12, "three batches have arrived", 120)
+            host.kill()
+            assert saved_files(host)
+            network.heal()
+            start(host)
+        else:
+            assert host.process.wait(timeout=200) == 0
+        eventually(lambda: not saved_files(host), "nothing is left")
+        taken = [number for number, _ in take_all(other, "jobs")]
+        assert list(dict.fromkeys(taken)) == numbers
+        assert len(taken) - len(numbers) <= (4 if departure == "crash" else 0)
