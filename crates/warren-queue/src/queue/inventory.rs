@@ -184,7 +184,13 @@ impl Inventory {
         let size =
             |holder: &Holder| if holder.size == 0 { self.unknown_size_mean } else { u64::from(holder.size) };
         let withheld = self.estimate_bytes(self.withheld.count());
-        let waiting = [self.admitted_bytes, self.estimated_ready_bytes(), self.delayed().bytes, withheld];
+        let waiting = [
+            self.admitted_bytes,
+            self.estimated_ready_bytes(),
+            self.delayed().bytes,
+            withheld,
+            self.withdrawn.bytes(),
+        ];
         let estimates = [
             self.recent_sizes.limited_to(self.held()).other_bytes,
             self.recent_sizes.limited_to(self.dead_letters.len() as u64).body_bytes,

@@ -40,6 +40,11 @@ impl Withdrawn {
         self.0.len() as u64
     }
 
+    /// Returns the size of the messages. There are at most a batch of them.
+    pub(super) fn bytes(&self) -> u64 {
+        self.0.values().map(|(ready, _)| ready.message.size() as u64).sum()
+    }
+
     pub(super) fn insert(&mut self, ready: Ready, retry_at: Option<UnixMillis>) {
         self.0.insert(ready.position, (ready, retry_at));
     }
