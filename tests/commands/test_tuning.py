@@ -117,7 +117,8 @@ def test_the_log_level_changes_at_once_and_the_change_is_audited(run, node):
         return lambda: node.log_path.read_text()[start:]
 
     log = lines_after("warning")
-    assert "changing the log level" in log() and "logged in" not in log()
+    assert "changing the log level" in log()
+    eventually(lambda: "logged in" in log(), "a quiet level keeps the audit log")
     assert http(node, "GET", "/definitions")[0] == 200
     assert "GET /api/definitions" in log(), "a quiet level hides no action of an operator"
     log = lines_after("debug")

@@ -18,8 +18,8 @@ use tracing_subscriber::{EnvFilter, Registry, reload};
 use warren_cli::EscapingWriter;
 use warren_config::{LogFormat, ServerConfig};
 
-/// Selects the audit lines for operators' reads and changes, which are the ones with the field `what`.
-const OPERATOR_AUDIT: &str = "warren::audit[{what}]=info";
+/// The target of the audit log's lines.
+const AUDIT_TARGET: &str = "warren::audit";
 
 /// The active filter, and the configured level.
 static FILTER: OnceLock<(reload::Handle<EnvFilter, Registry>, String)> = OnceLock::new();
@@ -28,7 +28,8 @@ static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 
 /// Installs the global subscriber. The level was validated with the configuration; `info` is the fallback.
 pub(crate) fn start(config: &ServerConfig) {
-    let filter = EnvFilter::try_new(directives(&config.log_level)).unwrap_or_else(|_| EnvFilter::new("info"));
+    let filter = EnvFilter::try_new(with_audit(&config.log_level, &config.log_level))
+        .unwrap_or_else(|_| EnvFilter::new("info"));
     let (filter, handle) = reload::Layer::new(filter);
     FILTER.get_or_init(|| (handle, config.log_level.clone()));
     let subscriber = tracing_subscriber::registry().with(filter);
@@ -50,22 +51,17 @@ pub(crate) fn start(config: &ServerConfig) {
 /// Replaces the level that [`start`] has set.
 pub(crate) fn set_level(level: &str) -> Result<(), String> {
     let (handle, configured) = FILTER.get().ok_or("logging has not started")?;
-    let filter =
-        EnvFilter::try_new(runtime_directives(level, configured)).map_err(|error| error.to_string())?;
+    let filter = EnvFilter::try_new(with_audit(level, configured)).map_err(|error| error.to_string())?;
     handle.reload(filter).map_err(|error| error.to_string())
 }
 
-/// Returns the directives for a level that is set at runtime. It must neither let an operator hide their actions nor
-/// override what the configuration specifies for the audit log.
-fn runtime_directives(level: &str, configured: &str) -> String {
-    let own = directives(level);
-    let is_quiet = level.parse::<Level>().is_ok_and(|level| level < Level::INFO);
-    let audit = configured.split(',').map(str::trim).filter(|part| part.starts_with("warren::audit"));
-    std::iter::once(own.as_str())
-        .chain(is_quiet.then_some(OPERATOR_AUDIT))
-        .chain(audit)
-        .collect::<Vec<_>>()
-        .join(",")
+/// Returns the directives for a level, and for the audit log. Only a configured filter that names the audit log affects
+/// it, so an operator cannot hide their actions at runtime.
+fn with_audit(level: &str, configured: &str) -> String {
+    let named = configured.split(',').map(str::trim).filter(|part| part.starts_with(AUDIT_TARGET));
+    let audit = named.collect::<Vec<_>>().join(",");
+    let audit = if audit.is_empty() { format!("{AUDIT_TARGET}=info") } else { audit };
+    format!("{},{audit}", directives(level))
 }
 
 /// Ends the log with the lines of `last_lines`. Other threads keep running until the process exits, and their errors would
@@ -163,12 +159,24 @@ mod tests {
     }
 
     #[test]
-    fn a_runtime_level_keeps_the_configured_audit_filter() {
-        assert_eq!(runtime_directives("debug", "info"), directives("debug"));
-        assert_eq!(
-            runtime_directives("error", "warn,warren::audit=info"),
-            format!("error,{OPERATOR_AUDIT},warren::audit=info")
-        );
+    fn only_a_configured_filter_that_names_the_audit_log_silences_it() {
+        for (level, configured, is_logged) in [
+            ("warn", "warn", true),
+            ("error", "info", true),
+            ("off", "off", true),
+            ("warren=error", "warren=error", true),
+            ("info,warren::audit=off", "info,warren::audit=off", false),
+            ("debug", "info,warren::audit=off", false),
+        ] {
+            let lines = Lines::default();
+            let writer = lines.clone();
+            let subscriber = tracing_subscriber::fmt()
+                .with_env_filter(with_audit(level, configured))
+                .with_writer(move || writer.clone())
+                .finish();
+            tracing::subscriber::with_default(subscriber, || tracing::info!(target: AUDIT_TARGET, "refused"));
+            assert_eq!(!lines.0.lock().unwrap().is_empty(), is_logged, "{level} after {configured}");
+        }
     }
 
     #[test]
