@@ -18,6 +18,7 @@ use http::Uri;
 use jsonwebtoken::Algorithm;
 
 use super::discovery::{self, Endpoint, Location, PlainHttp};
+use super::issuer::{DiscoveredIssuer, Issuers};
 use super::key_cache::KeyCache;
 use super::pattern::Syntax;
 use super::provider::Provider;
@@ -60,7 +61,10 @@ pub(super) fn resource_servers(keys: &mut Keys) -> Vec<(ResourceServer, Arc<Prov
             "is required; set it to the audience (aud) of the tokens",
         );
     }
-    if servers.iter().any(|(_, provider)| provider.issuers.as_ref().is_some_and(Vec::is_empty)) {
+    if servers
+        .iter()
+        .any(|(_, provider)| matches!(&provider.issuers, Issuers::Listed(listed) if listed.is_empty()))
+    {
         keys.error("auth_oauth2.verify_iss", "needs the provider's issuer or accepted_issuers.1");
     }
     for (server, _) in
@@ -152,7 +156,7 @@ fn aliases(keys: &mut Keys, parent: &str) -> BTreeMap<String, Vec<String>> {
 struct Shared {
     refresh_interval: Duration,
     plain_http: PlainHttp,
-    verify_issuer: bool,
+    verify_issuer: Option<bool>,
     accepted_issuers: Vec<String>,
 }
 
@@ -172,7 +176,7 @@ impl Providers {
             } else {
                 PlainHttp::Loopback
             },
-            verify_issuer: keys.boolean("auth_oauth2.verify_iss") == Some(true),
+            verify_issuer: keys.boolean("auth_oauth2.verify_iss"),
             accepted_issuers: keys.take_list("auth_oauth2.accepted_issuers"),
         };
         let sections = sections(keys, "auth_oauth2.oauth_providers");
@@ -204,28 +208,37 @@ fn provider(keys: &mut Keys, prefix: &str, shared: &Shared) -> Arc<Provider> {
     let location = jwks_uri.or(jwks_url).map(Location::Jwks).or(discovery.map(Location::Discovery));
     keys.rename(&key("https.peer_verification"), &key("https.verify"));
     let tls = ClientTls::from_keys(keys, &key("https"));
+    let discovered = DiscoveredIssuer::default();
     Arc::new(Provider {
-        issuers: accepted_issuers(keys, prefix, issuer.as_ref(), shared),
+        issuers: accepted_issuers(keys, prefix, issuer.as_ref(), &discovered, shared),
         algorithms: algorithms(keys, &key("algorithms")),
         default_key: keys.take(&key("default_key")),
         static_keys: static_keys(keys, &key("signing_keys")),
         jwks: location.map(|location| {
-            KeyCache::new(Box::new(Endpoint::new(location, &tls, plain_http)), refresh_interval)
+            KeyCache::new(Box::new(Endpoint::new(location, &tls, plain_http, discovered)), refresh_interval)
         }),
     })
 }
 
-/// The check is opt-in, because some providers sign with another issuer than the URL at which the node reaches them.
 fn accepted_issuers(
     keys: &mut Keys,
     prefix: &str,
     issuer: Option<&Uri>,
+    discovered: &DiscoveredIssuer,
     shared: &Shared,
-) -> Option<Vec<String>> {
-    let verify = keys.boolean(&format!("{prefix}.verify_iss")).unwrap_or(shared.verify_issuer);
+) -> Issuers {
+    let verify = keys.boolean(&format!("{prefix}.verify_iss")).or(shared.verify_issuer);
     let lists = [keys.take_list(&format!("{prefix}.accepted_issuers")), shared.accepted_issuers.clone()];
-    let listed = lists.into_iter().find(|list| !list.is_empty());
-    listed.or_else(|| verify.then(|| Vec::from_iter(issuer.map(Uri::to_string))))
+    match (lists.into_iter().find(|list| !list.is_empty()), issuer, verify) {
+        (Some(listed), _, _) => Issuers::Listed(listed),
+        (None, _, Some(false)) | (None, None, None) => Issuers::Any,
+        (None, None, Some(true)) => Issuers::Listed(Vec::new()),
+        (None, Some(issuer), None | Some(true)) => Issuers::Configured {
+            issuer: issuer.to_string(),
+            discovered: Arc::clone(discovered),
+            is_required: verify.is_some(),
+        },
+    }
 }
 
 fn discovery_url(keys: &mut Keys, prefix: &str, issuer: Option<&Uri>) -> Option<Uri> {

@@ -8,6 +8,7 @@ use http::{StatusCode, Uri};
 use parking_lot::Mutex;
 use serde_json::Value;
 
+use super::issuer::DiscoveredIssuer;
 use super::key_cache::{FETCH_TIMEOUT, KeySource};
 use super::signing_key::{KeySet, parse_jwks};
 use crate::fetch::HttpClient;
@@ -33,20 +34,30 @@ pub(super) struct Endpoint {
     client: HttpClient,
     /// The discovered URL of the JWKS. It is discarded when a fetch fails, because the JWKS may have moved.
     discovered: Mutex<Option<Uri>>,
+    issuer: DiscoveredIssuer,
 }
 
 impl Endpoint {
-    pub(super) fn new(location: Location, tls: &ClientTls, plain_http: PlainHttp) -> Self {
+    pub(super) fn new(
+        location: Location,
+        tls: &ClientTls,
+        plain_http: PlainHttp,
+        issuer: DiscoveredIssuer,
+    ) -> Self {
         Self {
             plain_http,
             location,
             client: HttpClient::new(tls, FETCH_TIMEOUT),
             discovered: Mutex::default(),
+            issuer,
         }
     }
 
     async fn discover(&self, url: &Uri) -> Result<Uri, String> {
         let document = serde_json::from_slice::<Value>(&self.get(url).await?).ok();
+        if let Some(issuer) = document.as_ref().and_then(|document| document.get("issuer")?.as_str()) {
+            *self.issuer.lock() = Some(issuer.to_owned());
+        }
         // A remote provider's document must not point at a port on this machine.
         let plain_http = match self.plain_http {
             PlainHttp::Loopback if url.scheme_str() == Some("https") => PlainHttp::Never,

@@ -6,6 +6,7 @@ mod config;
 mod crypto;
 mod discovery;
 pub mod fuzz;
+mod issuer;
 mod key_cache;
 mod pattern;
 mod provider;

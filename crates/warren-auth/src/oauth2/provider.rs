@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use jsonwebtoken::Algorithm;
 
+use super::issuer::Issuers;
 use super::key_cache::KeyCache;
 use super::signing_key::{Candidates, KeySet};
 use super::token::{InvalidToken, Token};
@@ -11,8 +12,7 @@ use crate::check::Refusal;
 
 /// An issuer of tokens.
 pub(super) struct Provider {
-    /// The accepted values of `iss`. `None` disables the check.
-    pub(super) issuers: Option<Vec<String>>,
+    pub(super) issuers: Issuers,
     /// `None` allows every algorithm that fits the key.
     pub(super) algorithms: Option<Vec<Algorithm>>,
     /// The key ID for tokens without one.
@@ -24,12 +24,12 @@ pub(super) struct Provider {
 impl Provider {
     /// Verifies the token's issuer and signature. This waits only if the key is unknown. Cancel safe.
     pub(super) async fn verify(&self, token: &Token<'_>) -> Result<(), Refusal> {
-        let issuer = token.claims.get("iss").and_then(|issuer| Some(issuer.as_str()?.trim_end_matches('/')));
-        if let Some(accepted) = &self.issuers
-            && !accepted.iter().any(|one| Some(one.trim_end_matches('/')) == issuer)
-        {
-            return Err(InvalidToken::UnknownIssuer.into());
-        }
+        self.verify_signature(token).await?;
+        // The discovery document, which may name the issuer, is fetched together with the keys.
+        Ok(self.issuers.check(token.claims.get("iss"))?)
+    }
+
+    async fn verify_signature(&self, token: &Token<'_>) -> Result<(), Refusal> {
         if self.algorithms.as_ref().is_some_and(|allowed| !allowed.contains(&token.algorithm)) {
             return Err(InvalidToken::ForbiddenAlgorithm(token.algorithm).into());
         }

@@ -35,8 +35,11 @@ pub(super) enum InvalidToken {
     InvalidNotBefore,
     #[error("the token is not valid for another {0} s (nbf)")]
     NotYetValid(u64),
-    #[error("the token's iss claim is not an accepted issuer")]
-    UnknownIssuer,
+    #[error(
+        "the token's issuer (iss) is {found}, but this node expects {expected}; if the provider has several \
+         names, list them in auth_oauth2.accepted_issuers (see docs/upgrading.md, section 0.5.0)"
+    )]
+    UnknownIssuer { found: String, expected: String },
     #[error("the token is signed with {0:?}, which is not among the configured algorithms")]
     ForbiddenAlgorithm(Algorithm),
     #[error("the token is signed with {0:?}, which does not fit the type of its signing key")]

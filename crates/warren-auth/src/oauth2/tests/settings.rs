@@ -152,9 +152,10 @@ fn plain_http_needs_a_loopback_host_or_the_opt_in() {
 }
 
 #[tokio::test]
-async fn the_issuer_is_checked_only_on_request() {
+async fn a_configured_issuer_is_checked_unless_that_is_disabled() {
     for (setting, expected) in [
-        ("", [true, true, true]),
+        ("", [true, false, true]),
+        ("verify_iss = false", [true, true, true]),
         ("verify_iss = true", [true, false, false]),
         ("oauth_providers.p.verify_iss = true", [true, false, false]),
         ("accepted_issuers.1 = other", [false, true, false]),
