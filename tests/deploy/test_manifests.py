@@ -12,6 +12,7 @@ import kubernetes_validate
 import pytest
 import yaml
 from kit import standby as pairs
+from kit.certificates import Authority
 from kit.cluster import free_port
 from kit.http import http
 from kit.wait import eventually
@@ -525,6 +526,44 @@ def test_the_backup_job_skips_a_pod_that_is_down_and_keeps_the_newest_backups(re
             subprocess.run(command, env=environment, check=True)
     assert len(list((tmp_path / "backups").iterdir())) == 2
     assert subprocess.run(command, env=environment, check=False).returncode == 1
+
+
+def test_with_tls_the_jobs_trust_exactly_the_certificate_in_the_secret(render, binary, tmp_path):
+    values = {
+        "auth": {"tls": {"enabled": True, "existingSecret": "tls"}},
+        "backup": {"enabled": True, "existingClaim": "backups"},
+        "standby": STANDBY,
+    }
+    objects = render(values)
+    validate(objects)
+    backup = named(objects)["CronJob/warren-backup"]["spec"]["jobTemplate"]
+    for job in standby_job(objects), backup:
+        assert "http://" not in json.dumps(job)
+        pod = job["spec"]["template"]["spec"]
+        (container,) = pod["containers"]
+        (volume,) = [volume["secret"] for volume in pod["volumes"] if volume["name"] == "tls"]
+        assert volume == {"secretName": "tls", "items": [{"key": "tls.crt", "path": "tls.crt"}]}
+        (mount,) = [mount["mountPath"] for mount in container["volumeMounts"] if mount["name"] == "tls"]
+        assert {"name": "WARREN_CA", "value": f"{mount}/tls.crt"} in container["env"]
+    assert container["args"][0] == "https://warren-0.warren-nodes:15671"
+
+    authority, port = Authority(tmp_path), free_port()
+    certificate, key = authority.issue("server", "/CN=server", san="DNS:mq.example.com")
+    other, _ = authority.issue("other", "/CN=other", san="DNS:mq.example.com")
+    (tmp_path / "warren").symlink_to(binary.resolve())
+    command = [part.replace("/backups", str(tmp_path / "backups")) for part in container["command"]]
+    command.append(f"https://127.0.0.1:{port}")
+    environment = {
+        "PATH": f"{tmp_path}:{os.environ['PATH']}",
+        "ADMIN_NAME": "guest",
+        "ADMIN_PASSWORD": "guest",
+    }
+    options = ["--https-listen", f"127.0.0.1:{port}", "--tls-cert", str(certificate), "--tls-key", str(key)]
+    with pairs.cluster(binary, tmp_path / "cluster", size=1, shards=1, options=options):
+        for trusted, status in (other, 1), (authority.path, 1), (certificate, 0):
+            done = subprocess.run(command, env=environment | {"WARREN_CA": str(trusted)}, check=False)
+            assert done.returncode == status, trusted
+    assert len(list((tmp_path / "backups").iterdir())) == 1
 
 
 def test_compose_has_three_nodes_that_know_each_other_and_wait_for_none():

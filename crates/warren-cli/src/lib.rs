@@ -8,6 +8,7 @@ mod command;
 mod escape;
 pub mod manual;
 mod operator;
+mod private_file;
 mod rabbit;
 mod raw_stdout;
 

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
+use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, SupportedProtocolVersion};
 
@@ -98,6 +99,22 @@ pub fn client_config<E: From<TlsError>>(
     };
     config.enable_sni = *options.server_name != ServerNameIndication::Disabled;
     Ok(config)
+}
+
+/// Builds the TLS configuration of a command that trusts these certificates. Each one is a CA's, or else the server's own,
+/// which is then valid under any host name. A certificate for a public name can thus verify a pod.
+///
+/// # Errors
+/// Returns a [`TlsError`] if none of the certificates is usable.
+pub fn pinning_config(trusted: Vec<CertificateDer<'static>>) -> Result<ClientConfig, TlsError> {
+    let trust = Trust::pinning(trusted)
+        .ok_or_else(|| TlsError("the file contains no valid certificate".to_owned()))?;
+    let provider = Arc::new(ciphers::provider(&[]));
+    let verifier = Verifier { trust: Some(trust), algorithms: provider.signature_verification_algorithms };
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| TlsError(error.to_string()))?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
 
 /// Returns whether the operating system has a CA bundle.

@@ -33,6 +33,8 @@ pub(super) struct Trust {
     depth: usize,
     checks_name: bool,
     accepts_wildcards: bool,
+    /// Whether a certificate that is itself in `cacertfile` is valid for every name.
+    pins: bool,
     /// The name to check instead of the host's.
     name: Option<ServerName<'static>>,
 }
@@ -48,10 +50,26 @@ impl Trust {
             depth: options.depth.unwrap_or(usize::MAX),
             checks_name: *options.server_name != ServerNameIndication::Disabled,
             accepts_wildcards: options.accepts_wildcards,
+            pins: false,
             name: match options.server_name {
                 ServerNameIndication::Name(name) => name.clone().try_into().ok(),
                 ServerNameIndication::Host | ServerNameIndication::Disabled => None,
             },
+        })
+    }
+
+    /// Trusts these certificates as CAs and as servers. Returns `None` if none of them is usable.
+    pub(super) fn pinning(certificates: Vec<CertificateDer<'static>>) -> Option<Self> {
+        let mut roots = RootCertStore::empty();
+        let (added, _) = roots.add_parsable_certificates(certificates.iter().cloned());
+        (added > 0).then_some(Self {
+            roots,
+            private_cas: certificates,
+            depth: usize::MAX,
+            checks_name: true,
+            accepts_wildcards: true,
+            pins: true,
+            name: None,
         })
     }
 
@@ -84,6 +102,9 @@ impl ServerCertVerifier for Verifier {
             if !leaf.extended_key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth))
             {
                 return Err(CertificateError::InvalidPurpose.into());
+            }
+            if trust.pins {
+                return Ok(ServerCertVerified::assertion());
             }
             verify_server_name(&ParsedCertificate::try_from(certificate)?, name)
         } else {

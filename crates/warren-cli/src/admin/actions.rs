@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::operation::{Call, Reply, lookup, rows};
 use crate::operator::api::{Failure, WriteMethod};
 use crate::operator::preview::change_and_warn;
+use crate::private_file::{make_private, write_private};
 
 /// The file name that stands for standard input or standard output.
 pub(super) const STANDARD_STREAM: &str = "-";
@@ -35,10 +36,13 @@ pub(super) fn read_text(path: &str) -> Result<String, Failure> {
 pub(super) fn export(call: &Call, template: &str) -> Result<Reply, Failure> {
     let definitions = call.api.get(&call.path(template)?)?.to_string();
     match call.text("file").unwrap_or(STANDARD_STREAM) {
-        STANDARD_STREAM => Ok(Reply::Text(definitions)),
-        file => {
-            std::fs::write(file, definitions).map(|()| Reply::Done).map_err(|error| file_error(file, error))
+        STANDARD_STREAM => {
+            make_private(std::io::stdout());
+            Ok(Reply::Text(definitions))
         }
+        file => write_private(file.as_ref(), &definitions)
+            .map(|()| Reply::Done)
+            .map_err(|error| file_error(file, error)),
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -11,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use ureq::Agent;
-use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
+use ureq::tls::{Certificate, PemItem, TlsConfig, parse_pem};
 use warren_api::HealthCheck;
 pub(crate) use warren_types::uri::escape as encode;
 
@@ -58,8 +57,12 @@ impl Api {
     /// # Errors
     /// Returns [`Failure::Usage`] if an argument is malformed.
     pub(crate) fn new(node: &str, user: &str, timeout_s: u64, ca: Option<&Path>) -> Result<Self, Failure> {
-        let roots = ca.map_or(Ok(RootCerts::WebPki), load_ca)?;
-        Self::with_tls(node, user, timeout_s, TlsConfig::builder().root_certs(roots).build())
+        let tls = ca.map(load_ca).transpose()?;
+        let mut api = Self::with_tls(node, user, timeout_s, TlsConfig::default())?;
+        if let Some(tls) = tls {
+            api.agent = super::https::agent(api.agent.config().clone(), tls);
+        }
+        Ok(api)
     }
 
     /// Like [`Self::new`], with all TLS options.
@@ -297,9 +300,11 @@ fn parse(status: u16, body: &str) -> Result<Value, Failure> {
     }
 }
 
-fn load_ca(path: &Path) -> Result<RootCerts, Failure> {
+fn load_ca(path: &Path) -> Result<rustls::ClientConfig, Failure> {
     let invalid = |reason| Failure::Usage(format!("invalid --ca: {}: {reason}", path.display()));
-    Ok(RootCerts::Specific(Arc::new(load_certificates(path).map_err(invalid)?)))
+    let certificates = load_certificates(path).map_err(invalid)?;
+    let trusted = certificates.iter().map(|certificate| certificate.der().to_vec().into()).collect();
+    warren_tls::pinning_config(trusted).map_err(|error| invalid(error.to_string()))
 }
 
 /// Reads the certificates of a PEM file. The error does not name the file.

@@ -6,9 +6,10 @@ use clap::Subcommand;
 
 use super::api::{Failure, WriteMethod, encode};
 use super::apply::{ApplyArguments, DiffArguments, apply, diff};
-use super::manage::{file_error, read_definitions, write_private};
+use super::manage::{file_error, read_definitions};
 use super::preview::DryRun;
 use super::{Connection, print_json};
+use crate::private_file::{make_private, write_private};
 
 /// The command line of `warren definitions`.
 #[derive(Debug, Subcommand)]
@@ -52,6 +53,7 @@ pub(crate) fn definitions(command: &Definitions) -> Result<(), Failure> {
         Definitions::Export { file, vhost, connection } => {
             let document = connection.api()?.get(&path(vhost))?;
             if file == Path::new("-") {
+                make_private(std::io::stdout());
                 return print_json(&document);
             }
             let text = serde_json::to_string_pretty(&document)

@@ -1,7 +1,7 @@
 //! Commands for users, virtual hosts, permissions and policies, and the files that commands read and write.
 
 use std::borrow::Cow;
-use std::io::{Read as _, Write as _};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -398,36 +398,9 @@ pub(super) fn file_error(file: &Path, error: &dyn std::fmt::Display) -> Failure 
     Failure::Usage(format!("{}: {error}", file.display()))
 }
 
-/// Writes a file that no other user can read, because definitions contain password hashes.
-pub(crate) fn write_private(file: &Path, text: &str) -> std::io::Result<()> {
-    use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
-    let mut options = std::fs::OpenOptions::new();
-    let mut out = options.write(true).create(true).truncate(true).mode(0o600).open(file)?;
-    // Opening an existing file does not change its mode, so set it here. Leave pipes and terminals alone.
-    if out.metadata()?.is_file() {
-        // This fails if another user owns the file and has made it writable, which is acceptable.
-        let _ignored = out.set_permissions(std::fs::Permissions::from_mode(0o600));
-    }
-    out.write_all(text.as_bytes())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn exported_definitions_are_readable_only_by_their_owner() {
-        use std::os::unix::fs::PermissionsExt as _;
-        let folder = tempfile::tempdir().unwrap();
-        let (new, old) = (folder.path().join("new.json"), folder.path().join("old.json"));
-        std::fs::write(&old, "longer than the new content").unwrap();
-        std::fs::set_permissions(&old, std::fs::Permissions::from_mode(0o644)).unwrap();
-        for file in [&new, &old] {
-            write_private(file, "{}\n").unwrap();
-            assert_eq!(std::fs::metadata(file).unwrap().permissions().mode() & 0o777, 0o600, "{file:?}");
-            assert_eq!(std::fs::read_to_string(file).unwrap(), "{}\n");
-        }
-    }
 
     #[test]
     fn a_list_or_object_fills_one_column() {

@@ -19,6 +19,7 @@ mod failure;
 mod find;
 mod groups;
 mod history;
+mod https;
 pub(crate) mod local;
 mod manage;
 mod messages;
@@ -63,7 +64,6 @@ pub(crate) use self::groups::{Groups, groups};
 pub(crate) use self::history::{History, history};
 pub(crate) use self::manage::{
     Permissions, Policies, Users, Vhosts, permissions, policies, read_text, split_tags, users, vhosts,
-    write_private,
 };
 pub(crate) use self::messages::{BrowseArguments, MoveArguments, browse, move_messages};
 pub(crate) use self::migrate::{Migrate, migrate};
@@ -102,7 +102,7 @@ pub(crate) struct Connection {
     /// Data directory of the local node to connect to.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["node", "user"])]
     data_dir: Option<PathBuf>,
-    /// CA certificate (PEM) for verifying an https node [default: the public root CAs]
+    /// Certificate (PEM) of an https node's CA, or of the node itself [default: the public root CAs]
     #[arg(long, value_name = "FILE", env = "WARREN_CA")]
     ca: Option<PathBuf>,
     /// Output format. Tables are tab-separated when stdout is not a terminal.

@@ -153,6 +153,33 @@ ports:
 {{- end }}
 {{- end -}}
 
+{{- /*
+The listener through which the chart's Jobs reach the HTTP API, as `{name, port, servicePort}`. Its name is the URL's
+scheme. Takes the root, and the name of the value that enables the Job.
+*/ -}}
+{{- define "warren.jobListener" -}}
+{{- $root := first . -}}
+{{- $scheme := ternary "http" "https" (empty $root.Values.auth.tls.enabled) -}}
+{{- $found := dict -}}
+{{- range (include "warren.clientPorts" $root | fromYaml).ports }}{{ if eq .name $scheme }}{{ $found = . }}{{ end }}{{ end -}}
+{{- if not $found -}}
+{{- fail (printf "%s needs a reachable config.%s_listen" (last .) $scheme) -}}
+{{- end -}}
+{{- toYaml $found -}}
+{{- end -}}
+
+{{- /*
+A volume with the nodes' certificate, without its key. A Job trusts exactly that certificate, because it need not name
+the pods, and the Secret need not have a CA.
+*/ -}}
+{{- define "warren.certificateVolume" -}}
+- name: tls
+  secret:
+    secretName: {{ quote .Values.auth.tls.existingSecret }}
+    items:
+      - { key: tls.crt, path: tls.crt }
+{{- end -}}
+
 {{- define "warren.metricsPort" -}}
 {{- $address := .Values.config.metrics_listen | default "15692" | toString -}}
 {{- if or (not (regexMatch "[0-9]$" $address)) (regexMatch "^(127\\.|localhost:|\\[::1\\])[^,]*$" $address) -}}

@@ -5,15 +5,11 @@
 {{- $name := include "warren.fullname" . }}
 {{- /* A claim of the chart's own could stay unbound until the first backup, and `helm install --wait` would hang. */}}
 {{- $claim := required "backup.existingClaim: the name of a PersistentVolumeClaim for the backups" $backup.existingClaim }}
-{{- $httpPort := "" }}
-{{- range (include "warren.clientPorts" . | fromYaml).ports }}{{ if eq .name "http" }}{{ $httpPort = int .port }}{{ end }}{{ end }}
-{{- if not $httpPort }}
-{{- fail "backup.enabled needs a reachable config.http_listen" }}
-{{- end }}
+{{- $listener := include "warren.jobListener" (list . "backup.enabled") | fromYaml }}
 {{- $prefix := trimAll "/" (.Values.config.http_path_prefix | default "") }}
 {{- $urls := list }}
 {{- range until (int .Values.replicaCount) }}
-{{- $urls = append $urls (printf "http://%s-%d.%s-nodes:%d/%s" $name . $name $httpPort $prefix | trimSuffix "/") }}
+{{- $urls = append $urls (printf "%s://%s-%d.%s-nodes:%d/%s" $listener.name $name . $name (int $listener.port) $prefix | trimSuffix "/") }}
 {{- end }}
 {{- /* Without the selector's labels: the Services and the disruption budget must not count this pod. */}}
 {{- $labels := merge (dict "app.kubernetes.io/instance" .Release.Name "app.kubernetes.io/component" "backup") (omit .Values.commonLabels "app.kubernetes.io/name") }}
@@ -76,6 +72,10 @@ spec:
                 - name: ADMIN_PASSWORD
                   valueFrom:
                     secretKeyRef: { name: {{ include "warren.secret" . | quote }}, key: password }
+                {{- if .Values.auth.tls.enabled }}
+                - name: WARREN_CA
+                  value: /run/secrets/warren-tls/tls.crt
+                {{- end }}
               {{- with $backup.resources }}
               resources:
                 {{- toYaml . | nindent 16 }}
@@ -85,8 +85,16 @@ spec:
               volumeMounts:
                 - name: backups
                   mountPath: /backups
+                {{- if .Values.auth.tls.enabled }}
+                - name: tls
+                  mountPath: /run/secrets/warren-tls
+                  readOnly: true
+                {{- end }}
           volumes:
             - name: backups
               persistentVolumeClaim:
                 claimName: {{ quote $claim }}
+            {{- if .Values.auth.tls.enabled }}
+            {{- include "warren.certificateVolume" . | nindent 12 }}
+            {{- end }}
 {{- end }}

@@ -11,16 +11,18 @@
 {{- if .Values.loadDefinition.enabled }}
 {{- fail "standby.enabled conflicts with loadDefinition.enabled: a standby must start empty, and receives its definitions from the primary" }}
 {{- end }}
-{{- $httpPort := "" }}
-{{- range (include "warren.clientPorts" . | fromYaml).ports }}{{ if eq .name "http" }}{{ $httpPort = int .servicePort }}{{ end }}{{ end }}
-{{- if not $httpPort }}
-{{- fail "standby.enabled needs a reachable config.http_listen" }}
-{{- end }}
+{{- $listener := include "warren.jobListener" (list . "standby.enabled") | fromYaml }}
+{{- $hasTls := .Values.auth.tls.enabled }}
 {{- $options := list }}
 {{- range $standby.primary.addresses }}{{ $options = append $options (print "--primary-address=" .) }}{{ end }}
 {{- range $standby.addresses }}{{ $options = append $options (print "--standby-address=" .) }}{{ end }}
 {{- with $standby.maxLag }}{{ $options = append $options (print "--max-lag=" .) }}{{ end }}
-{{- if $standby.primary.caKey }}{{ $options = append $options "--primary-ca=/run/secrets/warren-primary/ca.crt" }}{{ end }}
+{{- if $standby.primary.caKey }}
+{{- $options = append $options "--primary-ca=/run/secrets/warren-primary/ca.crt" }}
+{{- else if $hasTls }}
+{{- /* Otherwise WARREN_CA would apply to the primary too. */}}
+{{- $options = append $options "--primary-ca=public" }}
+{{- end }}
 {{- /* Without the selector's labels: the Services and the disruption budget must not count this pod. */}}
 {{- $labels := merge (dict "app.kubernetes.io/instance" .Release.Name "app.kubernetes.io/component" "standby") (omit .Values.commonLabels "app.kubernetes.io/name") }}
 {{- $hook := dict "helm.sh/hook" "post-install,post-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
@@ -73,7 +75,11 @@ spec:
           args: {{ toJson $options }}
           env:
             - name: WARREN_NODE
-              value: http://{{ $name }}:{{ $httpPort }}{{ with trimAll "/" (.Values.config.http_path_prefix | default "") }}/{{ . }}{{ end }}
+              value: {{ $listener.name }}://{{ $name }}:{{ int $listener.servicePort }}{{ with trimAll "/" (.Values.config.http_path_prefix | default "") }}/{{ . }}{{ end }}
+            {{- if $hasTls }}
+            - name: WARREN_CA
+              value: /run/secrets/warren-tls/tls.crt
+            {{- end }}
             - name: ADMIN_NAME
               valueFrom:
                 secretKeyRef: { name: {{ include "warren.secret" . | quote }}, key: username }
@@ -89,17 +95,29 @@ spec:
             limits: { cpu: 500m, memory: 256Mi }
           securityContext:
             {{- include "warren.containerSecurityContext" . | nindent 12 }}
-      {{- with $standby.primary.caKey }}
+      {{- if or $standby.primary.caKey $hasTls }}
           volumeMounts:
+            {{- if $standby.primary.caKey }}
             - name: primary
               mountPath: /run/secrets/warren-primary
               readOnly: true
+            {{- end }}
+            {{- if $hasTls }}
+            - name: tls
+              mountPath: /run/secrets/warren-tls
+              readOnly: true
+            {{- end }}
       volumes:
+        {{- with $standby.primary.caKey }}
         - name: primary
           secret:
             secretName: {{ quote $secret }}
             optional: true
             items:
               - { key: {{ quote . }}, path: ca.crt }
+        {{- end }}
+        {{- if $hasTls }}
+        {{- include "warren.certificateVolume" . | nindent 8 }}
+        {{- end }}
       {{- end }}
 {{- end }}

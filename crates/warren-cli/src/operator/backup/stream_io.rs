@@ -11,6 +11,7 @@ use super::directory::io_error;
 use super::download::Download;
 use super::stream::{Header, Reader, Writer};
 use crate::operator::api::Failure;
+use crate::private_file::make_private;
 use crate::raw_stdout::RawStdout;
 
 /// The path that stands for stdout or stdin.
@@ -23,6 +24,7 @@ pub(super) fn open_stdout() -> Result<RawStdout, Failure> {
             "stdout is a terminal; redirect the backup to a pipe or a file".to_owned(),
         ));
     }
+    make_private(stdout.file());
     Ok(stdout)
 }
 

@@ -63,7 +63,7 @@ pub(crate) struct Pairing {
     /// File that contains the password for PRIMARY, or - for stdin.
     #[arg(long, value_name = "FILE")]
     primary_password_file: Option<PathBuf>,
-    /// CA certificate (PEM) for verifying an https PRIMARY [default: the value of --ca]
+    /// CA certificate (PEM) for verifying an https PRIMARY, or 'public' for the public root CAs [default: the value of --ca]
     #[arg(long, value_name = "FILE", env = "WARREN_PRIMARY_CA")]
     primary_ca: Option<PathBuf>,
     /// Block the primary's publishers while the lag exceeds this duration, such as 30s or 5m; at least 1s [default: no limit]

@@ -96,7 +96,10 @@ impl<'a> Clusters<'a> {
             );
         }
         let connection = &arguments.connection;
-        let ca = arguments.primary_ca.as_deref().or(connection.ca.as_deref());
+        let ca = match arguments.primary_ca.as_deref() {
+            Some(ca) if ca.as_os_str() == "public" => None,
+            ca => ca.or(connection.ca.as_deref()),
+        };
         let (standby, primary) = (connection.api()?, Api::new(&url.address, &login, connection.timeout, ca)?);
         standby.get(PATH)?;
         primary.get(PATH).map_err(on_primary)?;

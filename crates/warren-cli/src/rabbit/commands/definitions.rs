@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use crate::operator::api::WriteMethod;
 use crate::operator::preview::change_and_warn;
-use crate::operator::{read_text, write_private};
+use crate::operator::read_text;
+use crate::private_file::{make_private, write_private};
 use crate::rabbit::command::{Action, CTL, Command};
 use crate::rabbit::command_line::{CommandLine, Kind, flag};
 use crate::rabbit::error::{CommandError, EX_DATAERR};
@@ -43,6 +44,7 @@ fn export(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let file = line.argument(0);
     let text = node.api.get("/api/definitions")?.to_string();
     if file == "-" {
+        make_private(std::io::stdout());
         return Ok(Output::Raw(text + "\n"));
     }
     let failed = |error: std::io::Error| CommandError::Failed {
