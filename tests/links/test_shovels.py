@@ -284,7 +284,7 @@ def test_exported_definitions_keep_the_owner_of_a_link(here, name):
     assert here.http("DELETE", f"/users/{name}")[0] == 204
 
 
-def test_passwords_are_shown_to_policymakers_alone(here, there, shovel, name):
+def test_a_monitoring_user_sees_no_passwords(here, there, shovel, name):
     shovel(there, here)
     here.state(name, "running")
     assert here.http("PUT", f"/users/{name}", {"password": "p", "tags": "monitoring"})[0] == 201

@@ -15,5 +15,8 @@ objects! {
         pub downgrade_possible: bool,
         /// The log format that each node has announced, by node name. A hold lowers it.
         pub nodes: BTreeMap<String, u32>,
+        /// The addresses that have read the queried node's metrics with names without a login in the last hour. They
+        /// need one once the upgrade is final.
+        pub anonymous_scrapers: Vec<String>,
     }
 }

@@ -1,7 +1,7 @@
 //! The interface that every backend implements.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -9,20 +9,72 @@ use async_trait::async_trait;
 
 use crate::check::{Check, Decision, Refusal, Wildcards};
 
+/// The source of a client's connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ClientAddress {
+    /// The client's IP address, or the unspecified address if it is unknown.
+    pub ip: IpAddr,
+    /// Whether the connection acts for a party that could be anywhere, as that of a proxy or a web page does. The client
+    /// then counts neither as local nor as part of a private network.
+    pub is_indirect: bool,
+}
+
+impl ClientAddress {
+    /// A program on this machine.
+    pub const LOCAL: Self = Self { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), is_indirect: false };
+    /// A client that could be anywhere.
+    pub const UNKNOWN: Self = Self { ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED), is_indirect: true };
+
+    /// Marks the connection as indirect. A loopback address becomes unknown, so that no backend takes it for local.
+    #[must_use]
+    pub fn indirect(self) -> Self {
+        if self.is_local() { Self::UNKNOWN } else { Self { is_indirect: true, ..self } }
+    }
+
+    /// Whether the client is a program on this machine.
+    #[must_use]
+    pub fn is_local(self) -> bool {
+        self.ip.is_loopback() && !self.is_indirect
+    }
+}
+
+impl From<IpAddr> for ClientAddress {
+    fn from(ip: IpAddr) -> Self {
+        // An IPv4 client of a dual-stack socket appears as ::ffff:127.0.0.1.
+        Self { ip: ip.to_canonical(), is_indirect: false }
+    }
+}
+
 /// What is known about a client besides its credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Origin {
     /// The client's IP address.
     pub address: IpAddr,
+    /// See [`ClientAddress::is_indirect`].
+    pub is_indirect: bool,
     /// The virtual host, for protocols that name it together with the credentials, such as MQTT.
     pub vhost: Option<String>,
     /// MQTT's client identifier.
     pub client_id: Option<String>,
 }
 
+impl Origin {
+    /// Returns the source of the client's connection.
+    #[must_use]
+    pub fn client(&self) -> ClientAddress {
+        ClientAddress { ip: self.address, is_indirect: self.is_indirect }
+    }
+}
+
+impl From<ClientAddress> for Origin {
+    fn from(ClientAddress { ip, is_indirect }: ClientAddress) -> Self {
+        Self { address: ip, is_indirect, vhost: None, client_id: None }
+    }
+}
+
 impl From<IpAddr> for Origin {
     fn from(address: IpAddr) -> Self {
-        Self { address: address.to_canonical(), vhost: None, client_id: None }
+        ClientAddress::from(address).into()
     }
 }
 

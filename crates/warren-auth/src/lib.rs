@@ -18,7 +18,7 @@ mod saved_login;
 mod sso;
 mod tls;
 
-pub use self::backend::{Account, Backend, LocalRules, Login, Origin, RemoteRules, Rules};
+pub use self::backend::{Account, Backend, ClientAddress, LocalRules, Login, Origin, RemoteRules, Rules};
 pub use self::backends::{Backends, Chain};
 pub use self::chain::{Identity, InternalUsers, LoginStep, Member};
 pub use self::check::{Check, Decision, Permission, Refusal, ResourceKind, Target, Wildcards};

@@ -39,6 +39,12 @@ impl SavedLogin {
         (!accounts.is_empty()).then_some(Self { user, tags, address: origin.address, accounts })
     }
 
+    /// Returns the tags that the user had.
+    #[must_use]
+    pub fn tags(&self) -> &[String] {
+        &self.tags
+    }
+
     /// Restores the login without any request. Returns `None` if one of its backends is no longer configured for that.
     #[must_use]
     pub fn resume(&self, backends: &Backends) -> Option<(Identity, Origin)> {

@@ -9,6 +9,7 @@ mod data_dir;
 pub mod data_files;
 mod event_exchange;
 mod exposure;
+pub mod machine;
 mod memory;
 mod mqtt;
 mod origin;
@@ -376,6 +377,8 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str, data_dir: &Path) -> (Serve
         anonymous_login: anonymous_login(reader),
         certificate_login: verifies_clients,
         guest_loopback_only: reader.boolean("guest_loopback_only"),
+        guest_private_networks: reader.boolean("guest_private_networks")
+            && !reader.is_set("guest_loopback_only"),
         max_message_size_bytes: reader.number("max_message_size_bytes", 1..=MESSAGE_SIZE_MAX_BYTES),
         consumer_timeout_ms: reader.number("consumer_timeout_ms", 0..=31_536_000_000),
         deduplication_scope: reader.choice(
@@ -422,8 +425,13 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str, data_dir: &Path) -> (Serve
         target_cluster_size: 1,
         metrics_login: reader.choice(
             "metrics_login",
-            &[("none", MetricsLogin::None), ("objects", MetricsLogin::Objects), ("all", MetricsLogin::All)],
-            MetricsLogin::None,
+            &[
+                ("none", MetricsLogin::None),
+                ("remote", MetricsLogin::Remote),
+                ("objects", MetricsLogin::Objects),
+                ("all", MetricsLogin::All),
+            ],
+            MetricsLogin::Remote,
         ),
         definitions: reader.optional_path("definitions"),
         load_definitions: reader

@@ -187,7 +187,7 @@ pub(crate) async fn serve_peer(
     let amqp10_settings = || settings.amqp10(&config, &broker);
     let mut machine =
         AmqpPort::new(Machine::new(Arc::clone(&config), settings.handshake_timeout), amqp10_settings);
-    let origin = peer.origin;
+    let origin = peer.origin.ip;
     let mut client = Client::connect(&broker, peer);
     driver::run(&mut machine, &mut client, stream).await;
     // A client that requires EXTERNAL disconnects without a login attempt, so nothing would be logged

@@ -220,7 +220,7 @@ pub fn serve_simulated(
         let Admission { broker, closing, .. } = &admission;
         let address = SocketAddr::from(([127, 0, 0, 1], 5672));
         while let Some(Some(stream)) = closing.run_until_cancelled(clients.recv()).await {
-            let (peer, local, origin) = (address, address, address.ip());
+            let (peer, local, origin) = (address, address, address.ip().into());
             let socket = Socket { peer, local, origin, tls: None, capacity: Capacity::Available, web: None };
             if broker.admit_connection(&peer) {
                 admission.spawn(amqp::serve(Arc::clone(&settings), Arc::clone(broker), stream, socket));

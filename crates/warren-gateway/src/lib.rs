@@ -11,7 +11,6 @@ mod listener;
 mod local;
 mod mqtt;
 mod origins;
-mod proxy;
 mod service;
 mod session;
 mod simulated;

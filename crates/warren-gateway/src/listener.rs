@@ -7,14 +7,15 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::{debug, info, warn};
-use warren_broker::interfaces::address::{UNKNOWN_CLIENT, canonical, claims_loopback};
+use warren_broker::auth::ClientAddress;
+use warren_broker::interfaces::address::{balanced_origin, canonical, claims_loopback};
+use warren_broker::interfaces::proxy::{self, ProxyError};
 use warren_broker::{Admission, Broker};
 use warren_config::{GatewayConfig, Protocol};
 use warren_rpc::Throttle;
 use warren_tls::server::{self as tls, HandshakeError, ServerTls};
 
 use crate::carrier::ListenerTransport;
-use crate::proxy::{self, ProxyError};
 use crate::service::Services;
 use crate::socket::{Capacity, Socket};
 use crate::websocket::OfferedProtocols;
@@ -98,7 +99,7 @@ pub(crate) async fn accept(services: Services, admission: Admission, port: Port)
                     warn!(%peer, %error, "failed to set TCP_NODELAY");
                 }
                 let local = stream.local_addr().map_or(local, canonical);
-                let socket = Socket { peer, local, origin: peer.ip(), tls: None, capacity, web: None };
+                let socket = Socket { peer, local, origin: peer.ip().into(), tls: None, capacity, web: None };
                 if tls.is_none() && !proxy_protocol {
                     admission.spawn(carrier.serve(services.clone(), Arc::clone(broker), stream, socket));
                     continue;
@@ -152,12 +153,15 @@ impl Preamble {
                     return self.log(peer, &"the PROXY header from a remote peer claims a loopback client");
                 }
                 Ok(Some(addresses)) => {
-                    (socket.peer, socket.local, socket.origin) =
-                        (addresses.client, addresses.server, addresses.client.ip());
+                    (socket.peer, socket.local, socket.origin) = (
+                        addresses.client,
+                        addresses.server,
+                        balanced_origin(peer.ip(), addresses.client.ip()),
+                    );
                 }
                 // The header has no client address. The load balancer may be local, but its client could be
                 // anywhere.
-                Ok(None) => socket.origin = UNKNOWN_CLIENT,
+                Ok(None) => socket.origin = ClientAddress::UNKNOWN,
                 Err(ProxyError::Closed) => return debug!(%peer, "closed before the PROXY header"),
                 Err(error) => return self.log(peer, &error),
             }

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use tokio::io::DuplexStream;
+use warren_broker::auth::ClientAddress;
 use warren_broker::client::Peer;
 use warren_broker::interfaces::{Connect, LocalClients};
 use warren_broker::{Admission, Broker, Principal};
@@ -38,22 +39,33 @@ impl LocalClients for LocalGateway {
         RetainedImport::new(&self.mqtt, self.broker(), vhost).copy(connect, login, filters).await
     }
 
-    fn connect(&self, user: Principal, vhost: &str, name: &str) -> DuplexStream {
-        self.open(Some(user), Some(vhost), name)
+    fn connect(&self, user: Principal, from: ClientAddress, vhost: &str, name: &str) -> DuplexStream {
+        self.open(Some(user), from, Some(vhost), name)
     }
 
     fn connect_command(&self, operator: Option<Principal>, name: &str) -> DuplexStream {
-        self.open(operator, None, name)
+        self.open(operator, ClientAddress::LOCAL, None, name)
     }
 }
 
 impl LocalGateway {
-    fn open(&self, user: Option<Principal>, link_vhost: Option<&str>, name: &str) -> DuplexStream {
+    fn open(
+        &self,
+        user: Option<Principal>,
+        origin: ClientAddress,
+        link_vhost: Option<&str>,
+        name: &str,
+    ) -> DuplexStream {
         let (ours, theirs) = tokio::io::duplex(BUFFER_BYTES);
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let (peer, origin) = (address, address.ip());
-        let socket =
-            Socket { peer, local: address, origin, tls: None, capacity: Capacity::Available, web: None };
+        let socket = Socket {
+            peer: address,
+            local: address,
+            origin,
+            tls: None,
+            capacity: Capacity::Available,
+            web: None,
+        };
         let (settings, broker) = (Arc::clone(&self.settings), Arc::clone(self.broker()));
         let anonymous = settings.describe(&socket);
         let is_local = user.is_some();

@@ -38,7 +38,7 @@ pub fn serve_simulated_protocols(
             let Admission { broker, closing, .. } = &admission;
             let address = SocketAddr::from(([127, 0, 0, 1], 0));
             while let Some(Some(stream)) = closing.run_until_cancelled(clients.recv()).await {
-                let (peer, local, origin) = (address, address, address.ip());
+                let (peer, local, origin) = (address, address, address.ip().into());
                 let socket =
                     Socket { peer, local, origin, tls: None, capacity: Capacity::Available, web: None };
                 if broker.admit_connection(&peer) {

@@ -1,10 +1,11 @@
 //! The properties of a client's socket, independent of its protocol.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use warren_broker::audit::Protocol;
+use warren_broker::auth::ClientAddress;
 use warren_broker::client::login::LoginError;
 use warren_broker::client::{Mode, Peer};
 use warren_config::CertificateNameSource;
@@ -27,8 +28,8 @@ pub(crate) struct Socket {
     pub(crate) peer: SocketAddr,
     /// The address that the client has connected to.
     pub(crate) local: SocketAddr,
-    /// The client's IP address, or the unspecified address if it is unknown.
-    pub(crate) origin: IpAddr,
+    /// The source of the connection, which decides who may log in.
+    pub(crate) origin: ClientAddress,
     /// The result of the TLS handshake; `None` without TLS.
     pub(crate) tls: Option<TlsInfo>,
     pub(crate) capacity: Capacity,

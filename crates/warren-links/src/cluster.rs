@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use warren_broker::Principal;
 use warren_broker::admin::Admin;
+use warren_broker::auth::ClientAddress;
 use warren_broker::interfaces::LocalClients;
 use warren_broker::interfaces::links::Owner;
 
 use crate::amqp10;
 use crate::client::{ClientError, Connection, Login, Stream, dial};
+use crate::limits::OwnerLimits;
 use crate::login::{local_user, uses_backends};
 use crate::uri::{AmqpUri, Endpoint, Mechanism};
 
@@ -57,7 +59,11 @@ impl Cluster {
             match uri.endpoint {
                 Endpoint::Local => self.connect_local(uri, identity, false).await,
                 Endpoint::Remote { .. } => {
-                    self.dial(uri, &Login::from_uri(uri, &identity.vhost, &identity.name)).await
+                    let login = Login::from_uri(uri, &identity.vhost, &identity.name);
+                    let allowed = OwnerLimits::new(self.admin.as_ref(), &identity.owner, uri);
+                    Connection::connect_as(uri, &login, &allowed.limits)
+                        .await
+                        .map_err(|error| allowed.explain(error))
                 }
             }
         })
@@ -75,7 +81,9 @@ impl Cluster {
                 Endpoint::Local => (self.local_stream(uri, identity)?, LOCAL_LOGIN_TIMEOUT),
                 Endpoint::Remote { host, port, tls } => {
                     let timeout = Duration::from_millis(uri.connection_timeout_ms);
-                    (dial(host, *port, tls.as_ref(), timeout, &self.admin.link_limits()).await?, timeout)
+                    let allowed = OwnerLimits::new(self.admin.as_ref(), &identity.owner, uri);
+                    let stream = dial(host, *port, tls.as_ref(), timeout, &allowed.limits).await;
+                    (stream.map_err(|error| allowed.explain(error))?, timeout)
                 }
             };
             let mut options = amqp10::options(uri, &identity.vhost, &identity.name);
@@ -87,7 +95,7 @@ impl Cluster {
         .await
     }
 
-    /// Connects to another broker, if this node's limits allow it.
+    /// Connects a migration to the old broker, if this node's limits allow it.
     pub(crate) async fn dial(&self, uri: &AmqpUri, login: &Login) -> Result<Connection, ClientError> {
         Connection::connect_as(uri, login, &self.admin.link_limits()).await
     }
@@ -116,14 +124,18 @@ impl Cluster {
     /// Opens an in-process connection on which the EXTERNAL mechanism logs in as the link's user.
     fn local_stream(&self, uri: &AmqpUri, identity: &Identity) -> Result<Box<dyn Stream>, ClientError> {
         let vhost = uri.vhost.as_deref().unwrap_or(&identity.vhost);
-        let user = match uses_backends(self.admin.as_ref(), uri) {
+        let is_plain = uses_backends(self.admin.as_ref(), uri);
+        let user = match is_plain {
             // The link logs in with PLAIN. No user has the empty name, so EXTERNAL would fail.
             true => Principal::internal(""),
             false => {
                 local_user(self.admin.as_ref(), uri, &identity.owner, vhost).map_err(ClientError::Login)?
             }
         };
-        Ok(Box::new(self.local.connect(user, vhost, &identity.name)))
+        // Knowing a password must not make the link's owner a local client.
+        let is_indirect = is_plain && !identity.owner.is_administrator(&self.admin.users());
+        let from = if is_indirect { ClientAddress::UNKNOWN } else { ClientAddress::LOCAL };
+        Ok(Box::new(self.local.connect(user, from, vhost, &identity.name)))
     }
 }
 

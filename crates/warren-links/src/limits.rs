@@ -1,11 +1,52 @@
 //! Applies the operator's [`LinkLimits`] to the hosts and files in a URI.
 
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Component, Path, PathBuf};
 
+use warren_broker::admin::Admin;
+use warren_broker::auth::ClientAddress;
+use warren_broker::interfaces::links::Owner;
 use warren_broker::{FileRule, LinkLimits};
 
 use crate::client::error::ClientError;
 use crate::uri::{AmqpUri, Endpoint};
+
+/// Stands for any client in a private network.
+const PRIVATE_CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+
+/// The limits for one URI of a link.
+pub(crate) struct OwnerLimits {
+    pub(crate) limits: LinkLimits,
+    /// Whether they are narrower than an administrator's.
+    is_narrowed: bool,
+}
+
+impl OwnerLimits {
+    pub(crate) fn new(admin: &dyn Admin, owner: &Owner, uri: &AmqpUri) -> Self {
+        let configured = admin.link_limits();
+        if owner.is_administrator(&admin.users()) {
+            return Self { limits: configured, is_narrowed: false };
+        }
+        // In a container, the nodes admit `guest` from each other's addresses, which the link's owner may not have.
+        let user = uri.user.as_deref().unwrap_or("guest");
+        let admits = |from: ClientAddress| admin.check_origin(user, from).is_ok();
+        let excludes_nearby = !admits(ClientAddress::UNKNOWN) && admits(PRIVATE_CLIENT.into());
+        let limits = configured.clone().for_tenant(excludes_nearby);
+        Self { is_narrowed: limits != configured, limits }
+    }
+
+    /// Adds the remedy to a refusal that an administrator's link might not get.
+    pub(crate) fn explain(&self, mut error: ClientError) -> ClientError {
+        if let (ClientError::NotAllowed(reason), true) = (&mut error, self.is_narrowed) {
+            reason.push_str(
+                "; unless a link's owner is an administrator, `*` allows no files, no loopback or link-local \
+                 addresses, and no login as guest in a container's network; list the host or the file \
+                 (see docs/upgrading.md, section 0.5.0)",
+            );
+        }
+        error
+    }
+}
 
 /// Checks a URI when its link is defined, without resolving its host. The node that runs the link checks again
 /// on every connection attempt.

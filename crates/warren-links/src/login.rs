@@ -6,7 +6,7 @@ use warren_broker::Principal;
 use warren_broker::access::{Delegation, Grant, Names};
 use warren_broker::admin::{Admin, Pattern, PermissionInfo};
 use warren_broker::audit::{Protocol, Requester};
-use warren_broker::auth::{Permission, ResourceKind};
+use warren_broker::auth::{ClientAddress, Permission, ResourceKind};
 use warren_broker::interfaces::links::{Need, Owner, external_name};
 use warren_types::ReplyCode;
 
@@ -133,10 +133,16 @@ fn check_has_account(admin: &dyn Admin, owner: &Owner) -> Result<(), String> {
 fn check_may_act_as(admin: &dyn Admin, uri: &AmqpUri, owner: &Owner, user: &str) -> Result<(), String> {
     let password = uri.password.as_ref().map(Secret::reveal).unwrap_or_default();
     let has_password = || !admin.has_external_backends() && admin.login(user, password.as_bytes()).is_some();
-    if owner.is_unrestricted(&admin.users()) || has_password() {
+    if owner.is_unrestricted(&admin.users()) {
         return Ok(());
     }
-    let reason = format!("user \"{}\" may not log in as \"{user}\"", owner.name());
+    let mut reason = format!("user \"{}\" may not log in as \"{user}\"", owner.name());
+    // Knowing a password must not make the link's owner a local client.
+    match has_password().then(|| admin.check_origin(user, ClientAddress::UNKNOWN)) {
+        Some(Ok(())) => return Ok(()),
+        Some(Err(refusal)) => reason = format!("{reason}: {refusal}"),
+        None => {}
+    }
     // Audit the failure. Otherwise setting a parameter would be a way to guess passwords without leaving a trace.
     let requester = Requester { protocol: Protocol::Amqp, from: None, uid: None, user, connection: None };
     admin.audit().record_login(&requester, false);

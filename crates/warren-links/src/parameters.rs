@@ -11,6 +11,7 @@ use warren_broker::interfaces::links::{LinkAdmin, MigrationChange, Need, Owner, 
 
 use crate::desired::{DesiredLink, desired_links};
 use crate::federation::{self, definition};
+use crate::limits::{OwnerLimits, check_uri};
 use crate::login::LocalEnd;
 use crate::migration::control;
 use crate::records::{self, Records, Write, parameter_id};
@@ -37,7 +38,7 @@ impl LinkAdmin for LinkOperations {
         value: &Value,
     ) -> Option<String> {
         let check = |ends: Vec<LocalEnd>| ends.iter().try_for_each(|end| end.check(admin, owner));
-        limit_violation(admin, value)
+        limit_violation(admin, owner, value)
             .or_else(|| local_ends(admin, component, vhost, value).and_then(check).err())
     }
 
@@ -235,9 +236,11 @@ fn uris(object: &Map<String, Value>) -> impl Iterator<Item = AmqpUri> {
 
 /// Returns an error message for the first host or file in a parameter's URIs that this node's limits do not
 /// allow.
-fn limit_violation(admin: &dyn Admin, value: &Value) -> Option<String> {
-    let (object, limits) = (value.as_object()?, admin.link_limits());
-    uris(object).find_map(|uri| crate::limits::check_uri(&limits, &uri).err()).map(|error| error.to_string())
+fn limit_violation(admin: &dyn Admin, owner: &Owner, value: &Value) -> Option<String> {
+    uris(value.as_object()?).find_map(|uri| {
+        let allowed = OwnerLimits::new(admin, owner, &uri);
+        check_uri(&allowed.limits, &uri).err().map(|error| allowed.explain(error).to_string())
+    })
 }
 
 async fn restart(

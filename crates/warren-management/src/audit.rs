@@ -34,6 +34,7 @@ pub(crate) fn refused(
     let reason = match error {
         ApiError::NoCredentials => "no credentials",
         ApiError::LoginFailed | ApiError::TokenRefused => "login failed",
+        ApiError::LoginRequired(reason) => reason,
         ApiError::NotAuthorised(reason) => reason,
         _ => return,
     };

@@ -1,13 +1,12 @@
 //! Authentication and authorization: logins, user tags, and permissions in virtual hosts.
 
 use std::borrow::Cow;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use axum::http::{HeaderMap, StatusCode, header};
 use warren_api::CurrentUser;
 use warren_broker::Principal;
-use warren_broker::access::LoginError;
+use warren_broker::access::{LoginError, OriginRefusal};
 use warren_broker::admin::{Admin, Pattern, PermissionInfo};
 use warren_broker::auth::{Check, Login, Origin, Permission, ResourceKind};
 use warren_broker::interfaces::links::external_name;
@@ -107,7 +106,7 @@ impl Caller {
                 principal.name().clone_into(audit_name);
                 Self::known(admin, principal, peer)
             }
-            Err(LoginError::LoopbackOnly(_)) => Err(loopback_only()),
+            Err(LoginError::LoopbackOnly(refusal)) => Err(wrong_origin(&refusal)),
             Err(error @ (LoginError::Starting | LoginError::Throttled)) if !is_jwt(audit_name) => {
                 Err(ApiError::Unavailable(error.to_string()))
             }
@@ -138,8 +137,7 @@ impl Caller {
         credentials: &Credentials,
         peer: Peer,
     ) -> Result<Principal, LoginError> {
-        let address = peer.address().unwrap_or_else(|| Ipv4Addr::LOCALHOST.into());
-        let origin = Origin { vhost: credentials.vhost.clone(), ..Origin::from(address) };
+        let origin = Origin { vhost: credentials.vhost.clone(), ..Origin::from(peer.origin()) };
         let user = credentials.name.as_deref().unwrap_or_default();
         admin.log_in(Login { user, password: Some(credentials.secret.as_bytes()), origin: &origin }).await
     }
@@ -147,12 +145,10 @@ impl Caller {
     /// Creates the caller for a user whose credentials have already been verified.
     ///
     /// # Errors
-    /// Returns 401 if the user has no management tag, or is a loopback-only user on a remote connection.
+    /// Returns 401 if the user has no management tag, or may not log in from the client's address.
     pub(crate) fn known(admin: &dyn Admin, principal: Principal, peer: Peer) -> Result<Self, ApiError> {
         let (name, tags) = (principal.name().to_owned(), principal.tags());
-        if admin.is_loopback_only(&name) && !peer.is_local() {
-            return Err(loopback_only());
-        }
+        admin.check_origin(&name, peer.origin()).map_err(|refusal| wrong_origin(&refusal))?;
         let known = ["administrator", "monitoring", "policymaker", "management"];
         if !tags.iter().any(|tag| known.contains(&tag.as_str())) {
             return Err(ApiError::NotAuthorised(NO_TAG.to_owned()));
@@ -402,8 +398,11 @@ impl Caller {
     }
 }
 
-fn loopback_only() -> ApiError {
-    ApiError::NotAuthorised("User can only log in via localhost".to_owned())
+fn wrong_origin(refusal: &OriginRefusal) -> ApiError {
+    ApiError::NotAuthorised(match refusal {
+        OriginRefusal::Remote(_) => "User can only log in via localhost".to_owned(),
+        OriginRefusal::Indirect(_) | OriginRefusal::PublicGuest => refusal.to_string(),
+    })
 }
 
 fn is_covered(granted: &[PermissionInfo], permission: Permission, target: Target<'_>) -> bool {

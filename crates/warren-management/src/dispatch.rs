@@ -73,7 +73,7 @@ async fn dispatch(
         return Err(ApiError::NotAcceptable);
     }
     let mut caller = None;
-    if requires_login(route, management.metrics_login) {
+    if requires_login(route, management, peer) {
         let login = authenticate(management, route, resource.params.get("vhost"), peer, head, user);
         let authenticated = evictable_while(head, login).await?;
         let admin = management.running()?.as_ref();
@@ -108,7 +108,10 @@ async fn dispatch(
                 .await
         }
         (Handler::Metrics(select), _) => {
-            let view = select(management, query()?)?;
+            if route.role == Role::MetricObjects && !head.headers.contains_key(header::AUTHORIZATION) {
+                management.note_anonymous_scrape(peer);
+            }
+            let view = select(management.metrics_login_for(peer), query()?)?;
             let page = management.metrics_pages.page(management.running()?, &management.stats, view).await?;
             Ok(reply::text(prometheus::CONTENT_TYPE, page))
         }
@@ -116,11 +119,11 @@ async fn dispatch(
 }
 
 /// Returns whether a route requires valid credentials.
-pub(crate) fn requires_login(route: &Route, metrics_login: MetricsLogin) -> bool {
+pub(crate) fn requires_login(route: &Route, management: &Management, peer: Peer) -> bool {
     match route.role {
         Role::Public => false,
-        Role::MetricTotals => metrics_login == MetricsLogin::All,
-        Role::MetricObjects => metrics_login != MetricsLogin::None,
+        Role::MetricTotals => management.metrics_login == MetricsLogin::All,
+        Role::MetricObjects => management.metrics_login_for(peer) != MetricsLogin::None,
         Role::Management
         | Role::Monitoring
         | Role::Policymaker
@@ -142,6 +145,9 @@ async fn authenticate(
 ) -> Result<Caller, ApiError> {
     let admin = management.running()?.as_ref();
     if matches!(route.handler, Handler::Metrics(_)) {
+        if route.role == Role::MetricObjects && !head.headers.contains_key(header::AUTHORIZATION) {
+            return Err(ApiError::LoginRequired(prometheus::LOGIN_REQUIRED));
+        }
         // Browsers send a cookie to every port of a host, but a UI session is valid only for the API.
         return Caller::of(admin, &head.headers, vhost, peer, user).await;
     }

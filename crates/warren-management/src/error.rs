@@ -19,6 +19,8 @@ pub(crate) enum ApiError {
     BadPage(&'static str, String),
     /// 401 with an empty body: the request has no credentials.
     NoCredentials,
+    /// Like `NoCredentials`, with a reason.
+    LoginRequired(&'static str),
     /// 401: unknown user or wrong password.
     LoginFailed,
     /// 401: no backend accepts the token.
@@ -52,9 +54,11 @@ impl ApiError {
     pub(crate) fn status(&self) -> StatusCode {
         match self {
             Self::BadRequest(_) | Self::BadTerm(_) | Self::BadPage(..) => StatusCode::BAD_REQUEST,
-            Self::NoCredentials | Self::LoginFailed | Self::TokenRefused | Self::NotAuthorised(_) => {
-                StatusCode::UNAUTHORIZED
-            }
+            Self::NoCredentials
+            | Self::LoginRequired(_)
+            | Self::LoginFailed
+            | Self::TokenRefused
+            | Self::NotAuthorised(_) => StatusCode::UNAUTHORIZED,
             Self::ObjectNotFound | Self::ParentNotFound(_) => StatusCode::NOT_FOUND,
             Self::MethodNotAllowed(_) | Self::Disallowed(_) => StatusCode::METHOD_NOT_ALLOWED,
             Self::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
@@ -73,6 +77,7 @@ impl ApiError {
             Self::BadTerm(term) => return Some(("bad_request", term.as_slice().into())),
             Self::BadPage(error, reason) => (*error, reason.as_str()),
             Self::NoCredentials | Self::MethodNotAllowed(_) | Self::NotAcceptable => return None,
+            Self::LoginRequired(reason) => ("not_authorized", *reason),
             Self::LoginFailed => ("not_authorized", "Login failed"),
             Self::TokenRefused => ("not_authorized", "Not_Authorized"),
             Self::NotAuthorised(reason) => ("not_authorised", reason.as_str()),

@@ -2,6 +2,7 @@
 //! leads, so that sums across nodes are correct. Labels of unbounded cardinality appear only on the pages in
 //! `objects`.
 
+mod access;
 mod clients;
 mod global;
 mod links;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 
 use warren_broker::admin::{Admin, Traffic};
 
+pub(crate) use self::access::{AnonymousScrapers, LOGIN_REQUIRED};
 pub(crate) use self::pages::Pages;
 pub(crate) use self::selection::Selection;
 use crate::MetricsLogin;
@@ -53,7 +55,7 @@ impl View {
     /// require a login.
     pub(crate) fn aggregated(login: MetricsLogin) -> Self {
         match login {
-            MetricsLogin::Objects => Self::AggregatedWithoutNames,
+            MetricsLogin::Remote | MetricsLogin::Objects => Self::AggregatedWithoutNames,
             MetricsLogin::None | MetricsLogin::All => Self::Aggregated,
         }
     }

@@ -12,7 +12,6 @@ use futures_util::future::BoxFuture;
 
 use self::openapi::Description;
 pub(crate) use self::table::{API, METRICS};
-use crate::Management;
 use crate::api::ApiRequest;
 use crate::error::ApiError;
 use crate::prometheus::View;
@@ -21,6 +20,7 @@ use crate::request::query::decode_segment;
 use crate::response::reply::Reply;
 use crate::session::SessionAction;
 use crate::sso::SignOnAction;
+use crate::{Management, MetricsLogin};
 
 /// Maximum length of a path: three fully percent-encoded names of 255 bytes, plus the fixed segments.
 const PATH_MAX_BYTES: usize = 4096;
@@ -66,7 +66,7 @@ pub(crate) enum Role {
     SelfOrAdministrator,
     /// Public, or `Monitoring` if `metrics_login` is `all`.
     MetricTotals,
-    /// Public, or `Monitoring` if `metrics_login` is `objects` or `all`.
+    /// `Monitoring`, unless `metrics_login` exempts the client.
     MetricObjects,
 }
 
@@ -127,8 +127,8 @@ pub(crate) enum Handler {
     Configuration,
     /// The server-sent event stream.
     Events,
-    /// A function that selects the Prometheus page to render.
-    Metrics(fn(&Management, Query) -> Result<View, ApiError>),
+    /// A function that selects the Prometheus page to render, given the rule for the client.
+    Metrics(fn(MetricsLogin, Query) -> Result<View, ApiError>),
 }
 
 /// The decoded pairs of a query string.

@@ -26,6 +26,7 @@ pub(crate) use self::stream_consumers::{add_stream_consumers, count_by_stream, s
 
 use self::cache::QueueCache;
 use crate::Management;
+use crate::prometheus::AnonymousScrapers;
 
 /// The statistics that a node keeps in memory.
 #[derive(Default)]
@@ -33,6 +34,7 @@ pub(crate) struct Stats {
     pub(crate) queues: Arc<QueueCache>,
     pub(crate) problems: Problems,
     pub(crate) history: History,
+    pub(crate) scrapers: AnonymousScrapers,
     /// Notified when the recorder has taken a snapshot of all queues.
     pub(crate) recorded: Notify,
     is_recording: AtomicBool,

@@ -77,6 +77,8 @@ pub enum Feature {
     ClusterSecret,
     /// A login by default for the metrics that have names.
     PrivateMetrics,
+    /// Recording that a link's external owner is an administrator.
+    LinkAdministrators,
     /// Recording the user of an MQTT session.
     SessionOwners,
     /// A previous password that stays valid for a time.
@@ -136,7 +138,7 @@ impl Feature {
             Self::UnlimitedSessions => (12, Unannounced::Ignore),
             Self::PluginDeduplication => (12, Unannounced::Ignore),
             Self::ClusterSecret => (12, Unannounced::Await),
-            Self::PrivateMetrics => (12, Unannounced::Ignore),
+            Self::PrivateMetrics | Self::LinkAdministrators => (12, Unannounced::Ignore),
             Self::SessionOwners => (12, Unannounced::Ignore),
             Self::PasswordRotation => (12, Unannounced::Ignore),
         }

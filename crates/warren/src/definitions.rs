@@ -192,8 +192,8 @@ pub(crate) async fn import_in_background(management: Management, admin: Arc<dyn 
 /// Warns if `guest` can log in from other hosts with the default password. An operator who imports users
 /// usually assumes that they replace it.
 pub(crate) fn warn_about_guest(broker: &Broker) {
-    // An address from the documentation range stands for any remote client.
-    let origin = std::net::IpAddr::from([192, 0, 2, 1]).into();
+    // This address stands for any client on another host or in another container.
+    let origin = std::net::IpAddr::from([10, 0, 0, 1]).into();
     let login = Login { user: "guest", password: Some(b"guest"), origin: &origin };
     if broker.config().auth.names(Chain::Messaging).contains(&"internal")
         && broker.log_in_internally(login).is_ok()

@@ -17,6 +17,9 @@ pub struct Delegation {
     pub user: String,
     /// Whether messages may have any `user-id`.
     pub may_impersonate: bool,
+    /// Whether the user had the `administrator` tag. It is recorded from `Feature::LinkAdministrators` on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_administrator: bool,
     /// The permissions. Each one includes access to its virtual host.
     pub grants: Vec<Grant>,
     /// The backends that must also allow each use of a permission.
@@ -63,7 +66,13 @@ impl Delegation {
             let queues = Grant::new(vhost, permission, ResourceKind::Queue, Names::ALL);
             grants.extend([exchanges.for_routing_keys(Names::ALL), exchanges, queues]);
         }
-        Self { user: OPERATOR.to_owned(), may_impersonate: true, grants, login: None }
+        Self {
+            user: OPERATOR.to_owned(),
+            may_impersonate: true,
+            is_administrator: false,
+            grants,
+            login: None,
+        }
     }
 
     pub(super) fn allows(&self, check: &Check<'_>) -> bool {

@@ -57,7 +57,8 @@ impl Authenticator {
         let identity = self.cluster.config().auth.log_in(chain, login, self, &mut steps).await;
         let identity =
             identity.ok_or_else(|| "no backend accepts the user".to_owned()).and_then(|identity| {
-                self.check_origin(&identity.name, login.origin.address).map_err(|error| error.to_string())?;
+                self.check_origin(&identity.name, login.origin.client())
+                    .map_err(|error| error.to_string())?;
                 Ok(identity)
             });
         let mut explanation = Explanation {

@@ -8,7 +8,7 @@ use warren_auth::{Chain, Check, InternalUsers, Login, LoginStep, Refusal};
 use warren_catalogue::AuthError;
 use warren_types::AmqpError;
 
-use super::{Authenticator, Principal};
+use super::{Authenticator, OriginRefusal, Principal};
 use crate::audit::is_token;
 
 /// The reason why a login failed. It is logged but not sent to the client.
@@ -20,9 +20,9 @@ pub enum LoginError {
     /// The certificate contains no user name.
     #[error("no name found")]
     NoName,
-    /// The user may only connect from a loopback address.
-    #[error("user '{0}' can only connect via localhost")]
-    LoopbackOnly(String),
+    /// The user may not connect from the client's address.
+    #[error(transparent)]
+    LoopbackOnly(#[from] OriginRefusal),
     /// The internal user does not exist, or the password is wrong.
     #[error("{0}")]
     Credentials(#[from] AuthError),
@@ -111,7 +111,7 @@ impl Authenticator {
         let mut steps = Vec::new();
         let identity = backends.log_in(chain, login, self, &mut steps).await;
         let identity = identity.ok_or_else(|| LoginError::from_steps(&steps))?;
-        self.check_origin(&identity.name, login.origin.address)?;
+        self.check_origin(&identity.name, login.origin.client())?;
         Ok(Principal::new(identity, login.origin))
     }
 
@@ -121,7 +121,7 @@ impl Authenticator {
     /// Returns [`LoginError`] if the credentials are invalid or the user may not connect from this address.
     pub(crate) fn log_in_internally(&self, login: Login<'_>) -> Result<Principal, LoginError> {
         let tags = self.internal_tags(login.user, login.password)?;
-        self.check_origin(login.user, login.origin.address)?;
+        self.check_origin(login.user, login.origin.client())?;
         Ok(Principal::internal(login.user).with_tags(tags).with_client_id(login.origin.client_id.as_deref()))
     }
 
@@ -139,12 +139,5 @@ impl Authenticator {
         password.map_or(Ok(()), |password| catalogue.authenticate(user, password))?;
         let record = catalogue.user(user).ok_or_else(|| AuthError::UnknownUser(user.to_owned()))?;
         Ok(record.tags.clone())
-    }
-
-    pub(super) fn check_origin(&self, user: &str, from: IpAddr) -> Result<(), LoginError> {
-        if self.cluster.config().is_loopback_only(user) && !from.to_canonical().is_loopback() {
-            return Err(LoginError::LoopbackOnly(user.to_owned()));
-        }
-        Ok(())
     }
 }

@@ -9,6 +9,7 @@ mod explain;
 mod gate;
 mod grants;
 mod login;
+mod origin;
 mod principal;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ pub use self::delegation::{Delegation, Grant, Names};
 pub use self::explain::{CheckExplanation, CheckStep, Explanation};
 pub(crate) use self::gate::{Gate, RemoteDecisions};
 pub use self::login::LoginError;
+pub use self::origin::OriginRefusal;
 pub use self::principal::{Principal, is_backend_fault};
 use crate::cluster::Cluster;
 

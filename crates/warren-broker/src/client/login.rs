@@ -55,7 +55,7 @@ impl Client {
         vhost: Option<&str>,
     ) -> impl Future<Output = LoginAttempt> + Send + use<> {
         let (verified, recorder) = (self.verify(credentials, vhost), self.login_recorder());
-        let (broker, from) = (Arc::clone(&self.caller.broker), self.origin);
+        let (broker, from) = (Arc::clone(&self.caller.broker), self.origin.ip);
         async move {
             let attempt = verified.await;
             let refusal = attempt.result.as_ref().err();

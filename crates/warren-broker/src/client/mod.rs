@@ -26,11 +26,11 @@ pub(crate) mod stats;
 pub(crate) mod streams;
 
 use std::collections::HashMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio_util::task::AbortOnDropHandle;
+use warren_auth::ClientAddress;
 use warren_proto::operate::{ChannelInfo, ConnectionInfo, SocketStats, TlsInfo};
 use warren_types::link::LinkRequest;
 use warren_types::request::{Get, Publish, Reply, Request};
@@ -80,8 +80,8 @@ pub struct Peer {
     pub mode: Mode,
     /// The connection's name in listings and in the log.
     pub name: String,
-    /// The client's IP address, or the unspecified address if it is unknown.
-    pub origin: IpAddr,
+    /// The source of the connection.
+    pub origin: ClientAddress,
     /// The result of the TLS handshake, if there was one.
     pub tls: Option<TlsInfo>,
     /// The user name from the client's certificate, or the reason why there is none.
@@ -111,7 +111,7 @@ pub struct Client {
     protocol: Protocol,
     mode: Mode,
     name: String,
-    origin: IpAddr,
+    origin: ClientAddress,
     certified_user: Result<String, LoginError>,
     local_user: Option<Principal>,
     link_vhost: Option<String>,

@@ -63,6 +63,14 @@ impl Owner {
             Self::Delegated(_) => false,
         }
     }
+
+    /// Whether the owner is the operator or an administrator of any backend.
+    #[must_use]
+    pub fn is_administrator(&self, users: &[UserInfo]) -> bool {
+        let Self::Delegated(delegation) = self else { return self.is_unrestricted(users) };
+        let mut saved_tags = delegation.login.iter().flat_map(|login| login.tags());
+        delegation.is_administrator || saved_tags.any(|tag| tag == "administrator")
+    }
 }
 
 /// Returns a name that distinguishes an external user from the internal user of the same name.

@@ -3,12 +3,14 @@
 
 pub mod address;
 pub mod links;
+pub mod proxy;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use tokio::io::DuplexStream;
+use warren_auth::ClientAddress;
 pub use warren_rpc::network::Wire;
 use warren_tls::server::TlsInfo;
 
@@ -26,7 +28,7 @@ pub trait LocalClients: Send + Sync {
 
     /// Opens a connection that listings show as `name`. The EXTERNAL mechanism logs in as `user` without a
     /// password, and fails if an internal user does not exist. If the node refuses clients, the stream is closed.
-    fn connect(&self, user: Principal, vhost: &str, name: &str) -> DuplexStream;
+    fn connect(&self, user: Principal, from: ClientAddress, vhost: &str, name: &str) -> DuplexStream;
 
     /// Opens a connection for a command on the admin socket, which is listed and audited like a client on this host. With
     /// `operator`, the EXTERNAL mechanism logs in as that user.
@@ -63,6 +65,8 @@ pub struct WebClient {
     pub peer: SocketAddr,
     /// The address that the client has connected to.
     pub local: SocketAddr,
+    /// The source of the connection, which a PROXY header makes indirect.
+    pub origin: ClientAddress,
     /// The result of the TLS handshake; `None` without TLS.
     pub tls: Option<TlsInfo>,
 }

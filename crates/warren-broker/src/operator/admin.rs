@@ -394,8 +394,6 @@ pub trait Admin:
     fn set_alarm_limits(&self, memory: Option<u64>, disk: Option<u64>);
     /// The statistics of this node and of every node that responds.
     async fn process_stats(&self) -> Vec<(NodeId, ProcessStats)>;
-    /// Whether the user may log in only from a loopback address.
-    fn is_loopback_only(&self, user: &str) -> bool;
     /// Maximum number of client connections on this node.
     fn connections_max(&self) -> usize;
     /// The SASL mechanisms that this node offers.

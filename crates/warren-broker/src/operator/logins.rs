@@ -4,13 +4,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use warren_auth::{Chain, Check, Login, SingleSignOn};
+use warren_auth::{Chain, Check, ClientAddress, Login, SingleSignOn};
 use warren_catalogue::Access;
 use warren_proto::operate::{OperatorRequest, Reply};
 
 use super::Operator;
 use super::admin::{AUTH_CACHE_PARAMETER, AdminError, Logins, ParameterRecord, Settings as _};
-use crate::access::{Explanation, LoginError, Principal, topic_check};
+use crate::access::{Explanation, LoginError, OriginRefusal, Principal, topic_check};
 use crate::cluster::requests::NODE_TIMEOUT;
 use crate::random::random;
 
@@ -30,6 +30,10 @@ impl Logins for Operator {
 
     fn accepts_internal_users(&self, is_loopback: bool) -> bool {
         self.broker.config().auth.accepts_internal_users(Chain::Http, is_loopback)
+    }
+
+    fn check_origin(&self, user: &str, from: ClientAddress) -> Result<(), OriginRefusal> {
+        self.broker.authenticator.check_origin(user, from)
     }
 
     fn has_external_backends(&self) -> bool {

@@ -78,10 +78,6 @@ impl Admin for Operator {
         node_requests::process_stats(&self.broker).await
     }
 
-    fn is_loopback_only(&self, user: &str) -> bool {
-        self.broker.config().is_loopback_only(user)
-    }
-
     fn connections_max(&self) -> usize {
         self.broker.config().max_connections
     }

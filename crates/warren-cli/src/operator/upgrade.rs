@@ -79,7 +79,17 @@ fn describe(status: &UpgradeStatus) -> String {
         (false, true) => pending(status),
         (false, false) => "The upgrade is complete.".into(),
     };
-    format!("Log format {enabled} is enabled, and this node supports {supported}.\n{downgrade}\n{next}\n")
+    let scrapers = match status.anonymous_scrapers.join(", ") {
+        addresses if addresses.is_empty() => String::new(),
+        addresses => format!(
+            "These addresses have scraped this node's metrics with names without a login: {}. They need one \
+             once the upgrade is complete; see docs/upgrading.md, section 0.5.0.\n",
+            crate::escape::escaped(&addresses)
+        ),
+    };
+    format!(
+        "Log format {enabled} is enabled, and this node supports {supported}.\n{downgrade}\n{next}\n{scrapers}"
+    )
 }
 
 fn pending(status: &UpgradeStatus) -> String {

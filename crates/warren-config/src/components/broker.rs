@@ -73,6 +73,8 @@ pub struct BrokerConfig {
     pub certificate_login: bool,
     /// Whether `guest` may log in only from a loopback address. Default true.
     pub guest_loopback_only: bool,
+    /// Whether `guest` is instead restricted to nearby addresses, and only while it has its default password. Default false.
+    pub guest_private_networks: bool,
     /// Other users that may log in only from a loopback address. Default none.
     pub loopback_users: Vec<String>,
     /// The SASL mechanisms that AMQP clients may use. Default all.
@@ -134,7 +136,8 @@ impl BrokerConfig {
     /// Whether the user may log in only from a loopback address, with any protocol.
     #[must_use]
     pub fn is_loopback_only(&self, user: &str) -> bool {
-        (self.guest_loopback_only && user == "guest") || self.loopback_users.iter().any(|name| name == user)
+        let restricts_guest = self.guest_loopback_only && !self.guest_private_networks;
+        (restricts_guest && user == "guest") || self.loopback_users.iter().any(|name| name == user)
     }
 }
 

@@ -8,6 +8,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use crate::machine::{is_in_network, is_loopback_name, is_nearby};
+
 /// The allow lists for hosts and files. An empty list allows nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkLimits {
@@ -24,6 +26,18 @@ impl Default for LinkLimits {
 }
 
 impl LinkLimits {
+    /// Returns the limits for a user who is not an administrator. `*` then covers no file, and neither loopback nor
+    /// link-local addresses, where a connection would have the rights of this machine. With `excludes_nearby`, it covers
+    /// only public addresses.
+    #[must_use]
+    pub fn for_tenant(mut self, excludes_nearby: bool) -> Self {
+        self.files.retain(|rule| *rule != FileRule::Any);
+        for rule in self.hosts.iter_mut().filter(|rule| rule.hosts == Hosts::Any) {
+            rule.hosts = Hosts::OtherMachines { excludes_nearby };
+        }
+        self
+    }
+
     /// Whether any address of this host could be allowed. If not, the name need not be resolved.
     #[must_use]
     pub fn may_allow(&self, host: &str, port: u16) -> bool {
@@ -42,6 +56,9 @@ impl LinkLimits {
             // Exclude local addresses, since anyone who can add a name to the domain could point it at this
             // machine.
             Hosts::Domain(_) => hosts.matches_name(host) && !is_machine_local(address),
+            Hosts::OtherMachines { excludes_nearby } => {
+                !(is_machine_local(address) || *excludes_nearby && is_nearby(address))
+            }
             Hosts::Network(network, prefix) => is_in_network(address, *network, *prefix),
         })
     }
@@ -65,6 +82,10 @@ pub struct HostRule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Hosts {
     Any,
+    /// `*`, for a user who is not an administrator.
+    OtherMachines {
+        excludes_nearby: bool,
+    },
     Name(String),
     /// All names with this suffix, which starts with a dot.
     Domain(String),
@@ -112,6 +133,7 @@ impl Hosts {
     fn matches_name(&self, host: &str) -> bool {
         match self {
             Self::Any => true,
+            Self::OtherMachines { .. } => !is_loopback_name(host),
             Self::Name(name) => normalized(host) == *name,
             Self::Domain(suffix) => {
                 let host = normalized(host);
@@ -134,14 +156,6 @@ fn is_host_name(name: &str) -> bool {
     };
     let is_numeric = |label: &str| label.bytes().all(|byte| byte.is_ascii_digit());
     name.split('.').all(is_label) && !name.rsplit('.').next().is_some_and(is_numeric)
-}
-
-fn is_in_network(address: IpAddr, network: IpAddr, prefix: u32) -> bool {
-    match (address, network) {
-        (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros() >= prefix,
-        (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros() >= prefix,
-        (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
-    }
 }
 
 fn is_machine_local(address: IpAddr) -> bool {
@@ -209,6 +223,25 @@ mod tests {
         assert!(!limits(&[]).may_allow("a", 1));
         assert!(!limits(&["b", "192.0.2.1"]).may_allow("192.0.2.2", 1));
         assert!(limits(&["192.0.2.1"]).may_allow("a", 1));
+    }
+
+    #[test]
+    fn a_tenant_reaches_this_machine_only_if_it_is_listed() {
+        for (rules, excludes_nearby, address, allowed) in [
+            (&["*"][..], false, "10.0.0.1", true),
+            (&["*"], true, "10.0.0.1", false),
+            (&["*"], true, "203.0.113.9", true),
+            (&["*"], false, "127.0.0.2", false),
+            (&["*"], false, "::ffff:127.0.0.1", false),
+            (&["*"], false, "0.0.0.0", false),
+            (&["*"], false, "fe80::1", false),
+            (&["*", "127.0.0.1"], false, "127.0.0.1", true),
+        ] {
+            let found = limits(rules).for_tenant(excludes_nearby).allows("a", address.parse().unwrap(), 1);
+            assert_eq!(found, allowed, "{rules:?}: {address}");
+        }
+        let tenant = LinkLimits::default().for_tenant(false);
+        assert!(!tenant.may_allow("localhost", 1) && tenant.files.is_empty());
     }
 
     #[test]

@@ -12,8 +12,10 @@ pub use self::{broker::*, gateway::*, links::*, mqtt::*, stream::*};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MetricsLogin {
     /// All metrics are public.
-    #[default]
     None,
+    /// Like `Objects`, except for clients on this machine. It applies once the cluster's upgrade is final.
+    #[default]
+    Remote,
     /// Metrics with queue names and client addresses (`/metrics/per-object` and `/metrics/detailed`) require
     /// a login.
     Objects,

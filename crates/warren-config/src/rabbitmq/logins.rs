@@ -67,6 +67,11 @@ fn loopback_users(translation: &mut Translation) {
     }
     let (mut others, mut origin) = (Vec::new(), None);
     for (user, entry) in users {
+        // The image's default is a value of RabbitMQ's key, so that any later file replaces it.
+        if user == "guest" && entry.value == "private" {
+            translation.set("guest_private_networks", "true", &entry.origin);
+            continue;
+        }
         // RabbitMQ accepts any atom here, and public files have `loopback_users.ann = ann`. A value such as `True`
         // is meant as a restriction, so it must not be dropped.
         let is_true =

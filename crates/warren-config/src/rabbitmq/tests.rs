@@ -132,6 +132,7 @@ fn keys_become_settings() {
             "stream.frame_max = 0\nstream.initial_credits = 10\nstream.max_connections = infinity",
             &["stream_frame_max = 134217728", "stream_max_unconfirmed = 10"],
         ),
+        ("loopback_users.guest = private", &["guest_private_networks = true"]),
         ("loopback_users = none", &["guest_loopback_only = false"]),
         ("loopback_users.a\\.b = true\nloopback_users.c = false", &["loopback_users = [a.b]"]),
         ("auth_mechanisms.1 = EXTERNAL", &["auth_mechanisms = [EXTERNAL]", "http_websocket_protocols = []"]),

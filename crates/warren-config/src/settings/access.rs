@@ -30,6 +30,10 @@ pub(super) const USERS: &[Setting] = &[
          within seconds if they come from WARREN_DEFAULT_USER_FILE and WARREN_DEFAULT_PASSWORD_FILE",
     ),
     switch("guest_loopback_only", true).help("Restrict the user 'guest' to logins from localhost"),
+    switch("guest_private_networks", false).help(
+        "Admit 'guest' from private and directly attached networks too, and from anywhere once its \
+         password is not 'guest'. The container image enables this. Ignored if guest_loopback_only is set",
+    ),
     list("loopback_users", "USER").help("Additional users that may log in only from localhost"),
     scalar("auth_config", "TEXT").secret().help(
         "Authentication backends (OAuth 2.0, LDAP, HTTP), as lines in the format of rabbitmq.conf, such \

@@ -62,8 +62,9 @@ pub(super) const HTTP: &[Setting] = &[
         "Origins that may open a WebSocket, such as https://shop.example. If empty, the WebSocket \
          listeners accept any origin, and the HTTP API's port accepts only its own",
     ),
-    scalar("metrics_login", "none|objects|all").default("none").help(
+    scalar("metrics_login", "none|remote|objects|all").default("remote").help(
         "Metrics that require a user with the monitoring or administrator tag. 'objects' protects those \
-         that contain queue names and client addresses (/metrics/per-object and /metrics/detailed)",
+         that contain queue names and client addresses (/metrics/per-object and /metrics/detailed), and \
+         'remote' does so except for clients on localhost",
     ),
 ];

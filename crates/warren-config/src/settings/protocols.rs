@@ -162,10 +162,11 @@ pub(super) const STREAM: &[Setting] = &[
 pub(super) const LINKS: &[Setting] = &[
     list("link_allowed_hosts", "HOST[:PORT]").default("*").help(
         "Hosts that shovels, federation and migration may connect to: names, *.domain, addresses or \
-         CIDR ranges. An empty list allows none",
+         CIDR ranges. '*' covers loopback and link-local addresses only for administrators. An empty list \
+         allows none",
     ),
     list("link_allowed_files", "PATH").default("*").help(
-        "Directories and files from which links may load certificates and keys. An empty list allows \
-         none",
+        "Directories and files from which links may load certificates and keys. '*' applies only to \
+         administrators. An empty list allows none",
     ),
 ];

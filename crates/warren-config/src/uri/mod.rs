@@ -177,6 +177,34 @@ pub fn without_credentials(uri: &str) -> String {
     format!("{scheme}://{}", if is_ambiguous { "" } else { location })
 }
 
+/// The text that stands for a password in a masked URI.
+pub const PASSWORD_MASK: &str = "******";
+
+/// Replaces the passwords in a URI, the user's and the key's, with [`PASSWORD_MASK`].
+#[must_use]
+pub fn with_masked_passwords(uri: &str) -> String {
+    let Some((scheme, rest)) = uri.split_once("://").filter(|(scheme, _)| is_scheme(scheme)) else {
+        return PASSWORD_MASK.to_owned();
+    };
+    let (location, query) =
+        rest.split_once('?').map_or((rest, None), |(location, query)| (location, Some(query)));
+    // A password may contain an unescaped slash, so it extends to the last @.
+    let login =
+        location.rsplit_once('@').and_then(|(login, address)| Some((login.split_once(':')?.0, address)));
+    let mut masked = match login {
+        Some((user, address)) => format!("{scheme}://{user}:{PASSWORD_MASK}@{address}"),
+        None => format!("{scheme}://{location}"),
+    };
+    for (index, pair) in query.into_iter().flat_map(|query| query.split('&')).enumerate() {
+        masked.push(if index == 0 { '?' } else { '&' });
+        match pair.split_once('=') {
+            Some((key, _)) if key.ends_with("password") => masked.extend([key, "=", PASSWORD_MASK]),
+            Some(_) | None => masked.push_str(pair),
+        }
+    }
+    masked
+}
+
 fn is_scheme(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte))
 }

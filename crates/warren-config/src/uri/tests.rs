@@ -99,3 +99,19 @@ fn no_password_is_shown() {
         assert!(!error.contains("secret"), "{text}: {error}");
     }
 }
+
+#[test]
+fn masking_replaces_only_the_passwords() {
+    for (uri, masked) in [
+        ("amqp://", "amqp://"),
+        ("amqp://u@h:1/v", "amqp://u@h:1/v"),
+        ("amqp://u:p:q@r@h:1/v", "amqp://u:******@h:1/v"),
+        (
+            "amqps://u:p@h?password=k&verify=verify_peer",
+            "amqps://u:******@h?password=******&verify=verify_peer",
+        ),
+        ("u:p@h", "******"),
+    ] {
+        assert_eq!(super::with_masked_passwords(uri), masked);
+    }
+}

@@ -62,8 +62,6 @@ impl OfferedProtocols {
 pub(super) struct AcceptedUpgrade {
     pub(super) protocol: Protocol,
     pub(super) credentials: Option<(String, Vec<u8>)>,
-    /// Whether the request came through a reverse proxy.
-    pub(super) is_proxied: bool,
     subprotocol: Option<&'static str>,
     accept_key: HeaderValue,
 }
@@ -141,8 +139,7 @@ pub(super) fn accept<B>(
     let accept_key = digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key.as_bytes(), KEY_SUFFIX.as_bytes()].concat());
     let accept_key = HeaderValue::from_str(&STANDARD.encode(accept_key));
     let accept_key = accept_key.map_err(|_| RejectedUpgrade(StatusCode::BAD_REQUEST))?;
-    let is_proxied = warren_broker::interfaces::address::is_proxied(headers);
-    Ok(AcceptedUpgrade { protocol, credentials: credentials(headers), is_proxied, subprotocol, accept_key })
+    Ok(AcceptedUpgrade { protocol, credentials: credentials(headers), subprotocol, accept_key })
 }
 
 /// The user name and password from HTTP basic authentication.

@@ -20,6 +20,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tracing::debug;
+use warren_broker::auth::ClientAddress;
+use warren_broker::interfaces::address::web_socket_origin;
 use warren_broker::interfaces::{WebClient, WebSocketEndpoint};
 use warren_broker::{Admission, Broker};
 use warren_tls::server::TlsStream;
@@ -47,10 +49,11 @@ pub(crate) async fn serve<S>(
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     // Boxed, because this memory is only needed during the handshake.
-    let Some((accepted, upgrade)) = Box::pin(perform_handshake(services.origins(), offer, stream)).await
-    else {
+    let handshake = Box::pin(perform_handshake(services.origins(), offer, socket.origin, stream));
+    let Some((accepted, origin, upgrade)) = handshake.await else {
         return debug!(connection = %socket.name(), "WebSocket handshake failed");
     };
+    socket.origin = origin;
     let protocol = accepted.protocol;
     if let Some(stream) = open::<S>(accepted, upgrade, &mut socket).await {
         services.serve(protocol, broker, stream, socket).await;
@@ -61,8 +64,9 @@ pub(crate) async fn serve<S>(
 async fn perform_handshake<S>(
     origins: &Origins,
     offer: OfferedProtocols,
+    client: ClientAddress,
     stream: S,
-) -> Option<(AcceptedUpgrade, OnUpgrade)>
+) -> Option<(AcceptedUpgrade, ClientAddress, OnUpgrade)>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -71,7 +75,8 @@ where
         let response = match handshake::accept(&request, offer, origins) {
             Ok(accepted) => {
                 let response = accepted.response();
-                *opened.lock() = Some((accepted, hyper::upgrade::on(&mut request)));
+                let origin = web_socket_origin(client, request.headers());
+                *opened.lock() = Some((accepted, origin, hyper::upgrade::on(&mut request)));
                 response
             }
             Err(refused) => refused.response(),
@@ -100,9 +105,6 @@ where
 {
     let upgraded = timeout(HANDSHAKE_TIMEOUT, upgrade).await.ok()?.ok()?;
     let parts = upgraded.downcast::<TokioIo<S>>().ok()?;
-    if accepted.is_proxied {
-        socket.origin = warren_broker::interfaces::address::proxied_origin(socket.origin);
-    }
     let web = WebSocketHandle::new(accepted.credentials);
     socket.web = Some(web.clone());
     Some(WebSocketStream::new(parts.io.into_inner(), &parts.read_buf, accepted.protocol, web))
@@ -140,11 +142,12 @@ impl WebSockets {
         }
         let response = accepted.response();
         let upgrade = hyper::upgrade::on(&mut request);
-        let WebClient { peer, local, tls } = client;
+        let WebClient { peer, local, origin, tls } = client;
+        let origin = web_socket_origin(origin, request.headers());
         let (services, Admission { broker, connections, .. }) = (self.services.clone(), &self.admission);
         let is_full = connections.len() >= broker.config().max_connections;
         let capacity = if is_full { Capacity::Exceeded } else { Capacity::Available };
-        let mut socket = Socket { peer, local, origin: peer.ip(), tls, capacity, web: None };
+        let mut socket = Socket { peer, local, origin, tls, capacity, web: None };
         let broker = Arc::clone(broker);
         self.admission.spawn(async move {
             let protocol = accepted.protocol;

@@ -6,6 +6,7 @@
 mod migration;
 mod migration_check;
 pub(super) mod owners;
+mod passwords;
 
 use serde_json::Value;
 use warren_api::Parameter;
@@ -49,6 +50,7 @@ impl ApiRequest<'_> {
         if let Some(definition) = self.shovel_definition(vhost, name) {
             check_deletable(&definition)?;
             self.admin.clear_parameter(Some(vhost), SHOVEL, name).await?;
+            self.mark_inherited_passwords([SHOVEL, vhost, name], false).await?;
             self.links.wait_for_old_shovel(self.admin, SHOVEL, vhost, name).await;
         }
         Ok(Reply::NoContent)

@@ -51,11 +51,14 @@ impl ApiRequest<'_> {
     pub(crate) fn parameters(&self, component: Option<&str>, vhost: Option<&str>) -> Result<Reply, ApiError> {
         let mut parameters = self.vhost_parameters(vhost);
         parameters.retain(|parameter| component.is_none_or(|component| parameter.component == component));
+        self.mask_passwords(&mut parameters);
         Ok(Reply::list(parameters))
     }
 
     pub(crate) fn parameter(&self, component: &str, vhost: &str, name: &str) -> Result<Reply, ApiError> {
-        Ok(Reply::document(&self.find_parameter(component, vhost, name)?))
+        let mut parameter = self.find_parameter(component, vhost, name)?;
+        self.mask_passwords(std::slice::from_mut(&mut parameter));
+        Ok(Reply::document(&parameter))
     }
 
     fn find_parameter(&self, component: &str, vhost: &str, name: &str) -> Result<Parameter, ApiError> {
@@ -71,7 +74,7 @@ impl ApiRequest<'_> {
     ) -> Result<Reply, ApiError> {
         check_name("parameter name", name)?;
         self.body.require_keys(&["value"])?;
-        let value = self.body.get("value").cloned().unwrap_or_default();
+        let mut value = self.body.get("value").cloned().unwrap_or_default();
         match kind_of(component, name)? {
             Kind::VhostLimits => {
                 self.caller.require_administrator()?;
@@ -79,12 +82,25 @@ impl ApiRequest<'_> {
                 Ok(Reply::NoContent)
             }
             Kind::Link => {
+                let link = [component, vhost, name];
+                let is_inherited = self.restore_passwords(link, &mut value).map_err(invalid_link)?;
+                // A tool that writes back what it has read must not take over the link.
+                if is_inherited && self.find_parameter(component, vhost, name)?.value == value {
+                    return Ok(Reply::NoContent);
+                }
                 check_link(self.links.validate_definition(component, name, &value))?;
                 let owner = &self.new_link_owner(component, vhost, &value).await.map_err(invalid_link)?;
                 if let Some(refusal) = self.links.refusal(self.admin, owner, component, vhost, &value) {
                     return Err(invalid_link(refusal));
                 }
+                // The mark covers the whole time in which the new owner's link has another user's passwords.
+                if is_inherited {
+                    self.mark_inherited_passwords(link, true).await?;
+                }
                 let new = self.set_link(record(Some(vhost), component, name, &value), owner).await;
+                if new.is_ok() && !is_inherited {
+                    self.mark_inherited_passwords(link, false).await?;
+                }
                 if matches!(new, Ok(false)) {
                     self.links.wait_for_old_shovel(self.admin, component, vhost, name).await;
                 }
@@ -108,6 +124,7 @@ impl ApiRequest<'_> {
             Kind::Link => {
                 check_deletable(&parameter.value)?;
                 self.admin.clear_parameter(Some(vhost), component, name).await?;
+                self.mark_inherited_passwords([component, vhost, name], false).await?;
                 self.links.wait_for_old_shovel(self.admin, component, vhost, name).await;
             }
         }

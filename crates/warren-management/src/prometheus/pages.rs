@@ -1,4 +1,4 @@
-//! Renders and sends metrics pages within a memory limit. The pages need no login, and a page for 100,000
+//! Renders and sends metrics pages within a memory limit. The pages may need no login, and a page for 100,000
 //! queues takes 100 MB. Only a few are therefore rendered at a time, and each is shared by all requests that
 //! were waiting when rendering started. The total size of unread pages is also bounded, no matter how slow
 //! the clients are.

@@ -134,7 +134,10 @@ pub(crate) fn error_response(error: &ApiError) -> Response {
         None => empty(error.status()),
     };
     match error {
-        ApiError::NoCredentials | ApiError::LoginFailed | ApiError::TokenRefused => {
+        ApiError::NoCredentials
+        | ApiError::LoginRequired(_)
+        | ApiError::LoginFailed
+        | ApiError::TokenRefused => {
             let realm = HeaderValue::from_static("Basic realm=\"RabbitMQ Management\"");
             response.headers_mut().insert(header::WWW_AUTHENTICATE, realm);
         }

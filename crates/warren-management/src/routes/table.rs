@@ -96,7 +96,7 @@ static METRICS_ROUTES: &[Route] = routes! {
     GET "/health/serving" [Public] Ignored Read -> Check => Handler::Probe(health::in_service);
     /// Totals for the node
     GET "/metrics" [MetricTotals] Ignored Read -> Metrics
-        => Handler::Metrics(|node, _| Ok(View::aggregated(node.metrics_login)));
+        => Handler::Metrics(|login, _| Ok(View::aggregated(login)));
     /// Memory usage by category
     GET "/metrics/memory-breakdown" [MetricTotals] Ignored Read -> Metrics
         => Handler::Metrics(|_, _| Ok(View::MemoryBreakdown));

@@ -14,8 +14,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
-use warren_broker::interfaces::WebClient;
-use warren_broker::interfaces::address::{canonical, has_forwarded_header, proxied_origin};
+use warren_broker::interfaces::address::{canonical, request_origin};
+use warren_broker::interfaces::{WebClient, proxy};
 use warren_tls::server::{self as tls, ServerTls};
 
 use super::open_connections::{DRAIN_TIMEOUT, OpenConnections};
@@ -93,7 +93,7 @@ pub fn serve(
 async fn accept(listener: &TcpListener, slots: &Arc<Slots>) -> std::io::Result<(TcpStream, Peer, Arc<Slot>)> {
     // Accept first, so that no connection is evicted unless another one has really arrived.
     let (stream, address) = listener.accept().await?;
-    Ok((stream, Peer::Tcp(address.ip().to_canonical()), slots.take().await))
+    Ok((stream, address.ip().into(), slots.take().await))
 }
 
 /// The state shared by all connections of a listener.
@@ -104,10 +104,29 @@ pub(crate) struct Shared {
     stop: CancellationToken,
 }
 
-async fn run(shared: Arc<Shared>, stream: TcpStream, peer: Peer, slot: Arc<Slot>, stop: CancellationToken) {
+async fn run(
+    shared: Arc<Shared>,
+    mut stream: TcpStream,
+    peer: Peer,
+    slot: Arc<Slot>,
+    stop: CancellationToken,
+) {
+    // Some load balancers send a PROXY header with their health checks too. Any client can send one here, so its
+    // address is not used.
+    let timeout = if shared.tls.is_some() { HANDSHAKE_TIMEOUT } else { HEAD_TIMEOUT };
+    let skipped = stop.run_until_cancelled(tokio::time::timeout(timeout, proxy::skip(&mut stream))).await;
+    let peer = match skipped {
+        Some(Ok(Ok(false))) => peer,
+        Some(Ok(Ok(true))) => Peer::Tcp(peer.origin().indirect()),
+        Some(Ok(Err(error))) => {
+            return tracing::debug!(%peer, %error, "HTTP connection closed before a request");
+        }
+        Some(Err(_)) | None => return,
+    };
+    let origin = peer.origin();
     let ends =
         stream.peer_addr().and_then(|peer| Ok((canonical(peer), canonical(stream.local_addr()?)))).ok();
-    let client = ends.map(|(peer, local)| WebClient { peer, local, tls: None });
+    let client = ends.map(|(peer, local)| WebClient { peer, local, origin, tls: None });
     let Some(tls) = shared.tls.clone() else {
         return serve_connection(shared, stream, (peer, client), slot, stop).await;
     };
@@ -138,10 +157,8 @@ pub(crate) async fn serve_connection<S>(
         let (shared, slot, client) = (Arc::clone(&shared), Arc::clone(&slot), client.clone());
         async move {
             let peer = match peer {
-                Peer::Tcp(address) if has_forwarded_header(request.headers()) => {
-                    Peer::Tcp(proxied_origin(address))
-                }
-                Peer::Tcp(_) | Peer::Operator(_) => peer,
+                Peer::Tcp(client) => Peer::Tcp(request_origin(client, request.headers())),
+                Peer::Operator(_) => peer,
             };
             if shared.kind == ListenerKind::Api
                 && matches!(peer, Peer::Tcp(_))
@@ -160,7 +177,7 @@ pub(crate) async fn serve_connection<S>(
             }
             let activity = match peer {
                 Peer::Operator(_) => Activity::Authenticated,
-                Peer::Tcp(_) => shared.activity(&request),
+                Peer::Tcp(_) => shared.activity(peer, &request),
             };
             let in_flight = slot.in_flight(activity);
             if activity == Activity::Authenticated {
@@ -229,10 +246,10 @@ impl Shared {
     /// Classifies a request for connection eviction. A connection is protected from eviction only if the
     /// request has credentials that are checked immediately. A login form does not qualify, because its body
     /// has to arrive first.
-    fn activity<B>(&self, request: &Request<B>) -> Activity {
+    fn activity<B>(&self, peer: Peer, request: &Request<B>) -> Activity {
         let route = || Resource::find(self.routes(), request.uri().path())?.route(request.method());
         let is_checked = session::has_credentials(request.headers())
-            && route().is_ok_and(|route| dispatch::requires_login(route, self.management.metrics_login));
+            && route().is_ok_and(|route| dispatch::requires_login(route, &self.management, peer));
         if is_checked { Activity::Authenticated } else { Activity::Unauthenticated }
     }
 
@@ -279,6 +296,8 @@ mod tests {
     use axum::http::header;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+    const LOCAL: Peer = Peer::Tcp(warren_broker::auth::ClientAddress::LOCAL);
+
     fn shared(management: Management, kind: ListenerKind) -> Shared {
         Shared::new(management, kind, None, CancellationToken::new())
     }
@@ -315,6 +334,23 @@ mod tests {
         ] {
             let reply = exchange(kind, get(path).as_bytes()).await;
             assert!(reply.starts_with(&format!("HTTP/1.1 {status} ")), "{kind:?} {path}: {reply}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_proxy_header_may_precede_a_request_but_never_makes_it_local() {
+        let (v1, v2) = ("PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n", "\r\n\r\n\0\r\nQUIT\n\x20\0\0\0");
+        for (kind, path, status) in [
+            (ListenerKind::Api, "/health/serving", "200"),
+            (ListenerKind::Metrics, "/health/serving", "200"),
+            (ListenerKind::Api, "/api/whoami", "401"),
+        ] {
+            for (header, status) in [("", "200"), (v1, status), (v2, status)] {
+                let guest = "authorization: Basic Z3Vlc3Q6Z3Vlc3Q=";
+                let request = format!("{header}GET {path} HTTP/1.1\r\n{guest}\r\nconnection: close\r\n\r\n");
+                let reply = exchange(kind, request.as_bytes()).await;
+                assert!(reply.starts_with(&format!("HTTP/1.1 {status} ")), "{header:?} {path}: {reply}");
+            }
         }
     }
 
@@ -372,7 +408,7 @@ mod tests {
                 request = request.header(header::AUTHORIZATION, format!("Basic {token}"));
             }
             let request = request.body(Body::empty()).unwrap();
-            shared.respond(Peer::Tcp([127, 0, 0, 1].into()), request).await.status().as_u16()
+            shared.respond(LOCAL, request).await.status().as_u16()
         };
         for (login, aggregated, objects) in
             [(MetricsLogin::None, 200, 200), (MetricsLogin::Objects, 200, 401), (MetricsLogin::All, 401, 401)]
@@ -403,8 +439,8 @@ mod tests {
             let request = |name: header::HeaderName| {
                 Request::builder().method(method).uri(path).header(name, "Basic eDp5").body(()).unwrap()
             };
-            assert_eq!(shared.activity(&request(header::AUTHORIZATION)), activity, "{path}");
-            assert_eq!(shared.activity(&request(header::COOKIE)), Activity::Unauthenticated, "{path}");
+            assert_eq!(shared.activity(LOCAL, &request(header::AUTHORIZATION)), activity, "{path}");
+            assert_eq!(shared.activity(LOCAL, &request(header::COOKIE)), Activity::Unauthenticated, "{path}");
         }
     }
 

@@ -4,12 +4,13 @@ use std::fmt;
 use std::net::IpAddr;
 
 use warren_broker::audit::{Protocol, Requester};
+use warren_broker::auth::ClientAddress;
 
 /// The origin of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Peer {
     /// A TCP client at this address, which has to authenticate.
-    Tcp(IpAddr),
+    Tcp(ClientAddress),
     /// A client of the admin socket, with its Unix user ID. It runs as root or as the node's user, so it has full
     /// control of the node anyway.
     Operator(u32),
@@ -19,7 +20,7 @@ impl Peer {
     /// Returns the client's IP address, or `None` for a client of the admin socket.
     pub(crate) fn address(self) -> Option<IpAddr> {
         match self {
-            Self::Tcp(address) => Some(address),
+            Self::Tcp(client) => Some(client.ip),
             Self::Operator(_) => None,
         }
     }
@@ -35,21 +36,28 @@ impl Peer {
 
     /// Returns whether the client is on this machine.
     pub(crate) fn is_local(self) -> bool {
-        // An IPv4 client of a dual-stack socket appears as ::ffff:127.0.0.1.
-        self.address().is_none_or(|address| address.to_canonical().is_loopback())
+        self.origin().is_local()
+    }
+
+    /// Returns the source that decides who may log in.
+    pub(crate) fn origin(self) -> ClientAddress {
+        match self {
+            Self::Tcp(client) => client,
+            Self::Operator(_) => ClientAddress::LOCAL,
+        }
     }
 }
 
 impl From<IpAddr> for Peer {
     fn from(address: IpAddr) -> Self {
-        Self::Tcp(address)
+        Self::Tcp(address.into())
     }
 }
 
 impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tcp(address) => address.fmt(f),
+            Self::Tcp(client) => client.ip.fmt(f),
             Self::Operator(_) => f.write_str("admin socket"),
         }
     }

@@ -75,10 +75,6 @@ impl Admin for FakeBroker {
         all
     }
 
-    fn is_loopback_only(&self, user: &str) -> bool {
-        user == "guest"
-    }
-
     fn connections_max(&self) -> usize {
         100
     }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use warren_broker::Principal;
-use warren_broker::access::{Explanation, LoginError};
+use warren_broker::access::{Explanation, LoginError, OriginRefusal};
 use warren_broker::admin::{Admin as _, AdminError, Logins};
-use warren_broker::auth::{Chain, Check, Login, SingleSignOn};
+use warren_broker::auth::{Chain, Check, ClientAddress, Login, SingleSignOn};
 
 use super::FakeBroker;
 
@@ -30,6 +30,10 @@ impl Logins for FakeBroker {
 
     fn accepts_internal_users(&self, _: bool) -> bool {
         true
+    }
+
+    fn check_origin(&self, user: &str, from: ClientAddress) -> Result<(), OriginRefusal> {
+        if user == "guest" && !from.is_local() { Err(OriginRefusal::Remote(user.to_owned())) } else { Ok(()) }
     }
 
     fn has_external_backends(&self) -> bool {

@@ -196,8 +196,11 @@ impl Node {
             request =
                 request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(credentials)));
         }
-        let peer =
-            if self.user == User::Operator { Peer::Operator(0) } else { Peer::Tcp([127, 0, 0, 1].into()) };
+        let peer = if self.user == User::Operator {
+            Peer::Operator(0)
+        } else {
+            Peer::Tcp(warren_broker::auth::ClientAddress::LOCAL)
+        };
         dispatch::respond(&self.management, table, peer, request.body(Body::from(body)).unwrap()).await
     }
 

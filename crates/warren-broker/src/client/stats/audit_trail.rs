@@ -41,7 +41,7 @@ impl Client {
         LoginRecorder {
             broker: Arc::clone(&self.caller.broker),
             protocol: self.protocol,
-            origin: self.origin,
+            origin: self.origin.ip,
             connection: self.name.clone(),
             is_encrypted: self.entry.info.lock().tls.is_some(),
         }
@@ -80,7 +80,7 @@ impl Client {
     fn requester(&self) -> Requester<'_> {
         Requester {
             protocol: self.protocol,
-            from: Some(self.origin),
+            from: Some(self.origin.ip),
             uid: None,
             user: &self.caller.user,
             connection: Some(&self.name),

@@ -4,11 +4,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use warren_auth::{Chain, Check, Login, SingleSignOn};
+use warren_auth::{Chain, Check, ClientAddress, Login, SingleSignOn};
 
 use super::AdminError;
 pub use crate::access::AUTH_CACHE_PARAMETER;
-use crate::access::{Explanation, LoginError, Principal};
+use crate::access::{Explanation, LoginError, OriginRefusal, Principal};
 
 /// The operator interface for logins.
 #[async_trait]
@@ -21,6 +21,11 @@ pub trait Logins: Send + Sync {
     fn has_user(&self, name: &str) -> bool;
     /// Whether the HTTP API's backends admit users by the internal database alone.
     fn accepts_internal_users(&self, is_loopback: bool) -> bool;
+    /// Checks that a user may log in from this address.
+    ///
+    /// # Errors
+    /// Returns the restriction that applies.
+    fn check_origin(&self, user: &str, from: ClientAddress) -> Result<(), OriginRefusal>;
     /// Whether any backend other than the internal database is configured.
     fn has_external_backends(&self) -> bool;
     /// The login settings of the HTTP API and the management UI.

@@ -1,10 +1,10 @@
 //! Writes to the local stream through an in-process client, and reads the stream's state.
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_broker::audit::Protocol;
+use warren_broker::auth::ClientAddress;
 use warren_broker::client::{Mode, Peer};
 use warren_broker::{Broker, StreamClient};
 use warren_types::chunk::chunk_message;
@@ -57,7 +57,7 @@ impl<'a> Target<'a> {
             protocol: Protocol::Stream,
             mode: Mode::Multiplexed,
             name: link.name(),
-            origin: Ipv4Addr::LOCALHOST.into(),
+            origin: ClientAddress::LOCAL,
             tls: None,
             certified_user: Ok(user.name().to_owned()),
             local_user: Some(user),

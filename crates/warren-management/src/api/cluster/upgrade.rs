@@ -26,6 +26,7 @@ impl ApiRequest<'_> {
             supported_format: LOG_FORMAT,
             held: self.admin.global_parameter(UPGRADE_HOLD).is_some(),
             downgrade_possible: formats.enabled < LOG_FORMAT && !may_have_used,
+            anonymous_scrapers: self.stats.scrapers.list(),
             nodes: formats.announced.into_iter().collect(),
         }))
     }

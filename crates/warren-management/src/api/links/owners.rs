@@ -44,7 +44,10 @@ impl ApiRequest<'_> {
             external.grant(self.admin, &self.links.needs(self.admin, component, vhost, value)).await?;
         let may_impersonate = self.caller.tags.iter().any(|tag| tag == "impersonator");
         let login = external.principal.saved_login();
-        Ok(Owner::Delegated(Arc::new(Delegation { user, may_impersonate, grants, login })))
+        // An older node cannot read a record that has this field.
+        let is_administrator = self.caller.is_administrator()
+            && self.admin.log_formats().enabled >= Feature::LinkAdministrators.log_format();
+        Ok(Owner::Delegated(Arc::new(Delegation { user, may_impersonate, is_administrator, grants, login })))
     }
 
     fn all_nodes_enforce_grants(&self) -> bool {
@@ -174,6 +177,11 @@ impl ApiRequest<'_> {
         Ok(Some(match named {
             Owner::Delegated(delegation) if !self.all_nodes_enforce_grants() => {
                 Owner::User(delegation.user.clone())
+            }
+            Owner::Delegated(delegation)
+                if self.admin.log_formats().enabled < Feature::LinkAdministrators.log_format() =>
+            {
+                Owner::Delegated(Arc::new(Delegation { is_administrator: false, ..(*delegation).clone() }))
             }
             owner @ (Owner::Operator | Owner::User(_) | Owner::Delegated(_)) => owner,
         }))

@@ -6,11 +6,16 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::net::TcpStream;
 
 /// How long the header may take to arrive. A load balancer sends it immediately.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The signature of a version 2 header.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
+/// The start of a version 1 header.
+const LINE_START: &[u8] = b"PROXY ";
+/// The interval between checks of a connection that has sent only the first bytes of a possible header.
+const PEEK_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum length of a version 1 header, including its line ending.
 const LINE_MAX: usize = 107;
 /// The maximum length of the addresses and extensions in a version 2 header.
@@ -18,22 +23,28 @@ const BLOCK_MAX: usize = 2048;
 
 /// An error from reading a PROXY header.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ProxyError {
+pub enum ProxyError {
+    /// The header has not arrived in time.
     #[error("no PROXY header within {} s", TIMEOUT.as_secs())]
     TimedOut,
+    /// The peer has closed the connection.
     #[error("closed before a PROXY header")]
     Closed,
+    /// The connection starts with other data.
     #[error("no PROXY header, but this listener requires one")]
     Missing,
+    /// The header is invalid.
     #[error("malformed PROXY header: {0}")]
     Malformed(&'static str),
 }
 
 /// The addresses of the client's connection, as reported by the load balancer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Addresses {
-    pub(crate) client: SocketAddr,
-    pub(crate) server: SocketAddr,
+pub struct Addresses {
+    /// The client's address.
+    pub client: SocketAddr,
+    /// The address that the client has connected to.
+    pub server: SocketAddr,
 }
 
 /// Reads the PROXY header without consuming any bytes after it. Returns `None` if the load balancer opened
@@ -42,8 +53,28 @@ pub(crate) struct Addresses {
 /// # Errors
 /// Returns a [`ProxyError`] if the header is missing, malformed or does not arrive in time. The caller must
 /// then close the connection.
-pub(crate) async fn read<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Option<Addresses>, ProxyError> {
+pub async fn read<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Option<Addresses>, ProxyError> {
     tokio::time::timeout(TIMEOUT, read_header(stream)).await.unwrap_or(Err(ProxyError::TimedOut))
+}
+
+/// Consumes a PROXY header if the connection starts with one, and returns whether it did. The caller must set a timeout.
+///
+/// # Errors
+/// Returns a [`ProxyError`] if the header is malformed or the connection is closed.
+pub async fn skip(stream: &mut TcpStream) -> Result<bool, ProxyError> {
+    let (mut buffer, starts) = ([0; SIGNATURE.len()], [SIGNATURE.as_slice(), LINE_START]);
+    loop {
+        let length = stream.peek(&mut buffer).await.ok().filter(|length| *length > 0);
+        let seen = length.and_then(|length| buffer.get(..length)).ok_or(ProxyError::Closed)?;
+        if starts.iter().any(|start| seen.starts_with(start)) {
+            return read(stream).await.map(|_| true);
+        }
+        if !starts.iter().any(|start| start.starts_with(seen)) {
+            return Ok(false);
+        }
+        // A socket with unread bytes is always readable, so there is no event to wait for.
+        tokio::time::sleep(PEEK_INTERVAL).await;
+    }
 }
 
 async fn read_header<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Option<Addresses>, ProxyError> {
@@ -61,7 +92,7 @@ async fn read_header<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Option<Addr
         fill(stream, &mut block).await?;
         return parse_v2(version_and_command, family, &block);
     }
-    if !start.starts_with(b"PROXY ") {
+    if !start.starts_with(LINE_START) {
         return Err(ProxyError::Missing);
     }
     let mut line = start.to_vec();
