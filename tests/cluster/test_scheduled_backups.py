@@ -140,7 +140,9 @@ def test_keep_deletes_only_the_oldest_complete_backups_of_this_cluster(node, sin
     (directory / names[4]).symlink_to(renamed)
     short = shutil.copytree(first, directory / "2999-01-01T000000.000Z")
     (short / "shard-1").write_bytes(b"")
-    others = {foreign, corrupt, incomplete, annotated, renamed, directory / names[4], short}
+    # It is among the newest and has the right sizes, but must not displace `first`.
+    flipped = shutil.copytree(corrupt, directory / "2999-01-02T000000.000Z")
+    others = {foreign, corrupt, incomplete, annotated, renamed, directory / names[4], short, flipped}
 
     second = back_up(node, 2)
     assert set(directory.iterdir()) == others | {first, second} and not partial.exists()

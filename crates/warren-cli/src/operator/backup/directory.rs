@@ -21,13 +21,6 @@ const FIRST_FORMAT: u32 = 1;
 /// The format of a backup in which a shard has a packed entry.
 const PACKED_FORMAT: u32 = 2;
 
-/// How thoroughly the files are compared with the manifest.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Check {
-    Sizes,
-    Checksums,
-}
-
 /// A backup whose files match the manifest.
 pub(crate) struct VerifiedBackup {
     pub(crate) summary: Summary,
@@ -176,13 +169,8 @@ pub(super) fn write(
 
 /// Checks every file against the manifest, and that the manifest lists the catalogue and all of its shards.
 pub(crate) fn verify_backup(backup: &Path) -> Result<VerifiedBackup, Failure> {
-    inspect(backup, Check::Checksums)
-}
-
-/// Like [`verify_backup`], but can skip reading the shards.
-pub(super) fn inspect(backup: &Path, check: Check) -> Result<VerifiedBackup, Failure> {
     let Manifest { cluster_name, taken_unix_s, files, .. } = read_manifest(backup)?;
-    files.iter().try_for_each(|file| verify(backup, file, check))?;
+    files.iter().try_for_each(|file| verify(backup, file))?;
     let incomplete =
         |reason: String| Failure::Failed(format!("{} is not a complete backup: {reason}", backup.display()));
     if files.iter().all(|file| file.name != CATALOGUE) {
@@ -215,22 +203,16 @@ fn read_manifest(backup: &Path) -> Result<Manifest, Failure> {
     Ok(manifest)
 }
 
-fn verify(backup: &Path, entry: &ManifestEntry, check: Check) -> Result<(), Failure> {
+fn verify(backup: &Path, entry: &ManifestEntry) -> Result<(), Failure> {
     let file_path = backup.join(&entry.name);
     // The manifest is untrusted, so it may name only files inside the backup.
     if Path::new(&entry.name).file_name().is_none_or(|name| name != entry.name.as_str()) {
         return Err(Failure::Failed(format!("invalid file name in the manifest: {:?}", entry.name)));
     }
     let mut file = File::open(&file_path).map_err(io_error(&file_path))?;
-    let is_intact = match check {
-        Check::Sizes => file.metadata().map_err(io_error(&file_path))?.len() == entry.bytes,
-        Check::Checksums => {
-            let mut hasher = Sha256::new();
-            io::copy(&mut file, &mut hasher).map_err(io_error(&file_path))?;
-            hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect::<String>() == entry.sha256
-        }
-    };
-    if is_intact {
+    let mut hasher = Sha256::new();
+    io::copy(&mut file, &mut hasher).map_err(io_error(&file_path))?;
+    if hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect::<String>() == entry.sha256 {
         return Ok(());
     }
     Err(Failure::Failed(format!(

@@ -29,7 +29,7 @@ pub(crate) struct BackupArguments {
     /// A new or empty directory, or - for stdout. Only you can read the directory, because it contains all messages and
     /// password hashes.
     directory: PathBuf,
-    /// Create the backup in a subdirectory that is named after the time, and then delete all but the newest N complete
+    /// Create the backup in a subdirectory that is named after the time, and then delete all but the newest N intact
     /// backups of this cluster there.
     #[arg(long, value_name = "N", conflicts_with = "verify")]
     keep: Option<NonZeroU32>,

@@ -11,7 +11,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use time::OffsetDateTime;
 
-use super::directory::{self, Check, MANIFEST, entries, io_error};
+use super::directory::{self, MANIFEST, entries, io_error};
 use crate::escape::escaped;
 use crate::operator::api::Failure;
 
@@ -83,6 +83,7 @@ impl<'a> Rotation<'a> {
     }
 
     /// Deletes all but the newest `keep` backups. `added` counts as the newest, even if the clock was set back.
+    /// Every backup is read in full, because a corrupt one must not displace a sound one.
     pub(super) fn prune(
         &self,
         added: &Added,
@@ -97,10 +98,8 @@ impl<'a> Rotation<'a> {
             if !is_backup_name(name) {
                 continue;
             }
-            let is_surplus = kept >= keep.get();
-            // Reading all backups each time would multiply the cost of a backup by `keep`.
-            match own_files(path, added, if is_surplus { Check::Checksums } else { Check::Sizes }) {
-                Ok(files) if is_surplus => {
+            match own_files(path, added) {
+                Ok(files) if kept >= keep.get() => {
                     files.iter().try_for_each(|file| fs::remove_file(file).map_err(io_error(file)))?;
                     fs::remove_dir(path).map_err(io_error(path))?;
                     on_deleted(path);
@@ -114,11 +113,11 @@ impl<'a> Rotation<'a> {
 }
 
 /// Returns the files of an earlier backup, or the reason why it must neither be counted nor deleted.
-fn own_files(path: &Path, added: &Added, check: Check) -> Result<Vec<PathBuf>, String> {
+fn own_files(path: &Path, added: &Added) -> Result<Vec<PathBuf>, String> {
     if path.is_symlink() {
         return Err("it is a symbolic link".to_owned());
     }
-    let backup = directory::inspect(path, check).map_err(|failure| failure.to_string())?;
+    let backup = directory::verify_backup(path).map_err(|failure| failure.to_string())?;
     if backup.summary.cluster_id != added.cluster_id {
         return Err("it is a backup of another cluster, or from before a restore".to_owned());
     }
