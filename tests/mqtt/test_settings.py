@@ -90,6 +90,13 @@ def test_limits_are_kept(node, connect):
     assert connack.properties["maximum_packet_size"] == 2000
     assert [client.store(f"r/{number}", b"x", retain=1) for number in range(3)] == [0x10, 0x10, 0x97]
     assert client.store("r/1", b"changed", retain=1) == 0x10
+    old, _ = connect("old", version=4)
+    old.raw(b"\x33\x08\0\3r/2\0\x63x")
+    assert old.store("not/retained", b"x") == 0 and not old.held
+    assert client.store("r/0", b"", retain=1) == 0x10
+    assert old.expect(mqtt.PUBACK).id == 0x63
+    old.subscribe("r/2")
+    assert old.message().payload == b"x"
     client.publish("a", b"x" * 2000)
     assert client.gone() == 0x95
     assert connect(user=None, password=None)[1].reason == 0x86

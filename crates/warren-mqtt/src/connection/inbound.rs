@@ -1,6 +1,7 @@
 //! Handles messages published by the client.
 //!
-//! A retained message is stored before it is routed, and later messages wait behind it. In a persistent
+//! A retained message is stored before it is routed, and later messages wait behind it. If the store is full and
+//! the protocol cannot report that, the message steps aside for a retry, and is not acknowledged. In a persistent
 //! session, a QoS 2 message is written to the session log before PUBREC and routed on PUBREL, so the client
 //! can resend either packet to another node. Other sessions route the message immediately, because no later
 //! connection can resend it.
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use warren_message::Properties;
-use warren_types::{AMQPValue, Message};
+use warren_types::{AMQPValue, Message, UnixMillis};
 
 use super::log_writer::Waiter;
 use super::publish_ids::Slots;
@@ -21,7 +22,7 @@ use crate::encode::AckKind;
 use crate::packet::{Publish, Qos, Version};
 use crate::stored::copy_with_header;
 use crate::stored::retained::Stamp;
-use crate::{Outbound, Reason, Sender};
+use crate::{Outbound, Reason, Received, Sender};
 
 /// The limits at which further publishes are paused: the number of messages in the pipeline, and the total
 /// bytes in the pipeline or waiting for a retry.
@@ -81,6 +82,11 @@ pub(super) struct Inbound {
     /// respond.
     retaining: usize,
     rejected: VecDeque<(Duration, UnconfirmedPublish)>,
+    /// The messages that the retained store had no space for, in the order of their arrival.
+    unretained: Vec<QueuedPublish>,
+    /// When to retry `unretained`; `None` once they are due.
+    retain_retry_at: Option<Duration>,
+    /// The size of `rejected` and `unretained`.
     rejected_bytes: usize,
 }
 
@@ -100,6 +106,8 @@ impl Inbound {
             pipeline_bytes: 0,
             retaining: 0,
             rejected: VecDeque::new(),
+            unretained: Vec::new(),
+            retain_retry_at: None,
             rejected_bytes: 0,
         }
     }
@@ -112,7 +120,7 @@ impl Inbound {
     /// Returns whether all messages have been passed to the broker and no more acknowledgements are expected
     /// soon.
     pub(super) fn is_drained(&self) -> bool {
-        self.is_flushed() && (self.unconfirmed.is_empty() || self.is_blocked)
+        self.is_flushed() && (self.unconfirmed.len() <= self.unretained.len() || self.is_blocked)
     }
 
     pub(super) fn has_no_handshakes(&self) -> bool {
@@ -120,7 +128,7 @@ impl Inbound {
     }
 
     pub(super) fn deadline(&self) -> Option<Duration> {
-        self.rejected.front().map(|(at, _)| *at)
+        self.rejected.front().map(|(at, _)| *at).into_iter().chain(self.retain_retry_at).min()
     }
 
     pub(super) fn next_number(&mut self) -> u64 {
@@ -230,8 +238,18 @@ impl Connection {
 
     /// Sends the pipeline's retained messages to the store, unless a batch is in flight.
     pub(super) fn store_retained(&mut self) -> bool {
+        if self.inbound.retaining > 0 {
+            return false;
+        }
+        if self.inbound.retain_retry_at.is_none() {
+            for queued in std::mem::take(&mut self.inbound.unretained).into_iter().rev() {
+                self.inbound.rejected_bytes -= queued.message.size();
+                self.inbound.pipeline_bytes += queued.message.size();
+                self.inbound.pipeline.push_front(queued);
+            }
+        }
         let Inbound { pipeline, retaining, .. } = &mut self.inbound;
-        if *retaining > 0 || pipeline.is_empty() {
+        if pipeline.is_empty() {
             return false;
         }
         *retaining = pipeline.len();
@@ -245,18 +263,42 @@ impl Connection {
         while let Some(queued) = self.inbound.pipeline.pop_front_if(|queued| answered > 0 || !queued.retain) {
             answered = answered.saturating_sub(1);
             self.inbound.pipeline_bytes -= queued.message.size();
-            let QueuedPublish { number, message, retain } = queued;
+            let number = queued.number;
             let ack = self.inbound.unconfirmed.get(&number).map(|unconfirmed| unconfirmed.ack);
             let has_reason_code =
                 self.client.version == Version::V5 && ack.is_some_and(|ack| ack != AckKind::PubComp);
-            match if retain { results.next() } else { None } {
-                // If the store is full and the protocol cannot report that, the message is only delivered live.
-                // Closing the connection would make the client send it again forever.
+            match if queued.retain { results.next() } else { None } {
                 Some(Err(failure)) if has_reason_code || failure.reason != Reason::QuotaExceeded => {
                     self.on_outcome(number, Outcome::Failed(failure), out);
                 }
-                Some(_) | None => self.actions.push_back(Action::Publish(number, message)),
+                // Closing the connection instead would stop the client's other topics too.
+                Some(Err(_)) if ack.is_some() => {
+                    self.inbound.rejected_bytes += queued.message.size();
+                    self.inbound.unretained.push(queued);
+                    self.inbound.retain_retry_at.get_or_insert(self.now.elapsed + RETRY_DELAY);
+                }
+                Some(Ok(())) => {
+                    self.publish_superseded(&queued.message);
+                    self.actions.push_back(Action::Publish(number, queued.message));
+                }
+                // QoS 0 has no acknowledgement to withhold, so its message is only delivered live.
+                Some(Err(_)) | None => self.actions.push_back(Action::Publish(number, queued.message)),
             }
+        }
+    }
+
+    /// Routes the refused values of a topic whose newer value is now `stored`. They no longer need space, and a later
+    /// retry would deliver them after that value.
+    fn publish_superseded(&mut self, stored: &Message) {
+        let sparkplug = self.settings.sparkplug;
+        let topic =
+            |message: &Message| Received::new(message, Version::V3_1_1, sparkplug, UnixMillis(0)).topic;
+        let is_superseded = |queued: &mut QueuedPublish| {
+            queued.message.routing_key == stored.routing_key && topic(&queued.message) == topic(stored)
+        };
+        for QueuedPublish { number, message, .. } in self.inbound.unretained.extract_if(.., is_superseded) {
+            self.inbound.rejected_bytes -= message.size();
+            self.actions.push_back(Action::Publish(number, message));
         }
     }
 
@@ -321,6 +363,7 @@ impl Connection {
     }
 
     pub(super) fn retry_rejected(&mut self) {
+        self.inbound.retain_retry_at.take_if(|at| *at <= self.now.elapsed);
         while let Some((_, mut unconfirmed)) =
             self.inbound.rejected.pop_front_if(|(at, _)| *at <= self.now.elapsed)
         {

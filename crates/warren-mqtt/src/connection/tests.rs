@@ -24,6 +24,7 @@ struct Broker {
     queue: BTreeMap<u64, Message>,
     log_failure: Option<Failure>,
     refuses_publishes: bool,
+    is_retained_store_full: bool,
 }
 
 struct World {
@@ -68,6 +69,13 @@ impl World {
         self.out.split().to_vec()
     }
 
+    /// Lets the next deadline pass, and returns what the client reads.
+    fn wait(&mut self) -> Vec<u8> {
+        let now = Now { elapsed: self.machine.deadline().unwrap(), ..Now::default() };
+        self.machine.handle_timeout(now, &mut self.out);
+        self.send(b"")
+    }
+
     fn run(&mut self) {
         while self.actions_until_crash > 0
             && let Some(action) = self.machine.poll(Now::default(), &mut self.input, &mut self.out, true)
@@ -90,6 +98,12 @@ impl World {
             Action::Publish(number, message) => {
                 broker.routed.push(message.body);
                 Event::Published(number, Outcome::Stored)
+            }
+            Action::Retain(messages) if broker.is_retained_store_full => {
+                let full = || Err(Failure::new(Reason::QuotaExceeded, ""));
+                Event::Retained(
+                    messages.iter().map(|one| if one.body.is_empty() { Ok(()) } else { full() }).collect(),
+                )
             }
             Action::Retain(messages) => {
                 assert!(
@@ -179,6 +193,38 @@ fn a_qos_2_message_that_is_not_stored_gets_no_pubrec() {
         assert_eq!(world.send(b"\x34\x06\0\x01t\0\x07x"), b"");
         assert!(world.is_finished && world.broker.session.log.is_empty());
     }
+}
+
+#[test]
+fn a_retained_message_is_acknowledged_only_once_the_store_has_space() {
+    for (connect, publish, before, after) in [
+        (CONNECT_CLEAN, &b"\x33\x06\0\x01t\0\x07x"[..], &b""[..], b"\x40\x02\0\x07"),
+        (CONNECT_CLEAN, b"\x35\x06\0\x01t\0\x07x", b"", b"\x50\x02\0\x07"),
+        (CONNECT_PERSISTENT, b"\x35\x06\0\x01t\0\x07x\x62\x02\0\x07", b"\x50\x02\0\x07", b"\x70\x02\0\x07"),
+    ] {
+        let mut world = World::connect(Broker { is_retained_store_full: true, ..Broker::default() }, connect);
+        assert_eq!(world.send(publish), before);
+        assert_eq!(world.wait(), b"");
+        assert_eq!(world.send(b"\x32\x06\0\x01u\0\x08y"), b"\x40\x02\0\x08", "other messages pass");
+        world.broker.is_retained_store_full = false;
+        assert_eq!(world.wait(), after);
+        assert_eq!(world.broker.retained, ["x"]);
+        assert_eq!(world.broker.routed, ["y", "x"]);
+    }
+}
+
+#[test]
+fn a_refused_retained_value_is_routed_before_the_value_that_replaces_it() {
+    let mut world =
+        World::connect(Broker { is_retained_store_full: true, ..Broker::default() }, CONNECT_CLEAN);
+    assert_eq!(world.send(b"\x33\x06\0\x01t\0\x01x\x33\x06\0\x01u\0\x02y"), b"");
+    assert_eq!(world.send(b"\x33\x05\0\x01t\0\x03"), b"\x40\x02\0\x01\x40\x02\0\x03");
+    assert_eq!(world.broker.routed, ["x", ""]);
+    assert_eq!(
+        (world.send(b"\xe0\0"), world.is_finished),
+        (Vec::new(), true),
+        "the other does not delay the close"
+    );
 }
 
 #[test]
