@@ -112,7 +112,7 @@ start_node() {
 # first_message FROM TO: sends a message through a durable queue, from one port to another.
 first_message() {
     local report
-    report=$("$CARGO_TARGET_DIR/quick/warren" bench run --quiet --messages 1 --durable --persistent --queue-prefix warren.first \
+    report=$("$CARGO_TARGET_DIR/quick/warren" bench run --quiet --messages 1 --durable --persistent \
         --uris "amqp://guest:guest@127.0.0.1:$1" --consumer-uris "amqp://guest:guest@127.0.0.1:$2" 2>&1) ||
         die "failed to send a message from port $1 to port $2: $report"
     say "sent to port $1, received from port $2"

@@ -72,6 +72,8 @@ def run_load(cluster: Cluster, nodes: list[Node], arguments: str) -> Report:
     uris = ",".join(f"amqp://guest:guest@127.0.0.1:{node.amqp_port}" for node in nodes)
     pids = ",".join(str(node.process.pid) for node in cluster.nodes)
     common = f"bench run --quiet --output json --queue-type quorum --persistent --uris {uris} --pids {pids}"
+    # The cluster is the benchmark's own, and its scripts look for the queues by name.
+    common += " --queue-prefix bench --force"
     report: Report = json.loads(subprocess.check_output([cluster.binary, *f"{common} {arguments}".split()]))
     return report
 

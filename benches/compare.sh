@@ -93,7 +93,7 @@ one() {
     local before after line=$work/line
     before=$(device_written)
     timeout $((seconds * 10 + 60)) "${load[@]}" run --quiet --output json --label "$name $broker" --pids "$(joined "${pids[@]}")" \
-        --queue-prefix "compare-$name" --warmup "$warmup" --patience 20 "${arguments[@]}" >"$line"
+        --queue-prefix "compare-$name" --force --warmup "$warmup" --patience 20 "${arguments[@]}" >"$line"
     local status=$?
     after=$(device_written)
     python3 benches/summarize.py device "$((after - before))" <"$line" >>"$results/$name.$broker"

@@ -18,7 +18,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
 from kit.cluster import Cluster  # type: ignore[import-not-found]
 
-# The queue that `warren bench run` uses by default.
+# The queue that `run_load` uses by default.
 QUEUE = "bench-0"
 HISTORY_PATH = f"/api/warren/queues/%2F/{QUEUE}/history"
 HISTORY = "--argument x-history-ttl=86400000"

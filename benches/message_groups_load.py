@@ -18,7 +18,7 @@ from kit import amqp  # type: ignore[import-not-found]
 from kit.cluster import Cluster, Node  # type: ignore[import-not-found]
 from kit.wait import eventually  # type: ignore[import-not-found]
 
-# The queue that `warren bench run` uses by default.
+# The queue of `Broker.run`.
 QUEUE = "bench-0"
 TIMEOUT_S = 120
 
@@ -82,6 +82,7 @@ class Broker:
         """Runs `warren bench run` on the leader, checks its counts, and returns the cost per message."""
         uri = f"amqp://guest:guest@127.0.0.1:{self.leader().amqp_port}"
         common = f"bench run --quiet --output json --queue-type quorum --persistent --uris {uri}"
+        common += " --queue-prefix bench --force"
         command = [str(self.generator), *f"{common} --messages {messages} {options}".split()]
         cpu_before = self.cpu_s()
         done = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -81,7 +81,7 @@ r3_backlog() {
     count=$(number BACKLOG "$broker")
     first=$("${broker}_uris") first=${first%%,*}
     mkdir -p "$directory"
-    local run=("${load[@]}" run --quiet --output json --queue-prefix compare-backlog --queue-type quorum --durable --persistent
+    local run=("${load[@]}" run --quiet --output json --queue-prefix compare-backlog --force --queue-type quorum --durable --persistent
         --size "$BODY" --messages "$count" --uris "$first" --patience 40 --deadline 300)
     "${run[@]}" --pids "$(pids_of "$broker")" --publish-only >"$directory/fill" || return
     sleep 2

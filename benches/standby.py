@@ -83,7 +83,7 @@ def bench(lab: Lab, arguments: str, queue: str = "load") -> Iterator[subprocess.
     pids = ",".join(str(node.process.pid) for node in lab.nodes)
     common = (
         f"bench run --quiet --output json --queue-type quorum --persistent --random-bodies --pids {pids} "
-        f"--queue-prefix {queue} --uris amqp://guest:guest@{leader.ip}"
+        f"--queue-prefix {queue} --force --uris amqp://guest:guest@{leader.ip}"
     )
     with subprocess.Popen([lab.binary, *f"{common} {arguments}".split()], stdout=subprocess.PIPE) as process:
         try:

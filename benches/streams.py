@@ -144,7 +144,8 @@ class Comparison:
 
     def bench(self, port: int, arguments: str) -> Report:
         pids = ",".join(map(str, self.broker.pids))
-        return bench(self.binary, f"stream --stream {STREAM} --uris {uri(port)} --pids {pids} {arguments}")
+        common = f"stream --stream {STREAM} --force --uris {uri(port)} --pids {pids}"
+        return bench(self.binary, f"{common} {arguments}")
 
     def wait_for_disk(self) -> None:
         """Waits until the previous load's stream is gone, so that its deletion is not measured."""

@@ -73,7 +73,7 @@ with urllib.request.urlopen(request, timeout=30) as response:
     print(int(json.load(response)["leader"].removeprefix("n")))
 PYTHON
     # Without --keep, this deletes the probe.
-    "${declare[@]}" --queue-prefix probe >/dev/null
+    "${declare[@]}" --queue-prefix probe --force >/dev/null
 }
 
 warren_stop() {

@@ -8,6 +8,7 @@ use crate::amqp::wire::Field;
 use crate::clock::seconds_as_ns;
 use crate::error::BenchError;
 use crate::ledger::Distribution;
+use crate::names::{DEFAULT_PREFIX, with_random_suffix};
 use crate::stamp::{SEQUENCE_MAX, STAMP_BYTES};
 use crate::uri::{BrokerUri, Scheme};
 
@@ -77,9 +78,6 @@ pub(crate) enum QueueType {
 /// Options for the queues that a benchmark declares.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct QueueArguments {
-    /// Name the queues PREFIX-0, PREFIX-1 and so on. Existing queues with these names are deleted first.
-    #[arg(long, value_name = "PREFIX", default_value = "bench")]
-    pub(crate) queue_prefix: String,
     /// Declare durable queues.
     #[arg(long)]
     durable: bool,
@@ -113,6 +111,13 @@ impl QueueArguments {
 pub(crate) struct RunArguments {
     #[command(flatten)]
     common: CommonArguments,
+    /// Name the queues PREFIX-0, PREFIX-1 and so on [default: bench and a random suffix; bench alone with --keep,
+    /// --publish-only or --consume-only]
+    #[arg(long, value_name = "PREFIX")]
+    queue_prefix: Option<String>,
+    /// Replace existing queues with these names, or drain queues that no earlier run has created.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     queue: QueueArguments,
     #[command(flatten)]
@@ -185,10 +190,10 @@ pub(crate) struct RunArguments {
     /// Publish without consuming, to build a backlog.
     #[arg(long, conflicts_with = "consume_only")]
     publish_only: bool,
-    /// Publish to the queues that an earlier run left, instead of replacing them.
+    /// Publish to the queues that an earlier run left, instead of declaring new ones.
     #[arg(long, requires = "publish_only")]
     append: bool,
-    /// Consume without publishing, to drain a backlog. Stops after --messages, or after the initial backlog.
+    /// Consume without publishing, to drain the backlog of an earlier run. Stops after --messages, or after the initial backlog.
     #[arg(long)]
     consume_only: bool,
     /// Abort after S seconds without progress.
@@ -223,6 +228,10 @@ pub(crate) struct Plan {
     pub(crate) consumers: usize,
     pub(crate) queues: usize,
     pub(crate) queue_prefix: String,
+    /// Whether the user has chosen the prefix.
+    pub(crate) has_chosen_prefix: bool,
+    /// Whether the run may drain and delete queues that it did not create.
+    pub(crate) force: bool,
     pub(crate) queue_settings: QueueSettings,
     pub(crate) keep: bool,
     /// Whether the queues exist already, and keep their messages.
@@ -307,6 +316,12 @@ impl Plan {
             (None, Some(first)) => first.clone(),
             (None, None) => return usage("no URI was given"),
         };
+        let keep = arguments.queue.keep || mode == Mode::PublishOnly;
+        // A later run must be able to find the queues that this one keeps.
+        let default_prefix = || match keep || mode == Mode::ConsumeOnly {
+            true => DEFAULT_PREFIX.to_owned(),
+            false => with_random_suffix(DEFAULT_PREFIX),
+        };
         Ok(Self {
             control_uri,
             producer_uris,
@@ -315,8 +330,10 @@ impl Plan {
             consumers: if mode == Mode::PublishOnly { 0 } else { usize::from(arguments.consumers) },
             queues: usize::from(arguments.queues),
             queue_settings: arguments.queue.settings()?,
-            queue_prefix: arguments.queue.queue_prefix,
-            keep: arguments.queue.keep || mode == Mode::PublishOnly,
+            has_chosen_prefix: arguments.queue_prefix.is_some(),
+            queue_prefix: arguments.queue_prefix.unwrap_or_else(default_prefix),
+            force: arguments.force,
+            keep,
             append: arguments.append,
             headers: arguments.headers.headers()?,
             exchange: arguments.exchange,
@@ -452,6 +469,14 @@ mod tests {
         let consume = plan("--consume-only --consumers 2").unwrap();
         assert_eq!((consume.producers, consume.consumers, consume.keep), (0, 2, false));
         assert_eq!((consume.messages, consume.duration_ns), (None, None));
+    }
+
+    #[test]
+    fn only_queues_that_outlast_a_run_have_the_same_default_names_each_time() {
+        let name = |line| plan(line).unwrap().queue_name(0);
+        assert_ne!(name(""), name(""));
+        assert_eq!(["--keep", "--publish-only", "--consume-only"].map(name), ["bench-0"; 3]);
+        assert_eq!(name("--queue-prefix mine"), "mine-0");
     }
 
     #[test]

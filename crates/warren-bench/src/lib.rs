@@ -19,6 +19,7 @@ mod protocol;
 mod latency;
 mod measurements;
 mod message;
+mod names;
 mod nats;
 mod pacing;
 mod process;
@@ -106,7 +107,7 @@ pub fn bench(arguments: Arguments) -> ExitCode {
                 }
             })
         }
-        Kind::Stream(arguments) => stream::stream(&arguments),
+        Kind::Stream(arguments) => stream::stream(*arguments),
         Kind::Churn(arguments) => churn::churn(&arguments),
         Kind::Declare(arguments) => declare::declare(&arguments),
         Kind::Connections(arguments) => connections::<Amqp>(&arguments),
@@ -167,15 +168,7 @@ const EXIT_UNFINISHED: u8 = 8;
 fn run<C: Control, D: Protocol>(plan: &Plan) -> Result<ExitCode, BenchError> {
     let began_ns = monotonic_ns();
     let mut control = C::control(plan)?;
-    let expected = match plan.mode {
-        // The broker would confirm and drop messages for a missing queue, so check that the queues exist.
-        Mode::PublishOnly if plan.append => C::depth(plan, &mut control).map(|_depth| 0)?,
-        Mode::Both | Mode::PublishOnly => {
-            C::set_up(plan, &mut control)?;
-            0
-        }
-        Mode::ConsumeOnly => plan.messages.map_or_else(|| C::depth(plan, &mut control), Ok)?,
-    };
+    let expected = prepare::<C>(plan, &mut control)?;
     // The tag only has to differ from that of the previous run.
     let run_tag = (monotonic_ns() / 1_000_003) as u8;
     let mut outcome = Engine::<D>::open(plan, run_tag, expected)?.run();
@@ -203,6 +196,25 @@ fn run<C: Control, D: Protocol>(plan: &Plan) -> Result<ExitCode, BenchError> {
         return Ok(ExitCode::from(EXIT_UNFINISHED));
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Creates the queues, or checks the existing ones. Returns the number of messages that the run must drain.
+fn prepare<C: Control>(plan: &Plan, control: &mut C::Client) -> Result<u64, BenchError> {
+    if plan.mode != Mode::ConsumeOnly && !plan.append {
+        if !plan.force
+            && let Some(object) = C::find_existing(plan, control)?
+        {
+            return Err(names::already_exists(&object, "--queue-prefix"));
+        }
+        return C::set_up(plan, control).map(|()| 0);
+    }
+    // This also checks that the queues exist. The broker would confirm and drop messages for a missing one.
+    let depth = C::depth(plan, control)?;
+    let is_allowed = plan.force || (plan.append && plan.has_chosen_prefix);
+    if !is_allowed && let Some(queue) = C::find_foreign(plan, control)? {
+        return Err(names::not_created(&queue));
+    }
+    Ok(if plan.append { 0 } else { plan.messages.unwrap_or(depth) })
 }
 
 /// Prints a report in the requested format.

@@ -21,7 +21,13 @@ pub(crate) trait Control {
     /// Opens the connection that declares, inspects and deletes queues.
     fn control(plan: &Plan) -> Result<Self::Client, BenchError>;
 
-    /// Creates the run's queues, replacing any existing ones.
+    /// Describes an existing object that has one of the run's names, if there is one.
+    fn find_existing(plan: &Plan, client: &mut Self::Client) -> Result<Option<String>, BenchError>;
+
+    /// Returns one of the run's queues that no earlier run has created, if there is one. The queues must exist.
+    fn find_foreign(plan: &Plan, client: &mut Self::Client) -> Result<Option<String>, BenchError>;
+
+    /// Creates the run's queues. With `--force`, it replaces existing ones.
     fn set_up(plan: &Plan, client: &mut Self::Client) -> Result<(), BenchError>;
 
     /// Deletes the queues, if they exist.

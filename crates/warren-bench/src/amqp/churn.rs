@@ -12,6 +12,7 @@ use crate::arguments::{CommonArguments, QueueArguments};
 use crate::clock::{monotonic_ns, ns_as_seconds, process_cpu_ns, seconds_as_ns};
 use crate::error::BenchError;
 use crate::latency::{Latency, Summary};
+use crate::names::{DEFAULT_PREFIX, with_random_suffix};
 use crate::print;
 use crate::process::{Cost, round, usage};
 use crate::report::Lines;
@@ -27,6 +28,9 @@ pub(crate) struct ChurnArguments {
     what: ObjectKind,
     #[command(flatten)]
     common: CommonArguments,
+    /// The start of the queues' names. A random suffix follows it.
+    #[arg(long, value_name = "PREFIX", default_value = DEFAULT_PREFIX)]
+    queue_prefix: String,
     #[command(flatten)]
     queue: QueueArguments,
     /// Number of concurrent workers.
@@ -82,6 +86,8 @@ pub(crate) fn churn(arguments: &ChurnArguments) -> Result<ExitCode, BenchError> 
     let unlimited = arguments.count.is_none();
     let seconds = arguments.seconds.or(unlimited.then_some(DEFAULT_SECONDS));
     let workers = usize::from(arguments.workers);
+    // Checking each name first would distort the measurement.
+    let prefix = with_random_suffix(&arguments.queue_prefix);
     let before = usage(&arguments.common.pids);
     let (start_ns, own_before_ns) = (monotonic_ns(), process_cpu_ns());
     let until_ns = seconds.map_or(u64::MAX, |seconds| start_ns + seconds_as_ns(seconds));
@@ -109,7 +115,7 @@ pub(crate) fn churn(arguments: &ChurnArguments) -> Result<ExitCode, BenchError> 
                     client.close_channel(CHURNED_CHANNEL)?;
                 }
                 (Some(client), ObjectKind::Queue) => {
-                    let name = format!("{}-{worker}-{done}", arguments.queue.queue_prefix);
+                    let name = format!("{prefix}-{worker}-{done}");
                     declare_queue(client, &name, &settings)?;
                     if !arguments.queue.keep {
                         delete_queue(client, &name)?;

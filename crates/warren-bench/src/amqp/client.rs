@@ -98,6 +98,23 @@ impl Client {
         self.wait_for(response, request)
     }
 
+    /// Sends a passive declaration on [`CHANNEL`], and returns whether its object exists. The channel stays usable.
+    pub(crate) fn exists(&mut self, declaration: &[u8], response: MethodId) -> Result<bool, BenchError> {
+        const NOT_FOUND: u16 = 404;
+        const RESOURCE_LOCKED: u16 = 405;
+        match self.call(declaration, response, "a passive declaration") {
+            Err(BenchError::Refused { code: code @ (NOT_FOUND | RESOURCE_LOCKED), .. }) => {
+                // The input ends with the `channel.close`, because no other request is in flight.
+                self.socket.input.clear();
+                let mut out = Vec::new();
+                put_method(&mut out, CHANNEL, method::CHANNEL_CLOSE_OK, |_| {});
+                self.socket.send(&out)?;
+                self.open_channel(CHANNEL).map(|()| code == RESOURCE_LOCKED)
+            }
+            result => result.map(|_arguments| true),
+        }
+    }
+
     /// Waits for the method `response`. Other frames are kept for [`Client::into_parts`].
     pub(crate) fn wait_for(
         &mut self,

@@ -6,11 +6,12 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::amqp::client::Client;
-use crate::amqp::topology::{put_declare, put_delete};
+use crate::amqp::topology::{find_queue, put_declare, put_delete};
 use crate::amqp::wire::{MethodId, method};
 use crate::arguments::{CommonArguments, QueueArguments};
 use crate::clock::{monotonic_ns, ns_as_seconds};
 use crate::error::BenchError;
+use crate::names::{DEFAULT_PREFIX, already_exists, with_random_suffix};
 use crate::print;
 use crate::process::{Cost, Usage, round, usage};
 use crate::report::Lines;
@@ -22,6 +23,12 @@ use crate::uri::Scheme;
 pub(crate) struct DeclareArguments {
     #[command(flatten)]
     common: CommonArguments,
+    /// Name the queues PREFIX-0, PREFIX-1 and so on [default: bench and a random suffix]
+    #[arg(long, value_name = "PREFIX")]
+    queue_prefix: Option<String>,
+    /// Do not check for existing queues with these names. They are deleted at the end, unless --keep is given.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     queue: QueueArguments,
     /// Number of queues to declare.
@@ -67,7 +74,13 @@ pub(crate) fn declare(arguments: &DeclareArguments) -> Result<ExitCode, BenchErr
     let uris = arguments.common.uris(Scheme::Amqp)?;
     let uri = uris.first().ok_or_else(|| BenchError::Usage("no URI was given".to_owned()))?;
     let mut client = Client::open_with_channel(uri)?;
-    let name = |number: u64| format!("{}-{number}", arguments.queue.queue_prefix);
+    let prefix = arguments.queue_prefix.clone().unwrap_or_else(|| with_random_suffix(DEFAULT_PREFIX));
+    let name = |number: u64| format!("{prefix}-{number}");
+    // With --keep, an existing queue is only declared again.
+    let may_delete_existing = arguments.queue_prefix.is_some() && !arguments.queue.keep && !arguments.force;
+    if may_delete_existing && let Some(queue) = find_queue(&mut client, (0..arguments.count).map(name))? {
+        return Err(already_exists(&queue, "--queue-prefix"));
+    }
     let put = |out: &mut Vec<u8>, number: u64| put_declare(out, &name(number), &settings);
     let (declared, before, after) = phase(&mut client, arguments, "declared", method::QUEUE_DECLARE_OK, put)?;
     let deleted = if arguments.queue.keep {

@@ -37,6 +37,14 @@ impl Control for Amqp {
         Client::open_with_channel(&plan.control_uri)
     }
 
+    fn find_existing(plan: &Plan, client: &mut Client) -> Result<Option<String>, BenchError> {
+        plan.find_existing(client)
+    }
+
+    fn find_foreign(plan: &Plan, client: &mut Client) -> Result<Option<String>, BenchError> {
+        plan.find_foreign(client)
+    }
+
     fn set_up(plan: &Plan, client: &mut Client) -> Result<(), BenchError> {
         plan.set_up(client)
     }

@@ -40,6 +40,14 @@ impl Control for Nats {
         Ok(client)
     }
 
+    fn find_existing(plan: &Plan, client: &mut Client) -> Result<Option<String>, BenchError> {
+        stream::find_existing(plan, client)
+    }
+
+    fn find_foreign(plan: &Plan, client: &mut Client) -> Result<Option<String>, BenchError> {
+        stream::find_foreign(plan, client)
+    }
+
     fn set_up(plan: &Plan, client: &mut Client) -> Result<(), BenchError> {
         stream::set_up(plan, client)
     }

@@ -158,7 +158,7 @@ mod tests {
     }
 
     fn plan(line: &str) -> Plan {
-        let words = std::iter::once("run").chain(line.split_whitespace());
+        let words = ["run", "--keep"].into_iter().chain(line.split_whitespace());
         Plan::new(Cli::try_parse_from(words).unwrap().run, Scheme::Nats).unwrap()
     }
 

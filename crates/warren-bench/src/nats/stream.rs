@@ -183,7 +183,9 @@ pub(crate) const DELIVER_GROUP: &str = "bench";
 /// are moved to the connected server, just as a queue is led by the node that declared it. Otherwise the cluster places
 /// them.
 pub(crate) fn set_up(plan: &Plan, client: &mut Client) -> Result<(), BenchError> {
-    tear_down(plan, client)?;
+    if plan.force {
+        tear_down(plan, client)?;
+    }
     let server = client.info().server_name.clone();
     let one_stream = plan.streams().len() == 1;
     for queue in plan.streams() {
@@ -202,6 +204,33 @@ pub(crate) fn set_up(plan: &Plan, client: &mut Client) -> Result<(), BenchError>
         }
     }
     Ok(())
+}
+
+/// Describes a stream of the run that exists already.
+pub(crate) fn find_existing(plan: &Plan, client: &mut Client) -> Result<Option<String>, BenchError> {
+    for stream in plan.streams().map(|queue| plan.stream(queue)) {
+        if exists(client, &format!("STREAM.INFO.{stream}"))? {
+            return Ok(Some(format!("stream '{stream}'")));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns a queue that lacks the durable consumer which [`set_up`] creates.
+pub(crate) fn find_foreign(plan: &Plan, client: &mut Client) -> Result<Option<String>, BenchError> {
+    for queue in 0..plan.queues {
+        if !exists(client, &format!("CONSUMER.INFO.{}.{}", plan.stream(queue), plan.queue_name(queue)))? {
+            return Ok(Some(plan.queue_name(queue)));
+        }
+    }
+    Ok(None)
+}
+
+fn exists(client: &mut Client, request: &str) -> Result<bool, BenchError> {
+    match call_api(client, request, &Value::Null) {
+        Err(BenchError::Rejected { code: NOT_FOUND, .. }) => Ok(false),
+        result => result.map(|_response| true),
+    }
 }
 
 /// Deletes the streams and their consumers, if they exist.
@@ -321,7 +350,7 @@ mod tests {
     }
 
     fn plan(line: &str) -> Plan {
-        let words = std::iter::once("run").chain(line.split_whitespace());
+        let words = ["run", "--keep"].into_iter().chain(line.split_whitespace());
         Plan::new(Cli::try_parse_from(words).unwrap().run, Scheme::Nats).unwrap()
     }
 

@@ -5,6 +5,7 @@ use clap::{Args, value_parser};
 use crate::arguments::CommonArguments;
 use crate::clock::seconds_as_ns;
 use crate::error::BenchError;
+use crate::names::with_random_suffix;
 
 /// The command line of `warren bench stream`.
 #[derive(Clone, Debug, Args)]
@@ -14,16 +15,23 @@ pub(crate) struct StreamArguments {
     /// Nodes for the consumers, used round-robin [default: the replicas that the broker reports]
     #[arg(long, value_name = "URI,…", value_delimiter = ',')]
     pub(super) consumer_uris: Vec<String>,
-    /// The stream's name. An existing stream is deleted first, unless --append or --replay is given.
-    #[arg(long, value_name = "NAME", default_value = "bench-stream")]
+    /// The stream's name [default: bench-stream and a random suffix; bench-stream alone with --keep, --append or
+    /// --replay]
+    #[arg(long = "stream", value_name = "NAME")]
+    chosen_stream: Option<String>,
+    /// The name that the run uses. [`Self::choose_stream`] sets it.
+    #[arg(skip)]
     pub(super) stream: String,
+    /// Replace an existing stream with this name.
+    #[arg(long)]
+    pub(super) force: bool,
     /// An argument for creating the stream, such as max-length-bytes=1000000000. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_pair)]
     pub(super) argument: Vec<(String, String)>,
     /// Do not delete the stream at the end.
     #[arg(long)]
     keep: bool,
-    /// Publish to the stream without deleting it first or at the end. A missing stream is created.
+    /// Publish to an existing stream, and do not delete it at the end. A missing stream is created.
     #[arg(long)]
     pub(super) append: bool,
     /// Read an existing stream from its first message to its last, without publishing.
@@ -69,8 +77,19 @@ pub(crate) struct StreamArguments {
 }
 
 const DEFAULT_SECONDS: f64 = 10.0;
+const DEFAULT_STREAM: &str = "bench-stream";
 
 impl StreamArguments {
+    /// Sets the stream's name. A later run must be able to find a stream that this one keeps.
+    pub(super) fn choose_stream(mut self) -> Self {
+        self.stream = match self.chosen_stream.take() {
+            Some(name) => name,
+            None if self.deletes_stream() => with_random_suffix(DEFAULT_STREAM),
+            None => DEFAULT_STREAM.to_owned(),
+        };
+        self
+    }
+
     /// Checks the constraints that clap cannot express.
     pub(super) fn validate(&self) -> Result<(), BenchError> {
         let usage = |text: &str| Err(BenchError::Usage(text.to_owned()));

@@ -29,6 +29,7 @@ use self::report::{Measured, Outcome, Report};
 use self::run::Run;
 use self::wire::Metadata;
 use crate::error::BenchError;
+use crate::names::already_exists;
 use crate::print;
 use crate::uri::{BrokerUri, Scheme};
 
@@ -36,7 +37,8 @@ use crate::uri::{BrokerUri, Scheme};
 ///
 /// # Errors
 /// Returns an error if a connection fails, the broker rejects a request or stalls, or offsets are not contiguous.
-pub(crate) fn stream(arguments: &StreamArguments) -> Result<ExitCode, BenchError> {
+pub(crate) fn stream(arguments: StreamArguments) -> Result<ExitCode, BenchError> {
+    let arguments = &arguments.choose_stream();
     arguments.validate()?;
     let uris = arguments.common.uris(Scheme::Stream)?;
     let parse = |uri: &String| BrokerUri::parse(uri, Scheme::Stream);
@@ -59,12 +61,16 @@ fn set_up(control: &mut Client, arguments: &StreamArguments) -> Result<Goal, Ben
         let empty = || BenchError::Usage(format!("stream '{stream}' has no messages to replay"));
         return control.last_offset(stream)?.map(Goal::Offset).ok_or_else(empty);
     }
-    if !arguments.append {
+    if control.exists(stream)? {
+        if arguments.append {
+            return Ok(Goal::AllConfirmed);
+        }
+        if !arguments.force {
+            return Err(already_exists(&format!("stream '{stream}'"), "--stream"));
+        }
         control.delete(stream)?;
     }
-    if !(arguments.append && control.exists(stream)?) {
-        control.create(stream, &arguments.argument)?;
-    }
+    control.create(stream, &arguments.argument)?;
     Ok(Goal::AllConfirmed)
 }
 
