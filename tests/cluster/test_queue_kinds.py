@@ -4,7 +4,7 @@ what is promised of them when their leader is killed."""
 import time
 
 import pytest
-from kit import amqp
+from kit import amqp, metrics
 from kit.wait import eventually
 
 
@@ -207,9 +207,9 @@ def test_a_queue_keeps_the_deduplication_scope_that_it_was_declared_with(single)
     def publish(client, queue, body):
         client.publish_confirmed(1, "", queue, body, headers={"x-deduplication-header": "k"})
 
-    for queue, next_default in [("window", "queue"), ("queue", "window")]:
+    for queue, next_default in [("queue", "window"), ("window", "queue")]:
         client = connect()
-        for declared in {"window", queue}:
+        for declared in {"queue", queue}:
             client.declare(1, declared, durable=True, arguments=arguments)
         publish(client, queue, b"first")
         client.close()
@@ -220,3 +220,6 @@ def test_a_queue_keeps_the_deduplication_scope_that_it_was_declared_with(single)
         assert client.get_all(1, queue) == [b"first"]
         publish(client, queue, b"later")
         assert client.get_all(1, queue) == after_consumption
+    page, name = metrics.fetch(node, "/metrics/per-object"), "warren_queue_messages_deduplicated_total"
+    assert f'{name}{{vhost="/",queue="window"}} 2\n' in page and f'{name}{{vhost="/",queue="queue"}} 1\n' in page
+    assert f"{name} 3\n" in metrics.fetch(node, "/metrics")

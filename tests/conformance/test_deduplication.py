@@ -1,5 +1,4 @@
-"""`x-message-deduplication`: messages with a key that a queue has had among
-its last ones are confirmed and dropped."""
+"""`x-message-deduplication`: messages with a key that a queue remembers are confirmed and dropped."""
 
 import pytest
 from kit.amqp import Typed
@@ -33,8 +32,15 @@ def bodies(client, queue):
     return [body.decode() for body in client.get_all(1, queue)]
 
 
-def test_a_repeated_message_is_confirmed_and_dropped(client, declare):
+def test_by_default_a_job_can_be_queued_again_once_it_is_done(client, declare):
     queue = declare()
+    for body in "first", "second":
+        publish(client, queue, (body, "1"), ("while it is queued", "1"))
+        assert bodies(client, queue) == [body]
+
+
+def test_a_repeated_message_is_confirmed_and_dropped(client, declare):
+    queue = declare(deduplication_scope="window")
     publish(client, queue, ("a", "1"), ("b", "2"), ("a again", "1"))
     assert bodies(client, queue) == ["a", "b"]
     publish(client, queue, ("a again, though it is consumed", "1"))

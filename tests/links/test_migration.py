@@ -287,7 +287,7 @@ def test_a_queue_of_the_deduplication_plugin_keeps_the_plugins_scope(binary, old
 
 
 def test_unacknowledged_messages_come_first_and_a_rollback_keeps_deduplicated_ones(binary, old, new, name):
-    old.declare(name, **{"x-message-deduplication": True})
+    old.declare(name, **{"x-message-deduplication": True, "x-cache-size": 1024})
     for body in (b"0", b"1"):
         old.fill(name, body, headers={"x-deduplication-header": body.decode()})
     consumer = old.connect()

@@ -163,7 +163,7 @@ def test_a_planned_promotion_closes_clients_that_never_respond(pair):
 
 
 def test_queue_features_continue_after_a_promotion_and_a_swap_back(pair):
-    deduplicated = {"x-message-deduplication": True}
+    deduplicated = {"x-message-deduplication": True, "x-deduplication-scope": "window"}
     expiring = {"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}
     for queue in ("dead", "source", "destination"):
         fill(pair.primary, queue, [])

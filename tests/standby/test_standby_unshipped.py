@@ -14,7 +14,7 @@ PATH = "/standby/unshipped"
 QUEUES = {
     "plain": {},
     "urgent": {"x-max-priority": 5},
-    "unique": {"x-message-deduplication": True},
+    "unique": {"x-message-deduplication": True, "x-cache-size": 1024},
     "grouped": {"x-group-by": "header:tenant"},
     "entries": {"x-queue-type": "stream"},
 }

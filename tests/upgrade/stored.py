@@ -155,7 +155,8 @@ def fill_special_queues(channel: Any) -> None:
     for number in range(5):
         channel.basic_publish("", "dying", body("dying", number), durable(number))
         channel.basic_reject(channel.basic_get("dying")[0].delivery_tag, requeue=False)
-    channel.queue_declare("once", durable=True, arguments={"x-message-deduplication": True})
+    window = {"x-message-deduplication": True, "x-deduplication-scope": "window"}
+    channel.queue_declare("once", durable=True, arguments=window)
     channel.queue_declare("policy-queue", durable=True)
 
 

@@ -56,7 +56,7 @@ impl Catalogue {
         &self,
         queue: &QueueSpec,
         alteration: &Alteration,
-        default_scope: DeduplicationScope,
+        default_scope: Option<DeduplicationScope>,
         now: UnixMillis,
     ) -> Result<AlterQueue, AmqpError> {
         let refused = |reason: String| refusal(queue, &reason);

@@ -4,10 +4,11 @@
 
 use std::sync::Arc;
 
+use warren_proto::catalogue::ParameterRecord;
 use warren_types::{AMQPValue, Deduplication, DeduplicationScope, FieldTable};
 
-use crate::Catalogue;
 use crate::arguments::{bytes, integer, without};
+use crate::{Awaiting, Catalogue, Feature};
 
 /// The argument that enables deduplication. RabbitMQ's plugin has a policy key of the same name.
 pub(crate) const ENABLE_ARGUMENT: &str = "x-message-deduplication";
@@ -16,28 +17,62 @@ pub(crate) const SCOPE: &str = "x-deduplication-scope";
 /// scope.
 pub(crate) const DEFAULT_SCOPE: &str = "x-default-deduplication-scope";
 
+/// The global parameter that overrides the nodes' setting. A migration and an upgrade set it, because neither can edit
+/// the nodes' configuration files.
+const SCOPE_PARAMETER: &str = "default_deduplication_scope";
+
 const DEFAULT_HEADER: &str = "x-deduplication-header";
 const DEFAULT_WINDOW_SIZE: u64 = 1024;
 
 impl Catalogue {
-    /// Returns the scope that the global parameter `default_deduplication_scope` selects for new queues. The
-    /// parameter overrides the nodes' setting. A migration sets it, because a migration cannot edit the
-    /// nodes' configuration files.
+    /// Returns the default scope of a new queue on a node with the setting `configured`, or `None` if the queue's
+    /// arguments decide.
     #[must_use]
-    pub fn default_deduplication_scope(&self) -> Option<DeduplicationScope> {
-        match self.global_parameter("default_deduplication_scope")? {
-            "\"queue\"" => Some(DeduplicationScope::Queue),
-            "\"window\"" => Some(DeduplicationScope::Window),
-            _ => None,
+    pub fn default_deduplication_scope(
+        &self,
+        configured: Option<DeduplicationScope>,
+    ) -> Option<DeduplicationScope> {
+        let is_upgraded =
+            matches!(self.require(Feature::PluginDeduplication), Ok(()) | Err(Awaiting::ClusterStart));
+        match self.global_parameter(SCOPE_PARAMETER) {
+            Some("\"queue\"") => Some(DeduplicationScope::Queue),
+            Some("\"window\"") => Some(DeduplicationScope::Window),
+            Some(_) | None => configured.or((!is_upgraded).then_some(DeduplicationScope::Window)),
+        }
+    }
+
+    /// Keeps `window` as the default of an upgraded cluster whose applications rely on it. Replicas do not know the
+    /// nodes' setting, but the newest queue that depends on the default shows it.
+    pub(crate) fn keep_window_default(&mut self) {
+        let queues = self.vhosts.values().flat_map(|vhost| vhost.queues.values());
+        let by_default = queues.filter(|queue| {
+            is_enabled(&queue.arguments)
+                && !queue.arguments.contains_key(SCOPE)
+                && !asks_for_window(&queue.arguments)
+        });
+        if by_default
+            .max_by_key(|queue| queue.id)
+            .is_some_and(|queue| !queue.arguments.contains_key(DEFAULT_SCOPE))
+        {
+            let (name, value) = (SCOPE_PARAMETER.to_owned(), "\"window\"".to_owned());
+            let record = ParameterRecord { vhost: None, component: String::new(), name: name.clone(), value };
+            self.parameters.entry((None, String::new(), name)).or_insert(record);
         }
     }
 }
 
-/// Adds a node's default scope to the arguments of a new queue, before the node proposes it. The scope is
-/// then the same on every node, and stays the same when the setting changes.
-pub fn store_default_scope(default: DeduplicationScope, arguments: &mut FieldTable) {
+fn asks_for_window(arguments: &FieldTable) -> bool {
+    ["x-cache-size", "x-cache-ttl"].into_iter().any(|key| arguments.contains_key(key))
+}
+
+/// Adds the default scope to the arguments of a new queue, before a node proposes it. The scope is then the same on
+/// every node, and stays the same when the default changes. Without a `default`, it is `queue` as in RabbitMQ's plugin,
+/// unless the arguments describe a window.
+pub fn store_default_scope(default: Option<DeduplicationScope>, arguments: &mut FieldTable) {
     // Without the argument the scope is `window`, as it is for queues of earlier releases.
-    if default == DeduplicationScope::Queue && is_enabled(arguments) {
+    if is_enabled(arguments)
+        && default.map_or_else(|| !asks_for_window(arguments), |scope| scope == DeduplicationScope::Queue)
+    {
         default_to_queue_scope(arguments);
     }
     // An import names this scope to override the node's default.
@@ -110,10 +145,24 @@ mod tests {
             (Queue, vec![on], vec![(ENABLE_ARGUMENT, "false")], None),
         ] {
             let mut stored = table(&arguments);
-            store_default_scope(default, &mut stored);
+            store_default_scope(Some(default), &mut stored);
             let scope = settings(&with_policy(&stored, &table(&definition), crate::QueueKind::Classic))
                 .map(|found| found.scope);
             assert_eq!(scope, expected, "{default:?} {arguments:?} {definition:?}");
+        }
+    }
+
+    #[test]
+    fn without_a_default_a_queue_has_the_plugins_scope_unless_it_asks_for_a_window() {
+        for (argument, expected) in [
+            (("x-deduplication-header", "id"), Queue),
+            (("x-cache-size", "5"), Window),
+            (("x-cache-ttl", "5"), Window),
+            ((SCOPE, "window"), Window),
+        ] {
+            let mut stored = table(&[(ENABLE_ARGUMENT, "true"), argument]);
+            store_default_scope(None, &mut stored);
+            assert_eq!(settings(&stored).unwrap().scope, expected, "{argument:?}");
         }
     }
 

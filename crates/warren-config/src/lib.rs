@@ -383,8 +383,12 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str, data_dir: &Path) -> (Serve
         consumer_timeout_ms: reader.number("consumer_timeout_ms", 0..=31_536_000_000),
         deduplication_scope: reader.choice(
             "deduplication_scope",
-            &[("window", DeduplicationScope::Window), ("queue", DeduplicationScope::Queue)],
-            DeduplicationScope::Window,
+            &[
+                ("auto", None),
+                ("window", Some(DeduplicationScope::Window)),
+                ("queue", Some(DeduplicationScope::Queue)),
+            ],
+            None,
         ),
         link_limits: LinkLimits {
             hosts: reader.list_of("link_allowed_hosts"),

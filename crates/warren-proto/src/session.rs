@@ -538,5 +538,7 @@ counters! {
         redeliver,
         /// Acknowledgements by clients.
         ack,
+        /// Messages that deduplication has dropped.
+        duplicate,
     }
 }

@@ -295,9 +295,9 @@ impl Broker {
         self.propose(command).await
     }
 
-    /// Returns the scope of a queue whose declaration enables deduplication without naming one.
-    pub(crate) fn default_deduplication_scope(&self) -> warren_types::DeduplicationScope {
-        self.catalogue().read().default_deduplication_scope().unwrap_or(self.config().deduplication_scope)
+    /// Returns the default scope for deduplication in new queues, or `None` if their arguments decide.
+    pub(crate) fn default_deduplication_scope(&self) -> Option<warren_types::DeduplicationScope> {
+        self.catalogue().read().default_deduplication_scope(self.config().deduplication_scope)
     }
 
     /// Builds the command that declares an exchange, and chooses its hashing if it has no `imported` one.

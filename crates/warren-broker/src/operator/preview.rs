@@ -120,7 +120,7 @@ fn complete(broker: &Broker, catalogue: &mut Catalogue, command: &mut Command) -
     }
     declare.home = broker.node();
     catalogue.adapt_to_default_type(declare);
-    let scope = catalogue.default_deduplication_scope().unwrap_or(broker.config().deduplication_scope);
+    let scope = catalogue.default_deduplication_scope(broker.config().deduplication_scope);
     store_default_scope(scope, &mut declare.arguments);
     Ok(())
 }

@@ -14,6 +14,7 @@ mod policy;
 mod policy_order;
 mod predecessors;
 mod queue;
+mod upgrade;
 mod user;
 mod vhost;
 
@@ -105,6 +106,9 @@ impl Catalogue {
         let (preconditions, command) = command.split();
         self.check_preconditions(preconditions)?;
         self.check_role_allows(command)?;
+        let may_upgrade =
+            matches!(command, Command::NodeUp(_) | Command::RemoveNode { .. } | Command::Standby(_));
+        let stage = may_upgrade.then(|| self.upgrade_stage());
         let mut effect = match command {
             Command::Form(form) => self.form(form),
             Command::NodeUp(up) => self.node_up(up),
@@ -149,6 +153,9 @@ impl Catalogue {
             Command::Conditional { .. } => return self.apply(command),
         }?;
         self.drop_orphaned_histories(&mut effect);
+        if let Some(before) = stage {
+            self.complete_upgrade(before, &mut effect);
+        }
         if effect.changed {
             self.revision = self.revision.saturating_add(1);
             if !preserves_queue_settings(command) {

@@ -58,7 +58,7 @@ fn finish() -> Alteration {
 fn plan(catalogue: &Catalogue, id: QueueId, alteration: &Alteration) -> Result<AlterQueue, String> {
     let spec = catalogue.queue_by_id(id).unwrap();
     catalogue
-        .plan_alteration(spec, alteration, DeduplicationScope::Queue, UnixMillis(5))
+        .plan_alteration(spec, alteration, Some(DeduplicationScope::Queue), UnixMillis(5))
         .map_err(|error| error.text)
 }
 

@@ -24,4 +24,5 @@ mod routing;
 mod scale;
 mod single_destination;
 mod standby;
+mod upgrade;
 mod world;

@@ -120,7 +120,7 @@ impl Random {
             names.filter(|name| name != "x-queue-type" && !set.contains_key(name) && self.below(3) == 0);
         let alteration = Alteration { unset: unset.collect(), set, finish: self.below(4) == 0 };
         catalogue
-            .plan_alteration(queue, &alteration, DeduplicationScope::Window, NOW)
+            .plan_alteration(queue, &alteration, Some(DeduplicationScope::Window), NOW)
             .ok()
             .map(Command::AlterQueue)
     }

@@ -84,8 +84,8 @@ pub struct BrokerConfig {
     /// How long a client may hold a delivery before it is requeued, in milliseconds, unless the queue sets
     /// `x-consumer-timeout`. 0 means no limit. Default 1,800,000.
     pub consumer_timeout_ms: u64,
-    /// The deduplication scope of queues that are declared through this node. Default `window`.
-    pub deduplication_scope: DeduplicationScope,
+    /// The deduplication scope of queues that are declared through this node. By default, their arguments decide.
+    pub deduplication_scope: Option<DeduplicationScope>,
     /// The hosts and files that shovels and federation links on this node may access. Default all.
     pub link_limits: LinkLimits,
     /// Maximum number of client connections. Default 100,000.

@@ -17,9 +17,10 @@ pub(super) const QUEUES: &[Setting] = &[
         "Time that a consumer of a quorum queue may hold an unacknowledged delivery before it is \
          requeued; 0 disables the timeout",
     ),
-    scalar("deduplication_scope", "window|queue").default("window").help(
+    scalar("deduplication_scope", "auto|window|queue").default("auto").help(
         "Default scope for new queues with x-message-deduplication. window remembers the most recent \
-         keys; queue drops a duplicate only while the original is queued, like RabbitMQ's plugin",
+         keys; queue drops a duplicate only while the original is queued, like RabbitMQ's plugin; auto is queue, \
+         unless the queue has x-cache-size or x-cache-ttl",
     ),
 ];
 

@@ -53,7 +53,7 @@ impl MessageCounters {
     /// Returns the rates of change of the ready and unacknowledged counts. They are derived from the
     /// counters, so they ignore expired, purged and requeued messages.
     pub(super) fn growth(&self) -> (f64, f64) {
-        let QueueCounters { publish, deliver, deliver_no_ack, get, get_no_ack, get_empty: _, redeliver, ack } =
+        let QueueCounters { publish, deliver, deliver_no_ack, get, get_no_ack, redeliver, ack, .. } =
             self.recent;
         let rate = |count: u64| per_second(count, self.recent_ms);
         let left = rate(deliver) + rate(deliver_no_ack) + rate(get) + rate(get_no_ack);

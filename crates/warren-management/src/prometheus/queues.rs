@@ -23,6 +23,9 @@ const DELIVERY_COUNTERS: [Counter; 7] = [
     ("get_empty", GET_EMPTY, |counters| counters.get_empty),
 ];
 
+const DUPLICATES: &str = "queue_messages_deduplicated_total";
+const DUPLICATES_HELP: &str = "Messages that deduplication confirmed and dropped.";
+
 const LOADED: [&str; 2] = ["queue_messages_ram", "queue_messages_ready_ram"];
 const LOADED_HELP: &str = "Messages cached in memory.";
 const LOADED_BYTES: [&str; 2] = ["queue_messages_ram_bytes", "queue_process_memory_bytes"];
@@ -47,6 +50,7 @@ pub(super) fn write_totals(page: &mut Page, figures: &NodeMetrics, consumers: u6
     } = figures.totals.all();
     let help = "Messages published to queues.";
     page.single("rabbitmq_queue_messages_published_total", help, counted.publish);
+    page.single(&format!("warren_{DUPLICATES}"), DUPLICATES_HELP, counted.duplicate);
     page.dual_prefix_gauge(
         "queue_messages",
         "Messages in queues that this node leads.",
@@ -159,7 +163,12 @@ pub(super) fn write_per_queue(page: &mut Page, prefix: &str, selection: &Selecti
             });
             page.formatted_gauge(&format!("{prefix}_queue_consumer_{name}"), CAPACITY_HELP, rows);
         }
-        message_age::write_per_queue(page, &prefix.replace("rabbitmq", "warren"), queues, label);
+        let own_prefix = prefix.replace("rabbitmq", "warren");
+        message_age::write_per_queue(page, &own_prefix, queues, label);
+        // Most queues do not deduplicate, and need no series for it.
+        let duplicates = |queue| Some(counted_here(queue)?.duplicate).filter(|count| *count > 0);
+        let rows = queues.iter().filter_map(|queue| Some((label(queue), duplicates(queue)?)));
+        page.rows(&format!("{own_prefix}_{DUPLICATES}"), DUPLICATES_HELP, rows);
     }
     // Dashboards join each of these families with the info metric.
     if selection.has_any(&["queue_metrics", "queue_coarse_metrics", "queue_consumer_count"]) {

@@ -154,8 +154,9 @@ fn fill_sample(values: &mut [u64], gauges: &[u64], counters: &[u64]) {
 
 /// Returns a queue's counters in the field order of the history's samples.
 fn queue_counters(tally: &QueueCounters) -> [u64; 8] {
-    let QueueCounters { publish, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack } =
-        *tally;
+    let QueueCounters {
+        publish, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack, ..
+    } = *tally;
     [publish, deliver, deliver_no_ack, get, get_no_ack, get_empty, redeliver, ack]
 }
 

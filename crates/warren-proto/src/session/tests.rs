@@ -211,6 +211,7 @@ fn every_kind_of_leader_frame_survives_a_round_trip() {
             get_no_ack: 13,
             get_empty: 14,
             redeliver: 15,
+            duplicate: 2,
             ack: 16,
         },
         inherited: QueueCounters { publish: 4, ..QueueCounters::default() },

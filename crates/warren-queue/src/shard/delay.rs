@@ -78,6 +78,7 @@ impl HostLeader {
             DueCheck::NoKey => None,
             DueCheck::New(key) => Some(key),
             DueCheck::Duplicate => {
+                queue.meter.total_mut().duplicate += 1;
                 return self.batcher.remove(
                     queue,
                     &Cause::new(RemovalReason::Replaced),

@@ -284,7 +284,10 @@ impl HostLeader {
             {
                 KeyLookup::NoKey => None,
                 KeyLookup::New(key) => Some(key),
-                KeyLookup::Duplicate => return false,
+                KeyLookup::Duplicate => {
+                    queue.meter.total_mut().duplicate += 1;
+                    return false;
+                }
                 KeyLookup::Unknown => {
                     known = false;
                     return true;

@@ -1,0 +1,55 @@
+//! The steps that a cluster takes when it enables log format 12.
+
+use warren_catalogue::Catalogue;
+use warren_proto::catalogue::{Command, DeclareQueue, NodeUp};
+use warren_types::{AMQPValue, DeduplicationScope, FieldTable};
+
+use crate::world::*;
+
+/// Restarts a node with a release that has this log format.
+fn restart(catalogue: &mut Catalogue, node: u64, log_format: u32) {
+    let Command::NodeUp(up) = node_up(node, log_format.into(), &[]) else { panic!() };
+    apply(catalogue, Command::NodeUp(NodeUp { log_format, ..up }));
+}
+
+pub(crate) fn restart_all(catalogue: &mut Catalogue, log_format: u32) {
+    (1..=3).for_each(|node| restart(catalogue, node, log_format));
+}
+
+pub(crate) fn world_at(log_format: u32) -> Catalogue {
+    let mut catalogue = world();
+    restart_all(&mut catalogue, log_format);
+    catalogue
+}
+
+#[test]
+fn only_a_cluster_that_relies_on_the_window_keeps_it_as_its_default() {
+    let on = || ("x-message-deduplication", AMQPValue::Boolean(true));
+    let cases: [(Vec<FieldTable>, _); 5] = [
+        (vec![none()], None),
+        (vec![table([on()])], Some(DeduplicationScope::Window)),
+        (vec![table([on(), ("x-cache-size", int(5))])], None),
+        (vec![table([on(), ("x-deduplication-scope", text("window"))])], None),
+        (vec![table([on()]), table([on(), ("x-default-deduplication-scope", text("queue"))])], None),
+    ];
+    for (queues, expected) in cases {
+        let mut catalogue = world_at(11);
+        for (name, arguments) in ["a", "b"].into_iter().zip(queues.clone()) {
+            declared(&mut catalogue, DeclareQueue { arguments, ..queue(name) });
+        }
+        restart(&mut catalogue, 1, 12);
+        assert_eq!(catalogue.default_deduplication_scope(None), Some(DeduplicationScope::Window));
+        restart_all(&mut catalogue, 12);
+        assert_eq!(catalogue.default_deduplication_scope(None), expected, "{queues:?}");
+    }
+}
+
+#[test]
+fn a_new_cluster_with_imported_queues_has_no_default_scope() {
+    let (mut catalogue, arguments) =
+        (world(), table([("x-message-deduplication", AMQPValue::Boolean(true))]));
+    assert_eq!(catalogue.default_deduplication_scope(None), None);
+    declared(&mut catalogue, DeclareQueue { arguments, ..queue("imported") });
+    restart_all(&mut catalogue, 12);
+    assert_eq!(catalogue.default_deduplication_scope(None), None);
+}
