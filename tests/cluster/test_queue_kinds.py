@@ -221,5 +221,7 @@ def test_a_queue_keeps_the_deduplication_scope_that_it_was_declared_with(single)
         publish(client, queue, b"later")
         assert client.get_all(1, queue) == after_consumption
     page, name = metrics.fetch(node, "/metrics/per-object"), "warren_queue_messages_deduplicated_total"
-    assert f'{name}{{vhost="/",queue="window"}} 2\n' in page and f'{name}{{vhost="/",queue="queue"}} 1\n' in page
+    assert (
+        f'{name}{{vhost="/",queue="window"}} 2\n' in page and f'{name}{{vhost="/",queue="queue"}} 1\n' in page
+    )
     assert f"{name} 3\n" in metrics.fetch(node, "/metrics")

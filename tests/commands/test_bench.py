@@ -35,7 +35,13 @@ def bench(binary, node):
     def bench(line):
         is_stream = line.startswith("stream")
         scheme, port = ("rabbitmq-stream", node.stream_port) if is_stream else ("amqp", node.amqp_port)
-        command = [binary, "bench", *line.split(), "--quiet", f"--uris={scheme}://guest:guest@127.0.0.1:{port}"]
+        command = [
+            binary,
+            "bench",
+            *line.split(),
+            "--quiet",
+            f"--uris={scheme}://guest:guest@127.0.0.1:{port}",
+        ]
         return subprocess.run(command, check=False, stdout=subprocess.DEVNULL).returncode
 
     return bench

@@ -45,9 +45,9 @@ def test_a_clean_start_removes_the_earlier_session(mqtt_client, connect, nodes, 
     assert queues(nodes, name) == []
 
 
-def test_the_expiry_interval_is_capped(mqtt_client, name):
+def test_the_expiry_interval_has_no_default_maximum(mqtt_client, name):
     connack = mqtt_client(name).connect(session_expiry=0xFFFFFFFF)
-    assert connack.properties["session_expiry"] == 86400
+    assert connack.properties["session_expiry"] == 0xFFFFFFFF
 
 
 def test_a_disconnect_can_end_the_session(connect, mqtt_client, nodes, name):

@@ -61,6 +61,7 @@ impl Catalogue {
             queue_index: self.queue_index.clone(),
             deleted_queues: self.deleted_queues.clone(),
             altered_queues: self.altered_queues.clone(),
+            last_seen: Default::default(),
             tables: self.tables.clone(),
             pairing: self.pairing.clone(),
             source: self.source.clone(),

@@ -43,7 +43,7 @@ impl Catalogue {
     /// Copies the state for encoding, so that the caller can release its lock first.
     ///
     /// Cost: queues and bindings are shared in pages, at one pointer for hundreds of them. Exchanges cost one
-    /// pointer each. Users, permissions, policies, parameters and hash rings are copied.
+    /// pointer each. Users, permissions, policies, parameters, hash rings and the times of MQTT sessions are copied.
     #[must_use]
     pub fn freeze(&self) -> FrozenCatalogue {
         let snapshot = Snapshot {
@@ -62,6 +62,7 @@ impl Catalogue {
             pairing: self.stored_pairing(),
             deleted_queues: self.deleted_queues().cloned().collect(),
             altered_queues: self.altered_queues.values().cloned().collect(),
+            seen_queues: self.seen_queues(),
             has_new_definitions: self.stores_new_definitions(),
         };
         let vhosts = self.vhosts.iter().map(|(name, vhost)| FrozenVhost {

@@ -36,6 +36,9 @@ impl Catalogue {
         {
             return Err(format!("the alterations of queue {id} have outlasted it"));
         }
+        if let Some(id) = self.last_seen.keys().find(|id| !queues.contains(id)) {
+            return Err(format!("the time at which queue {id} was last seen has outlasted it"));
+        }
         self.queue_index.check()?;
         let least = self.shards.keys().map(|shard| self.queue_index.count(QueueHost::Shard(*shard))).min();
         let taken =

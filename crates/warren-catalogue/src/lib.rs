@@ -30,6 +30,7 @@ mod kinds;
 mod last_backup;
 mod lookup;
 mod moves;
+pub mod mqtt_sessions;
 mod names;
 mod new_shards;
 mod paged_map;

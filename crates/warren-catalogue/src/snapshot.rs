@@ -57,6 +57,9 @@ impl Catalogue {
         let mut queues: Vec<_> = catalogue.vhosts.values().flat_map(|vhost| vhost.queues.iter()).collect();
         queues.sort_by_key(|(id, _)| **id);
         queues.into_iter().for_each(|(_, queue)| catalogue.queue_index.insert(queue));
+        for seen in &snapshot.seen_queues {
+            catalogue.record_seen(seen);
+        }
         catalogue.shards = snapshot.shards.into_iter().map(|shard| (shard.shard, shard)).collect();
         catalogue.restore_pairing(snapshot.pairing)?;
         catalogue.index_shards();

@@ -9,7 +9,7 @@ use warren_proto::catalogue::{
     UserLimits, UserRecord,
 };
 use warren_proto::standby::Pairing;
-use warren_types::{NodeId, QueueId, ShardId};
+use warren_types::{NodeId, QueueId, ShardId, UnixMillis};
 
 use crate::access::Grant;
 use crate::placement::QueueIndex;
@@ -53,6 +53,8 @@ pub struct Catalogue {
     pub(crate) deleted_queues: BTreeMap<QueueId, Arc<DeletedQueue>>,
     /// The current and deleted queues that have ever been altered.
     pub(crate) altered_queues: BTreeMap<QueueId, Arc<AlteredQueue>>,
+    /// When the client of each MQTT session's queue was last known to be connected.
+    pub(crate) last_seen: BTreeMap<QueueId, UnixMillis>,
     /// The argument tables of recently declared queues.
     pub(crate) tables: SharedTables,
     /// The pairing with another cluster, once this one has an identity for it.

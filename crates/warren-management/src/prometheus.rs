@@ -119,6 +119,7 @@ pub(crate) async fn page(
     raft::log(&mut page, &figures.log);
     raft::write_leader_moves(&mut page, &figures);
     loss_metrics(&mut page, &done);
+    session_eviction_metrics(&mut page, &done);
     let process_stats = admin.local_process_stats();
     alarm_metrics(&mut page, admin);
     if *view != View::AggregatedWithoutNames {
@@ -259,6 +260,17 @@ fn loss_metrics(page: &mut Page, done: &Traffic) {
         "History entries dropped before their queue's limits, by cause: disk, max_bytes or index_size.",
         causes.into_iter().map(|(cause, count)| (format!("cause=\"{cause}\""), count)),
     );
+}
+
+fn session_eviction_metrics(page: &mut Page, done: &Traffic) {
+    let causes = [("disk", done.evict_session_disk), ("max_bytes", done.evict_session_max_bytes)];
+    page.rows(
+        "warren_mqtt_sessions_evicted_total",
+        "MQTT sessions that were offline for 30 days and were evicted, by cause: disk or max_bytes.",
+        causes.into_iter().map(|(cause, count)| (format!("cause=\"{cause}\""), count)),
+    );
+    let help = "Messages that were deleted with evicted MQTT sessions.";
+    page.single("warren_mqtt_session_messages_evicted_total", help, done.evict_session_messages);
 }
 
 fn quota_metrics(page: &mut Page, admin: &dyn Admin) {

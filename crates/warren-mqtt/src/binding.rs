@@ -115,6 +115,23 @@ pub fn binding_to_authorize(stored: &Binding, sparkplug: Sparkplug) -> Option<Bi
     Some(Binding { queue, exchange: stored.exchange.clone(), routing_key, arguments: FieldTable::default() })
 }
 
+/// Returns whether only an MQTT 5.0 client can have created this binding of a session's queue. Some bindings are the
+/// same in all versions, such as those with QoS 2 and without options.
+#[must_use]
+pub fn is_from_mqtt_5(stored: &Binding, sparkplug: Sparkplug) -> bool {
+    let (key, stored) = (&stored.routing_key, &stored.arguments);
+    let Some((filter, subscription)) = to_subscription(key, stored, Qos::AtMostOnce, sparkplug) else {
+        return false;
+    };
+    let Subscription { options, id } = subscription;
+    // An MQTT 3 bridge has both of these options, and any other MQTT 3 client has neither.
+    let has_new_options =
+        options.no_local != options.retain_as_published || options.retain_handling != RetainHandling::Always;
+    let would_have_none =
+        arguments(Version::V3_1_1, &filter, key, &subscription, sparkplug).inner().is_empty();
+    id.is_some() || has_new_options || (would_have_none && stored.contains_key(OPTIONS))
+}
+
 fn filter_of(key: &str, sparkplug: Sparkplug) -> String {
     let filter = topic::from_routing_key(key.as_bytes(), sparkplug);
     let levels = filter.split(|byte| *byte == b'/').map(|level| if level == b"*" { b"+" } else { level });
@@ -148,6 +165,35 @@ mod tests {
             assert_eq!(!arguments.inner().is_empty(), has_arguments, "{filter}");
             let back = to_subscription(key.as_str(), &arguments, Qos::AtLeastOnce, Sparkplug::Off);
             assert_eq!(back, Some((filter.to_owned(), subscription)));
+        }
+    }
+
+    #[test]
+    fn a_binding_counts_as_mqtt_5_only_if_mqtt_3_cannot_have_made_it() {
+        let plain = SubscribeOptions::default();
+        for (version, filter, options, expected) in [
+            (Version::V3_1_1, "a", plain, false),
+            (Version::V3_1_1, "a.b", plain, false),
+            (Version::V3_1_1, "a", SubscribeOptions { qos: Qos::ExactlyOnce, ..plain }, false),
+            (
+                Version::V3_1_1,
+                "a",
+                SubscribeOptions { no_local: true, retain_as_published: true, ..plain },
+                false,
+            ),
+            (Version::V5, "a", plain, true),
+            (Version::V5, "a.b", SubscribeOptions { no_local: true, ..plain }, true),
+        ] {
+            let key = topic::binding_key(filter.as_bytes(), Sparkplug::Off).unwrap().as_str().to_owned();
+            let arguments =
+                arguments(version, filter, &key, &Subscription { options, id: None }, Sparkplug::Off);
+            let binding =
+                Binding { queue: String::new(), exchange: String::new(), routing_key: key, arguments };
+            assert_eq!(
+                is_from_mqtt_5(&binding, Sparkplug::Off),
+                expected,
+                "{version:?} {filter} {options:?}"
+            );
         }
     }
 

@@ -10,6 +10,7 @@ mod hashing;
 mod outcome;
 mod policy;
 mod precondition;
+mod seen;
 mod shared_tables;
 mod snapshot;
 mod topology;
@@ -27,6 +28,7 @@ pub use hashing::Hashing;
 pub use outcome::{Applied, Outcome};
 pub use policy::{ApplyTo, PolicyReach, PolicyRecord};
 pub use precondition::Precondition;
+pub use seen::SeenQueues;
 pub use shared_tables::SharedTables;
 pub use snapshot::{ClusterRecord, NodeState, Snapshot, VhostSnapshot};
 pub use topology::EncodedTopology;
@@ -122,6 +124,8 @@ pub enum Command {
     AlterQueue(AlterQueue),
     /// Records when clients have last used old declarations. Unknown declarations are ignored.
     RecordDeclarationUses(Vec<DeclarationUse>),
+    /// Records when the clients of MQTT sessions were connected. Unknown queues and earlier times are ignored.
+    RecordSeenQueues(SeenQueues),
     /// Creates a binding (`queue.bind` or `exchange.bind`).
     Bind(BindingRecord),
     /// Removes a binding (`queue.unbind` or `exchange.unbind`).

@@ -297,6 +297,12 @@ kinds! {
         .remedy("Compare their exchanges and routing keys with `rabbitmqctl list_bindings`, or capture the \
             messages with an alternate exchange")
         .for_vhost_users();
+    ABANDONED_MQTT_SESSIONS = warning("abandoned_mqtt_sessions", "MQTT sessions seem abandoned")
+        .summary("MQTT sessions have been offline for over a week, and still collect messages: {}")
+        .remedy("Reconnect their clients. After 30 days offline, a session is evicted if it would block publishers. \
+            Only if a client will not return, delete its queues, whose names are mqtt-subscription-CLIENTqos0 to \
+            qos2, or set mqtt_session_expiry_max_s")
+        .for_vhost_users();
     HISTORY_DROPPED = warning("history_dropped", "history entries are being dropped early")
         .summary("Queue history entries were dropped early, and can no longer be replayed: {}");
     LOW_FILE_LIMIT = warning("low_file_limit", "{} has a low open file limit")

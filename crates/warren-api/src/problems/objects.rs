@@ -118,6 +118,21 @@ impl Findings {
         self.add_of_queue(kinds::POLICY_CONFLICT, vhost, name, subject);
     }
 
+    /// Adds an MQTT session that has been offline for a long time. `queue` is one of its queues.
+    pub fn add_abandoned_session(
+        &mut self,
+        vhost: &str,
+        client_id: &str,
+        queue: &str,
+        offline_ms: u64,
+        messages: u64,
+    ) {
+        self.add_of_queue(kinds::ABANDONED_MQTT_SESSIONS, vhost, queue, || {
+            let (days, messages) = (counted(offline_ms / 86_400_000, "day"), counted(messages, "message"));
+            format!("{} (offline for {days}, {messages})", qualified(vhost, client_id))
+        });
+    }
+
     /// Adds a policy that has a legacy reach.
     pub fn add_legacy_policy(&mut self, vhost: &str, name: &str, is_operator_policy: bool) {
         let prefix = if is_operator_policy { "operator " } else { "" };

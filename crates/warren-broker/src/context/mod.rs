@@ -9,6 +9,7 @@ mod drain;
 mod evacuation;
 mod generated_names;
 pub(crate) mod memory_account;
+mod mqtt_sessions;
 mod queue_waits;
 pub(crate) mod quota_rounds;
 pub(crate) mod relocation;
@@ -101,6 +102,7 @@ pub struct Broker {
     pub(crate) admission: Arc<Admission>,
     pub(crate) replay_holds: ReplayHolds,
     pub(crate) declaration_uses: declarations::DeclarationUses,
+    sightings: mqtt_sessions::sightings::Sightings,
     next_subscription: AtomicU64,
     pub(crate) stream_readers: StreamReaders,
     pub(crate) streams: Arc<Streams>,
@@ -164,6 +166,7 @@ impl Broker {
             spill_upkeep: Default::default(),
             replay_holds: ReplayHolds::default(),
             declaration_uses: Default::default(),
+            sightings: Default::default(),
             next_subscription: AtomicU64::new(0),
             stream_readers: StreamReaders::default(),
             streams: Streams::new(Arc::clone(&cluster), Arc::clone(&sessions)),

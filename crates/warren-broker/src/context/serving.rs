@@ -9,7 +9,7 @@ use std::sync::Arc;
 use warren_types::{ConnectionId, ExclusiveOwner};
 
 use super::Broker;
-use super::{background, evacuation, quota_rounds, saved_messages};
+use super::{background, evacuation, mqtt_sessions, quota_rounds, saved_messages};
 use crate::publishing::dead_letter;
 use crate::queues::host;
 
@@ -66,6 +66,9 @@ impl Broker {
         );
         period.spawn(running.clone().run_until_cancelled_owned(evacuation::run(Arc::clone(self))));
         period.spawn(running.clone().run_until_cancelled_owned(saved_messages::run(Arc::clone(self))));
+        period.spawn(
+            running.clone().run_until_cancelled_owned(mqtt_sessions::sightings::run(Arc::clone(self))),
+        );
         period.spawn(background::attach_to_all_shards(Arc::clone(self), running.clone()));
         let (cluster, hosts) = (Arc::clone(&self.cluster), Arc::clone(&self.hosts));
         let rounds = quota_rounds::run(cluster, hosts, Arc::clone(&self.clients), Arc::clone(&self.quotas));

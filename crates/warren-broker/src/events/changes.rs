@@ -149,6 +149,7 @@ fn direct_events(catalogue: &Catalogue, command: &Command) -> Vec<Event> {
         | Command::ForgetQueues(_)
         | Command::AlterQueue(_)
         | Command::RecordDeclarationUses(_)
+        | Command::RecordSeenQueues(_)
         | Command::DeleteExchange { .. }
         | Command::ReleaseOwner { .. }
         | Command::CreateVhost { .. }

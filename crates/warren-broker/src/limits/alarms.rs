@@ -78,6 +78,8 @@ pub(crate) type IssueStartTimes = BTreeMap<(NodeId, Condition), UnixMillis>;
 pub(crate) struct Alarms {
     pub(crate) own: AtomicU32,
     pub(crate) disk_free: AtomicU64,
+    /// The bytes that can be written before the disk alarm; `u64::MAX` if that is unknown or there is no limit.
+    pub(crate) disk_headroom: AtomicU64,
     /// Whether histories, or entries that they have just dropped, take space on a disk that has little to spare.
     pub(crate) has_history_on_disk: AtomicBool,
     /// Whether any publisher is blocked.
@@ -109,6 +111,7 @@ impl Alarms {
         Self {
             own: AtomicU32::new(0),
             disk_free: AtomicU64::new(0),
+            disk_headroom: AtomicU64::new(u64::MAX),
             has_history_on_disk: AtomicBool::new(false),
             any_blocked: AtomicBool::new(false),
             blocked: RwLock::default(),

@@ -74,6 +74,10 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
         let memory_used = memory_used();
         if let Some(disk) = disk {
             alarms.disk_free.store(disk.free, Ordering::Relaxed);
+            let limit = alarms.disk_limit();
+            alarms
+                .disk_headroom
+                .store(if limit == 0 { u64::MAX } else { disk.headroom(limit) }, Ordering::Relaxed);
         }
         let short = alarms.evaluate(before.into(), memory_used, disk);
         low_disk_at = if short.disk { Some(Instant::now()) } else { low_disk_at };

@@ -38,7 +38,8 @@ pub use warren_proto::session::{Detail, QueueCounters};
 pub use self::alterations::{AlterQueue, Alteration, Alterations, OLD_DECLARATIONS_MAX, OldDeclaration};
 pub use self::backups::{BackupInfo, Backups};
 pub use self::census::{
-    CatalogueReader, Census, Counts, CountsTimeout, DeadLetterTarget, QueueChanges, QueueCursor,
+    CatalogueReader, Census, Counts, CountsTimeout, DeadLetterTarget, OfflineSession, QueueChanges,
+    QueueCursor,
 };
 pub use self::check::{check_exchange, check_policy, check_queue};
 pub use self::clients::{

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use warren_catalogue::is_hidden;
+use warren_catalogue::mqtt_sessions::{ABANDONED_AFTER_MS, OfflineSession};
 use warren_proto::catalogue::{BindingRecord, Destination};
 use warren_types::{FieldTable, QueueHost, QueueId, QueueSettings, QueueSpec};
 
@@ -171,6 +172,11 @@ impl CatalogueReader for Reader {
         let settings = catalogue.queue_settings(spec);
         let exchange = settings.dead_letter_exchange.as_deref()?;
         DeadLetterTarget::of(&spec.name, exchange, settings.dead_letter_routing_key.as_deref())
+    }
+
+    fn abandoned_sessions(&self) -> Vec<OfflineSession> {
+        let now = self.broker.majority_time();
+        self.broker.catalogue().read().offline_sessions(now, ABANDONED_AFTER_MS)
     }
 
     fn policy_conflict(&self, queue: QueueId) -> Option<String> {

@@ -83,6 +83,7 @@ fn preserves_queue_settings(command: &Command) -> bool {
             | Command::DeleteQueue { .. }
             | Command::ForgetQueues(_)
             | Command::RecordDeclarationUses(_)
+            | Command::RecordSeenQueues(_)
             | Command::DeclareExchange { .. }
             | Command::DeleteExchange { .. }
             | Command::Bind(_)
@@ -133,6 +134,9 @@ impl Catalogue {
             Command::ForgetQueues(queues) => Ok(self.forget_queues(queues)),
             Command::AlterQueue(alter) => self.alter_queue(alter),
             Command::RecordDeclarationUses(uses) => Ok(self.record_declaration_uses(uses)),
+            Command::RecordSeenQueues(seen) => {
+                Ok(Effect { changed: self.record_seen(seen), ..Effect::unchanged() })
+            }
             Command::Bind(binding) => self.bind(binding),
             Command::Unbind(binding) => self.unbind(binding),
             Command::SetPolicy(_) | Command::SetPolicies(_) => self.set_policies(command.policies()),

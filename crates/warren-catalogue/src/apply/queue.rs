@@ -115,6 +115,7 @@ impl Catalogue {
                     |start| vhost.queues.iter_from(move |id| *id < start).next().map(|(id, _)| *id);
                 vhost.declarers.remove(queue, first_from);
             }
+            self.last_seen.remove(&queue);
             if !self.deleted_queues.contains_key(&queue) {
                 self.altered_queues.remove(&queue);
             }

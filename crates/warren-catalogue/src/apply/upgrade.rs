@@ -40,6 +40,7 @@ impl Catalogue {
         effect.changed = true;
         if before == Stage::OlderFormat {
             self.keep_window_default();
+            self.mark_older_sessions();
         }
     }
 }

@@ -38,6 +38,7 @@ impl Catalogue {
         let deleted_queues: Vec<QueueId> = vhost.queues.keys().copied().collect();
         for queue in &deleted_queues {
             self.queue_index.remove(*queue);
+            self.last_seen.remove(queue);
         }
         self.altered_queues
             .retain(|id, _| self.queue_index.get(*id).is_some() || self.deleted_queues.contains_key(id));

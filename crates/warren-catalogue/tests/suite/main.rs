@@ -13,6 +13,7 @@ mod lifecycle;
 mod limits;
 mod log;
 mod moves;
+mod mqtt_sessions;
 mod naive;
 mod new_queue;
 mod new_shards;

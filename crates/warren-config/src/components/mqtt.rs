@@ -24,7 +24,7 @@ pub struct MqttConfig {
     pub certificate_login: bool,
     /// The part of a client's certificate that its client identifier must match. Unset by default.
     pub client_id_from: Option<CertificateNameSource>,
-    /// The maximum session expiry interval in seconds, or `None` for no limit. Defaults to 86,400.
+    /// The maximum session expiry interval in seconds, or `None` for no limit, which is the default.
     pub session_expiry_max_s: Option<u32>,
     /// The maximum number of unacknowledged QoS 1 and 2 messages per client. Defaults to 10.
     pub prefetch: u16,

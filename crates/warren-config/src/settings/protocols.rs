@@ -60,8 +60,8 @@ pub(super) const MQTT: &[Setting] = &[
     switch("mqtt_certificate_login", false)
         .help("Authenticate MQTT clients that send no user name by their TLS certificate"),
     scalar("mqtt_session_expiry_max_s", "SECONDS")
-        .default("86400")
-        .help("Maximum session expiry interval for MQTT; 4294967295 allows sessions that never expire"),
+        .default("4294967295")
+        .help("Maximum time for which an MQTT session outlasts its connection; 4294967295 means no maximum"),
     scalar("mqtt_prefetch", "N")
         .default("10")
         .help("Maximum number of unacknowledged messages per MQTT client"),

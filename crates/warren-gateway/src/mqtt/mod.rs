@@ -5,6 +5,7 @@
 //! | `session`, `login` | carry out the machine's actions |
 //! | `retained` | the task that reads and writes a virtual host's retained messages |
 //! | `import` | copies another broker's retained messages |
+//! | `upgrade` | removes the former default expiry from stored sessions |
 //! | `wills` | wills that survive their node, delayed wills, and changed session expiry intervals |
 
 mod changes;
@@ -14,6 +15,7 @@ mod login;
 mod retained;
 mod session;
 mod settings;
+mod upgrade;
 mod wills;
 
 use std::sync::Arc;
@@ -30,15 +32,18 @@ pub(crate) use self::settings::Settings;
 use crate::driver::{self, Machine, Now, Step};
 use crate::socket::Socket;
 
-/// Starts the task that publishes delayed wills and the wills of clients whose node was lost. The task also
-/// runs on nodes without an MQTT listener, since such a node may lead a queue that stores wills.
+/// Starts the tasks that look after the wills and sessions of disconnected clients. They also run on nodes without an
+/// MQTT listener, since such a node may lead their queues.
 pub(crate) fn start(settings: &Arc<Settings>, broker: &Arc<Broker>) {
     let (stores, broker) = (Arc::clone(&settings.stores), Arc::clone(broker));
+    let machine = Arc::clone(&settings.machine);
     tokio::spawn(async move {
         loop {
             let period = broker.wait_until_serving().await;
             period.spawn(wills::timers::run(Arc::clone(&stores), Arc::clone(&broker)));
             period.spawn(groups::run(Arc::clone(&broker)));
+            period.spawn(upgrade::run(Arc::clone(&broker), Arc::clone(&machine)));
+            period.spawn(Arc::clone(&broker).end_offline_mqtt_sessions(machine.session_expiry_max_s));
             period.ended().await;
         }
     });

@@ -144,6 +144,10 @@ impl CatalogueReader for FakeReader {
         None
     }
 
+    fn abandoned_sessions(&self) -> Vec<warren_broker::admin::OfflineSession> {
+        Vec::new()
+    }
+
     fn policy_conflict(&self, _: QueueId) -> Option<String> {
         None
     }

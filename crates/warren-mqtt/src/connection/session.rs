@@ -1,7 +1,7 @@
 //! A session's subscriptions, and the queues and bindings that represent them.
 //!
 //! A session has one queue for QoS 0 subscriptions and one for the others. The queues are exclusive if the
-//! session ends with its connection. Otherwise they are durable and have `x-expires`.
+//! session ends with its connection. Otherwise they are durable, and have `x-expires` if the session has a limit.
 //!
 //! All members of a shared subscription consume from one queue. A persistent member creates two bindings. The
 //! one on the shared queue keeps that queue from being deleted, and the one on the member's own queue is used

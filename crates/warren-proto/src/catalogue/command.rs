@@ -53,6 +53,7 @@ impl Command {
                 Feature::History.log_format()
             }
             Self::AlterQueue(_) | Self::RecordDeclarationUses(_) => Feature::QueueAlterations.log_format(),
+            Self::RecordSeenQueues(_) => Feature::UnlimitedSessions.log_format(),
             Self::Form(form) if form.is_held => HELD_VERSION,
             Self::AddShards(_) => ADD_SHARDS_VERSION,
             Self::Standby(_) => STANDBY_VERSION,
@@ -138,6 +139,7 @@ wire_oneof! {
         ForgetQueues(queues) <=> ForgetQueues(pb::ForgetQueues { queues }),
         AlterQueue(alter) <=> AlterQueue(alter),
         RecordDeclarationUses(uses) <=> RecordDeclarationUses(pb::RecordDeclarationUses { uses }),
+        RecordSeenQueues(seen) <=> RecordSeenQueues(seen),
         Bind(binding) <=> Bind(binding),
         Unbind(binding) <=> Unbind(binding),
         SetPolicy(policy) <=> SetPolicy(policy),

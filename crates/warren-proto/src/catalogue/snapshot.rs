@@ -11,8 +11,8 @@ use super::topology::{BINDINGS, CONTEXT, EncodedTopology, MESSAGE_NAME, QUEUES, 
 use super::wire;
 use super::{
     AlteredQueue, DeletedQueue, Duty, ExchangeRecord, NodeRecord, ParameterRecord, PermissionRecord,
-    PolicyRecord, ShardRecord, TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata,
-    fields,
+    PolicyRecord, SeenQueues, ShardRecord, TopicPermissionRecord, UserLimits, UserRecord, VhostLimits,
+    VhostMetadata, fields,
 };
 use crate::DecodeError;
 use crate::convert::{Codec, Context, OmitDefault, Required, Wire};
@@ -125,6 +125,8 @@ pub struct Snapshot<'a> {
     pub deleted_queues: Vec<Arc<DeletedQueue>>,
     /// The queues that have been altered, ordered by id.
     pub altered_queues: Vec<Arc<AlteredQueue>>,
+    /// When the clients of MQTT sessions were last connected, ordered by time and then by id.
+    pub seen_queues: Vec<SeenQueues>,
     /// Whether a policy, a hash exchange, a limit or a deleted queue needs log format 10.
     pub has_new_definitions: bool,
 }
@@ -181,6 +183,7 @@ impl<'a> Snapshot<'a> {
             pairing: self.pairing.as_ref().map(|pairing| pairing.encode_to_vec().into()),
             deleted_queues: self.deleted_queues.to_wire(),
             altered_queues: self.altered_queues.to_wire(),
+            seen_queues: self.seen_queues.to_wire(),
             ..pb::Snapshot::default()
         }
         .encode_to_vec()
@@ -219,6 +222,7 @@ impl<'a> Snapshot<'a> {
             parameters: message.parameters,
             deleted_queues: Wire::from_wire(message.deleted_queues, CONTEXT)?,
             altered_queues: Wire::from_wire(message.altered_queues, CONTEXT)?,
+            seen_queues: Wire::from_wire(message.seen_queues, CONTEXT)?,
             pairing: message.pairing.map(Pairing::decode).transpose().map_err(malformed)?,
         })
     }

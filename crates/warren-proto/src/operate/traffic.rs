@@ -42,6 +42,12 @@ counters! {
         queue_created,
         /// Queues that were deleted.
         queue_deleted,
+        /// Abandoned MQTT sessions that were evicted because a node was low on disk space.
+        evict_session_disk,
+        /// Abandoned MQTT sessions that were evicted because their virtual host was close to `max-bytes`.
+        evict_session_max_bytes,
+        /// The messages of evicted MQTT sessions.
+        evict_session_messages,
         /// Dead letters that were dropped because they would have formed a cycle.
         drop_cycle,
         /// Dead letters that were dropped because they were unroutable.

@@ -79,7 +79,10 @@ impl RouteVersions {
             self.invalidate(RouteDependency::Exchange(&binding.vhost, &binding.source));
         } else if let Command::Unbind(binding) = command {
             self.invalidate_unbound(catalogue, &binding.vhost, &binding.source);
-        } else if !matches!(command, Command::ForgetQueues(_) | Command::RecordDeclarationUses(_)) {
+        } else if !matches!(
+            command,
+            Command::ForgetQueues(_) | Command::RecordDeclarationUses(_) | Command::RecordSeenQueues(_)
+        ) {
             self.invalidate_all();
         }
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 pub use warren_api::problems::DeadLetterTarget;
+pub use warren_catalogue::mqtt_sessions::OfflineSession;
 pub use warren_proto::session::Counts;
 use warren_types::{QueueHost, QueueId, QueueSpec};
 
@@ -50,6 +51,8 @@ pub trait CatalogueReader: Send + Sync {
     fn dead_letter_target(&self, queue: QueueId) -> Option<DeadLetterTarget>;
     /// The reason why one of the queue's policies or arguments is not in effect.
     fn policy_conflict(&self, queue: QueueId) -> Option<String>;
+    /// Returns the persistent MQTT sessions that have been offline for so long that they seem abandoned, the longest first.
+    fn abandoned_sessions(&self) -> Vec<OfflineSession>;
     /// Lists the queue definitions of one virtual host, or of all. Sorted by virtual host and name.
     fn queue_specs(&self, vhost: Option<&str>) -> Vec<Arc<QueueSpec>>;
     /// Returns the changes to the set of queues after `since`, or all queues if `since` is `None` or too old.

@@ -172,12 +172,21 @@ impl Session<Connection> for MqttSession {
 
     async fn close(&mut self) {
         if let Some(mut client) = self.client.take() {
+            // A client that was refused has not used the session.
+            if client.claimed_at != 0 {
+                client.note_connected();
+            }
             client.channel.close().await;
         }
     }
 }
 
 impl LoggedIn {
+    /// Restarts the session's offline time.
+    fn note_connected(&self) {
+        self.channel.broker().note_mqtt_client(self.store.journals.vhost(), &self.id);
+    }
+
     /// Submits a command to the broker. The resulting events are reported by the next call to `wait`.
     fn command(&mut self, command: Command) {
         self.channel.submit(command, &mut self.channel_events);

@@ -49,6 +49,7 @@ impl LoggedIn {
                 self.command(Command::request(tag, request::Request::QueueDeclare(declare)))
             }
             Request::Consume(consume) => {
+                self.note_connected();
                 self.command(Command::request(tag, request::Request::Consume(consume)))
             }
             Request::Delete(queue) => self.command(Command::request(tag, delete(queue, false))),

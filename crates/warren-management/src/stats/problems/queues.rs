@@ -80,7 +80,25 @@ fn scan(
             }
         }
     }
+    add_abandoned_sessions(snapshot, reader, &mut findings);
     (findings, suspects)
+}
+
+fn add_abandoned_sessions(snapshot: &Snapshot, reader: &dyn CatalogueReader, findings: &mut Findings) {
+    for session in reader.abandoned_sessions() {
+        let stats = || session.queues.iter().map(|queue| snapshot.stats(queue.id, queue.host));
+        // A client that has just returned may not be recorded yet.
+        if let Some(queue) = session.queues.first().filter(|_| stats().all(|stats| stats.consumers == 0)) {
+            let messages = stats().map(|stats| stats.messages()).sum();
+            findings.add_abandoned_session(
+                &session.vhost,
+                &session.client_id,
+                &queue.name,
+                session.offline_ms,
+                messages,
+            );
+        }
+    }
 }
 
 fn facts_of<'a>(snapshot: &Snapshot, entry: Entry<'a>) -> QueueFacts<'a> {
