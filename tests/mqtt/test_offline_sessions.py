@@ -101,17 +101,8 @@ def test_only_a_session_of_30_days_is_evicted_for_disk_space(node):
     age(node, 31, "gone")
     leave(node, "away", "b", 1)
     node.restart(*node.options)
-    subprocess.run(
-        [
-            node.cluster.binary,
-            "ctl",
-            "set_disk_free_limit",
-            "1000000GB",
-            "--node",
-            f"http://127.0.0.1:{node.http_port}",
-        ],
-        check=True,
-    )
+    command = [node.cluster.binary, "rabbitmqctl", "set_disk_free_limit", "1000000GB"]
+    subprocess.run(command, check=True, env={"WARREN_NODE": f"http://127.0.0.1:{node.http_port}"})
     eventually(lambda: evictions(node, "disk") == (1, 1), "the session is evicted")
     assert arguments(node).keys() == {"away"}
 

@@ -9,7 +9,7 @@ use crate::feature::{Feature, LOG_FORMAT};
 use crate::groups::arguments::GROUP_BY;
 use crate::groups::conflicts::{unusable_arguments, usable_arguments};
 use crate::kinds::QueueKind;
-use crate::names::{history_exchange, is_hidden, is_internal};
+use crate::names::{is_hidden, is_internal, owning_exchange};
 use crate::policy::{EffectivePolicy, SkippedPolicy};
 use crate::policy_keys::with_policy;
 use crate::settings::{HISTORY_TTL, queue_settings};
@@ -83,7 +83,7 @@ impl Catalogue {
             is_linked: awaits.is_some(),
             conversions: self.altered_queues.get(&queue.id).map_or(0, |altered| altered.conversions),
             is_mqtt_subscription: queue.name.starts_with("mqtt-subscription-"),
-            holds_records: is_internal(&queue.name) || history_exchange(&queue.name).is_some(),
+            holds_records: is_internal(&queue.name) || owning_exchange(&queue.name).is_some(),
             ..settings
         }
     }

@@ -23,7 +23,7 @@ impl Catalogue {
                 let spec =
                     self.queue_index.get(*queue).ok_or_else(|| format!("queue {queue} has no host"))?;
                 let known = vhost.queues.get(queue) == Some(spec)
-                    && (vhost.queue(&spec.name) == Some(spec) || vhost.has_history(spec));
+                    && (vhost.queue(&spec.name) == Some(spec) || vhost.is_of_exchange(spec));
                 if !known || spec.vhost != *name || queue.0 > self.last_queue_id || !queues.insert(*queue) {
                     return Err(format!("queue {queue} differs between indexes"));
                 }
@@ -51,15 +51,15 @@ impl Catalogue {
 }
 
 impl Vhost {
-    fn has_history(&self, spec: &QueueSpec) -> bool {
-        self.exchanges.values().any(|exchange| exchange.history.as_deref() == Some(spec))
+    fn is_of_exchange(&self, spec: &QueueSpec) -> bool {
+        self.exchanges.values().any(|exchange| exchange.own_queue.as_deref() == Some(spec))
     }
 
     // Checks that every binding is indexed at both ends, and that there are no other index entries.
     fn check(&self) -> Result<(), String> {
         let mut outgoing = 0;
-        if !self.orphaned_histories.is_empty() {
-            return Err("the histories of deleted exchanges were not removed".to_owned());
+        if !self.orphaned_queues.is_empty() {
+            return Err("the queues of deleted exchanges were not removed".to_owned());
         }
         for (name, exchange) in &self.exchanges {
             if **name != *exchange.record.name {

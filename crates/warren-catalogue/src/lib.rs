@@ -80,7 +80,7 @@ pub use kinds::{
 pub use moves::{METADATA_VOTERS_MAX, NodeView, blocked_by_removal, metadata_voters, next_moves};
 pub use names::{
     check_exchange_deletable, check_exchange_name, check_not_default_exchange, check_queue_name,
-    history_exchange, is_hidden, is_internal, no_exchange, no_queue,
+    history_exchange, holding_exchange, is_hidden, is_internal, no_exchange, no_queue,
 };
 pub use new_shards::SHARD_COUNT_MAX;
 pub use password::{AuthError, hash_password};

@@ -14,11 +14,14 @@ const REPLY_QUEUE_PREFIX: &str = "amq.rabbitmq.reply-to.";
 /// Prefix of history queues. The exchange's name follows it.
 const HISTORY_QUEUE_PREFIX: &str = "amq.rabbitmq.recent-history.";
 
+/// Prefix of the holding queues of delayed-message exchanges. The exchange's name follows it.
+const HOLDING_QUEUE_PREFIX: &str = "amq.rabbitmq.delayed.";
+
 /// Whether the queue is internal to the broker. Such queues are not listed and do not count against
 /// limits.
 #[must_use]
 pub fn is_hidden(queue: &str) -> bool {
-    queue.starts_with(REPLY_QUEUE_PREFIX) || queue.starts_with(HISTORY_QUEUE_PREFIX)
+    queue.starts_with(REPLY_QUEUE_PREFIX) || owning_exchange(queue).is_some()
 }
 
 /// Returns whether this is one of the queues in which MQTT keeps retained messages, wills, timers and QoS 2 state.
@@ -49,6 +52,22 @@ pub(crate) fn history_queue_name(exchange: &str) -> String {
 #[must_use]
 pub fn history_exchange(queue: &str) -> Option<&str> {
     queue.strip_prefix(HISTORY_QUEUE_PREFIX)
+}
+
+/// The name of the queue in which an exchange holds the delayed messages that match nothing yet.
+pub(crate) fn holding_queue_name(exchange: &str) -> String {
+    format!("{HOLDING_QUEUE_PREFIX}{exchange}")
+}
+
+/// The name of the exchange that a holding queue belongs to.
+#[must_use]
+pub fn holding_exchange(queue: &str) -> Option<&str> {
+    queue.strip_prefix(HOLDING_QUEUE_PREFIX)
+}
+
+/// The name of the exchange that a history queue or a holding queue belongs to.
+pub(crate) fn owning_exchange(queue: &str) -> Option<&str> {
+    history_exchange(queue).or_else(|| holding_exchange(queue))
 }
 
 pub(crate) fn amqp_error(code: ReplyCode, text: impl Into<String>) -> AmqpError {

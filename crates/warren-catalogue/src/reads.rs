@@ -223,7 +223,8 @@ impl Catalogue {
     /// The history queue of an `x-recent-history` exchange.
     #[must_use]
     pub fn history(&self, vhost: &str, exchange: &str) -> Option<&Arc<QueueSpec>> {
-        self.vhosts.get(vhost)?.exchanges.get(exchange)?.history.as_ref()
+        let queue = self.vhosts.get(vhost)?.exchanges.get(exchange)?.own_queue.as_ref();
+        queue.filter(|queue| crate::history_exchange(&queue.name).is_some())
     }
 
     /// The exchanges of a virtual host, ordered by name, so the default exchange is first.

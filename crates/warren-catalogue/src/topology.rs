@@ -14,7 +14,7 @@ use crate::arguments::{ALTERNATE_EXCHANGE, QUEUE_TYPE};
 use crate::binding_key::{BindingKey, Target};
 use crate::declarers::Declarers;
 use crate::kinds::default_type;
-use crate::names::{amqp_error, history_exchange, is_hidden, is_internal, is_of_vhost};
+use crate::names::{amqp_error, is_hidden, is_internal, is_of_vhost, owning_exchange};
 use crate::paged_map::PagedMap;
 use crate::policy::Policies;
 use crate::queue_names::QueueNames;
@@ -44,8 +44,8 @@ pub(crate) struct Exchange {
     pub(crate) outgoing: Outgoing,
     /// The routing index of the outgoing bindings.
     pub(crate) router: Router,
-    /// The history queue of an `x-recent-history` exchange.
-    pub(crate) history: Option<Arc<QueueSpec>>,
+    /// The history queue of an `x-recent-history` exchange, or the holding queue of an `x-delayed-message` exchange.
+    pub(crate) own_queue: Option<Arc<QueueSpec>>,
 }
 
 impl Exchange {
@@ -102,9 +102,9 @@ pub(crate) struct Vhost {
     pub(crate) declarers: Declarers,
     /// All bindings, ordered by destination. One index avoids a collection per queue.
     pub(crate) incoming: PagedMap<(Target, Incoming), ()>,
-    /// The history queues of deleted exchanges, which `apply` still has to delete.
-    pub(crate) orphaned_histories: Vec<QueueId>,
-    /// Queues by name, excluding history queues.
+    /// The own queues of deleted exchanges, which `apply` still has to delete.
+    pub(crate) orphaned_queues: Vec<QueueId>,
+    /// Queues by name, excluding those of exchanges.
     by_name: QueueNames,
 }
 
@@ -123,7 +123,7 @@ impl Vhost {
                 alternate: exchange.alternate.clone(),
                 outgoing: exchange.outgoing.clone(),
                 router: Router::new(&exchange.record),
-                history: exchange.history.clone(),
+                own_queue: exchange.own_queue.clone(),
             };
             (Arc::clone(name), copy)
         });
@@ -138,7 +138,7 @@ impl Vhost {
             queues: self.queues.clone(),
             declarers: self.declarers.clone(),
             incoming: self.incoming.clone(),
-            orphaned_histories: self.orphaned_histories.clone(),
+            orphaned_queues: self.orphaned_queues.clone(),
             by_name: QueueNames::default(),
         }
     }
@@ -151,7 +151,7 @@ impl Vhost {
     /// Rebuilds the index of queue names.
     pub(crate) fn index_names(&mut self) {
         self.by_name = QueueNames::with_capacity(self.queues.len());
-        for spec in self.queues.values().filter(|spec| history_exchange(&spec.name).is_none()) {
+        for spec in self.queues.values().filter(|spec| owning_exchange(&spec.name).is_none()) {
             self.by_name.insert(Arc::clone(spec));
         }
     }
@@ -174,7 +174,7 @@ impl Vhost {
             alternate: alternate_exchange(&record, &self.policies),
             outgoing: Outgoing::default(),
             router: Router::new(&record),
-            history: None,
+            own_queue: None,
             record: Arc::new(record),
         };
         self.exchanges.insert(Arc::from(exchange.record.name.as_str()), exchange);
@@ -264,8 +264,8 @@ impl Vhost {
                 self.internal += usize::from(is_internal(&spec.name));
             }
         }
-        match history_exchange(&spec.name).and_then(|exchange| self.exchanges.get_mut(exchange)) {
-            Some(exchange) => exchange.history = Some(spec),
+        match owning_exchange(&spec.name).and_then(|exchange| self.exchanges.get_mut(exchange)) {
+            Some(exchange) => exchange.own_queue = Some(spec),
             None => self.by_name.insert(spec),
         }
     }
@@ -314,8 +314,8 @@ impl Vhost {
         if is_hidden(&spec.name) {
             self.hidden = self.hidden.saturating_sub(1);
         }
-        match history_exchange(&spec.name).and_then(|exchange| self.exchanges.get_mut(exchange)) {
-            Some(exchange) => exchange.history = None,
+        match owning_exchange(&spec.name).and_then(|exchange| self.exchanges.get_mut(exchange)) {
+            Some(exchange) => exchange.own_queue = None,
             None => self.by_name.remove(&spec.name),
         }
         let lost = self.detach(Target::Queue(queue));
@@ -347,11 +347,11 @@ impl Vhost {
         sources
     }
 
-    // Removes an exchange with its bindings and history, and returns the exchanges that were bound
+    // Removes an exchange with its bindings and its own queue, and returns the exchanges that were bound
     // to it.
     fn drop_exchange(&mut self, name: &str) -> BTreeSet<Arc<str>> {
         let Some((name, exchange)) = self.exchanges.remove_entry(name) else { return BTreeSet::new() };
-        self.orphaned_histories.extend(exchange.history.map(|history| history.id));
+        self.orphaned_queues.extend(exchange.own_queue.map(|queue| queue.id));
         for key in exchange.outgoing.keys() {
             self.incoming.remove(&(key.target.clone(), (Arc::clone(&name), key.clone())));
         }

@@ -228,6 +228,11 @@ fn cluster_metrics(page: &mut Page, admin: &dyn Admin) {
 fn loss_metrics(page: &mut Page, done: &Traffic) {
     for (name, help, count) in [
         (
+            "delayed_messages_dropped_unroutable",
+            "Delayed messages dropped because they still matched no queue when they were due.",
+            done.drop_delayed_unroutable,
+        ),
+        (
             "dead_letters_dropped_circle",
             "Dead letters dropped because of a dead-letter cycle.",
             done.drop_cycle,

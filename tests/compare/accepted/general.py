@@ -100,7 +100,8 @@ ACCEPTED = [
     Accepted(
         "Publishing",
         "A delayed message (`x-delayed-message`) goes to the queues that were bound when it was "
-        "published. Once confirmed, it is enqueued even if a queue with `reject-publish` has filled up.",
+        "published. Once confirmed, it is enqueued even if a queue with `reject-publish` has filled up. "
+        "It is routed when it is due only if it reached no queue.",
         "The message is stored and replicated in its target queues while it waits.",
     ).notable(),
     Accepted(

@@ -13,12 +13,12 @@ use std::time::Duration;
 use futures_util::future::{Fuse, FusedFuture as _, FutureExt as _};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
-use warren_catalogue::{Catalogue, Feature, QueueKind, is_hidden, queue_settings};
+use warren_catalogue::{Catalogue, Feature, QueueKind, holding_exchange, is_hidden, queue_settings};
 use warren_message::{Death, Lineage, dead_letter};
 use warren_types::history::MessageOrigin;
 use warren_types::{QueueHost, QueueId, QueueSpec, SessionPublish, ShortStr};
 
-use super::delay::MessageVariants;
+use super::delay::{MessageVariants, route_due};
 use super::publisher::InternalPublisher;
 use super::routing::route_message;
 use crate::clock;
@@ -162,7 +162,11 @@ impl DeadLetterPublisher {
 
     /// Drops a dead letter that cannot reach a destination, unless its queue retains it.
     fn give_up(&mut self, job: DeadLetterJob, loss: DropReason) {
-        if job.letter.settings.keeps_dead_letters {
+        if loss == DropReason::Unroutable && holding_exchange(&job.spec.name).is_some() {
+            // This is a client's publish that was routed late, and not a dead letter.
+            self.losses.unroutable_when_due(&job.spec);
+            job.end();
+        } else if job.letter.settings.keeps_dead_letters {
             let exchange = job.letter.settings.dead_letter_exchange.as_deref();
             self.losses.retained(loss, &job.spec, exchange);
             self.retained.push(job);
@@ -266,6 +270,12 @@ fn has_moved(sessions: &Arc<Sessions>, host: QueueHost, queues: &[QueueId]) -> b
 /// The target list is empty if every destination already has the message or would create a dead-letter cycle.
 fn route(catalogue: &Catalogue, job: &DeadLetterJob, time: u64) -> Option<Destinations> {
     let DeadLetterJob { spec, letter, .. } = job;
+    if let Some(exchange) = holding_exchange(&spec.name) {
+        let mut targets = route_due(catalogue, &spec.vhost, exchange, &letter.message);
+        targets.first()?;
+        targets.retain(|(_, publish)| !publish.queues.iter().any(|queue| job.stored_in.contains(queue)));
+        return Some(Destinations { targets, cycles: 0 });
+    }
     let settings = &letter.settings;
     let name = settings.dead_letter_exchange.as_deref()?;
     // An overlong name cannot match any exchange.

@@ -2,12 +2,20 @@
 //! milliseconds, as in RabbitMQ's community plugin. This module runs after `router`, and the queue's leader
 //! holds the message until it is due. If a message also reaches a queue through an undelayed route, the queue
 //! gets a single copy immediately, whereas the plugin delivers it twice.
+//!
+//! A message that matches nothing yet waits in its exchange's holding queue, and is routed when it is due.
 
+use warren_catalogue::Catalogue;
 use warren_catalogue::routing::RouteSet;
 use warren_message::{Properties, with_header};
 use warren_types::{AMQPValue, Message, QueueHost, QueueId, SessionPublish, scalar};
 
+use super::routing::route_message;
+use crate::queues::internal::is_internal_target;
+
 const HEADER: &str = "x-delay";
+/// The header with the routing keys that consumers must not see.
+const HIDDEN_KEYS: &str = "BCC";
 
 /// The two variants of a message, one for queues that get it immediately and one for queues behind a delayed
 /// exchange.
@@ -66,26 +74,55 @@ impl MessageVariants {
     }
 }
 
-/// Returns the message's delay in milliseconds, or 0 if the header is missing, not a number, or outside the
-/// range 1 to 2^32 - 1. Negates the header, so that the next delayed exchange does not delay the message
-/// again.
+/// Returns the message's delay in milliseconds, unless the header is missing, not a number, or outside the range 1 to
+/// 2^32 - 1.
+pub(crate) fn delay_ms(message: &Message) -> Option<u32> {
+    let delay = number(&Properties::new(&message.properties).header(HEADER)?)?;
+    u32::try_from(delay).ok().filter(|delay| *delay > 0)
+}
+
+/// Returns the message's delay in milliseconds, or 0. Negates the header, so that the next delayed exchange does not
+/// delay the message again.
 fn take_delay(message: &mut Message) -> u32 {
-    let Some(delay) = Properties::new(&message.properties).header(HEADER).and_then(|value| number(&value))
-    else {
-        return 0;
+    let Some(delay) = delay_ms(message) else { return 0 };
+    // The plugin always writes 32 bits, which can overflow. Use 64 bits when necessary.
+    let negated = match i32::try_from(delay) {
+        Ok(delay) => AMQPValue::LongInt(-delay),
+        Err(_) => AMQPValue::LongLongInt(-i64::from(delay)),
     };
-    match u32::try_from(delay) {
-        Ok(0) | Err(_) => 0,
-        Ok(delay) => {
-            // The plugin always writes 32 bits, which can overflow. Use 64 bits when necessary.
-            let negated = match i32::try_from(delay) {
-                Ok(delay) => AMQPValue::LongInt(-delay),
-                Err(_) => AMQPValue::LongLongInt(-i64::from(delay)),
-            };
-            message.properties = with_header(&message.properties, HEADER, Some(&negated));
-            delay
-        }
+    message.properties = with_header(&message.properties, HEADER, Some(&negated));
+    delay
+}
+
+/// Stores a publish's extra routing keys in its copy for a holding queue, because routing has removed `BCC`.
+pub(crate) fn keep_extra_keys(message: &mut Message, keys: &[String]) {
+    if !keys.is_empty() {
+        let keys: Vec<_> = keys.iter().map(|key| AMQPValue::LongString(key.as_str().into())).collect();
+        let keys = AMQPValue::FieldArray(keys.into());
+        message.properties = with_header(&message.properties, HIDDEN_KEYS, Some(&keys));
     }
+}
+
+/// Routes a message that is due in the holding queue of `exchange`. Returns one publish for each destination.
+pub(crate) fn route_due(
+    catalogue: &Catalogue,
+    vhost: &str,
+    exchange: &str,
+    held: &Message,
+) -> Vec<(QueueHost, SessionPublish)> {
+    let extra = Properties::new(&held.properties).extra_routing_keys().unwrap_or_default();
+    let mut message = held.clone();
+    if !extra.is_empty() {
+        message.properties = with_header(&held.properties, HIDDEN_KEYS, None);
+    }
+    let extra = extra.iter().map(|key| String::from_utf8_lossy(key));
+    let keys: Vec<_> = std::iter::once(held.routing_key.to_string_lossy()).chain(extra).collect();
+    let keys: Vec<&str> = keys.iter().map(|key| &**key).collect();
+    let set = route_message(catalogue, vhost, exchange, &keys, &message, None).unwrap_or_default();
+    let queues =
+        set.iter().filter(|(_, queue)| !is_internal_target(catalogue, &keys, *queue)).chain(set.histories());
+    let variants = MessageVariants::new(message, false);
+    queues.map(|(host, queue)| (host, variants.publish(vec![queue], false))).collect()
 }
 
 /// Converts an integer of any width, a numeric string or a float to an integer. Floats are truncated.

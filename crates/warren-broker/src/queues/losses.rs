@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tracing::warn;
+use warren_catalogue::holding_exchange;
 use warren_proto::operate::Traffic;
 use warren_rpc::Throttle;
 use warren_types::history::Pressure;
@@ -80,6 +81,15 @@ impl DropReporter {
         if let Some(suppressed) = self.pass(spec.id, loss) {
             let (queue, vhost) = (&*spec.name, &*spec.vhost);
             warn!(queue, vhost, exchange, messages, suppressed, "dropped a message: {}", loss.cause());
+        }
+    }
+
+    /// Records a message of a holding queue that still matches nothing when it is due.
+    pub(crate) fn unroutable_when_due(&self, spec: &QueueSpec) {
+        self.counters.add(Traffic { drop_delayed_unroutable: 1, ..Traffic::default() });
+        if let Some(suppressed) = self.pass(spec.id, DropReason::Unroutable) {
+            let (exchange, vhost) = (holding_exchange(&spec.name), &*spec.vhost);
+            warn!(exchange, vhost, suppressed, "dropped a delayed message: it is due, and matches no queue");
         }
     }
 

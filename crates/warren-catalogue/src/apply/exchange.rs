@@ -12,7 +12,7 @@ use crate::event_exchange::event_exchange;
 use crate::feature::Feature;
 use crate::names::{
     amqp_error, check_exchange_deletable, check_exchange_name, check_length, check_not_default_exchange,
-    exchange_resource, history_queue_name, no_vhost,
+    exchange_resource, history_queue_name, holding_queue_name, no_vhost,
 };
 use crate::routing::{check_arguments, delayed, history};
 use crate::state::Catalogue;
@@ -38,25 +38,28 @@ impl Catalogue {
         delayed::check(declared)?;
         validate_exchange_arguments(vhost, &declared.name, &declared.arguments)?;
         check_arguments(declared.kind, &declared.arguments)?;
-        let history = self.create_history_queue(vhost, declared)?;
+        let own_queue = self.create_own_queue(vhost, declared)?;
         let Some(state) = self.vhosts.get_mut(vhost) else { return Ok(Effect::unchanged()) };
         state.insert_exchange(declared.clone());
-        if let Some(history) = history {
-            state.put_queue(history);
+        if let Some(own_queue) = own_queue {
+            state.put_queue(own_queue);
         }
         Ok(Effect::created().with_topology_change(vhost))
     }
 
-    // Creates the history queue of an `x-recent-history` exchange. It is always replicated, like
-    // the exchange itself.
-    fn create_history_queue(
+    /// Creates the queue that an exchange of this type needs, if any. It is always replicated, like the exchange itself.
+    fn create_own_queue(
         &mut self,
         vhost: &str,
         declared: &ExchangeRecord,
     ) -> Result<Option<Arc<QueueSpec>>, AmqpError> {
-        if declared.kind != ExchangeKind::RecentHistory {
+        let (name, arguments) = if declared.kind == ExchangeKind::RecentHistory {
+            (history_queue_name(&declared.name), history::queue_arguments(&declared.arguments))
+        } else if declared.kind == ExchangeKind::DelayedMessage && self.supports(Feature::LateRouting) {
+            (holding_queue_name(&declared.name), delayed::holding_queue_arguments(&declared.name))
+        } else {
             return Ok(None);
-        }
+        };
         let Some(vhost) = self.vhosts.get_key_value(vhost).map(|(name, _)| Arc::clone(name)) else {
             return Ok(None);
         };
@@ -64,23 +67,41 @@ impl Catalogue {
         let spec = Arc::new(QueueSpec {
             id: self.allocate_queue_id(),
             vhost,
-            name: Arc::from(history_queue_name(&declared.name)),
+            name: Arc::from(name),
             host,
             durable: true,
             exclusive: None,
             auto_delete: false,
-            arguments: self.tables.share(&history::queue_arguments(&declared.arguments)),
+            arguments: self.tables.share(&arguments),
         });
         self.queue_index.insert(&spec);
         Ok(Some(spec))
     }
 
-    /// Deletes the history queues of the `x-recent-history` exchanges that the command has deleted.
-    pub(super) fn drop_orphaned_histories(&mut self, effect: &mut Effect) {
+    /// Creates the holding queues of the delayed-message exchanges that were declared before the cluster supported them.
+    pub(super) fn add_holding_queues(&mut self, effect: &mut Effect) {
+        let mut lacking = Vec::new();
+        for (name, vhost) in &self.vhosts {
+            let exchanges = vhost.exchanges.values().filter(|exchange| exchange.own_queue.is_none());
+            let delayed = exchanges.filter(|exchange| exchange.record.kind == ExchangeKind::DelayedMessage);
+            lacking.extend(delayed.map(|exchange| (Arc::clone(name), Arc::clone(&exchange.record))));
+        }
+        for (vhost, exchange) in lacking {
+            if let (Ok(Some(queue)), Some(state)) =
+                (self.create_own_queue(&vhost, &exchange), self.vhosts.get_mut(&vhost))
+            {
+                state.put_queue(queue);
+                effect.touch(&vhost);
+            }
+        }
+    }
+
+    /// Deletes the own queues of the exchanges that the command has deleted.
+    pub(super) fn drop_orphaned_queues(&mut self, effect: &mut Effect) {
         for vhost in effect.changed_vhosts.clone() {
-            let orphaned_histories =
-                self.vhosts.get_mut(&vhost).map(|vhost| std::mem::take(&mut vhost.orphaned_histories));
-            self.drop_queues(orphaned_histories.unwrap_or_default(), effect);
+            let orphaned =
+                self.vhosts.get_mut(&vhost).map(|vhost| std::mem::take(&mut vhost.orphaned_queues));
+            self.drop_queues(orphaned.unwrap_or_default(), effect);
         }
     }
 

@@ -156,7 +156,7 @@ impl Catalogue {
             Command::Standby(change) => self.change_pairing(change),
             Command::Conditional { .. } => return self.apply(command),
         }?;
-        self.drop_orphaned_histories(&mut effect);
+        self.drop_orphaned_queues(&mut effect);
         if let Some(before) = stage {
             self.complete_upgrade(before, &mut effect);
         }

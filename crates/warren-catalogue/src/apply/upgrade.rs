@@ -37,8 +37,9 @@ impl Catalogue {
         if before == Stage::Enabled || self.upgrade_stage() != Stage::Enabled {
             return;
         }
-        effect.changed = true;
+        self.add_holding_queues(effect);
         if before == Stage::OlderFormat {
+            effect.changed = true;
             self.keep_window_default();
             self.mark_older_sessions();
         }

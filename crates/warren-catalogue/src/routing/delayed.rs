@@ -1,8 +1,11 @@
 //! An `x-delayed-message` exchange routes like the type in its `x-delayed-type` argument. `walk`
 //! marks its messages as delayed; routing does not know the delay itself.
+//!
+//! A delayed message that matches nothing waits in the exchange's hidden *holding queue*. It expires there as soon as it
+//! is due, and the dead-letter publisher routes it through the exchange again.
 
 use warren_proto::catalogue::{ExchangeKind, ExchangeRecord};
-use warren_types::{AmqpError, ReplyCode};
+use warren_types::{AMQPValue, AmqpError, FieldTable, ReplyCode};
 
 use crate::arguments::bytes;
 use crate::names::amqp_error;
@@ -28,6 +31,21 @@ pub(crate) fn check(exchange: &ExchangeRecord) -> Result<(), AmqpError> {
     }
     let text = "Invalid argument, 'x-delayed-type' must be an existing exchange type";
     Err(amqp_error(ReplyCode::PreconditionFailed, text))
+}
+
+/// Returns the arguments of an exchange's holding queue. It keeps a due message until every destination has stored it.
+pub(crate) fn holding_queue_arguments(exchange: &str) -> FieldTable {
+    let mut arguments = FieldTable::default();
+    arguments.insert("x-message-ttl".into(), AMQPValue::LongInt(0));
+    for (key, value) in [
+        ("x-queue-type", "quorum"),
+        ("x-overflow", "reject-publish"),
+        ("x-dead-letter-strategy", "at-least-once"),
+        ("x-dead-letter-exchange", exchange),
+    ] {
+        arguments.insert(key.into(), AMQPValue::LongString(value.into()));
+    }
+    arguments
 }
 
 fn parse_delayed_type(exchange: &ExchangeRecord) -> Option<ExchangeKind> {

@@ -80,6 +80,7 @@ pub struct RouteSet {
     /// The queues, including history queues, that the message reaches only through a delayed-message
     /// exchange, ordered by id.
     delayed: Vec<QueueId>,
+    holding: Vec<(QueueHost, QueueId)>,
     is_message_dependent: bool,
     is_indirect: bool,
 }
@@ -94,6 +95,11 @@ impl RouteSet {
     /// counts as unroutable.
     pub fn histories(&self) -> impl ExactSizeIterator<Item = (QueueHost, QueueId)> {
         self.histories.iter().copied()
+    }
+
+    /// Returns the holding queues of the delayed-message exchanges behind which the message reaches no queue.
+    pub fn holding_queues(&self) -> impl ExactSizeIterator<Item = (QueueHost, QueueId)> {
+        self.holding.iter().copied()
     }
 
     /// Number of queues.
@@ -138,6 +144,7 @@ impl RouteSet {
         self.queues.clear();
         self.histories.clear();
         self.delayed.clear();
+        self.holding.clear();
         self.is_message_dependent = false;
     }
 

@@ -58,6 +58,7 @@ impl Catalogue {
             next: Vec::new(),
             delayed: Vec::new(),
             in_delayed_phase: false,
+            has_revisited: false,
             out,
             steps,
         };
@@ -65,9 +66,10 @@ impl Catalogue {
         walk.drain();
         if !walk.delayed.is_empty() {
             let immediate = std::mem::take(walk.out);
-            walk.next = std::mem::take(&mut walk.delayed);
             walk.in_delayed_phase = true;
-            walk.drain();
+            while let Some(name) = walk.delayed.pop() {
+                walk.follow_delayed(name, !immediate.is_empty());
+            }
             walk.out.mark_delayed(immediate);
         }
         walk.out.is_indirect = walk.seen.len() > 1;
@@ -113,6 +115,8 @@ struct Walk<'a, 'out> {
     delayed: Vec<&'a Arc<str>>,
     /// Whether the delayed-message exchanges are being visited.
     in_delayed_phase: bool,
+    /// Whether a route has led to an exchange that was visited before.
+    has_revisited: bool,
     out: &'out mut RouteSet,
     /// Collects the steps, if the caller wants them.
     steps: Option<&'out mut Vec<Step>>,
@@ -122,6 +126,29 @@ impl<'a> Walk<'a, '_> {
     fn drain(&mut self) {
         while let Some(name) = self.next.pop() {
             self.visit(name);
+        }
+    }
+
+    /// Follows the routes behind a delayed-message exchange, and adds its holding queue if they lead to no queue.
+    fn follow_delayed(&mut self, name: &'a Arc<str>, has_immediate: bool) {
+        if self.seen.contains(&**name) {
+            return;
+        }
+        let found = |out: &RouteSet| out.queues.len() + out.histories.len();
+        let before = found(self.out);
+        self.has_revisited = false;
+        self.visit(name);
+        self.drain();
+        // The queues that another route has reached may be behind this exchange too, and must not get a second copy.
+        let may_share = self.has_revisited && (has_immediate || before > 0);
+        if found(self.out) == before
+            && !may_share
+            && let Some(queue) =
+                self.vhost.exchanges.get(name).and_then(|exchange| exchange.own_queue.as_ref())
+        {
+            self.out.holding.push((queue.host, queue.id));
+            // Only a message with a delay is held.
+            self.out.is_message_dependent = true;
         }
     }
 
@@ -136,6 +163,7 @@ impl<'a> Walk<'a, '_> {
             return;
         }
         if !self.seen.insert(name) {
+            self.has_revisited = true;
             return;
         }
         let (vhost, message) = (self.vhost, self.message);
@@ -188,7 +216,9 @@ impl<'a> Walk<'a, '_> {
                 choice.pick_where((message.random)(), is_local).into_iter().for_each(&mut found);
             }
         }
-        if let Some(history) = &exchange.history {
+        if let Some(history) =
+            exchange.own_queue.as_ref().filter(|_| exchange.record.kind == ExchangeKind::RecentHistory)
+        {
             is_message_dependent = true;
             if history::should_store(headers_of()) {
                 out.histories.push((history.host, history.id));

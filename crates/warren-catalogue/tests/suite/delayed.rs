@@ -2,9 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
+use crate::upgrade::{restart_all, world_at};
 use crate::world::*;
 use warren_catalogue::routing::{RouteInput, RouteSet};
-use warren_catalogue::{ExchangeKind, ExchangeRecord};
+use warren_catalogue::{Catalogue, ExchangeKind, ExchangeRecord};
 use warren_proto::catalogue::Command;
 use warren_types::FieldTable;
 
@@ -62,4 +63,46 @@ fn the_delayed_type_is_required_and_must_be_another_type() {
         let refusal = refused(&mut world(), declare(delayed(arguments)));
         assert!(refusal.contains("'x-delayed-type' must be an existing exchange type"), "{refusal}");
     }
+}
+
+fn holding_queues(catalogue: &Catalogue, exchange: &str, key: &str) -> usize {
+    let mut set = RouteSet::default();
+    catalogue.route("/", exchange, RouteInput::new(&[key], &|| None), &mut set).unwrap();
+    set.holding_queues().len()
+}
+
+#[test]
+fn a_message_is_held_only_if_it_reaches_no_queue_behind_the_exchange() {
+    let mut catalogue = world_at(12);
+    apply(&mut catalogue, declare(delayed(table([("x-delayed-type", text("direct"))]))));
+    declared(&mut catalogue, queue("q"));
+    for binding in [
+        to_queue("later", "q", "bound"),
+        to_exchange("later", "amq.direct", "dead end"),
+        to_exchange("later", "amq.topic", "shared"),
+        to_exchange("amq.fanout", "later", ""),
+        to_exchange("amq.fanout", "amq.topic", ""),
+        to_queue("amq.topic", "q", "#"),
+    ] {
+        apply(&mut catalogue, Command::Bind(binding));
+    }
+    for exchange in ["later", "amq.fanout"] {
+        let held =
+            ["bound", "shared", "dead end", "unbound"].map(|key| holding_queues(&catalogue, exchange, key));
+        assert_eq!(held, [0, 0, 1, 1], "{exchange}");
+    }
+}
+
+#[test]
+fn a_holding_queue_starts_with_the_log_format_and_ends_with_its_exchange() {
+    let mut catalogue = world_at(11);
+    apply(&mut catalogue, declare(delayed(table([("x-delayed-type", text("direct"))]))));
+    assert_eq!(holding_queues(&catalogue, "later", "k"), 0);
+    restart_all(&mut catalogue, 12);
+    let mut catalogue = Catalogue::decode(&catalogue.encode()).unwrap();
+    assert_eq!(holding_queues(&catalogue, "later", "k"), 1);
+    assert!(routed_queues(&catalogue, "", &["amq.rabbitmq.delayed.later"], &none()).is_empty());
+    let delete =
+        Command::DeleteExchange { vhost: "/".to_owned(), name: "later".to_owned(), if_unused: false };
+    assert_eq!(apply(&mut catalogue, delete).deleted_queues.len(), 1);
 }

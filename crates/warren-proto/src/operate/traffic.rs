@@ -26,6 +26,8 @@ counters! {
         return_unroutable,
         /// Unroutable messages that were dropped because they were not mandatory.
         drop_unroutable,
+        /// Delayed messages that still matched no queue when they were due.
+        drop_delayed_unroutable,
         /// Routed messages, counted once per destination queue.
         routed,
         /// Connections that were opened.

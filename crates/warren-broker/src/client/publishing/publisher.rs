@@ -465,7 +465,7 @@ impl Publisher {
                 Ok(route) if route.targets.is_empty() => verdicts.push(Verdict::Unroutable(publish)),
                 Ok(route) => {
                     if route.unroutable && publish.mandatory {
-                        // An exchange's history stores the message, but no queue does.
+                        // An exchange's history or holding queue stores the message, but no queue does.
                         verdicts.push(Verdict::Returned(publish.clone()));
                     }
                     barrier.published(&route);

@@ -15,7 +15,7 @@ use warren_types::{AMQPValue, AmqpError, Message, NodeId, QueueHost, QueueId, Se
 
 use crate::access::{Gate, Principal};
 use crate::client::authorize::{authorize_exchange, authorize_stream, authorize_topic};
-use crate::publishing::delay::MessageVariants;
+use crate::publishing::delay::{self, MessageVariants};
 use crate::publishing::routing::hashed_property;
 use crate::queues::internal::is_internal_target;
 use crate::random::random_u64;
@@ -29,13 +29,15 @@ const CACHE_MAX: usize = 4096;
 /// a delayed-message exchange.
 #[derive(Debug, Default)]
 pub(crate) struct Route {
-    /// Whether the message matches no queue. An exchange's history may still store it.
+    /// Whether the message matches no queue. An exchange's history or holding queue may still store it.
     pub(crate) unroutable: bool,
     pub(crate) targets: Vec<(QueueHost, Vec<QueueId>)>,
     /// The number of leading entries in `targets` that get the message without a delay.
     immediate_count: usize,
-    /// Whether the message has routing keys in `CC` or `BCC`.
-    has_extra_keys: bool,
+    /// The number of trailing entries in `targets` that are holding queues.
+    holding_count: usize,
+    /// The routing keys in `CC` and `BCC`.
+    extra_keys: Vec<String>,
     /// Whether one of the queues stores an exchange's history.
     pub(crate) has_history: bool,
 }
@@ -43,7 +45,7 @@ pub(crate) struct Route {
 impl Route {
     /// Whether the hosts' copies may lack something that routing depends on: `BCC`, or a positive `x-delay`.
     pub(crate) fn changes_message(&self) -> bool {
-        self.has_extra_keys || self.immediate_count < self.targets.len()
+        !self.extra_keys.is_empty() || self.immediate_count < self.targets.len()
     }
 
     pub(crate) fn queues(&self) -> impl Iterator<Item = QueueId> {
@@ -71,10 +73,13 @@ impl Route {
         let mut copies = Some(MessageVariants::new(message, self.immediate_count < self.targets.len()));
         self.targets.iter().enumerate().map_while(move |(place, (host, queues))| {
             let (queues, is_delayed) = (queues.clone(), place >= self.immediate_count);
-            let publish = match place + 1 == self.targets.len() {
+            let mut publish = match place + 1 == self.targets.len() {
                 true => copies.take()?.into_publish(queues, is_delayed),
                 false => copies.as_ref()?.publish(queues, is_delayed),
             };
+            if place + self.holding_count >= self.targets.len() {
+                delay::keep_extra_keys(&mut publish.message, &self.extra_keys);
+            }
             Some((*host, publish))
         })
     }
@@ -215,7 +220,7 @@ impl Router {
         let is_public = |(_, queue): &(QueueHost, QueueId)| !is_internal_target(catalogue, &keys, *queue);
         let mut route = Route {
             unroutable: !set.iter().any(|target| is_public(&target)),
-            has_extra_keys: !extra.is_empty(),
+            extra_keys: extra.to_vec(),
             has_history: set.histories().next().is_some(),
             ..Route::default()
         };
@@ -228,6 +233,10 @@ impl Router {
                     None => route.targets.push((host, vec![queue])),
                 }
             }
+        }
+        if set.holding_queues().len() > 0 && delay::delay_ms(message).is_some() {
+            route.holding_count = set.holding_queues().len();
+            route.targets.extend(set.holding_queues().map(|(host, queue)| (host, vec![queue])));
         }
         let route = Arc::new(route);
         if !set.is_message_dependent() && extra.is_empty() {
@@ -297,7 +306,8 @@ impl Router {
             RouteInput::new(&[&key], &|| None),
             &mut set,
         )?;
-        let mut route = Route { targets: plain.targets.clone(), ..*plain };
+        let mut route =
+            Route { targets: plain.targets.clone(), extra_keys: plain.extra_keys.clone(), ..*plain };
         let known: HashSet<QueueId> = plain.queues().collect();
         for (host, queue) in set.iter().filter(|(_, queue)| !known.contains(queue) && !set.is_delayed(*queue))
         {

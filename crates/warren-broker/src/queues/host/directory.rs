@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use warren_catalogue::{Catalogue, Feature, is_hidden, is_internal, is_stream};
+use warren_catalogue::{Catalogue, Feature, holding_exchange, is_hidden, is_internal, is_stream};
 use warren_queue::QueueDirectory;
 use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_types::history::HistoryLimits;
@@ -74,7 +74,9 @@ impl QueueDirectory for Directory<'_> {
 
     fn allows_scheduling(&self, id: QueueId) -> bool {
         self.0.supports(Feature::Groups)
-            && self.0.queue_by_id(id).is_some_and(|spec| !is_internal(&spec.name) && !is_hidden(&spec.name))
+            && self.0.queue_by_id(id).is_some_and(|spec| {
+                holding_exchange(&spec.name).is_some() || (!is_internal(&spec.name) && !is_hidden(&spec.name))
+            })
     }
 
     fn newest(&self) -> QueueId {
