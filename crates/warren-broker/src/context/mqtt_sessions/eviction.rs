@@ -144,7 +144,9 @@ impl Broker {
             if bytes > 0 && !is_in_use {
                 self.evict(candidate, shortage).await?;
                 missing = missing.saturating_sub(bytes);
-                candidate.queues().for_each(|queue| drop(counts.remove(&queue.id)));
+                for queue in candidate.queues() {
+                    counts.remove(&queue.id);
+                }
             }
         }
         Ok(())

@@ -33,11 +33,11 @@ impl Broker {
     /// Returns a host's queues that belong to persistent sessions or to shared subscriptions.
     async fn stored_mqtt_queues(&self, host: QueueHost) -> Vec<Arc<QueueSpec>> {
         let (mut found, mut next) = (Vec::new(), Some(QueueId(0)));
-        while let Some(after) = next.take() {
-            for queue in self.catalogue().read().queues_of_host_after(host, after).take(SCAN_CHUNK) {
-                next = Some(queue.id);
-                found.extend(is_stored(queue).then(|| Arc::clone(queue)));
-            }
+        while let Some(after) = next {
+            let chunk: Vec<_> =
+                self.catalogue().read().queues_of_host_after(host, after).take(SCAN_CHUNK).cloned().collect();
+            next = chunk.last().map(|queue| queue.id);
+            found.extend(chunk.into_iter().filter(|queue| is_stored(queue)));
             tokio::task::yield_now().await;
         }
         found

@@ -9,11 +9,14 @@ use warren_types::{AmqpError, FieldTable, QueueSpec, ReplyCode};
 
 use crate::context::Broker;
 
+/// A queue, and its session's client identifier unless it belongs to a shared subscription.
+type OlderQueue = (Arc<QueueSpec>, Option<String>);
+
 #[allow(clippy::missing_errors_doc, reason = "each fails if the cluster does not respond in time")]
 impl Broker {
     /// Returns the queues of the sessions and shared subscriptions that this node must convert, each with its client
     /// identifier. Returns `None` if there is nothing to do.
-    pub fn older_mqtt_queues(&self) -> BoxFuture<'_, Option<Vec<(Arc<QueueSpec>, Option<String>)>>> {
+    pub fn older_mqtt_queues(&self) -> BoxFuture<'_, Option<Vec<OlderQueue>>> {
         Box::pin(async move {
             let last: u64 =
                 self.global_parameter(OLDER_SESSIONS).filter(|_| self.maintains_sessions())?.parse().ok()?;
