@@ -63,7 +63,13 @@ fn queue(vhost: &str, name: &str, leader: Option<NodeId>, counts: Option<(u64, u
             ungrouped: 0,
             ..Detail::default()
         }),
-        total: counts.map(|_| QueueCounters { publish: 6, deliver: 3, ack: 2, ..QueueCounters::default() }),
+        total: counts.map(|_| QueueCounters {
+            publish: 6,
+            deliver: 3,
+            ack: 2,
+            duplicate: 1,
+            ..QueueCounters::default()
+        }),
         recent: (QueueCounters { publish: 5, ..QueueCounters::default() }, 5_000),
         leader,
         members: vec![A, B],
