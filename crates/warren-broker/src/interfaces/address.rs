@@ -114,8 +114,9 @@ mod tests {
             ("172.17.0.1", "forwarded: for=10.0.0.1", true),
         ] {
             let pairs = lines.lines().filter_map(|line| line.split_once(": "));
-            let headers =
-                pairs.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
+            let headers: HeaderMap = pairs
+                .map(|(name, value)| (name.parse::<http::HeaderName>().unwrap(), value.parse().unwrap()))
+                .collect();
             let origin = request_origin(peer.parse::<IpAddr>().unwrap().into(), &headers);
             assert_eq!(origin.is_indirect, is_indirect, "{peer}: {lines}");
             assert!(!(origin.is_indirect && origin.ip.is_loopback()), "{peer}: {lines}");

@@ -228,16 +228,20 @@ mod tests {
     #[test]
     fn a_tenant_reaches_this_machine_only_if_it_is_listed() {
         for (rules, excludes_nearby, address, allowed) in [
-            (&["*"][..], false, "10.0.0.1", true),
-            (&["*"], true, "10.0.0.1", false),
-            (&["*"], true, "203.0.113.9", true),
-            (&["*"], false, "127.0.0.2", false),
-            (&["*"], false, "::ffff:127.0.0.1", false),
-            (&["*"], false, "0.0.0.0", false),
-            (&["*"], false, "fe80::1", false),
-            (&["*", "127.0.0.1"], false, "127.0.0.1", true),
+            ("*", false, "10.0.0.1", true),
+            ("*", true, "10.0.0.1", false),
+            ("*", true, "203.0.113.9", true),
+            ("*", false, "127.0.0.2", false),
+            ("*", false, "::ffff:127.0.0.1", false),
+            ("*", false, "0.0.0.0", false),
+            ("*", false, "fe80::1", false),
+            ("* 127.0.0.1", false, "127.0.0.1", true),
         ] {
-            let found = limits(rules).for_tenant(excludes_nearby).allows("a", address.parse().unwrap(), 1);
+            let found = limits(&Vec::from_iter(rules.split(' '))).for_tenant(excludes_nearby).allows(
+                "a",
+                address.parse().unwrap(),
+                1,
+            );
             assert_eq!(found, allowed, "{rules:?}: {address}");
         }
         let tenant = LinkLimits::default().for_tenant(false);
