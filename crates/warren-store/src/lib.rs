@@ -10,6 +10,7 @@ mod bodies;
 mod db;
 mod error;
 mod failure;
+mod lock;
 mod log;
 mod options;
 mod paging;

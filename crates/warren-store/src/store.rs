@@ -30,6 +30,7 @@ use crate::db::reclaim::Reclaimer;
 use crate::db::rocks::Rocks;
 use crate::db::values::Progress;
 use crate::db::{blob_copy, checksum, keys};
+use crate::lock::{Rank, RankedMutex};
 use crate::log::writer::{Queue, Task, WriteOp, WriteStats, Writer};
 use crate::log::{Log, LogCore, WriteCallback};
 use crate::replica::checkpoint::{Content, put_progress};
@@ -45,8 +46,8 @@ pub struct Store(pub(crate) Arc<Inner>);
 
 pub(crate) struct Inner {
     pub(crate) core: Arc<LogCore>,
-    logs: Arc<Mutex<BTreeMap<GroupId, Arc<Log>>>>,
-    replicas: Mutex<BTreeMap<ShardId, Arc<ReplicaInner>>>,
+    logs: Logs,
+    replicas: RankedMutex<BTreeMap<ShardId, Arc<ReplicaInner>>>,
     pub(crate) written: Arc<WriteStats>,
     pub(crate) writer: Arc<Writer>,
     /// The writer thread.
@@ -58,7 +59,7 @@ pub(crate) struct Inner {
     /// The log's target size, in bytes and in entries.
     log_limits: (u64, u64),
     /// Serializes checkpoints and snapshot installations.
-    checkpoint: Arc<Mutex<()>>,
+    checkpoint: Arc<RankedMutex<()>>,
 }
 
 /// Counters since the store was opened.
@@ -121,7 +122,7 @@ impl Store {
         Self(Arc::new(Inner {
             core,
             logs: Arc::clone(&writer.logs),
-            replicas: Mutex::new(BTreeMap::new()),
+            replicas: RankedMutex::new(Rank::Replicas, BTreeMap::new()),
             written: Arc::clone(&writer.written),
             writer,
             thread: Mutex::new(thread),
@@ -129,7 +130,7 @@ impl Store {
             bodies,
             log_segment_bytes: options.log_segment_bytes,
             log_limits: (options.log_bytes, options.log_entries),
-            checkpoint: Arc::new(Mutex::new(())),
+            checkpoint: Arc::new(RankedMutex::new(Rank::Checkpoint, ())),
         }))
     }
 
@@ -175,6 +176,11 @@ impl Store {
         self.0.bodies.unopened.lock().remove(&shard);
         replicas.insert(shard, Arc::clone(&replica));
         Ok(Replica(replica))
+    }
+
+    /// Returns the replicas that are open, so that the caller can visit them without the lock on their map.
+    fn open_replicas(&self) -> Vec<Arc<ReplicaInner>> {
+        self.0.replicas.lock().values().cloned().collect()
     }
 
     /// Returns the bytes last saved under `name` by [`CheckpointPart::blob`], [`Store::blob_writer`] or
@@ -304,9 +310,7 @@ impl Store {
     /// Returns the size of the messages that streams will copy from the log.
     #[must_use]
     pub fn logged_stream_bytes(&self) -> u64 {
-        let replicas: Vec<_> =
-            self.0.replicas.lock().values().map(|replica| Replica(Arc::clone(replica))).collect();
-        replicas.iter().map(Replica::logged_stream_bytes).sum()
+        self.open_replicas().into_iter().map(|replica| Replica(replica).logged_stream_bytes()).sum()
     }
 
     /// Returns the free space on the log's disk, in bytes. May block for a long time.
@@ -365,8 +369,7 @@ impl Store {
     /// Returns the memory that the index of all replicas takes, in bytes. The cost is linear in its size.
     #[must_use]
     pub fn index_memory(&self) -> u64 {
-        let replicas = Vec::from_iter(self.0.replicas.lock().values().cloned());
-        replicas.iter().map(|replica| replica.locked.lock().state.memory() as u64).sum()
+        self.open_replicas().iter().map(|replica| replica.locked.lock().state.memory() as u64).sum()
     }
 
     /// Returns the store's counters since it was opened.
@@ -444,7 +447,7 @@ pub(crate) fn read_blob(rocks: &Rocks, name: &str) -> Result<Option<Bytes>, Stor
 }
 
 /// The logs of the groups that have been opened.
-pub(crate) type Logs = Arc<Mutex<BTreeMap<GroupId, Arc<Log>>>>;
+pub(crate) type Logs = Arc<RankedMutex<BTreeMap<GroupId, Arc<Log>>>>;
 
 /// Creates the log writer for a store that is being opened.
 pub(crate) fn writer(rocks: Arc<Rocks>, wal: Wal, options: &StoreOptions) -> Writer {
@@ -460,7 +463,7 @@ pub(crate) fn writer(rocks: Arc<Rocks>, wal: Wal, options: &StoreOptions) -> Wri
     let core = Arc::new(core);
     Writer {
         core,
-        logs: Logs::default(),
+        logs: Arc::new(RankedMutex::new(Rank::Logs, BTreeMap::new())),
         written,
         tail_limit: options.tail_bytes,
         write_progress,

@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use warren_types::{GroupId, LogIndex, NodeId, Term};
 
 use crate::db::rocks::Rocks;
+use crate::lock::{Rank, RankedMutex};
 use crate::log::tail::{LogState, entry_bytes};
 use crate::log::writer::{Queue, Task, WriteOp};
 use crate::wal::{FrozenLog, Kind, Record, RecordHeader, Wal};
@@ -61,7 +61,7 @@ pub(crate) struct LogCore {
 
 pub(crate) struct Log {
     pub(crate) group: GroupId,
-    pub(crate) state: Mutex<LogState>,
+    pub(crate) state: RankedMutex<LogState>,
     pub(crate) core: Arc<LogCore>,
 }
 
@@ -412,7 +412,7 @@ impl Log {
         state.first = found.first;
         state.next = found.next;
         state.durable_next = state.next;
-        Ok(Self { group, state: Mutex::new(state), core })
+        Ok(Self { group, state: RankedMutex::new(Rank::Log, state), core })
     }
 
     /// Adds a change to the writer's batch.

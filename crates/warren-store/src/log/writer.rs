@@ -12,6 +12,7 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use warren_types::GroupId;
 
+use crate::lock::RankedMutex;
 use crate::log::bursts::Bursts;
 use crate::log::watchdog::{Watchdog, WriteProgress};
 use crate::log::{Log, LogCore, WriteCallback};
@@ -305,7 +306,7 @@ impl WriteStats {
 /// Writes the log, either on its own thread or on a runtime worker ([`crate::InlineWriter`]).
 pub(crate) struct Writer {
     pub(crate) core: Arc<LogCore>,
-    pub(crate) logs: Arc<Mutex<BTreeMap<GroupId, Arc<Log>>>>,
+    pub(crate) logs: Arc<RankedMutex<BTreeMap<GroupId, Arc<Log>>>>,
     pub(crate) written: Arc<WriteStats>,
     pub(crate) tail_limit: usize,
     pub(crate) write_progress: Arc<WriteProgress>,

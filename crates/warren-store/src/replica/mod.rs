@@ -22,7 +22,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::MutexGuard;
 use warren_proto::history::{HistoryStore, HistoryUsage};
 use warren_proto::shard::{AppliedRecord, OpeningState, Record, is_side_lane};
 use warren_types::{GroupId, LogIndex, QueueId, ShardId, Term};
@@ -30,6 +29,7 @@ use warren_types::{GroupId, LogIndex, QueueId, ShardId, Term};
 use crate::StoreError;
 use crate::db::rocks::scan;
 use crate::db::values::Progress;
+use crate::lock::RankedGuard;
 use crate::replica::checkpoint::{BatchBuilder, CheckpointPart};
 use crate::replica::relocate::Relocation;
 use crate::replica::segment_store::HeldRange;
@@ -356,7 +356,7 @@ impl Replica {
         Ok((count(b'M')?, count(b'S')?))
     }
 
-    pub(crate) fn locked(&self) -> MutexGuard<'_, LockedState> {
+    pub(crate) fn locked(&self) -> RankedGuard<'_, LockedState> {
         self.0.locked.lock()
     }
 

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::Waker;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use warren_proto::history::Page;
 use warren_proto::shard::{EnqueuedMessage, Import, Op, Record};
 use warren_types::{GroupId, LogIndex, QueueId, ShardId};
@@ -16,6 +15,7 @@ use crate::db::checksum;
 use crate::db::keys::{self, KeySpace};
 use crate::db::rocks::{Rocks, scan};
 use crate::db::values::{self, Progress};
+use crate::lock::{Rank, RankedMutex};
 use crate::replica::body;
 use crate::replica::held::Held;
 use crate::replica::segment_store::{Flush, SegmentStore};
@@ -31,22 +31,22 @@ pub(crate) struct Inner {
     pub(crate) shard: ShardId,
     pub(crate) rocks: Arc<Rocks>,
     pub(crate) log: GroupLog,
-    pub(crate) locked: Mutex<LockedState>,
+    pub(crate) locked: RankedMutex<LockedState>,
     /// A cache of the most recently decoded log entry's messages. Reading a queue in order needs the same
     /// entry repeatedly.
-    pub(crate) decoded: Mutex<Option<(CacheKey, Arc<Vec<EnqueuedMessage>>)>>,
+    pub(crate) decoded: RankedMutex<Option<(CacheKey, Arc<Vec<EnqueuedMessage>>)>>,
     /// The last key generation that was allocated for an incoming snapshot.
     pub(crate) generations: AtomicU32,
     /// The store-wide lock that serializes checkpoints and snapshot installations.
-    pub(crate) checkpoint: Arc<Mutex<()>>,
+    pub(crate) checkpoint: Arc<RankedMutex<()>>,
     pub(crate) directory: SegmentDirectory,
     pub(crate) files: Arc<BodyFiles>,
     /// The intact messages of a corrupt store that this one replaces, until a snapshot is installed.
-    pub(crate) donated: Mutex<Option<Arc<Held>>>,
+    pub(crate) donated: RankedMutex<Option<Arc<Held>>>,
     /// The number of snapshots since the last installed one that left out messages which this replica lacked.
     pub(crate) mismatches: AtomicU32,
     /// The readers that wait for a stream's next message.
-    pub(crate) watchers: Mutex<BTreeMap<(QueueId, u64), Waker>>,
+    pub(crate) watchers: RankedMutex<BTreeMap<(QueueId, u64), Waker>>,
 }
 
 pub(crate) struct LockedState {
@@ -72,7 +72,7 @@ impl Inner {
         shard: ShardId,
         rocks: Arc<Rocks>,
         log: GroupLog,
-        checkpoint: Arc<Mutex<()>>,
+        checkpoint: Arc<RankedMutex<()>>,
         files: Arc<BodyFiles>,
     ) -> Result<Self, StoreError> {
         let progress = read_progress(&rocks, GroupId::from(shard))?.unwrap_or_default();
@@ -103,7 +103,7 @@ impl Inner {
             outstanding: false,
         };
         let generations = AtomicU32::new(space.generation);
-        let (locked, decoded) = (Mutex::new(locked), Mutex::new(None));
+        let (locked, decoded) = (RankedMutex::new(Rank::Replica, locked), RankedMutex::new(Rank::Leaf, None));
         Ok(Self {
             shard,
             rocks,
@@ -114,9 +114,9 @@ impl Inner {
             checkpoint,
             directory,
             files,
-            donated: Mutex::default(),
+            donated: RankedMutex::new(Rank::Leaf, None),
             mismatches: 0.into(),
-            watchers: Mutex::default(),
+            watchers: RankedMutex::new(Rank::Leaf, BTreeMap::new()),
         })
     }
 

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use warren_types::{GroupId, ShardId};
 
 use super::Store;
@@ -11,6 +10,7 @@ use super::sparse_files::{FileUsage, Space, choose};
 use crate::bodies::{BodyFile, BodyFiles, BodyIndex, Pace, file_numbers};
 use crate::db::keys::KeySpace;
 use crate::db::rocks::Rocks;
+use crate::lock::{Rank, RankedMutex};
 use crate::paging::Swap;
 use crate::replica::held::Held;
 use crate::replica::state::{Inner, read_progress};
@@ -25,10 +25,10 @@ const SMALL_FILE_DIVISOR: u64 = 64;
 pub(crate) struct NodeBodies {
     pub(super) files: Arc<BodyFiles>,
     /// The indexes of the replicas that have not been opened, which keep their files from being deleted.
-    pub(super) unopened: Mutex<BTreeMap<ShardId, BodyIndex>>,
+    pub(super) unopened: RankedMutex<BTreeMap<ShardId, BodyIndex>>,
     /// The files that must be rewritten however little garbage they have.
-    pub(super) to_rewrite: Mutex<BTreeSet<u64>>,
-    pub(super) donor: Mutex<Donor>,
+    pub(super) to_rewrite: RankedMutex<BTreeSet<u64>>,
+    pub(super) donor: RankedMutex<Donor>,
     pub(super) donor_path: Option<std::path::PathBuf>,
 }
 
@@ -62,11 +62,12 @@ impl NodeBodies {
             .iter()
             .flat_map(|donor| file_numbers(donor))
             .for_each(|number| files.reserve_up_to(number));
-        let donor = Mutex::new(Donor { unread: options.donor.clone(), ..Donor::default() });
+        let donor =
+            RankedMutex::new(Rank::Donor, Donor { unread: options.donor.clone(), ..Donor::default() });
         Ok(Self {
             files,
-            unopened: Mutex::new(unopened),
-            to_rewrite: Mutex::default(),
+            unopened: RankedMutex::new(Rank::Leaf, unopened),
+            to_rewrite: RankedMutex::new(Rank::Leaf, BTreeSet::new()),
             donor,
             donor_path: options.donor.clone(),
         })
@@ -132,7 +133,7 @@ impl Store {
         files.retire_unused();
         self.delete_unused_body_files(Pace::Step)?;
 
-        let replicas: Vec<_> = self.0.replicas.lock().values().cloned().collect();
+        let replicas = self.open_replicas();
         let mut usage = self.file_usage(&replicas);
         usage.values_mut().for_each(|file| file.is_pinned |= core.wal.has_segment(file.number));
         let space = Space {

@@ -41,7 +41,7 @@ impl Store {
         numbers.retain(|number| !(boundary..FIRST_WRITTEN).contains(number));
         // The bytes of each written file that are not in an extent without garbage.
         let mut unexplained = BTreeMap::<u64, u64>::new();
-        for replica in Vec::from_iter(self.0.replicas.lock().values().cloned()) {
+        for replica in self.open_replicas() {
             let locked = replica.locked.lock();
             for extent in locked.bodies.extents().filter(|extent| extent.file.number >= FIRST_WRITTEN) {
                 if locked.state.filed().weight(extent.first()) >= extent.initial_weight {
@@ -71,7 +71,7 @@ impl Store {
     pub fn compact_database(&self) -> Result<bool, StoreError> {
         let (rocks, failure) = (&self.0.core.rocks, &self.0.core.failure);
         failure.check()?;
-        for replica in Vec::from_iter(self.0.replicas.lock().values().cloned()) {
+        for replica in self.open_replicas() {
             let _no_checkpoint = self.0.checkpoint.lock();
             let space = replica.locked.lock().space;
             delete_unreferenced_bodies(rocks, space)?;

@@ -42,6 +42,6 @@ impl Store {
     /// Gives up the donor's files that no snapshot has used. Blocks while they are being read.
     pub fn release_donor(&self) {
         *self.0.bodies.donor.lock() = Default::default();
-        self.0.replicas.lock().values().for_each(|replica| *replica.donated.lock() = None);
+        self.open_replicas().iter().for_each(|replica| *replica.donated.lock() = None);
     }
 }

@@ -35,7 +35,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use warren_types::{GroupId, LogIndex};
 
 use self::format::{Batch, PAGE_BYTES, RECORD_HEADER_BYTES, SegmentHeader};
@@ -43,6 +42,7 @@ use self::groups::Groups;
 use self::locations::{Location, Locations};
 use self::retention::CHECKPOINT_GRACE_SEGMENTS;
 use self::segment::{begin, put, read_entry};
+use crate::lock::RankedMutex;
 use crate::simulated::InjectedBug;
 use crate::{LogEntry, StoreError, simulated};
 
@@ -69,8 +69,8 @@ pub(crate) struct Wal {
     dir: Box<dyn LogDir>,
     segment_bytes: u64,
     log: u64,
-    shared: Mutex<Shared>,
-    cursor: Mutex<WritePosition>,
+    shared: RankedMutex<Shared>,
+    cursor: RankedMutex<WritePosition>,
     /// The number of the batch after the last one with records that is on disk.
     synced: AtomicU64,
 }

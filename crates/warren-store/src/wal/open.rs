@@ -4,14 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-
 use super::files::LogDir;
 use super::format::SegmentHeader;
 use super::groups::Groups;
 use super::recover::{RecoveredLog, recover};
 use super::{Shared, Wal, WritePosition, begin};
 use crate::StoreError;
+use crate::lock::{Rank, RankedMutex};
 
 /// Describes the log to create if none exists.
 #[derive(Clone, Copy, Debug)]
@@ -53,8 +52,11 @@ impl Wal {
             dir,
             segment_bytes,
             log: found.log,
-            shared: Mutex::new(Shared { groups: found.groups, segments: found.segments }),
-            cursor: Mutex::new(cursor),
+            shared: RankedMutex::new(
+                Rank::WalIndex,
+                Shared { groups: found.groups, segments: found.segments },
+            ),
+            cursor: RankedMutex::new(Rank::WalCursor, cursor),
             synced: found.batch.into(),
         };
         // Start a new segment now, because the node relies on what it has read even if it writes nothing, and
