@@ -1,6 +1,7 @@
 """Each test causes a problem, sees another node report it, follows the remedy, and sees it clear."""
 
 import ast
+import os
 import re
 import shlex
 import shutil
@@ -308,6 +309,34 @@ def test_a_lost_majority_is_restarted_and_a_lost_node_is_replaced(nodes):
     first.cluster.add_node(options=first.options).wait_ready()
     problems.run(first, *problems.commands(down, NODE="n3"))
     problems.cleared(second, "node_down", "under_replicated", "node_leaving", "replicas_moving")
+
+
+def test_a_stalled_checkpoint_is_reported_and_does_not_block_a_restart(binary, tmp_path):
+    cluster = clusters.Cluster(binary, tmp_path, size=1)
+    (node,) = cluster.nodes
+    node.options = ["--shards", "1"]
+    with cluster:
+        assert node.ask("compact", "--wait")[0] == 0
+        # A checkpoint of the catalogue opens this file, which blocks until the pipe has a reader.
+        pipe = node.data_path / "store" / "catalogue.partial"
+        os.mkfifo(pipe)
+        client = amqp.Client(*node.address).login()
+        client.confirm_channel(1)
+        client.declare(1, "jobs", durable=True)
+        assert node.ask("compact")[0] == 0
+        assert "restart the node" in problems.reported(node, "checkpoint_stalled", "n1 for")["cure"]
+        client.publish_confirmed(1, "", "jobs", b"during the stall")
+        client.close()
+        node.stop()
+        assert node.process.returncode == 0
+        assert "checkpoints are stalled" in node.log_path.read_text()
+        pipe.unlink()
+        cluster.start()
+        problems.cleared(node, "checkpoint_stalled")
+        client = amqp.Client(*node.address).login()
+        client.channel(1)
+        assert client.get_all(1, "jobs") == [b"during the stall"]
+        client.close()
 
 
 def test_a_held_cluster_is_reported_until_it_is_released(binary, tmp_path):

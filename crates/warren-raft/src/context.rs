@@ -31,6 +31,7 @@ use crate::metadata::lease::HeldLease;
 use crate::options::RaftOptions;
 use crate::soundness::state::{Fence, Soundness};
 use crate::standby_state::StandbyState;
+use crate::storage::checkpoint_watch::CheckpointWatch;
 use crate::storage::compaction_requests::Compactions;
 use crate::storage::log_retention::LogRetention;
 use crate::storage::snapshot::Incoming;
@@ -59,6 +60,7 @@ pub(crate) struct Shared {
     pub(crate) promise: tokio::sync::Mutex<Option<Promise>>,
     /// Tracks the log entries retained for followers. The lock is held for the duration of a checkpoint.
     pub(crate) checkpoint_lock: tokio::sync::Mutex<LogRetention>,
+    pub(crate) checkpoint_watch: CheckpointWatch,
     /// Whether this node is about to stop and must not lead any group.
     pub(crate) stopping: AtomicBool,
     /// Whether this process will serve no client and no queue again.

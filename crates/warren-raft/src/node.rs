@@ -37,6 +37,7 @@ use crate::soundness::{recovery, witness};
 use crate::standby::StandbyAccess;
 use crate::standby_state::StandbyState;
 use crate::storage::checkpoint::Reason;
+use crate::storage::checkpoint_watch::CheckpointWatch;
 use crate::storage::compaction_requests::{CompactionProgress, Compactions};
 use crate::storage::full_compaction;
 use crate::storage::log_retention::LogRetention;
@@ -140,6 +141,7 @@ impl RaftNode {
                 stop: CancellationToken::new(),
                 promise: tokio::sync::Mutex::new(promise.clone()),
                 checkpoint_lock: tokio::sync::Mutex::new(retention),
+                checkpoint_watch: CheckpointWatch::default(),
                 stopping: AtomicBool::new(false),
                 exiting: AtomicBool::new(false),
                 maintenance: AtomicBool::new(false),
@@ -528,12 +530,24 @@ impl RaftNode {
     }
 
     /// Writes checkpoints until all message bodies have been moved out of the logs, and purges the logs.
-    /// After that, disk space can be freed with few further writes. An error is fatal to the node.
+    /// After that, disk space can be freed with few further writes. An error is fatal to the node. Returns early if
+    /// checkpoints are stalled.
     pub fn checkpoint(&self) -> BoxFuture<'_, ()> {
+        let shared = Arc::clone(&self.shared);
+        let write = async move {
+            settle_ahead::run(&shared).await;
+            checkpoint::write_until_moved(&shared, Reason::LowDisk).await;
+        };
         Box::pin(async move {
-            settle_ahead::run(&self.shared).await;
-            checkpoint::write_until_moved(&self.shared, Reason::LowDisk).await;
+            // A checkpoint that is dropped halfway loses its parts, so it runs in a task of its own.
+            self.shared.checkpoint_watch.unless_stalled(async { tokio::spawn(write).await }).await;
         })
+    }
+
+    /// Returns for how long a stalled checkpoint has made no progress.
+    #[must_use]
+    pub fn checkpoint_stall(&self) -> Option<Duration> {
+        self.shared.checkpoint_watch.stalled_for()
     }
 
     /// Removes deleted data from all files of this node's store, and returns the progress. A request with a new `id`
@@ -557,10 +571,15 @@ impl RaftNode {
             let hosts =
                 Vec::from_iter(groups.iter().filter(|group| group.has_majority()).map(|group| &group.host));
             let _prepared = handover::prepare(&hosts).await;
-            if let Err(error) = checkpoint::write_checkpoint(&self.shared, Reason::Shutdown).await {
-                tracing::warn!(%error, "final checkpoint failed; the next start recovers from the log");
+            let save = async {
+                if let Err(error) = checkpoint::write_checkpoint(&self.shared, Reason::Shutdown).await {
+                    tracing::warn!(%error, "final checkpoint failed; the next start recovers from the log");
+                }
+                witness::save_marks(&self.shared).await;
+            };
+            if self.shared.checkpoint_watch.unless_stalled(save).await.is_none() {
+                tracing::warn!("checkpoints are stalled; the next start recovers from the log");
             }
-            witness::save_marks(&self.shared).await;
             // Transfer leadership of any remaining groups, because a group whose leader stops is stalled until
             // the lease expires.
             transfer::transfer_all(&self.shared).await;

@@ -147,6 +147,10 @@ kinds! {
     MEMORY_HELD = degraded("memory_held", "{} has to block the largest holder of its memory")
         .summary("The largest holder of memory is {}")
         .remedy("Consume or purge its messages, close its connection, or give the node more memory");
+    CHECKPOINT_STALLED = degraded("checkpoint_stalled", "{} has a stalled checkpoint")
+        .summary("A checkpoint makes no progress, so consumed messages stay on the disk: {}")
+        .remedy("Check the disk of the node's data directory. If the disk responds, restart the node, which \
+            recovers from its log");
     SLOW_DISK = degraded("slow_disk", "{} has a slow disk");
     SLOW_NODE = degraded("slow_node", "{} is responding slowly");
     OTHER = degraded("other", "{} is unhealthy");

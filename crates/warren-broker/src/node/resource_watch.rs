@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 use warren_config::{AlarmScope, BrokerConfig};
 use warren_raft::blocking;
 use warren_rpc::{ClockVerdict, PeerState};
@@ -46,12 +46,19 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
     let (mut checks, mut wait, mut health) = (0_u32, None, Health::default());
     let (mut last, mut pending_query) = (Instant::now(), None);
     let (mut reported, mut low_disk_at) = (Conditions::default(), None::<Instant>);
+    let mut was_stalled = false;
     loop {
         // The first check runs immediately, so alarms are in effect by the time the node is ready.
         if let Some(wait) = wait
             && running.run_until_cancelled(warren_raft::pause(wait)).await.is_none()
         {
             break;
+        }
+        let is_stalled = broker.raft().checkpoint_stall().is_some();
+        match (std::mem::replace(&mut was_stalled, is_stalled), is_stalled) {
+            (false, true) => error!("a checkpoint has stalled; consumed messages stay on the disk"),
+            (true, false) => info!("the stalled checkpoint has resumed"),
+            (false, false) | (true, true) => {}
         }
         let alarms = &broker.alarms;
         let before = alarms.own();

@@ -43,6 +43,10 @@ impl Diagnostics for Operator {
         blocked
     }
 
+    fn checkpoint_stall(&self) -> Option<Duration> {
+        self.broker.raft().checkpoint_stall()
+    }
+
     fn largest_memory_holder(&self) -> Option<MemoryHolder> {
         let memory = self.broker.host_memory();
         let is_low = self.broker.alarms.own().has(Condition::LowMemory) || memory.is_overflowing();

@@ -28,6 +28,10 @@ impl Diagnostics for FakeBroker {
         Vec::new()
     }
 
+    fn checkpoint_stall(&self) -> Option<Duration> {
+        None
+    }
+
     fn largest_memory_holder(&self) -> Option<MemoryHolder> {
         None
     }

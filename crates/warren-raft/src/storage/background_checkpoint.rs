@@ -64,10 +64,12 @@ async fn write(
     let owned = (Arc::clone(shared), Arc::clone(machine));
     let writer = blocking(move || write_pieces(&owned.0, &owned.1, applied, frozen));
     let Some(writer) = writer.await.unwrap_or(Err(StoreError::ShutDown))? else { return Ok(None) };
+    let watched = shared.checkpoint_watch.begin();
     // The state must not reach the disk before this node's own copy of the entries.
     let (sender, written) = oneshot::channel();
     shared.store.when_written(Box::new(move |outcome| drop(sender.send(outcome))));
     written.await.unwrap_or(Err(StoreError::ShutDown))?;
+    watched.advance();
     let (bytes, raft_meta) = (writer.bytes(), wire::encode_stored_membership(&progress.membership));
     let committed = blocking(move || writer.commit(GroupId::METADATA, applied, term, raft_meta));
     committed.await.unwrap_or(Err(StoreError::ShutDown))?;
@@ -82,6 +84,7 @@ fn write_pieces(
     applied: LogIndex,
     frozen: FrozenCatalogue,
 ) -> Result<Option<BlobWriter>, StoreError> {
+    let watched = shared.checkpoint_watch.begin();
     let mut writer = shared.store.blob_writer(BLOB)?;
     let bytes_per_second = BYTES_PER_SECOND.max(machine.schedule().size_bytes() / TOTAL_PAUSE_MAX_S);
     let written = frozen.encode_in_pieces(|number, piece| {
@@ -92,6 +95,7 @@ fn write_pieces(
             return Err(Interruption::Superseded);
         }
         writer.write(number, piece).map_err(Interruption::Failed)?;
+        watched.advance();
         if !simulation::is_on() {
             std::thread::sleep(
                 Duration::from_secs_f64(piece.len() as f64 / bytes_per_second as f64).min(PAUSE_MAX),

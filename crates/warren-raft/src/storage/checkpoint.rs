@@ -92,7 +92,7 @@ async fn delete_body_files(shared: &Shared, pace: Pace) -> Result<(), StoreError
     if !shared.store.has_unused_body_files() {
         return Ok(());
     }
-    let store = shared.store.clone();
+    let (store, _watched) = (shared.store.clone(), shared.checkpoint_watch.begin());
     blocking(move || store.delete_unused_body_files(pace)).await.unwrap_or(Err(StoreError::ShutDown))
 }
 
@@ -127,8 +127,10 @@ pub(crate) async fn write_checkpoint(
     shared: &Arc<Shared>,
     reason: Reason,
 ) -> Result<MoveOutcome, StoreError> {
+    let watched = shared.checkpoint_watch.begin();
     // The lock serializes checkpoints.
     let mut retention = shared.checkpoint_lock.lock().await;
+    watched.advance();
     // A compaction or a full disk can need a checkpoint before the first poll.
     enable_body_files(shared);
     let started = Instant::now();
@@ -191,13 +193,16 @@ pub(crate) async fn write_checkpoint(
         Ok((parts, done, moved))
     });
     let (parts, done, moved) = made.await.unwrap_or(Err(StoreError::ShutDown))?;
+    watched.advance();
     // Entries are applied once a majority has them, possibly before this node's own write. The state must not
     // reach the disk before the bodies that it refers to.
     let (sender, written) = oneshot::channel();
     shared.store.when_written(Box::new(move |outcome| drop(sender.send(outcome))));
     written.await.unwrap_or(Err(StoreError::ShutDown))?;
+    watched.advance();
     let store = shared.store.clone();
     blocking(move || store.checkpoint(parts)).await.unwrap_or(Err(StoreError::ShutDown))?;
+    watched.advance();
     if matches!(reason, Reason::LowDisk | Reason::Snapshot(_)) {
         delete_body_files(shared, Pace::AtOnce).await?;
     }

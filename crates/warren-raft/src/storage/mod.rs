@@ -2,6 +2,7 @@
 
 pub(crate) mod background_checkpoint;
 pub(crate) mod checkpoint;
+pub(crate) mod checkpoint_watch;
 pub(crate) mod compaction_requests;
 pub(crate) mod full_compaction;
 pub(crate) mod held_entries;

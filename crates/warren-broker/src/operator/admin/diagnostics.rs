@@ -23,6 +23,8 @@ pub trait Diagnostics: Send + Sync {
     fn blocked_connections(&self) -> Vec<(String, String)>;
     /// The largest holder of this node's memory, while the node is low on memory.
     fn largest_memory_holder(&self) -> Option<MemoryHolder>;
+    /// For how long a stalled checkpoint of this node has made no progress.
+    fn checkpoint_stall(&self) -> Option<Duration>;
 
     /// The number of members that this node's settings expect.
     fn expected_nodes(&self) -> usize;

@@ -31,6 +31,9 @@ pub(crate) fn local_findings(admin: &dyn Admin, listeners: &[Listener], is_suspe
     if let Some(holder) = admin.largest_memory_holder() {
         findings.add_on_node(kinds::MEMORY_HELD, &name, format!("{holder} on {name}"));
     }
+    if let Some(stall) = admin.checkpoint_stall() {
+        findings.add_on_node(kinds::CHECKPOINT_STALLED, &name, format!("{name} for {} s", stall.as_secs()));
+    }
     check_certificates(admin, listeners, &mut findings);
     if admin.log_formats().enabled >= OPEN_PORT_FORMAT {
         check_cluster_port(admin, &mut findings);
