@@ -69,7 +69,10 @@ impl<S> FrameBody<S> {
             if piece.len() < PIECE_BYTES {
                 self.buffer.put_slice(piece);
             } else {
-                self.ready.push_back(self.buffer.split().freeze());
+                // An empty chunk becomes an empty DATA frame, and h2 closes a connection after 100 of them.
+                if !self.buffer.is_empty() {
+                    self.ready.push_back(self.buffer.split().freeze());
+                }
                 self.ready.push_back(piece.clone());
             }
         }
@@ -160,7 +163,9 @@ mod tests {
         let mut context = Context::from_waker(std::task::Waker::noop());
         let mut bytes = Vec::new();
         while let Poll::Ready(Some(frame)) = Pin::new(&mut body).poll_frame(&mut context) {
-            bytes.extend(frame.expect("no error").into_data().expect("data"));
+            let chunk = frame.expect("no error").into_data().expect("data");
+            assert!(!chunk.is_empty(), "h2 treats empty DATA frames as an attack");
+            bytes.extend(chunk);
         }
         bytes
     }

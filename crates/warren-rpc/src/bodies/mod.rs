@@ -41,7 +41,7 @@ pub struct SharedBodies {
     is_active: AtomicBool,
     has_frames: Notify,
     streams_opened: AtomicU64,
-    received: Mutex<BTreeMap<(NodeId, u64), Received>>,
+    received: Mutex<BTreeMap<NodeId, Received>>,
     has_received: Notify,
 }
 
@@ -92,12 +92,10 @@ impl SharedBodies {
         loop {
             let changed = self.has_received.notified();
             {
-                let mut received = self.received.lock();
-                let awaits = |id: BodyId| {
-                    received.get(&(peer, id.stream)).is_some_and(|stream| stream.awaits(id.number))
-                };
-                if !ids.clone().any(awaits) {
-                    return ids.map(|id| received.get_mut(&(peer, id.stream))?.resolve(id.number)).collect();
+                let mut peers = self.received.lock();
+                let received = peers.get_mut(&peer)?;
+                if !ids.clone().any(|id| received.awaits(id)) {
+                    return ids.map(|id| received.resolve(id)).collect();
                 }
             }
             changed.await;
@@ -137,16 +135,11 @@ impl SharedBodies {
         mut frames: Inbound,
         open: T,
     ) -> impl Future<Output = ()> + Send {
-        {
-            let mut received = self.received.lock();
-            // The peer has given up on its earlier streams, whose connections may stay silent for a long time.
-            received.range_mut((peer, 0)..(peer, stream)).for_each(|(_, earlier)| earlier.end());
-            received.insert((peer, stream), Received::default());
-        }
+        self.received.lock().entry(peer).or_default().open(stream);
         self.has_received.notify_waiters();
         async move {
             let update = |change: &mut dyn FnMut(&mut Received)| {
-                self.received.lock().get_mut(&(peer, stream)).into_iter().for_each(&mut *change);
+                self.received.lock().get_mut(&peer).into_iter().for_each(&mut *change);
                 self.has_received.notify_waiters();
             };
             let mut sweep = tokio::time::interval(HELD_MAX / 4);
@@ -155,16 +148,16 @@ impl SharedBodies {
                     biased;
                     frame = frames.recv_rope() => {
                         let Some(frame) = frame.and_then(BodyFrame::decode) else { break };
-                        update(&mut |received| received.on_frame(Instant::now(), frame.clone()));
+                        update(&mut |received| received.on_frame(Instant::now(), stream, frame.clone()));
                     }
                     _ = sweep.tick() => update(&mut |received| received.expire(Instant::now())),
                 }
             }
             drop(open);
-            update(&mut Received::end);
+            update(&mut |received| received.end(stream));
             // Frames that refer to its bodies may still be on another connection.
             tokio::time::sleep(HELD_MAX).await;
-            self.received.lock().remove(&(peer, stream));
+            self.received.lock().retain(|node, received| *node != peer || !received.remove(stream));
         }
     }
 
@@ -217,9 +210,10 @@ impl Drop for OpenStream<'_> {
 #[must_use]
 pub fn receive_body_frames(frames: impl IntoIterator<Item = Bytes>) -> usize {
     let (mut received, now) = (Received::default(), Instant::now());
+    received.open(0);
     frames
         .into_iter()
         .map_while(|frame| BodyFrame::decode(frame.into()))
-        .for_each(|frame| received.on_frame(now, frame));
+        .for_each(|frame| received.on_frame(now, 0, frame));
     received.bytes()
 }

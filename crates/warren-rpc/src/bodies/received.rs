@@ -1,16 +1,18 @@
-//! The receiver's side of one stream: its bodies, each until all references to it are resolved. Pure.
+//! The receiver's side: a peer's bodies, each until all references to it are resolved. Pure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
+use warren_proto::session::BodyId;
 
 use super::frame::BodyFrame;
 use super::sent::WINDOW_BYTES;
 
 /// The limits for bodies whose references are in frames that were lost, or that a stalled reader has not reached. A later
-/// reference to such a body ends that frame's stream, whose sender then repeats the frame.
+/// reference to such a body ends that frame's stream, whose sender then repeats the frame. The size is for all streams of
+/// a peer together, because each broken connection leaves one behind.
 pub(super) const HELD_MAX_BYTES: usize = 4 * WINDOW_BYTES;
 pub(super) const HELD_MAX: Duration = Duration::from_secs(60);
 
@@ -23,8 +25,12 @@ struct Held {
     expiry: Instant,
 }
 
+/// The bodies from one peer, by the id of their stream.
 #[derive(Debug, Default)]
-pub(super) struct Received {
+pub(super) struct Received(BTreeMap<u64, Stream>);
+
+#[derive(Debug, Default)]
+struct Stream {
     held: BTreeMap<u64, Held>,
     bytes: usize,
     next_number: u64,
@@ -33,45 +39,70 @@ pub(super) struct Received {
 
 impl Received {
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.0.values().map(|stream| stream.bytes).sum()
     }
 
-    pub(super) fn on_frame(&mut self, now: Instant, frame: BodyFrame) {
+    /// Adds a stream. The peer has given up on its earlier ones, whose connections may stay silent for a long time.
+    pub(super) fn open(&mut self, stream: u64) {
+        self.0.range_mut(..stream).for_each(|(_, earlier)| earlier.has_ended = true);
+        self.0.insert(stream, Stream::default());
+    }
+
+    /// Records that no more bodies arrive on a stream.
+    pub(super) fn end(&mut self, stream: u64) {
+        self.0.get_mut(&stream).into_iter().for_each(|stream| stream.has_ended = true);
+    }
+
+    /// Forgets a stream and its bodies. Returns whether the peer has no other.
+    pub(super) fn remove(&mut self, stream: u64) -> bool {
+        self.0.remove(&stream);
+        self.0.is_empty()
+    }
+
+    pub(super) fn on_frame(&mut self, now: Instant, stream: u64, frame: BodyFrame) {
+        let Some(stream) = self.0.get_mut(&stream) else { return };
         match frame {
             BodyFrame::Body(body) => {
-                self.bytes += body.len();
-                self.held.insert(
-                    self.next_number,
-                    Held { body, resolved: 0, references: None, expiry: now + HELD_MAX },
-                );
-                self.next_number += 1;
+                stream.bytes += body.len();
+                let held = Held { body, resolved: 0, references: None, expiry: now + HELD_MAX };
+                stream.held.insert(stream.next_number, held);
+                stream.next_number += 1;
                 self.expire(now);
             }
             BodyFrame::Release { number, references } => {
-                self.update(number, |held| held.references = Some(references));
+                stream.update(number, |held| held.references = Some(references));
             }
         }
     }
 
-    pub(super) fn end(&mut self) {
-        self.has_ended = true;
-    }
-
     /// Whether the body may still arrive.
-    pub(super) fn awaits(&self, number: u64) -> bool {
-        number >= self.next_number && !self.has_ended
+    pub(super) fn awaits(&self, id: BodyId) -> bool {
+        self.0.get(&id.stream).is_some_and(|stream| id.number >= stream.next_number && !stream.has_ended)
     }
 
     /// Resolves one reference.
-    pub(super) fn resolve(&mut self, number: u64) -> Option<Bytes> {
-        self.update(number, |held| held.resolved += 1)
+    pub(super) fn resolve(&mut self, id: BodyId) -> Option<Bytes> {
+        self.0.get_mut(&id.stream)?.update(id.number, |held| held.resolved += 1)
     }
 
+    /// Drops the oldest bodies, those of ended streams first, until the rest is within the limits.
     pub(super) fn expire(&mut self, now: Instant) {
+        let mut excess = self.bytes().saturating_sub(HELD_MAX_BYTES);
+        for has_ended in [true, false] {
+            let streams = self.0.values_mut().filter(|stream| stream.has_ended == has_ended);
+            streams.for_each(|stream| stream.expire(now, &mut excess));
+        }
+    }
+}
+
+impl Stream {
+    fn expire(&mut self, now: Instant, excess: &mut usize) {
         while let Some(oldest) = self.held.first_entry()
-            && (oldest.get().expiry <= now || self.bytes > HELD_MAX_BYTES)
+            && (oldest.get().expiry <= now || *excess > 0)
         {
-            self.bytes -= oldest.remove().body.len();
+            let bytes = oldest.remove().body.len();
+            self.bytes -= bytes;
+            *excess = excess.saturating_sub(bytes);
         }
     }
 

@@ -16,6 +16,7 @@ use crate::Inbound;
 
 const PEER: NodeId = NodeId(2);
 const STREAM: u64 = 7;
+const FIRST: BodyId = BodyId { stream: STREAM, number: 0 };
 
 fn sender(now: Instant, bodies: &[&[u8]]) -> Sent {
     let mut sent = Sent::default();
@@ -24,25 +25,31 @@ fn sender(now: Instant, bodies: &[&[u8]]) -> Sent {
     sent
 }
 
+fn receiver() -> Received {
+    let mut received = Received::default();
+    received.open(STREAM);
+    received
+}
+
 /// Passes the waiting frames through their encoding, and returns their number.
 fn transfer(now: Instant, sent: &mut Sent, received: &mut Received) -> usize {
     std::iter::from_fn(|| sent.next_frame(PEER, STREAM))
-        .map(|frame| received.on_frame(now, BodyFrame::decode(frame.encode()).unwrap()))
+        .map(|frame| received.on_frame(now, STREAM, BodyFrame::decode(frame.encode()).unwrap()))
         .count()
 }
 
 #[test]
 fn a_body_is_sent_once_and_held_until_its_last_reference_is_resolved() {
-    let (now, mut received) = (Instant::now(), Received::default());
+    let (now, mut received) = (Instant::now(), receiver());
     let mut sent = sender(now, &[b"body"]);
     let ids = [(); 3].map(|()| sent.reference(PEER, b"body").unwrap());
-    assert!(received.awaits(ids[0].number));
+    assert!(received.awaits(ids[0]));
     assert_eq!(transfer(now, &mut sent, &mut received), 1);
-    assert_eq!(received.resolve(ids[0].number).unwrap(), "body");
+    assert_eq!(received.resolve(ids[0]).unwrap(), "body");
     sent.expire(now + LIFETIME);
     assert_eq!((sent.reference(PEER, b"body"), transfer(now, &mut sent, &mut received)), (None, 1));
     for id in &ids[1..] {
-        assert_eq!(received.resolve(id.number).unwrap(), "body");
+        assert_eq!(received.resolve(*id).unwrap(), "body");
     }
     assert_eq!((sent.bytes(), received.bytes()), (0, 0));
 }
@@ -72,7 +79,7 @@ fn a_new_stream_gets_the_body_again_and_a_peer_without_one_gets_no_reference() {
 
 #[test]
 fn memory_is_bounded_if_the_peer_stops_reading_or_references_are_lost() {
-    let (now, mut received) = (Instant::now(), Received::default());
+    let (now, mut received) = (Instant::now(), receiver());
     let mut sent = sender(now, &[]);
     let reference = |sent: &mut Sent, number: u8| {
         let body = Bytes::from(vec![number; WINDOW_BYTES / 4]);
@@ -85,16 +92,29 @@ fn memory_is_bounded_if_the_peer_stops_reading_or_references_are_lost() {
         transfer(now, &mut sent, &mut received);
         assert!(reference(&mut sent, number).is_some() && received.bytes() <= HELD_MAX_BYTES);
     }
-    assert!(!received.awaits(0) && received.resolve(0).is_none());
+    assert!(!received.awaits(FIRST) && received.resolve(FIRST).is_none());
     received.expire(now + HELD_MAX);
     assert_eq!(received.bytes(), 0);
 }
 
 #[test]
+fn the_streams_of_broken_connections_share_one_limit() {
+    let (now, mut received) = (Instant::now(), Received::default());
+    let body = Bytes::from(vec![0; HELD_MAX_BYTES / 4]);
+    for stream in 0..30 {
+        received.open(stream);
+        received.on_frame(now, stream, BodyFrame::Body(body.clone()));
+        assert!(received.bytes() <= HELD_MAX_BYTES);
+    }
+    let kept = (0..30).filter(|stream| received.resolve(BodyId { stream: *stream, number: 0 }).is_some());
+    assert_eq!(Vec::from_iter(kept), [26, 27, 28, 29]);
+}
+
+#[test]
 fn no_body_is_awaited_after_the_end_of_its_stream() {
-    let mut received = Received::default();
-    received.end();
-    assert!(!received.awaits(0) && received.resolve(0).is_none());
+    let mut received = receiver();
+    received.end(STREAM);
+    assert!(!received.awaits(FIRST) && received.resolve(FIRST).is_none());
 }
 
 #[tokio::test]
@@ -103,7 +123,7 @@ async fn no_body_is_awaited_from_a_silent_stream_once_its_sender_has_opened_anot
     let open = |stream| Arc::clone(&bodies).receive((PEER, stream), Inbound::new(Body::empty(), None), ());
     // A stream that is never read neither delivers nor ends.
     let _silent = open(STREAM);
-    let mut waiting = pin!(bodies.resolve(PEER, [BodyId { stream: STREAM, number: 0 }].into_iter()));
+    let mut waiting = pin!(bodies.resolve(PEER, [FIRST].into_iter()));
     assert_eq!(waiting.as_mut().now_or_never(), None);
     let _next = open(STREAM + 1);
     assert_eq!(waiting.now_or_never(), Some(None));

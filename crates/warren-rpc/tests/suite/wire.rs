@@ -181,6 +181,18 @@ async fn calls_and_streams_carry_large_payloads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn frames_with_adjacent_large_pieces_do_not_break_the_connection() {
+    let (a, _b) = connected_pair().await;
+    let (appends, mut answers) = open_appends(&a.peers, B, 1).await.unwrap();
+    // A fanout's entry and the list of its omitted bodies are such pieces.
+    let pieces = vec![Bytes::from(vec![7; 4096]); 2];
+    for sent in 0..300 {
+        appends.send(pieces.clone().into()).await.unwrap();
+        assert_eq!(answers.recv().await.map(|answer| answer.len()), Some(8192), "frame {sent}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn session_carries_its_host_and_closes_with_either_half() {
     let (a, _b) = connected_pair().await;
     for host in [QueueHost::Shard(ShardId(12)), QueueHost::Node(B, Default::default())] {
