@@ -174,6 +174,7 @@ def test_a_drained_node_leads_nothing_and_an_undrained_one_leads_again(cluster_w
     assert not node["metadata_leader"], node
     assert node["duty"] == "drained" and node["being_drained"] and node["shards_led"] == 0, node
     assert node["replicas"] == 16, "there is nowhere else to go to"
+    assert "keeps 16 replicas" in said, said
     load.must_go_on()
     status, said = asked.ask("nodes", "undrain", name)
     assert status == 0, said

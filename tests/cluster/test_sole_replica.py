@@ -36,10 +36,6 @@ def test_the_only_replica_moves_with_its_messages(unreplicated):
     first, _, drained = unreplicated.nodes
     status, output = first.ask("nodes", "drain", drained.name, "--wait", "60")
     assert status == 0, output
-    eventually(
-        lambda: all(one["settled"] and drained.name not in one["members"] for one in unreplicated.shards()),
-        "the replica has moved",
-    )
     drained.stop()
     assert_intact(first)
 

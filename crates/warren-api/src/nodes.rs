@@ -37,7 +37,7 @@ objects! {
         pub shards_led: u64,
         /// Number of shard replicas on the node.
         pub replicas: u64,
-        /// Number of the node's shards whose membership is changing.
+        /// Number of the node's shards whose membership is changing, or that have yet to leave the node.
         pub moving: u64,
         /// The node's current health issues.
         pub troubles: Vec<HealthIssue>,

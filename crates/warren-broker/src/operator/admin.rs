@@ -190,7 +190,7 @@ pub struct NodeInfo {
     pub metadata_voter: bool,
     /// Number of replicas that the node holds or is about to hold.
     pub replicas: usize,
-    /// Number of the node's replicas whose shard is being moved.
+    /// Number of the node's replicas whose shard is being moved, or that have yet to leave the node.
     pub moving: usize,
 }
 

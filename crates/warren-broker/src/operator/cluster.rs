@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use warren_catalogue::Duty;
+use warren_proto::catalogue::NodeState;
 use warren_proto::operate::{NodeStatus, OperatorRequest, ReplicaLag, Reply};
 use warren_raft::GroupStatus;
 use warren_types::{GroupId, NodeId, ShardId};
@@ -41,6 +42,14 @@ pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
             }
             None => Vec::new(),
         };
+        let active = catalogue.nodes().filter(|node| node.duty == Duty::Full);
+        let active = Vec::from_iter(active.map(|node| node.id));
+        let moving = |node: &NodeState| {
+            let shards = shards.iter().filter(|shard| shard.shard.is_some());
+            shards
+                .filter(|shard| is_moving((node.id, node.duty), &shard.members, shard.settled, &active))
+                .count()
+        };
         catalogue
             .nodes()
             // A node leaves the metadata group before its removal is committed.
@@ -61,7 +70,7 @@ pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
                 zone: node.zone.clone(),
                 metadata_voter: voters.contains(&node.id),
                 replicas: held(node.id).count(),
-                moving: held(node.id).filter(|shard| !shard.settled).count(),
+                moving: moving(node),
                 alarms: troubles::conditions_of(broker, &broker.alarms, node.id).into(),
                 troubles: Vec::new(),
             })
@@ -72,6 +81,19 @@ pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
         node.troubles = troubles::of_node(broker, &broker.alarms, node.id);
     }
     nodes
+}
+
+/// Whether a node's replica of a shard is moving, or has yet to move. `members` is the shard's recorded placement, and
+/// `active` are the nodes that take replicas.
+fn is_moving((node, duty): (NodeId, Duty), members: &[NodeId], is_settled: bool, active: &[NodeId]) -> bool {
+    let is_member = members.contains(&node);
+    match duty {
+        Duty::Full => is_member && !is_settled,
+        // The record omits a node from the start of its move, although the node votes until the end.
+        Duty::Drained | Duty::Leaving if !is_settled => true,
+        Duty::Drained => is_member && active.iter().any(|other| !members.contains(other)),
+        Duty::Leaving => is_member,
+    }
 }
 
 /// Lists the metadata group and all shards, with the Raft status of this node's replicas.
@@ -160,4 +182,28 @@ fn metadata_voters(broker: &Broker) -> HashSet<NodeId> {
 fn lag_of(status: Option<&GroupStatus>) -> Vec<(NodeId, u64)> {
     let replicas = status.map(|status| status.replicas.as_slice()).unwrap_or_default();
     replicas.iter().map(|replica| (replica.node, replica.lag)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_is_moving_from_the_drain_until_its_successor_has_caught_up() {
+        for (duty, members, is_settled, active, expected) in [
+            (Duty::Drained, [1, 2, 3], true, &[2, 3, 4][..], true),
+            (Duty::Drained, [2, 3, 4], false, &[2, 3, 4], true),
+            (Duty::Drained, [2, 3, 4], true, &[2, 3, 4], false),
+            (Duty::Drained, [1, 2, 3], true, &[2, 3], false),
+            (Duty::Leaving, [1, 2, 3], true, &[2, 3], true),
+            (Duty::Leaving, [2, 3, 4], false, &[2, 3, 4], true),
+            (Duty::Full, [1, 2, 3], true, &[1, 2, 3, 4], false),
+            (Duty::Full, [1, 2, 3], false, &[1, 2, 3, 4], true),
+            (Duty::Full, [2, 3, 4], false, &[1, 2, 3, 4], false),
+        ] {
+            let ids = Vec::from_iter(active.iter().copied().map(NodeId));
+            let found = is_moving((NodeId(1), duty), &members.map(NodeId), is_settled, &ids);
+            assert_eq!(found, expected, "{duty:?} {members:?} {is_settled} {active:?}");
+        }
+    }
 }

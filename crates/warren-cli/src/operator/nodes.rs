@@ -13,6 +13,8 @@ use super::{Connection, pluralize};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A node that is asked about its own removal exits soon after its last replica has moved.
 const OWN_REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The metadata group keeps a drained voter while it has fewer other nodes.
+const METADATA_VOTERS_MIN: usize = 3;
 const LEAVING: &str = "leaving the cluster";
 
 /// The arguments of `warren nodes`.
@@ -88,6 +90,7 @@ impl NodeOperation {
         let nodes: Vec<Node> = api.get_as("/api/nodes")?;
         // Track the node by its ID, because its replacement may have the same name.
         let id = find(&nodes, name).map_or(name, |node| &node.node_id);
+        let replicas_before = total_replicas(&nodes);
         let is_own_removal = matches!(self, Self::Remove | Self::Replace)
             && api.get_as::<Overview>("/api/overview").is_ok_and(|overview| {
                 let queried = overview.node.and_then(|name| find(&nodes, &name));
@@ -102,8 +105,18 @@ impl NodeOperation {
         loop {
             match api.get_as::<Vec<Node>>("/api/nodes") {
                 Ok(nodes) => {
-                    let Some(progress) = find(&nodes, id).and_then(|node| self.progress(node)) else {
-                        self.report_end(name);
+                    let node = find(&nodes, id);
+                    self.ensure_not_cancelled(name, node)?;
+                    let progress = match node {
+                        Some(node) => self.progress(node, &nodes),
+                        // A removed node no longer learns of the other nodes' progress.
+                        None if self == Self::Replace && !is_own_removal => {
+                            replacement_progress(&nodes, replicas_before)
+                        }
+                        None => None,
+                    };
+                    let Some(progress) = progress else {
+                        self.report_end(name, node);
                         return Ok(());
                     };
                     if progress != reported {
@@ -124,7 +137,7 @@ impl NodeOperation {
                     if reported != LEAVING {
                         return Err(Failure::Unfinished(format!("{name} has stopped")).with_hint(hint));
                     }
-                    self.report_end(name);
+                    self.report_end(name, None);
                     return Ok(());
                 }
                 // The queried node may be restarting, or an election may be in progress.
@@ -136,9 +149,27 @@ impl NodeOperation {
         }
     }
 
-    fn report_end(self, name: &str) {
+    /// Fails if another command has replaced this operation, whose end state will then never hold.
+    fn ensure_not_cancelled(self, name: &str, node: Option<&Node>) -> Result<(), Failure> {
+        let (operation, duty) = match (self, node.map(|node| node.duty.as_str())) {
+            (Self::Undrain, _) | (Self::Drain, Some("drained")) => return Ok(()),
+            (Self::Remove | Self::Replace, None | Some("leaving")) => return Ok(()),
+            (Self::Drain, duty) => ("drain", duty),
+            (Self::Remove | Self::Replace, duty) => ("removal", duty),
+        };
+        let state =
+            duty.map_or("it has left the cluster".to_owned(), |duty| format!("its duty is now {duty}"));
+        Err(Failure::Failed(format!("the {operation} of {name} was cancelled: {state}")))
+    }
+
+    fn report_end(self, name: &str, node: Option<&Node>) {
         match self {
-            Self::Drain => eprintln!("{name}: drained"),
+            Self::Drain => {
+                if let Some(kept) = node.map(|node| node.replicas).filter(|kept| *kept > 0) {
+                    eprintln!("{name}: keeps {}, which no other node can take", pluralize(kept, "replica"));
+                }
+                eprintln!("{name}: drained");
+            }
             Self::Undrain => {}
             Self::Remove | Self::Replace => eprintln!("{name}: removed"),
         }
@@ -154,28 +185,49 @@ impl NodeOperation {
     }
 
     /// Describes the remaining work for a node that is still a member. Returns `None` if there is none.
-    fn progress(self, node: &Node) -> Option<String> {
+    fn progress(self, node: &Node, nodes: &[Node]) -> Option<String> {
         let leaders = node.shards_led + u64::from(node.metadata_leader);
-        match self {
-            Self::Undrain => None,
-            Self::Drain if leaders == 0 && node.moving == 0 => None,
-            Self::Drain => Some(format!(
-                "waiting for {} and {} to move",
-                pluralize(leaders, "leader"),
-                pluralize(node.moving, "replica")
-            )),
-            Self::Remove | Self::Replace if node.replicas == 0 => Some(LEAVING.to_owned()),
-            Self::Remove | Self::Replace => {
-                Some(format!("waiting for {} to move", pluralize(node.replicas, "replica")))
+        let active = || nodes.iter().filter(|other| !other.being_drained);
+        let work = match self {
+            Self::Undrain => return None,
+            Self::Drain if leaders > 0 || node.moving > 0 => {
+                format!("{} and {}", pluralize(leaders, "leader"), pluralize(node.moving, "replica"))
             }
-        }
+            Self::Drain if node.metadata_voter && active().count() >= METADATA_VOTERS_MIN => {
+                "its vote in the metadata group".to_owned()
+            }
+            Self::Drain => return None,
+            Self::Remove | Self::Replace => match node.replicas.max(node.moving) {
+                0 => return Some(LEAVING.to_owned()),
+                replicas => pluralize(replicas, "replica"),
+            },
+        };
+        let down = Vec::from_iter(active().filter(|other| !other.running).map(|other| other.name.as_str()));
+        let obstacle = if down.is_empty() { String::new() } else { format!(" (down: {})", down.join(", ")) };
+        Some(format!("waiting for {work} to move{obstacle}"))
     }
 }
 
-/// Finds the node with this name or ID. Returns `None` for an ambiguous name too, which the server then reports.
+/// Describes the remaining work after a replaced node has left. A removal does not wait for a successor that fails.
+fn replacement_progress(nodes: &[Node], replicas_before: u64) -> Option<String> {
+    let missing = replicas_before.saturating_sub(total_replicas(nodes));
+    let copying = nodes.iter().map(|node| node.moving).max().unwrap_or_default();
+    (missing + copying > 0)
+        .then(|| format!("waiting for {} to be copied", pluralize(missing + copying, "replica")))
+}
+
+fn total_replicas(nodes: &[Node]) -> u64 {
+    nodes.iter().map(|node| node.replicas).sum()
+}
+
+/// Finds the node with this name or ID, as the server does: a name means the successor of a leaving node that has it
+/// too. Returns `None` for an ambiguous name, which the server then reports.
 fn find<'a>(nodes: &'a [Node], name: &str) -> Option<&'a Node> {
-    let mut matches = nodes.iter().filter(|node| node.name == name || node.node_id == name);
-    matches.next().filter(|_| matches.next().is_none())
+    let mut matches = Vec::from_iter(nodes.iter().filter(|node| node.name == name || node.node_id == name));
+    if matches.len() > 1 {
+        matches.retain(|node| node.duty != "leaving");
+    }
+    matches.pop().filter(|_| matches.is_empty())
 }
 
 fn unknown_node(name: &str, nodes: &[Node]) -> Failure {
@@ -241,10 +293,10 @@ mod tests {
     use crate::operator::api::decode;
 
     /// Removes the queried node, which reports this many replicas and then exits.
-    fn remove_own_node(replicas: u64) -> Result<(), Failure> {
+    fn remove_own_node(replicas: u64, moving: u64) -> Result<(), Failure> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let api = Api::new(&listener.local_addr().unwrap().to_string(), "guest:guest", 60, None).unwrap();
-        let nodes = json!([{ "name": "a", "node_id": "1", "replicas": replicas }]);
+        let nodes = json!([{ "name": "a", "node_id": "1", "duty": "leaving", "replicas": replicas, "moving": moving }]);
         std::thread::spawn(move || {
             for body in [&nodes, &json!({ "node": "a" }), &json!({}), &nodes].map(ToString::to_string) {
                 let (mut stream, _) = listener.accept().unwrap();
@@ -259,8 +311,9 @@ mod tests {
 
     #[test]
     fn the_removal_of_the_queried_node_ends_when_that_node_exits() {
-        remove_own_node(0).unwrap();
-        assert_eq!(remove_own_node(2).unwrap_err().to_string(), "a has stopped");
+        remove_own_node(0, 0).unwrap();
+        assert_eq!(remove_own_node(2, 2).unwrap_err().to_string(), "a has stopped");
+        assert_eq!(remove_own_node(0, 1).unwrap_err().to_string(), "a has stopped");
     }
 
     #[test]
@@ -271,8 +324,54 @@ mod tests {
             (NodeOperation::Remove, 0, 0, Some("waiting for 4 replicas to move")),
         ] {
             let node = Node { shards_led, moving, replicas: 4, ..Node::default() };
-            assert_eq!(operation.progress(&node).as_deref(), expected);
+            assert_eq!(operation.progress(&node, &[]).as_deref(), expected);
         }
+    }
+
+    #[test]
+    fn a_drain_waits_for_a_voter_only_if_enough_other_nodes_can_vote() {
+        let voter = Node { metadata_voter: true, ..Node::default() };
+        let others = [("a", true), ("b", true), ("c", false)].map(|(name, running)| Node {
+            name: name.to_owned(),
+            running,
+            ..Node::default()
+        });
+        assert_eq!(NodeOperation::Drain.progress(&voter, &others[..2]), None);
+        assert_eq!(
+            NodeOperation::Drain.progress(&voter, &others).unwrap(),
+            "waiting for its vote in the metadata group to move (down: c)"
+        );
+    }
+
+    #[test]
+    fn a_replacement_ends_when_the_cluster_has_as_many_replicas_as_before() {
+        let nodes = |replicas, moving| [Node { replicas, moving, ..Node::default() }];
+        assert_eq!(replacement_progress(&nodes(4, 0), 6).unwrap(), "waiting for 2 replicas to be copied");
+        assert_eq!(replacement_progress(&nodes(6, 1), 6).unwrap(), "waiting for 1 replica to be copied");
+        assert_eq!(replacement_progress(&nodes(6, 0), 6), None);
+    }
+
+    #[test]
+    fn an_operation_that_another_command_has_cancelled_fails() {
+        let full = Node { duty: "full".to_owned(), ..Node::default() };
+        for (operation, node, expected) in [
+            (NodeOperation::Drain, Some(&full), "the drain of a was cancelled: its duty is now full"),
+            (NodeOperation::Drain, None, "the drain of a was cancelled: it has left the cluster"),
+            (NodeOperation::Remove, Some(&full), "the removal of a was cancelled: its duty is now full"),
+        ] {
+            assert_eq!(operation.ensure_not_cancelled("a", node).unwrap_err().to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn a_name_means_the_successor_of_a_leaving_node() {
+        let nodes = [("1", "leaving"), ("2", "full")].map(|(id, duty)| Node {
+            name: "a".to_owned(),
+            node_id: id.to_owned(),
+            duty: duty.to_owned(),
+            ..Node::default()
+        });
+        assert_eq!(["a", "1"].map(|name| find(&nodes, name).unwrap().node_id.as_str()), ["2", "1"]);
     }
 
     #[test]

@@ -20,13 +20,21 @@ const ACTIONS = /** @type {const} */ ({
 });
 
 /** @param {any} node */
+const drainState = (node) =>
+  node.moving
+    ? `Draining: ${plural(node.moving, "replica")} left`
+    : node.shards_led
+      ? `Draining: ${plural(node.shards_led, "leadership")} left`
+      : "Drained";
+
+/** @param {any} node */
 const nodeState = (node) =>
   !node.running
     ? state("bad", "Unreachable")
     : node.duty === "leaving"
       ? state("warn", `Leaving: ${plural(node.replicas, "replica")} left`)
       : node.duty === "drained"
-        ? state("calm", node.shards_led || node.moving ? `Draining: ${plural(node.shards_led, "leadership")} left` : "Drained")
+        ? state("calm", drainState(node))
         : node.moving
           ? state("calm", `${plural(node.moving, "replica")} moving`)
           : state("good", "Running");

@@ -90,15 +90,22 @@ fn drain_member(node: &Target, timeout_s: u64) -> Result<Output, CommandError> {
         };
         let mut led: Vec<Shard> = node.api.get_as("/api/warren/shards")?;
         led.retain(|group| group.leader.as_ref() == Some(&node.name));
-        if Instant::now() >= deadline || !led.iter().any(|group| group.members.iter().any(can_lead)) {
+        let movable = led.iter().filter(|group| group.members.iter().any(can_lead)).count();
+        if movable == 0 {
             let rest = match led.len() {
                 0 => "no queues".to_owned(),
                 count => {
-                    format!("{} that no other node has taken over", pluralize(count as u64, "Raft group"))
+                    format!("{} that no other node can take over", pluralize(count as u64, "Raft group"))
                 }
             };
             return Ok(Output::Notice(format!(
                 "The node leads {rest}. Its clients stay connected until it stops."
+            )));
+        }
+        if Instant::now() >= deadline {
+            return Err(CommandError::failed(format!(
+                "The node is in maintenance mode, but still leads {}. The transfer continues in the background.",
+                pluralize(movable as u64, "Raft group")
             )));
         }
         std::thread::sleep(POLL_INTERVAL);
