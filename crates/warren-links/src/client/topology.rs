@@ -32,6 +32,15 @@ pub struct QueueInfo {
     pub consumers: u32,
 }
 
+impl QueueInfo {
+    /// Whether the counts come from the queue. RabbitMQ reports no messages and no consumers for a quorum queue whose
+    /// leader is being elected or takes over 250 ms, so that response does not prove that the queue is empty.
+    #[must_use]
+    pub fn is_reliable(&self) -> bool {
+        self.messages > 0 || self.consumers > 0
+    }
+}
+
 /// The parameters of an exchange declaration.
 #[derive(Clone, Debug, Default)]
 pub struct ExchangeDeclare {

@@ -28,10 +28,10 @@ const ROLLBACK_QUIET_PERIOD: Duration = Duration::from_secs(2);
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs `warren migrate finish`.
-pub(super) fn run(api: &Api) -> Result<(), Failure> {
+pub(super) fn run(api: &Api, accepts_uncounted: bool) -> Result<(), Failure> {
     let state = State::read(api)?;
     let (progress, summary) = if state.mode == Mode::Return {
-        let mut progress = wait_until_complete(api, Mode::Return)?;
+        let mut progress = wait_until_complete(api, Mode::Return, accepts_uncounted)?;
         // These clients may never have used the old broker, so they do not block the rollback.
         push_finding(
             &mut progress.left_behind,
@@ -44,7 +44,7 @@ pub(super) fn run(api: &Api) -> Result<(), Failure> {
         ensure_no_clients(&state)?;
         ensure_no_drops(api, &state, &Options::default())?;
         set_mode(api, Mode::Drain)?;
-        let progress = drain(api).inspect_err(|_| {
+        let progress = drain(api, accepts_uncounted).inspect_err(|_| {
             // Consumers may return to the old broker, and they need its messages. If this fails, `status` shows
             // the mode.
             if State::read(api).is_ok_and(|state| state.mode == Mode::Drain) {
@@ -76,8 +76,8 @@ pub(super) fn force(api: &Api) -> Result<(), Failure> {
 }
 
 /// Waits until all messages have moved here, and accounts for them.
-fn drain(api: &Api) -> Result<Progress, Failure> {
-    let mut progress = wait_until_complete(api, Mode::Drain)?;
+fn drain(api: &Api, accepts_uncounted: bool) -> Result<Progress, Failure> {
+    let mut progress = wait_until_complete(api, Mode::Drain, accepts_uncounted)?;
     let state = State::read(api)?;
     let retained = Topics::find(&state.old, &RetainedArguments::default(), &state.retained)?.copy(api)?;
     let Accounts { table, unbalanced, exceptions } = Accounts::of(&state.links);
@@ -104,7 +104,7 @@ fn ensure_no_clients(state: &State) -> Result<(), Failure> {
     Err(Failure::Failed(format!("these clients still use the old broker: {}", join_names(&clients))))
 }
 
-fn wait_until_complete(api: &Api, mode: Mode) -> Result<Progress, Failure> {
+fn wait_until_complete(api: &Api, mode: Mode, accepts_uncounted: bool) -> Result<Progress, Failure> {
     let is_forward = mode != Mode::Return;
     let settle = if is_forward { FORWARD_QUIET_PERIOD } else { ROLLBACK_QUIET_PERIOD };
     let mut complete_since = None;
@@ -121,7 +121,13 @@ fn wait_until_complete(api: &Api, mode: Mode) -> Result<Progress, Failure> {
         if is_forward {
             ensure_no_clients(&state)?;
         }
-        let progress = Progress::read(api, &state)?;
+        let mut progress = Progress::read(api, &state)?;
+        if accepts_uncounted {
+            progress.accept_uncounted_nodes();
+        }
+        if !progress.uncounted_nodes.is_empty() {
+            return Err(finish_error(&progress, "delayed messages may be left behind"));
+        }
         // A new queue here may belong to an application that never used the old broker, so the operator decides
         // whether its messages move back.
         if !progress.blockers.is_empty() || (!is_forward && !progress.unlinked.is_empty()) {

@@ -6,6 +6,7 @@
 mod accounts;
 mod conversion;
 mod definitions;
+mod delayed;
 mod finish;
 mod hash_rings;
 mod old_broker;
@@ -87,6 +88,9 @@ pub(crate) struct Finish {
     /// End the migration immediately, without any checks. Messages that have not moved stay where they are.
     #[arg(long)]
     force: bool,
+    /// Continue although the delayed messages of some of the old broker's nodes cannot be counted.
+    #[arg(long, conflicts_with = "force")]
+    accept_uncounted_delayed: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -127,8 +131,10 @@ pub(crate) fn migrate(command: &Migrate) -> Result<(), Failure> {
         }
         Migrate::Status(CurrentMigration { connection }) => status::show(connection),
         Migrate::Sync(SyncArguments { options, connection }) => sync::run(&connection.api()?, options),
-        Migrate::Finish(Finish { force: false, connection }) => finish::run(&connection.api()?),
-        Migrate::Finish(Finish { force: true, connection }) => finish::force(&connection.api()?),
+        Migrate::Finish(Finish { force: false, accept_uncounted_delayed, connection }) => {
+            finish::run(&connection.api()?, *accept_uncounted_delayed)
+        }
+        Migrate::Finish(Finish { force: true, connection, .. }) => finish::force(&connection.api()?),
         Migrate::Back(Back { accept_conversion, connection }) => {
             let (mode, accept_conversion) =
                 (Some(Mode::Return.name().to_owned()), accept_conversion.then_some(true));

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -15,12 +15,15 @@ use crate::operator::api::{Api, Failure};
 
 /// Request timeout. A broker that is being replaced may be slow.
 const TIMEOUT_S: u64 = 60;
+/// Timeout for a node whose address the old broker has reported, and that may not be reachable from here.
+const NODE_TIMEOUT_S: u64 = 10;
 /// The prefix of the connection names of migration links.
 const LINK_NAME_PREFIX: &str = "Migration of ";
 
 /// The broker that is being replaced.
 pub(super) struct OldBroker {
     api: Api,
+    http: HttpAccess,
     /// The AMQP URI, with credentials.
     pub(super) uri: String,
     /// The URI's host. An IPv6 address has brackets.
@@ -30,6 +33,14 @@ pub(super) struct OldBroker {
     pub(super) user: String,
     /// The virtual host to migrate, or `None` to migrate all of them.
     pub(super) vhost: Option<String>,
+}
+
+/// How to log in to the HTTP API of any of the old broker's nodes.
+#[derive(Clone)]
+struct HttpAccess {
+    scheme: &'static str,
+    login: String,
+    ca: Option<PathBuf>,
 }
 
 /// A client that is connected to a broker.
@@ -82,13 +93,35 @@ impl OldBroker {
         let password = uri.password.as_ref().map_or("guest", |password| password.reveal());
         let login = login.unwrap_or_else(|| format!("{user}:{password}"));
         let mut api = Api::new(&base, &login, TIMEOUT_S, None)?;
+        let scheme = if base.starts_with("https://") { "https" } else { "http" };
+        let mut http = HttpAccess { scheme, login, ca: None };
         // The HTTP API usually has the same private CA as the AMQP listener, unless a proxy serves it.
-        if let Some(ca) = local_ca_file(&uri).filter(|_| base.starts_with("https://"))
+        if let Some(ca) = local_ca_file(&uri).filter(|_| scheme == "https")
             && api.get("/api/whoami").is_err_and(|failure| failure.is_unknown_ca())
         {
-            api = Api::new(&base, &login, TIMEOUT_S, Some(ca))?;
+            api = Api::new(&base, &http.login, TIMEOUT_S, Some(ca))?;
+            http.ca = Some(ca.to_owned());
         }
-        Ok(Self { api, uri: given.to_owned(), host, uses_tls, user, vhost: uri.vhost })
+        Ok(Self { api, http, uri: given.to_owned(), host, uses_tls, user, vhost: uri.vhost })
+    }
+
+    /// Returns a client for the HTTP API of another node of the same broker, at `HOST:PORT`.
+    pub(super) fn at(&self, address: &str) -> Result<Self, Failure> {
+        let HttpAccess { scheme, login, ca } = &self.http;
+        Ok(Self {
+            api: Api::new(&format!("{scheme}://{address}"), login, NODE_TIMEOUT_S, ca.as_deref())?,
+            http: self.http.clone(),
+            uri: self.uri.clone(),
+            host: self.host.clone(),
+            uses_tls: self.uses_tls,
+            user: self.user.clone(),
+            vhost: self.vhost.clone(),
+        })
+    }
+
+    /// Returns `http` or `https`.
+    pub(super) fn http_scheme(&self) -> &'static str {
+        self.http.scheme
     }
 
     /// Fetches the JSON document at `path`.
@@ -103,11 +136,6 @@ impl OldBroker {
 
     pub(super) fn queues(&self) -> Result<Vec<Queue>, Failure> {
         queue::list(&self.api, self.vhost.as_deref()).map_err(attribute_to_old_broker)
-    }
-
-    /// Returns the number of messages held by RabbitMQ's delayed message exchanges.
-    pub(super) fn delayed(&self) -> Result<u64, Failure> {
-        Ok(self.list("/api/exchanges")?.iter().filter_map(|one| number(one, "messages_delayed")).sum())
     }
 
     /// Returns the connected clients, excluding the migration's own links.

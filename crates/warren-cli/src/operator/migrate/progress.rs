@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_api::MigrationLink;
 use warren_api::migrate::{Mode, REPLY_QUEUE_PREFIX};
 
+use super::delayed::Delayed;
 use super::queue::{self, Queue, QueueName, Role};
 use super::state::{State, format_stalled_link, is_running, stall_reason};
 use super::streams;
@@ -19,6 +20,8 @@ pub(super) struct Progress {
     pub(super) remaining: u64,
     /// Number of delayed messages, which cannot move until they are due.
     pub(super) delayed: u64,
+    /// The old broker's nodes that may have more delayed messages.
+    pub(super) uncounted_nodes: Vec<String>,
     /// Queues that `sync` would link.
     pub(super) unlinked: Vec<QueueName>,
     /// Linked queues that were deleted here and have messages on the old broker. `sync` declares them again.
@@ -51,13 +54,26 @@ impl Progress {
             }
         }
         let mut progress = Self::forward(&state.links, &local, &old);
-        progress.delayed += state.old.delayed()?;
+        let Delayed { messages, uncounted } = Delayed::count(&state.old)?;
+        progress.delayed += messages;
+        progress.uncounted_nodes = uncounted;
         Ok(progress)
+    }
+
+    /// Gives up the delayed messages that could not be counted.
+    pub(super) fn accept_uncounted_nodes(&mut self) {
+        push_finding(
+            &mut self.left_behind,
+            "Nodes of the old broker whose delayed messages were not counted",
+            &std::mem::take(&mut self.uncounted_nodes),
+            "Any that they have stay there.",
+        );
     }
 
     /// Whether nothing is left to move.
     pub(super) fn is_complete(&self) -> bool {
         self.remaining + self.delayed == 0
+            && self.uncounted_nodes.is_empty()
             && self.unlinked.is_empty()
             && self.deleted.is_empty()
             && self.delays.is_empty()
@@ -85,6 +101,13 @@ impl Progress {
             "Auto-delete queues that the old broker deletes if their link breaks, because it is their last consumer",
             &self.last_consumer,
             "Move their publishers, and run `warren migrate finish`.",
+        );
+        push_finding(
+            &mut lines,
+            "Nodes of the old broker whose delayed messages cannot be counted",
+            &self.uncounted_nodes,
+            "Run the command on a host that reaches their HTTP API, or wait for the longest delay and run \
+             `warren migrate finish --accept-uncounted-delayed`.",
         );
         if self.delayed > 0 {
             let count = self.delayed;

@@ -172,7 +172,8 @@ impl<'a> DualReader<'a> {
             if self.requeues_in_turn { self.batch.take_oldest() } else { std::mem::take(&mut self.batch) };
         // A quorum queue counts the previous batch's consumer until its acks are applied, which precedes these deliveries.
         if !has_leftovers && batch.len() > 0 {
-            self.is_shared = old.declare_passive(channel, self.queue).await?.consumers > 1;
+            let info = old.declare_passive(channel, self.queue).await?;
+            self.is_shared = info.consumers > 1 || !info.is_reliable();
         }
         batch.is_shared = self.is_shared;
         self.release(&batch).await?;
@@ -216,7 +217,8 @@ impl<'a> DualReader<'a> {
         }
     }
 
-    async fn attach(&mut self) -> Result<&mut amqp10::Connection, ClientError> {
+    /// Attaches a consumer without credit, unless there is one.
+    pub(super) async fn attach(&mut self) -> Result<&mut amqp10::Connection, ClientError> {
         if let Some(connection) = self.connection.take() {
             return Ok(self.connection.insert(connection));
         }

@@ -38,7 +38,8 @@ pub(super) async fn receive(
         }
         let idle = progress_at.elapsed();
         let info = old.declare_passive(channel, queue).await?;
-        let are_gone = info.messages == 0 && (info.consumers > OWN_CONSUMERS || idle > TRANSIT_TIMEOUT);
+        let is_empty = info.is_reliable() && info.messages == 0;
+        let are_gone = is_empty && (info.consumers > OWN_CONSUMERS || idle > TRANSIT_TIMEOUT);
         if are_gone || idle > STALL_TIMEOUT {
             break;
         }

@@ -126,7 +126,7 @@ impl Follower<'_> {
             self.wants_batch = is_wanted;
         } else if is_wanted && !self.dual.is_yielding {
             self.dual.watch().await?;
-        } else if !demand.is_used && self.dual.held() == 0 {
+        } else if !demand.is_used && self.dual.held() == 0 && !self.is_attached_for_count {
             self.dual.detach().await;
         }
         self.is_consuming = self.dual.is_attached();

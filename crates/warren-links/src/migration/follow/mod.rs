@@ -5,6 +5,7 @@
 //! holding back. The link then asks the old broker for its queue length. The snapshot is released when that
 //! many messages have been stored locally, or when the old broker's queue is empty.
 
+mod count;
 mod intake;
 
 use std::time::Duration;
@@ -14,6 +15,7 @@ use tokio::time::Instant;
 use warren_broker::admin::{Admin, AdminError};
 use warren_broker::{BacklogQueue, LinkedQueue};
 
+use self::count::OldCount;
 use super::counter::Counter;
 use super::demand::{DeletionPolicy, Demand, FetchMode};
 use super::dual::{DualReader, preserves_amqp10};
@@ -41,6 +43,7 @@ const MISSING_QUEUE_POLL_INTERVAL: Duration = Duration::from_secs(4);
 const STARVED_AFTER: Duration = Duration::from_secs(5);
 const STARVED: &str =
     "the old broker delivers only to its own consumers; move them, or run `warren migrate release QUEUE`";
+const UNCOUNTED: &str = "the old broker's queue has no leader, or is slow to respond";
 
 pub(super) async fn run(
     link: &QueueLink,
@@ -156,6 +159,7 @@ async fn connect_and_follow(
         counter: Counter::default(),
         unused_reply_to: String::new(),
         is_consuming: false,
+        is_attached_for_count: false,
         reported: None,
         transfer: Transfer::default(),
         snapshot: 0,
@@ -245,6 +249,8 @@ struct Follower<'a> {
     /// The last `reply-to` of an AMQP 1.0 message that named no queue on either broker.
     unused_reply_to: String,
     is_consuming: bool,
+    /// Whether `dual` stays attached until the link is idle, so that it need not reconnect for each count.
+    is_attached_for_count: bool,
     /// The values last reported in the status: the mode, and whether the link is the last consumer of an
     /// auto-delete queue.
     reported: Option<(Mode, bool)>,
@@ -313,9 +319,10 @@ impl Follower<'_> {
         {
             self.fetch().await?;
         }
-        let mut old_broker =
-            self.old_broker.declare_passive(self.channel, &self.definition.spec.name).await?;
+        let needs_proof = self.mode == Mode::Drain || released.as_ref().is_ok_and(|state| state.holds);
+        let OldCount { info: mut old_broker, is_known } = self.count(needs_proof).await?;
         old_broker.messages = old_broker.messages.saturating_add(self.dual.held());
+        let left = is_known.then_some(old_broker.messages);
         // The message count in the response excludes deliveries that arrived before it.
         self.receive()?;
         self.send().await?;
@@ -324,11 +331,7 @@ impl Follower<'_> {
             // would count as a failed delivery of every message in flight.
             Err(AdminError::Unavailable(cause)) => {
                 let reason = format!("destination: {cause}");
-                self.report(
-                    self.reported.is_some_and(|(_, is_last)| is_last),
-                    old_broker.messages,
-                    Some(&reason),
-                );
+                self.report(self.reported.is_some_and(|(_, is_last)| is_last), left, Some(&reason));
                 self.next_round = Instant::now() + old_queue::check_interval(&self.definition);
                 return Ok(());
             }
@@ -338,10 +341,11 @@ impl Follower<'_> {
         if state.snapshot != self.snapshot {
             (self.snapshot, self.release_at) = (state.snapshot, None);
         }
-        let release_at =
-            *self.release_at.get_or_insert(self.transfer.received + u64::from(old_broker.messages));
-        if old_broker.messages == 0 && self.transfer.in_flight() == 0 {
-            self.release_at = Some(release_at.min(self.transfer.stored));
+        if let Some(left) = left {
+            let release_at = *self.release_at.get_or_insert(self.transfer.received + u64::from(left));
+            if left == 0 && self.transfer.in_flight() == 0 {
+                self.release_at = Some(release_at.min(self.transfer.stored));
+            }
         }
         // The old broker's consumers may still requeue older messages, and no client here is waiting yet.
         let awaits_move = self.mode == Mode::Follow
@@ -363,7 +367,7 @@ impl Follower<'_> {
             .is_starved(state.holds && state.is_used && old_broker.messages > 0 && old_broker.consumers > 1);
         let reason = demand.is_blocked.then_some("a resource alarm on this cluster blocks the link");
         let reason = reason.or((is_starved || self.dual.is_yielding).then_some(STARVED));
-        self.report(demand.is_last_consumer(), old_broker.messages, reason);
+        self.report(demand.is_last_consumer(), left, reason.or((!is_known).then_some(UNCOUNTED)));
         if self.reads_both {
             match self.drive_dual(demand, old_broker.messages).await {
                 // A broker that does not speak AMQP 1.0 has no such messages.
@@ -386,6 +390,8 @@ impl Follower<'_> {
             (state.holds && !awaits_move) || polls || self.wants_batch,
             &self.definition,
         );
+        self.is_attached_for_count &=
+            state.holds || self.interval < old_queue::check_interval(&self.definition);
         self.next_round = Instant::now() + self.interval;
         Ok(())
     }
@@ -399,7 +405,7 @@ impl Follower<'_> {
     }
 
     /// Updates the status. `left` is the length of the old broker's queue, and `stall` the cause of a stall.
-    fn report(&mut self, is_last_consumer: bool, left: u32, stall: Option<&str>) {
+    fn report(&mut self, is_last_consumer: bool, left: Option<u32>, stall: Option<&str>) {
         let current = Some((self.mode, is_last_consumer));
         if std::mem::replace(&mut self.reported, current) != current {
             self.status.set_running(Map::from_iter([
@@ -408,6 +414,6 @@ impl Follower<'_> {
             ]));
         }
         let flow = if stall.is_some() { Flow::Blocked } else { Flow::Running };
-        self.status.set_flow(flow, self.transfer.in_flight(), Some(left.into()), stall);
+        self.status.set_flow(flow, self.transfer.in_flight(), left.map(u64::from), stall);
     }
 }

@@ -1,0 +1,117 @@
+"""A migration does not trust the counts that RabbitMQ gets wrong."""
+
+import contextlib
+import json
+import socket
+import struct
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+from kit.relay import Relay
+from kit.wait import eventually
+
+from .test_migration import migrate, place
+
+pytestmark = pytest.mark.parametrize("old", ["warren"], indirect=True)
+
+DECLARE_OK = struct.pack(">HH", 50, 11)
+EXCHANGE = {"vhost": "/", "name": "later", "type": "x-delayed-message"}
+
+
+class Leaderless(Relay):
+    """Reports 0 messages and 0 consumers in each `queue.declare-ok`, like a quorum queue without a leader."""
+
+    is_lying, lies = True, 0
+
+    def copy(self, source, destination):
+        if source.getpeername() != self.target:
+            return super().copy(source, destination)
+        with contextlib.suppress(OSError), source.makefile("rb") as frames:
+            while header := frames.read(7):
+                rest = frames.read(int.from_bytes(header[3:]) + 1)
+                if self.is_lying and header[0] == 1 and rest.startswith(DECLARE_OK):
+                    rest = rest[:-9] + bytes(8) + rest[-1:]
+                    self.lies += 1
+                destination.sendall(header + rest)
+            destination.shutdown(socket.SHUT_RDWR)
+        return None
+
+
+@pytest.mark.parametrize("is_single_active", [False, True])
+def test_a_false_count_of_zero_releases_no_newer_message(binary, old, new, name, is_single_active):
+    before = [f"old {number}".encode() for number in range(300)]
+    old.declare(name, **{"x-queue-type": "quorum", "x-single-active-consumer": is_single_active})
+    old.fill(name, *before)
+    with contextlib.closing(Leaderless(old.cluster.nodes[0].address)) as relay:
+        migrate(new, binary, "start", f"amqp://guest:guest@127.0.0.1:{relay.port}", *place(old)[1:])
+        new.fill(name, b"new")
+        lies = relay.lies
+        eventually(lambda: relay.lies > lies + 5, "the link has seen false counts")
+        assert "has no leader" in migrate(new, binary, "status")
+        relay.is_lying = False
+        client = new.connect()
+        client.consume(1, name, no_ack=True)
+        assert [one.body for one in client.deliveries(len(before) + 1, 1)] == [*before, b"new"]
+        client.close()
+
+
+def test_a_true_count_of_zero_releases_messages_without_a_consumer(binary, old, new, name):
+    old.declare(name, **{"x-queue-type": "quorum"})
+    migrate(new, binary, "start", *place(old))
+    new.fill(name, b"new")
+    eventually(lambda: new.ready(name) == 1, "the message is released")
+
+
+class PluginNode(ThreadingHTTPServer):
+    """The HTTP API of a node with the delayed message plugin, which counts only the node's own messages."""
+
+    def __init__(self, old, name, peers):
+        super().__init__(("127.0.0.1", 0), PluginHandler)
+        self.old, self.name, self.peers, self.delayed = old, f"{name}@127.0.0.1", peers, 0
+        peers.append(self)
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def close(self):
+        self.shutdown()
+        self.server_close()
+
+    def respond(self, path):
+        status, body = self.old.http("GET", path)
+        if path == "/overview":
+            apis = [{"node": one.name, "protocol": "http", "port": one.server_port} for one in self.peers]
+            body |= {"product_name": "RabbitMQ", "node": self.name, "listeners": apis}
+        elif path == "/nodes":
+            body = [body[0] | {"name": one.name} for one in self.peers]
+        elif path == "/exchanges":
+            body.append(EXCHANGE | {"messages_delayed": self.delayed})
+        return status, body
+
+
+class PluginHandler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        status, body = self.server.respond(self.path.removeprefix("/api"))
+        self.send_response(status)
+        self.end_headers()
+        self.wfile.write(json.dumps(body).encode())
+
+    def log_message(self, *_):
+        pass
+
+
+def test_delayed_messages_are_counted_on_every_node(binary, old, new, name):
+    old.declare(name)
+    peers = []
+    with (
+        contextlib.closing(PluginNode(old, "a", peers)) as first,
+        contextlib.closing(PluginNode(old, "b", peers)) as second,
+    ):
+        migrate(new, binary, "start", old.uri, "--http", f"http://127.0.0.1:{first.server_port}")
+        first.delayed, second.delayed = 2, 40
+        assert "42 delayed messages" in migrate(new, binary, "status")
+        first.delayed = 0
+        second.close()
+        refusal = migrate(new, binary, "finish", ok=False)
+        assert "cannot be counted: b@127.0.0.1" in refusal and "--accept-uncounted-delayed" in refusal
+        report = migrate(new, binary, "finish", "--accept-uncounted-delayed")
+        assert "except:" in report and "were not counted: b@127.0.0.1" in report
