@@ -6,7 +6,7 @@ from hashlib import sha256
 
 import pytest
 from kit import cluster as clusters
-from kit import standby
+from kit import problems, standby
 from kit.http import http
 from kit.wait import eventually
 
@@ -184,9 +184,52 @@ def test_a_restored_cluster_keeps_auto_delete_queues_and_has_its_own_federation_
         own = "federation: amq.fanout -> production"
         eventually(lambda: consumers() == {own: 1}, "the link runs")
         assert node.ask("backup", str(tmp_path / "backup"))[0] == 0
-        with restore(binary, tmp_path / "drill", tmp_path / "backup")[0] as drill:
+        drill, output = restore(binary, tmp_path / "drill", tmp_path / "backup")
+        assert "federation upstream 'up' in vhost '/'" in output
+        with drill:
+            problems.reported(drill.nodes[0], "links_held", "from up to exchange amq.fanout")
+            assert consumers() == {own: 1}
+            assert drill.nodes[0].ask("release")[0] == 0
             eventually(lambda: sum(filter(None, consumers().values())) == 2, "both links run", 60)
             assert consumers()[own] == 1
             consumer = connect(drill.nodes[0])
             consumer.consume(1, "jobs")
             assert consumer.deliveries(1)[0].body == b"kept"
+
+
+@pytest.mark.parametrize("source", ["backup", "data directory"])
+def test_a_restored_cluster_holds_its_links_to_other_brokers_until_it_is_released(binary, tmp_path, source):
+    def set_shovel(node, name, uri):
+        value = {"src-uri": uri, "src-queue": f"{name}-in", "dest-uri": "amqp://", "dest-queue": name}
+        assert http(node, "PUT", f"/parameters/shovel/%2F/{name}", {"value": value})[0] < 300
+
+    def running(node):
+        return {one["name"] for one in node.http("/api/shovels") if one["state"] == "running"}
+
+    with standby.cluster(binary, tmp_path / "partner", size=1, shards=1) as partner:
+        address = f"127.0.0.1:{partner.nodes[0].amqp_port}"
+        with standby.cluster(binary, tmp_path / "live", size=1, shards=1) as live:
+            (node,) = live.nodes
+            set_shovel(node, "orders", f"amqp://guest:guest@{address}")
+            set_shovel(node, "local", "amqp://")
+            eventually(lambda: running(node) == {"orders", "local"}, "both shovels run")
+            assert node.ask("backup", str(tmp_path / "backup"))[0] == 0
+            node.stop()
+            path = tmp_path / "backup" if source == "backup" else node.data_path
+            copy, output = restore(binary, tmp_path / "copy", path)
+        assert f"  shovel 'orders' in vhost '/' (amqp://{address})\n" in output
+        assert "`warren release`" in output and "'local'" not in output
+        publisher = connect(partner.nodes[0])
+        publisher.publish_confirmed(1, "", "orders-in", b"order")
+        with copy:
+            (node,) = copy.nodes
+            set_shovel(node, "later", f"amqp://guest:guest@{address}")
+            node.restart()
+            node.wait_ready()
+            eventually(lambda: running(node) == {"local", "later"}, "the other shovels run", 60)
+            problems.reported(node, "links_held", "shovel orders")
+            assert "link_failing" not in problems.listed(node)
+            assert publisher.ready(1, "orders-in") == 1
+            problems.fix(node, "links_held")
+            client = connect(node)
+            assert eventually(lambda: client.get(1, "orders"), "the shovel runs").body == b"order"

@@ -9,6 +9,8 @@ use crate::state::Catalogue;
 
 /// The global parameter that only a restored cluster has. Its value is a JSON string that is unique to the restore.
 pub const RESTORED_AS: &str = "internal_restored_as";
+/// The global parameter with the links of a restored cluster that wait for their release.
+pub const HELD_LINKS: &str = "internal_link_held";
 /// The global parameter with the names that a primary shares with its standby. A restored cluster does not inherit them.
 pub const PAIRED_NAMES: &str = "internal_paired_names";
 /// The virtual host for recovered queues whose declarations are lost. No user has permissions in it at first.
@@ -60,7 +62,7 @@ impl Catalogue {
         if let Some(record) = &mut self.cluster {
             record.id = cluster;
         }
-        for name in [PAIRED_NAMES].into_iter().chain(last_backup::PARAMETERS) {
+        for name in [PAIRED_NAMES, HELD_LINKS].into_iter().chain(last_backup::PARAMETERS) {
             let (component, name) = (String::new(), name.to_owned());
             self.apply(&Command::ClearParameter { vhost: None, component, name })?;
         }

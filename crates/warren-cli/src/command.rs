@@ -85,7 +85,7 @@ enum Operator {
     Backup(operator::BackupArguments),
     /// Create the first node of a new cluster from a backup, or from stopped nodes' data directories.
     Restore(operator::RestoreArguments),
-    /// Release a held cluster, so that it serves clients, runs its links and expires messages.
+    /// Release a held cluster, so that it serves clients and expires messages, and start the links that a restore has held.
     Release(Connection),
     /// Replicate to a standby cluster in another region, promote it, and fail back.
     #[command(subcommand)]

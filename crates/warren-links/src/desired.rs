@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 use warren_broker::admin::{Admin, ParameterRecord};
+use warren_broker::interfaces::held_links::HeldLinks;
 use warren_broker::interfaces::links::Owner;
 
 use crate::cluster::{Cluster, Identity};
@@ -21,6 +22,7 @@ use crate::uri::AmqpUri;
 
 /// The virtual host to use if a shovel's URI does not specify one.
 const DEFAULT_VHOST: &str = "/";
+const HELD: &str = "held since the restore; run `warren release` to start it";
 
 /// A link that should be running on some node.
 #[derive(Clone)]
@@ -34,12 +36,19 @@ pub(crate) struct DesiredLink {
 
 #[derive(Clone)]
 enum LinkSpec {
-    Shovel { vhost: String, name: String, value: String, generation: u64 },
+    Shovel {
+        vhost: String,
+        name: String,
+        value: String,
+        generation: u64,
+    },
     FederationLink(Box<FederationLink>),
     Migration(QueueLink),
     Stream(StreamLink),
     Replies(ReplyLink),
     Retained(RetainedLink),
+    /// A link of a restored cluster, which connects to nothing until it is released.
+    Held(Box<DesiredLink>),
 }
 
 /// Returns all links that the definitions require.
@@ -101,7 +110,8 @@ pub(crate) fn desired_links(
             DesiredLink { fingerprint, owner: Some(Owner::Operator), spec: LinkSpec::Retained(link) },
         );
     }
-    links
+    let held = HeldLinks::read(parameters);
+    links.into_iter().map(|(id, link)| (id, link.unless_held(&held))).collect()
 }
 
 fn fingerprint(value: impl std::hash::Hash) -> u64 {
@@ -111,6 +121,23 @@ fn fingerprint(value: impl std::hash::Hash) -> u64 {
 }
 
 impl DesiredLink {
+    /// Returns the link, or a placeholder if it is held.
+    fn unless_held(self, held: &HeldLinks) -> Self {
+        let is_held = match &self.spec {
+            LinkSpec::Shovel { vhost, name, .. } => held.has(vhost, shovel::COMPONENT, name),
+            LinkSpec::FederationLink(link) => held.has(&link.vhost, UPSTREAM, &link.upstream.name),
+            LinkSpec::Migration(_) | LinkSpec::Stream(_) | LinkSpec::Replies(_) | LinkSpec::Retained(_) => {
+                held.has_migration()
+            }
+            LinkSpec::Held(_) => false,
+        };
+        if !is_held {
+            return self;
+        }
+        let (fingerprint, owner) = (fingerprint((self.fingerprint, HELD)), self.owner.clone());
+        Self { fingerprint, owner, spec: LinkSpec::Held(Box::new(self)) }
+    }
+
     /// The virtual host in which the link is defined.
     pub(crate) fn vhost(&self) -> &str {
         match &self.spec {
@@ -120,6 +147,7 @@ impl DesiredLink {
             LinkSpec::Stream(stream_link) => &stream_link.vhost,
             LinkSpec::Replies(reply_link) => &reply_link.vhost,
             LinkSpec::Retained(link) => &link.vhost,
+            LinkSpec::Held(link) => link.vhost(),
         }
     }
 
@@ -135,6 +163,7 @@ impl DesiredLink {
             LinkSpec::Stream(stream_link) => Status::new(Kind::Migration, stream_link.static_fields()),
             LinkSpec::Replies(_) => Status::new(Kind::Replies, Map::new()),
             LinkSpec::Retained(link) => Status::new(Kind::Retained, link.static_fields()),
+            LinkSpec::Held(link) => link.status().held(),
         }
     }
 
@@ -164,6 +193,10 @@ impl DesiredLink {
             LinkSpec::Stream(stream_link) => stream_link.run(&cluster, &status, context).await,
             LinkSpec::Replies(reply_link) => reply_link.run(&cluster, &status, context).await,
             LinkSpec::Retained(link) => link.run(&cluster, &status, context).await,
+            LinkSpec::Held(_) => {
+                status.set_failed(HELD);
+                context.stop.cancelled().await;
+            }
         }
     }
 }

@@ -101,6 +101,12 @@ impl Status {
         Self { events: Some(events), ..self }
     }
 
+    /// Marks the link as one that a restore has held.
+    pub(crate) fn held(mut self) -> Self {
+        self.static_fields.insert("held".to_owned(), true.into());
+        self
+    }
+
     /// Reports that the link has ended on this node.
     pub(crate) fn set_removed(&self) {
         self.publish(LinkEvents::publish_removal);

@@ -209,6 +209,10 @@ kinds! {
         .summary("Links are not forwarding messages: {}")
         .remedy("Fix the cause, and the link retries automatically. To retry at once, run `rabbitmqctl \
             restart_shovel NAME` or `rabbitmqctl restart_federation_link ID`");
+    LINKS_HELD = degraded("links_held", "links are held since a restore")
+        .summary("Links to other brokers are held since this cluster was restored: {}")
+        .remedy("If this is a copy and the original cluster still runs, leave them held, because they would take \
+            its messages. If this cluster replaces the original one, run `warren release`");
     HELD_GROUPS = degraded("held_groups", "message groups are held")
         .summary("Message groups are held after a failure: {}")
         .remedy("List them with `warren groups list QUEUE --state held`. After fixing the cause, return any dead \

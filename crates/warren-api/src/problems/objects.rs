@@ -145,6 +145,7 @@ impl Findings {
     /// its last failure, so the problem does not clear between two attempts.
     pub fn check_link(&mut self, component: &str, report: &Value) {
         let text = |key: &str| report.get(key).and_then(Value::as_str).unwrap_or_default();
+        let is_held = report.get("held") == Some(&Value::Bool(true));
         let (link, cause) = match component {
             "shovel" if text("state") != "running" || text("blocked_status") == "blocked" => {
                 (format!("shovel {}", text("name")), text("reason"))
@@ -153,10 +154,13 @@ impl Findings {
                 let (id, kind, upstream) = (text("id"), text("type"), text("upstream"));
                 (format!("federation link {id} from {upstream} to {kind} {}", text(kind)), text("error"))
             }
+            "migration" if is_held => (format!("migration of {}", text("queue")), ""),
             _ => return,
         };
-        if !cause.is_empty() {
-            let vhost = text("vhost");
+        let vhost = text("vhost");
+        if is_held {
+            self.add_in_vhost(kinds::LINKS_HELD, vhost, || qualified(vhost, &link));
+        } else if !cause.is_empty() {
             self.add_in_vhost(kinds::LINK_FAILING, vhost, || {
                 format!("{} ({cause})", qualified(vhost, &link))
             });

@@ -2,6 +2,7 @@
 //! each other, so they compile in parallel, and the binary connects them.
 
 pub mod address;
+pub mod held_links;
 pub mod links;
 pub mod proxy;
 

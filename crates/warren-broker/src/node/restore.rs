@@ -103,7 +103,8 @@ fn restore_backup(
     let cluster = NewCluster::begin(directory, is_held)?;
     restore_shards(&cluster.session)?;
     let restored = cluster.finish(catalogue, 0, &BTreeSet::new())?;
-    Ok(Vec::from_iter(restored.cut.map(|cut| format!("Note: {}.", report::describe_cut(cut)))))
+    let note = restored.cut.map(|cut| format!("Note: {}.", report::describe_cut(cut)));
+    Ok(note.into_iter().chain(report::describe_held_links(&restored.held_links)).collect())
 }
 
 /// Iterates over the length-prefixed chunks of a shard's backup file.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::time::Instant;
-use warren_catalogue::role_refusal;
+use warren_catalogue::{HELD_LINKS, role_refusal};
 use warren_proto::standby::change::Kind as Change;
 use warren_proto::standby::node_request::Kind;
 use warren_proto::standby::{
@@ -16,7 +16,7 @@ use warren_types::{AmqpError, GroupId, ReplyCode, ShardId, UnixMillis};
 
 use super::Operator;
 use super::admin::{
-    AdminError, PairingOptions, Promotion, Standby, StandbyPeer, StandbyStatus, Verification,
+    AdminError, PairingOptions, Promotion, Settings as _, Standby, StandbyPeer, StandbyStatus, Verification,
 };
 use crate::standby::calls;
 use crate::standby::confirmation::UNCONFIRMED;
@@ -313,14 +313,18 @@ impl Standby for Operator {
     async fn standby_release(&self) -> Result<(), AdminError> {
         let pairing = self.current_pairing().await?;
         match pairing.role() {
-            Role::Held => Ok(self.broker.change_pairing(pairing.epoch, Change::Release(true)).await?),
-            Role::Primary if self.awaits_confirmation(&pairing) => Err(refusal(UNCONFIRMED)),
-            Role::Primary => Ok(()),
+            Role::Held => self.broker.change_pairing(pairing.epoch, Change::Release(true)).await?,
+            Role::Primary if self.awaits_confirmation(&pairing) => return Err(refusal(UNCONFIRMED)),
+            Role::Primary => {}
             role @ (Role::Yielding | Role::Fenced | Role::Standby) => {
                 let state = role_refusal(role).unwrap_or_default();
-                Err(refusal(format!("only a held cluster can be released, and {state}")))
+                return Err(refusal(format!("only a held cluster can be released, and {state}")));
             }
         }
+        if self.global_parameter(HELD_LINKS).is_some() {
+            self.clear_parameter(None, "", HELD_LINKS).await?;
+        }
+        Ok(())
     }
 
     async fn standby_verify(&self) -> Result<Verification, AdminError> {

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::path::Path;
 
 use warren_catalogue::{Catalogue, UndeclaredQueue};
-use warren_proto::catalogue::NodeRecord;
+use warren_proto::catalogue::{Command, NodeRecord};
 use warren_proto::shard::{OpeningState, Record, holds_messages, is_staging_queue};
 use warren_proto::standby::Role;
 use warren_raft::RestoreSession;
@@ -15,6 +15,7 @@ use warren_store::{Store, StoreOptions};
 use warren_types::{GroupId, QueueId, ShardId, UnixMillis};
 
 use super::target::Target;
+use crate::interfaces::held_links::HeldLinks;
 use crate::node::identity;
 use crate::random::random;
 use crate::standby::offline;
@@ -53,6 +54,8 @@ pub(super) struct Restored {
     pub(super) undeclared: Vec<UndeclaredQueue>,
     /// The time of the last cut, if the data is a standby's.
     pub(super) cut: Option<UnixMillis>,
+    /// A description of each link that waits for its release.
+    pub(super) held_links: Vec<String>,
 }
 
 impl NewCluster {
@@ -108,12 +111,16 @@ impl NewCluster {
         }
         let undeclared: Vec<UndeclaredQueue> = undeclared.into_values().collect();
         catalogue.catch_up_with_shards(self.node.id, shards, &undeclared, highest)?;
+        let (hold, held_links) = HeldLinks::select(catalogue.parameters());
+        if let Some(record) = hold.record() {
+            catalogue.apply(&Command::SetParameter(record))?;
+        }
         if self.is_held {
             catalogue.hold();
         }
         self.session.finish(&catalogue, cluster)?;
         self.target.commit(self.node.id)?;
-        Ok(Restored { catalogue, messages, undeclared, cut })
+        Ok(Restored { catalogue, messages, undeclared, cut, held_links })
     }
 }
 

@@ -74,6 +74,7 @@ impl Report {
             lines.push("Missing or possibly missing:".to_owned());
             lines.extend(losses.into_iter().map(|loss| format!("  {loss}")));
         }
+        lines.extend(describe_held_links(&restored.held_links));
         lines
     }
 
@@ -137,6 +138,18 @@ fn shard_losses(shard: ShardId, origin: &Origin, catalogue: &Catalogue) -> Vec<S
         losses.push(format!("{}: {count} {kind} are unreadable", describe(spec)));
     }
     losses
+}
+
+/// Lists the links that are held, and how to release them.
+pub(super) fn describe_held_links(links: &[String]) -> Vec<String> {
+    if links.is_empty() {
+        return Vec::new();
+    }
+    let heading = "These links to other brokers are held, because the original cluster may still run them:";
+    let remedy =
+        "If the new cluster replaces the original one, start them with `warren release` once it is running.";
+    let links = links.iter().map(|link| format!("  {link}"));
+    std::iter::once(heading.to_owned()).chain(links).chain([remedy.to_owned()]).collect()
 }
 
 /// Describes what the data of a standby lacks.

@@ -140,5 +140,6 @@ pub(crate) fn standby(command: &Standby) -> Result<(), Failure> {
 pub(crate) fn release(connection: &Connection) -> Result<(), Failure> {
     let api = connection.api()?;
     api.change(WriteMethod::Post, &format!("{PATH}/release"), &json!({}))?;
-    connection.print(api.get(PATH)?, |_: Value| "This cluster serves clients.\n".to_owned())
+    connection
+        .print(api.get(PATH)?, |_: Value| "This cluster serves clients and runs its links.\n".to_owned())
 }
