@@ -288,7 +288,8 @@ impl Supervisor {
             .collect();
         let mut updates = Vec::new();
         for id in ended {
-            if let Some(link) = self.statuses.lock().remove(&id) {
+            let reported = self.statuses.lock().remove(&id);
+            if let Some(link) = reported {
                 link.status.set_removed();
             }
             let Some(running) = self.running.remove(&id) else { continue };

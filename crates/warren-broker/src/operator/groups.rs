@@ -163,7 +163,8 @@ impl Operator {
                 Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
-        Err(match self.broker.catalogue().read().policy_conflict(spec) {
+        let conflict = self.broker.catalogue().read().policy_conflict(spec);
+        Err(match conflict {
             Some(conflict) => refused(format!("{} has no message groups. {conflict}", describe(spec))),
             None => refusal_error(spec, Refusal::NotGrouped),
         })

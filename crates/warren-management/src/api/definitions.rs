@@ -3,6 +3,11 @@
 //! An import validates the whole document before it changes anything. It keeps existing exchanges, queues and
 //! bindings, overwrites users, permissions and policies, and deletes nothing. It is therefore idempotent.
 
+#![expect(
+    clippy::significant_drop_in_scrutinee,
+    reason = "an `Object` may hold a memory permit, which is no lock"
+)]
+
 mod apply;
 mod check;
 mod commands;

@@ -184,7 +184,8 @@ impl SharedBodies {
     async fn next_frame(&self, peer: NodeId, stream: u64) -> BodyFrame {
         loop {
             let changed = self.has_frames.notified();
-            if let Some(frame) = self.sent.lock().next_frame(peer, stream) {
+            let next = self.sent.lock().next_frame(peer, stream);
+            if let Some(frame) = next {
                 return frame;
             }
             changed.await;

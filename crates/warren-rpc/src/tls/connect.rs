@@ -93,7 +93,8 @@ pub(crate) async fn accept(
     let accepting = async {
         configure_socket(&stream).map_err(Refusal::Io)?;
         let mut first = [0];
-        match (stream.peek(&mut first).await.map_err(Refusal::Io)?, first, security.keys()) {
+        let peeked = stream.peek(&mut first).await.map_err(Refusal::Io)?;
+        match (peeked, first, security.keys()) {
             (0, _, _) => Err(Refusal::Closed),
             (_, [TLS_HANDSHAKE], keys) => {
                 let start =
@@ -145,7 +146,8 @@ async fn accept_tls(start: StartHandshake<Socket>, keys: &Keys) -> Result<Wire, 
         return Ok(Wire::tls(tls));
     }
     let stream = tls.into_inner().0.into_inner();
-    match stream.peek(&mut [0]).await.map_err(Refusal::Io)? {
+    let peeked = stream.peek(&mut [0]).await.map_err(Refusal::Io)?;
+    match peeked {
         0 => Err(Refusal::Closed),
         _ => Ok(Wire::plain(stream)),
     }

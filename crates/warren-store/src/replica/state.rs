@@ -203,7 +203,8 @@ impl Inner {
             return Arc::default();
         }
         let locked = self.locked.lock();
-        match self.donated.lock().clone().filter(|_| locked.written == 0) {
+        let donated = self.donated.lock().clone();
+        match donated.filter(|_| locked.written == 0) {
             Some(donated) => donated,
             None => Arc::new(Held::new(locked.state.clone(), &locked.bodies, locked.written)),
         }

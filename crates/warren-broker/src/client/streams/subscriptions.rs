@@ -193,7 +193,8 @@ impl Subscriptions {
     }
 
     pub(super) fn remove_all(&mut self) {
-        while let Some(id) = self.by_id.keys().next().copied() {
+        let ids = Vec::from_iter(self.by_id.keys().copied());
+        for id in ids {
             self.remove(id);
         }
     }

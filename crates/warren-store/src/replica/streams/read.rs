@@ -70,7 +70,8 @@ impl Replica {
     /// # Errors
     /// Fails in the same cases as [`Replica::load`].
     pub fn seek_stream(&self, queue: QueueId, since: UnixMillis) -> Result<Option<Position>, StoreError> {
-        if let Some(position) = self.locked().state.first_run_since(queue, since) {
+        let in_log = self.locked().state.first_run_since(queue, since);
+        if let Some(position) = in_log {
             return Ok(Some(position));
         }
         Ok(self.find(queue, Seek::Time(since))?.map(|key| key.start.position))
