@@ -3,17 +3,21 @@
 
 use std::error::Error;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::uri::Scheme;
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
+use warren_dial::Dialer;
 
 use crate::redirect::same_origin_target;
 use crate::tls::ClientTls;
@@ -30,6 +34,8 @@ const BODY_MAX_BYTES: usize = 1 << 20;
 const RETRIES_MAX: usize = 3;
 /// Maximum number of redirects for one request.
 const REDIRECTS_MAX: usize = 5;
+
+static DIALER: LazyLock<Dialer> = LazyLock::new(Dialer::for_servers);
 
 /// A server's response.
 #[derive(Debug)]
@@ -59,7 +65,7 @@ pub(crate) enum FetchError {
 /// A pool of connections. Clones share it.
 #[derive(Clone)]
 pub(crate) struct HttpClient {
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: Client<HttpsConnector<Connector>, Full<Bytes>>,
     in_flight: Arc<Semaphore>,
     timeout: Duration,
 }
@@ -71,16 +77,12 @@ impl HttpClient {
     }
 
     pub(crate) fn with_connect_timeout(tls: &ClientTls, timeout: Duration, connect: Duration) -> Self {
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(connect));
         let mut builder =
             HttpsConnectorBuilder::new().with_tls_config(Arc::unwrap_or_clone(tls.config())).https_or_http();
         if let Some(name) = tls.server_name.clone() {
             builder = builder.with_server_name_resolver(FixedServerNameResolver::new(name));
         }
-        let connector = builder.enable_http1().wrap_connector(tcp);
+        let connector = builder.enable_http1().wrap_connector(Connector { timeout: connect });
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
@@ -152,6 +154,32 @@ impl HttpClient {
             Err(error) if error.is::<LengthLimitError>() => Err(FetchError::TooLarge),
             Err(error) => Err(FetchError::Connection(root_cause(&*error))),
         }
+    }
+}
+
+/// Adapts the dialer to hyper.
+#[derive(Clone)]
+struct Connector {
+    timeout: Duration,
+}
+
+impl tower::Service<Uri> for Connector {
+    type Response = TokioIo<TcpStream>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let timeout = self.timeout;
+        Box::pin(async move {
+            let host = uri.host().ok_or_else(|| io::Error::other("the URL has no host"))?;
+            let default_port = if uri.scheme() == Some(&Scheme::HTTPS) { 443 } else { 80 };
+            let connecting = DIALER.connect(host, uri.port_u16().unwrap_or(default_port));
+            Ok(TokioIo::new(tokio::time::timeout(timeout, connecting).await??))
+        })
     }
 }
 

@@ -1,14 +1,15 @@
 //! Connects to a server, and relays validated messages between it and `ldap3`.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
+use warren_dial::Dialer;
 
 use super::response::{self, Response};
 
@@ -18,6 +19,8 @@ const RESPONSES_MAX_BYTES: usize = 8 << 20;
 const HEADER_MAX_BYTES: usize = 6;
 /// The StartTLS request (RFC 4511 §4.14.1).
 const START_TLS: &[u8] = b"\x30\x1d\x02\x01\x01\x77\x18\x80\x161.3.6.1.4.1.1466.20037";
+
+static DIALER: LazyLock<Dialer> = LazyLock::new(Dialer::for_servers);
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
@@ -38,8 +41,7 @@ pub(super) struct Tls {
 
 impl Server {
     pub(super) async fn connect(&self) -> io::Result<Box<dyn Stream>> {
-        let mut tcp = TcpStream::connect((self.host.as_str(), self.port)).await?;
-        tcp.set_nodelay(true)?;
+        let mut tcp = DIALER.connect(&self.host, self.port).await?;
         let Some(tls) = &self.tls else { return Ok(Box::new(tcp)) };
         if tls.start_tls {
             tcp.write_all(START_TLS).await?;

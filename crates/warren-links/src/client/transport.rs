@@ -2,19 +2,21 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use warren_broker::LinkLimits;
 pub use warren_broker::interfaces::Wire as Stream;
+use warren_dial::{DialError, Dialer};
 
 use super::error::ClientError;
 use super::tls;
 use crate::limits::{check_host, host_not_allowed};
 use crate::uri::{ServerNameIndication, TlsOptions};
+
+static DIALER: LazyLock<Dialer> = LazyLock::new(Dialer::for_servers);
 
 /// Connects to a host. The timeout covers name resolution, all addresses, and the TLS handshake.
 pub(crate) async fn dial(
@@ -34,15 +36,11 @@ pub(crate) async fn dial(
             Some(options) => Some(connector(host, options, limits).await?),
             None => None,
         };
-        // The name is resolved once, so the addresses that are checked are the ones that are dialled.
-        let resolved = tokio::net::lookup_host((host, port)).await.map_err(unreachable)?;
-        let allowed: Vec<SocketAddr> =
-            resolved.filter(|address| limits.allows(host, address.ip(), port)).collect();
-        if allowed.is_empty() {
-            return Err(host_not_allowed(host, port));
-        }
-        let stream = TcpStream::connect(allowed.as_slice()).await.map_err(unreachable)?;
-        stream.set_nodelay(true).map_err(unreachable)?;
+        let allows = |address: SocketAddr| limits.allows(host, address.ip(), port);
+        let stream = DIALER.connect_filtered(host, port, &allows).await.map_err(|error| match error {
+            DialError::NotAllowed => host_not_allowed(host, port),
+            DialError::Resolve { .. } | DialError::Connect(_) => unreachable(error.into()),
+        })?;
         Ok(match tls {
             Some((connector, name)) => {
                 Box::new(connector.connect(name, stream).await.map_err(unreachable)?) as Box<dyn Stream>

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 use tower::service_fn;
+use warren_dial::Dialer;
 
 use super::{CONNECTION_WINDOW, FRAME_MAX_BYTES, Keys, RemoteError, STREAM_WINDOW};
 use crate::generated::remote::{RemoteRequest, remote_client, remote_reply};
@@ -25,6 +26,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// the timeout. Together they bound the time to detect a failed peer.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);
+
+static DIALER: LazyLock<Dialer> = LazyLock::new(Dialer::for_servers);
 
 /// A client of the other cluster's [`RemoteService`](super::RemoteService). Concurrent calls share its connection.
 pub struct RemoteClient {
@@ -130,7 +133,7 @@ async fn open(address: &str, keys: &Keys, network: Option<Arc<dyn Network>>) -> 
         match network {
             Some(network) => network.connect(address).await.map(Wire::other).map_err(failed),
             None => {
-                let stream = tokio::net::TcpStream::connect(address).await.map_err(failed)?;
+                let stream = DIALER.connect_address(address).await.map_err(failed)?;
                 tls::pinned::connect(stream, address, keys).await
             }
         }

@@ -7,7 +7,7 @@
 use std::error::Error;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rustls::pki_types::ServerName;
@@ -18,6 +18,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsConnector};
+use warren_dial::Dialer;
 use warren_tls::cluster::{ALPN_AUTH_ONLY, Keys};
 
 use super::stream::{Socket, buffered};
@@ -25,8 +26,8 @@ use super::{Security, Wire, identity, pinned};
 
 /// Timeout for authentication.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for the TCP handshake.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
+/// Timeout for connecting on a simulated network. It equals the dialer's timeout for one address.
+const SIMULATED_CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Delay before peeking again at an incomplete preface.
 const PEEK_INTERVAL: Duration = Duration::from_millis(20);
 /// The HTTP/2 connection preface (RFC 9113 §3.4).
@@ -35,6 +36,8 @@ const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const TLS_HANDSHAKE: u8 = 0x16;
 /// The byte that a server sends when it has accepted the client.
 pub(super) const ACCEPT_BYTE: u8 = b'W';
+
+static DIALER: LazyLock<Dialer> = LazyLock::new(Dialer::for_peers);
 
 /// The reason why an incoming connection was refused.
 #[derive(Debug, thiserror::Error)]
@@ -156,11 +159,10 @@ async fn accept_tls(start: StartHandshake<Socket>, keys: &Keys) -> Result<Wire, 
 /// Connects to `HOST:PORT`, with mutual authentication.
 pub(crate) async fn open(address: &str, security: &Security) -> Result<Wire, OpenError> {
     if let Some(network) = security.network() {
-        let stream = tokio::time::timeout(CONNECT_TIMEOUT, network.connect(address)).await;
+        let stream = tokio::time::timeout(SIMULATED_CONNECT_TIMEOUT, network.connect(address)).await;
         return Ok(Wire::other(stream.map_err(|_| OpenError::TimedOut)?.map_err(OpenError::Io)?));
     }
-    let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
-    let stream = stream.map_err(|_| OpenError::TimedOut)?.map_err(OpenError::Io)?;
+    let stream = DIALER.connect_address(address).await.map_err(OpenError::Io)?;
     configure_socket(&stream).map_err(OpenError::Io)?;
     match security.keys() {
         None => Ok(Wire::plain(stream)),
