@@ -40,14 +40,14 @@ auth:
     # A Secret of type kubernetes.io/tls, such as one from cert-manager. A renewed certificate is used within a minute.
     existingSecret: ""
 
-# Any setting of `warren server --help`, for all nodes. A listener, such as mqtt_listen: "0.0.0.0:1883", is also added
+# Any setting of `warren server --help`, for all nodes. A listener, such as mqtt_listen: "[::]:1883", is also added
 # to the Service and the NetworkPolicy.
 config:
   log_format: json
   # Must be shorter than terminationGracePeriodSeconds.
   shutdown_timeout_ms: 60000
   # The stream protocol. For clients outside Kubernetes, advertise the address of the load balancer.
-  # stream_listen: "0.0.0.0:5552"
+  # stream_listen: "[::]:5552"
   # stream_advertised_host: mq.example.com
   # stream_advertised_port: 5552
   # Authentication backends. The administrator above can log in only if the chain has `internal`.

@@ -8,10 +8,10 @@ patches:
     patch: |-
       - op: add
         path: /spec/template/spec/containers/0/env/-
-        value: { name: WARREN_AMQPS_LISTEN, value: "0.0.0.0:5671" }
+        value: { name: WARREN_AMQPS_LISTEN, value: "[::]:5671" }
       - op: add
         path: /spec/template/spec/containers/0/env/-
-        value: { name: WARREN_HTTPS_LISTEN, value: "0.0.0.0:15671" }
+        value: { name: WARREN_HTTPS_LISTEN, value: "[::]:15671" }
       - op: add
         path: /spec/template/spec/containers/0/env/-
         value: { name: WARREN_TLS_CERT, value: /run/secrets/warren-tls/tls.crt }

@@ -125,9 +125,9 @@ than cluster DNS caches its address, so that an existing cluster contacts it fir
 The ports for clients, as `ports: [{name, port, servicePort}]`: one for each listener that other pods can reach.
 */ -}}
 {{- define "warren.clientPorts" -}}
-{{- $listeners := dict "amqp_listen" "0.0.0.0:5672" "http_listen" "0.0.0.0:15672" -}}
+{{- $listeners := dict "amqp_listen" "[::]:5672" "http_listen" "[::]:15672" -}}
 {{- if .Values.auth.tls.enabled -}}
-{{- $listeners = merge $listeners (dict "amqps_listen" "0.0.0.0:5671" "https_listen" "0.0.0.0:15671") -}}
+{{- $listeners = merge $listeners (dict "amqps_listen" "[::]:5671" "https_listen" "[::]:15671") -}}
 {{- end -}}
 {{- range $key, $value := omit .Values.config "cluster_listen" "metrics_listen" "metrics_tls_listen" -}}
 {{- if and (hasSuffix "_listen" $key) (not (kindIs "invalid" $value)) -}}

@@ -99,11 +99,11 @@ spec:
             {{- if .Values.auth.tls.enabled }}
             {{- if kindIs "invalid" .Values.config.amqps_listen }}
             - name: WARREN_AMQPS_LISTEN
-              value: "0.0.0.0:5671"
+              value: "[::]:5671"
             {{- end }}
             {{- if kindIs "invalid" .Values.config.https_listen }}
             - name: WARREN_HTTPS_LISTEN
-              value: "0.0.0.0:15671"
+              value: "[::]:15671"
             {{- end }}
             - name: WARREN_TLS_CERT
               value: /run/secrets/warren-tls/tls.crt
