@@ -9,6 +9,7 @@ import ctypes
 import fcntl
 import json
 import os
+import secrets
 import shutil
 import signal
 import struct
@@ -122,7 +123,7 @@ class Node:
             "--cluster-advertise", f"{self.ip}:{CLUSTER}", "--http-listen", f"{self.ip}:{HTTP}",
             "--metrics-listen", "none", "--guest-loopback-only", "false",
             "--seeds", ",".join(f"{n.ip}:{CLUSTER}" for n in lab.nodes), "--expect", str(len(lab.nodes)),
-            *lab.options,
+            "--cluster-secret", lab.secret, *lab.options,
         ]  # fmt: skip
         environment = {**os.environ, **self.environment}
         preload = []
@@ -315,7 +316,7 @@ class Lab:
     def __init__(self, binary, directory, size=3, disk_mb=2048, options=(), region=""):
         self.binary, self.directory, self.options = Path(binary), Path(directory), list(options)
         self.directory.mkdir(parents=True, exist_ok=True)
-        self.region, self.disk_mb = region, disk_mb
+        self.region, self.disk_mb, self.secret = region, disk_mb, secrets.token_hex(16)
         self.tag = f"wc{os.getpid()}{region[:1]}"
         self.network = f"10.213.{1 + REGIONS.index(region) if region else 0}"
         self.bridge, self.table = f"{self.tag}b", f"{self.tag}t"

@@ -5,7 +5,6 @@ Only the link between the regions has a delay. The clients are close to both."""
 import contextlib
 import json
 import os
-import secrets
 import socket
 import subprocess
 import time
@@ -29,7 +28,7 @@ class Regions:
         self.binary, self.directory = Path(binary), Path(directory)
 
         def lab(region):
-            own = ("--cluster-name", region, "--cluster-secret", secrets.token_hex(16))
+            own = ("--cluster-name", region)
             return Lab(binary, self.directory / region, size, disk_mb, (*own, *options), region)
 
         self.east, self.west = self.labs = [lab(region) for region in REGIONS]

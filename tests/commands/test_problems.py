@@ -346,17 +346,3 @@ def test_a_held_cluster_is_reported_until_it_is_released(binary, tmp_path):
     with cluster:
         problems.run(node, problems.commands(problems.reported(node, "cluster_held"), PRIMARY="")[-1])
         problems.cleared(node, "cluster_held")
-
-
-def test_an_open_cluster_port_is_reported_until_it_is_secured_or_confirmed(binary, tmp_path):
-    cluster = clusters.Cluster(binary, tmp_path, size=1, secured=False)
-    (node,) = cluster.nodes
-    node.advertised, node.cluster_host = node.cluster_address, "0.0.0.0"
-    node.options = ["--shards", "1"]
-    with cluster:
-        problem = problems.reported(node, "open_cluster_port", f"0.0.0.0:{node.cluster_port} on n1")
-        assert problem["count"] == 1 and "cluster_secret_file" in problem["cure"]
-        (tmp_path / "secret").write_text("a secret that is long enough\n")
-        for remedy in ("--cluster-insecure", "true"), ("--cluster-secret-file", str(tmp_path / "secret")):
-            node.restart(*remedy)
-            problems.cleared(node, "open_cluster_port")

@@ -208,6 +208,18 @@ objects! {
         pub disk_free_limit_relative?: f64,
     }
 
+    /// The secret that a cluster without credentials has generated.
+    pub struct ClusterSecret {
+        /// The content of a new node's `cluster_secret_file`.
+        pub secret: String,
+    }
+
+    /// A host that a node's certificate may name, besides the seeds and members.
+    pub struct AdmittedHost {
+        /// The host name or IP address.
+        pub host: String,
+    }
+
     /// A request for more shards.
     pub struct ShardCount {
         /// The total number of shards that the cluster should have. It cannot be lowered.

@@ -16,6 +16,23 @@ pub const INCOMPLETE_STORE: &str = "store.restoring";
 /// The name of the file that holds the time of the node's last start.
 pub const LAST_START_FILE: &str = "last-start";
 
+/// The marker file that is created once the cluster has removed the node at the node's request.
+pub const LEFT_MARKER: &str = "left-cluster";
+
+/// The file with the secret that a cluster without credentials has generated.
+pub const GENERATED_SECRET_FILE: &str = "generated-secret";
+
+/// The file with the hosts that the certificates of a cluster's nodes may name.
+pub const NODE_HOSTS_FILE: &str = "node-hosts";
+
+/// Whether a node has run with this data directory, and continues as the same member. A restored node is new.
+#[must_use]
+pub fn has_run(directory: &Path) -> bool {
+    let has = |name| directory.join(name).exists();
+    // A node has no store for a moment while it is rebuilt.
+    (has(STORE_CREATED_MARKER) || has(GENERATED_SECRET_FILE)) && has(LAST_START_FILE) && !has(LEFT_MARKER)
+}
+
 /// Returns whether the node has ever created its store. This can be false even after the first start, since a
 /// node may fail before it creates the store.
 #[must_use]

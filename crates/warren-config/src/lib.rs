@@ -271,7 +271,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str, data_dir: &Path) -> (Serve
         reader.reject("seeds_dns", "cannot be combined with seeds");
     }
     let peers: Vec<_> = seeds.iter().chain(&seeds_dns).cloned().collect();
-    let cluster = security::cluster_port(reader, &peers, host_name, clients);
+    let cluster = security::cluster_port(reader, &peers, host_name, clients, data_dir);
     // A client certificate that any listener accepts must not be valid as a node certificate.
     for files in [&https_tls, &metrics_tls, &web_mqtt_tls, &web_stomp_tls].into_iter().flatten() {
         security::reject_shared_ca(reader, &cluster.credentials, files.authority.as_deref());

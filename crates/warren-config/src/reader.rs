@@ -96,6 +96,11 @@ impl<'a> Reader<'a> {
         self.errors.push(ConfigError { origin, text: format!("{key}: {text}") });
     }
 
+    /// Whether an error has been recorded for the key.
+    pub(crate) fn has_error(&self, key: &str) -> bool {
+        self.errors.iter().any(|error| error.text.strip_prefix(key).is_some_and(|rest| rest.starts_with(':')))
+    }
+
     /// Records an error that involves several settings.
     pub(crate) fn reject_combination(&mut self, text: &str) {
         let error = ConfigError { origin: Origin::Default, text: text.to_owned() };
@@ -138,6 +143,11 @@ impl<'a> Reader<'a> {
     /// Whether any source sets the setting explicitly.
     pub(crate) fn is_set(&self, key: &str) -> bool {
         self.given(key).is_some() && !self.sources.replaced_defaults.contains(key)
+    }
+
+    /// Whether any source has a value for the key, even one that only replaces the default.
+    pub(crate) fn is_given(&self, key: &str) -> bool {
+        self.given(key).is_some()
     }
 
     /// Reads a string. An empty one counts as unset.

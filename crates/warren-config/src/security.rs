@@ -6,14 +6,20 @@ use std::path::{Path, PathBuf};
 
 use warren_tls::cluster::{Credentials, Encryption, Secrets};
 
+use super::data_files::{GENERATED_SECRET_FILE, has_run};
 use super::reader::{HostPort, Reader};
 
 /// The warning for a cluster port without authentication.
 const INSECURE_WARNING: &str =
     "the cluster port is not authenticated, so any host that can reach it can read and change all data";
 
-const INSECURE_REMEDY: &str = "give all nodes the same cluster_secret_file (create it with `openssl rand -base64 32`), \
-     or set cluster_tls_cert, cluster_tls_key and cluster_tls_ca. Set cluster_insecure = true if this is intended";
+/// The steps that a new node's operator can take instead.
+const CREDENTIAL_STEPS: &str = "Give it the cluster's secret:
+  For a new cluster, create one and copy it to every node:   (umask 077; openssl rand -base64 32 > secret)
+  If the cluster has generated its own, run on a member:     (umask 077; warren nodes secret > secret)
+  Then start the node with:                                  --cluster-secret-file secret
+Or set cluster_tls_cert, cluster_tls_key and cluster_tls_ca. If a firewall admits only the nodes, you can set \
+cluster_insecure = true instead. See docs/upgrading.md, section 0.5.0";
 
 /// The effective configuration of the cluster port.
 pub(super) struct ClusterPort {
@@ -27,13 +33,14 @@ pub(super) struct ClusterPort {
     pub(super) warnings: Vec<String>,
 }
 
-/// Reads the settings of the cluster port. Without authentication, the port is bound to loopback. If an address
-/// or a remote peer is configured explicitly, it is opened anyway, with a warning.
+/// Reads the settings of the cluster port. A new node does not open it beyond loopback without credentials or
+/// `cluster_insecure`. An existing member does, because it needs its peers to agree on a generated secret.
 pub(super) fn cluster_port(
     reader: &mut Reader<'_>,
     seeds: &[HostPort],
     host_name: &str,
     clients: Option<PathBuf>,
+    data_dir: &Path,
 ) -> ClusterPort {
     let credentials = credentials(reader, clients);
     let insecure = reader.boolean("cluster_insecure");
@@ -46,21 +53,28 @@ pub(super) fn cluster_port(
         .is_set("cluster_advertise")
         .then(|| reader.advertised_address("cluster_advertise", configured, host_name));
     let is_unauthenticated = credentials == Credentials::None;
-    let mut listen = configured;
+    let addresses: Vec<&HostPort> = seeds.iter().chain(&given).collect();
+    let listen = match is_unauthenticated {
+        true => unauthenticated_address(reader, configured, &addresses, insecure),
+        false => configured,
+    };
+    reader.set_effective("cluster_listen", [listen.to_string()]);
+    let is_open = is_unauthenticated && !listen.ip().to_canonical().is_loopback();
     let mut warnings = Vec::new();
-    if is_unauthenticated && !configured.ip().is_loopback() {
-        let local = seeds.iter().chain(&given).all(HostPort::is_loopback);
-        if configured.ip().is_unspecified() && local && !insecure && !reader.is_set("cluster_listen") {
-            // No address is configured, and no remote peer is expected.
-            let v4 = configured.is_ipv4() || seeds.iter().any(|seed| !seed.is_v6());
-            let ip = if v4 { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { IpAddr::V6(Ipv6Addr::LOCALHOST) };
-            listen = SocketAddr::new(ip, configured.port());
-            reader.set_effective("cluster_listen", [listen.to_string()]);
-        } else if insecure {
-            warnings.push(INSECURE_WARNING.to_owned());
-        } else {
-            warnings.push(format!("{INSECURE_WARNING}; {INSECURE_REMEDY}"));
-        }
+    // Invalid credentials have their own error.
+    let has_invalid_credentials =
+        ["cluster_secret", "cluster_tls_cert"].iter().any(|key| reader.has_error(key));
+    match (is_open && !has_invalid_credentials, has_run(data_dir)) {
+        (false, _) => {}
+        (true, true) if data_dir.join(GENERATED_SECRET_FILE).exists() => {}
+        (true, _) if insecure => warnings.push(INSECURE_WARNING.to_owned()),
+        (true, true) => warnings.push(format!(
+            "{INSECURE_WARNING}; the cluster generates a secret once all nodes are upgraded and no upgrade hold is set"
+        )),
+        (true, false) => reader.reject_combination(&format!(
+            "this node has no cluster secret, so any host that reaches its cluster port {listen} could read and \
+             change all data. {CREDENTIAL_STEPS}"
+        )),
     }
     if given.is_none()
         && listen.ip().is_unspecified()
@@ -77,8 +91,28 @@ pub(super) fn cluster_port(
     let advertise = given
         .unwrap_or_else(|| reader.advertised_address("cluster_advertise", public_address, host_name))
         .to_string();
-    let is_exposed = is_unauthenticated && !insecure && !listen.ip().is_loopback();
+    let is_exposed = is_open && !insecure;
     ClusterPort { listen, advertise, credentials, encryption, is_exposed, warnings }
+}
+
+/// Narrows the default address of a port without credentials. `addresses` are the seeds and the advertised address.
+fn unauthenticated_address(
+    reader: &Reader<'_>,
+    configured: SocketAddr,
+    addresses: &[&HostPort],
+    insecure: bool,
+) -> SocketAddr {
+    let is_wildcard = configured.ip().is_unspecified() && !reader.is_set("cluster_listen");
+    let is_local = is_wildcard && !insecure && addresses.iter().all(|address| address.is_loopback());
+    let v6 = addresses.iter().filter(|address| address.is_v6()).count();
+    let ip = match is_local {
+        true if v6 > 0 && v6 == addresses.len() => IpAddr::V6(Ipv6Addr::LOCALHOST),
+        true => IpAddr::V4(Ipv4Addr::LOCALHOST),
+        // The firewall that protects such a port may cover only IPv4.
+        false if v6 == 0 && !reader.is_given("cluster_listen") => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+        false => return configured,
+    };
+    SocketAddr::new(ip, configured.port())
 }
 
 fn credentials(reader: &mut Reader<'_>, clients: Option<PathBuf>) -> Credentials {

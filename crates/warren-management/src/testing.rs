@@ -9,6 +9,7 @@ mod figures;
 mod find;
 mod groups;
 mod history;
+mod joining;
 mod links;
 mod logins;
 mod messages;

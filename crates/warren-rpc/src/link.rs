@@ -103,7 +103,8 @@ fn handshake_error(status: &Status, shared: &Shared, address: &str) -> HelloErro
         _ => HelloError::Unauthenticated {
             address,
             reason: format!(
-                "{}; the peer may require a cluster secret, which this node does not have",
+                "{}; the peer may require a cluster secret, which this node does not have (if the cluster \
+                 has generated its own, `warren nodes secret` prints it on a member)",
                 status.message()
             ),
         },
@@ -213,6 +214,7 @@ async fn connect(
         check_not_avoided(shared, address)?;
     }
     let ours = shared.hello();
+    let is_plain = route.relay().is_none() && !shared.security.requires_authentication();
     let broken = Arc::new(Notify::new());
     let (channel, first) = dial(address, &route, KEEPALIVE_TIMEOUT, Arc::clone(&broken)).await?;
     let mut urgent = client(channel);
@@ -232,7 +234,7 @@ async fn connect(
         Ok(Err(status)) => return Err(unreachable(status.message().to_owned())),
         Err(_) => return Err(unreachable("timed out opening the heartbeat stream".to_owned())),
     };
-    let connection = Connection { urgent, bulk, streams };
+    let connection = Connection { urgent, bulk, streams, is_plain };
     let heartbeats = HeartbeatStream { outbound, inbound };
     Ok(PeerConnection { connection, heartbeats, hello, relay: route.relay(), broken, _open: [first, second] })
 }
@@ -312,9 +314,12 @@ fn alternative_route(
     shared: &Arc<Shared>,
     node: NodeId,
     relay: Option<NodeId>,
+    connection: &Connection,
     silent: Duration,
 ) -> Option<Route> {
-    let direct = relay.is_some().then(|| Route::Direct(shared.security.clone()));
+    // The peer will close a connection without authentication once the cluster enforces its generated secret.
+    let is_outdated = connection.is_plain && shared.security.requires_authentication();
+    let direct = (relay.is_some() || is_outdated).then(|| Route::Direct(shared.security.clone()));
     if silent < RELAY_AFTER {
         return direct;
     }
@@ -377,7 +382,8 @@ async fn exchange_heartbeats(shared: &Arc<Shared>, link: &Link, established: &mu
                 }
                 if attempt.is_none()
                     && now >= attempt_due
-                    && let Some(route) = alternative_route(shared, link.node, relay, silent.saturating_sub(extra))
+                    && let Some(route) =
+                        alternative_route(shared, link.node, relay, &established.connection, silent.saturating_sub(extra))
                 {
                     attempt_due = now + REROUTE_INTERVAL;
                     attempt = Some(Box::pin(connect(shared, link.node, &address, route)));

@@ -24,7 +24,7 @@ use crate::link::{self, handshake};
 use crate::relay::Route;
 use crate::remote::registry::{Registry, RemoteService};
 use crate::rope::Rope;
-use crate::shared::{Client, Connection, Shared, StreamPair, broken, host_to_header};
+use crate::shared::{Client, Connection, Link, Shared, StreamPair, broken, host_to_header};
 use crate::tls::Security;
 use crate::{ClockVerdict, Hello, HelloError, PeerTable, RpcError, SharedBodies, batch, latency};
 
@@ -266,6 +266,14 @@ impl Peers {
     #[must_use]
     pub fn clock_lead(&self, node: NodeId) -> Duration {
         self.shared.clocks.lock().lead_of(node)
+    }
+
+    /// Whether this node still uses a connection that it opened without authentication. It replaces those as soon as
+    /// it presents a secret.
+    #[must_use]
+    pub fn has_plain_links(&self) -> bool {
+        let is_plain = |link: &Arc<Link>| link.connection.borrow().as_ref().is_some_and(|open| open.is_plain);
+        self.shared.links.lock().values().any(is_plain)
     }
 
     /// Returns the expiry times of the certificates that new connections use, if this node has any.

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -75,8 +76,9 @@ pub async fn serve(
     let (members, incoming) = mpsc::channel(1);
     let (remotes, remote_incoming) = mpsc::channel(1);
     let servers = Servers { members, remotes };
-    let acceptor = accept_loop(listener, security, registry.clone(), max_connections, servers);
-    let incoming = ReceiverStream::new(incoming).map(|wire| wire.map(silent_peer::close_if_abandoned));
+    let acceptor = accept_loop(listener, security.clone(), registry.clone(), max_connections, servers);
+    let incoming = ReceiverStream::new(incoming)
+        .map(move |wire| wire.map(silent_peer::close_if_abandoned).inspect(|wire| security.track(wire)));
     // Streams never end by themselves, so a graceful shutdown would wait forever.
     tokio::select! {
         result = run(Box::pin(incoming), &peers, services, Transport::Sockets) => result,
@@ -170,7 +172,7 @@ async fn accept_loop(
     let mut unauthenticated: VecDeque<AbortHandle> = VecDeque::new();
     loop {
         let (stream, address) = match listener.accept().await {
-            Ok(accepted) => accepted,
+            Ok((stream, address)) => (stream, SocketAddr::new(address.ip().to_canonical(), address.port())),
             Err(error) => {
                 if let Some(suppressed) = refused.pass() {
                     tracing::warn!(suppressed, %error, "failed to accept a connection on the cluster port");

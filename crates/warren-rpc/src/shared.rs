@@ -66,6 +66,8 @@ pub(crate) struct Connection {
     pub(crate) bulk: Client,
     /// The bulk connection, for streams of frames.
     pub(crate) streams: Channel,
+    /// Whether this node has opened them directly and without authentication.
+    pub(crate) is_plain: bool,
 }
 
 /// The state of the link to one peer, shared between callers and the task that keeps the peer connected.

@@ -221,8 +221,13 @@ kinds! {
         .for_vhost_users();
     OPEN_CLUSTER_PORT = warning("open_cluster_port", "{} has a cluster port without authentication")
         .summary("Any host that reaches these cluster ports can read and change all data: {}")
-        .remedy("Give all nodes the same `cluster_secret_file`, and restart them together. If a firewall admits only \
-            the nodes, set `cluster_insecure = true` instead");
+        .remedy("The cluster generates a secret and closes the ports once its upgrade is final and every member is \
+            running. Upgrade all nodes, and then run `warren upgrade finalize`");
+    UNMATCHED_NODE_CERTIFICATE = warning("unmatched_node_certificate", "a node's certificate names no seed or member")
+        .summary("The certificates of these members are not known to name a seed or a member: {}")
+        .remedy("Until all of them have matched, any certificate of the cluster's CA can act as a node. After that, \
+            an unmatched member cannot reconnect. Reissue the certificate for the host in its `cluster_advertise`, or \
+            run `warren nodes admit HOST` with a name that only nodes have");
     CERTIFICATE_EXPIRING = warning("certificate_expiring", "{} has a certificate that expires soon")
         .summary("Certificates expire soon: {}")
         .remedy("Replace the files. The node reloads them automatically, or immediately on SIGHUP. Add a new CA \

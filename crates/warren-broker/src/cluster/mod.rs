@@ -9,6 +9,7 @@ pub(crate) mod pairing;
 pub(crate) mod requests;
 pub(crate) mod serving_period;
 pub(crate) mod stall_detector;
+pub(crate) mod trust;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,6 +27,7 @@ use warren_types::{AmqpError, GroupId, NodeId, QueueHost, QueueSpec, ReplyCode, 
 use self::client_gate::ClientGate;
 use self::names::Names;
 use self::serving_period::ServingPeriod;
+use self::trust::Trust;
 use crate::timeline::Timeline;
 
 /// How long a change of the catalogue may take before the client gets an error.
@@ -41,6 +43,7 @@ pub struct Cluster {
     raft: Arc<RaftNode>,
     catalogue: CatalogueHandle,
     peers: Peers,
+    trust: Trust,
     gate: ClientGate,
     period: RwLock<Arc<ServingPeriod>>,
     read_coalescer: ReadCoalescer,
@@ -72,6 +75,7 @@ impl Cluster {
         session: SessionId,
         raft: Arc<RaftNode>,
         peers: Peers,
+        trust: Trust,
     ) -> Self {
         let (catalogue, period) = (raft.catalogue().clone(), RwLock::new(ServingPeriod::first(session)));
         let (gate, read_coalescer, is_role_confirmed) = Default::default();
@@ -82,6 +86,7 @@ impl Cluster {
             raft,
             catalogue,
             peers,
+            trust,
             gate,
             period,
             read_coalescer,
@@ -124,6 +129,10 @@ impl Cluster {
 
     pub(crate) fn peers(&self) -> &Peers {
         &self.peers
+    }
+
+    pub(crate) fn trust(&self) -> &Trust {
+        &self.trust
     }
 
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {

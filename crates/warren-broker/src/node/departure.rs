@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tracing::{info, warn};
+use warren_config::data_files::{GENERATED_SECRET_FILE, LEFT_MARKER, NODE_HOSTS_FILE};
 
 use super::identity::{self, IdentityError};
 use super::store_rebuild;
@@ -14,8 +15,6 @@ use crate::context::Broker;
 use crate::operator::admin::NodeChange;
 use crate::operator::membership;
 
-/// The marker file that is created once the cluster has removed the node at the node's request.
-const LEFT_MARKER: &str = "left-cluster";
 /// The marker file that is created when the node requests its removal. The process may exit before the
 /// removal is complete.
 const LEAVING_MARKER: &str = "leaving-cluster";
@@ -85,7 +84,8 @@ fn remove(directory: &Path) -> std::io::Result<()> {
         }
     }
     identity::unmark_store(directory)?;
-    for name in store_rebuild::STATE_FILES.into_iter().chain([identity::FILE, LEAVING_MARKER]) {
+    let files = [identity::FILE, LEAVING_MARKER, GENERATED_SECRET_FILE, NODE_HOSTS_FILE];
+    for name in store_rebuild::STATE_FILES.into_iter().chain(files) {
         match std::fs::remove_file(directory.join(name)) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}

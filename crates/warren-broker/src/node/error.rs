@@ -37,9 +37,9 @@ pub enum StartError {
     /// The system's random number generator failed.
     #[error("failed to generate random numbers: {0}")]
     Random(getrandom::Error),
-    /// The task that loads the cluster credentials was cancelled.
+    /// The stored credentials are unusable, or the task that loads them was cancelled.
     #[error("failed to load the cluster credentials: {0}")]
-    Interrupted(String),
+    Credentials(String),
 }
 
 impl StartError {
@@ -53,7 +53,7 @@ impl StartError {
             | Self::Store { .. }
             | Self::Listen { .. }
             | Self::Security(_)
-            | Self::Interrupted(_)
+            | Self::Credentials(_)
             | Self::Random(_) => false,
         }
     }

@@ -43,9 +43,11 @@ use self::renewal::Renewable;
 pub use self::restore::{needs_log_format_10, restore, restore_from_nodes, restore_from_stream};
 pub use self::store_rebuild::is_rebuild_request;
 use crate::clock;
+use crate::cluster::trust::{self, Trust};
 use crate::cluster::{Cluster, stall_detector};
 use crate::context::relocation::Departure;
 use crate::context::{Broker, SHUTDOWN_REASON, background};
+use crate::interfaces::address;
 use crate::limits::slow_consumers;
 use crate::operator::Operator;
 use crate::operator::admin::Admin;
@@ -142,16 +144,15 @@ impl Node {
 
             // Bind the address first, because a node that cannot be reached must not touch its data.
             let address = config.cluster_listen;
-            let cluster = warren_rpc::bind(address).map_err(|error| StartError::Listen { address, error })?;
-            let cluster_security = load_security(&config).await?;
+            let cluster = address::bind(address).map_err(|error| StartError::Listen { address, error })?;
+            let trust = load_trust(&config).await?;
             let identity = Identity { node, incarnation, first_start };
-            let (identity, store) = opening::open_or_rebuild(&config, identity, &cluster_security).await?;
+            let (identity, store) = opening::open_or_rebuild(&config, identity, trust.security()).await?;
             identity::mark_store_created(&config.data_dir)?;
 
-            let renewing = cluster_security.clone();
+            let renewing = trust.security().clone();
             let data_dir = config.data_dir.clone();
-            let assembled =
-                Self::assemble(config, identity, store, cluster_security, Checkpoints::default()).await;
+            let assembled = Self::assemble(config, identity, store, trust, Checkpoints::default()).await;
             let (started, services) = assembled.inspect_err(|error| {
                 store_rebuild::record_corruption(&data_dir, &error.to_string());
             })?;
@@ -160,6 +161,10 @@ impl Node {
             let rebuild = store_rebuild::rebuild_when_corrupt(Arc::clone(&broker), started.store.clone());
             tokio::spawn(started.accepting.clone().run_until_cancelled_owned(rebuild));
             timeline::start(&broker, first_start).await;
+            let closing = Arc::clone(&broker);
+            tokio::spawn(
+                running.clone().run_until_cancelled_owned(async move { trust::run(&closing).await }),
+            );
             let peers = broker.peers().clone();
             let max_connections = broker.config().cluster_connections_max;
             tokio::spawn(serve_nodes(cluster, peers, services, max_connections, running));
@@ -183,8 +188,8 @@ impl Node {
             identity::mark_store_created(&config.data_dir)?;
             let SimulatedWorld { store, network, nodes, checkpoints } = world;
             let identity = Identity { node, incarnation, first_start };
-            let (started, services) =
-                Self::assemble(config, identity, store, Security::over(network), checkpoints).await?;
+            let trust = Trust::new(&config, Security::over(network));
+            let (started, services) = Self::assemble(config, identity, store, trust, checkpoints).await?;
             let (broker, running) = (Arc::clone(&started.broker), started.running.clone());
             let peers = broker.peers().clone();
             tokio::spawn(async move {
@@ -199,7 +204,7 @@ impl Node {
         config: BrokerConfig,
         identity: Identity,
         store: Store,
-        security: Security,
+        trust: Trust,
         checkpoints: Checkpoints,
     ) -> Result<(Self, Services), StartError> {
         let Identity { node, incarnation, first_start } = identity;
@@ -214,7 +219,7 @@ impl Node {
             sees: Vec::new(),
             zone: config.zone.clone(),
         };
-        let peers = Peers::secured(hello, security);
+        let peers = Peers::secured(hello, trust.security().clone());
         // Each retained log segment holds an open file descriptor.
         let retained_files = u64::try_from(config.store_open_files / 4).unwrap_or(0);
         // After an error, the task that returns the messages retries and reports it.
@@ -256,7 +261,7 @@ impl Node {
         let raft = RaftNode::start(options, store.clone(), peers.clone()).await?;
         let session = SessionId(u64::from_be_bytes(random().map_err(StartError::Random)?).max(1));
         let running = CancellationToken::new();
-        let cluster = Cluster::new(config, node, incarnation, session, Arc::clone(&raft), peers);
+        let cluster = Cluster::new(config, node, incarnation, session, Arc::clone(&raft), peers, trust);
         let broker = Broker::new(cluster, running.clone());
 
         crate::events::observe_catalogue(&broker.events);
@@ -453,10 +458,13 @@ impl Node {
 }
 
 /// Loads the credentials with which nodes authenticate each other.
-async fn load_security(config: &BrokerConfig) -> Result<Security, StartError> {
-    let (credentials, encryption) = (config.cluster_credentials.clone(), config.cluster_encryption);
-    let loading = blocking(move || Security::load(credentials, encryption));
-    Ok(loading.await.map_err(|error| StartError::Interrupted(error.to_string()))??)
+async fn load_trust(config: &BrokerConfig) -> Result<Trust, StartError> {
+    let config = config.clone();
+    let loading = blocking(move || {
+        let security = Security::load(config.cluster_credentials.clone(), config.cluster_encryption)?;
+        Trust::new(&config, security).load().map_err(|error| StartError::Credentials(error.to_string()))
+    });
+    loading.await.map_err(|error| StartError::Credentials(error.to_string()))?
 }
 
 async fn serve_nodes(

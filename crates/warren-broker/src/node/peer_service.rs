@@ -38,12 +38,15 @@ impl RemoteSessions {
 
 #[async_trait]
 impl SessionService for RemoteSessions {
-    async fn handle(&self, _from: NodeId, question: Bytes) -> Result<Bytes, CallError> {
+    async fn handle(&self, from: NodeId, question: Bytes) -> Result<Bytes, CallError> {
         let broker = self.broker.upgrade().ok_or(CallError::Stopping)?;
         if let Some(request) = streams::rpc::decode_request(&question) {
             return Ok(streams::serve::respond(&broker.streams, request?).await.encode_to_vec().into());
         }
         if let Some(response) = crate::operator::timelines::respond(&broker, &question) {
+            return response;
+        }
+        if let Some(response) = crate::cluster::trust::respond(&broker, from, &question) {
             return response;
         }
         let question = OperatorRequest::decode(&question)

@@ -12,12 +12,14 @@ const OWNER_BITS: u32 = 0o700;
 const GROUP_OTHER_BITS: u32 = 0o077;
 const STICKY_BIT: u32 = 0o1000;
 /// The files and directories that a node creates in its data directory.
-const NODE_FILES: [&str; 14] = [
+const NODE_FILES: &[&str] = &[
     "chosen-by-default",
     "default-user",
     "node-id",
     "last-start",
     "cluster-id",
+    "generated-secret",
+    "node-hosts",
     "store",
     "store-made",
     "store.damaged",

@@ -12,6 +12,7 @@ mod figures;
 mod find;
 mod groups;
 mod history;
+mod joining;
 mod links;
 mod logins;
 mod messages;
@@ -62,6 +63,7 @@ pub use self::history::{
     HistoryQuery, HistorySummary, Intervals, PinnedSelection, RemovalCount, ReplayCursor, ReplayProgress,
     ReplayRequest, Restorable, Undeleted,
 };
+pub use self::joining::Joining;
 pub use self::links::{LinkReporter, Links, PlannedQueue, settings_under_policy};
 pub use self::logins::{AUTH_CACHE_PARAMETER, Logins};
 pub use self::messages::{
@@ -352,6 +354,7 @@ pub trait Admin:
     + Census
     + Compaction
     + Diagnostics
+    + Joining
     + Links
     + Logins
     + Previews

@@ -20,7 +20,12 @@ impl Diagnostics for Operator {
 
     fn exposed_cluster_port(&self) -> Option<SocketAddr> {
         let config = self.broker.config();
-        config.is_cluster_port_exposed.then_some(config.cluster_listen)
+        let is_open = config.is_cluster_port_exposed && !self.broker.trust().enforces_generated_secret();
+        is_open.then_some(config.cluster_listen)
+    }
+
+    fn unmatched_certificates(&self) -> Vec<String> {
+        self.broker.trust().unmatched_certificates()
     }
 
     fn clock_lead(&self, node: NodeId) -> Duration {

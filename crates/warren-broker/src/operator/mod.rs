@@ -14,6 +14,7 @@ mod find;
 mod groups;
 mod history;
 mod history_replay;
+mod joining;
 mod links;
 mod logins;
 pub(crate) mod membership;

@@ -1,10 +1,10 @@
-//! `warren nodes`: lists, drains and removes nodes, and reports progress until the operation has finished.
+//! `warren nodes`: lists, admits, drains and removes nodes, and reports progress until the operation has finished.
 
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use warren_api::{Node, Overview};
+use warren_api::{AdmittedHost, ClusterSecret, Node, Overview};
 
 use super::api::{Api, Failure, WriteMethod, encode};
 use super::table::{Table, or_dash};
@@ -15,6 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const OWN_REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The metadata group keeps a drained voter while it has fewer other nodes.
 const METADATA_VOTERS_MIN: usize = 3;
+const ADMITTED_HOSTS: &str = "/api/warren/admitted-hosts";
 const LEAVING: &str = "leaving the cluster";
 
 /// The arguments of `warren nodes`.
@@ -42,6 +43,25 @@ enum Nodes {
     Remove(Target),
     /// Remove a node, but only if another node can take its replicas. Start the new node first.
     Replace(Target),
+    /// Print the secret that the cluster has generated, for the cluster_secret_file of a new node.
+    ///
+    /// Only a cluster that was running without credentials generates one. A configured secret is never printed.
+    Secret(Connection),
+    /// Accept certificates of the cluster's CA for a host that is not a seed or a member, so that it can join.
+    Admit(Host),
+    /// List the admitted hosts.
+    Admitted(Connection),
+    /// Revoke the admission of a host. This does not remove a member.
+    Revoke(Host),
+}
+
+#[derive(Debug, Args)]
+struct Host {
+    /// A host name or IP address in the node's certificate.
+    #[arg(value_name = "HOST")]
+    host: String,
+    #[command(flatten)]
+    connection: Connection,
 }
 
 #[derive(Debug, Args)]
@@ -61,6 +81,10 @@ pub(crate) fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
     let (target, operation) = match &arguments.command {
         None => return list(&arguments.connection),
         Some(Nodes::List(connection)) => return list(connection),
+        Some(Nodes::Secret(connection)) => return print_secret(connection),
+        Some(Nodes::Admit(host)) => return change_admission(host, WriteMethod::Put),
+        Some(Nodes::Admitted(connection)) => return list_admitted(connection),
+        Some(Nodes::Revoke(host)) => return change_admission(host, WriteMethod::Delete),
         Some(Nodes::Drain(target)) => (target, NodeOperation::Drain),
         Some(Nodes::Undrain(target)) => (target, NodeOperation::Undrain),
         Some(Nodes::Remove(target)) => (target, NodeOperation::Remove),
@@ -71,6 +95,21 @@ pub(crate) fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
 
 fn list(connection: &Connection) -> Result<(), Failure> {
     connection.print(connection.api()?.get("/api/nodes")?, |nodes: Vec<Node>| nodes_table(&nodes).to_string())
+}
+
+fn print_secret(connection: &Connection) -> Result<(), Failure> {
+    let response = connection.api()?.get("/api/warren/cluster-secret")?;
+    connection.print(response, |generated: ClusterSecret| format!("{}\n", generated.secret))
+}
+
+fn list_admitted(connection: &Connection) -> Result<(), Failure> {
+    let response = connection.api()?.get(ADMITTED_HOSTS)?;
+    connection
+        .print(response, |hosts: Vec<AdmittedHost>| hosts.into_iter().map(|one| one.host + "\n").collect())
+}
+
+fn change_admission(Host { host, connection }: &Host, method: WriteMethod) -> Result<(), Failure> {
+    connection.api()?.change(method, &format!("{ADMITTED_HOSTS}/{}", encode(host)), &json!({}))
 }
 
 /// A change to a node's role in the cluster.

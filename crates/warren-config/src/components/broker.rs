@@ -21,18 +21,19 @@ pub struct BrokerConfig {
     pub auth: warren_auth::Backends,
     /// The node's name, shown in listings; unique in the cluster.
     pub node_name: String,
-    /// The address on which the node listens for its peers. Default `0.0.0.0:25672`.
+    /// The address on which the node listens for its peers. Default `[::]:25672`.
     pub cluster_listen: SocketAddr,
     /// The address at which peers reach `cluster_listen`, as `host:port`.
     pub cluster_advertise: String,
     /// This node's availability zone. A shard's replicas are spread across zones.
     pub zone: Option<String>,
     /// The credentials that nodes use to authenticate each other. Default none, in which case every client of
-    /// `cluster_listen` is trusted.
+    /// `cluster_listen` is trusted until the cluster has generated a secret.
     pub cluster_credentials: Credentials,
     /// Whether traffic between nodes is encrypted once they have authenticated each other. Default always.
     pub cluster_encryption: Encryption,
-    /// Whether other hosts can reach `cluster_listen` without authentication, although `cluster_insecure` is not set.
+    /// Whether `cluster_listen` is beyond loopback without credentials or `cluster_insecure`. The cluster then generates
+    /// a secret.
     pub is_cluster_port_exposed: bool,
     /// The cluster addresses of the founding members. Empty for a single node.
     pub seeds: Vec<String>,

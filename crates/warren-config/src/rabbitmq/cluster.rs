@@ -66,6 +66,8 @@ pub(crate) struct ClusterKeys {
     discovery: Option<(Entry, Result<Discovery, String>)>,
 }
 
+const CREDENTIALS: &[&str] = &["cluster_secret", "cluster_secret_file", "cluster_tls_cert"];
+
 #[derive(Debug)]
 enum Discovery {
     /// The first pod forms the cluster and the others join it, as in RabbitMQ 4.1.
@@ -208,7 +210,9 @@ impl Resolver<'_> {
                 || !is_alone
                 || !self.must_stay_closed()
         });
-        let ip = interface.map_or("0.0.0.0", |ip| &ip.value);
+        // Like the default, a port without authentication does not accept IPv6.
+        let wildcard = if self.has_any(CREDENTIALS) { "::" } else { "0.0.0.0" };
+        let ip = interface.map_or(wildcard, |ip| &ip.value);
         self.set("cluster_listen", join(ip, port), &entry.origin);
         // Setting a port must not open it to other hosts without a secret.
         self.output.replaced_defaults.insert("cluster_listen");
@@ -270,8 +274,7 @@ impl Resolver<'_> {
     /// Whether the cluster port has a secret or certificates, or the operator has chosen to do without them.
     fn has_access_policy(&self) -> bool {
         let insecure = self.output.given.get("cluster_insecure").and_then(|given| given.values.first());
-        insecure.is_some_and(|value| value.eq_ignore_ascii_case("true"))
-            || self.has_any(&["cluster_secret", "cluster_secret_file", "cluster_tls_cert"])
+        insecure.is_some_and(|value| value.eq_ignore_ascii_case("true")) || self.has_any(CREDENTIALS)
     }
 
     /// Whether RabbitMQ's keys must not open the cluster port, because it would have no authentication. RabbitMQ

@@ -50,7 +50,9 @@ impl Image {
     fn start(&self) {
         let data_dir = self.root.path().join("data");
         self.load().adoption.record(&data_dir).unwrap();
-        crate::data_files::write_data_file(&data_dir, "node-id", "1").unwrap();
+        for name in ["node-id", "last-start", "store-made"] {
+            crate::data_files::write_data_file(&data_dir, name, "1").unwrap();
+        }
     }
 
     pub(super) fn errors(&self) -> Vec<String> {
@@ -428,7 +430,7 @@ fn peer_discovery_becomes_seeds() {
 fn the_cookie_and_the_distribution_port_apply_only_to_a_node_that_was_created_with_them() {
     let nodes = "cluster_formation.classic_config.nodes.1 = rabbit@one";
     let sources = [("rabbitmq.conf", nodes), (COOKIE_FILE, "short\n"), ("RABBITMQ_DIST_PORT", "25673")];
-    let adopted = ["cluster_secret = ***", "cluster_listen = 0.0.0.0:25673", "seeds = [one:25673]"];
+    let adopted = ["cluster_secret = ***", "cluster_listen = [::]:25673", "seeds = [one:25673]"];
     let mut new = Image::new(&sources);
     new.start();
     new.assert_settings(&adopted);

@@ -5,9 +5,10 @@ use super::{Setting, list, scalar, switch};
 pub(super) const CLUSTER: &[Setting] = &[
     scalar("cluster_name", "NAME")
         .help("Name of the cluster, unless the global parameter cluster_name is set"),
-    scalar("cluster_listen", "ADDR:PORT")
-        .default("0.0.0.0:25672")
-        .help("Listen address for traffic between nodes"),
+    scalar("cluster_listen", "ADDR:PORT").default("[::]:25672").help(
+        "Listen address for traffic between nodes. A new node opens it beyond loopback only with a \
+         cluster secret, certificates or cluster_insecure",
+    ),
     scalar("cluster_advertise", "HOST:PORT").computed_default().help(
         "Address at which other nodes reach this node [default: cluster_listen, with the host name in \
          place of a wildcard address]",
@@ -59,18 +60,19 @@ pub(super) const CLUSTER: &[Setting] = &[
     ),
     scalar("cluster_tls_key", "FILE").help("Private key of cluster_tls_cert (PEM)"),
     scalar("cluster_tls_ca", "FILE").help(
-        "CA certificate for verifying other nodes (PEM). Any certificate that it issued is accepted as \
-         a node's, unless cluster_tls_names is set",
+        "CA certificate for verifying other nodes (PEM). A node's certificate must also name a seed, a \
+         member or a host that `warren nodes admit` has admitted, unless cluster_tls_names is set",
     ),
     list("cluster_tls_names", "HOST").help(
-        "Allowed host names in node certificates; each must contain at least one. Required if the same \
-         CA issues client certificates (tls_ca)",
+        "Allowed host names in node certificates, instead of the seeds and members; each must contain at \
+         least one. Required if the same CA issues client certificates (tls_ca)",
     ),
     switch("cluster_encrypt", true).help(
         "Encrypt traffic between nodes. If false on all nodes, they authenticate each other but send \
          plain text",
     ),
     switch("cluster_insecure", false).help(
-        "Confirm that the cluster port is meant to be open to any host, without a secret or certificates",
+        "Open the cluster port to any host, without a secret or certificates. If all nodes have this \
+         setting, the cluster generates no secret",
     ),
 ];

@@ -22,10 +22,13 @@ fn an_unauthenticated_cluster_port_is_bound_to_loopback_by_default() {
         loaded.config.broker.cluster_listen.to_string()
     };
     assert_eq!(listen(Fixture::default()), "127.0.0.1:25672");
-    assert_eq!(listen(Fixture::default().flag("cluster_listen", &["[::]:1"])), "[::]:1");
+    let insecure = || Fixture::default().flag("cluster_insecure", &["true"]);
+    assert_eq!(listen(insecure().flag("cluster_listen", &["[::]:1"])), "[::]:1");
+    assert_eq!(listen(insecure().flag("seeds", &["[fd00::1]:25672"])), "[::]:25672");
+    assert_eq!(listen(Fixture::default().flag("seeds", &["[::1]:25672"])), "[::1]:25672");
     assert_eq!(listen(Fixture::default().flag("cluster_listen", &["127.0.0.5:1"])), "127.0.0.5:1");
-    assert_eq!(listen(Fixture::default().flag("cluster_insecure", &["true"])), "0.0.0.0:25672");
-    assert_eq!(listen(Fixture::default().flag("cluster_secret_file", &[&file])), "0.0.0.0:25672");
+    assert_eq!(listen(insecure()), "0.0.0.0:25672");
+    assert_eq!(listen(Fixture::default().flag("cluster_secret_file", &[&file])), "[::]:25672");
     let local = Fixture::default().flag("seeds", &["127.0.0.1:25672,localhost:25673,[::1]:25674"]);
     let loaded = local.load();
     assert_eq!(loaded.errors, []);
@@ -34,19 +37,57 @@ fn an_unauthenticated_cluster_port_is_bound_to_loopback_by_default() {
     assert!(loaded.printed.contains("cluster_listen = \"127.0.0.1:25672\""), "{}", loaded.printed);
 }
 
+/// Settings without credentials that open the port beyond loopback.
+fn open_ports() -> [Fixture; 5] {
+    [
+        ("seeds", "a:25672,b:25672"),
+        ("seeds_dns", "nodes:25672"),
+        ("cluster_advertise", "a:25672"),
+        ("cluster_listen", "10.0.0.1:25672"),
+        ("cluster_listen", "[::]:25672"),
+    ]
+    .map(|(key, value)| Fixture::default().flag(key, &[value]))
+}
+
 #[test]
-fn an_unauthenticated_cluster_port_that_is_open_causes_a_warning() {
+fn a_new_node_opens_the_port_only_with_credentials_or_a_confirmation() {
     let (_directory, file) = secret_file();
-    let fixture = || Fixture::default().flag("seeds", &["a:25672,b:25672"]);
-    for open in [fixture(), Fixture::default().flag("cluster_listen", &["10.0.0.1:25672"])] {
-        let loaded = open.load();
-        assert_eq!(loaded.errors, []);
-        assert!(loaded.warnings[0].contains("cluster_secret_file"), "{:?}", loaded.warnings);
+    for open in open_ports() {
+        let errors = open.errors();
+        assert_eq!(errors.len(), 1, "{errors:?}");
+        for step in ["openssl rand", "warren nodes secret", "cluster_insecure", "docs/upgrading.md"] {
+            assert!(errors[0].contains(step), "{errors:?}");
+        }
     }
-    let insecure = fixture().flag("cluster_insecure", &["true"]).load();
-    assert_eq!((insecure.errors.len(), insecure.warnings.len()), (0, 1));
-    assert_eq!(fixture().flag("cluster_secret_file", &[&file]).errors(), [""; 0]);
-    assert_eq!(fixture().variable("WARREN_CLUSTER_SECRET", "a secret of some length").errors(), [""; 0]);
+    for open in open_ports() {
+        let insecure = open.flag("cluster_insecure", &["true"]).load();
+        assert_eq!((insecure.errors.len(), insecure.warnings.len()), (0, 1));
+        assert!(!insecure.config.broker.is_cluster_port_exposed);
+    }
+    for open in open_ports() {
+        assert_eq!(open.flag("cluster_secret_file", &[&file]).errors(), [""; 0]);
+    }
+}
+
+#[test]
+fn only_a_member_that_has_run_starts_with_an_open_port() {
+    for (files, errors, warnings) in [
+        (&["node-id", "last-start", "store-made"][..], 0, 1),
+        (&["node-id", "last-start", "store-made", "generated-secret"], 0, 0),
+        // Its store is being rebuilt.
+        (&["node-id", "last-start", "generated-secret"], 0, 0),
+        // Its first start has failed.
+        (&["node-id", "last-start"], 1, 0),
+        // It was restored from a backup.
+        (&["node-id", "store-made"], 1, 0),
+        (&["node-id", "last-start", "store-made", "generated-secret", "left-cluster"], 1, 0),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        files.iter().for_each(|name| fs::write(directory.path().join(name), "1").unwrap());
+        let fixture = Fixture::default().flag("seeds", &["a:25672,b:25672"]);
+        let loaded = fixture.flag("data_dir", &[directory.path().to_str().unwrap()]).load();
+        assert_eq!((loaded.errors.len(), loaded.warnings.len()), (errors, warnings), "{files:?}");
+    }
 }
 
 #[test]

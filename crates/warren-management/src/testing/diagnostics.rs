@@ -20,6 +20,10 @@ impl Diagnostics for FakeBroker {
         None
     }
 
+    fn unmatched_certificates(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     fn clock_lead(&self, _: NodeId) -> Duration {
         Duration::ZERO
     }

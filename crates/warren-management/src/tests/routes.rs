@@ -297,6 +297,7 @@ async fn only_a_serving_primary_accepts_changes_of_replicated_state() {
                 || path == "/api/warren/backups"
                 || [
                     "/api/warren/nodes/",
+                    "/api/warren/admitted-hosts/",
                     "/api/warren/backups/",
                     "/api/warren/compactions/",
                     "/api/auth/",

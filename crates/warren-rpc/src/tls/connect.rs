@@ -12,15 +12,16 @@ use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::server::Acceptor;
-use rustls::{AlertDescription, CertificateError, InvalidMessage};
+use rustls::{AlertDescription, CertificateError, CommonState, InvalidMessage};
 #[cfg(target_os = "linux")]
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsConnector};
 use warren_dial::Dialer;
-use warren_tls::cluster::{ALPN_AUTH_ONLY, Keys};
+use warren_tls::cluster::{ALPN_AUTH_ONLY, Keys, NodeCertificate, host_of};
 
+use super::admission::Proof;
 use super::stream::{Socket, buffered};
 use super::{Security, Wire, identity, pinned};
 
@@ -36,6 +37,8 @@ const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const TLS_HANDSHAKE: u8 = 0x16;
 /// The byte that a server sends when it has accepted the client.
 pub(super) const ACCEPT_BYTE: u8 = b'W';
+/// The byte that a server sends instead if the client's certificate names none of the cluster's hosts.
+const UNKNOWN_HOST_BYTE: u8 = b'H';
 
 static DIALER: LazyLock<Dialer> = LazyLock::new(Dialer::for_peers);
 
@@ -106,11 +109,11 @@ pub(crate) async fn accept(
                     return pinned::accept(start, remote_keys()).await;
                 }
                 let keys = keys.ok_or(Refusal::NoLocalSecret)?;
-                accept_tls(start, &keys).await
+                accept_tls(start, &keys, security).await
             }
-            (_, _, None) => accept_plain(stream).await,
-            (_, [byte], Some(_)) if PREFACE.first() == Some(&byte) => Err(Refusal::PeerHasNoSecret),
-            (_, _, Some(_)) => Err(Refusal::UnknownProtocol),
+            (_, _, _) if security.admits(&Proof::None) => accept_plain(stream).await,
+            (_, [byte], _) if PREFACE.first() == Some(&byte) => Err(Refusal::PeerHasNoSecret),
+            (_, _, _) => Err(Refusal::UnknownProtocol),
         }
     };
     tokio::time::timeout(HANDSHAKE_TIMEOUT, accepting).await.unwrap_or(Err(Refusal::TimedOut))
@@ -139,21 +142,52 @@ fn refused(error: io::Error) -> Refusal {
     }
 }
 
-async fn accept_tls(start: StartHandshake<Socket>, keys: &Keys) -> Result<Wire, Refusal> {
+async fn accept_tls(
+    start: StartHandshake<Socket>,
+    keys: &Keys,
+    security: &Security,
+) -> Result<Wire, Refusal> {
     let mut tls = start.into_stream(Arc::clone(&keys.server)).await.map_err(refused)?;
     let protocol = tls.get_ref().1.alpn_protocol().map(<[u8]>::to_vec);
     let Some(protocol) = protocol else { return Err(Refusal::UnknownProtocol) };
+    let proof = proof(tls.get_ref().1, keys);
+    if let Proof::Certificate(certificate) = &proof
+        && !security.admits(&proof)
+    {
+        // The refusal is logged even if the client has gone.
+        drop(tls.write_all(&[UNKNOWN_HOST_BYTE]).await);
+        drop(tls.shutdown().await);
+        return Err(Refusal::Unauthenticated(unknown_host("the peer's", certificate)));
+    }
     tls.write_all(&[ACCEPT_BYTE]).await.map_err(refused)?;
     tls.flush().await.map_err(refused)?;
     if protocol != ALPN_AUTH_ONLY {
-        return Ok(Wire::tls(tls));
+        return Ok(Wire::tls(tls).with_proof(proof));
     }
     let stream = tls.into_inner().0.into_inner();
     let peeked = stream.peek(&mut [0]).await.map_err(Refusal::Io)?;
     match peeked {
         0 => Err(Refusal::Closed),
-        _ => Ok(Wire::plain(stream)),
+        _ => Ok(Wire::plain(stream).with_proof(proof)),
     }
+}
+
+/// Returns how the other side has authenticated in a completed handshake.
+fn proof(connection: &CommonState, keys: &Keys) -> Proof {
+    match (connection.peer_certificates().and_then(<[_]>::first), &keys.certificate) {
+        (Some(der), Some(_)) => Proof::Certificate(NodeCertificate::from_der(der)),
+        (Some(_), None) => Proof::Secret,
+        (None, _) => Proof::None,
+    }
+}
+
+fn unknown_host(whose: &str, certificate: &NodeCertificate) -> String {
+    format!(
+        "{whose} certificate {}, and matches no seed or member of the cluster; to let the node join, {} (see \
+         docs/upgrading.md, section 0.5.0)",
+        certificate.describe(),
+        certificate.remedy()
+    )
 }
 
 /// Connects to `HOST:PORT`, with mutual authentication.
@@ -164,16 +198,22 @@ pub(crate) async fn open(address: &str, security: &Security) -> Result<Wire, Ope
     }
     let stream = DIALER.connect_address(address).await.map_err(OpenError::Io)?;
     configure_socket(&stream).map_err(OpenError::Io)?;
-    match security.keys() {
+    match security.requires_authentication().then(|| security.keys()).flatten() {
         None => Ok(Wire::plain(stream)),
         Some(keys) => {
-            let authenticating = tokio::time::timeout(HANDSHAKE_TIMEOUT, authenticate(stream, &keys));
+            let authenticating =
+                tokio::time::timeout(HANDSHAKE_TIMEOUT, authenticate(stream, address, &keys, security));
             authenticating.await.unwrap_or(Err(OpenError::TimedOut))
         }
     }
 }
 
-async fn authenticate(stream: TcpStream, keys: &Keys) -> Result<Wire, OpenError> {
+async fn authenticate(
+    stream: TcpStream,
+    address: &str,
+    keys: &Keys,
+    security: &Security,
+) -> Result<Wire, OpenError> {
     let failed = |error: io::Error| match explain(&error) {
         Some(text) => OpenError::Unauthenticated(text),
         // A node without a secret closes the connection when it sees TLS.
@@ -185,12 +225,23 @@ async fn authenticate(stream: TcpStream, keys: &Keys) -> Result<Wire, OpenError>
         }
         None => OpenError::Io(error),
     };
-    // The server name is not verified, because any member may be listening at the address.
+    // The handshake does not verify the server's name, because any member may be listening at the address.
     let name = ServerName::from(IpAddr::V4(Ipv4Addr::LOCALHOST));
     let connector = TlsConnector::from(Arc::clone(&keys.client));
     let mut tls = connector.connect(name, buffered(stream)).await.map_err(failed)?;
     let mut welcome = [0];
     tls.read_exact(&mut welcome).await.map_err(failed)?;
+    if let ([UNKNOWN_HOST_BYTE], Some(own)) = (welcome, &keys.certificate) {
+        return Err(OpenError::Unauthenticated(unknown_host("this node's", own)));
+    }
+    let proof = proof(tls.get_ref().1, keys);
+    // A member that has just joined may be missing from this node's hosts.
+    if let Proof::Certificate(certificate) = &proof
+        && !security.admits(&proof)
+        && !host_of(address).is_some_and(|host| certificate.is_valid_for(&host))
+    {
+        return Err(OpenError::Unauthenticated(unknown_host("the peer's", certificate)));
+    }
     if welcome != [ACCEPT_BYTE] {
         return Err(OpenError::Unauthenticated("the peer does not use Warren's cluster protocol".to_owned()));
     }

@@ -14,6 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_rustls::TlsStream;
 use tonic::transport::server::Connected;
 
+use super::admission::Proof;
 use crate::network;
 
 /// rustls reads at most 4 KiB at a time, which without a buffer is one system call for every four messages of 1 KiB.
@@ -97,6 +98,8 @@ pub(crate) struct Wire {
     control: Option<Arc<ConnectionControl>>,
     /// Set only if the connection comes from the paired cluster.
     pinned: Option<PinnedCertificates>,
+    /// Set only on an accepted connection.
+    proof: Proof,
     /// The connection's permit from the connection limit.
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -109,7 +112,7 @@ enum Kind {
 
 impl Wire {
     fn new(kind: Kind) -> Self {
-        Self { kind, control: None, pinned: None, _permit: None }
+        Self { kind, control: None, pinned: None, proof: Proof::None, _permit: None }
     }
 
     pub(super) fn plain(stream: TcpStream) -> Self {
@@ -131,6 +134,18 @@ impl Wire {
 
     pub(super) fn with_pinned(self, pinned: PinnedCertificates) -> Self {
         Self { pinned: Some(pinned), ..self }
+    }
+
+    pub(super) fn with_proof(self, proof: Proof) -> Self {
+        Self { proof, ..self }
+    }
+
+    pub(super) fn proof(&self) -> &Proof {
+        &self.proof
+    }
+
+    pub(super) fn control(&self) -> Option<&Arc<ConnectionControl>> {
+        self.control.as_ref()
     }
 
     /// Whether the connection comes from the paired cluster instead of a member.

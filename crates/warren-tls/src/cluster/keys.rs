@@ -11,6 +11,7 @@ use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
+use super::names::NodeCertificate;
 use super::secret::{self, Secrets};
 use super::verify::{ClientVerifier, Identities, Identity, Membership, ServerVerifier};
 use super::{Credentials, Encryption, SecurityError};
@@ -31,6 +32,8 @@ pub struct Keys {
     pub client: Arc<ClientConfig>,
     /// The expiry times of the configured certificates, or `None` if the node uses a secret.
     pub expiries: Option<Expiries>,
+    /// This node's configured certificate, or `None` if the node uses a secret.
+    pub certificate: Option<NodeCertificate>,
 }
 
 fn keys_error(error: impl ToString) -> SecurityError {
@@ -83,6 +86,7 @@ impl Keys {
                 });
                 Ok(Some(Self {
                     expiries,
+                    certificate: identity.key.cert.first().map(|der| NodeCertificate::from_der(der)),
                     ..Self::new(vec![identity], membership, source_digest, encryption)?
                 }))
             }
@@ -148,7 +152,13 @@ impl Keys {
         client.resumption = Resumption::disabled();
         // SNI is useless here, because any member may respond at an address.
         client.enable_sni = false;
-        Ok(Self { source_digest, server: Arc::new(server), client: Arc::new(client), expiries: None })
+        Ok(Self {
+            source_digest,
+            server: Arc::new(server),
+            client: Arc::new(client),
+            expiries: None,
+            certificate: None,
+        })
     }
 }
 

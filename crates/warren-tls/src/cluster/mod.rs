@@ -2,6 +2,7 @@
 //! configured, or issued by a CA that each node derives from the cluster secret.
 
 mod keys;
+mod names;
 mod secret;
 mod verify;
 
@@ -9,13 +10,14 @@ use std::fmt;
 use std::path::PathBuf;
 
 pub use self::keys::{ALPN_AUTH_ONLY, Keys, crypto};
+pub use self::names::{NodeCertificate, host_of, normalize_host};
 pub use self::secret::{SECRET_MIN_BYTES, SecretError, Secrets, ed25519_key};
 use crate::pem::{FileError, read_small_file};
 
 /// The credentials that a node authenticates itself with.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
-    /// No authentication. Every client of the cluster port is trusted.
+    /// None are configured. Every client of the cluster port is trusted, unless the cluster has generated a secret.
     None,
     /// A secret that all nodes know.
     Secret(Secrets),

@@ -1,6 +1,6 @@
 //! Verifies that a certificate belongs to a cluster node, and selects the certificate that this node
-//! presents. Any holder of a certificate from the cluster's CA is a member, regardless of its address. If
-//! that CA also issues client certificates, a node's certificate must have one of the configured names.
+//! presents. It checks the CA and the configured names. Without such names, the cluster port compares the
+//! certificate with the cluster's hosts after the handshake.
 
 use std::sync::Arc;
 

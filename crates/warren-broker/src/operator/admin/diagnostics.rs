@@ -17,6 +17,8 @@ pub trait Diagnostics: Send + Sync {
     fn cluster_certificates(&self) -> Option<Expiries>;
     /// The address of the cluster port, if other hosts can use it without authentication and that may be unintended.
     fn exposed_cluster_port(&self) -> Option<SocketAddr>;
+    /// Describes the members whose certificates are not known to name a seed or a member.
+    fn unmatched_certificates(&self) -> Vec<String>;
     /// A lower bound of how far another node's clock is ahead of this node's.
     fn clock_lead(&self, node: NodeId) -> Duration;
     /// The name and the user of each blocked connection, sorted.

@@ -3,6 +3,7 @@
 mod backups;
 mod compactions;
 mod health_summary;
+mod joining;
 pub(crate) mod memory;
 pub(crate) mod node_names;
 mod node_settings;

@@ -174,6 +174,18 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Change the log level or the alarm thresholds of the node that receives the request, until it restarts
     PUT "/api/warren/nodes/{node}/settings" [Administrator] Json(NodeSettings) Operational -> NoContent
         => call!(|api, node| api.put_node_settings(node));
+    /// Get the secret that the cluster has generated for its nodes
+    GET "/api/warren/cluster-secret" [Administrator] Ignored AuditedRead -> Object(ClusterSecret)
+        => call!(|api| api.cluster_secret().await);
+    /// List the hosts that nodes' certificates may name besides the seeds and members
+    GET "/api/warren/admitted-hosts" [Monitoring] Ignored Read -> List(AdmittedHost)
+        => call!(|api| Ok(api.admitted_hosts()));
+    /// Admit a host as a node
+    PUT "/api/warren/admitted-hosts/{host}" [Administrator] Ignored Operational -> NoContent
+        => call!(|api, host| api.set_host_admitted(host, true).await);
+    /// Revoke the admission of a host
+    DELETE "/api/warren/admitted-hosts/{host}" [Administrator] Ignored Operational -> NoContent
+        => call!(|api, host| api.set_host_admitted(host, false).await);
     /// Drain a node
     POST "/api/warren/nodes/{node}/drain" [Administrator] Json Operational -> NoContent
         => call!(|api, node| api.change_node(node, NodeChange::Drain).await);

@@ -9,6 +9,8 @@ use crate::server::listeners::{Listener, deadline};
 /// The first log format whose nodes all know `open_cluster_port`. An older node would report it as `other`, and so the
 /// cluster as degraded.
 const OPEN_PORT_FORMAT: u32 = 11;
+/// The same for `unmatched_node_certificate`.
+const NODE_CERTIFICATE_FORMAT: u32 = 12;
 
 pub(crate) fn local_findings(admin: &dyn Admin, listeners: &[Listener], is_suspended: bool) -> Findings {
     let (mut findings, name, nodes) = (Findings::default(), admin.node_name(), admin.nodes());
@@ -38,7 +40,16 @@ pub(crate) fn local_findings(admin: &dyn Admin, listeners: &[Listener], is_suspe
     if admin.log_formats().enabled >= OPEN_PORT_FORMAT {
         check_cluster_port(admin, &mut findings);
     }
+    if admin.log_formats().enabled >= NODE_CERTIFICATE_FORMAT {
+        check_node_certificates(admin, &mut findings);
+    }
     findings
+}
+
+pub(super) fn check_node_certificates(admin: &dyn Admin, findings: &mut Findings) {
+    for member in admin.unmatched_certificates() {
+        findings.add(kinds::UNMATCHED_NODE_CERTIFICATE, member);
+    }
 }
 
 pub(super) fn check_cluster_port(admin: &dyn Admin, findings: &mut Findings) {
