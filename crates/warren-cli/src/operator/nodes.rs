@@ -99,6 +99,7 @@ fn list(connection: &Connection) -> Result<(), Failure> {
 
 fn print_secret(connection: &Connection) -> Result<(), Failure> {
     let response = connection.api()?.get("/api/warren/cluster-secret")?;
+    crate::private_file::make_private(std::io::stdout());
     connection.print(response, |generated: ClusterSecret| format!("{}\n", generated.secret))
 }
 
