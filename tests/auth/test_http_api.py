@@ -253,6 +253,22 @@ def test_only_the_same_users_token_renews_a_session(site, node):
     assert send(node, "PUT", "/api/session", UI | {"cookie": "warren_session=x"} | bearer(renewed))[0] == 401
 
 
+def test_a_session_ends_with_the_old_password_that_started_it(node):
+    name = unique("rotating")
+    assert http(node, "PUT", f"/users/{name}", {"password": "old", "tags": "management"})[0] == 201
+
+    def keep_old(ms):
+        body = {"password": "new", "keep_old_ms": ms}
+        assert http(node, "POST", f"/warren/users/{name}/rotate-password", body)[0] == 204
+
+    sessions = [start_session(node, {"name": name, "password": "old"})]
+    keep_old(3_600_000)
+    sessions += [start_session(node, {"name": name, "password": one}) for one in ("old", "new")]
+    assert [whoami(node, session) != 401 for session in sessions] == [True, True, True]
+    keep_old(0)
+    assert [whoami(node, session) != 401 for session in sessions] == [False, False, True]
+
+
 def test_a_renewal_in_flight_does_not_undo_a_logout(site, node):
     name = site.service.add_user(unique("dev"), PASSWORD, "management")
     session = start_session(node, {"name": name, "password": PASSWORD})

@@ -1,6 +1,7 @@
 """Calls every route as every kind of user, and runs the links of external users, on three nodes.
 
 Each user may use the vhost `team`, and there the names and routing keys that start with `own`.
+test_revocation.py does the same for rights that are revoked while an operation runs.
 """
 
 import base64

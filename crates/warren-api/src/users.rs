@@ -34,6 +34,28 @@ objects! {
         pub limits?: Limits,
     }
 
+    /// A request to change a user's password without an outage.
+    pub struct PasswordRotationRequest {
+        /// The new password. If the user already has it, only the old password's time is set again.
+        pub password: String,
+        /// For how many milliseconds the old password stays valid.
+        pub keep_old_ms: u64,
+    }
+
+    /// A password that stays valid for a time after it was replaced.
+    pub struct OldPassword {
+        /// The user's name.
+        pub user: String,
+        /// When the password expires, in Unix milliseconds.
+        pub valid_until: u64,
+        /// The last login with the password, in Unix milliseconds. Absent if there was none since it was replaced.
+        pub last_login?: u64,
+        /// The user's open connections that have not logged in with the current password.
+        pub connections: u64,
+        /// The nodes that did not respond. Their connections and latest logins are not included.
+        pub missing_nodes: Vec<String>,
+    }
+
     /// A request to delete several users.
     pub struct BulkDeleteRequest {
         /// The names of the users to delete.

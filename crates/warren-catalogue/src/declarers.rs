@@ -32,6 +32,25 @@ impl Declarers {
         }
     }
 
+    /// Changes the user of an existing queue. `first_from` finds the first queue with at least an id.
+    pub(crate) fn replace(
+        &mut self,
+        queue: QueueId,
+        user: &str,
+        first_from: impl Fn(QueueId) -> Option<QueueId>,
+    ) {
+        if let Some(next) = first_from(QueueId(queue.0.saturating_add(1)))
+            && self.0.range((Bound::Excluded(queue), Bound::Included(next))).next().is_none()
+        {
+            self.0.insert(next, self.of(queue).into());
+        }
+        let start = self.0.range(..queue).next_back().map(|(start, _)| *start);
+        if let Some(start) = start.filter(|start| first_from(*start) == Some(queue)) {
+            self.0.remove(&start);
+        }
+        self.0.insert(queue, user.into());
+    }
+
     /// Drops the run of a deleted queue if it is now empty. `first_from` finds the first queue with at least an id.
     pub(crate) fn remove(&mut self, queue: QueueId, first_from: impl FnOnce(QueueId) -> Option<QueueId>) {
         let Some((&start, _)) = self.0.range(..=queue).next_back() else { return };
@@ -58,6 +77,32 @@ mod tests {
                 queues.remove(&deleted);
                 declarers.remove(deleted, |start| queues.range(start..).next().map(|(id, _)| *id));
                 assert!(queues.iter().all(|(queue, user)| declarers.of(*queue) == *user));
+            }
+            assert_eq!(declarers.runs(), []);
+        }
+    }
+
+    #[test]
+    fn replacing_the_user_of_a_queue_leaves_the_others_alone() {
+        let users = ["", "ann", "ann", "ann", "bob", "", "ann"];
+        for (deleted, replaced) in (0..7).flat_map(|a| (0..7).map(move |b| (QueueId(a), QueueId(b)))) {
+            let mut queues: BTreeMap<_, _> = (0..).map(QueueId).zip(users).collect();
+            let mut declarers = Declarers::default();
+            queues.iter().for_each(|(queue, user)| declarers.insert(*queue, user));
+            let first_from =
+                |queues: &BTreeMap<QueueId, &str>, start| queues.range(start..).next().map(|(id, _)| *id);
+            if deleted != replaced {
+                queues.remove(&deleted);
+                declarers.remove(deleted, |start| first_from(&queues, start));
+            }
+            queues.insert(replaced, "eve");
+            declarers.replace(replaced, "eve", |start| first_from(&queues, start));
+            queues.insert(QueueId(7), "ann");
+            declarers.insert(QueueId(7), "ann");
+            while let Some(first) = first_from(&queues, QueueId(0)) {
+                assert!(queues.iter().all(|(queue, user)| declarers.of(*queue) == *user), "{declarers:?}");
+                queues.remove(&first);
+                declarers.remove(first, |start| first_from(&queues, start));
             }
             assert_eq!(declarers.runs(), []);
         }

@@ -6,6 +6,7 @@ use warren_proto::catalogue::Command;
 use warren_types::AmqpError;
 
 use crate::access::Pattern;
+use crate::access_changes::AccessChanges;
 use crate::state::Catalogue;
 use crate::topology::Vhost;
 
@@ -56,6 +57,7 @@ impl Catalogue {
             grants: self.grants.clone(),
             user_limits: self.user_limits.clone(),
             topic_grants: self.topic_grants.clone(),
+            access_changes: AccessChanges::at_snapshot(self.revision),
             parameters: self.parameters.clone(),
             linked_queues: self.linked_queues.clone(),
             queue_index: self.queue_index.clone(),

@@ -8,6 +8,7 @@
 //! [`Command`]: warren_proto::catalogue::Command
 
 mod access;
+mod access_changes;
 mod alteration;
 mod apply;
 mod arguments;
@@ -93,6 +94,6 @@ pub use settings::{queue_settings, settings_under_policy};
 pub use state::Catalogue;
 pub use warren_proto::catalogue::{
     Applied, ApplyTo, BindingRecord, ClusterRecord, Destination, Duty, ExchangeKind, ExchangeRecord, Hashing,
-    NodeRecord, NodeState, ParameterRecord, PermissionRecord, PolicyReach, PolicyRecord, Precondition,
-    ShardRecord, TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata,
+    NodeRecord, NodeState, OldPassword, ParameterRecord, PermissionRecord, PolicyReach, PolicyRecord,
+    Precondition, ShardRecord, TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata,
 };

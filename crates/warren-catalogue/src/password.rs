@@ -6,6 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use md5::Md5;
 use sha2::{Digest as _, Sha256, Sha512};
+use warren_proto::catalogue::OldPassword;
+use warren_types::UnixMillis;
 
 use crate::state::Catalogue;
 
@@ -47,8 +49,20 @@ fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
 }
 
+/// Returns whether `hash` is a hash of `password`, or `None` if it has an unsupported format.
+fn verify(hash: &str, password: &[u8]) -> Option<bool> {
+    let stored = STANDARD.decode(hash).ok()?;
+    let (salt, rest) = stored.split_first_chunk::<4>()?;
+    Some(match rest.len() {
+        32 => constant_time_eq(&digest(*salt, password), rest),
+        16 => constant_time_eq(&Md5::new().chain_update(salt).chain_update(password).finalize(), rest),
+        64 => constant_time_eq(&Sha512::new().chain_update(salt).chain_update(password).finalize(), rest),
+        _ => return None,
+    })
+}
+
 impl Catalogue {
-    /// Checks a user's password.
+    /// Checks a user's current password.
     ///
     /// # Errors
     /// Returns an [`AuthError`] with the reason if the login fails. The client gets a 403 error without the
@@ -65,17 +79,32 @@ impl Catalogue {
         if record.password_hash.is_empty() {
             return Err(AuthError::NoPassword(user.to_owned()));
         }
-        let stored = STANDARD.decode(&record.password_hash).unwrap_or_default();
-        let Some((salt, rest)) = stored.split_first_chunk::<4>() else {
-            return Err(AuthError::BadHash(user.to_owned()));
-        };
-        let right = match rest.len() {
-            32 => constant_time_eq(&digest(*salt, password), rest),
-            16 => constant_time_eq(&Md5::new().chain_update(salt).chain_update(password).finalize(), rest),
-            64 => constant_time_eq(&Sha512::new().chain_update(salt).chain_update(password).finalize(), rest),
-            _ => return Err(AuthError::BadHash(user.to_owned())),
-        };
-        if right { Ok(()) } else { Err(AuthError::WrongPassword(user.to_owned())) }
+        match verify(&record.password_hash, password) {
+            Some(true) => Ok(()),
+            Some(false) => Err(AuthError::WrongPassword(user.to_owned())),
+            None => Err(AuthError::BadHash(user.to_owned())),
+        }
+    }
+
+    /// Checks a password for a login, which may also use the user's old password. Returns the hash that it matches.
+    ///
+    /// # Errors
+    /// Fails like [`Self::authenticate`].
+    pub fn check_login(&self, user: &str, password: &[u8], now: UnixMillis) -> Result<&str, AuthError> {
+        let old = self.old_password(user, now).map(|old| old.password_hash.as_str());
+        match self.authenticate(user, password) {
+            Ok(()) => Ok(self.user(user).map_or("", |user| &user.password_hash)),
+            Err(error @ AuthError::WrongPassword(_)) => {
+                old.filter(|hash| verify(hash, password) == Some(true)).ok_or(error)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the user's old password while it is valid.
+    #[must_use]
+    pub fn old_password(&self, user: &str, now: UnixMillis) -> Option<&OldPassword> {
+        self.user(user)?.old_password.as_ref().filter(|old| now.0 < old.valid_until_ms)
     }
 }
 
@@ -90,7 +119,7 @@ mod tests {
         hash.extend(Sha512::digest([&[1, 2, 3, 4][..], b"secret"].concat()));
         let mut catalogue = Catalogue::new();
         let password_hash = STANDARD.encode(hash);
-        let user = UserRecord { name: "u".to_owned(), password_hash, tags: Vec::new() };
+        let user = UserRecord { name: "u".to_owned(), password_hash, tags: Vec::new(), old_password: None };
         catalogue.apply(&Command::PutUser(user)).unwrap();
         assert_eq!(catalogue.authenticate("u", b"secret"), Ok(()));
         assert_eq!(catalogue.authenticate("u", b"other"), Err(AuthError::WrongPassword("u".to_owned())));
@@ -101,11 +130,45 @@ mod tests {
         // The salt 1, 2, 3, 4, followed by the MD5 of the salt and `secret`.
         let hash = [&[1, 2, 3, 4][..], &Md5::digest([&[1, 2, 3, 4][..], b"secret"].concat())].concat();
         let mut catalogue = Catalogue::new();
-        let user =
-            UserRecord { name: "u".to_owned(), password_hash: STANDARD.encode(hash), tags: Vec::new() };
+        let user = UserRecord {
+            name: "u".to_owned(),
+            password_hash: STANDARD.encode(hash),
+            tags: Vec::new(),
+            old_password: None,
+        };
         catalogue.apply(&Command::PutUser(user)).unwrap();
         assert_eq!(catalogue.authenticate("u", b"secret"), Ok(()));
         assert_eq!(catalogue.authenticate("u", b"Secret"), Err(AuthError::WrongPassword("u".to_owned())));
+    }
+
+    /// Sets the password of the user `u`, and returns the passwords that log in at the times 9 and 10.
+    fn put(catalogue: &mut Catalogue, password: &str, keep_until: Option<u64>) -> [Vec<&'static str>; 2] {
+        let command = Command::PutUser(UserRecord {
+            name: "u".to_owned(),
+            password_hash: hash_password([1; 4], password.as_bytes()),
+            tags: Vec::new(),
+            old_password: keep_until
+                .map(|valid_until_ms| OldPassword { valid_until_ms, ..OldPassword::default() }),
+        });
+        catalogue.apply(&Command::decode(&command.encode()).unwrap()).unwrap();
+        *catalogue = Catalogue::decode(&catalogue.encode()).unwrap();
+        [9, 10].map(|now| {
+            let logs_in = |one: &&str| catalogue.check_login("u", one.as_bytes(), UnixMillis(now)).is_ok();
+            ["a", "b", "c", ""].into_iter().filter(logs_in).collect()
+        })
+    }
+
+    #[test]
+    fn an_old_password_is_valid_until_its_time_or_the_next_change() {
+        let catalogue = &mut Catalogue::new();
+        assert_eq!(put(catalogue, "a", Some(10)), [["a"], ["a"]]);
+        assert_eq!(put(catalogue, "b", Some(10)), [vec!["a", "b"], vec!["b"]]);
+        assert!(catalogue.authenticate("u", b"a").is_err());
+        assert_eq!(put(catalogue, "b", None), [vec!["a", "b"], vec!["b"]], "a change of tags");
+        assert_eq!(put(catalogue, "b", Some(11)), [["a", "b"], ["a", "b"]], "a new time");
+        assert_eq!(put(catalogue, "c", Some(10)), [vec!["b", "c"], vec!["c"]]);
+        assert_eq!(put(catalogue, "a", None), [["a"], ["a"]]);
+        assert_eq!(put(catalogue, "a", Some(10)), [["a"], ["a"]], "a late retry");
     }
 
     #[test]

@@ -146,6 +146,7 @@ mod tests {
                 name: "ann".to_owned(),
                 password_hash: String::new(),
                 tags: Vec::new(),
+                old_password: None,
             },
             time: UnixMillis(1),
         };

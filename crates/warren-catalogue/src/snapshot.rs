@@ -6,6 +6,7 @@ use warren_proto::DecodeError;
 use warren_proto::catalogue::{SharedTables, Snapshot, VhostSnapshot};
 
 use crate::access::Grant;
+use crate::access_changes::AccessChanges;
 use crate::apply::target;
 use crate::binding_key::BindingKey;
 use crate::declarers::Declarers;
@@ -34,6 +35,7 @@ impl Catalogue {
         let mut catalogue = Self {
             revision: snapshot.revision,
             settings_revision: snapshot.revision,
+            access_changes: AccessChanges::at_snapshot(snapshot.revision),
             last_queue_id: snapshot.next_queue.saturating_sub(1),
             cluster: snapshot.cluster,
             nodes: snapshot.nodes.into_iter().map(|node| (node.id, node)).collect(),

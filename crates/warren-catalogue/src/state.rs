@@ -12,6 +12,7 @@ use warren_proto::standby::Pairing;
 use warren_types::{NodeId, QueueId, ShardId, UnixMillis};
 
 use crate::access::Grant;
+use crate::access_changes::AccessChanges;
 use crate::placement::QueueIndex;
 use crate::source::Source;
 use crate::topic_access::TopicGrants;
@@ -43,6 +44,7 @@ pub struct Catalogue {
     /// Limits of the users that have any.
     pub(crate) user_limits: BTreeMap<String, UserLimits>,
     pub(crate) topic_grants: TopicGrants,
+    pub(crate) access_changes: AccessChanges,
     /// Parameters by virtual host (`None`: global), component and name.
     pub(crate) parameters: BTreeMap<(Option<String>, String, String), ParameterRecord>,
     /// The queues that a migration has linked to another broker, and whether each is waiting for its backlog.

@@ -101,18 +101,28 @@ pub(crate) fn to_subscription(
     Some((filter, Subscription { options: granted, id }))
 }
 
-/// Returns the binding that SUBSCRIBE authorized for a binding of a session's queue. For a shared subscription, that
-/// is the binding of the group's queue. Returns `None` for an alias, which its subscription's permission covers.
+/// Returns the filter of a binding of a session's queue, and the binding that SUBSCRIBE authorized for it. For a shared
+/// subscription, that is the binding of the group's queue. Returns `None` for an alias, which its subscription's
+/// permission covers.
 #[must_use]
-pub fn binding_to_authorize(stored: &Binding, sparkplug: Sparkplug) -> Option<Binding> {
+pub fn binding_to_authorize(stored: &Binding, sparkplug: Sparkplug) -> Option<(String, Binding)> {
     let (filter, _) = to_subscription(&stored.routing_key, &stored.arguments, Qos::AtMostOnce, sparkplug)?;
-    let shared = topic::parse_shared(&filter).ok().flatten();
-    let shared_key = shared.and_then(|(_, inner)| topic::binding_key(inner.as_bytes(), sparkplug).ok());
-    let (queue, routing_key) = match shared_key {
-        Some(key) => (names::group_queue(&filter), key.to_string_lossy().into_owned()),
-        None => (stored.queue.clone(), stored.routing_key.clone()),
-    };
-    Some(Binding { queue, exchange: stored.exchange.clone(), routing_key, arguments: FieldTable::default() })
+    let binding = group_binding(&names::group_queue(&filter), &stored.exchange, sparkplug)
+        .unwrap_or_else(|| Binding { arguments: FieldTable::default(), ..stored.clone() });
+    Some((filter, binding))
+}
+
+/// Returns the binding that routes a shared subscription's messages, or `None` if the queue belongs to none.
+#[must_use]
+pub fn group_binding(queue: &str, exchange: &str, sparkplug: Sparkplug) -> Option<Binding> {
+    let (_, inner) = topic::parse_shared(names::group_filter(queue)?).ok()??;
+    let routing_key = topic::binding_key(inner.as_bytes(), sparkplug).ok()?.to_string_lossy().into_owned();
+    Some(Binding {
+        queue: queue.to_owned(),
+        exchange: exchange.to_owned(),
+        routing_key,
+        arguments: FieldTable::default(),
+    })
 }
 
 /// Returns whether only an MQTT 5.0 client can have created this binding of a session's queue. Some bindings are the

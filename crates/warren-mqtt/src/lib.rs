@@ -29,7 +29,7 @@ pub mod topic;
 mod window;
 mod wire;
 
-pub use binding::{binding_to_authorize, is_from_mqtt_5};
+pub use binding::{binding_to_authorize, group_binding, is_from_mqtt_5};
 pub use convert::{Outbound, Received, Sender};
 pub use decode::{FILTERS_MAX, decode};
 pub use error::DecodeError;

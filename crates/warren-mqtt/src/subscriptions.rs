@@ -52,6 +52,10 @@ impl Subscriptions {
         self.exact.get(filter).or_else(|| self.wildcard.get(filter))
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Subscription)> {
+        self.exact.iter().chain(&self.wildcard).map(|(filter, subscription)| (&**filter, subscription))
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.exact.len() + self.wildcard.len()
     }

@@ -19,8 +19,8 @@ mod wire;
 use warren_types::{AmqpError, ExclusiveOwner, FieldTable, NodeId, QueueId, ReplyCode, ShardId, UnixMillis};
 
 pub use crate::generated::catalogue::{
-    AccessPatterns, ParameterRecord, PermissionRecord, TopicPermissionRecord, UserRecord, VhostLimits,
-    VhostMetadata,
+    AccessPatterns, OldPassword, ParameterRecord, PermissionRecord, TopicPermissionRecord, UserRecord,
+    VhostLimits, VhostMetadata,
 };
 pub use alteration::{AlterQueue, AlteredQueue, DeclarationUse, OldDeclaration};
 pub use deleted::{DeletedQueue, Deletion};
@@ -79,6 +79,15 @@ pub enum Command {
     },
     /// Creates or changes a user.
     PutUser(UserRecord),
+    /// Records a login with a user's old password. It is ignored if the user has another old password by now.
+    RecordOldPasswordLogin {
+        /// The user.
+        user: String,
+        /// The hash of the old password.
+        password_hash: String,
+        /// The Unix time of the login.
+        time_ms: u64,
+    },
     /// Deletes a user and their permissions.
     DeleteUser {
         /// The user.
@@ -126,6 +135,13 @@ pub enum Command {
     RecordDeclarationUses(Vec<DeclarationUse>),
     /// Records when the clients of MQTT sessions were connected. Unknown queues and earlier times are ignored.
     RecordSeenQueues(SeenQueues),
+    /// Records a user as the declarer of existing queues, such as those of an MQTT session that the user has resumed.
+    AdoptQueues {
+        /// The queues. Those that no longer exist are ignored.
+        queues: Vec<QueueId>,
+        /// The user.
+        user: String,
+    },
     /// Creates a binding (`queue.bind` or `exchange.bind`).
     Bind(BindingRecord),
     /// Removes a binding (`queue.unbind` or `exchange.unbind`).

@@ -43,8 +43,8 @@ pub use self::traffic::{Flow, Traffic};
 pub use self::unshipped::{UnshippedBatch, UnshippedCursor, UnshippedMessage};
 pub use self::vhosts::VhostFlow;
 pub use crate::generated::operate::{
-    Attempt, ClientCounts, ExchangeFlow, HeldDeliveries, HostBytes, PeerCertificate, QuotaRound, QuotaUsage,
-    Quotas as QuotaReport, SocketStats, TlsInfo, UnroutableRoute,
+    Attempt, ClaimGuard, ClientCounts, ExchangeFlow, HeldDeliveries, HostBytes, OldPasswordUse,
+    PeerCertificate, QuotaRound, QuotaUsage, Quotas as QuotaReport, SocketStats, TlsInfo, UnroutableRoute,
 };
 
 /// Maximum number of connections, channels or consumers decoded from one response.
@@ -138,6 +138,8 @@ pub enum OperatorRequest {
         /// Whether to reset the counters after responding.
         forget: bool,
     },
+    /// Get the use of old passwords by the node's clients.
+    OldPasswordUses,
     /// Browse the messages of a queue that the node hosts.
     Browse(Browse),
     /// Search a queue that the node hosts, and its history.
@@ -238,6 +240,15 @@ pub enum Reply {
     ProcessStats(ProcessStats),
     /// Response to `Attempts`.
     Attempts(Vec<Attempt>),
+    /// Response to `OldPasswordUses`.
+    OldPasswordUses(Vec<OldPasswordUse>),
+    /// Response to `Claims` if the node has kept a holder of another user.
+    GuardedClaims {
+        /// Whether a holder that is being replaced is still open.
+        has_holder: bool,
+        /// What the holders that were kept have to lose.
+        guards: Vec<ClaimGuard>,
+    },
     /// Response to `Browse`.
     Browsed(Browsed),
     /// Response to `Find`.
@@ -355,6 +366,7 @@ wire_oneof! {
         Flow <=> Flow(_),
         ProcessStats <=> ProcessStats(_),
         Attempts { by_source, forget } <=> Attempts(wire::GetAttempts { by_source, forget }),
+        OldPasswordUses <=> OldPasswordUses(_),
         Browse(browse) <=> Browse(browse),
         Find(find) <=> Find(find),
         Remove { queue, number, user } <=> Remove(wire::Remove { queue, number, user }),
@@ -404,6 +416,8 @@ wire_oneof! {
         Flow(flow) <=> Flow(flow),
         ProcessStats(stats) <=> ProcessStats(stats),
         Attempts(attempts) <=> Attempts(wire::Attempts { attempts }),
+        OldPasswordUses(uses) <=> OldPasswordUses(wire::OldPasswordUses { uses }),
+        GuardedClaims { has_holder, guards } <=> GuardedClaims(wire::GuardedClaims { has_holder, guards }),
         Browsed(browsed) <=> Browsed(browsed),
         Found(found) <=> Found(found),
         Removed(removal) <=> Removed(wire::Removed { removal }),
@@ -426,4 +440,4 @@ wire_oneof! {
 
 wire_structs! { Released <=> wire::Released { snapshot, holds, waiting, is_used, ready, unacked, tally } }
 wire_identity!(Attempt, ClientCounts, ExchangeFlow, QuotaRound, QuotaUsage, SocketStats, TlsInfo);
-wire_identity!(HeldDeliveries, UnroutableRoute);
+wire_identity!(ClaimGuard, HeldDeliveries, OldPasswordUse, UnroutableRoute);

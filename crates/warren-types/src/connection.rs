@@ -183,6 +183,9 @@ pub enum Event {
     /// Check the unacknowledged deliveries against these timeouts. Sent only for protocols that track their
     /// own deliveries.
     CheckTimeouts(ConsumerTimeouts),
+    /// Check that the user may still use the subscriptions. Sent only for MQTT and the stream protocol, whose
+    /// subscriptions are more than consumers.
+    CheckAccess,
     /// A resource alarm blocks the connection's publishes. Contains the reason.
     Blocked(Arc<str>),
     /// The connection may publish again.

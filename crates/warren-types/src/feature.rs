@@ -79,7 +79,7 @@ pub enum Feature {
     PrivateMetrics,
     /// Recording that a link's external owner is an administrator.
     LinkAdministrators,
-    /// Recording the user of an MQTT session.
+    /// Transferring an MQTT session to the user who has resumed it.
     SessionOwners,
     /// A previous password that stays valid for a time.
     PasswordRotation,

@@ -206,6 +206,7 @@ impl Machine {
             Event::Disconnect => self.finish(),
             // AMQP 0-9-1 connections track their own deliveries, grant no credit and claim no identifier.
             Event::ConsumerTimedOut(_)
+            | Event::CheckAccess
             | Event::CreditDrained { .. }
             | Event::Link(_)
             | Event::Replaced { .. } => {}

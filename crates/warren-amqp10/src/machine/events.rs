@@ -66,6 +66,7 @@ impl Machine {
             Event::Returned(_)
             | Event::ConsumerEnded(..)
             | Event::ConsumerTimedOut(_)
+            | Event::CheckAccess
             | Event::Replaced { .. } => {}
         }
         self.may_resume |= !self.waiting.is_empty();

@@ -4,6 +4,9 @@ use warren_auth::{Check, Permission, ResourceKind, Target};
 use warren_catalogue::{Access, Catalogue, ExchangeKind, Resource};
 use warren_types::AmqpError;
 
+/// The name prefixes of the queues behind MQTT's and STOMP's subscriptions.
+const SUBSCRIPTION_QUEUES: [&str; 2] = ["mqtt-subscription-", "stomp-subscription-"];
+
 /// Decides a check with the permissions of the internal user `user`.
 pub(super) fn check_internal(
     catalogue: &Catalogue,
@@ -53,6 +56,22 @@ pub(crate) fn topic_check<'a>(
 ) -> Option<Check<'a>> {
     let is_topic = catalogue.exchange(vhost, exchange).is_some_and(|found| found.kind == ExchangeKind::Topic);
     is_topic.then(|| Check::topic(vhost, permission(access), exchange, routing_key))
+}
+
+/// Returns the topic checks for taking the messages of a subscription's queue by its name. Subscribers are commonly
+/// granted all such queues, and only their topic permissions keep them apart. Other queues need no such checks.
+pub(crate) fn subscription_checks(catalogue: &Catalogue, vhost: &str, queue: &str) -> Vec<Check<'static>> {
+    let is_subscription = SUBSCRIPTION_QUEUES.iter().any(|prefix| queue.starts_with(prefix));
+    let spec = is_subscription.then(|| catalogue.queue(vhost, queue)).flatten();
+    let bindings = spec.into_iter().flat_map(|spec| catalogue.bindings_of_queue(spec.id));
+    bindings
+        .filter_map(|binding| {
+            Some(
+                topic_check(catalogue, vhost, Access::Read, &binding.source, &binding.routing_key)?
+                    .to_static(),
+            )
+        })
+        .collect()
 }
 
 fn permission(access: Access) -> Permission {

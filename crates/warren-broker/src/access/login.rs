@@ -136,8 +136,13 @@ impl Authenticator {
 
     fn internal_tags(&self, user: &str, password: Option<&[u8]>) -> Result<Vec<String>, AuthError> {
         let catalogue = self.cluster.catalogue().read();
-        password.map_or(Ok(()), |password| catalogue.authenticate(user, password))?;
+        let hash = password
+            .map(|password| catalogue.check_login(user, password, crate::clock::now()))
+            .transpose()?;
         let record = catalogue.user(user).ok_or_else(|| AuthError::UnknownUser(user.to_owned()))?;
+        if let Some(old) = hash.filter(|hash| *hash != record.password_hash) {
+            self.record_old_password_login(user, old);
+        }
         Ok(record.tags.clone())
     }
 }

@@ -9,21 +9,27 @@ mod explain;
 mod gate;
 mod grants;
 mod login;
+mod old_password;
 mod origin;
 mod principal;
+mod revocation;
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use self::backoff::LoginBackoff;
-pub(crate) use self::checks::{resource_check, topic_check};
+pub(crate) use self::checks::{resource_check, subscription_checks, topic_check};
 pub use self::delegation::{Delegation, Grant, Names};
 pub use self::explain::{CheckExplanation, CheckStep, Explanation};
 pub(crate) use self::gate::{Gate, RemoteDecisions};
 pub use self::login::LoginError;
+use self::old_password::OldPasswordLogins;
+pub(crate) use self::old_password::PasswordId;
 pub use self::origin::OriginRefusal;
 pub use self::principal::{Principal, is_backend_fault};
+pub use self::revocation::REVOCATION_GRACE;
+use self::revocation::Rechecks;
 use crate::cluster::Cluster;
 
 /// The global parameter that gets a new value whenever an operator clears the authentication cache.
@@ -35,11 +41,19 @@ pub(crate) struct Authenticator {
     /// The last request to clear the authentication cache that this node has carried out.
     cache_generation: Mutex<Option<String>>,
     backoff: Mutex<LoginBackoff>,
+    rechecks: Rechecks,
+    old_password_logins: Mutex<OldPasswordLogins>,
 }
 
 impl Authenticator {
     pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
-        Self { cluster, cache_generation: Mutex::default(), backoff: Mutex::default() }
+        Self {
+            cluster,
+            cache_generation: Mutex::default(),
+            backoff: Mutex::default(),
+            rechecks: Rechecks::default(),
+            old_password_logins: Mutex::default(),
+        }
     }
 
     /// Clears this node's authentication cache if an operator has requested that since the last call.

@@ -18,6 +18,7 @@ use super::Authenticator;
 use super::checks::check_internal;
 use super::delegation::Delegation;
 use super::grants::{Grants, Lookup, RECONFIRM_AFTER};
+use super::revocation::{RecheckKey, Verdict};
 
 /// Maximum number of concurrent requests to a backend about one connection's messages, and as many in the background.
 pub(super) const REQUESTS_MAX: usize = 16;
@@ -54,6 +55,8 @@ struct External {
     grants: Mutex<Grants>,
     /// Limits the confirmations that run in the background.
     confirmations: Arc<Semaphore>,
+    /// The check of the connection's virtual host, and when it is due again.
+    vhost: Mutex<Option<(Check<'static>, Instant)>>,
 }
 
 impl fmt::Debug for Principal {
@@ -247,6 +250,10 @@ impl Principal {
             return Ok(());
         };
         match external.ask(check).await {
+            Ok(()) if external.has_lost_vhost().await => {
+                external.grants.lock().clear();
+                Err(self.refused(check, ": access to the vhost was revoked"))
+            }
             Ok(()) => {
                 external.grants.lock().insert(check, Instant::now());
                 if self.is_revocable_link() && is_needed_while_running(check) {
@@ -276,7 +283,7 @@ impl Principal {
             tokio::spawn(async move {
                 let _permit = permit.await;
                 let Some(external) = external.upgrade() else { return };
-                match external.is_revoked(&check).await {
+                match external.is_revoked(&check).await || external.has_lost_vhost().await {
                     true => external.grants.lock().revoke(&check),
                     false => external.grants.lock().confirm(&check, Instant::now()),
                 }
@@ -285,19 +292,45 @@ impl Principal {
         lookup != Lookup::Missing
     }
 
-    /// Waits until grants are due for confirmation, and returns the keys of those that a backend has revoked. It is
-    /// for operations that do not pass [`Self::is_granted`]. Cancel safe.
-    pub(crate) async fn find_revoked<K>(self, grants: Vec<(K, Check<'static>)>) -> Vec<K> {
-        tokio::time::sleep(RECONFIRM_AFTER).await;
-        let mut revoked = Vec::new();
-        for (key, check) in grants {
-            if let Some(external) = self.external()
-                && external.is_revoked(&check).await
-            {
-                revoked.push(key);
-            }
+    /// Records the virtual host that a connection has opened. A backend's later grants count only while it still
+    /// admits the user there.
+    pub(crate) fn enter_vhost(&self, vhost: &str) {
+        if let Some(external) = self.external().filter(|external| external.has_remote_rules) {
+            *external.vhost.lock() =
+                Some((Check::vhost(vhost).to_static(), Instant::now() + RECONFIRM_AFTER));
         }
-        revoked
+    }
+
+    /// Returns what identifies the request of [`Self::recheck`], or `None` if there is no backend to ask.
+    pub(super) fn recheck_key(&self, check: &Check<'static>) -> Option<RecheckKey> {
+        let external = self.external().filter(|external| external.has_remote_rules)?;
+        let identity = external.identity.read();
+        Some(RecheckKey {
+            user: identity.name.as_str().into(),
+            tags: identity.tags.clone(),
+            backends: identity.authorizers.iter().map(|(member, _)| member.name()).collect(),
+            client_id: external.origin.client_id.clone(),
+            address: (check.target == Target::Vhost).then_some(external.origin.address),
+            check: check.clone(),
+        })
+    }
+
+    /// Asks the backends' servers whether an earlier grant still holds. Cancel safe.
+    pub(super) async fn recheck(&self, check: &Check<'_>) -> Verdict {
+        match self.external() {
+            Some(external) => external.recheck(check).await,
+            None => Verdict::Granted,
+        }
+    }
+
+    pub(super) fn forget_grant(&self, check: &Check<'_>) {
+        self.external().iter().for_each(|external| external.grants.lock().revoke(check));
+    }
+
+    /// Whether the permissions come from a token. Two tokens of one user may differ in them.
+    #[must_use]
+    pub fn has_token(&self) -> bool {
+        self.external().is_some_and(|external| external.identity.read().has_token)
     }
 
     /// Whether this is a link whose permissions a backend's server can revoke.
@@ -431,21 +464,39 @@ impl External {
             origin: origin.clone(),
             grants: Mutex::new(Grants::new(Instant::now())),
             confirmations: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            vhost: Mutex::default(),
         }
     }
 
     async fn is_revoked(&self, check: &Check<'_>) -> bool {
-        let identity = Arc::clone(&self.identity.read());
+        self.recheck(check).await == Verdict::Revoked
+    }
+
+    async fn recheck(&self, check: &Check<'_>) -> Verdict {
+        let (identity, mut verdict) = (Arc::clone(&self.identity.read()), Verdict::Granted);
         for (member, rules) in &identity.authorizers {
             let Rules::Remote(rules) = rules else { continue };
             match rules.confirm(check, &identity.tags, &self.origin).await {
                 Ok(_) => {}
-                // As in RabbitMQ, an outage of the backend does not interrupt a running publisher.
-                Err(fault @ Refusal::Fault(_)) => member.report(&fault),
-                Err(Refusal::Denied(_) | Refusal::Disclosed(_)) => return true,
+                // As in RabbitMQ, an outage of the backend interrupts nothing that is running.
+                Err(fault @ Refusal::Fault(_)) => {
+                    member.report(&fault);
+                    verdict = Verdict::Unknown;
+                }
+                Err(Refusal::Denied(_) | Refusal::Disclosed(_)) => return Verdict::Revoked,
             }
         }
-        false
+        verdict
+    }
+
+    /// Confirms the access to the connection's virtual host, if that is due. After a refusal, it is due at once.
+    async fn has_lost_vhost(&self) -> bool {
+        let now = Instant::now();
+        let due = self.vhost.lock().as_ref().filter(|(_, due)| *due <= now).map(|(check, _)| check.clone());
+        let Some(check) = due else { return false };
+        let is_lost = self.is_revoked(&check).await;
+        *self.vhost.lock() = Some((check, if is_lost { now } else { now + RECONFIRM_AFTER }));
+        is_lost
     }
 
     async fn ask(&self, check: &Check<'_>) -> Result<(), (Member, Refusal)> {

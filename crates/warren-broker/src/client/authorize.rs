@@ -18,7 +18,7 @@ use warren_types::request::{Binding, REPLY_QUEUE, Request, is_reply_queue};
 use warren_types::{AmqpError, QueueSpec, ReplyCode};
 
 use super::caller::Caller;
-use crate::access::{Gate, Principal, resource_check, topic_check};
+use crate::access::{Gate, Principal, resource_check, subscription_checks, topic_check};
 use crate::queues::internal::check_not_internal;
 
 impl Caller {
@@ -51,9 +51,9 @@ impl Caller {
                 check_not_default_exchange(&binding.destination)?;
                 self.authorize_source(&binding.source, &binding.routing_key).await
             }
-            // Direct reply-to needs no permission: the queue's name cannot be guessed.
-            Request::QueueDeclare(declare) if is_reply(&declare.name) => Ok(()),
-            Request::Consume(consume) if consume.queue == REPLY_QUEUE => Ok(()),
+            // Direct reply-to needs no permission on the queue, whose name cannot be guessed.
+            Request::QueueDeclare(declare) if is_reply(&declare.name) => self.require_vhost(),
+            Request::Consume(consume) if consume.queue == REPLY_QUEUE => self.require_vhost(),
             Request::QueueDeclare(declare) if declare.passive => {
                 self.require_any(Resource::Queue(&declare.name)).await
             }
@@ -73,11 +73,9 @@ impl Caller {
             Request::QueueBind(binding) | Request::QueueUnbind(binding) => {
                 self.authorize_binding(binding).await
             }
-            Request::QueueDelete(delete) => {
-                self.require(Access::Configure, Resource::Queue(&delete.queue)).await
-            }
-            Request::QueuePurge(purge) => self.require(Access::Read, Resource::Queue(&purge.queue)).await,
-            Request::Consume(consume) => self.require(Access::Read, Resource::Queue(&consume.queue)).await,
+            Request::QueueDelete(delete) => self.require_messages(Access::Configure, &delete.queue).await,
+            Request::QueuePurge(purge) => self.require_messages(Access::Read, &purge.queue).await,
+            Request::Consume(consume) => self.require_messages(Access::Read, &consume.queue).await,
             Request::Get(get) => self.require_get(&get.queue).await,
             Request::Link(request) => self.authorize_link(request, generated_name).await,
             // These requests act on consumers, deliveries and publishes that were authorized earlier.
@@ -103,10 +101,8 @@ impl Caller {
                 ));
                 Ok(())
             }
-            LinkRequest::Consume { consume, .. } if consume.queue == REPLY_QUEUE => Ok(()),
-            LinkRequest::Consume { consume, .. } => {
-                self.require(Access::Read, Resource::Queue(&consume.queue)).await
-            }
+            LinkRequest::Consume { consume, .. } if consume.queue == REPLY_QUEUE => self.require_vhost(),
+            LinkRequest::Consume { consume, .. } => self.require_messages(Access::Read, &consume.queue).await,
             LinkRequest::DeclareTemporary(_) => {
                 self.require(Access::Configure, Resource::Queue(generated_name.unwrap_or_default())).await
             }
@@ -151,10 +147,44 @@ impl Caller {
     /// Like [`Self::require`], but uses a backend's earlier grant, because a client may fetch message after message.
     async fn require_get(&self, queue: &str) -> Result<(), AmqpError> {
         check_not_internal(&self.vhost, queue)?;
-        let check = resource_check(&self.vhost, Access::Read, Resource::Queue(queue));
-        match self.principal.is_granted(&check) {
-            true => self.principal.check_local(&self.broker.catalogue().read(), &check),
-            false => self.decide(&check).await,
+        self.decide_with_grants(&resource_check(&self.vhost, Access::Read, Resource::Queue(queue))).await?;
+        self.require_topics_of(queue).await
+    }
+
+    /// Checks the permissions for taking a queue's messages, or for deleting them.
+    async fn require_messages(&self, access: Access, queue: &str) -> Result<(), AmqpError> {
+        self.require(access, Resource::Queue(queue)).await?;
+        self.require_topics_of(queue).await
+    }
+
+    async fn require_topics_of(&self, queue: &str) -> Result<(), AmqpError> {
+        let checks = self.subscription_checks(&self.broker.catalogue().read(), queue);
+        for check in checks {
+            self.decide_with_grants(&check).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the topic checks for a queue, unless this is an MQTT client, whose session checks its filters.
+    pub(super) fn subscription_checks(&self, catalogue: &Catalogue, queue: &str) -> Vec<Check<'static>> {
+        if self.client_id.is_empty() {
+            subscription_checks(catalogue, &self.vhost, queue)
+        } else {
+            Vec::new()
+        }
+    }
+
+    fn require_vhost(&self) -> Result<(), AmqpError> {
+        let result = self.principal.check_local(&self.broker.catalogue().read(), &Check::vhost(&self.vhost));
+        // Like any other refused request, this closes only the channel.
+        result.map_err(|error| AmqpError { code: ReplyCode::AccessRefused, ..error })
+    }
+
+    /// Like [`Self::decide`], but uses a backend's earlier grant.
+    pub(super) async fn decide_with_grants(&self, check: &Check<'_>) -> Result<(), AmqpError> {
+        match self.principal.is_granted(check) {
+            true => self.principal.check_local(&self.broker.catalogue().read(), check),
+            false => self.decide(check).await,
         }
     }
 

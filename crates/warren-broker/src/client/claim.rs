@@ -5,13 +5,17 @@
 //! They are ordered by a hybrid logical clock that is never behind any claim the node has seen, so clock skew
 //! cannot let an earlier holder win. A partitioned node receives no claims, so a client that needs strict
 //! exclusivity also uses an exclusive consumer, or fences the earlier holders by their timestamps.
+//!
+//! A holder of another user that consumes or has a will is not replaced at first. Its node reports what is at stake,
+//! and the claim is repeated once it has been authorized for that. Other claims need no additional round trip.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use warren_proto::operate::{Claim, OperatorRequest, Reply};
+use warren_proto::operate::{Claim, ClaimGuard, OperatorRequest, Reply};
+use warren_types::{AmqpError, QueueId};
 
 use super::Client;
 use crate::clock;
@@ -29,6 +33,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const HOLDER_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
+/// What a claim would take from the connections of other users.
+#[derive(Debug, Default)]
+pub struct Stakes {
+    /// The names of the queues that they have consumed from.
+    pub queues: Vec<String>,
+    /// The routing keys of their wills.
+    pub will_keys: Vec<String>,
+}
+
 /// The result of a claim.
 #[derive(Debug)]
 pub struct Claimed {
@@ -44,20 +57,42 @@ impl Client {
     /// Claims the client's identifier ([`Client::identify`]) within its virtual host until the client is
     /// dropped. Any previous holder receives [`super::ClientEvent::Replaced`] with the value of `continues`.
     ///
-    /// Returns the claim's timestamp, and a future that completes when that holder has closed, or after a timeout.
-    pub fn claim(&mut self, continues: bool) -> (u64, impl Future<Output = Claimed> + Send + use<>) {
+    /// `will_key` is the routing key of the client's will, and `authorize` decides whether another user's connection
+    /// may be replaced.
+    ///
+    /// Returns the claim's timestamp, and a future that completes when that holder has closed, or after a timeout. It
+    /// fails with the error of `authorize`.
+    pub fn claim<A, F>(
+        &mut self,
+        continues: bool,
+        will_key: Option<&str>,
+        authorize: A,
+    ) -> (u64, impl Future<Output = Result<Claimed, AmqpError>> + Send + use<A, F>)
+    where
+        A: FnOnce(Stakes) -> F + Send,
+        F: Future<Output = Result<(), AmqpError>> + Send,
+    {
         let (broker, name, vhost) =
             (Arc::clone(&self.caller.broker), &self.caller.client_id, &self.caller.vhost);
         let (waiter, first_round) = oneshot::channel();
         let floor = broker.claim_floor();
         let mut known = broker.claims.0.lock();
         known.latest = known.latest.max(floor).saturating_add(1).max(clock::now().0 << LOGICAL_CLOCK_BITS);
-        let (since, node) = (known.latest, broker.node());
-        known.replace(vhost, name, (since, node), continues);
-        let claim = Claim { vhost: vhost.to_string(), name: name.to_string(), since, node, continues };
+        let (since, node, user) = (known.latest, broker.node(), self.caller.user.to_string());
+        let mut claim =
+            Claim { vhost: vhost.to_string(), name: name.to_string(), since, node, continues, user };
+        let mut local = ClaimResponses::default();
+        known.replace(&claim, &mut local);
         known.pending.push((claim.clone(), waiter));
-        let (connection, mailbox) = (self.caller.connection, Arc::clone(&self.caller.mailbox));
-        let holder = Holder { since: (since, node), connection, mailbox, is_replaced: false };
+        let connection = self.caller.connection;
+        let holder = Holder {
+            since: (since, node),
+            connection,
+            entry: Arc::clone(&self.entry),
+            will_key: will_key.map(Box::from),
+            is_established: false,
+            is_replaced: false,
+        };
         let holders = known.holders.entry(Arc::clone(name)).or_insert_with(|| Vec::with_capacity(1));
         holders.push((Arc::clone(vhost), holder));
         if !std::mem::replace(&mut known.is_sending, true) {
@@ -66,26 +101,35 @@ impl Client {
         drop(known);
         self.has_claimed = true;
         let claimed = async move {
-            let (until, mut pause) = (Instant::now() + HOLDER_CLOSE_TIMEOUT, Duration::from_millis(2));
             let mut round = first_round.await.unwrap_or_default();
-            while (round.has_holder || broker.claims.on_claims(vec![claim.clone()])) && Instant::now() < until
+            let stakes = stakes(&broker, &claim, local.guards.iter().chain(&round.guards));
+            claim.user.clear();
+            let claims = [claim];
+            if let Some(stakes) = stakes {
+                authorize(stakes).await?;
+                round = send_claims(&broker, claims.to_vec()).await;
+            }
+            let (until, mut pause) = (Instant::now() + HOLDER_CLOSE_TIMEOUT, Duration::from_millis(2));
+            while (broker.claims.on_claims(&claims).has_holder || round.has_holder) && Instant::now() < until
             {
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(POLL_INTERVAL_MAX);
                 if round.has_holder {
                     // Resend this claim alone, since the holder may have belonged to another claim in the
                     // batch.
-                    round = send_claims(&broker, vec![claim.clone()]).await;
+                    round = send_claims(&broker, claims.to_vec()).await;
                 }
             }
-            if !broker.claims.on_claims(vec![claim]) {
+            if !broker.claims.on_claims(&claims).has_holder {
                 round.cleared.push(node.0);
             }
+            let [Claim { name, .. }] = &claims;
+            broker.claims.establish(name, connection);
             let cleared = round.cleared;
             let mut others = Vec::from_iter(broker.catalogue().read().nodes().map(|node| node.id));
             others.retain(|node| !cleared.contains(&node.0));
             let may_overlap = others.iter().any(|node| !broker.raft().has_exited(*node));
-            Claimed { cleared, is_complete: others.is_empty(), may_overlap }
+            Ok(Claimed { cleared, is_complete: others.is_empty(), may_overlap })
         };
         (since, claimed)
     }
@@ -106,16 +150,35 @@ impl Client {
     }
 }
 
-async fn send_claims(cluster: &Cluster, claims: Vec<Claim>) -> ClaimResponses {
-    let replies = cluster.broadcast_request(&OperatorRequest::Claims(claims), RESPONSE_TIMEOUT).await;
-    ClaimResponses {
-        has_holder: replies.iter().any(|(_, reply)| matches!(reply, Reply::Closed(true))),
-        cleared: replies
-            .iter()
-            .filter(|(_, reply)| matches!(reply, Reply::Closed(false)))
-            .map(|(node, _)| node.0)
-            .collect(),
+/// Collects the guards that concern a claim, from the responses to its batch. Returns `None` if there is none.
+fn stakes<'a>(
+    cluster: &Cluster,
+    claim: &Claim,
+    guards: impl Iterator<Item = &'a ClaimGuard>,
+) -> Option<Stakes> {
+    let mut stakes = None;
+    for guard in guards.filter(|guard| guard.vhost == claim.vhost && guard.name == claim.name) {
+        let (stakes, catalogue) = (stakes.get_or_insert_with(Stakes::default), cluster.catalogue().read());
+        let queues = guard.queues.iter().filter_map(|queue| catalogue.queue_by_id(QueueId(*queue)));
+        stakes.queues.extend(queues.map(|queue| queue.name.to_string()));
+        stakes.will_keys.extend(guard.will_key.clone());
     }
+    stakes
+}
+
+async fn send_claims(cluster: &Cluster, claims: Vec<Claim>) -> ClaimResponses {
+    let mut responses = ClaimResponses::default();
+    for (node, reply) in cluster.broadcast_request(&OperatorRequest::Claims(claims), RESPONSE_TIMEOUT).await {
+        let (has_holder, guards) = match reply {
+            Reply::Closed(has_holder) => (has_holder, Vec::new()),
+            Reply::GuardedClaims { has_holder, guards } => (has_holder, guards),
+            _ => continue,
+        };
+        responses.has_holder |= has_holder;
+        responses.cleared.extend((!has_holder).then_some(node.0));
+        responses.guards.extend(guards);
+    }
+    responses
 }
 
 async fn send_pending_claims(broker: Arc<Broker>) {

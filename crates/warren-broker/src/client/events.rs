@@ -72,6 +72,7 @@ impl Client {
                 self.on_request_finished(finished, events);
             }
             () = self.share.admitted() => {}
+            revoked = self.access.watch.revoked() => self.cancel_revoked(revoked, events),
             () = self.outbox.send_some(), if !self.outbox.is_empty() => {}
             count = mailbox.recv_many(inbox, EVENTS_PER_TURN), if accepts_deliveries => match count {
                 0 => events.push(Event::Disconnect),
@@ -86,10 +87,18 @@ impl Client {
     fn take_urgent(&mut self, events: &mut Vec<Event>) {
         let (mailbox, mut urgent) = (&self.caller.mailbox, Vec::new());
         mailbox.take(&mut urgent, |event| {
-            use ClientEvent::{CheckMemoryPermit, Close, Describe, Disconnect, GraceExpired, Replaced};
+            use ClientEvent::{
+                CheckAccess, CheckMemoryPermit, Close, Describe, Disconnect, GraceExpired, Replaced,
+            };
             matches!(
                 event,
-                Close(_) | GraceExpired(_) | CheckMemoryPermit | Replaced { .. } | Disconnect | Describe(_)
+                Close(_)
+                    | GraceExpired(_)
+                    | CheckAccess
+                    | CheckMemoryPermit
+                    | Replaced { .. }
+                    | Disconnect
+                    | Describe(_)
             )
         });
         if urgent.iter().any(|event| matches!(event, ClientEvent::Close(_))) {
@@ -148,6 +157,7 @@ impl Client {
                 ClientEvent::Cancelled(subscription) => self.on_cancelled(subscription, events),
                 ClientEvent::Describe(reply) => self.on_describe(reply, events),
                 ClientEvent::AlarmsCleared => events.extend(self.unblock().then_some(Event::Unblocked)),
+                ClientEvent::CheckAccess => self.check_access(events),
                 ClientEvent::CheckMemoryPermit => self.check_memory_permit(events),
                 ClientEvent::Close(error) => {
                     let deadline = self.entry.drain_deadline.get();

@@ -1,6 +1,7 @@
 //! Authenticates users by password or certificate, and checks their access to virtual hosts.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tracing::debug;
 use warren_auth::{Chain, Check, Login, Origin};
@@ -11,7 +12,7 @@ use super::Client;
 use super::caller::Caller;
 use super::publishing::publisher::Publisher;
 pub use crate::access::LoginError;
-use crate::access::Principal;
+use crate::access::{PasswordId, Principal};
 use crate::audit::loggable_name;
 use crate::context::PARTITIONED_REASON;
 use crate::limits::connection_limits;
@@ -30,6 +31,8 @@ pub(super) struct LoginAttempt {
     pub(super) mechanism: &'static str,
     pub(super) user: String,
     pub(super) result: Result<Principal, LoginError>,
+    /// The internal user's password that the client has presented.
+    password: Option<PasswordId>,
 }
 
 impl Client {
@@ -92,7 +95,12 @@ impl Client {
                 }
                 (Credentials::Certificate, Ok(user)) => (user, None),
                 (Credentials::Certificate, Err(error)) => {
-                    return LoginAttempt { mechanism, user: String::new(), result: Err(error) };
+                    return LoginAttempt {
+                        mechanism,
+                        user: String::new(),
+                        result: Err(error),
+                        password: None,
+                    };
                 }
             };
             let login = Login { user: &user, password: password.as_deref(), origin: &origin };
@@ -111,8 +119,8 @@ impl Client {
                     true => error,
                     false => LoginError::Refused(error.to_string().replace(&user, &name)),
                 });
-            let user = name;
-            LoginAttempt { mechanism, user, result }
+            let hash = password.and_then(|password| broker.authenticator.matching_hash(&user, &password));
+            LoginAttempt { mechanism, user: name, result, password: hash.as_deref().map(PasswordId::of) }
         }
     }
 
@@ -134,8 +142,13 @@ impl Client {
         Event::Authenticated { user: attempt.user, result }
     }
 
-    fn apply_login(&mut self, LoginAttempt { mechanism, user, result }: &LoginAttempt) {
+    pub(super) fn record_password(&self, attempt: &LoginAttempt) {
+        self.entry.password.store(attempt.password.map_or(0, |password| password.0), Ordering::Relaxed);
+    }
+
+    fn apply_login(&mut self, attempt @ LoginAttempt { mechanism, user, result, .. }: &LoginAttempt) {
         if let Ok(principal) = result {
+            self.record_password(attempt);
             self.caller.principal = principal.clone();
             self.watch_expiry();
             self.caller.user = Arc::from(user.as_str());
@@ -162,6 +175,7 @@ impl Client {
     pub(super) fn on_vhost_opened(&mut self, result: Result<u64, AmqpError>) -> Result<(), AmqpError> {
         self.audit_access_error("connection.open", result.as_ref().err());
         self.user_channels.open(result?);
+        self.caller.principal.enter_vhost(&self.caller.vhost);
         self.audit_session(Some(&self.caller.vhost));
         self.publisher = Some(Publisher::new(&self.caller, self.protocol));
         self.quota = super::quota::CachedQuota::new(&self.caller);

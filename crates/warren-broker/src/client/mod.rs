@@ -5,6 +5,7 @@
 //! `warren-gateway` drives this module. The module sends work to [`crate::session`] and receives the results
 //! through the connection's mailbox.
 
+mod access;
 mod admission;
 mod authorize;
 pub(crate) mod caller;
@@ -36,10 +37,12 @@ use warren_types::link::LinkRequest;
 use warren_types::request::{Get, Publish, Reply, Request};
 use warren_types::{AckMode, AmqpError, ChannelNumber, QueueHost, ReplyCode, SubscriptionId};
 
-pub use self::claim::Claimed;
+pub use self::access::{AccessWatch, Authorizer, Need};
+pub use self::claim::{Claimed, Stakes};
 pub use self::expiry::CREDENTIAL_EXPIRED;
 pub use crate::connections::registry::ClientEntry;
 
+use self::access::consumers::ConsumerAccess;
 use self::caller::Caller;
 use self::channel_limit::UserChannels;
 use self::commands::Scheduler;
@@ -133,6 +136,7 @@ pub struct Client {
     barrier: DeadLetterBarrier,
     transactions: Transactions,
     consumers: Consumers,
+    access: ConsumerAccess,
     unacked: Unacked,
     timeouts: TimeoutTimer,
     watch: links::QueueWatch,
@@ -228,6 +232,7 @@ impl Client {
             pending_describes: Vec::new(),
             barrier: DeadLetterBarrier::default(),
             consumers: Consumers::default(),
+            access: ConsumerAccess::default(),
             outbox: Outbox::default(),
             transactions: Transactions::default(),
             watch: links::QueueWatch::default(),
@@ -276,6 +281,7 @@ impl Client {
     ) -> (SubscriptionId, impl Future<Output = RequestResult> + Send + use<>) {
         let subscription = self.caller.broker.next_subscription();
         let refused = self.check_reply_consumer(channel, &request);
+        self.note_destination(&request);
         let caller = self.caller.clone();
         let dead_letters = self.barrier.before(&request, &caller.broker);
         let place = match &request {

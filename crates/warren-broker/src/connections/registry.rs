@@ -66,6 +66,8 @@ pub(crate) enum ClientEvent {
     Describe(oneshot::Sender<Vec<ChannelInfo>>),
     /// An alarm has cleared, so a blocked connection may be able to continue.
     AlarmsCleared,
+    /// Asks the connection to check the permissions of its consumers and subscriptions.
+    CheckAccess,
     /// Asks the connection to check whether it is making progress with the memory it holds. See
     /// [`crate::client::Client::is_stalled_holding_memory`].
     CheckMemoryPermit,
@@ -95,6 +97,8 @@ pub struct ClientEntry {
     pub(crate) vhost: OnceLock<VhostMeter>,
     /// The virtual host and the user towards whose limits the connection counts.
     counted_for: OnceLock<(Arc<str>, Arc<str>)>,
+    /// Identifies the internal user's password that the client has logged in with, or is 0.
+    pub(crate) password: AtomicU64,
     /// The number of channels that have published.
     publishing: AtomicU32,
     consumers: AtomicU64,
@@ -120,6 +124,7 @@ impl ClientEntry {
             messages: Mutex::default(),
             vhost: OnceLock::new(),
             counted_for: OnceLock::new(),
+            password: AtomicU64::new(0),
             publishing: AtomicU32::new(0),
             consumers: AtomicU64::new(0),
             consumed_queues: Mutex::default(),
@@ -140,6 +145,11 @@ impl ClientEntry {
     #[must_use]
     pub fn user(&self) -> String {
         self.info.lock().user.clone()
+    }
+
+    /// Returns the user of a connection that has opened its virtual host.
+    pub(crate) fn opened_by(&self) -> Option<&str> {
+        self.counted_for.get().map(|(_, user)| &**user)
     }
 
     /// Counts bytes that were read from the socket.
@@ -208,6 +218,7 @@ impl ClientEntry {
             | ClientEvent::Describe(_)
             | ClientEvent::AlarmsCleared
             | ClientEvent::CheckMemoryPermit
+            | ClientEvent::CheckAccess
             | ClientEvent::Replaced { .. }
             | ClientEvent::GraceExpired(_)
             | ClientEvent::Disconnect

@@ -25,6 +25,8 @@ const ATTACH_DEBOUNCE: Duration = Duration::from_millis(20);
 /// The timeout of a new host's check that the catalogue is current, and the pause before the next attempt.
 const CATALOGUE_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const CATALOGUE_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The minimum interval between two searches for the connections whose permissions have changed.
+const ACCESS_DEBOUNCE: Duration = Duration::from_millis(500);
 /// The interval between checks for deleted queues that have expired.
 const FORGET_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the counters of a deleted exchange may stay in memory.
@@ -159,6 +161,28 @@ fn close_evicted_owners(broker: &Broker) {
     }
 }
 
+/// Asks the connections of a user whose permissions have changed to check their consumers. No other connection wakes.
+pub(crate) async fn notify_access_changes(broker: Arc<Broker>) {
+    let (mut revisions, mut notified) = (broker.catalogue().revision(), 0);
+    while revisions.changed().await.is_ok() {
+        let latest = broker.catalogue().read().access_revision();
+        let since = std::mem::replace(&mut notified, latest);
+        if since == latest {
+            continue;
+        }
+        for client in broker.clients.all() {
+            if client
+                .opened_by()
+                .is_some_and(|user| broker.catalogue().read().has_access_changed(user, since))
+            {
+                client.mailbox.push_urgent(ClientEvent::CheckAccess);
+            }
+            tokio::task::consume_budget().await;
+        }
+        tokio::time::sleep(ACCESS_DEBOUNCE).await;
+    }
+}
+
 /// Renews this node's lease on the catalogue while it has clients, so that their publishes never wait for it.
 pub(crate) async fn renew_catalogue_lease(broker: Arc<Broker>, running: CancellationToken) {
     while running.run_until_cancelled(warren_raft::pause(CATALOGUE_RENEWAL)).await.is_some() {
@@ -168,11 +192,12 @@ pub(crate) async fn renew_catalogue_lease(broker: Arc<Broker>, running: Cancella
     }
 }
 
-/// Frees the counters of deleted exchanges and virtual hosts.
+/// Frees the counters of deleted exchanges and virtual hosts, and of old passwords.
 pub(crate) async fn prune_meters(broker: Arc<Broker>, running: CancellationToken) {
     while running.run_until_cancelled(tokio::time::sleep(PRUNE_INTERVAL)).await.is_some() {
         broker.clients.exchanges().prune();
         broker.clients.closed.vhosts.prune();
+        broker.authenticator.prune_old_password_logins();
     }
 }
 

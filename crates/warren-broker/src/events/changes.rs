@@ -150,6 +150,8 @@ fn direct_events(catalogue: &Catalogue, command: &Command) -> Vec<Event> {
         | Command::AlterQueue(_)
         | Command::RecordDeclarationUses(_)
         | Command::RecordSeenQueues(_)
+        | Command::AdoptQueues { .. }
+        | Command::RecordOldPasswordLogin { .. }
         | Command::DeleteExchange { .. }
         | Command::ReleaseOwner { .. }
         | Command::CreateVhost { .. }

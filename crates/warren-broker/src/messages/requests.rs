@@ -58,6 +58,7 @@ pub(crate) async fn handle_request(
         | OperatorRequest::Adopt { .. }
         | OperatorRequest::Compact { .. }
         | OperatorRequest::Flow
+        | OperatorRequest::OldPasswordUses
         | OperatorRequest::ProcessStats
         | OperatorRequest::Vhosts
         | OperatorRequest::Quotas

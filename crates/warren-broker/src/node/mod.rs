@@ -269,6 +269,9 @@ impl Node {
         let standby = crate::standby::start::start(&broker);
         tokio::spawn(background::forward_deletions(Arc::clone(&broker), running.clone()));
         tokio::spawn(background::renew_catalogue_lease(Arc::clone(&broker), running.clone()));
+        tokio::spawn(
+            running.clone().run_until_cancelled_owned(background::notify_access_changes(Arc::clone(&broker))),
+        );
         tokio::spawn(background::prune_meters(Arc::clone(&broker), running.clone()));
         tokio::spawn(background::watch_peers(Arc::clone(&broker), running.clone()));
         tokio::spawn(resource_watch::measure(Arc::clone(&broker), store.clone(), running.clone()));

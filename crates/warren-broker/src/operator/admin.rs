@@ -65,7 +65,7 @@ pub use self::history::{
 };
 pub use self::joining::Joining;
 pub use self::links::{LinkReporter, Links, PlannedQueue, settings_under_policy};
-pub use self::logins::{AUTH_CACHE_PARAMETER, Logins};
+pub use self::logins::{AUTH_CACHE_PARAMETER, Logins, OldPasswordInfo};
 pub use self::messages::{
     Browse, Browsed, BrowsedMessage, MessageState, Messages, MoveRequest, MoveTo, Moved, Removal, RouteInfo,
 };

@@ -62,6 +62,8 @@ impl Clients for Operator {
             Reply::Connections(_)
             | Reply::Counts(_)
             | Reply::Closed(_)
+            | Reply::GuardedClaims { .. }
+            | Reply::OldPasswordUses(_)
             | Reply::Revision(_)
             | Reply::ProcessStats(_)
             | Reply::Attempts(_)

@@ -8,9 +8,11 @@ use warren_auth::{Chain, Check, ClientAddress, Login, SingleSignOn};
 use warren_catalogue::Access;
 use warren_proto::operate::{OperatorRequest, Reply};
 
-use super::Operator;
-use super::admin::{AUTH_CACHE_PARAMETER, AdminError, Logins, ParameterRecord, Settings as _};
-use crate::access::{Explanation, LoginError, OriginRefusal, Principal, topic_check};
+use super::admin::{
+    AUTH_CACHE_PARAMETER, AdminError, Logins, OldPasswordInfo, ParameterRecord, Settings as _,
+};
+use super::{Operator, passwords};
+use crate::access::{Explanation, LoginError, OriginRefusal, Principal, subscription_checks, topic_check};
 use crate::cluster::requests::NODE_TIMEOUT;
 use crate::random::random;
 
@@ -26,6 +28,23 @@ impl Logins for Operator {
 
     fn has_user(&self, name: &str) -> bool {
         self.broker.catalogue().read().user(name).is_some()
+    }
+
+    fn matching_password_hash(&self, name: &str, password: &[u8]) -> Option<String> {
+        self.broker.authenticator.matching_hash(name, password)
+    }
+
+    fn old_password_hash(&self, name: &str) -> Option<String> {
+        let catalogue = self.broker.catalogue().read();
+        catalogue.old_password(name, crate::clock::now()).map(|old| old.password_hash.clone())
+    }
+
+    async fn rotate_password(&self, name: &str, password: &str, keep: Duration) -> Result<(), AdminError> {
+        passwords::rotate(&self.broker, name, password, keep).await
+    }
+
+    async fn old_passwords(&self) -> Vec<OldPasswordInfo> {
+        passwords::list(&self.broker).await
     }
 
     fn accepts_internal_users(&self, is_loopback: bool) -> bool {
@@ -48,6 +67,14 @@ impl Logins for Operator {
 
     async fn authorize(&self, user: &Principal, check: &Check<'_>) -> Result<(), AdminError> {
         Ok(self.broker.authenticator.authorize(user, check).await?)
+    }
+
+    async fn may_read_topics_of(&self, user: &Principal, vhost: &str, queue: &str) -> Result<(), AdminError> {
+        let checks = subscription_checks(&self.broker.catalogue().read(), vhost, queue);
+        for check in checks {
+            self.authorize(user, &check).await?;
+        }
+        Ok(())
     }
 
     async fn may_bind_topic(

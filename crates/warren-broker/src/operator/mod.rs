@@ -20,6 +20,7 @@ mod logins;
 pub(crate) mod membership;
 mod messages;
 pub(crate) mod node_requests;
+mod passwords;
 mod preview;
 mod reader;
 pub(crate) mod readiness;

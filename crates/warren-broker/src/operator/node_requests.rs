@@ -14,6 +14,7 @@ use warren_types::{AmqpError, NodeId, QueueHost, QueueId, ReplyCode};
 
 use super::admin::AdminError;
 use crate::cluster::requests::{CATALOGUE_SYNC_TIMEOUT, NODE_TIMEOUT};
+use crate::connections::claims::ClaimResponses;
 use crate::connections::registry::ClientEvent;
 use crate::context::{Broker, quota_rounds};
 use crate::messages::requests;
@@ -83,7 +84,12 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
             broker.quotas.received_round.send_replace(round);
             Reply::Quotas(Vec::new())
         }
-        OperatorRequest::Claims(claims) => Reply::Closed(broker.claims.on_claims(claims)),
+        OperatorRequest::Claims(claims) => match broker.claims.on_claims(&claims) {
+            // An older release sends no user, and so gets the response that it knows.
+            ClaimResponses { has_holder, guards, .. } if guards.is_empty() => Reply::Closed(has_holder),
+            ClaimResponses { has_holder, guards, .. } => Reply::GuardedClaims { has_holder, guards },
+        },
+        OperatorRequest::OldPasswordUses => Reply::OldPasswordUses(super::passwords::local_uses(broker)),
         OperatorRequest::NodeStatus => Reply::NodeStatus(super::cluster::local_status(broker)),
         OperatorRequest::Unshipped(cursor) => crate::standby::unshipped::handle_request(broker, cursor).await,
         OperatorRequest::Links => Reply::Links(broker.links.reports()),
@@ -140,6 +146,8 @@ pub(crate) async fn process_stats(broker: &Broker) -> Vec<(NodeId, ProcessStats)
         Reply::Connections(_)
         | Reply::Counts(_)
         | Reply::Closed(_)
+        | Reply::GuardedClaims { .. }
+        | Reply::OldPasswordUses(_)
         | Reply::Revision(_)
         | Reply::Flow(_)
         | Reply::Attempts(_)

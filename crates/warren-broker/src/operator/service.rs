@@ -217,7 +217,13 @@ impl Admin for Operator {
             }
             Password::Hash(hash) => hash,
         };
-        self.change(Command::PutUser(UserRecord { name: name.to_owned(), password_hash, tags })).await
+        self.change(Command::PutUser(UserRecord {
+            name: name.to_owned(),
+            password_hash,
+            tags,
+            old_password: None,
+        }))
+        .await
     }
 
     async fn delete_user(&self, name: &str) -> Result<(), AdminError> {

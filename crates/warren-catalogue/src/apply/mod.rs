@@ -90,6 +90,8 @@ fn preserves_queue_settings(command: &Command) -> bool {
             | Command::Unbind(_)
             | Command::ReleaseOwner { .. }
             | Command::PutUser(_)
+            | Command::RecordOldPasswordLogin { .. }
+            | Command::AdoptQueues { .. }
             | Command::SetPermissions(_)
             | Command::ClearPermissions { .. }
             | Command::SetTopicPermissions(_)
@@ -122,6 +124,10 @@ impl Catalogue {
             Command::CreateVhost { name } => self.create_vhost(name),
             Command::DeleteVhost { name } => self.delete_vhost(name),
             Command::PutUser(user) => self.put_user(user),
+            Command::RecordOldPasswordLogin { user, password_hash, time_ms } => {
+                Ok(self.record_old_password_login(user, password_hash, *time_ms))
+            }
+            Command::AdoptQueues { queues, user } => Ok(self.adopt_queues(queues, user)),
             Command::DeleteUser { name } => Ok(self.delete_user(name)),
             Command::SetPermissions(permissions) => self.set_permissions(permissions),
             Command::ClearPermissions { user, vhost } => Ok(self.clear_permissions(user, vhost)),
@@ -162,6 +168,7 @@ impl Catalogue {
         }
         if effect.changed {
             self.revision = self.revision.saturating_add(1);
+            self.access_changes.record(command, self.revision);
             if !preserves_queue_settings(command) {
                 self.settings_revision = self.revision;
             }

@@ -105,6 +105,18 @@ impl Catalogue {
         effect
     }
 
+    pub(super) fn adopt_queues(&mut self, queues: &[QueueId], user: &str) -> Effect {
+        let mut effect = Effect::unchanged();
+        for &queue in queues {
+            let vhost = self.queue_index.get(queue).and_then(|spec| self.vhosts.get_mut(&spec.vhost));
+            let Some(vhost) = vhost.filter(|vhost| vhost.declarers.of(queue) != user) else { continue };
+            let first_from = |start| vhost.queues.iter_from(move |id| *id < start).next().map(|(id, _)| *id);
+            vhost.declarers.replace(queue, user, first_from);
+            effect.changed = true;
+        }
+        effect
+    }
+
     /// Deletes queues with their bindings; queues that do not exist are ignored.
     pub(super) fn drop_queues(&mut self, queues: impl IntoIterator<Item = QueueId>, effect: &mut Effect) {
         for queue in queues {

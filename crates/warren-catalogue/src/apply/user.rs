@@ -1,6 +1,6 @@
 //! Applies the commands for users and permissions.
 
-use warren_proto::catalogue::{PermissionRecord, TopicPermissionRecord, UserRecord};
+use warren_proto::catalogue::{OldPassword, PermissionRecord, TopicPermissionRecord, UserRecord};
 use warren_types::AmqpError;
 
 use super::Effect;
@@ -12,10 +12,30 @@ use crate::topic_access::TopicGrant;
 impl Catalogue {
     pub(super) fn put_user(&mut self, user: &UserRecord) -> Result<Effect, AmqpError> {
         check_name("user name", &user.name)?;
-        match self.users.insert(user.name.clone(), user.clone()) {
-            None => Ok(Effect::created()),
-            Some(before) if before == *user => Ok(Effect::unchanged()),
-            Some(_) => Ok(Effect::changed()),
+        let before = self.users.get(&user.name);
+        let user =
+            UserRecord { old_password: before.and_then(|before| old_password(before, user)), ..user.clone() };
+        let effect = match before {
+            None => Effect::created(),
+            Some(before) if *before == user => Effect::unchanged(),
+            Some(_) => Effect::changed(),
+        };
+        self.users.insert(user.name.clone(), user);
+        Ok(effect)
+    }
+
+    pub(super) fn record_old_password_login(
+        &mut self,
+        user: &str,
+        password_hash: &str,
+        time_ms: u64,
+    ) -> Effect {
+        match self.users.get_mut(user).and_then(|user| user.old_password.as_mut()) {
+            Some(old) if old.password_hash == password_hash && old.last_login_ms < time_ms => {
+                old.last_login_ms = time_ms;
+                Effect::changed()
+            }
+            Some(_) | None => Effect::unchanged(),
         }
     }
 
@@ -90,4 +110,16 @@ impl Catalogue {
         });
         if self.topic_grants.len() == before { Effect::unchanged() } else { Effect::changed() }
     }
+}
+
+/// Returns a user's old password after the command `put`. Its hash comes from the state and not from the command, so
+/// that a late command cannot bring back a password that has been ended.
+fn old_password(before: &UserRecord, put: &UserRecord) -> Option<OldPassword> {
+    let valid_until_ms = put.old_password.as_ref().map(|old| old.valid_until_ms);
+    if before.password_hash == put.password_hash {
+        let old = before.old_password.clone()?;
+        return Some(OldPassword { valid_until_ms: valid_until_ms.unwrap_or(old.valid_until_ms), ..old });
+    }
+    let password_hash = Some(before.password_hash.clone()).filter(|hash| !hash.is_empty())?;
+    Some(OldPassword { password_hash, valid_until_ms: valid_until_ms?, last_login_ms: 0 })
 }

@@ -12,6 +12,7 @@ fn with_permissions(configure: &str, write: &str, read: &str) -> Catalogue {
         name: "u".to_owned(),
         password_hash: hash_password([9, 8, 7, 6], "pässword".as_bytes()),
         tags: Vec::new(),
+        old_password: None,
     };
     apply(&mut catalogue, Command::PutUser(user));
     apply(
@@ -106,7 +107,8 @@ fn a_login_needs_the_password() {
     assert_eq!(catalogue.authenticate("u", b""), Err(AuthError::EmptyPassword(name())));
     assert_eq!(catalogue.authenticate("v", b"x"), Err(AuthError::UnknownUser("v".to_owned())));
     let mut set = |hash: &str| {
-        let user = UserRecord { name: name(), password_hash: hash.to_owned(), tags: Vec::new() };
+        let user =
+            UserRecord { name: name(), password_hash: hash.to_owned(), tags: Vec::new(), old_password: None };
         apply(&mut catalogue, Command::PutUser(user));
         catalogue.authenticate("u", b"x")
     };

@@ -41,6 +41,7 @@ fn every_command() -> Vec<Command> {
         name: name.to_owned(),
         password_hash: warren_catalogue::hash_password([5, 6, 7, 8], name.as_bytes()),
         tags: tags.iter().map(|tag| (*tag).to_owned()).collect(),
+        old_password: None,
     };
     let permissions = |vhost: &str| PermissionRecord {
         user: name("app"),

@@ -262,7 +262,12 @@ fn a_recreated_user_has_no_permissions() {
     let mut catalogue = world();
     apply(&mut catalogue, Command::DeleteUser { name: "guest".to_owned() });
     assert!(catalogue.authenticate("guest", b"guest").is_err());
-    let user = UserRecord { name: "guest".to_owned(), password_hash: String::new(), tags: Vec::new() };
+    let user = UserRecord {
+        name: "guest".to_owned(),
+        password_hash: String::new(),
+        tags: Vec::new(),
+        old_password: None,
+    };
     assert!(apply(&mut catalogue, Command::PutUser(user.clone())).created);
     assert!(!apply(&mut catalogue, Command::PutUser(user.clone())).created);
     assert!(catalogue.vhost_access("guest", "/").is_err());

@@ -16,7 +16,12 @@ fn limit(max_queues: Option<u64>) -> Command {
 
 fn with_user(name: &str) -> Catalogue {
     let mut catalogue = world();
-    let user = UserRecord { name: name.to_owned(), password_hash: String::new(), tags: Vec::new() };
+    let user = UserRecord {
+        name: name.to_owned(),
+        password_hash: String::new(),
+        tags: Vec::new(),
+        old_password: None,
+    };
     apply(&mut catalogue, Command::PutUser(user));
     catalogue
 }

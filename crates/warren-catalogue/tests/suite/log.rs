@@ -141,7 +141,7 @@ fn user_command() -> impl Strategy<Value = Command> {
         vhost().prop_map(|name| Command::CreateVhost { name }),
         vhost().prop_map(|name| Command::DeleteVhost { name }),
         (user(), vec(user(), 0..2)).prop_map(|(name, tags)| {
-            Command::PutUser(UserRecord { name, password_hash: String::new(), tags })
+            Command::PutUser(UserRecord { name, password_hash: String::new(), tags, old_password: None })
         }),
         user().prop_map(|name| Command::DeleteUser { name }),
         (user(), vhost(), pattern(), pattern()).prop_map(|(user, vhost, write, read)| {

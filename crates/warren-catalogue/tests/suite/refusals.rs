@@ -405,7 +405,12 @@ fn invalid_node_and_shard_changes_are_refused() {
 
 #[test]
 fn users_and_vhosts_need_names() {
-    let user = UserRecord { name: String::new(), password_hash: String::new(), tags: Vec::new() };
+    let user = UserRecord {
+        name: String::new(),
+        password_hash: String::new(),
+        tags: Vec::new(),
+        old_password: None,
+    };
     assert_eq!(refused(&mut world(), Command::PutUser(user)), "406 user name is empty");
     assert_eq!(
         refused(&mut world(), Command::CreateVhost { name: String::new() }),

@@ -13,7 +13,7 @@ use super::api::{Failure, WriteMethod, encode};
 use super::preview::DryRun;
 use super::settings::{VhostSettings, set_vhost};
 use super::table::{Table, field};
-use super::{Connection, Output, print_json, print_stdout};
+use super::{Connection, Output, passwords, print_json, print_stdout};
 
 /// Maximum size of an input file.
 const INPUT_MAX_BYTES: u64 = 20 * 1024 * 1024;
@@ -51,7 +51,7 @@ impl VhostOption {
 /// The command line of `warren users`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Users {
-    /// List the users and their tags.
+    /// List the users and their tags, and the use of any old password that is still valid.
     List(Connection),
     /// Create a user. The password is read from a file or from stdin.
     Add {
@@ -76,6 +76,9 @@ pub(crate) enum Users {
         /// Read the new password from the first line of this file; `-` means stdin.
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
+        /// Keep the old password valid for this time, such as 30m or 7d [default: it ends at once]
+        #[arg(long, value_name = "DURATION", requires = "password_file", value_parser = passwords::parse_keep_ms)]
+        keep_old: Option<u64>,
         #[command(flatten)]
         connection: Connection,
     },
@@ -200,7 +203,7 @@ pub(crate) enum Policies {
 pub(crate) fn users(command: &Users) -> Result<(), Failure> {
     let path = |name: &str| format!("/api/users/{}", encode(name));
     match command {
-        Users::List(connection) => list(connection, "/api/users", &["name", "tags"]),
+        Users::List(connection) => passwords::list_users(connection),
         Users::Add { name, tags, password_file, connection } => {
             let api = connection.api()?;
             match api.get(&path(name)) {
@@ -215,12 +218,21 @@ pub(crate) fn users(command: &Users) -> Result<(), Failure> {
             let password = Some(read_password(password_file.as_deref().unwrap_or(Path::new("-")))?);
             api.put(&path(name), &UserRequest { tags: split_tags(tags), password, ..UserRequest::default() })
         }
-        Users::Set { name, tags, password_file, connection } => {
-            let api = connection.api()?;
+        Users::Set { name, tags, password_file, keep_old, connection } => {
+            let (api, mut password_file) = (connection.api()?, password_file.as_deref());
+            if let Some(keep_old_ms) = *keep_old
+                && let Some(file) = password_file.take()
+            {
+                api.get(&path(name))?;
+                passwords::rotate(&api, name, read_password(file)?, keep_old_ms)?;
+                if tags.is_none() {
+                    return Ok(());
+                }
+            }
             let user: User = api.get_as(&path(name))?;
             let request = UserRequest {
                 tags: tags.as_deref().map_or(user.tags, split_tags),
-                password: password_file.as_deref().map(read_password).transpose()?,
+                password: password_file.map(read_password).transpose()?,
                 password_hash: password_file.is_none().then_some(user.password_hash),
                 ..UserRequest::default()
             };

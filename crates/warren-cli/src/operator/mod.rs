@@ -25,6 +25,7 @@ mod manage;
 mod messages;
 mod migrate;
 mod nodes;
+mod passwords;
 pub(crate) mod preview;
 mod queue_target;
 mod queues;

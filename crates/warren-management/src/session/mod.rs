@@ -371,7 +371,11 @@ fn new_proof(
 ) -> Result<Proof, ApiError> {
     match caller.external() {
         Some(_) => seal::seal(token, credentials).map(Proof::Sealed).ok_or_else(no_randomness),
-        None => password_digest(admin, &caller.name).map(Proof::PasswordDigest).ok_or(ApiError::LoginFailed),
+        // A session that starts with an old password ends with it.
+        None => admin
+            .matching_password_hash(&caller.name, credentials.secret.as_bytes())
+            .map(|hash| Proof::PasswordDigest(digest(&hash)))
+            .ok_or(ApiError::LoginFailed),
     }
 }
 
@@ -382,7 +386,10 @@ fn caller_with_password(
     peer: Peer,
 ) -> Result<Caller, ApiError> {
     let user = admin.users().into_iter().find(|user| user.name == name);
-    let user = user.filter(|user| digest(&user.password_hash) == password).ok_or(ApiError::NoCredentials)?;
+    let is_old = || admin.old_password_hash(name).is_some_and(|hash| digest(&hash) == password);
+    let user = user
+        .filter(|user| digest(&user.password_hash) == password || is_old())
+        .ok_or(ApiError::NoCredentials)?;
     Caller::known(admin, Principal::internal(&user.name).with_tags(user.tags), peer)
 }
 

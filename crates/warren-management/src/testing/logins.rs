@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use warren_broker::Principal;
 use warren_broker::access::{Explanation, LoginError, OriginRefusal};
-use warren_broker::admin::{Admin as _, AdminError, Logins};
+use warren_broker::admin::{Admin as _, AdminError, Logins, OldPasswordInfo};
 use warren_broker::auth::{Chain, Check, ClientAddress, Login, SingleSignOn};
 
 use super::FakeBroker;
@@ -26,6 +26,23 @@ impl Logins for FakeBroker {
 
     fn has_user(&self, name: &str) -> bool {
         self.users().iter().any(|user| user.name == name)
+    }
+
+    fn matching_password_hash(&self, name: &str, password: &[u8]) -> Option<String> {
+        self.login(name, password)?;
+        self.users().into_iter().find(|user| user.name == name).map(|user| user.password_hash)
+    }
+
+    fn old_password_hash(&self, _: &str) -> Option<String> {
+        None
+    }
+
+    async fn rotate_password(&self, name: &str, _: &str, _: Duration) -> Result<(), AdminError> {
+        self.has_user(name).then_some(()).ok_or(AdminError::NotFound)
+    }
+
+    async fn old_passwords(&self) -> Vec<OldPasswordInfo> {
+        Vec::new()
     }
 
     fn accepts_internal_users(&self, _: bool) -> bool {
@@ -47,6 +64,10 @@ impl Logins for FakeBroker {
 
     async fn authorize(&self, _: &Principal, _: &Check<'_>) -> Result<(), AdminError> {
         Err(AdminError::NotFound)
+    }
+
+    async fn may_read_topics_of(&self, _: &Principal, _: &str, _: &str) -> Result<(), AdminError> {
+        Ok(())
     }
 
     async fn may_bind_topic(&self, _: &Principal, _: &str, _: &str, _: &str) -> Result<(), AdminError> {

@@ -144,7 +144,7 @@ impl Connection {
     }
 
     pub(super) fn on_session(&mut self, stored: StoredSession) {
-        let StoredSession { queues, log: records, had_delayed_will, is_contended } = stored;
+        let StoredSession { queues, log: records, had_delayed_will, is_contended, revoked } = stored;
         let exists = had_delayed_will || queues.iter().any(Option::is_some);
         let [qos0, qos1, log] = queues;
         for (queue_kind, queue) in SessionQueueKind::ALL.into_iter().zip([qos0, qos1]) {
@@ -159,6 +159,7 @@ impl Connection {
         if self.client.clean_start {
             self.discard_session(Step::Required);
         } else if exists {
+            self.revoke(revoked);
             (self.session.is_present, self.session.is_contended) = (true, is_contended);
             self.inbound.slots = Slots::restore(self.log.iter().flat_map(|log| log.state.all_received()));
             SessionQueueKind::ALL

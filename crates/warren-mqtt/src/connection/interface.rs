@@ -119,6 +119,17 @@ pub enum Action {
     EndChange,
     /// The connection is closing during an alarm, so [`Action::Retain`] and [`Action::Authorize`] must no longer wait.
     StopWaiting,
+    /// Keep a delivery of the given size unsettled without sending it, until the connection closes. Its consumer needs
+    /// the given prefetch count from now on.
+    SetAside(DeliveryRef, usize, u16),
+    /// Check that the user may still read what the session consumes. A refusal leads to [`Event::Revoked`] for a
+    /// filter, and to [`Event::Close`] for a queue.
+    CheckAccess {
+        /// The session's own queues that have a consumer.
+        queues: Vec<String>,
+        /// The filters, each with the binding that routes its messages.
+        filters: Vec<(String, Binding)>,
+    },
     /// Cancel a consumer.
     Cancel(SubscriptionId),
     /// Flush the output and close the socket. Contains the reason if the server initiated the close. Session
@@ -208,6 +219,8 @@ pub struct StoredSession {
     pub had_delayed_will: bool,
     /// Whether an earlier connection may still be running, for example on a partitioned node.
     pub is_contended: bool,
+    /// The filters that the session's user may no longer read.
+    pub revoked: Vec<String>,
 }
 
 /// One durable queue of a session.
@@ -260,6 +273,10 @@ pub enum Event {
     Settled(u16, DeliveryRef),
     /// A consumer received a message.
     Delivered(Delivery),
+    /// The user's permissions may have changed. The machine responds with [`Action::CheckAccess`].
+    CheckAccess,
+    /// The user may no longer read these filters.
+    Revoked(Vec<String>),
     /// A consumer's queue was deleted.
     QueueDeleted,
     /// A resource alarm has started or stopped blocking this connection's publishes.

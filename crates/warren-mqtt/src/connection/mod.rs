@@ -13,6 +13,7 @@ mod log_writer;
 mod outbound;
 mod publish_ids;
 mod replay;
+mod revocation;
 mod session;
 mod steps;
 mod subscribe;
@@ -296,6 +297,8 @@ impl Connection {
             Event::Settled(id, delivery) => self.on_settled(id, delivery, out),
             Event::Delivered(delivery) => self.on_delivery(delivery, out),
             Event::Blocked(is_blocked) => self.inbound.is_blocked = is_blocked,
+            Event::CheckAccess => self.check_access(),
+            Event::Revoked(filters) => self.on_revoked(filters, out),
             Event::QueueDeleted => self.on_queue_deleted(),
             Event::Replaced { resumes } => self.on_replaced(resumes, out),
             Event::Shutdown(failure) => self.on_shutdown(failure, out),

@@ -28,6 +28,8 @@ use crate::{Reason, Received, topic};
 /// A multiplier that spreads out the packet identifiers of different shared subscriptions, so that they
 /// rarely collide.
 const GROUP_PACKET_ID_STRIDE: u64 = 7919;
+/// The maximum number of deliveries of revoked subscriptions that a connection keeps unsettled.
+const SET_ASIDE_MAX: u16 = 10_000;
 
 /// The queue that a delivery comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +59,8 @@ pub(super) struct Outbound {
     pub(super) aliases: OutgoingAliases,
     /// The number of acknowledgements that are not durable in their queues yet.
     settling: usize,
+    /// The number of deliveries of revoked subscriptions that are kept unsettled.
+    set_aside: u16,
 }
 
 impl Outbound {
@@ -113,6 +117,9 @@ impl Connection {
         };
         if replay_filter.is_some() {
             self.count_replayed();
+        }
+        if origin != Origin::Group && self.session.is_revoked(&received.topic) {
+            return self.withhold(&delivery, origin);
         }
         let is_superseded = received.retain
             && matched.is_some()
@@ -293,6 +300,34 @@ impl Connection {
         });
         if *qos == Qos::AtMostOnce && *origin != Origin::Own(SessionQueueKind::AtMostOnce) {
             self.actions.push_back(Action::Settle(Settlement::Ack, delivery.source));
+        }
+    }
+
+    /// Disposes of a delivery of a revoked subscription. One that the client has received earlier but not acknowledged
+    /// stays in the queue, in case the permission returns.
+    fn withhold(&mut self, delivery: &Delivery, origin: Origin) {
+        let is_unacknowledged = delivery.redelivered && origin == Origin::Own(SessionQueueKind::Acknowledged);
+        if !is_unacknowledged || self.outbound.set_aside >= SET_ASIDE_MAX {
+            return self.skip(delivery, origin, Settlement::Reject);
+        }
+        self.outbound.set_aside += 1;
+        let prefetch = self.client.in_flight_max.saturating_add(self.outbound.set_aside);
+        self.actions.push_back(Action::SetAside(delivery.source, delivery.message.size(), prefetch));
+    }
+
+    /// Removes the waiting deliveries of revoked subscriptions.
+    pub(super) fn withdraw_waiting(&mut self) {
+        for prepared in std::mem::take(&mut self.outbound.waiting) {
+            let source = prepared.delivery.source;
+            let is_member =
+                || self.session.groups.values().any(|group| group.consumer == source.subscription);
+            match prepared.origin {
+                Origin::Group if !is_member() => self.actions.push_back(Action::Requeue(source)),
+                Origin::Own(_) if self.session.is_revoked(&prepared.received.topic) => {
+                    self.withhold(&prepared.delivery, prepared.origin);
+                }
+                Origin::Group | Origin::Own(_) => self.outbound.waiting.push_back(prepared),
+            }
         }
     }
 

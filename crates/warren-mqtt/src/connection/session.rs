@@ -7,7 +7,7 @@
 //! one on the shared queue keeps that queue from being deleted, and the one on the member's own queue is used
 //! to restore the membership.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use warren_message::EXPIRATION_MAX_MS;
@@ -80,6 +80,8 @@ pub(super) struct Session {
     /// Whether an earlier connection may still be writing to the session log.
     pub(super) is_contended: bool,
     pub(super) subscriptions: Subscriptions,
+    /// The filters that are still bound, but that the user may no longer read.
+    pub(super) revoked: BTreeSet<String>,
     /// The shared subscriptions, keyed by their full filter including the `$share/` prefix.
     pub(super) groups: BTreeMap<String, Group>,
     /// The bindings of each filter, exactly as they were created, so that they can be removed on unsubscribe.
@@ -114,6 +116,13 @@ impl Session {
         self.subscriptions.get(filter).or_else(|| Some(&self.groups.get(filter)?.subscription)).copied()
     }
 
+    /// Returns whether a topic belongs to a revoked subscription, and to no other.
+    pub(super) fn is_revoked(&self, topic: &[u8]) -> bool {
+        self.revoked.iter().any(|filter| topic::matches(filter.as_bytes(), topic))
+            && topic::valid_name(topic)
+                .is_none_or(|topic| self.subscriptions.matching(topic).next().is_none())
+    }
+
     pub(super) fn insert(&mut self, filter: &str, subscription: Subscription) {
         if shared_filter(filter).is_some() {
             let group =
@@ -121,6 +130,7 @@ impl Session {
             group.subscription = subscription;
         } else {
             self.subscriptions.insert(filter, subscription);
+            self.revoked.remove(filter);
         }
     }
 }

@@ -181,8 +181,10 @@ impl Connection {
                 }
             }
             (Step::JoinGroup(filter), Response::Consumer(consumer)) => {
-                if let Some(group) = self.session.groups.get_mut(&filter) {
-                    group.consumer = Some(consumer);
+                match self.session.groups.get_mut(&filter) {
+                    Some(group) => group.consumer = Some(consumer),
+                    // The subscription was revoked meanwhile.
+                    None => self.actions.push_back(Action::Cancel(consumer)),
                 }
             }
             (_, Response::Done | Response::Consumer(_)) => {}

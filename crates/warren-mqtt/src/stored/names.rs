@@ -36,6 +36,11 @@ pub(crate) fn group_queue(filter: &str) -> String {
     format!("mqtt-subscription-{filter}")
 }
 
+/// Returns the filter of a queue whose name [`group_queue`] may have made.
+pub(crate) fn group_filter(queue: &str) -> Option<&str> {
+    queue.strip_prefix("mqtt-subscription-")
+}
+
 /// The name of a node's will log.
 #[must_use]
 pub fn will_log((node, incarnation): (u64, u64), sequence: u64) -> String {

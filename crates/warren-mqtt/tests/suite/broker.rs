@@ -269,6 +269,7 @@ impl Broker {
             log: self.log(id),
             had_delayed_will: false,
             is_contended: self.is_partitioned,
+            revoked: Vec::new(),
         }
     }
 
@@ -338,6 +339,8 @@ impl Broker {
             | Action::BeginChange(_)
             | Action::StopWaiting
             | Action::EndChange
+            | Action::CheckAccess { .. }
+            | Action::SetAside(..)
             | Action::Sent { .. }
             | Action::Skipped(..) => {}
         }

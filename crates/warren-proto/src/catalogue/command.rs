@@ -54,6 +54,9 @@ impl Command {
             }
             Self::AlterQueue(_) | Self::RecordDeclarationUses(_) => Feature::QueueAlterations.log_format(),
             Self::RecordSeenQueues(_) => Feature::UnlimitedSessions.log_format(),
+            Self::AdoptQueues { .. } => Feature::SessionOwners.log_format(),
+            Self::PutUser(user) if user.old_password.is_some() => Feature::PasswordRotation.log_format(),
+            Self::RecordOldPasswordLogin { .. } => Feature::PasswordRotation.log_format(),
             Self::Form(form) if form.is_held => HELD_VERSION,
             Self::AddShards(_) => ADD_SHARDS_VERSION,
             Self::Standby(_) => STANDBY_VERSION,
@@ -129,6 +132,9 @@ wire_oneof! {
         CreateVhost { name } <=> CreateVhost(pb::CreateVhost { name }),
         DeleteVhost { name } <=> DeleteVhost(pb::DeleteVhost { name }),
         PutUser(user) <=> PutUser(user),
+        RecordOldPasswordLogin { user, password_hash, time_ms }
+            <=> RecordOldPasswordLogin(pb::RecordOldPasswordLogin { user, password_hash, time_ms }),
+        AdoptQueues { queues, user } <=> AdoptQueues(pb::AdoptQueues { queues, user }),
         DeleteUser { name } <=> DeleteUser(pb::DeleteUser { name }),
         SetPermissions(permissions) <=> SetPermissions(permissions),
         ClearPermissions { user, vhost } <=> ClearPermissions(pb::ClearPermissions { user, vhost }),

@@ -18,6 +18,9 @@ pub struct Claim {
     pub node: NodeId,
     /// Whether the connection resumes the previous holder's session.
     pub continues: bool,
+    /// The connection's user. A holder of another user that has something to lose stays, and its node reports a
+    /// [`super::ClaimGuard`]. A claim without a user replaces any holder.
+    pub user: String,
 }
 
-wire_structs! { Claim <=> wire::Claim { vhost, name, since, node, continues } }
+wire_structs! { Claim <=> wire::Claim { vhost, name, since, node, continues, user } }

@@ -353,6 +353,7 @@ pub(crate) async fn form(shared: &Shared) {
                 password => warren_catalogue::hash_password(salt, password.as_bytes()),
             },
             tags: options.default_user_tags.clone(),
+            old_password: None,
         },
         default_permissions: options.default_permissions.clone(),
         is_held: options.forms_held,

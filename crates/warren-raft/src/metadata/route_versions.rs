@@ -81,7 +81,11 @@ impl RouteVersions {
             self.invalidate_unbound(catalogue, &binding.vhost, &binding.source);
         } else if !matches!(
             command,
-            Command::ForgetQueues(_) | Command::RecordDeclarationUses(_) | Command::RecordSeenQueues(_)
+            Command::ForgetQueues(_)
+                | Command::RecordDeclarationUses(_)
+                | Command::AdoptQueues { .. }
+                | Command::RecordOldPasswordLogin { .. }
+                | Command::RecordSeenQueues(_)
         ) {
             self.invalidate_all();
         }

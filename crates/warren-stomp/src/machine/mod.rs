@@ -190,6 +190,7 @@ impl Machine {
             | Event::CreditDrained { .. }
             | Event::Link(_)
             | Event::CheckTimeouts(_)
+            | Event::CheckAccess
             | Event::ChannelQuota(_)
             | Event::DescribeChannels
             | Event::QueuesReleased

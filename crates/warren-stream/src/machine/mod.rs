@@ -343,6 +343,7 @@ impl Machine {
             | Event::ConsumerEnded(..)
             | Event::ConsumerCancelled(..)
             | Event::ConsumerTimedOut(_)
+            | Event::CheckAccess
             | Event::CheckTimeouts(_)
             | Event::ChannelQuota(_)
             | Event::QueuesReleased

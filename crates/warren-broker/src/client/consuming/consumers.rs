@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
-use warren_catalogue::{Access, Resource};
 use warren_proto::operate::ConsumerInfo;
 use warren_proto::session::{Delivery, PREFETCH_PAUSED, SessionRequest};
 use warren_types::connection::DeliveryOrigin;
@@ -16,7 +15,6 @@ use warren_types::{
 
 use super::consumer_timeout::{consumer_timeout_ms, timeout_argument_ms};
 use super::credit::CreditRequests;
-use crate::access::resource_check;
 use crate::audit::Protocol;
 use crate::client::requests::performed::{Effect, RequestResult};
 use crate::client::{Client, Mode};
@@ -29,7 +27,7 @@ pub(in crate::client) struct Consumer {
     pub(in crate::client) channel: ChannelNumber,
     pub(in crate::client) ack_mode: AckMode,
     host: QueueHost,
-    pub(super) queue: QueueId,
+    pub(in crate::client) queue: QueueId,
     /// Whether the queue may be auto-deleted when its last consumer is cancelled.
     auto_delete: bool,
     reads_stream: bool,
@@ -104,7 +102,7 @@ impl Client {
         async move { drop(join_all(responses).await) }
     }
 
-    pub(super) fn subscriptions(&self) -> Vec<SubscriptionId> {
+    pub(in crate::client) fn subscriptions(&self) -> Vec<SubscriptionId> {
         self.consumers.registered.keys().copied().collect()
     }
 
@@ -140,6 +138,9 @@ impl Client {
     /// Applies the result of a request to the connection's state before the response is sent to the client.
     pub(in crate::client) fn apply_result(&mut self, channel: ChannelNumber, performed: &mut RequestResult) {
         self.audit_access_error("request", performed.reply.as_ref().err());
+        if performed.reply.is_err() {
+            self.forget_destination();
+        }
 
         match std::mem::replace(&mut performed.effect, Effect::Nothing) {
             Effect::Nothing | Effect::Rechecked => {}
@@ -233,6 +234,7 @@ impl Client {
 
     fn add_consumer(&mut self, subscription: SubscriptionId, consumer: Consumer) {
         self.consumers.registered.insert(subscription, consumer);
+        self.watch_consumer(subscription);
         self.entry.set_consumers(self.consumers.registered.len());
     }
 
@@ -242,6 +244,7 @@ impl Client {
             publisher.disable_direct_reply(subscription);
         }
         self.consumers.listing_info.remove(&subscription);
+        self.access.on_consumer_removed(subscription);
         self.report_consumer_removed(subscription);
         let consumer = self.consumers.registered.remove(&subscription)?;
         self.entry.set_consumers(self.consumers.registered.len());
@@ -280,23 +283,6 @@ impl Client {
                 broker.wait_for_auto_delete(consumer.queue).await;
             }
         }
-    }
-
-    /// Returns the consumers whose user no longer has read permission on their queue.
-    #[must_use]
-    pub(in crate::client) fn forbidden_consumers(&self) -> Vec<(SubscriptionId, ChannelNumber)> {
-        let catalogue = self.caller.broker.catalogue().read();
-        let may_read = |queue| {
-            catalogue.queue_by_id(queue).is_none_or(|spec| {
-                let check = resource_check(&self.caller.vhost, Access::Read, Resource::Queue(&spec.name));
-                self.caller.principal.check_local(&catalogue, &check).is_ok()
-            })
-        };
-        // A direct reply-to consumer needs no permission.
-        let asked = |subscription: &SubscriptionId| self.consumers.listing_info.contains_key(subscription);
-        let consumers = self.consumers.registered.iter().filter(|(subscription, _)| asked(subscription));
-        let forbidden = consumers.filter(|(_, consumer)| !may_read(consumer.queue));
-        forbidden.map(|(subscription, consumer)| (*subscription, consumer.channel)).collect()
     }
 
     /// Settles deliveries.
@@ -397,7 +383,11 @@ impl Client {
     /// Sends an input for a consumer to its queue's host. If the queue has just moved, the input also goes to
     /// the previous host's session, which may still hold the consumer and must hand over its current state. A
     /// session that does not know the consumer ignores the input.
-    pub(super) fn send_to_consumer_host(&mut self, consumer: &Consumer, input: impl Fn() -> SessionInput) {
+    pub(in crate::client) fn send_to_consumer_host(
+        &mut self,
+        consumer: &Consumer,
+        input: impl Fn() -> SessionInput,
+    ) {
         let host = self.host_of(consumer);
         if host != consumer.host {
             self.send(consumer.host, input());

@@ -16,6 +16,7 @@ use crate::session::handle::SessionInput;
 struct Entry {
     since: Instant,
     is_written: bool,
+    is_set_aside: bool,
     ack_mode: AckMode,
 }
 
@@ -41,7 +42,9 @@ impl Unacked {
         is_written: bool,
     ) {
         let since = Instant::now();
-        self.0.extend(deliveries.map(|delivery| (delivery, Entry { since, is_written, ack_mode })));
+        self.0.extend(
+            deliveries.map(|delivery| (delivery, Entry { since, is_written, is_set_aside: false, ack_mode })),
+        );
     }
 
     pub(in crate::client) fn remove(&mut self, deliveries: &[DeliveryRef]) {
@@ -70,6 +73,15 @@ impl Client {
         self.credit(deliveries.iter().copied());
     }
 
+    /// Keeps a delivery unsettled that the client will not receive. It does not time out, and returns to its queue when
+    /// the connection closes.
+    pub fn set_aside(&mut self, delivery: DeliveryRef, bytes: usize) {
+        if let Some(entry) = self.unacked.0.get_mut(&delivery) {
+            entry.is_set_aside = true;
+        }
+        self.credit(std::iter::once((delivery, bytes)));
+    }
+
     /// Acknowledges a delivery. The future resolves to `true` once the acknowledgement is durable, or to
     /// `false` if the node stops first.
     pub fn settle_durably(&mut self, delivery: DeliveryRef) -> impl Future<Output = bool> + Send + use<> {
@@ -89,7 +101,9 @@ impl Client {
     ) {
         let is_overdue = |source: &DeliveryRef, entry: &mut Entry| {
             let age_ms = u64::try_from(entry.since.elapsed().as_millis()).unwrap_or(u64::MAX);
-            entry.ack_mode == AckMode::Manual && timeouts.exceeded(source, age_ms).is_some()
+            entry.ack_mode == AckMode::Manual
+                && !entry.is_set_aside
+                && timeouts.exceeded(source, age_ms).is_some()
         };
         let overdue: Vec<DeliveryRef> =
             self.unacked.0.extract_if(is_overdue).map(|(source, _)| source).collect();

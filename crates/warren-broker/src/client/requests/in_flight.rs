@@ -6,7 +6,6 @@ use std::collections::VecDeque;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use warren_types::connection::Event;
-use warren_types::link::LinkEvent;
 use warren_types::request::{Reply, Request, ReturnReason, TxCommit};
 use warren_types::{AmqpError, ChannelNumber, ReplyCode, SubscriptionId};
 
@@ -178,13 +177,7 @@ impl Client {
                 }
                 if rechecks_access || self.requests.overlaps_renewal {
                     self.requests.overlaps_renewal = !self.requests.is_empty();
-                    for (subscription, channel) in self.forbidden_consumers() {
-                        self.unsubscribe(subscription);
-                        events.push(match self.entry.uses_links() {
-                            true => Event::Link(LinkEvent::AccessLost(channel)),
-                            false => Event::ConsumerCancelled(channel, subscription),
-                        });
-                    }
+                    self.cancel_forbidden_consumers(events);
                 }
             }
             Outcome::Done(result) => {

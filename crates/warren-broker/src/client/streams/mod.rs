@@ -1,6 +1,7 @@
 //! The broker's session for a connection of the stream protocol. It wraps a [`Client`], which logs in, publishes and
 //! applies the node's limits as for any other protocol, and adds publishers, subscriptions and the protocol's requests.
 
+mod access;
 mod offsets;
 mod outcome;
 mod producers;
@@ -15,29 +16,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use warren_catalogue::{Access, Resource};
 use warren_proto::stream::{Owner, Publisher};
+use warren_types::PublishToken;
 use warren_types::connection::{Command, Event};
 use warren_types::request::Publish;
 use warren_types::stream::{StreamCommand, StreamError, StreamEvent, StreamReply, StreamRequest};
-use warren_types::{PublishToken, QueueId, QueueSpec};
 
 use self::offsets::{HeldOffset, HeldOffsets};
 use self::outcome::{Outcome, Refusal};
 pub(crate) use self::producers::fence_publishers;
 use self::producers::{Producer, Sequence};
 use self::subscriptions::Subscriptions;
-use super::authorize::authorize_stream;
 use super::commands::Task;
 use super::events::await_task;
-use super::links::catalogue_change;
-use super::{Client, ClientEntry, Peer};
-use crate::access::resource_check;
+use super::{AccessWatch, Client, ClientEntry, Peer};
 use crate::context::Broker;
 use crate::streams::state::Listing;
 
-/// The minimum interval between checks that the connection's streams still exist and may still be used. Without it,
-/// every change of the catalogue would wake every connection.
+/// The minimum interval between checks that the connection's streams still exist. Without it, every change of the
+/// catalogue would wake every connection.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The broker's session for one connection of the stream protocol. Its methods correspond to those of [`Client`].
@@ -56,8 +53,7 @@ pub struct StreamClient {
     listing: Arc<Mutex<Listing>>,
     /// Completes when the connection's streams must be checked again.
     next_check: Option<Task<()>>,
-    /// Returns the streams for which a backend has revoked write access. An idle connection has no such task.
-    revocations: Option<Task<Vec<QueueId>>>,
+    access: AccessWatch<access::Use>,
     held_offsets: HeldOffsets,
     /// The events of `client` that have not been passed on yet.
     client_events: Vec<Event>,
@@ -80,7 +76,7 @@ impl StreamClient {
             publishers: BTreeMap::new(),
             listing,
             next_check: None,
-            revocations: None,
+            access: AccessWatch::default(),
             held_offsets: HeldOffsets::default(),
             client_events: Vec::new(),
         }
@@ -112,7 +108,6 @@ impl StreamClient {
                 self.submit_offset(HeldOffset { stream, reference, offset });
             }
             StreamCommand::CountPublishes(id, counts) => {
-                self.watch_revocations();
                 self.client.count_confirms(counts.confirmed);
                 if let Some(producer) = self.publishers.get_mut(&id).filter(|_| counts.confirmed > 0) {
                     producer.on_confirm(self.client.broker());
@@ -122,13 +117,16 @@ impl StreamClient {
                     publisher.confirmed += counts.confirmed;
                     publisher.errored += counts.errored;
                 }
+                if counts.errored > 0 {
+                    self.end_if_forbidden(id, events);
+                }
             }
             StreamCommand::DeletePublisher(id) => self.delete_publisher(id),
             StreamCommand::Credit(id, credit) => self.subscriptions.add_credit(id, credit),
             StreamCommand::Unsubscribe(id) => self.subscriptions.remove(id),
             StreamCommand::ConsumerUpdated(id, offset) => self.subscriptions.on_updated(id, offset, events),
         }
-        events.extend(self.client_events.drain(..).map(StreamEvent::Connection));
+        self.forward_events(events);
     }
 
     /// Waits for events or a change of [`Self::has_capacity`]. Chunks and confirms stay queued unless
@@ -155,20 +153,17 @@ impl StreamClient {
             let has_chunks = accepts_deliveries && self.subscriptions.has_deliverable();
             tokio::select! {
                 biased;
-                revoked = await_task(&mut self.revocations), if !is_deleting => {
-                    self.revocations = None;
-                    self.check_streams(&revoked, events);
-                }
+                revoked = self.access.revoked(), if !is_deleting => self.end_revoked(revoked, events),
                 () = self.client.wait(&mut self.client_events, accepts_deliveries) => {}
                 result = await_task(&mut self.request), if is_sent => self.finish_request(result, events),
                 decision = await_task(&mut self.held_offsets.request) => self.release_offsets(decision),
-                () = await_task(&mut self.next_check), if !is_deleting => self.check_streams(&[], events),
+                () = await_task(&mut self.next_check), if !is_deleting => self.end_deleted(events),
                 update = self.subscriptions.next_update() => self.subscriptions.on_update(update, events),
                 () = std::future::ready(()), if has_chunks => {}
                 // A blocked client does not report when its outbox has drained.
                 () = async { tokio::time::sleep(CHECK_INTERVAL).await }, if is_held_back => {}
             }
-            events.extend(self.client_events.drain(..).map(StreamEvent::Connection));
+            self.forward_events(events);
             if accepts_deliveries {
                 self.subscriptions.deliver(events);
             }
@@ -268,6 +263,10 @@ impl StreamClient {
 
     fn finish_request(&mut self, result: Result<Outcome, Refusal>, events: &mut Vec<StreamEvent>) {
         self.request = None;
+        let is_renewal = matches!(result, Ok(Outcome::Login(_)));
+        if matches!(result, Ok(Outcome::Publisher(..) | Outcome::Subscription(_))) {
+            self.access.on_started(&self.client.authorizer());
+        }
         let reply = match result {
             Ok(outcome) => self.apply(outcome),
             Err(Refusal { code, cause }) => {
@@ -279,7 +278,21 @@ impl StreamClient {
             }
         };
         events.push(StreamEvent::Reply(reply));
-        self.check_streams(&[], events);
+        if is_renewal {
+            self.end_forbidden(events);
+        }
+        self.end_deleted(events);
+    }
+
+    fn forward_events(&mut self, events: &mut Vec<StreamEvent>) {
+        let mut checks_access = false;
+        for event in self.client_events.drain(..) {
+            checks_access |= matches!(event, Event::CheckAccess);
+            events.push(StreamEvent::Connection(event));
+        }
+        if checks_access {
+            self.access.check(self.client.authorizer(), self.needs());
+        }
     }
 
     fn apply(&mut self, outcome: Outcome) -> Result<StreamReply, StreamError> {
@@ -297,7 +310,8 @@ impl StreamClient {
                 return Ok(StreamReply::Number(self.sequence.insert(read).value));
             }
             Outcome::Login(attempt) => {
-                attempt.result.map_err(|_| StreamError::AccessRefused)?;
+                attempt.result.as_ref().map_err(|_| StreamError::AccessRefused)?;
+                self.client.record_password(&attempt);
                 self.client.watch_expiry();
             }
             Outcome::Publisher(id, producer) => {
@@ -323,52 +337,6 @@ impl StreamClient {
     fn delete_publisher(&mut self, id: u8) {
         self.publishers.remove(&id);
         self.listing.lock().publishers.remove(&id);
-    }
-
-    fn watch_revocations(&mut self) {
-        let caller = &self.client.caller;
-        if self.revocations.is_some() || !caller.principal.has_remote_rules() {
-            return;
-        }
-        let grant = |Producer { spec, .. }: &Producer| {
-            (spec.id, resource_check(&caller.vhost, Access::Write, Resource::Queue(&spec.name)).to_static())
-        };
-        let grants: BTreeMap<_, _> = self.publishers.values().map(grant).collect();
-        // The search has its own task, because it holds a backend's resources while this connection may be blocked.
-        let search = tokio::spawn(caller.principal.clone().find_revoked(Vec::from_iter(grants)));
-        self.revocations = Some(Box::pin(async move { search.await.unwrap_or_default() }));
-    }
-
-    /// Ends the publishers and subscriptions whose stream was deleted, or whose user has lost access to it.
-    fn check_streams(&mut self, revoked: &[QueueId], events: &mut Vec<StreamEvent>) {
-        let (caller, mut ended) = (self.client.caller.clone(), BTreeMap::<_, (Vec<u8>, Vec<u8>)>::new());
-        let revision = {
-            let catalogue = caller.broker.catalogue().read();
-            let is_lost = |spec: &QueueSpec, access| {
-                let current =
-                    authorize_stream(&catalogue, &caller.principal, &caller.vhost, access, &spec.name);
-                !current.is_ok_and(|current| current.id == spec.id)
-            };
-            for (id, Producer { spec, .. }) in self
-                .publishers
-                .iter()
-                .filter(|(_, one)| revoked.contains(&one.spec.id) || is_lost(&one.spec, Access::Write))
-            {
-                ended.entry(spec.name.to_string()).or_default().0.push(*id);
-            }
-            for (id, spec) in self.subscriptions.streams().filter(|(_, spec)| is_lost(spec, Access::Read)) {
-                ended.entry(spec.name.to_string()).or_default().1.push(id);
-            }
-            catalogue.revision()
-        };
-        for (stream, (publishers, subscriptions)) in ended {
-            publishers.iter().for_each(|id| self.delete_publisher(*id));
-            subscriptions.iter().for_each(|id| self.subscriptions.remove(*id));
-            events.push(StreamEvent::Unavailable { stream, publishers, subscriptions });
-        }
-        let has_streams = !self.publishers.is_empty() || self.subscriptions.streams().next().is_some();
-        self.next_check =
-            has_streams.then(|| catalogue_change(&caller.broker.cluster, revision, CHECK_INTERVAL));
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) struct Sequence {
 
 impl Sequence {
     /// Reads a producer's sequence for a client. `own` is its connection's publisher of that name. Only a client
-    /// that may write to the stream fences publishers.
+    /// that may write to the stream affects its publishers.
     pub(super) async fn query(
         streams: &Arc<Streams>,
         spec: &Arc<QueueSpec>,
@@ -58,14 +58,14 @@ impl Sequence {
         let value = read_sequence(streams, spec, &reference).await?;
         let mut used_ids = None;
         match own {
-            None => SequenceReads::record(streams, spec, &reference, value).await?,
+            None if may_write => SequenceReads::record(streams, spec, &reference, value).await?,
             // The new epoch has lifted any fence, but the application may have taken its ids from an earlier read.
             Some(own) if !own.has_published && own.declared_at != value => {
                 let reads = SequenceReads::load(streams, spec, &reference).await?;
                 let verdicts = owners.verdicts().await?;
                 used_ids = Some(UsedIds::load(streams, spec, reads.outdated(value), value, verdicts).await?);
             }
-            Some(_) => {}
+            Some(_) | None => {}
         }
         Ok(Self { stream: spec.id, reference, value, newest_epoch: owners.newest.epoch(), used_ids })
     }

@@ -50,6 +50,7 @@ pub(crate) fn form(nodes: u64, shards: u32) -> Command {
             name: "guest".to_owned(),
             password_hash: hash_password([1, 2, 3, 4], b"guest"),
             tags: vec!["administrator".to_owned()],
+            old_password: None,
         },
         time: UnixMillis(1_700_000_000_000),
     })

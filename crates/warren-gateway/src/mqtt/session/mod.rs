@@ -1,8 +1,8 @@
 //! Executes the actions of one connection's state machine, and reports their results as events.
 
+mod access;
 mod open;
 mod requests;
-mod resume;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,8 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::FutureExt as _;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use tokio::sync::oneshot;
 use warren_broker::client::CREDENTIAL_EXPIRED;
-use warren_broker::client::ClientEntry;
+use warren_broker::client::{AccessWatch, ClientEntry};
 use warren_broker::{Broker, Client, InjectedBug, is_bug_injected};
 use warren_mqtt::Reason;
 use warren_mqtt::connection::{Action, Connection, Delivery, Event, Failure, Outcome, Response};
@@ -53,8 +54,10 @@ struct LoggedIn {
     claimed_at: u64,
     /// Whether an earlier connection of the client may still publish, because its node did not respond.
     may_overlap: Arc<AtomicBool>,
-    /// Set while an external user resumes a session.
-    authorized_bindings: Option<Box<resume::AuthorizedBindings>>,
+    /// Passes the result of `AuthorizeSession` to `OpenSession`.
+    admission: Option<oneshot::Receiver<access::Admission>>,
+    /// Watches the permissions of the filters, and under `None` those of the whole session.
+    access: AccessWatch<Option<String>>,
     /// Pending operations that need no ordering relative to the channel's publishes and requests.
     tasks: FuturesUnordered<Task<Option<Event>>>,
     channel_events: Vec<connection::Event>,
@@ -122,17 +125,25 @@ impl Session<Connection> for MqttSession {
                 .push(Event::LoggedIn(result.map(|client| self.client.insert(client).id.to_string())));
         }
         let Some(client) = &mut self.client else { return std::future::pending().await };
-        let LoggedIn { channel, tasks, channel_events, id, .. } = &mut **client;
+        let LoggedIn { channel, tasks, channel_events, id, access, .. } = &mut **client;
+        let mut revoked = Vec::new();
         tokio::select! {
             biased;
+            found = access.revoked() => revoked = found,
             Some(event) = tasks.next(), if !tasks.is_empty() => events.extend(event),
             () = channel.wait(channel_events, accepts_deliveries) => {}
         }
         for event in channel_events.drain(..) {
+            if let connection::Event::Response { reply: Ok(Reply::Consumed { .. }), .. } = &event {
+                access.on_started(&channel.authorizer());
+            }
             if let connection::Event::PublishFailed(_, error) = &event {
                 channel.log_error(&format!("refused a message of MQTT client '{id}': {error}"));
             }
             translate(event, &self.broker, events);
+        }
+        if !revoked.is_empty() {
+            events.extend(client.on_revoked(revoked));
         }
         for action in client.blocked_actions.as_mut().map(std::mem::take).into_iter().flatten() {
             client.submit(action, &self.settings, events);
@@ -247,7 +258,17 @@ impl LoggedIn {
                     self.submit(action, settings, events);
                 }
             }
-            Action::EndChange => self.change = None,
+            Action::EndChange => {
+                self.change = None;
+                self.access.on_started(&self.channel.authorizer());
+            }
+            Action::CheckAccess { queues, filters } => self.check_access(queues, filters),
+            Action::SetAside(delivery, bytes, prefetch) => {
+                self.channel.set_aside(delivery, bytes);
+                self.command(Command::SetPrefetch(Vec::from_iter(
+                    delivery.subscription.map(|id| (id, prefetch)),
+                )));
+            }
             Action::Settle(outcome, delivery) => self.command(Command::settle(outcome, vec![delivery])),
             Action::Skipped(delivery, bytes) => self.channel.record_written(&[(delivery, bytes)]),
             Action::Requeue(delivery) => {
@@ -352,6 +373,7 @@ fn translate(event: connection::Event, broker: &warren_broker::Broker, events: &
                 Event::Delivered(Delivery { source, redelivered, message: delivery.message })
             }));
         }
+        Broker::CheckAccess => Event::CheckAccess,
         Broker::ConsumerCancelled(..) => Event::QueueDeleted,
         Broker::ConsumerTimedOut(_) => {
             close(Reason::AdministrativeAction, "delivery acknowledgement timed out")

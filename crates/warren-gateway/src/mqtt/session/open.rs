@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::stream::FuturesUnordered;
 use warren_broker::audit::Protocol;
-use warren_broker::client::Mode;
+use warren_broker::client::{AccessWatch, Mode};
 use warren_broker::{Broker, Client};
 use warren_mqtt::connection::Failure;
 use warren_mqtt::{Connect, Version};
@@ -48,7 +48,8 @@ pub(super) async fn log_in(
         is_aborted: Arc::default(),
         claimed_at: 0,
         may_overlap: Arc::default(),
-        authorized_bindings: None,
+        admission: None,
+        access: AccessWatch::default(),
         tasks,
         channel_events: Vec::new(),
         change: None,

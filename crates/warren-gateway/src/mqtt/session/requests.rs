@@ -74,19 +74,19 @@ impl LoggedIn {
             Request::AuthorizeSession { clean_start } => {
                 let queues = names::session_queues(&id).into_iter().take(2).collect();
                 let result = self.channel.authorize_takeover(queues, clean_start);
-                let subscriptions = (!clean_start && !self.channel.principal().is_internal())
-                    .then(|| self.authorize_stored_subscriptions(settings));
+                let access = self.session_access(clean_start, settings);
+                let (on_admitted, admission) = tokio::sync::oneshot::channel();
+                self.admission = Some(admission);
                 let authorized = async move {
+                    let admission = access.admit(None).await?;
                     result.await?;
-                    if let Some(subscriptions) = subscriptions {
-                        subscriptions.await?;
-                    }
+                    let _closed = on_admitted.send(admission);
                     Ok(Response::Done)
                 };
                 self.report(async move { Event::Response(tag, authorized.await) }, events);
             }
             Request::OpenSession { clean_start } => {
-                self.open_session(tag, clean_start, settings.config.exchange.clone());
+                self.open_session(tag, clean_start, settings);
             }
             Request::ReadLog => self.respond(tag, async move {
                 store.journals.refresh().await?;
@@ -96,7 +96,8 @@ impl LoggedIn {
                 // A persistent session records a shared subscription as a binding whose key starts with `$share`.
                 let sparkplug = settings.machine.sparkplug;
                 let rebound = self.channel.rebind(add, remove, move |binding| {
-                    binding_to_authorize(binding, sparkplug).as_ref().unwrap_or(binding).routing_key.clone()
+                    binding_to_authorize(binding, sparkplug)
+                        .map_or_else(|| binding.routing_key.clone(), |(_, checked)| checked.routing_key)
                 });
                 self.finish(tag, rebound);
             }
@@ -196,13 +197,18 @@ impl LoggedIn {
         });
     }
 
-    fn open_session(&mut self, tag: u64, clean_start: bool, exchange: String) {
+    fn open_session(&mut self, tag: u64, clean_start: bool, settings: &Settings) {
         let (queues, own_will) = (names::session_queues(&self.id), self.will.as_ref().map(|own| own.number));
         let successor =
             Successor { client_id: Arc::clone(&self.id), own_will, is_aborted: Arc::clone(&self.is_aborted) };
-        let authorized = self.authorized_bindings.take();
+        let (access, exchange) =
+            (self.session_access(clean_start, settings), settings.config.exchange.clone());
+        let earlier = self.admission.take().and_then(|mut admission| admission.try_recv().ok());
+        let will_key = self.will.as_ref().map(|own| own.will.message.routing_key.to_string_lossy());
+        let guard = access.clone();
         let claimed;
-        (self.claimed_at, claimed) = self.channel.claim(!clean_start);
+        (self.claimed_at, claimed) =
+            self.channel.claim(!clean_start, will_key.as_deref(), move |stakes| guard.may_replace(stakes));
         let may_overlap = Arc::clone(&self.may_overlap);
         let (store, id, is_new) = (Arc::clone(&self.store), Arc::clone(&self.id), self.has_assigned_id);
         self.respond(tag, async move {
@@ -210,11 +216,17 @@ impl LoggedIn {
             if is_new || is_bug_injected(InjectedBug::ForgetSession) {
                 return Ok(Response::Session(session));
             }
-            let claimed = claimed.await;
+            let claimed = claimed.await?;
             may_overlap.store(claimed.may_overlap, Ordering::Relaxed);
             session.is_contended = !claimed.is_complete;
+            // The previous connection may have subscribed before it closed.
+            store.journals.refresh().await?;
+            let admission = access.admit(earlier).await?;
+            let may_end = |will: &StoredWill| access.may_end_will(will);
             session.had_delayed_will =
-                store.resolve_previous(&successor, clean_start, &claimed.cleared).await?;
+                store.resolve_previous(&successor, clean_start, &claimed.cleared, may_end).await?;
+            access.adopt(&admission).await?;
+            session.revoked = admission.revoked;
             let journals = &store.journals;
             session.queues = queues.map(|name| {
                 let queue = journals.find(&name).ok().filter(|queue| queue.exclusive.is_none())?;
@@ -225,9 +237,6 @@ impl LoggedIn {
                     bindings: journals.broker().queue_bindings(&queue, Some(&exchange)),
                 })
             });
-            if let Some(authorized) = authorized {
-                authorized.check_unchanged(&session)?;
-            }
             if let [_, _, log @ Some(_)] = &mut session.queues
                 && !clean_start
             {

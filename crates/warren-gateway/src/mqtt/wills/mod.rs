@@ -192,16 +192,16 @@ impl Store {
     }
 
     /// Publishes or cancels the wills left by a client's earlier connections, including a delayed will.
-    /// `cleared` lists the nodes that have already closed those connections. Returns true if a delayed will was
-    /// cancelled.
-    pub(super) async fn resolve_previous(
+    /// `cleared` lists the nodes that have already closed those connections. `may_end` authorizes each will first. The
+    /// catalogue must be current. Returns true if a delayed will was cancelled.
+    pub(super) async fn resolve_previous<F: Future<Output = Result<(), AmqpError>>>(
         self: &Arc<Self>,
         successor: &Successor,
         clean_start: bool,
         cleared: &[u64],
+        may_end: impl Fn(&StoredWill) -> F,
     ) -> Result<bool, AmqpError> {
         let (broker, mut was_cancelled, mut has_lost_logs) = (self.journals.broker(), false, false);
-        self.journals.refresh().await?;
         for log in self.journals.with_prefix(names::WILL_LOG) {
             let Some(writer @ (node, incarnation)) = names::will_log_writer(&log.name) else { continue };
             if is_running(broker, (node, incarnation), &log) && cleared.contains(&node)
@@ -214,6 +214,8 @@ impl Store {
             loop {
                 let taken = self.logs.take(&log, Some(successor.clone()), except).await?;
                 for (number, will) in taken.wills {
+                    // After a refusal, the lease expires and the sweep publishes the will.
+                    may_end(&will).await?;
                     if will.delay_s > 0 && !clean_start {
                         successor.check_not_aborted()?;
                         was_cancelled = true;
@@ -232,6 +234,9 @@ impl Store {
         if has_lost_logs {
             // The previous lease holder may have moved the will to a timer in the meantime.
             self.journals.refresh().await?;
+        }
+        if let Some(will) = self.delayed_will(&successor.client_id).await? {
+            may_end(&will).await?;
         }
         successor.check_not_aborted()?;
         Ok(self.resolve_timers(&successor.client_id, clean_start).await? || was_cancelled)

@@ -74,7 +74,7 @@ impl Reader {
     }
 
     /// Appends records, then reads the queue to the end. A deleted queue is treated as empty.
-    async fn sync(&mut self, records: Vec<Message>) -> Result<(), AmqpError> {
+    pub(super) async fn sync(&mut self, records: Vec<Message>) -> Result<(), AmqpError> {
         let synced = async {
             if !records.is_empty() && self.exists() {
                 self.journals.append(&self.queue.name, records).await?;

@@ -48,7 +48,7 @@ impl Fixture {
         };
         timeout(Duration::from_secs(60), is_ready).await.unwrap();
         let store = Stores::new(Sparkplug::Off, Limits { topics: 1, bytes: 1024 }).for_vhost(&broker, "/");
-        store.journals.create_queue(WATCHER, &[]).await.unwrap();
+        store.journals.create_queue(WATCHER, &[], |_| async { Ok(()) }).await.unwrap();
         let binding = Binding {
             queue: WATCHER.into(),
             exchange: "amq.topic".into(),
@@ -160,7 +160,7 @@ async fn a_delayed_will_that_a_slow_holder_cancels_stays_cancelled() {
 #[tokio::test]
 async fn an_aborted_connect_takes_no_will() {
     let fixture = Fixture::start(0).await;
-    let result = fixture.store.resolve_previous(&successor(true), true, &[]).await;
+    let result = fixture.store.resolve_previous(&successor(true), true, &[], |_| async { Ok(()) }).await;
     assert_eq!((result.is_err(), fixture.count(WATCHER).await), (true, 0));
     fixture.lease().await;
     fixture.stop().await;
@@ -170,7 +170,7 @@ async fn an_aborted_connect_takes_no_will() {
 async fn an_aborted_connect_cancels_no_timer() {
     let fixture = Fixture::start(3600).await;
     fixture.lose_client().await;
-    let result = fixture.store.resolve_previous(&successor(true), false, &[]).await;
+    let result = fixture.store.resolve_previous(&successor(true), false, &[], |_| async { Ok(()) }).await;
     assert_eq!((result.is_err(), fixture.is_delayed().await), (true, true));
     fixture.stop().await;
 }
@@ -181,7 +181,7 @@ async fn will_logs_and_session_logs_are_read_after_a_commit() {
     let fixture = Fixture::start(0).await;
     let (journals, admin) = (&fixture.store.journals, fixture.node.admin());
     let session_log = names::session_log(CLIENT);
-    journals.create_queue(&session_log, &[]).await.unwrap();
+    journals.create_queue(&session_log, &[], |_| async { Ok(()) }).await.unwrap();
     let commits = async || admin.figures().await.commits.classes.iter().sum::<u64>();
     for log in [&*fixture.log.name, &session_log] {
         let before = commits().await;

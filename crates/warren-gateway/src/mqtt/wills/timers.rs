@@ -139,6 +139,17 @@ impl Store {
         self.journals.create_queue(&name, &arguments).await
     }
 
+    /// Returns a client's will whose delay has not elapsed.
+    pub(super) async fn delayed_will(&self, client_id: &str) -> Result<Option<StoredWill>, AmqpError> {
+        let timer = self.journals.find(&format!("{}{client_id}", names::DELAYED_WILL)).ok();
+        let is_pending =
+            |timer: &Arc<QueueSpec>| argument(timer, DUE_ARGUMENT).is_some_and(|due| due > wall_clock().0);
+        let Some(timer) = timer.filter(is_pending) else { return Ok(None) };
+        let mut reader = Reader::new(&self.journals, &timer);
+        reader.sync(Vec::new()).await?;
+        Ok(reader.state.get(0).cloned())
+    }
+
     /// Fires or cancels the timers of a client that has reconnected. Returns true if a delayed will was
     /// cancelled.
     pub(super) async fn resolve_timers(&self, client_id: &str, clean_start: bool) -> Result<bool, AmqpError> {

@@ -1,15 +1,17 @@
 //! Users. As in RabbitMQ, administrators can read password hashes.
 
+use std::time::Duration;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use warren_api::User;
+use warren_api::{OldPassword, User};
 use warren_broker::admin::{Password, UserInfo, UserLimits};
 
 use crate::api::limits::{describe_user_limits, read_user_limits};
 use crate::api::{ApiRequest, check_name, created};
 use crate::error::ApiError;
-use crate::request::body::Object;
+use crate::request::body::{Object, integer};
 use crate::response::reply::Reply;
 
 const SHA256: &str = "rabbit_password_hashing_sha256";
@@ -18,6 +20,8 @@ const MD5: &str = "rabbit_password_hashing_md5";
 /// The base64 length of a 4-byte salt plus a SHA-512 hash. With SHA-256, the length is 48.
 const SHA512_LENGTH: usize = 92;
 const MD5_LENGTH: usize = 28;
+/// How long an old password may stay valid.
+const KEEP_OLD_MAX_MS: u64 = 365 * 86_400_000;
 
 /// The tag that prevents a user from being changed over HTTP, as in RabbitMQ 4.2 and later.
 const PROTECTED_TAG: &str = "protected";
@@ -86,6 +90,32 @@ impl ApiRequest<'_> {
             self.admin.set_user_limits(name, limits).await?;
         }
         new.map(created).map_err(|error| ApiError::from_put_error(error, "not_found"))
+    }
+
+    pub(crate) async fn rotate_password(&self, name: &str) -> Result<Reply, ApiError> {
+        self.body.require_keys(&["password", "keep_old_ms"])?;
+        self.body.deny_unknown_keys(&["password", "keep_old_ms"])?;
+        let bad = |text: &str| ApiError::BadRequest(text.to_owned());
+        let password = self.body.text("password")?.filter(|password| !password.is_empty());
+        let password = password.ok_or_else(|| bad("password must not be empty"))?;
+        let keep_ms = self.body.get("keep_old_ms").and_then(integer).and_then(|ms| u64::try_from(ms).ok());
+        let keep_ms = keep_ms.filter(|ms| *ms <= KEEP_OLD_MAX_MS);
+        let keep_ms =
+            keep_ms.ok_or_else(|| bad("the old password can be kept for a time between 0 and 365 days"))?;
+        self.check_not_protected(name)?;
+        self.admin.rotate_password(name, password, Duration::from_millis(keep_ms)).await?;
+        self.details.add(format!("the old password of user '{name}' stays valid for {} s", keep_ms / 1000));
+        Ok(Reply::NoContent)
+    }
+
+    pub(crate) async fn old_passwords(&self) -> Result<Reply, ApiError> {
+        Ok(Reply::list(self.admin.old_passwords().await.into_iter().map(|old| OldPassword {
+            user: old.user,
+            valid_until: old.valid_until_ms,
+            last_login: Some(old.last_login_ms).filter(|ms| *ms > 0),
+            connections: old.connections,
+            missing_nodes: old.missing_nodes,
+        })))
     }
 
     pub(crate) async fn delete_user(&self, name: &str) -> Result<Reply, ApiError> {

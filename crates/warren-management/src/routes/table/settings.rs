@@ -41,6 +41,12 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Delete a user
     DELETE "/api/users/{user}" [Administrator] Ignored Audited -> NoContent
         => call!(|api, user| api.delete_user(user).await);
+    /// Change a user's password, and keep the old one valid for a time
+    POST "/api/warren/users/{user}/rotate-password" [Administrator] Json(PasswordRotationRequest) Audited -> NoContent
+        => call!(|api, user| api.rotate_password(user).await);
+    /// List the old passwords that are still valid, and their use
+    GET "/api/warren/old-passwords" [Administrator] Ignored Read -> List(OldPassword)
+        => call!(|api| api.old_passwords().await);
 
     // Permissions
     /// List permissions

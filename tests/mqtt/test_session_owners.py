@@ -1,0 +1,134 @@
+"""A session belongs to its user. Each user here may use the topics below some first levels."""
+
+import pytest
+from kit import amqp, mqtt
+from kit.http import http
+from kit.wait import eventually
+
+NOT_AUTHORIZED = 0x87
+PERSISTENT = {"clean": False, "session_expiry": 600}
+
+
+@pytest.fixture
+def allow(nodes, channel):
+    """Sets the first levels of the topics that a user may read and write."""
+
+    def set_topics(login, read, write=()):
+        patterns = {key: f"^({'|'.join(levels)})\\." for key, levels in (("read", read), ("write", write))}
+        path = f"/topic-permissions/%2F/{login['user']}"
+        assert http(nodes[0], "PUT", path, {"exchange": "amq.topic"} | patterns)[0] < 300
+        # A binding is confirmed once every node has applied it, and so everything before it.
+        queue = channel.declare(1, exclusive=True).queue
+        channel.call(1, "queue.bind", queue=queue, exchange="amq.fanout")
+
+    return set_topics
+
+
+@pytest.fixture
+def user(nodes, name, allow):
+    made = []
+
+    def make(read, write=()):
+        made.append(f"{name}u{len(made)}")
+        assert http(nodes[0], "PUT", f"/users/{made[-1]}", {"password": "p", "tags": "management"})[0] == 201
+        grant = dict.fromkeys(("configure", "write", "read"), "^(mqtt-subscription-.*|amq\\.topic)$")
+        assert http(nodes[0], "PUT", f"/permissions/%2F/{made[-1]}", grant)[0] == 201
+        allow(login := {"user": made[-1], "password": "p"}, read, write)
+        return login
+
+    yield make
+    for one in made:
+        http(nodes[0], "DELETE", f"/users/{one}")
+
+
+@pytest.fixture
+def assert_refused(mqtt_client, name):
+    """Asserts that a user gets the client identifier neither with nor without a clean start, on two nodes."""
+
+    def check(login):
+        for node, clean in (0, False), (0, True), (1, False), (1, True):
+            connack = mqtt_client(name, node=node).connect(clean=clean, session_expiry=600, **login)
+            assert connack.reason == NOT_AUTHORIZED
+            assert "secret" not in repr(connack)
+
+    return check
+
+
+@pytest.mark.parametrize("prefix", ["", "$share/g/"], ids=["own", "shared"])
+@pytest.mark.parametrize("session", [PERSISTENT, {}], ids=["persistent", "clean"])
+def test_a_live_session_needs_permission_for_every_filter(
+    connect, name, user, assert_refused, session, prefix
+):
+    levels = [name, f"{name}public"]
+    owner = connect(name, node=0, **user(levels), **session)
+    assert owner.subscribe(f"{name}public/#", f"{prefix}{name}/secret", qos=1) == [1, 1]
+    assert_refused(user(levels[1:]))
+    connect().store(f"{name}/secret", b"still here")
+    assert owner.message().payload == b"still here"
+    connect(name, node=1, **user(levels), **session)
+    assert owner.gone() == 0x8E
+
+
+def test_a_stored_session_passes_to_the_user_who_resumes_it(connect, name, user, assert_refused):
+    first, second = user([name]), user([name, f"{name}b"])
+    client = connect(name, **first, **PERSISTENT)
+    assert client.subscribe(f"{name}/secret", qos=1) == [1]
+    client.disconnect()
+    connect().store(f"{name}/secret", b"stored")
+    assert_refused(user(["other"]))
+    client = connect(name, **second, **PERSISTENT)
+    assert client.message().payload == b"stored"
+    assert client.subscribe(f"{name}b/secret", qos=1) == [1]
+    client.disconnect()
+    assert_refused(first)
+
+
+@pytest.mark.parametrize("is_connected", [True, False], ids=["connected", "delayed"])
+def test_a_will_is_ended_only_by_a_user_who_may_publish_it(
+    connect, nodes, name, user, assert_refused, is_connected
+):
+    watcher, topic = connect(), f"{name}/secret"
+    watcher.subscribe(topic, qos=1)
+    will = (topic, b"offline", 1, 0, {"will_delay": 600})
+    owner = connect(name, node=0, will=will, **user([], [name]), **PERSISTENT)
+    if not is_connected:
+        owner.abort()
+        eventually(lambda: http(nodes[0], "GET", f"/queues/%2F/mqtt-will-{name}")[0] == 200, "the will waits")
+    assert_refused(user([name]))
+    watcher.expect_no_message(topic)
+    connect(name, node=1, **user([], [name]))
+    assert watcher.message().payload == b"offline"
+
+
+def test_the_owner_resumes_without_a_revoked_filter(connect, name, user, allow):
+    login, publisher = user([name, f"{name}b"]), connect()
+    client = connect(name, receive_maximum=1, **login, **PERSISTENT)
+    assert client.subscribe(f"{name}/#", f"{name}b/#", qos=1) == [1, 1]
+    publisher.store(f"{name}b/a", b"unacknowledged")
+    client.expect(mqtt.PUBLISH)
+    client.disconnect()
+    allow(login, [name])
+    publisher.store(f"{name}b/a", b"forbidden")
+    for _ in range(2):
+        publisher.store(f"{name}/a", b"allowed")
+        client = connect(name, receive_maximum=1, **login, **PERSISTENT)
+        assert client.message().payload == b"allowed"
+        client.disconnect()
+    allow(login, [name, f"{name}b"])
+    client = connect(name, **login, **PERSISTENT)
+    assert client.message().payload == b"unacknowledged"
+
+
+def test_a_sessions_queue_needs_its_topics_on_other_protocols(connect, nodes, name, user):
+    client, queue = connect(name, **PERSISTENT), f"mqtt-subscription-{name}qos1"
+    client.subscribe(f"{name}/secret", qos=1)
+    client.disconnect()
+    connect().store(f"{name}/secret", b"stored")
+    stranger = amqp.Client(*nodes[0].address).login(**(login := user(["other"])))
+    for number, method in enumerate(["basic.get", "basic.consume", "queue.purge", "queue.delete"], 1):
+        stranger.send(stranger.channel(number), method, queue=queue)
+        stranger.expect("channel.close", number, reply_code=403)
+    stranger.abort()
+    path, get = f"/queues/%2F/{queue}/get", {"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}
+    assert http(nodes[0], "POST", path, get, f"{login['user']}:p")[0] == 401
+    assert http(nodes[0], "POST", path, get, f"{user([name])['user']}:p")[1][0]["payload"] == "stored"
