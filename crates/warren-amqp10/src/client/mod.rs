@@ -124,7 +124,15 @@ impl LinkOptions {
             handle,
             role,
             snd_settle_mode: Some(mode),
-            source: Source { address: source.0, durable: source.1, filter, ..Source::default() }.into_value(),
+            source: Source {
+                address: source.0,
+                durable: source.1,
+                // By default, even a durable source expires when the session ends.
+                expiry_policy: source.1.map(|_| "never".into()),
+                filter,
+                ..Source::default()
+            }
+            .into_value(),
             target: Target { address: target.0, durable: target.1, ..Target::default() }.into_value(),
             properties: self.properties,
             ..Attach::default()
@@ -264,6 +272,26 @@ impl Client {
         }
     }
 
+    /// Changes the maximum number of unsettled deliveries. Deliveries in flight may exceed a lower limit.
+    pub fn set_prefetch(&mut self, prefetch: u16) {
+        if let Some(receiver) = self.receiver.as_mut().filter(|_| self.stage == Stage::Open) {
+            receiver.set_prefetch(prefetch, &mut self.session);
+        }
+    }
+
+    /// Whether the peer has taken deliveries back, as RabbitMQ does after its consumer timeout. The prefetch then grants
+    /// no more credit.
+    #[must_use]
+    pub fn is_revoked(&self) -> bool {
+        self.receiver.as_ref().is_some_and(|receiver| receiver.is_revoked)
+    }
+
+    /// Makes [`Self::close`] close the receiving link, which deletes a durable subscription with its messages (§2.6.6).
+    /// Does nothing and returns false if a delivery is unsettled, because the subscription is then not empty.
+    pub fn end_subscription(&mut self) -> bool {
+        self.receiver.as_mut().is_none_or(Receiver::end_subscription)
+    }
+
     /// Sets the credit of a link without a prefetch. If `drains` is set, the peer gives up the credit that it cannot use
     /// at once, and [`Event::Stopped`] follows the last delivery.
     pub fn grant(&mut self, credit: u32, drains: bool) {
@@ -287,20 +315,17 @@ impl Client {
         }
     }
 
-    /// Releases all unsettled deliveries and closes the connection. Returns whether [`Event::Closed`] will follow.
+    /// Releases all unsettled deliveries and closes the connection. A durable subscription remains, unless
+    /// [`Self::end_subscription`] was called. Returns whether [`Event::Closed`] will follow.
     pub fn close(&mut self) -> bool {
         self.events.clear();
         match self.stage {
             Stage::Open => {
-                if let Some(receiver) = &mut self.receiver {
-                    receiver.release_all(&mut self.session);
+                if self.sender.take().is_some() {
+                    self.session.send(Detach { handle: sender::HANDLE, closed: Some(true), error: None });
                 }
-                let handles = [
-                    self.sender.take().map(|_| sender::HANDLE),
-                    self.receiver.take().map(|_| receiver::HANDLE),
-                ];
-                for handle in handles.into_iter().flatten() {
-                    self.session.send(Detach { handle, closed: Some(true), error: None });
+                if let Some(receiver) = self.receiver.take() {
+                    receiver.detach(&mut self.session);
                 }
                 self.session.send(End::default());
                 self.stage = Stage::Ending;

@@ -7,7 +7,9 @@ use bytes::{Bytes, BytesMut};
 
 use super::session::Session;
 use super::{Event, Failure, LinkOptions};
-use crate::performative::{Attach, DeliveryState, Disposition, Fields, Flow, RECEIVER, Source, Transfer};
+use crate::performative::{
+    Attach, DeliveryState, Detach, Disposition, Fields, Flow, RECEIVER, Source, Transfer,
+};
 use crate::{Field, Value};
 
 pub(super) const HANDLE: u32 = 1;
@@ -50,12 +52,18 @@ pub(super) struct Receiver {
     delivery_count: u32,
     /// The unused credit. It is not reset by [`Self::stop`], because deliveries may be in flight.
     credit: u32,
+    /// The credit that [`Self::set_prefetch`] has withdrawn, and that deliveries in flight may still use.
+    withdrawn_credit: u32,
     partial: Option<Partial>,
     last_tag: u64,
     /// The delivery id of each unsettled delivery, by tag.
     unsettled: BTreeMap<u64, u32>,
     /// The ids of the unsettled deliveries that must not be accepted.
     held: Vec<u32>,
+    /// Whether the peer has taken deliveries back.
+    pub(super) is_revoked: bool,
+    /// Whether the source outlives the link.
+    keeps_source: bool,
 }
 
 impl Receiver {
@@ -63,6 +71,7 @@ impl Receiver {
         let ReceiverOptions { prefetch, max_message_size, filter } = options;
         let names = filter.iter().flatten().filter_map(|(name, _)| name.as_str());
         let filter_names = names.map(str::to_owned).collect();
+        let keeps_source = link.local_address.is_none();
         let attach = link.attach(HANDLE, RECEIVER, filter);
         session.send(Attach { max_message_size: Some(max_message_size as u64), ..attach });
         Self {
@@ -73,10 +82,13 @@ impl Receiver {
             state: State::Receiving,
             delivery_count: 0,
             credit: 0,
+            withdrawn_credit: 0,
             partial: None,
             last_tag: 0,
             unsettled: BTreeMap::new(),
             held: Vec::new(),
+            is_revoked: false,
+            keeps_source,
         }
     }
 
@@ -145,19 +157,36 @@ impl Receiver {
         if transfer.message_format.is_some_and(|format| format != 0) {
             return Err(Failure::Violation("unknown message format"));
         }
-        self.credit = self.credit.checked_sub(1).ok_or(Failure::Violation("transfer without credit"))?;
+        let credit = if self.credit > 0 { &mut self.credit } else { &mut self.withdrawn_credit };
+        *credit = credit.checked_sub(1).ok_or(Failure::Violation("transfer without credit"))?;
         self.delivery_count = self.delivery_count.wrapping_add(1);
         Ok(Partial { id, is_settled: false, payload: BytesMut::new() })
     }
 
+    /// The part of the prefetch that no delivery uses.
+    fn free(&self) -> u32 {
+        let used = self.unsettled.len() + self.held.len() + usize::from(self.partial.is_some());
+        self.prefetch.saturating_sub(used.try_into().unwrap_or(u32::MAX))
+    }
+
     /// Raises the credit to the free part of the prefetch, once that at least doubles it.
     fn renew_credit(&mut self, session: &mut Session) {
-        let used = self.unsettled.len() + self.held.len() + usize::from(self.partial.is_some());
-        let free = self.prefetch.saturating_sub(used.try_into().unwrap_or(u32::MAX));
-        if self.state == State::Receiving && free > 0 && free >= 2 * self.credit {
+        let free = self.free();
+        if self.state == State::Receiving && !self.is_revoked && free > 0 && free >= 2 * self.credit {
             self.credit = free;
             session.send_flow(self.state());
         }
+    }
+
+    pub(super) fn set_prefetch(&mut self, prefetch: u16, session: &mut Session) {
+        self.prefetch = prefetch.into();
+        let surplus = self.credit.saturating_sub(self.free());
+        if surplus > 0 {
+            self.credit -= surplus;
+            self.withdrawn_credit = self.withdrawn_credit.saturating_add(surplus).min(u16::MAX.into());
+            session.send_flow(self.state());
+        }
+        self.renew_credit(session);
     }
 
     pub(super) fn state(&self) -> Flow {
@@ -181,6 +210,7 @@ impl Receiver {
 
     pub(super) fn release(&mut self, tags: impl Iterator<Item = u64>, session: &mut Session) {
         settle(tags.filter_map(|tag| self.unsettled.remove(&tag)), &DeliveryState::Released, session);
+        self.renew_credit(session);
     }
 
     pub(super) fn on_flow(&mut self, flow: &Flow) -> Option<Event> {
@@ -202,18 +232,28 @@ impl Receiver {
         self.held.extend(self.unsettled.remove(&tag));
     }
 
-    /// Settles the deliveries that the peer has taken back. It delivers them again.
+    /// Settles the deliveries that the peer has taken back.
     pub(super) fn on_released(&mut self, disposition: &Disposition, session: &mut Session) {
         let span = disposition.last.unwrap_or(disposition.first).wrapping_sub(disposition.first);
         let covers = |id: &mut u32| id.wrapping_sub(disposition.first) <= span;
+        let before = self.unsettled.len();
         let ids = self.unsettled.extract_if(.., |_, id| covers(id)).map(|(_, id)| id);
         settle(ids.chain(self.held.extract_if(.., covers)), &DeliveryState::Released, session);
+        self.is_revoked |= self.unsettled.len() < before;
         self.renew_credit(session);
     }
 
-    pub(super) fn release_all(&mut self, session: &mut Session) {
-        let ids = self.held.drain(..).chain(std::mem::take(&mut self.unsettled).into_values());
-        settle(ids, &DeliveryState::Released, session);
+    pub(super) fn end_subscription(&mut self) -> bool {
+        let is_empty =
+            self.unsettled.is_empty() && self.held.is_empty() && self.partial.is_none() && !self.is_revoked;
+        self.keeps_source &= !is_empty;
+        is_empty
+    }
+
+    /// Releases all unsettled deliveries, and detaches the link.
+    pub(super) fn detach(self, session: &mut Session) {
+        settle(self.held.into_iter().chain(self.unsettled.into_values()), &DeliveryState::Released, session);
+        session.send(Detach { handle: HANDLE, closed: Some(!self.keeps_source), error: None });
     }
 }
 

@@ -169,6 +169,59 @@ fn a_held_delivery_is_never_accepted_and_is_released_on_close() {
 }
 
 #[test]
+fn a_subscription_is_closed_only_on_request_and_when_it_is_empty() {
+    for (ends, has_delivery, is_closed) in [(false, false, false), (true, true, false), (true, false, true)] {
+        let mut client = attached(RECEIVER);
+        if has_delivery {
+            transfer(&mut client, 0, b"m", false).unwrap();
+        }
+        if ends {
+            assert_eq!(client.end_subscription(), is_closed);
+        }
+        client.close();
+        let closed = sent(&mut client).into_iter().find_map(|frame| match frame.performative? {
+            Performative::Detach(detach) => detach.closed,
+            _ => None,
+        });
+        assert_eq!(closed, Some(is_closed), "{ends} {has_delivery}");
+    }
+}
+
+fn credits(client: &mut Client) -> Vec<u32> {
+    let of_frame = |frame: Frame| match frame.performative? {
+        Performative::Flow(flow) => flow.link_credit,
+        _ => None,
+    };
+    sent(client).into_iter().filter_map(of_frame).collect()
+}
+
+#[test]
+fn a_lower_prefetch_withdraws_credit_and_tolerates_deliveries_in_flight() {
+    let mut client = attached(RECEIVER);
+    client.set_prefetch(1);
+    assert_eq!(credits(&mut client), [1]);
+    for id in 0..4 {
+        transfer(&mut client, id, b"m", false).unwrap();
+    }
+    client.accept(0..=3);
+    assert!(credits(&mut client).is_empty());
+    client.set_prefetch(10);
+    assert_eq!(credits(&mut client), [9]);
+}
+
+#[test]
+fn deliveries_that_the_peer_takes_back_are_not_replaced() {
+    let mut client = attached(RECEIVER);
+    for id in 0..4 {
+        transfer(&mut client, id, b"m", false).unwrap();
+    }
+    let state = Some(DeliveryState::Released);
+    feed(&mut client, Disposition { role: SENDER, first: 0, last: Some(3), settled: None, state }).unwrap();
+    assert!(client.is_revoked());
+    assert!(credits(&mut client).is_empty());
+}
+
+#[test]
 fn frames_are_joined_and_an_aborted_delivery_is_dropped() {
     let mut client = attached(RECEIVER);
     transfer(&mut client, 0, b"lost", true).unwrap();
