@@ -189,7 +189,8 @@ def test_an_oversized_message_does_not_duplicate_earlier_ones_forever(binary, tm
         # An AMQP 0-9-1 broker does not announce its limit, and closes the channel instead.
         near.shovel(name, end(near.local, "out"), end(strict.uri, "in", "amqp091"))
         wait_reason(near, name, "406")
-        near.wait_ready("out", 2)
+        path = f"/queues/{name}/out"
+        eventually(lambda: near.side.http("GET", path)[1].get("messages") == 2, "two messages have moved")
         near.delete("parameters/shovel", name)
         moved = bodies(strict.take("in", strict.ready("in")))
         assert set(moved) == {b"a", b"b"} and len(moved) <= 6

@@ -102,6 +102,29 @@ def test_an_exchange_gets_what_its_bindings_ask_for_while_they_do(here, there, f
     )
 
 
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_an_ended_link_keeps_its_backlog_and_resumes_it(here, there, federated, name, kind):
+    def upstream_queues():
+        return [one["name"] for one in there.http("GET", "/queues")[1] if name in one["name"]]
+
+    exchange(here, name)
+    here.declare(name, **{"x-max-length": 1, "x-overflow": "reject-publish"})
+    assert here.http("POST", f"/bindings/%2F/e/{name}/q/{name}", {"routing_key": "#"})[0] == 201
+    federated(there.uri, "exchanges", queue_type=kind)
+    runs(here, name)
+    there.fill("k", b"1", b"2", exchange=name)
+    eventually(lambda: "rejects" in links(here, name)[0].get("error", ""), "the link has a backlog")
+    assert here.http("DELETE", f"/policies/%2F/{name}")[0] == 204
+    eventually(lambda: bindings(there, name) == [], "the link has unbound its queue")
+    assert [one.body for one in here.take(name)] == [b"1"]
+
+    federated(there.uri, "exchanges", queue_type=kind)
+    assert [one.body for one in eventually(lambda: here.take(name), "the backlog arrives")] == [b"2"]
+    assert upstream_queues()
+    delete(here, name)
+    eventually(lambda: not upstream_queues(), "the empty queue is deleted")
+
+
 def test_a_link_that_is_down_misses_nothing_and_restarts_alone(here, there, federated, name):
     exchange(here, name)
     bind(here, name, name, "#")

@@ -39,7 +39,8 @@ def test_a_wrong_shovel_is_refused_with_rabbitmqs_texts(here, name):
 
 def test_a_shovel_moves_what_is_there_and_what_comes_and_declares_what_is_missing(here, there, shovel, name):
     assert shovel(there, here) == 201
-    here.state(name, "running")
+    state = here.state(name, "running")
+    assert (state["src_vhost"], state["dest_vhost"]) == ("/", "/")
     assert shovel(there, here) == 204
     there.fill(name, *BODIES)
     arrive(here, name, len(BODIES))
@@ -193,6 +194,23 @@ def test_a_number_of_messages_is_exact_over_a_cut_connection(here, there, shovel
     eventually(lambda: name not in here.states(), "the shovel is gone")
     assert len(set(bodies(here.take(name)))) == 100
     assert there.ready(name) == 2
+
+
+@pytest.mark.parametrize("limit", [10, "queue-length"])
+@pytest.mark.parametrize("kind", ["classic", "stream"])
+def test_the_count_continues_after_a_restart(here, there, shovel, name, kind, limit):
+    there.declare(name, **{"x-queue-type": kind})
+    there.fill(name, *BODIES[:10])
+    here.declare(name, **{"x-max-length": 6, "x-overflow": "reject-publish"})
+    start = {"x-stream-offset": "first"} if kind == "stream" else {}
+    shovel(there, here, src_delete_after=limit, src_consumer_args=start)
+    eventually(lambda: here.states()[name].get("remaining") == 4, "six messages have moved")
+    there.fill(name, *BODIES[10:])
+    # Another prefetch count restarts the shovel, and the request waits until the old one has stopped.
+    shovel(there, here, src_delete_after=limit, src_consumer_args=start, src_prefetch_count=5)
+    moved = bodies(here.take(name))
+    eventually(lambda: name not in here.states(), "the shovel is gone")
+    assert sorted(moved + bodies(here.take(name)), key=int) == BODIES[:10]
 
 
 def test_without_a_reconnect_delay_the_first_break_is_the_last(here, there, shovel, name):

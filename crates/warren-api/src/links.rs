@@ -33,6 +33,8 @@ objects! {
         pub src_protocol: String,
         /// The source's URI, without credentials.
         pub src_uri?: String,
+        /// The source's virtual host, if all of its URIs have the same one.
+        pub src_vhost?: String,
         /// The source queue.
         pub src_queue?: String,
         /// The source exchange.
@@ -43,6 +45,8 @@ objects! {
         pub dest_protocol: String,
         /// The destination's URI, without credentials.
         pub dest_uri?: String,
+        /// The destination's virtual host, if all of its URIs have the same one.
+        pub dest_vhost?: String,
         /// The destination queue.
         pub dest_queue?: String,
         /// The destination exchange.

@@ -10,6 +10,7 @@ use warren_broker::admin::Admin;
 use warren_broker::auth::ClientAddress;
 use warren_broker::interfaces::LocalClients;
 use warren_broker::interfaces::links::Owner;
+use warren_types::Feature;
 
 use crate::amqp10;
 use crate::client::{ClientError, Connection, Login, Stream, dial};
@@ -48,6 +49,11 @@ impl Identity {
 }
 
 impl Cluster {
+    /// Whether the cluster's log format includes a feature.
+    pub(crate) fn supports(&self, feature: Feature) -> bool {
+        is_enabled(self.admin.as_ref(), feature)
+    }
+
     /// Tries the URIs in turn, starting with a random one. Returns the first connection that succeeds, and
     /// its URI.
     pub(crate) async fn connect<'a>(
@@ -137,6 +143,11 @@ impl Cluster {
         let from = if is_indirect { ClientAddress::UNKNOWN } else { ClientAddress::LOCAL };
         Ok(Box::new(self.local.connect(user, from, vhost, &identity.name)))
     }
+}
+
+/// See [`Cluster::supports`].
+pub(crate) fn is_enabled(admin: &dyn Admin, feature: Feature) -> bool {
+    admin.log_formats().enabled >= feature.log_format()
 }
 
 async fn connect_any<'a, C, F: Future<Output = Result<C, ClientError>>>(

@@ -16,12 +16,10 @@ use crate::migration::{self, QueueLink, ReplyLink, RetainedLink, StreamLink};
 use crate::pump::LinkContext;
 use crate::records::{Id, Records, parameter_id};
 use crate::shovel::definition::Definition;
-use crate::shovel::{self, Shovel};
+use crate::shovel::{self, DEFAULT_VHOST, Shovel};
 use crate::status::{Kind, Status};
 use crate::uri::AmqpUri;
 
-/// The virtual host to use if a shovel's URI does not specify one.
-const DEFAULT_VHOST: &str = "/";
 const HELD: &str = "held since the restore; run `warren release` to start it";
 
 /// A link that should be running on some node.

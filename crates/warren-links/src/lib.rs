@@ -25,6 +25,7 @@ mod parameters;
 mod pump;
 mod reconnect;
 mod records;
+mod remote_queue;
 mod runner;
 mod shovel;
 mod status;

@@ -8,7 +8,9 @@ use serde_json::{Map, Value};
 use warren_api::{Migration, QueueCheck};
 use warren_broker::admin::{Admin, AdminError, ParameterRecord};
 use warren_broker::interfaces::links::{LinkAdmin, MigrationChange, Need, Owner, Owners, QueueToMigrate};
+use warren_types::Feature;
 
+use crate::cluster::is_enabled;
 use crate::desired::{DesiredLink, desired_links};
 use crate::federation::{self, definition};
 use crate::limits::{OwnerLimits, check_uri};
@@ -73,12 +75,18 @@ impl LinkAdmin for LinkOperations {
         let exists = parameters
             .iter()
             .any(|one| one.vhost.as_deref() == Some(vhost) && one.component == component && one.name == name);
+        if component != shovel::COMPONENT || exists {
+            return Ok(());
+        }
+        let has_queues = is_enabled(admin, Feature::ShovelQueues);
         // A deleted shovel's records remain for a while, and its node may not even notice the deletion.
-        if component == shovel::COMPONENT
-            && !exists
-            && Records::read(&parameters).assignments.contains_key(&id)
-        {
+        if has_queues || Records::read(&parameters).assignments.contains_key(&id) {
             admin.set_parameter(records::generation(&id, admin.revision())).await?;
+        }
+        // An existing record has the deleted shovel's binding, which the new one may have to remove.
+        let queue = shovel::initial_record(&id);
+        if has_queues && admin.global_parameter(&queue.name).is_none() {
+            admin.set_parameter(queue).await?;
         }
         Ok(())
     }

@@ -7,12 +7,18 @@ use tokio_util::sync::CancellationToken;
 
 use crate::client::ClientError;
 use crate::cluster::Identity;
-use crate::pump::Side;
+use crate::status::Side;
 
 /// How long a link must have been running to reconnect without a delay after a failure.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 
+/// Whether a connection from that time has lasted long enough to be opened again without a delay.
+pub(crate) fn is_stable(since: Instant) -> bool {
+    since.elapsed() >= STABLE_AFTER
+}
+
 /// The outcome of one attempt to run a link.
+#[derive(Debug)]
 pub(crate) enum AttemptOutcome {
     /// The link was asked to stop.
     Stopped,
@@ -31,7 +37,7 @@ impl AttemptOutcome {
     /// Creates the outcome of a failed attempt. `since` is the time at which both ends were connected, if
     /// they ever were.
     pub(crate) fn failed(since: Option<Instant>, side: Side, error: &ClientError) -> Self {
-        let was_stable = since.is_some_and(|since| since.elapsed() >= STABLE_AFTER);
+        let was_stable = since.is_some_and(is_stable);
         Self::Failed { was_stable, reason: format!("{}: {error}", side.name()) }
     }
 }
@@ -59,6 +65,11 @@ impl Reconnect {
             reason.clone_into(&mut self.last_logged);
         }
     }
+
+    /// Returns the delay before the next attempt.
+    pub(crate) fn take_pause(&mut self) -> Duration {
+        std::mem::replace(&mut self.pause, self.delay)
+    }
 }
 
 /// Waits until the next attempt is due. Returns false if the link is asked to stop. If reconnecting is
@@ -68,6 +79,5 @@ pub(crate) async fn wait_to_reconnect(reconnect: &mut Reconnect, stop: &Cancella
         stop.cancelled().await;
         return false;
     }
-    let pause = std::mem::replace(&mut reconnect.pause, reconnect.delay);
-    stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_some()
+    stop.run_until_cancelled(tokio::time::sleep(reconnect.take_pause())).await.is_some()
 }

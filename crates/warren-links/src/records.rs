@@ -84,7 +84,7 @@ pub(crate) struct Records {
     pub(crate) restarts: BTreeMap<Id, String>,
     /// Distinguishes a shovel from a deleted one with the same name.
     pub(crate) generations: BTreeMap<Id, u64>,
-    /// The name that the cluster had when the link of a federated exchange first started.
+    /// The name that the cluster had when a link first declared its queue on the source.
     pub(crate) cluster_names: BTreeMap<Id, String>,
 }
 
@@ -96,6 +96,8 @@ const RESTART: &str = "restart";
 const CLUSTER: &str = "cluster";
 const POSITION: &str = "position";
 const GENERATION: &str = "generation";
+const COUNT: &str = "count";
+const QUEUE: &str = "queue";
 
 fn record(kind: &str, id: &Id, value: &Value) -> ParameterRecord {
     let Id(id) = id;
@@ -178,7 +180,7 @@ pub(crate) fn restart(link: &Id, nonce: &str) -> ParameterRecord {
     record(RESTART, link, &json!(nonce))
 }
 
-/// Builds the record that pins the cluster name used in the name of a link's upstream queue.
+/// Builds the record that pins the cluster name used in the name of a link's queue on the source.
 pub(crate) fn cluster_name(link: &Id, name: &str) -> ParameterRecord {
     record(CLUSTER, link, &json!(name))
 }
@@ -191,6 +193,16 @@ pub(crate) fn generation(link: &Id, revision: u64) -> ParameterRecord {
 /// Builds the record of a shovel's position in a stream.
 pub(crate) fn position(link: &Id, value: &Value) -> ParameterRecord {
     record(POSITION, link, value)
+}
+
+/// Builds the record of what a shovel has left to move.
+pub(crate) fn count(link: &Id, value: &Value) -> ParameterRecord {
+    record(COUNT, link, value)
+}
+
+/// Builds the record of the queue through which a shovel reads an exchange.
+pub(crate) fn queue(link: &Id, value: &Value) -> ParameterRecord {
+    record(QUEUE, link, value)
 }
 
 /// Returns the names of the records that do not belong to any of the given links or parameters.

@@ -10,7 +10,6 @@ use tokio::time::Instant;
 use warren_broker::Tally;
 
 use crate::events::LinkEvents;
-use crate::pump::Side;
 
 /// The duration after which a pending request to a broker is reported as the cause of a stall.
 const SLOW_REQUEST_THRESHOLD: Duration = Duration::from_secs(5);
@@ -28,6 +27,22 @@ pub(crate) enum Kind {
     Replies,
     /// The link that copies a virtual host's retained MQTT messages.
     Retained,
+}
+
+/// Identifies one end of a link in status and error messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Side {
+    Source,
+    Destination,
+}
+
+impl Side {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Destination => "destination",
+        }
+    }
 }
 
 /// The flow state of a connected link.
@@ -140,6 +155,16 @@ impl Status {
     /// Reports that both ends are connected. `ends` has further fields for the report.
     pub(crate) fn set_running(&self, ends: Map<String, Value>) {
         self.transition(Phase::Running, |state| (state.reason, state.ends) = (None, ends));
+    }
+
+    /// Reports that the destination is connected again.
+    pub(crate) fn set_reconnected(&self) {
+        self.transition(Phase::Running, |state| state.reason = None);
+    }
+
+    /// Changes one of the fields that [`Self::set_running`] has set.
+    pub(crate) fn set_end(&self, key: &str, value: Value) {
+        self.state.lock().ends.insert(key.to_owned(), value);
     }
 
     /// Reports that the link has failed.

@@ -1,6 +1,8 @@
 //! Presents an attached link to the pump. `accepted` is a confirm, and every other outcome is a refusal, so the pump
 //! sends the message again.
 
+use std::ops::RangeInclusive;
+
 use warren_amqp10::Value;
 use warren_amqp10::client::{self, Outgoing, Oversized};
 use warren_amqp10::performative::{DeliveryState, Rejected};
@@ -106,7 +108,7 @@ impl LinkEnd for Amqp10End {
                 Opened | Attached | Stopped | Closed => {}
             }
         }
-        Ok(None)
+        if self.connection.client.is_revoked() { Err(ClientError::Cancelled) } else { Ok(None) }
     }
 
     async fn wait(&mut self, reads: bool) -> Result<(), ClientError> {
@@ -138,6 +140,26 @@ impl LinkEnd for Amqp10End {
         self.connection
             .wait_for(REQUEST_TIMEOUT, |event| (event == client::Event::Stopped).then_some(()))
             .await
+    }
+
+    fn set_prefetch(&mut self, count: u16) {
+        self.connection.client.set_prefetch(count);
+    }
+
+    fn release(&mut self, tags: RangeInclusive<u64>) {
+        self.connection.client.release(tags);
+    }
+
+    fn end_subscription(&mut self) {
+        if !self.connection.client.end_subscription() && !self.is_queue {
+            tracing::warn!(
+                "a deleted shovel's source has messages; keeping its durable subscription, if it has one"
+            );
+        }
+    }
+
+    async fn close(self) {
+        self.connection.close().await;
     }
 
     fn refusal(&self) -> &str {

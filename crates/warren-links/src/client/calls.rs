@@ -1,26 +1,15 @@
-//! Requests for channels, consumers and messages. A request waits for its response and queues the events that
+//! Requests for channels and messages. A request waits for its response and queues the events that
 //! arrive in the meantime. Requests are not cancel safe, so the connection must be dropped if one is
 //! cancelled.
 
 use warren_amqp::client::{calls, encode_ack, encode_nack, encode_publish};
 use warren_amqp::methods::{AMQPClass, basic};
-use warren_types::table::{FieldTable, ShortString};
+use warren_types::table::ShortString;
 use warren_types::{ChannelNumber, Message};
 
 use super::{
     Channel, ClientError, Connection, Delivery, Event, REQUEST_TIMEOUT, Reading, Response, protocol_error,
 };
-
-/// Options for `basic.consume`.
-#[derive(Clone, Debug, Default)]
-pub struct Consume {
-    /// The consumer tag. The server generates one if it is empty.
-    pub tag: String,
-    /// Whether a message counts as acknowledged when it is sent.
-    pub no_ack: bool,
-    /// Arguments, such as `x-priority`.
-    pub arguments: FieldTable,
-}
 
 /// The outcome of a publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,74 +99,6 @@ impl Connection {
             |event: &Event| matches!(event, Event::Delivered(delivery) if delivery.channel == channel);
         self.events.retain(|event| !is_of_channel(event));
         self.events_bytes = self.events.iter().map(Event::held_bytes).sum();
-        Ok(())
-    }
-
-    /// Sets the prefetch count for consumers that start later. A count of 0 means no limit.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
-    pub async fn prefetch(&mut self, channel: u16, count: u16) -> Result<(), ClientError> {
-        self.call(channel, calls::qos(count)).await.map(drop)
-    }
-
-    /// Starts a consumer and returns its tag. Its messages arrive as [`Event::Delivered`].
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
-    pub async fn consume(
-        &mut self,
-        channel: u16,
-        queue: &str,
-        consume: Consume,
-    ) -> Result<String, ClientError> {
-        let Consume { tag, no_ack, arguments } = consume;
-        let method = basic::Consume {
-            queue: short_string(queue)?,
-            consumer_tag: short_string(&tag)?,
-            no_local: false,
-            no_ack,
-            exclusive: false,
-            nowait: false,
-            arguments,
-        };
-        match self.call(channel, AMQPClass::Basic(basic::AMQPMethod::Consume(method))).await? {
-            Response::Method(method) => match *method {
-                AMQPClass::Basic(basic::AMQPMethod::ConsumeOk(ok)) => {
-                    let tag = ok.consumer_tag.to_string();
-                    self.channels.entry(channel).or_default().consumers.push(tag.clone());
-                    Ok(tag)
-                }
-                _ => Err(protocol_error("unexpected response to basic.consume")),
-            },
-            Response::GetOk(..) => Err(protocol_error("unexpected response to basic.consume")),
-        }
-    }
-
-    /// Cancels a consumer. Deliveries that were sent before the response still arrive.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the broker refuses the request or the connection fails.
-    pub async fn cancel(&mut self, channel: u16, tag: &str) -> Result<(), ClientError> {
-        let method = basic::Cancel { consumer_tag: short_string(tag)?, nowait: false };
-        self.remove_consumer(channel, tag);
-        self.call(channel, AMQPClass::Basic(basic::AMQPMethod::Cancel(method))).await.map(drop)
-    }
-
-    pub(super) fn remove_consumer(&mut self, channel: u16, tag: &str) {
-        if let Some(channel) = self.channels.get_mut(&channel) {
-            channel.consumers.retain(|other| other != tag);
-        }
-    }
-
-    /// Cancels the channel's consumers, and requeues all of its unacknowledged deliveries. The nack is
-    /// buffered until the connection next performs I/O.
-    pub(crate) async fn cancel_and_requeue(&mut self, channel: u16) -> Result<(), ClientError> {
-        let Some(open) = self.channels.get(&channel) else { return Ok(()) };
-        for tag in open.consumers.clone() {
-            self.cancel(channel, &tag).await?;
-        }
-        self.requeue(channel, 0, true);
         Ok(())
     }
 

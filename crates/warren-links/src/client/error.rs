@@ -2,6 +2,8 @@
 
 /// The reply code for a queue or exchange that does not exist.
 pub(crate) const NOT_FOUND: u16 = 404;
+/// The reply code for a request whose conditions or arguments do not match.
+pub(crate) const PRECONDITION_FAILED: u16 = 406;
 
 /// An error returned by a [`Connection`](super::Connection). Only [`ClientError::Channel`] leaves the
 /// connection usable.
@@ -36,7 +38,9 @@ pub enum ClientError {
         reason: String,
     },
     /// The broker has cancelled the link's consumer.
-    #[error("the broker cancelled the consumer: its queue was deleted or is unavailable")]
+    #[error(
+        "the broker cancelled the consumer: its queue was deleted or is unavailable, or a delivery timed out"
+    )]
     Cancelled,
     /// The queue or exchange at an AMQP 1.0 address does not exist.
     #[error("{0}")]

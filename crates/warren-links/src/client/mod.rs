@@ -36,6 +36,7 @@
 //! ```
 
 mod calls;
+mod consumer;
 pub(crate) mod error;
 mod event;
 mod handshake;
@@ -56,9 +57,11 @@ use warren_amqp::methods::{AMQPClass, basic, channel, connection};
 use warren_message::{Properties, without_header};
 use warren_types::{ChannelNumber, MessageFormat};
 
-pub use self::calls::{Consume, Outcome};
+pub use self::calls::Outcome;
+pub use self::consumer::Consume;
+use self::consumer::Consumer;
 pub use self::error::ClientError;
-pub(crate) use self::error::NOT_FOUND;
+pub(crate) use self::error::{NOT_FOUND, PRECONDITION_FAILED};
 pub use self::event::{Delivery, Event};
 pub use self::handshake::Login;
 pub use self::topology::{ExchangeDeclare, QueueDeclare, QueueInfo};
@@ -81,8 +84,9 @@ struct Channel {
     confirms: bool,
     /// The sequence number of the last publish.
     published: u64,
-    /// The tags of the channel's consumers.
-    consumers: Vec<String>,
+    consumers: Vec<Consumer>,
+    /// The number of requests whose responses are discarded.
+    unawaited: usize,
     /// Whether this is the channel that [`Connection::spare_channel`] returns.
     is_spare: bool,
 }
@@ -344,7 +348,13 @@ impl Connection {
                     self.remove_consumer(number, cancel.consumer_tag.as_str());
                     Event::Cancelled { channel: number, consumer_tag: cancel.consumer_tag.to_string() }
                 }
-                response => return Ok(Some((number, Response::Method(Box::new(response))))),
+                response => {
+                    if let Some(channel) = self.channels.get_mut(&number).filter(|open| open.unawaited > 0) {
+                        channel.unawaited -= 1;
+                        return Ok(None);
+                    }
+                    return Ok(Some((number, Response::Method(Box::new(response)))));
+                }
             },
         };
         self.events_bytes += event.held_bytes();

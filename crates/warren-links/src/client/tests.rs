@@ -106,6 +106,48 @@ async fn a_delivery_that_arrives_before_a_response_is_queued_unchanged() {
 }
 
 #[tokio::test]
+async fn a_consumer_is_replaced_before_it_is_cancelled_and_gets_its_tag_back() {
+    let basic = AMQPClass::Basic;
+    let consume_ok =
+        |tag: &str| basic(basic::AMQPMethod::ConsumeOk(basic::ConsumeOk { consumer_tag: tag.into() }));
+    let (connection, mut broker) = connected(|out| {
+        push_handshake(out);
+        push_method(out, 1, consume_ok("c"));
+        for (new, old) in [("warren-link-a", "c"), ("c", "warren-link-a")] {
+            push_method(out, 1, basic(basic::AMQPMethod::QosOk(basic::QosOk {})));
+            push_method(out, 1, consume_ok(new));
+            push_method(
+                out,
+                1,
+                basic(basic::AMQPMethod::CancelOk(basic::CancelOk { consumer_tag: old.into() })),
+            );
+        }
+        deliver(out, 1, &message(b"m"));
+    })
+    .await;
+    let mut connection = connection.unwrap();
+    connection.open_channel().await.unwrap();
+    connection.consume(1, "q", Consume { tag: "c".to_owned(), ..Consume::default() }).await.unwrap();
+    let mut expected = BytesMut::new();
+    for (count, new, old) in [(1, "warren-link-a", "c"), (500, "c", "warren-link-a")] {
+        connection.replace_consumer(1, count);
+        let consume = basic::Consume { queue: "q".into(), consumer_tag: new.into(), ..Default::default() };
+        let cancel = basic::Cancel { consumer_tag: old.into(), nowait: false };
+        push_method(&mut expected, 1, warren_amqp::client::calls::qos(count));
+        push_method(&mut expected, 1, basic(basic::AMQPMethod::Consume(consume)));
+        push_method(&mut expected, 1, basic(basic::AMQPMethod::Cancel(cancel)));
+    }
+    assert!(connection.is_replacing_consumer(1));
+    assert!(matches!(connection.next().await, Ok(Event::Delivered(_))));
+    assert!(!connection.is_replacing_consumer(1));
+    connection.send_pending().await.unwrap();
+    drop(connection);
+    let mut received = Vec::new();
+    broker.read_to_end(&mut received).await.unwrap();
+    assert!(received.ends_with(&expected), "{received:?}");
+}
+
+#[tokio::test]
 async fn a_channel_closed_by_the_broker_returns_an_error_and_frees_its_number() {
     let (connection, _broker) = connected(|out| {
         push_handshake(out);

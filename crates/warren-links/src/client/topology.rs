@@ -142,6 +142,30 @@ impl Connection {
         self.call(channel, AMQPClass::Queue(queue::AMQPMethod::Bind(method))).await.map(drop)
     }
 
+    /// Removes a queue's binding without arguments.
+    pub(crate) async fn unbind_queue(
+        &mut self,
+        channel: u16,
+        queue: &str,
+        exchange: &str,
+        routing_key: &str,
+    ) -> Result<(), ClientError> {
+        let method = queue::Unbind {
+            queue: short_string(queue)?,
+            exchange: short_string(exchange)?,
+            routing_key: short_string(routing_key)?,
+            arguments: FieldTable::default(),
+        };
+        self.call(channel, AMQPClass::Queue(queue::AMQPMethod::Unbind(method))).await.map(drop)
+    }
+
+    /// Deletes a queue that has neither messages nor consumers. Otherwise the broker closes the channel with 406.
+    pub(crate) async fn delete_idle_queue(&mut self, channel: u16, queue: &str) -> Result<(), ClientError> {
+        let method =
+            queue::Delete { queue: short_string(queue)?, if_unused: true, if_empty: true, nowait: false };
+        self.call(channel, AMQPClass::Queue(queue::AMQPMethod::Delete(method))).await.map(drop)
+    }
+
     /// Deletes a queue and its messages.
     ///
     /// # Errors

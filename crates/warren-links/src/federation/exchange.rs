@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use warren_broker::admin::{ExchangeInfo, RESTORED_AS};
+use warren_broker::admin::ExchangeInfo;
 use warren_message::{Properties, Property, with_header, with_property};
 use warren_types::table::{AMQPValue, FieldTable};
 use warren_types::{Message, ShortStr};
@@ -13,27 +13,24 @@ use warren_types::{Message, ShortStr};
 use super::access::UPSTREAM_PREFIX;
 use super::bindings::{Bindings, LocalExchange, upstream_bindings};
 use super::hops::{BrokerId, entry, may_forward};
-use super::{
-    ConnectedEnds, Downstream, FederationLink, PURPOSE_ARGUMENT, RECEIVED_FROM_HEADER, run_attempts,
+use super::{ConnectedUpstream, Downstream, FederationLink, RECEIVED_FROM_HEADER, run_attempts};
+use crate::client::{
+    ClientError, Connection, Consume, Delivery, ExchangeDeclare, PRECONDITION_FAILED, QueueDeclare,
 };
-use crate::client::{ClientError, Connection, Consume, Delivery, ExchangeDeclare, QueueDeclare};
 use crate::cluster::{Cluster, Identity};
 use crate::headers::prepend;
 use crate::json::ToLongString as _;
-use crate::pump::{AckMode, Control, End, LinkContext, Rules, Side};
-use crate::records::{self, Records};
+use crate::pump::{AckMode, Control, End, LinkContext, Rules, Unroutable};
+use crate::remote_queue::{self, PURPOSE_ARGUMENT, Unbind, distinct_name};
 use crate::status::Status;
 use crate::uri::AmqpUri;
 
-const PRECONDITION_FAILED: u16 = 406;
 /// Maximum number of bindings to renew in one check of the upstream. Each renewal can cost the upstream a
 /// metadata write.
 const RENEWALS_PER_CHECK: usize = 32;
 /// How often a link renews its bindings while it is receiving messages. An idle link renews them on every
 /// check.
 const RENEW_INTERVAL: Duration = Duration::from_secs(90);
-/// How long a deleted link may take to remove its objects from the upstream.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the link until it is stopped.
 pub(super) async fn run(
@@ -44,14 +41,10 @@ pub(super) async fn run(
     mut context: LinkContext,
 ) {
     let Downstream::Exchange(exchange) = &link.downstream else { return };
-    run_attempts(link, identity, status, &mut context, || open(link, exchange, identity, cluster, status))
+    run_attempts(link, identity, cluster, status, &mut context, || open(link, exchange, identity, cluster))
         .await;
     if context.is_deleted() && !link.upstream.keeps_resources {
-        let cleaning = clean_up(link, identity, cluster);
-        if !matches!(tokio::time::timeout(CLEANUP_TIMEOUT, cleaning).await, Ok(Ok(()))) {
-            let (exchange, upstream) = (&exchange.name, &link.upstream.name);
-            tracing::warn!(%exchange, %upstream, "failed to delete a federated exchange's upstream queue");
-        }
+        remote_queue::retire(cluster, &link.upstream.uris, identity, UpstreamQueue { link, cluster }).await;
     }
 }
 
@@ -73,44 +66,28 @@ fn queue_name(link: &FederationLink, uri: &AmqpUri, cluster: &str) -> String {
     format!("{UPSTREAM_PREFIX}{upstream} -> {cluster}{suffix}")
 }
 
-/// Makes the name of a restored cluster differ from that of its original, which may still consume from its queues.
-fn distinct_name(name: String, cluster: &Cluster) -> String {
-    let parameters = cluster.admin.parameters();
-    match parameters.iter().find(|parameter| parameter.vhost.is_none() && parameter.name == RESTORED_AS) {
-        Some(restore) => format!("{name}-restored-{}", restore.value.trim_matches('"')),
-        None => name,
-    }
+/// The queue of a link that has ended.
+struct UpstreamQueue<'a> {
+    link: &'a FederationLink,
+    cluster: &'a Cluster,
 }
 
-fn recorded_cluster_name(link: &FederationLink, cluster: &Cluster) -> Option<String> {
-    Records::read(&cluster.admin.parameters()).cluster_names.remove(&link.id())
-}
-
-/// Returns the cluster name to use in the name of the link's upstream queue. The name is recorded when the
-/// link first starts, so that renaming the cluster does not orphan that queue and its messages.
-async fn pin_cluster_name(link: &FederationLink, cluster: &Cluster) -> Result<String, ClientError> {
-    if let Some(name) = recorded_cluster_name(link, cluster) {
-        return Ok(name);
+impl Unbind for UpstreamQueue<'_> {
+    /// Deletes the internal exchanges, which hold the queue's bindings.
+    async fn unbind(
+        self,
+        connection: &mut Connection,
+        channel: u16,
+        uri: &AmqpUri,
+    ) -> Result<String, ClientError> {
+        let Self { link, cluster } = self;
+        let name = distinct_name(remote_queue::cluster_name(&link.id(), cluster), cluster);
+        let queue = queue_name(link, uri, &name);
+        for suffix in ["A", "B"] {
+            connection.delete_exchange(channel, &format!("{queue} {suffix}")).await?;
+        }
+        Ok(queue)
     }
-    let name = cluster.admin.cluster_identity();
-    match cluster.admin.set_parameter(records::cluster_name(&link.id(), &name)).await {
-        Ok(_) => Ok(name),
-        Err(error) => Err(ClientError::Protocol(format!("failed to record the link's queue name: {error}"))),
-    }
-}
-
-async fn clean_up(link: &FederationLink, identity: &Identity, cluster: &Cluster) -> Result<(), ClientError> {
-    let (mut connection, uri) = cluster.connect(&link.upstream.uris, identity).await?;
-    let recorded = recorded_cluster_name(link, cluster);
-    let name = recorded.unwrap_or_else(|| cluster.admin.cluster_identity());
-    let queue = queue_name(link, uri, &distinct_name(name, cluster));
-    let channel = connection.open_channel().await?;
-    connection.delete_queue(channel, &queue).await?;
-    for suffix in ["A", "B"] {
-        connection.delete_exchange(channel, &format!("{queue} {suffix}")).await?;
-    }
-    connection.close().await;
-    Ok(())
 }
 
 async fn open<'a>(
@@ -118,40 +95,35 @@ async fn open<'a>(
     exchange: &'a ExchangeInfo,
     identity: &Identity,
     cluster: &'a Cluster,
-    status: &Status,
-) -> Result<ConnectedEnds<ExchangeRules<'a>>, (Side, ClientError)> {
-    let destination = link.open_downstream(identity, cluster, status).await?;
-    let cluster_name = pin_cluster_name(link, cluster).await.map_err(|error| (Side::Destination, error))?;
-    let opening = status.track_request(Side::Source, async {
-        let (mut connection, uri) = cluster.connect(&link.upstream.uris, identity).await?;
-        let queue = queue_name(link, uri, &distinct_name(cluster_name, cluster));
-        let mut rules = ExchangeRules {
-            cluster,
-            link,
-            own_cluster: cluster.admin.cluster_identity(),
-            upstream_cluster: connection.cluster_name().unwrap_or_default().to_owned(),
-            upstream_vhost: upstream_vhost(uri, link).to_owned(),
-            uri: uri.to_string(),
-            internal_exchange: String::new(),
-            suffix: "",
-            command_channel: 0,
-            bound: Bindings::new(),
-            revision: None,
-            queue: queue.clone(),
-            renewed: 0,
-            renew_at: Instant::now() + RENEW_INTERVAL,
-        };
-        rules.command_channel = connection.open_channel().await?;
-        rules.prepare(&mut connection, exchange, &queue, identity, uri).await?;
-        let channel = connection.open_channel().await?;
-        let no_ack = link.upstream.ack_mode == AckMode::NoAck;
-        if !no_ack {
-            connection.prefetch(channel, link.upstream.prefetch).await?;
-        }
-        connection.consume(channel, &queue, Consume { no_ack, ..Consume::default() }).await?;
-        Ok(ConnectedEnds { source: End { connection, channel }, destination, rules, uri: uri.to_string() })
-    });
-    opening.await.map_err(|error| (Side::Source, error))
+) -> Result<ConnectedUpstream<ExchangeRules<'a>>, ClientError> {
+    let cluster_name = remote_queue::pin_cluster_name(&link.id(), cluster).await?;
+    let (mut connection, uri) = cluster.connect(&link.upstream.uris, identity).await?;
+    let queue = queue_name(link, uri, &distinct_name(cluster_name, cluster));
+    let mut rules = ExchangeRules {
+        cluster,
+        link,
+        own_cluster: cluster.admin.cluster_identity(),
+        upstream_cluster: connection.cluster_name().unwrap_or_default().to_owned(),
+        upstream_vhost: upstream_vhost(uri, link).to_owned(),
+        uri: uri.to_string(),
+        internal_exchange: String::new(),
+        suffix: "",
+        command_channel: 0,
+        bound: Bindings::new(),
+        revision: None,
+        queue: queue.clone(),
+        renewed: 0,
+        renew_at: Instant::now() + RENEW_INTERVAL,
+    };
+    rules.command_channel = connection.open_channel().await?;
+    rules.prepare(&mut connection, exchange, &queue, identity, uri).await?;
+    let channel = connection.open_channel().await?;
+    let no_ack = link.upstream.ack_mode == AckMode::NoAck;
+    if !no_ack {
+        connection.prefetch(channel, link.window().count()).await?;
+    }
+    connection.consume(channel, &queue, Consume { no_ack, ..Consume::default() }).await?;
+    Ok(ConnectedUpstream { source: End { connection, channel }, rules, uri: uri.to_string() })
 }
 
 /// The forwarding rules of an exchange link, and the state of its objects on the upstream broker.
@@ -338,9 +310,9 @@ impl ExchangeRules<'_> {
 }
 
 impl Rules for ExchangeRules<'_> {
-    /// Returns false, so a message that no longer matches any local binding is dropped.
-    fn retries_unroutable(&self) -> bool {
-        false
+    /// A message that matches no local binding is dropped, like any other publish to the exchange.
+    fn unroutable(&self) -> Unroutable {
+        Unroutable::Drop
     }
 
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use serde_json::{Map, Value};
-use tokio::time::Instant;
 use warren_broker::admin::{Admin, ExchangeInfo, ParameterRecord, Pattern, PolicyInfo};
 use warren_broker::interfaces::links::Owner;
 use warren_types::QueueSpec;
@@ -21,14 +20,13 @@ use warren_types::table::AMQPValue;
 use self::definition::{UPSTREAM, UPSTREAM_PATTERN, UPSTREAM_SET, Upstream, UpstreamSelector, Upstreams};
 use crate::client::ClientError;
 use crate::cluster::{Cluster, Identity};
-use crate::pump::{self, AckMode, End, Exit, LinkContext, Rules, Side};
+use crate::pump::{self, AckMode, End, Ends, LinkContext, Reopener, Rules, Side, Window};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::records::Id;
+use crate::remote_queue::PURPOSE_ARGUMENT;
 use crate::status::Status;
 use crate::uri::AmqpUri;
 
-/// The argument that marks an exchange or queue as internal to a link. Such objects are never federated.
-const PURPOSE_ARGUMENT: &str = "x-internal-purpose";
 /// The header that records a message's path, as an array with one table for each broker.
 const RECEIVED_FROM_HEADER: &str = "x-received-from";
 
@@ -111,21 +109,18 @@ impl FederationLink {
     }
 
     /// Opens the end of the link that publishes to this cluster.
-    async fn open_downstream(
-        &self,
-        identity: &Identity,
-        cluster: &Cluster,
-        status: &Status,
-    ) -> Result<End, (Side, ClientError)> {
-        let opening = status.track_request(Side::Destination, async {
-            let (mut connection, _) = cluster.connect(&[AmqpUri::local()], identity).await?;
-            let channel = connection.open_channel().await?;
-            if self.upstream.ack_mode == AckMode::OnConfirm {
-                connection.select_confirms(channel).await?;
-            }
-            Ok(End { connection, channel })
-        });
-        opening.await.map_err(|error| (Side::Destination, error))
+    async fn open_downstream(&self, identity: &Identity, cluster: &Cluster) -> Result<End, ClientError> {
+        let (mut connection, _) = cluster.connect(&[AmqpUri::local()], identity).await?;
+        let channel = connection.open_channel().await?;
+        if self.upstream.ack_mode == AckMode::OnConfirm {
+            connection.select_confirms(channel).await?;
+        }
+        Ok(End { connection, channel })
+    }
+
+    /// Returns the window with which the link starts to consume.
+    fn window(&self) -> Window {
+        Window::new(self.upstream.prefetch)
     }
 
     /// Runs the link until it is stopped.
@@ -235,24 +230,25 @@ fn report_failure(outcome: &AttemptOutcome, status: &Status) {
     }
 }
 
-struct ConnectedEnds<R> {
+/// The link's connection to its upstream.
+struct ConnectedUpstream<R> {
     source: End,
-    destination: End,
     rules: R,
     uri: String,
 }
 
-/// Forwards messages until the link is stopped. `open` connects both ends, at first and after each failure.
-async fn run_attempts<R: Rules, F: Future<Output = Result<ConnectedEnds<R>, (Side, ClientError)>>>(
+/// Forwards messages until the link is stopped. `open` connects to the upstream, at first and after each failure.
+async fn run_attempts<R: Rules, F: Future<Output = Result<ConnectedUpstream<R>, ClientError>>>(
     link: &FederationLink,
     identity: &Identity,
+    cluster: &Cluster,
     status: &Status,
     context: &mut LinkContext,
     open: impl Fn() -> F,
 ) {
     let mut reconnect = Reconnect::new(Duration::from_secs(link.upstream.reconnect_delay_s));
     loop {
-        let outcome = run_once(link, identity, status, context, open()).await;
+        let outcome = run_once(link, identity, cluster, status, context, open()).await;
         report_failure(&outcome, status);
         match outcome {
             AttemptOutcome::Stopped | AttemptOutcome::Finished => break,
@@ -269,31 +265,31 @@ async fn run_attempts<R: Rules, F: Future<Output = Result<ConnectedEnds<R>, (Sid
 async fn run_once<R: Rules>(
     link: &FederationLink,
     identity: &Identity,
+    cluster: &Cluster,
     status: &Status,
     context: &mut LinkContext,
-    opening: impl Future<Output = Result<ConnectedEnds<R>, (Side, ClientError)>>,
+    open_upstream: impl Future<Output = Result<ConnectedUpstream<R>, ClientError>>,
 ) -> AttemptOutcome {
     status.set_starting();
-    let opened = match context.stop.run_until_cancelled(opening).await {
+    let open_downstream = || link.open_downstream(identity, cluster);
+    let opening = async {
+        let destination = status.track_request(Side::Destination, open_downstream()).await;
+        let destination = destination.map_err(|error| (Side::Destination, error))?;
+        let upstream = status.track_request(Side::Source, open_upstream).await;
+        Ok((upstream.map_err(|error| (Side::Source, error))?, destination))
+    };
+    let (upstream, destination) = match context.stop.run_until_cancelled(opening).await {
         None => return AttemptOutcome::Stopped,
         Some(Err((side, error))) => return AttemptOutcome::failed(None, side, &error),
         Some(Ok(opened)) => opened,
     };
-    let ConnectedEnds { mut source, mut destination, mut rules, uri } = opened;
-    let mut ends = Map::new();
-    ends.insert("uri".to_owned(), uri.into());
-    ends.insert("local_connection".to_owned(), identity.name.as_str().into());
-    status.set_running(ends);
-    let since = Instant::now();
-    let both = (&mut source, &mut destination);
-    let exit = pump::run(both, link.upstream.ack_mode, &mut rules, status, context).await;
-    if !context.lease.is_valid() {
-        return AttemptOutcome::Stopped;
-    }
-    tokio::join!(source.connection.close(), destination.connection.close());
-    match exit {
-        Exit::Finished => AttemptOutcome::Finished,
-        Exit::Stopped => AttemptOutcome::Stopped,
-        Exit::Failed(side, error) => AttemptOutcome::failed(Some(since), side, &error),
-    }
+    let ConnectedUpstream { source, mut rules, uri } = upstream;
+    let mut fields = Map::new();
+    fields.insert("uri".to_owned(), uri.into());
+    fields.insert("local_connection".to_owned(), identity.name.as_str().into());
+    status.set_running(fields);
+    let reopener =
+        Reopener::new(identity, Duration::from_secs(link.upstream.reconnect_delay_s), open_downstream);
+    let ends = Ends { source, window: Some(link.window()), destination, reopener };
+    pump::run(ends, link.upstream.ack_mode, &mut rules, status, context).await
 }

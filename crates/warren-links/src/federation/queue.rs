@@ -9,12 +9,12 @@ use warren_types::table::{AMQPValue, FieldTable, integer};
 use warren_types::{Message, ShortStr};
 
 use super::hops::{entry, take_visits};
-use super::{ConnectedEnds, Downstream, FederationLink, RECEIVED_FROM_HEADER, run_attempts};
+use super::{ConnectedUpstream, Downstream, FederationLink, RECEIVED_FROM_HEADER, run_attempts};
 use crate::client::{ClientError, Connection, Consume, Delivery, QueueDeclare};
 use crate::cluster::{Cluster, Identity};
 use crate::headers::{prepend, sanitize_properties};
 use crate::json::ToLongString as _;
-use crate::pump::{AckMode, Control, End, LinkContext, Rules, Side};
+use crate::pump::{AckMode, Control, End, LinkContext, Rules};
 use crate::status::Status;
 
 /// The priority of a link's consumer. It is below the default, so ordinary consumers are served first.
@@ -30,34 +30,24 @@ pub(super) async fn run(
     status: &Status,
     mut context: LinkContext,
 ) {
-    run_attempts(link, identity, status, &mut context, || open(link, identity, cluster, status)).await;
+    run_attempts(link, identity, cluster, status, &mut context, || open(link, identity, cluster)).await;
 }
 
 async fn open<'a>(
     link: &'a FederationLink,
     identity: &Identity,
     cluster: &'a Cluster,
-    status: &Status,
-) -> Result<ConnectedEnds<QueueRules<'a>>, (Side, ClientError)> {
-    let destination = link.open_downstream(identity, cluster, status).await?;
-    let opening = status.track_request(Side::Source, async {
-        let (connection, uri) = cluster.connect(&link.upstream.uris, identity).await?;
-        let rules = QueueRules {
-            cluster,
-            link,
-            uri: uri.to_string(),
-            is_consuming: false,
-            budget: u64::MAX,
-            consumer_cached_until: None,
-        };
-        Ok(ConnectedEnds {
-            source: prepare(link, connection).await?,
-            destination,
-            rules,
-            uri: uri.to_string(),
-        })
-    });
-    opening.await.map_err(|error| (Side::Source, error))
+) -> Result<ConnectedUpstream<QueueRules<'a>>, ClientError> {
+    let (connection, uri) = cluster.connect(&link.upstream.uris, identity).await?;
+    let rules = QueueRules {
+        cluster,
+        link,
+        uri: uri.to_string(),
+        is_consuming: false,
+        budget: u64::MAX,
+        consumer_cached_until: None,
+    };
+    Ok(ConnectedUpstream { source: prepare(link, connection).await?, rules, uri: uri.to_string() })
 }
 
 async fn prepare(link: &FederationLink, mut connection: Connection) -> Result<End, ClientError> {
@@ -85,7 +75,7 @@ async fn prepare(link: &FederationLink, mut connection: Connection) -> Result<En
         Err(error) => return Err(error),
     }
     if link.upstream.ack_mode != AckMode::NoAck {
-        connection.prefetch(channel, link.upstream.prefetch).await?;
+        connection.prefetch(channel, link.window().count()).await?;
     }
     Ok(End { connection, channel })
 }
@@ -186,7 +176,7 @@ impl Rules for QueueRules<'_> {
             let consume = Consume { tag: tag.clone(), no_ack, arguments };
             source.connection.consume(source.channel, self.link.upstream_name(), consume).await?;
         } else if !should_consume && self.is_consuming {
-            source.connection.cancel(source.channel, tag).await?;
+            source.connection.cancel_all(source.channel).await?;
         }
         self.is_consuming = should_consume;
         // Deliveries that arrive after the cancel are already assigned to this link, so it takes them all.

@@ -2,6 +2,7 @@
 //! unconfirmed messages at a time, which preserves their order.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 
 use futures_util::future::BoxFuture;
 use warren_types::{Message, MessageFormat};
@@ -17,6 +18,8 @@ pub(super) struct MixedEnd<'a> {
     native: Option<Box<Amqp10End>>,
     /// Opens `native`. It is not polled until a message needs it.
     opening: Opening<'a>,
+    /// Runs beside the connections, and fails this end if it fails.
+    watchdog: BoxFuture<'a, ClientError>,
     unsent: VecDeque<Message>,
     sent: u64,
     /// Whether the last message was sent with AMQP 1.0.
@@ -27,16 +30,19 @@ pub(super) struct MixedEnd<'a> {
 }
 
 impl<'a> MixedEnd<'a> {
-    pub(super) fn new(plain: End, opening: Opening<'a>) -> Self {
+    pub(super) fn new(plain: End, opening: Opening<'a>, watchdog: BoxFuture<'a, ClientError>) -> Self {
         let (unsent, unconfirmed) = Default::default();
-        Self { plain, native: None, opening, unsent, sent: 0, is_native: false, offset: 0, unconfirmed }
-    }
-
-    pub(super) async fn close(self) {
-        if let Some(native) = self.native {
-            native.connection.close().await;
+        Self {
+            plain,
+            native: None,
+            opening,
+            watchdog,
+            unsent,
+            sent: 0,
+            is_native: false,
+            offset: 0,
+            unconfirmed,
         }
-        self.plain.connection.close().await;
     }
 
     fn send(&mut self) {
@@ -89,6 +95,7 @@ impl LinkEnd for MixedEnd<'_> {
         tokio::select! {
             waited = self.plain.wait(reads) => waited,
             waited = native => waited,
+            error = self.watchdog.as_mut() => Err(error),
         }
     }
 
@@ -108,6 +115,21 @@ impl LinkEnd for MixedEnd<'_> {
 
     async fn requeue(&mut self) -> Result<(), ClientError> {
         self.plain.requeue().await
+    }
+
+    fn set_prefetch(&mut self, count: u16) {
+        self.plain.set_prefetch(count);
+    }
+
+    fn release(&mut self, tags: RangeInclusive<u64>) {
+        self.plain.release(tags);
+    }
+
+    async fn close(self) {
+        if let Some(native) = self.native {
+            native.connection.close().await;
+        }
+        self.plain.connection.close().await;
     }
 
     fn stuck_message(&self) -> Option<String> {

@@ -99,7 +99,7 @@ pub(super) async fn declare(
     old.close_channel(channel).await
 }
 
-/// Awaits `future`, and sends the connection's pending output and heartbeats meanwhile.
+/// Awaits `future`, and keeps the connection alive meanwhile: RabbitMQ closes one that is silent or is not read.
 pub(super) async fn with_heartbeats<T>(
     old: &mut Connection,
     future: impl Future<Output = T>,
@@ -108,7 +108,7 @@ pub(super) async fn with_heartbeats<T>(
     loop {
         tokio::select! {
             output = &mut future => return Ok(output),
-            sent = old.send_pending() => sent?,
+            waited = old.wait(true) => waited?,
         }
     }
 }

@@ -6,7 +6,6 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use serde_json::Map;
-use tokio::time::Instant;
 use warren_api::migrate::REPLY_QUEUE_PREFIX;
 use warren_broker::admin::{Admin, AdminError};
 use warren_message::amqp10::uri::queue_address;
@@ -20,7 +19,7 @@ use super::rollback::local_connection;
 use crate::client::{ClientError, Consume, Delivery, Login};
 use crate::cluster::{Cluster, Identity};
 use crate::headers::sanitize_properties;
-use crate::pump::{self, AckMode, Control, End, Exit, LinkContext, Rules, Side};
+use crate::pump::{self, AckMode, Control, End, Ends, LinkContext, Reopener, Rules, Side, Unroutable};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::status::Status;
 use crate::uri::AmqpUri;
@@ -129,34 +128,27 @@ impl ReplyLink {
             Some(Err((side, error))) => return AttemptOutcome::failed(None, side, &error),
             Some(Ok(opened)) => opened,
         };
-        let (mut source, mut destination) = opened;
+        let (source, destination) = opened;
         status.set_running(Map::new());
         let mut rules = ReplyRules { cluster, vhost: &self.vhost, consumed: HashSet::new() };
-        let since = Instant::now();
-        let ends = (&mut source, &mut destination);
-        let exit = pump::run(ends, AckMode::OnConfirm, &mut rules, status, context).await;
-        if !context.lease.is_valid() {
-            return AttemptOutcome::Stopped;
-        }
-        tokio::join!(source.connection.close(), destination.connection.close());
-        match exit {
-            Exit::Finished => AttemptOutcome::Finished,
-            Exit::Stopped => AttemptOutcome::Stopped,
-            Exit::Failed(side, error) => AttemptOutcome::failed(Some(since), side, &error),
-        }
+        let reopener = Reopener::new(identity, RECONNECT_DELAY, || self.open_destination(identity, cluster));
+        let ends = Ends { source, window: None, destination, reopener };
+        pump::run(ends, AckMode::OnConfirm, &mut rules, status, context).await
     }
 
     async fn open(&self, identity: &Identity, cluster: &Cluster) -> Result<(End, End), (Side, ClientError)> {
         let at = |side: Side| move |error: ClientError| (side, error);
-        let mut uri = AmqpUri::parse(&self.uri)
-            .map_err(|error| at(Side::Destination)(ClientError::Protocol(error.to_string())))?;
+        let destination = self.open_destination(identity, cluster).await.map_err(at(Side::Destination))?;
+        Ok((local_connection(cluster, identity, false).await.map_err(at(Side::Source))?, destination))
+    }
+
+    async fn open_destination(&self, identity: &Identity, cluster: &Cluster) -> Result<End, ClientError> {
+        let mut uri = AmqpUri::parse(&self.uri).map_err(|error| ClientError::Protocol(error.to_string()))?;
         uri.vhost = Some(self.vhost.clone());
-        let login = Login::from_uri(&uri, &self.vhost, &identity.name);
-        let mut old = cluster.dial(&uri, &login).await.map_err(at(Side::Destination))?;
-        let channel = old.open_channel().await.map_err(at(Side::Destination))?;
-        old.select_confirms(channel).await.map_err(at(Side::Destination))?;
-        let source = local_connection(cluster, identity, false).await.map_err(at(Side::Source))?;
-        Ok((source, End { connection: old, channel }))
+        let mut connection = cluster.dial(&uri, &Login::from_uri(&uri, &self.vhost, &identity.name)).await?;
+        let channel = connection.open_channel().await?;
+        connection.select_confirms(channel).await?;
+        Ok(End { connection, channel })
     }
 }
 
@@ -169,8 +161,8 @@ struct ReplyRules<'a> {
 }
 
 impl Rules for ReplyRules<'_> {
-    fn retries_unroutable(&self) -> bool {
-        false
+    fn unroutable(&self) -> Unroutable {
+        Unroutable::Drop
     }
 
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {

@@ -1,12 +1,12 @@
 //! Rollback: appends the messages of a local queue to the old broker's queue.
 
 use std::fmt::Display;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use serde_json::Map;
-use tokio::time::Instant;
 use warren_amqp10::client::LinkOptions;
 use warren_broker::{BacklogQueue, LinkedQueue};
 use warren_message::amqp10::descriptor::{APPLICATION_PROPERTIES, MESSAGE_ANNOTATIONS};
@@ -25,7 +25,7 @@ use crate::amqp10::Amqp10End;
 use crate::client::{ClientError, Consume, Delivery, Login};
 use crate::cluster::{Cluster, Identity};
 use crate::headers::sanitize_properties;
-use crate::pump::{self, AckMode, Control, End, Exit, LinkContext, Rules, Side};
+use crate::pump::{self, AckMode, Control, End, Ends, LinkContext, Rules, Side};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::status::{Flow, Status};
 use crate::uri::AmqpUri;
@@ -91,23 +91,20 @@ async fn run_once(
         is_to_warren: destination.connection.is_warren,
     };
     let opening = open_amqp10(cluster, link, identity, destination.connection.version.starts_with("3."));
-    let mut destination = MixedEnd::new(destination, Box::pin(opening));
-    let mut source = MixedEnd::new(source, Box::pin(std::future::pending()));
-    let since = Instant::now();
-    let ends = (&mut source, &mut destination);
-    let exit = tokio::select! {
-        exit = pump::run(ends, AckMode::OnConfirm, &mut rules, status, context) => exit,
-        Err(error) = keep_alive(cluster, uri, &login, &queue) => Exit::Failed(Side::Destination, error),
+    let watchdog = async {
+        match keep_alive(cluster, uri, &login, &queue).await {
+            Ok(()) => pending().await,
+            Err(error) => error,
+        }
     };
-    if !context.lease.is_valid() {
-        return AttemptOutcome::Stopped;
-    }
-    tokio::join!(source.close(), destination.close());
-    match exit {
-        Exit::Finished => AttemptOutcome::Finished,
-        Exit::Stopped => AttemptOutcome::Stopped,
-        Exit::Failed(side, error) => AttemptOutcome::failed(Some(since), side, &error),
-    }
+    let ends = Ends {
+        source: MixedEnd::new(source, Box::pin(pending()), Box::pin(pending())),
+        window: None,
+        destination: MixedEnd::new(destination, Box::pin(opening), Box::pin(watchdog)),
+        // This cluster does not count a requeue, and its consumers can use the messages while the old broker is down.
+        reopener: None,
+    };
+    pump::run(ends, AckMode::OnConfirm, &mut rules, status, context).await
 }
 
 /// Connects to the old broker, and waits until its queue is ready to receive messages. A missing queue is

@@ -9,9 +9,8 @@ use warren_types::table::AMQPValue;
 use warren_types::{MIGRATION_REDELIVERED_HEADER, Message};
 
 use crate::client::Delivery;
+use crate::pump::PREFETCH_BYTES;
 
-/// The total size of in-flight messages at which the link stops reading.
-pub(super) const IN_FLIGHT_MAX_BYTES: usize = 16 << 20;
 /// The header that counts a message's failed deliveries.
 const DELIVERY_COUNT: &str = "x-delivery-count";
 
@@ -64,13 +63,9 @@ impl Transfer {
         !in_flight.any(|other| matches!(other, Tag::Amqp091(other) if other <= tag))
     }
 
-    pub(super) fn has_capacity(&self) -> bool {
-        self.bytes < IN_FLIGHT_MAX_BYTES
-    }
-
     /// How many more messages the link may poll for. The first poll is for one message, to learn its size.
     pub(super) fn poll_limit(&self, prefetch: u16) -> usize {
-        let free_bytes = IN_FLIGHT_MAX_BYTES.saturating_sub(self.bytes);
+        let free_bytes = PREFETCH_BYTES.saturating_sub(self.bytes);
         let by_size = if self.largest_bytes == 0 { 1 } else { free_bytes.div_ceil(self.largest_bytes) };
         by_size.min(usize::from(prefetch).saturating_sub(self.in_flight()))
     }
@@ -167,7 +162,7 @@ mod tests {
 
     #[test]
     fn polling_is_bounded_by_the_prefetch_and_by_the_size_of_the_messages() {
-        for (body_bytes, expected) in [(10, 255), (IN_FLIGHT_MAX_BYTES / 4, 3), (IN_FLIGHT_MAX_BYTES, 0)] {
+        for (body_bytes, expected) in [(10, 255), (PREFETCH_BYTES / 4, 3), (PREFETCH_BYTES, 0)] {
             let mut transfer = Transfer::default();
             assert_eq!(transfer.poll_limit(256), 1);
             let message = Message { body: vec![0; body_bytes].into(), ..Message::default() };

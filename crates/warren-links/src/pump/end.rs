@@ -1,5 +1,7 @@
 //! The operations that the pump needs from either end of a link, whichever protocol it speaks.
 
+use std::ops::RangeInclusive;
+
 use warren_types::Message;
 
 use crate::client::{ClientError, Connection, Event};
@@ -26,6 +28,28 @@ pub(crate) trait LinkEnd: Send {
 
     /// Stops consuming, and returns the unacknowledged deliveries to the broker before the connection closes.
     fn requeue(&mut self) -> impl Future<Output = Result<(), ClientError>> + Send;
+
+    /// Changes the consumer's prefetch count. Its unacknowledged deliveries stay valid.
+    fn set_prefetch(&mut self, count: u16);
+
+    /// Whether deliveries may still arrive under the previous prefetch count.
+    fn is_resizing(&self) -> bool {
+        false
+    }
+
+    /// Whether messages may be waiting for the consumer's prefetch.
+    fn has_backlog(&mut self) -> impl Future<Output = Result<bool, ClientError>> + Send {
+        std::future::ready(Ok(true))
+    }
+
+    /// Requeues these deliveries. All earlier ones must have been acknowledged.
+    fn release(&mut self, tags: RangeInclusive<u64>);
+
+    /// Makes [`Self::close`] delete the source's durable subscription, if it has one and that is empty.
+    fn end_subscription(&mut self) {}
+
+    /// Closes the connection gracefully.
+    fn close(self) -> impl Future<Output = ()> + Send;
 
     /// The cause of the last [`Event::Refused`].
     fn refusal(&self) -> &str {
@@ -68,5 +92,25 @@ impl LinkEnd for End {
 
     async fn requeue(&mut self) -> Result<(), ClientError> {
         self.connection.cancel_and_requeue(self.channel).await
+    }
+
+    fn set_prefetch(&mut self, count: u16) {
+        self.connection.replace_consumer(self.channel, count);
+    }
+
+    fn is_resizing(&self) -> bool {
+        self.connection.is_replacing_consumer(self.channel)
+    }
+
+    async fn has_backlog(&mut self) -> Result<bool, ClientError> {
+        self.connection.has_backlog(self.channel).await
+    }
+
+    fn release(&mut self, tags: RangeInclusive<u64>) {
+        self.connection.requeue(self.channel, *tags.end(), true);
+    }
+
+    async fn close(self) {
+        self.connection.close().await;
     }
 }

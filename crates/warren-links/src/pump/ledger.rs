@@ -5,13 +5,17 @@ use std::collections::{BTreeSet, VecDeque};
 
 use warren_types::Message;
 
+use super::rules::Returned;
+
 /// The state of an in-flight message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// Published, and waiting for a confirm.
     Sent,
-    /// Published and returned as unroutable. The confirm that follows is treated as a nack.
+    /// Published and returned as unroutable. The confirm that follows does not mean that it was stored.
     Returned,
+    /// Returned, and waiting to be parked.
+    Parking,
     /// Confirmed by the destination.
     Stored,
     /// Nacked or returned, and waiting to be published again.
@@ -25,6 +29,15 @@ struct Entry {
     tag: u64,
     state: State,
     message: Message,
+    /// The message to park if this one is returned. Without it, a returned message is published again.
+    delivered: Option<Message>,
+}
+
+impl Entry {
+    fn take_message(&mut self) -> Message {
+        self.delivered = None;
+        std::mem::take(&mut self.message)
+    }
 }
 
 /// The in-flight messages, in the order of their delivery.
@@ -39,6 +52,9 @@ pub(crate) struct InFlightTracker {
     /// The confirm number of the first element of `sent`.
     first_number: u64,
     refused: BTreeSet<u64>,
+    /// The returned messages that wait to be parked, and those that are being parked.
+    to_park: BTreeSet<u64>,
+    parking: BTreeSet<u64>,
     outstanding: usize,
     bytes: usize,
 }
@@ -65,7 +81,12 @@ impl InFlightTracker {
 
     /// The number of messages that the destination has not stored yet.
     pub(crate) fn unconfirmed(&self) -> usize {
-        self.outstanding + self.refused.len()
+        self.outstanding + self.refused.len() + self.unparked()
+    }
+
+    /// The number of returned messages that are not parked yet.
+    pub(crate) fn unparked(&self) -> usize {
+        self.to_park.len() + self.parking.len()
     }
 
     /// The number of messages that wait to be published again.
@@ -73,17 +94,27 @@ impl InFlightTracker {
         self.refused.len()
     }
 
+    /// The number of deliveries from the oldest one that is not acknowledged.
+    pub(crate) fn unsettled(&self) -> usize {
+        self.entries.len()
+    }
+
     /// Records a delivery that was published with this confirm number.
-    pub(crate) fn published(&mut self, tag: u64, number: u64, message: Message) {
+    pub(crate) fn published(&mut self, tag: u64, number: u64, message: Message, delivered: Option<Message>) {
         let sequence = self.first + self.entries.len() as u64;
         self.bytes += message.size();
-        self.entries.push_back(Entry { tag, state: State::Sent, message });
+        self.entries.push_back(Entry { tag, state: State::Sent, message, delivered });
         self.track(sequence, number);
     }
 
     /// Records a delivery that is dropped instead of published.
     pub(crate) fn mark_skipped(&mut self, tag: u64) {
-        self.entries.push_back(Entry { tag, state: State::Stored, message: Message::default() });
+        self.entries.push_back(Entry {
+            tag,
+            state: State::Stored,
+            message: Message::default(),
+            delivered: None,
+        });
     }
 
     fn track(&mut self, sequence: u64, number: u64) {
@@ -125,6 +156,21 @@ impl InFlightTracker {
         self.resolve(number, multiple, State::Refused, |_| {});
     }
 
+    /// Treats all unconfirmed messages as refused, because their connection has failed.
+    pub(crate) fn on_disconnect(&mut self) {
+        self.on_nack(u64::MAX, true);
+    }
+
+    /// Forgets all refused messages but the oldest. No ack may be sent afterwards.
+    pub(crate) fn keep_oldest_refused(&mut self) {
+        while self.refused.len() > 1
+            && let Some(sequence) = self.refused.pop_last()
+        {
+            let forgotten = self.entry(sequence).map(Entry::take_message);
+            self.bytes = self.bytes.saturating_sub(forgotten.map_or(0, |message| message.size()));
+        }
+    }
+
     fn resolve(
         &mut self,
         number: u64,
@@ -142,7 +188,10 @@ impl InFlightTracker {
             let Some(sequence) = self.sent.get_mut(index).and_then(Option::take) else { continue };
             self.outstanding -= 1;
             let Some(entry) = self.entry(sequence) else { continue };
-            if entry.state == State::Returned || outcome == State::Refused {
+            if entry.state == State::Returned && entry.delivered.is_some() {
+                entry.state = State::Parking;
+                self.to_park.insert(sequence);
+            } else if entry.state == State::Returned || outcome == State::Refused {
                 entry.state = State::Refused;
                 self.refused.insert(sequence);
             } else {
@@ -161,19 +210,54 @@ impl InFlightTracker {
     /// Handles a `basic.return`. A return has no confirm number, so it is attributed to the first identical
     /// in-flight message. Identical messages are interchangeable.
     pub(crate) fn mark_returned(&mut self, message: &Message) {
-        let matches = |entry: &&mut Entry| {
+        let matches = |entry: &Entry| {
             let sent_message = &entry.message;
             entry.state == State::Sent
-                && sent_message.body == message.body
                 && sent_message.routing_key == message.routing_key
                 && sent_message.exchange == message.exchange
+                && sent_message.body == message.body
         };
-        let is_same = |entry: &Entry| entry.message.properties == message.properties;
-        let mut candidates: Vec<&mut Entry> = self.entries.iter_mut().filter(matches).collect();
+        let is_same = |entry: &Entry| matches(entry) && entry.message.properties == message.properties;
         // A broker may re-encode the properties, in which case only the other fields match.
-        let index = candidates.iter().position(|entry| is_same(entry)).unwrap_or_default();
-        if let Some(entry) = candidates.get_mut(index) {
+        let index = self.entries.iter().position(is_same).or_else(|| self.entries.iter().position(matches));
+        if let Some(entry) = index.and_then(|index| self.entries.get_mut(index)) {
             entry.state = State::Returned;
+        }
+    }
+
+    /// Returns the messages to park next, or none while others are being parked.
+    pub(crate) fn start_parking(&mut self) -> Vec<Returned> {
+        if !self.parking.is_empty() {
+            return Vec::new();
+        }
+        std::mem::swap(&mut self.parking, &mut self.to_park);
+        let returned = |sequence: &u64| {
+            let entry = self.entries.get(usize::try_from(sequence - self.first).ok()?)?;
+            Some(Returned { published: entry.message.clone(), delivered: entry.delivered.clone()? })
+        };
+        self.parking.iter().filter_map(returned).collect()
+    }
+
+    /// Calls `parked` for each message of [`Self::start_parking`], and returns their count.
+    pub(crate) fn on_parked(&mut self, mut parked: impl FnMut(&Message)) -> u64 {
+        let sequences = std::mem::take(&mut self.parking);
+        for sequence in &sequences {
+            if let Some(entry) = self.entry(*sequence) {
+                entry.state = State::Stored;
+                parked(&entry.message);
+            }
+        }
+        sequences.len() as u64
+    }
+
+    /// Treats all messages that are not parked yet as refused.
+    pub(crate) fn on_parking_failure(&mut self) {
+        for sequence in std::mem::take(&mut self.parking).into_iter().chain(std::mem::take(&mut self.to_park))
+        {
+            if let Some(entry) = self.entry(sequence) {
+                entry.state = State::Refused;
+                self.refused.insert(sequence);
+            }
         }
     }
 
@@ -196,8 +280,7 @@ impl InFlightTracker {
         }
         let entry = self.entries.iter_mut().find(|entry| entry.state == State::Stored)?;
         entry.state = State::Settled;
-        self.bytes = self.bytes.saturating_sub(entry.message.size());
-        entry.message = Message::default();
+        self.bytes = self.bytes.saturating_sub(entry.take_message().size());
         Some(Ack { tag: entry.tag, multiple: false })
     }
 }
@@ -215,7 +298,7 @@ mod tests {
     fn ledger(count: u64) -> InFlightTracker {
         let mut ledger = InFlightTracker::default();
         for number in 1..=count {
-            ledger.published(number * 10, number, message("m"));
+            ledger.published(number * 10, number, message("m"), None);
         }
         ledger
     }
@@ -254,12 +337,33 @@ mod tests {
     fn returned_message_counts_as_refused_despite_its_confirm() {
         let mut ledger = InFlightTracker::default();
         for (number, body) in [(1, "a"), (2, "b"), (3, "c")] {
-            ledger.published(number, number, message(body));
+            ledger.published(number, number, message(body), None);
         }
         ledger.mark_returned(&message("b"));
         assert_eq!(ledger.on_ack(3, true, |_| {}), 2);
         assert_eq!(acks(&mut ledger), [(1, true), (3, false)]);
         assert_eq!(ledger.next_refused(), Some(&message("b")));
+    }
+
+    #[test]
+    fn a_returned_message_is_acknowledged_only_after_it_was_parked() {
+        let mut ledger = InFlightTracker::default();
+        ledger.published(1, 1, message("published"), Some(message("delivered")));
+        for (number, is_parked) in [(1, false), (2, true)] {
+            ledger.mark_returned(&message("published"));
+            assert_eq!(ledger.on_ack(number, false, |_| {}), 0);
+            let parking = ledger.start_parking().into_iter().map(|returned| returned.delivered);
+            assert_eq!(Vec::from_iter(parking), [message("delivered")]);
+            assert_eq!((acks(&mut ledger), ledger.unconfirmed()), (vec![], 1));
+            if is_parked {
+                assert_eq!(ledger.on_parked(|_| {}), 1);
+            } else {
+                ledger.on_parking_failure();
+                assert_eq!(ledger.next_refused(), Some(&message("published")));
+                ledger.mark_republished(2);
+            }
+        }
+        assert_eq!(acks(&mut ledger), [(1, true)]);
     }
 
     #[test]

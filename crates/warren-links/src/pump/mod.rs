@@ -1,16 +1,26 @@
 //! Moves messages from one broker to another. All links share this loop. It consumes from the source,
 //! publishes to the destination, and acks each message at the source once the destination has stored it. The
 //! loop is independent of queues, definitions and nodes, and leaves those to [`Rules`].
+//!
+//! A source may drop a message that was delivered too often, so trouble at the destination must not return any:
+//!
+//! - The source stays connected and is always read (`intake`), with a prefetch that is bounded by bytes (`window`).
+//! - The destination reconnects separately, and gets its unconfirmed messages again (`outlet`).
+//! - If the source takes its deliveries back, the link consumes again only after the destination has accepted one.
 
 mod backoff;
+mod destination;
 mod end;
+mod intake;
 mod ledger;
 #[cfg(test)]
-mod poison_tests;
+mod outage_tests;
+mod outlet;
 mod rules;
 mod stall;
 #[cfg(test)]
 mod tests;
+mod window;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,21 +28,21 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use warren_types::Message;
 
 use self::backoff::Backoff;
+use self::destination::Destination;
+pub(crate) use self::destination::Reopener;
 pub(crate) use self::end::{End, LinkEnd};
-use self::ledger::InFlightTracker;
-pub(crate) use self::rules::{Control, Rules};
-use self::stall::StallTracker;
-use crate::client::{ClientError, Delivery, Event};
+use self::intake::Intake;
+use self::outlet::Outlet;
+pub(crate) use self::rules::{Control, Returned, Rules, Unroutable};
+pub(crate) use self::window::{PREFETCH_BYTES, Window};
+use crate::client::ClientError;
 use crate::lease::Lease;
-use crate::status::{Flow, Status};
+use crate::reconnect::AttemptOutcome;
+pub(crate) use crate::status::Side;
+use crate::status::Status;
 
-/// The total size of in-flight messages at which the link stops reading from the source.
-const IN_FLIGHT_MAX_BYTES: usize = 16 << 20;
-/// Maximum number of bytes buffered for the destination's socket.
-const BACKLOG_MAX_BYTES: usize = 1 << 20;
 /// The interval between calls of [`Rules::poll`], for links that need them.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The polling interval for links that do not need polling.
@@ -41,8 +51,6 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The interval between calls of [`Rules::check_source`], and of [`Rules::repair_destination`] while it fails.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The delay before the first repair of the destination. It prevents a busy loop if the repair does not help.
-const REPAIR_DELAY: Duration = Duration::from_millis(500);
 /// How long a stopping link waits for outstanding confirms, and for its final acks to be sent to the source.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -91,96 +99,25 @@ impl LinkContext {
     }
 }
 
-/// Why the loop ended.
-#[derive(Debug)]
-pub(crate) enum Exit {
+/// The two ends of a link, ready to move messages: the consumer is started, and the destination's channel is in confirm
+/// mode if the ack mode needs that.
+pub(crate) struct Ends<'a, E> {
+    pub(crate) source: E,
+    /// The window whose count the source's consumer has, or `None` if its prefetch is fixed. That suits only a source
+    /// without a delivery limit, or one in this cluster.
+    pub(crate) window: Option<Window>,
+    pub(crate) destination: E,
+    /// Without it, a failure of the destination ends the attempt, and requeues the source's deliveries.
+    pub(crate) reopener: Option<Reopener<'a, E>>,
+}
+
+/// Why the loop ended, other than by a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Exit {
     /// The link has completed its work.
     Finished,
     /// The link was asked to stop.
     Stopped,
-    /// One end failed.
-    Failed(Side, ClientError),
-}
-
-/// Identifies one end of a link in status and error messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
-    Source,
-    Destination,
-}
-
-impl Side {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Source => "source",
-            Self::Destination => "destination",
-        }
-    }
-}
-
-/// The state of the loop.
-struct Pump<'a, R, E> {
-    source: &'a mut E,
-    destination: &'a mut E,
-    mode: AckMode,
-    rules: &'a mut R,
-    status: &'a Status,
-    lease: &'a Lease,
-    ledger: InFlightTracker,
-    backoff: Backoff,
-    stalls: StallTracker,
-    /// The confirm number of the last publish.
-    published: u64,
-    /// In `on-publish` mode, the tag of the last delivery that has not been written to the destination yet.
-    unwritten: Option<u64>,
-    /// The time of the next check of the source.
-    check_at: Instant,
-    /// Whether a message was delivered since the last check.
-    has_delivered: bool,
-    /// The time of the next repair of the destination. It is set when the destination returns a message.
-    repair_at: Option<Instant>,
-    is_stopping: bool,
-}
-
-/// Moves messages until the link has completed its work, one end fails, or `stop` is cancelled. Both ends must
-/// be ready: the consumer is started, and the destination's channel is in confirm mode if `mode` needs that.
-pub(crate) async fn run<R: Rules<E>, E: LinkEnd>(
-    (source, destination): (&mut E, &mut E),
-    mode: AckMode,
-    rules: &mut R,
-    status: &Status,
-    context: &mut LinkContext,
-) -> Exit {
-    let mut pump = Pump {
-        source,
-        destination,
-        mode,
-        rules,
-        status,
-        lease: &context.lease,
-        ledger: InFlightTracker::default(),
-        backoff: if context.starts_slowly { Backoff::slow_start() } else { Backoff::default() },
-        stalls: StallTracker::default(),
-        published: 0,
-        unwritten: None,
-        check_at: Instant::now() + CHECK_INTERVAL,
-        has_delivered: false,
-        repair_at: None,
-        is_stopping: false,
-    };
-    match pump.run(&context.stop, &mut context.changes).await {
-        Ok(exit) => {
-            pump.requeue().await;
-            exit
-        }
-        Err((side, error)) => {
-            if side == Side::Destination {
-                pump.requeue().await;
-                context.starts_slowly = true;
-            }
-            Exit::Failed(side, error)
-        }
-    }
 }
 
 type Failure = (Side, ClientError);
@@ -189,269 +126,218 @@ fn on_side(side: Side) -> impl Fn(ClientError) -> Failure {
     move |error| (side, error)
 }
 
-impl<R: Rules<E>, E: LinkEnd> Pump<'_, R, E> {
-    async fn run(
-        &mut self,
-        stop: &CancellationToken,
-        changes: &mut watch::Receiver<u64>,
-    ) -> Result<Exit, Failure> {
+/// The state of the loop.
+struct Pump<'a, R, E> {
+    intake: Intake<E>,
+    outlet: Outlet<'a, E>,
+    mode: AckMode,
+    rules: &'a mut R,
+    status: &'a Status,
+    /// The time of the next check of the source.
+    check_at: Instant,
+    /// Whether a message was delivered since the last check.
+    has_delivered: bool,
+}
+
+/// Moves messages until the link has completed its work, is asked to stop, or has to connect to its source again.
+/// Closes both ends.
+pub(crate) async fn run<'a, R: Rules<E>, E: LinkEnd + 'a>(
+    Ends { source, window, destination, reopener }: Ends<'a, E>,
+    mode: AckMode,
+    rules: &'a mut R,
+    status: &'a Status,
+    context: &mut LinkContext,
+) -> AttemptOutcome {
+    let since = Instant::now();
+    // Without acks, only disconnecting keeps the source from sending its whole queue, and it returns nothing.
+    let destination = Destination::new(destination, reopener.filter(|_| mode != AckMode::NoAck), status);
+    let backoff = if context.starts_slowly { Backoff::slow_start() } else { Backoff::default() };
+    let mut pump = Pump {
+        intake: Intake::new(source, window, mode),
+        outlet: Outlet::new(destination, mode, status, backoff),
+        mode,
+        rules,
+        status,
+        check_at: since + CHECK_INTERVAL,
+        has_delivered: false,
+    };
+    let mut exit = pump.run(context).await;
+    if !context.lease.is_valid() {
+        return AttemptOutcome::Stopped;
+    }
+    if matches!(exit, Ok(_) | Err((Side::Destination, _) | (Side::Source, ClientError::Cancelled))) {
+        pump.requeue().await;
+    }
+    let Pump { intake, mut outlet, rules, .. } = pump;
+    let mut source = intake.into_end();
+    if exit == Ok(Exit::Finished) || (exit.is_ok() && context.is_deleted()) {
+        source.end_subscription();
+    }
+    if let Err((Side::Source, _)) = exit {
+        source.close().await;
+        match await_acceptance(&mut outlet, rules, context).await {
+            Ok(true) => {}
+            Ok(false) => exit = Ok(Exit::Stopped),
+            Err(error) => exit = Err((Side::Destination, error)),
+        }
+        outlet.close().await;
+    } else {
+        tokio::join!(source.close(), outlet.close());
+    }
+    match exit {
+        Ok(Exit::Finished) => AttemptOutcome::Finished,
+        Ok(Exit::Stopped) => AttemptOutcome::Stopped,
+        Err((side, error)) => {
+            context.starts_slowly |= side == Side::Destination;
+            AttemptOutcome::failed(Some(since), side, &error)
+        }
+    }
+}
+
+/// Waits until the destination accepts messages, after the source has taken its deliveries back. Only a publish can show
+/// that, so the oldest message is retried, and arrives twice. Returns false if the link has to stop.
+async fn await_acceptance<'a, E: LinkEnd + 'a>(
+    outlet: &mut Outlet<'a, E>,
+    rules: &mut impl Rules<E>,
+    context: &LinkContext,
+) -> Result<bool, ClientError> {
+    outlet.is_source_lost = true;
+    while context.lease.is_valid() && !context.stop.is_cancelled() {
+        outlet.process(rules)?;
+        if outlet.may_publish() && outlet.ledger.unconfirmed() == 0 {
+            return Ok(true);
+        }
+        outlet.report(false, rules.remaining(), None);
+        if outlet.repair_due().is_some_and(|due| due <= Instant::now()) {
+            outlet.repair(rules).await?;
+        } else {
+            context.stop.run_until_cancelled(outlet.wait()).await.transpose()?;
+        }
+    }
+    Ok(false)
+}
+
+impl<'a, R: Rules<E>, E: LinkEnd + 'a> Pump<'a, R, E> {
+    async fn run(&mut self, context: &mut LinkContext) -> Result<Exit, Failure> {
+        let LinkContext { stop, changes, lease, .. } = context;
         let mut poll_at = Instant::now();
         let mut drain_deadline = None;
         loop {
             // If this process was paused, the lease may have expired, and another node may be running the
             // link.
-            if !self.lease.is_valid() {
+            if !lease.is_valid() {
                 return Ok(Exit::Stopped);
             }
-            self.process_confirms()?;
-            self.retry_refused();
-            self.process_deliveries()?;
+            self.outlet.process(self.rules).map_err(on_side(Side::Destination))?;
+            self.process_deliveries().map_err(on_side(Side::Source))?;
             self.settle();
-            let now = Instant::now();
-            self.report(now);
-            let is_idle = self.ledger.unconfirmed() == 0 && self.unwritten.is_none();
-            if self.rules.remaining() == Some(0) && is_idle {
+            let (has_capacity, now) = (self.has_capacity(), Instant::now());
+            self.outlet.report(has_capacity, self.rules.remaining(), self.intake.end.stuck_message());
+            let is_drained = self.outlet.ledger.unconfirmed() == 0;
+            if self.rules.remaining() == Some(0) && is_drained {
                 self.flush().await?;
                 return Ok(Exit::Finished);
             }
-            if let Some(deadline) = drain_deadline
-                && (self.ledger.outstanding() == 0 && self.unwritten.is_none() || deadline <= now)
-            {
+            if drain_deadline.is_some_and(|deadline| !self.outlet.is_waiting() || deadline <= now) {
                 self.flush().await?;
                 return Ok(Exit::Stopped);
             }
-            if (poll_at <= now || is_idle && self.rules.is_paused()) && !self.is_stopping {
-                let polled =
-                    self.status.track_request(Side::Source, self.rules.poll(self.source, is_idle)).await;
-                if polled.map_err(on_side(Side::Source))? == Control::Finished {
-                    return Ok(Exit::Finished);
+            if !self.outlet.is_stopping {
+                if poll_at <= now || is_drained && self.rules.is_paused() {
+                    let is_idle = is_drained && self.intake.is_empty();
+                    let polling = self.rules.poll(&mut self.intake.end, is_idle);
+                    let polled = self.status.track_request(Side::Source, polling).await;
+                    if polled.map_err(on_side(Side::Source))? == Control::Finished {
+                        return Ok(Exit::Finished);
+                    }
+                    poll_at = Instant::now()
+                        + if self.rules.needs_polling() { POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
+                    continue;
                 }
-                poll_at = Instant::now()
-                    + if self.rules.needs_polling() { POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
-                continue;
+                if self.check_ends(now).await? {
+                    continue;
+                }
+                self.intake.resize(self.outlet.ledger.unsettled(), false);
             }
-            if self.check_ends(now).await? {
-                continue;
-            }
-            let timers =
-                [self.backoff.until(), self.stalls.deadline(now), self.check_due(), self.repair_due()];
             let wake_at =
-                drain_deadline.unwrap_or_else(|| timers.into_iter().flatten().fold(poll_at, Ord::min));
-            let (reads, follows_metadata) = (self.has_capacity(), self.rules.needs_polling());
-            let Self { source, destination, .. } = self;
-            let backlog = destination.backlog();
+                drain_deadline.unwrap_or_else(|| self.check_due().map_or(poll_at, |due| due.min(poll_at)));
+            let follows_metadata = self.rules.needs_polling();
             tokio::select! {
-                moved = source.wait(reads) => moved.map_err(on_side(Side::Source))?,
-                moved = destination.wait(true) => moved.map_err(on_side(Side::Destination))?,
+                moved = self.intake.wait(has_capacity) => moved.map_err(on_side(Side::Source))?,
+                moved = self.outlet.wait() => moved.map_err(on_side(Side::Destination))?,
                 () = tokio::time::sleep_until(wake_at) => {}
                 Ok(()) = changes.changed(), if drain_deadline.is_none() && follows_metadata => {
                     poll_at = poll_at.min(Instant::now() + POLL_INTERVAL_MIN);
                 }
                 () = stop.cancelled(), if drain_deadline.is_none() => {
-                    self.is_stopping = true;
+                    self.outlet.is_stopping = true;
                     drain_deadline = Some(Instant::now() + DRAIN_TIMEOUT);
                 }
-            }
-            if self.mode != AckMode::OnConfirm && self.destination.backlog() < backlog {
-                self.stalls.record_progress();
             }
         }
     }
 
-    /// Whether the link can accept another delivery.
+    /// Whether the link can forward another delivery.
     fn has_capacity(&self) -> bool {
-        let is_below_limit =
-            self.rules.remaining().is_none_or(|remaining| (self.ledger.unconfirmed() as u64) < remaining);
-        self.may_publish()
-            && is_below_limit
+        let unconfirmed = self.outlet.ledger.unconfirmed() as u64;
+        self.rules.remaining().is_none_or(|remaining| unconfirmed < remaining)
             && !self.rules.is_paused()
-            && self.ledger.refused() == 0
-            && self.ledger.bytes() < IN_FLIGHT_MAX_BYTES
-            && self.destination.backlog() < BACKLOG_MAX_BYTES
-            && self.backoff.allows(self.ledger.outstanding())
+            && self.outlet.has_capacity()
     }
 
-    fn may_publish(&self) -> bool {
-        !self.is_stopping && self.stalls.alarm.is_none()
-    }
-
-    /// Returns when the next check of the source is due, or `None` while the source is not being read. A
-    /// request would buffer every delivery that arrives before its response.
+    /// Returns when the next check of the source is due, or `None` while the link forwards nothing. A request would
+    /// buffer every delivery that arrives before its response.
     fn check_due(&self) -> Option<Instant> {
         self.has_capacity().then_some(self.check_at)
     }
 
-    /// Returns when the next repair of the destination is due. There is none while the link may not publish,
-    /// because a blocked connection would not respond to a request.
-    fn repair_due(&self) -> Option<Instant> {
-        self.repair_at.filter(|_| self.may_publish())
-    }
-
-    /// Checks the source or repairs the destination if either is due, and returns whether it did.
+    /// Makes a request to one of the ends if any is due, and returns whether it did.
     async fn check_ends(&mut self, now: Instant) -> Result<bool, Failure> {
-        if self.repair_due().is_some_and(|due| due <= now) {
-            let repairing = self.rules.repair_destination(self.destination);
-            let is_repaired = self.status.track_request(Side::Destination, repairing).await;
-            if is_repaired.map_err(on_side(Side::Destination))? {
-                self.backoff.retry_now();
-                self.repair_at = None;
-            } else {
-                self.repair_at = (self.ledger.unconfirmed() > 0).then(|| Instant::now() + CHECK_INTERVAL);
-            }
-            return Ok(true);
-        }
-        if self.check_due().is_some_and(|due| due <= now) {
+        if self.outlet.repair_due().is_some_and(|due| due <= now) {
+            let repaired = self.intake.read_during(self.outlet.repair(self.rules)).await;
+            repaired.map_err(on_side(Side::Destination))?;
+        } else if self.check_due().is_some_and(|due| due <= now) {
             let is_quiet = !std::mem::take(&mut self.has_delivered);
-            let checked =
-                self.status.track_request(Side::Source, self.rules.check_source(self.source, is_quiet)).await;
-            self.stalls.source =
+            let checking = self.rules.check_source(&mut self.intake.end, is_quiet);
+            let checked = self.status.track_request(Side::Source, checking).await;
+            self.outlet.stalls.source =
                 checked.map_err(on_side(Side::Source))?.map(|cause| format!("source: {cause}"));
             self.check_at = Instant::now() + CHECK_INTERVAL;
-            return Ok(true);
-        }
-        Ok(false)
-    }
-
-    fn process_deliveries(&mut self) -> Result<(), Failure> {
-        while self.has_capacity() {
-            let Some(event) = self.source.take().map_err(on_side(Side::Source))? else { break };
-            match event {
-                Event::Delivered(delivery) => self.forward(&delivery),
-                Event::ChannelClosed { error, .. } => return Err((Side::Source, error)),
-                Event::Cancelled { .. } => return Err((Side::Source, ClientError::Cancelled)),
-                Event::Confirmed { .. }
-                | Event::Refused { .. }
-                | Event::Returned { .. }
-                | Event::Blocked(_)
-                | Event::Unblocked => {}
-            }
-        }
-        Ok(())
-    }
-
-    fn forward(&mut self, delivery: &Delivery) {
-        self.has_delivered = true;
-        let tag = delivery.tag;
-        let Some(message) = self.rules.forward(delivery) else {
-            match self.mode {
-                AckMode::OnConfirm => self.ledger.mark_skipped(tag),
-                AckMode::OnPublish => self.unwritten = Some(tag),
-                AckMode::NoAck => {}
-            }
-            return;
-        };
-        self.published = self.destination.publish(&message);
-        self.status.count_forwarded(message.size());
-        match self.mode {
-            AckMode::OnConfirm => self.ledger.published(tag, self.published, message),
-            AckMode::OnPublish => {
-                self.unwritten = Some(tag);
-                self.rules.stored(&message);
-            }
-            AckMode::NoAck => self.rules.stored(&message),
-        }
-    }
-
-    fn process_confirms(&mut self) -> Result<(), Failure> {
-        while let Some(event) = self.destination.take().map_err(on_side(Side::Destination))? {
-            match event {
-                Event::Confirmed { number, multiple, .. } => self.on_confirm(number, multiple),
-                Event::Refused { number, multiple, .. } => {
-                    self.ledger.on_nack(number, multiple);
-                    self.backoff.refused(number, self.published);
-                    self.stalls.record_progress();
-                    self.stalls.is_refusing |= self.ledger.refused() > 0;
-                    self.stalls.refusal = format!("destination: {}", self.destination.refusal());
-                }
-                Event::Returned { text, message, .. } => self.on_return(&text, &message),
-                Event::Blocked(reason) => {
-                    self.stalls.alarm =
-                        Some(format!("destination: the broker has blocked publishers: {reason}"));
-                }
-                Event::Unblocked => {
-                    self.stalls.alarm = None;
-                    self.stalls.record_progress();
-                }
-                Event::ChannelClosed { error, .. } => return Err((Side::Destination, error)),
-                Event::Delivered(_) | Event::Cancelled { .. } => {}
-            }
-        }
-        Ok(())
-    }
-
-    fn on_confirm(&mut self, number: u64, multiple: bool) {
-        let refused_before = self.ledger.refused();
-        let rules = &mut *self.rules;
-        let stored = self.ledger.on_ack(number, multiple, |message| rules.stored(message));
-        if self.ledger.refused() > refused_before {
-            self.backoff.refused(number, self.published);
-        }
-        self.backoff.stored(stored, number);
-        self.stalls.record_progress();
-        self.stalls.is_refusing = self.ledger.refused() > 0;
-    }
-
-    fn on_return(&mut self, text: &str, message: &Message) {
-        let is_kept = self.rules.retries_unroutable() && self.mode == AckMode::OnConfirm;
-        if is_kept {
-            self.ledger.mark_returned(message);
-            let Message { exchange, routing_key, .. } = message;
-            self.stalls.refusal = format!(
-                "destination: no queue receives messages for exchange '{exchange}' with routing key \
-                 '{routing_key}': {text}"
-            );
+        } else if self.intake.starts_backlog_check(now) {
+            let has_backlog = self.status.track_request(Side::Source, self.intake.end.has_backlog()).await;
+            self.intake.resize(self.outlet.ledger.unsettled(), has_backlog.map_err(on_side(Side::Source))?);
         } else {
-            self.status.count_unroutable();
+            return Ok(false);
         }
-        if self.rules.retries_unroutable() {
-            // Without confirms, every message that is published before the repair is lost.
-            let delay = if is_kept { REPAIR_DELAY } else { Duration::ZERO };
-            self.repair_at.get_or_insert_with(|| Instant::now() + delay);
-        }
+        Ok(true)
     }
 
-    /// Publishes refused messages again, oldest first, as far as the backoff allows.
-    fn retry_refused(&mut self) {
-        while self.may_publish() && self.backoff.allows(self.ledger.outstanding()) {
-            let Some(message) = self.ledger.next_refused() else { break };
-            self.published = self.destination.publish(message);
-            self.ledger.mark_republished(self.published);
+    fn process_deliveries(&mut self) -> Result<(), ClientError> {
+        while self.has_capacity()
+            && let Some(delivery) = self.intake.next()?
+        {
+            self.has_delivered = true;
+            match self.rules.forward(&delivery) {
+                Some(message) => self.outlet.publish(delivery, message, self.rules),
+                None if self.mode == AckMode::NoAck => {}
+                None => self.outlet.ledger.mark_skipped(delivery.tag),
+            }
         }
+        self.intake.fill()
     }
 
     /// Acks the messages that the destination has accepted.
     fn settle(&mut self) {
-        while let Some(ack) = self.ledger.settle() {
-            self.source.ack(ack.tag, ack.multiple);
+        while let Some(ack) = self.outlet.ledger.settle() {
+            self.intake.end.ack(ack.tag, ack.multiple);
         }
-        if self.destination.backlog() == 0
-            && let Some(tag) = self.unwritten.take()
-        {
-            self.source.ack(tag, true);
-        }
-    }
-
-    fn report(&mut self, now: Instant) {
-        let is_waiting = self.ledger.outstanding() > 0 || self.destination.backlog() > 0;
-        self.stalls.set_waiting(is_waiting, now);
-        let stuck =
-            |end: &E, side: Side| end.stuck_message().map(|cause| format!("{}: {cause}", side.name()));
-        let (unsendable, unreadable) =
-            (stuck(self.destination, Side::Destination), stuck(self.source, Side::Source));
-        let reason = unsendable.as_deref().or(self.stalls.reason(now)).or(unreadable.as_deref());
-        let flow = match (reason, self.has_capacity()) {
-            (Some(_), _) => Flow::Blocked,
-            (None, true) => Flow::Running,
-            (None, false) => Flow::Waiting,
-        };
-        self.status.set_flow(flow, self.ledger.refused(), self.rules.remaining(), reason);
     }
 
     /// Sends the last acks.
     async fn flush(&mut self) -> Result<(), Failure> {
         let flushing = async {
-            while self.source.backlog() > 0 {
-                self.source.wait(false).await?;
+            while self.intake.end.backlog() > 0 {
+                self.intake.end.wait(false).await?;
             }
             Ok(())
         };
@@ -462,12 +348,10 @@ impl<R: Rules<E>, E: LinkEnd> Pump<'_, R, E> {
     /// Returns all unacknowledged messages to the source before the link disconnects. Closing the
     /// connection would count as a failed delivery, and a quorum queue drops a message after 20 of those.
     async fn requeue(&mut self) {
-        if self.mode == AckMode::NoAck || !self.lease.is_valid() {
-            return;
+        if self.mode != AckMode::NoAck {
+            self.settle();
+            // If this fails, closing the connection requeues them.
+            drop(tokio::time::timeout(DRAIN_TIMEOUT, self.intake.end.requeue()).await);
         }
-        self.settle();
-        let requeueing = self.source.requeue();
-        // If this fails, closing the connection requeues them.
-        drop(tokio::time::timeout(DRAIN_TIMEOUT, requeueing).await);
     }
 }

@@ -1,5 +1,6 @@
 //! The behaviour that differs between the kinds of links.
 
+use futures_util::future::BoxFuture;
 use warren_types::Message;
 
 use super::end::End;
@@ -14,15 +15,42 @@ pub(crate) enum Control {
     Finished,
 }
 
+/// What a link does with a message that the destination has returned. Without confirms, it is always dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unroutable {
+    /// The message stays at the source, and is published again.
+    Retry,
+    /// The message is acknowledged once [`Rules::park`] has stored it.
+    Park,
+    /// The message is counted and acknowledged.
+    Drop,
+}
+
+/// A message that the destination has returned.
+pub(crate) struct Returned {
+    /// The message as it was published.
+    pub(crate) published: Message,
+    /// The message as the source delivered it.
+    pub(crate) delivered: Message,
+}
+
 /// The behaviour of one kind of link, whose ends have the type `E`.
 pub(crate) trait Rules<E = End>: Send {
     /// Converts a delivery to the message to publish at the destination. Returns `None` to drop the delivery.
     fn forward(&mut self, delivery: &Delivery) -> Option<Message>;
 
-    /// Whether an unroutable message stays at the source and is retried. Otherwise it is counted and dropped.
-    fn retries_unroutable(&self) -> bool {
-        true
+    /// What the link does with a message that the destination has returned.
+    fn unroutable(&self) -> Unroutable {
+        Unroutable::Retry
     }
+
+    /// Stores returned messages in this cluster. If that fails, they are published again.
+    fn park(&mut self, _messages: Vec<Returned>) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(std::future::ready(Err("this link does not park messages".to_owned())))
+    }
+
+    /// Called for each message that was parked.
+    fn parked(&mut self, _message: &Message) {}
 
     /// How many more messages the link should move. `None` means no limit.
     fn remaining(&self) -> Option<u64> {

@@ -6,11 +6,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use warren_amqp::client::{encode_ack, encode_nack};
 use warren_amqp::frame;
 use warren_amqp::methods::{AMQPClass, basic, confirm, connection};
-use warren_types::ChannelNumber;
+use warren_types::{ChannelNumber, Message};
 
 use super::*;
-use crate::client::Consume;
 use crate::client::tests::{close_channel, connected, deliver, message, push_handshake, push_method};
+use crate::client::{Consume, Delivery};
 use crate::status::Kind;
 
 const CHANNEL: ChannelNumber = ChannelNumber(1);
@@ -65,8 +65,8 @@ impl Link {
             let (stop, deleted) = Default::default();
             let lease = Arc::new(Lease::for_test());
             let mut context = LinkContext { stop, changes, lease, deleted, starts_slowly: false };
-            run((&mut from, &mut to), mode, &mut PassThroughRules, &reported, &mut context).await;
-            from.connection.close().await;
+            let ends = Ends { source: from, window: None, destination: to, reopener: None };
+            run(ends, mode, &mut PassThroughRules, &reported, &mut context).await;
         });
         send(&mut source, |out| deliver(out, 1, message)).await;
         Self { source, destination, status }
@@ -119,7 +119,7 @@ async fn a_destination_that_stops_reading_is_reported_without_confirms() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn destination_failure_requeues_without_counting_failed_deliveries() {
+async fn a_link_that_does_not_reconnect_requeues_without_counting_failed_deliveries() {
     let mut link = Link::start(AckMode::OnConfirm, &message(b"m")).await;
     link.reason_after(0).await;
     send(&mut link.destination, |out| push_method(out, 1, close_channel(403))).await;

@@ -10,6 +10,7 @@ use warren_broker::interfaces::links::Need;
 use warren_types::{AMQPValue, FieldTable};
 
 use super::definition::{Definition, Destination, Source};
+use super::exchange_queue::QUEUE_PREFIX;
 use crate::login::{LocalEnd, runs_as_owner};
 use crate::uri::AmqpUri;
 
@@ -27,11 +28,15 @@ pub(super) fn local_ends(admin: &dyn Admin, definition: &Definition) -> Result<V
         let declared = (!definition.source_predeclared).then_some(&definition.source_arguments);
         match &definition.source {
             Source::Queue(queue) => needs.read_queue(queue, declared),
-            Source::Exchange(exchange, key) => needs.read_exchange(exchange, key),
+            Source::Exchange(exchange, key) => {
+                needs.read_exchange(exchange, key);
+                needs.own_queues(if definition.is_queue_temporary { GENERATED_PREFIX } else { QUEUE_PREFIX });
+            }
             Source::Address(address) => match parse(address)? {
                 Address::Queue(queue) | Address::DeclaredQueue(queue) => needs.read_queue(&queue, declared),
                 Address::Exchange { name, key } => {
-                    needs.read_exchange(&name, key.as_deref().unwrap_or_default())
+                    needs.read_exchange(&name, key.as_deref().unwrap_or_default());
+                    needs.own_queues(GENERATED_PREFIX);
                 }
             },
         }
@@ -104,8 +109,16 @@ impl<'a> Needs<'a> {
     fn read_exchange(&mut self, name: &str, key: &str) {
         self.end.require(Read, Exchange, exchange(name));
         self.use_keys(Read, exchange(name), exact(key));
+    }
+
+    /// Adds the permissions for the queue through which the shovel reads an exchange.
+    fn own_queues(&mut self, prefix: &str) {
         for permission in [Configure, Write, Read] {
-            self.end.require(permission, Queue, Names::Prefix(GENERATED_PREFIX.to_owned()));
+            self.end.require(permission, Queue, Names::Prefix(prefix.to_owned()));
+            if prefix != GENERATED_PREFIX {
+                // The queue is exclusive before log format 12.
+                self.end.request(permission, Queue, Names::Prefix(GENERATED_PREFIX.to_owned()));
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! Validates and parses a shovel's parameter.
 
 use serde_json::{Map, Value};
+use warren_amqp10::address::Address;
 use warren_types::FieldTable;
 
 use super::cursor::STREAM_OFFSET;
@@ -29,6 +30,7 @@ const SOURCE_FIELDS: &[Field] = &[
     ("src-uri", FieldType::Uris, true),
     ("src-exchange", FieldType::Text, false),
     ("src-exchange-key", FieldType::Text, false),
+    ("src-temporary-queue", FieldType::Boolean, false),
     ("src-queue", FieldType::Text, false),
     ("src-queue-args", FieldType::Object, false),
     ("src-consumer-args", FieldType::Object, false),
@@ -108,6 +110,26 @@ pub(crate) enum Source {
     Address(String),
 }
 
+impl Source {
+    /// The name of the queue or exchange, or the address.
+    pub(crate) fn name(&self) -> &str {
+        let (Self::Queue(name) | Self::Address(name) | Self::Exchange(name, _)) = self;
+        name
+    }
+
+    /// The queue's name, if the source is known to be a queue or a stream.
+    pub(crate) fn queue(&self) -> Option<String> {
+        match self {
+            Self::Queue(queue) => Some(queue.clone()),
+            Self::Address(address) => match Address::parse(address) {
+                Some(Address::Queue(queue) | Address::DeclaredQueue(queue)) => Some(queue),
+                Some(Address::Exchange { .. }) | None => None,
+            },
+            Self::Exchange(..) => None,
+        }
+    }
+}
+
 /// The destination of a shovel's messages.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Destination {
@@ -129,6 +151,8 @@ pub(crate) struct Definition {
     pub(crate) source: Source,
     pub(crate) source_arguments: FieldTable,
     pub(crate) source_predeclared: bool,
+    /// Whether the shovel reads its source exchange through an exclusive queue.
+    pub(crate) is_queue_temporary: bool,
     pub(crate) consumer_tag: String,
     pub(crate) consumer_arguments: FieldTable,
     /// The consumer argument `x-stream-offset` as JSON, or empty.
@@ -242,6 +266,7 @@ impl Definition {
             source,
             source_arguments: table_at(object, "src-queue-args"),
             source_predeclared: boolean("src-predeclared", ""),
+            is_queue_temporary: boolean("src-temporary-queue", ""),
             consumer_tag: text("src-consumer-name").unwrap_or_default(),
             stream_offset: value
                 .pointer("/src-consumer-args/x-stream-offset")

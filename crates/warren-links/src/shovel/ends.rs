@@ -1,14 +1,12 @@
-//! Sets up the AMQP 0-9-1 ends of a shovel, and restores them when something that they depend on is deleted.
+//! Sets up the AMQP 0-9-1 destination of a shovel, and restores it when its queue is deleted.
 
 use warren_types::{FieldTable, ShortStr};
 
-use super::definition::{Definition, Destination, Source};
-use super::position::Position;
-use super::rules::Countdown;
-use crate::client::{ClientError, Connection, Consume, NOT_FOUND, QueueDeclare};
+use super::definition::{Definition, Destination};
+use crate::client::{ClientError, Connection, NOT_FOUND, QueueDeclare};
 use crate::pump::{AckMode, End};
 
-const ACCESS_REFUSED: u16 = 403;
+pub(super) const ACCESS_REFUSED: u16 = 403;
 
 /// Declares or checks the shovel's destination, before any message is consumed from the source.
 pub(super) async fn open_destination(
@@ -44,59 +42,6 @@ pub(super) async fn open_destination(
     Ok(End { connection, channel })
 }
 
-/// Declares or checks the shovel's source, and starts the consumer. Returns the source end and the name of
-/// the queue that it consumes from.
-pub(super) async fn open_source(
-    definition: &Definition,
-    mut connection: Connection,
-    count: &mut Countdown,
-    position: &mut Position<'_>,
-) -> Result<(End, String), ClientError> {
-    let mut channel = connection.open_channel().await?;
-    let (queue, ready) = match &definition.source {
-        // The caller attaches an address with AMQP 1.0 instead.
-        Source::Queue(queue) | Source::Address(queue) => {
-            let has_type = definition.source_arguments.contains_key("x-queue-type");
-            let may_declare = !definition.source_predeclared && (has_type || !position.has_read_stream());
-            let arguments = may_declare.then_some(&definition.source_arguments);
-            let ready;
-            (channel, ready) = ensure_queue(&mut connection, channel, queue, arguments).await?;
-            (queue.clone(), ready)
-        }
-        Source::Exchange(exchange, key) => {
-            let declare = QueueDeclare { exclusive: true, ..QueueDeclare::default() };
-            let queue = connection.declare_queue(channel, declare).await?;
-            connection.bind_queue(channel, &queue.name, exchange, key).await?;
-            (queue.name, 0)
-        }
-    };
-    count.initialize(definition.delete_after, ready.into());
-    let no_ack = definition.ack_mode == AckMode::NoAck;
-    if !no_ack {
-        connection.prefetch(channel, definition.prefetch_for(count.remaining())).await?;
-    }
-    if count.remaining() != Some(0) {
-        let (tag, arguments) = (definition.consumer_tag.clone(), position.consumer_arguments().await?);
-        connection.consume(channel, &queue, Consume { tag, no_ack, arguments }).await?;
-    }
-    Ok((End { connection, channel }, queue))
-}
-
-/// Binds the shovel's temporary queue again, and returns the cause if that fails. The connection is kept
-/// open, because closing it would delete the queue and its messages.
-pub(super) async fn rebind(
-    connection: &mut Connection,
-    queue: &str,
-    exchange: &str,
-    key: &str,
-) -> Result<Option<String>, ClientError> {
-    let Some(channel) = connection.spare_channel().await? else { return Ok(None) };
-    match connection.bind_queue(channel, queue, exchange, key).await {
-        Err(error @ ClientError::Channel { .. }) => Ok(Some(error.to_string())),
-        bound => bound.map(|()| None),
-    }
-}
-
 /// Declares the destination queue again if it was deleted. Returns whether it exists.
 pub(super) async fn restore_queue(
     definition: &Definition,
@@ -121,7 +66,7 @@ pub(super) async fn restore_queue(
 
 /// Checks that a queue exists. A missing queue is declared if `arguments` are given. Returns an open channel and
 /// the number of ready messages.
-async fn ensure_queue(
+pub(super) async fn ensure_queue(
     connection: &mut Connection,
     channel: u16,
     queue: &str,

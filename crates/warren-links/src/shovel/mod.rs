@@ -3,43 +3,57 @@
 
 mod access;
 mod addresses;
+mod countdown;
 mod cursor;
 pub(crate) mod definition;
 mod ends;
+mod exchange_queue;
 mod position;
 mod probe;
 mod protocol;
 mod rules;
+mod source;
 
 use std::time::Duration;
 
 use serde_json::{Map, Value};
-use tokio::time::Instant;
-use warren_broker::admin::{Admin, AdminError};
+use warren_amqp10::address::Address;
+use warren_broker::admin::{Admin, AdminError, ParameterRecord};
 pub(crate) use warren_broker::interfaces::links::SHOVEL as COMPONENT;
+use warren_types::Feature;
 
 use self::addresses::Attachment;
+use self::countdown::{Countdown, CountdownStore};
 use self::definition::{Definition, Destination, Source};
+pub(crate) use self::exchange_queue::initial_record;
 use self::position::Position;
-use self::probe::Probe;
 use self::protocol::{Protocol, ShovelEnd};
-use self::rules::{Countdown, ShovelRules, shovelled_entry};
+use self::rules::{ShovelRules, shovelled_entry};
+use self::source::ConnectedSource;
 use crate::client::ClientError;
-use crate::cluster::{Cluster, Identity};
+use crate::cluster::{Cluster, Identity, is_enabled};
 use crate::login::LocalEnd;
-use crate::pump::{self, Exit, LinkContext, Side};
+use crate::pump::{self, AckMode, Ends, LinkContext, LinkEnd as _, Reopener, Side};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::records::{Id, Records};
 use crate::status::Status;
-use crate::uri::AmqpUri;
+use crate::uri::{AmqpUri, Endpoint};
 
+/// The virtual host to use if a shovel's URI does not specify one.
+pub(crate) const DEFAULT_VHOST: &str = "/";
 /// The delay before another attempt to delete a finished shovel.
 const DELETE_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How long a shovel that disconnects waits for its position to be stored.
+/// How long a shovel that disconnects waits for its position and its count to be stored.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the ends of a shovel that depend on its owner's permissions, or a message for an unsupported address.
+/// Returns the ends of a shovel that depend on its owner's permissions, or a message for an unsupported address or key.
 pub(crate) fn local_ends(admin: &dyn Admin, value: &Value) -> Result<Vec<LocalEnd>, String> {
+    if value.get("src-temporary-queue").is_some() && !is_enabled(admin, Feature::ShovelQueues) {
+        return Err(
+            "src-temporary-queue needs a finished upgrade; until then, the queue is temporary anyway"
+                .to_owned(),
+        );
+    }
     Definition::parse(value).map_or(Ok(Vec::new()), |definition| access::local_ends(admin, &definition))
 }
 
@@ -59,7 +73,25 @@ pub(crate) fn static_fields(vhost: &str, name: &str, value: &Value) -> Map<Strin
             }
         }
     }
+    if let Some(definition) = Definition::parse(value) {
+        let source = common_vhost(&definition.source_uris, matches!(definition.source, Source::Address(_)));
+        let is_amqp10 = matches!(definition.destination, Destination::Address(_));
+        for (key, vhost) in
+            [("src_vhost", source), ("dest_vhost", common_vhost(&definition.destination_uris, is_amqp10))]
+        {
+            vhost.into_iter().for_each(|vhost| put(key, &vhost.into()));
+        }
+    }
     static_fields
+}
+
+/// Returns the virtual host of an end if all of its URIs agree. Another AMQP 1.0 broker chooses its own default.
+fn common_vhost(uris: &[AmqpUri], is_amqp10: bool) -> Option<&str> {
+    let mut vhosts = uris.iter().map(|uri| {
+        uri.vhost.as_deref().or((!is_amqp10 || uri.endpoint == Endpoint::Local).then_some(DEFAULT_VHOST))
+    });
+    let first = vhosts.next()?;
+    first.filter(|_| vhosts.all(|other| other == first))
 }
 
 /// A shovel to run.
@@ -75,33 +107,76 @@ pub(crate) struct Shovel {
     pub(crate) definition: Definition,
 }
 
+/// The state of a shovel that survives reconnects.
+struct Progress<'a> {
+    count: Countdown,
+    count_store: CountdownStore<'a>,
+    position: Position<'a>,
+}
+
 impl Shovel {
     /// Runs the shovel until it is asked to stop. Removes its parameter when it has completed its work.
     pub(crate) async fn run(self, cluster: &Cluster, status: &Status, mut context: LinkContext) {
-        let mut count = Countdown::default();
-        let mut position =
-            Position::load(cluster, &self.definition, self.id.clone(), self.generation, &self.identity.vhost);
-        let until = self
-            .definition
-            .delete_after_s
-            .and_then(|seconds| Instant::now().checked_add(Duration::from_secs(seconds)));
-        let delay = Duration::from_secs(self.definition.reconnect_delay_s);
-        let mut reconnect = Reconnect::new(delay);
+        let is_finished = self.run_attempts(cluster, status, &mut context).await;
+        if context.lease.is_valid()
+            && (is_finished || context.is_deleted() || self.has_another_source(cluster))
+        {
+            exchange_queue::retire(&self, cluster).await;
+        }
+        if is_finished {
+            self.delete(cluster, status, &context).await;
+        }
+    }
+
+    /// Returns whether the shovel has completed its work.
+    async fn run_attempts(&self, cluster: &Cluster, status: &Status, context: &mut LinkContext) -> bool {
+        let (count_store, count) = CountdownStore::load(self, cluster);
+        let has_count = count.remaining().is_some();
+        let position = Position::load(
+            cluster,
+            &self.definition,
+            self.id.clone(),
+            self.generation,
+            &self.identity.vhost,
+            has_count,
+        );
+        let mut progress = Progress { count, count_store, position };
+        let mut reconnect = Reconnect::new(self.reconnect_delay());
         loop {
-            let outcome =
-                self.run_once(cluster, status, &mut context, &mut count, &mut position, until).await;
-            match outcome {
-                AttemptOutcome::Stopped => return,
-                AttemptOutcome::Finished => return self.delete(cluster, status, &context).await,
-                AttemptOutcome::Failed { was_stable, reason } => {
+            match Box::pin(self.run_once(cluster, status, context, &mut progress)).await {
+                None => continue,
+                Some(AttemptOutcome::Stopped) => return false,
+                Some(AttemptOutcome::Finished) => return true,
+                Some(AttemptOutcome::Failed { was_stable, reason }) => {
                     status.set_failed(&reason);
                     reconnect.record_failure(was_stable, &self.identity, &reason);
                 }
             }
             if !wait_to_reconnect(&mut reconnect, &context.stop).await {
-                return;
+                return false;
             }
         }
+    }
+
+    fn reconnect_delay(&self) -> Duration {
+        Duration::from_secs(self.definition.reconnect_delay_s)
+    }
+
+    /// Whether the shovel was changed to one that does not read an exchange through a durable queue.
+    fn has_another_source(&self, cluster: &Cluster) -> bool {
+        if !exchange_queue::is_used_by(&self.definition) {
+            return false;
+        }
+        let parameters = cluster.admin.parameters();
+        let current = parameters.iter().find(|one| self.is_defined_by(one));
+        let current = current.and_then(|one| Definition::parse(&serde_json::from_str(&one.value).ok()?));
+        current.is_some_and(|definition| !exchange_queue::is_used_by(&definition))
+    }
+
+    fn is_defined_by(&self, parameter: &ParameterRecord) -> bool {
+        parameter.component == COMPONENT
+            && parameter.vhost.as_ref() == Some(&self.vhost)
+            && parameter.name == self.name
     }
 
     /// Removes the parameter of a finished shovel. A stopping shovel tries once too, or it would run again.
@@ -120,99 +195,86 @@ impl Shovel {
     async fn clear_own_parameter(&self, admin: &dyn Admin) -> Result<(), AdminError> {
         admin.linearize().await?;
         let (vhost, parameters) = (Some(self.vhost.as_str()), admin.parameters());
-        let is_unchanged = parameters.iter().any(|one| {
-            one.component == COMPONENT
-                && one.vhost.as_deref() == vhost
-                && one.name == self.name
-                && one.value == self.value
-        });
+        let is_unchanged = parameters.iter().any(|one| self.is_defined_by(one) && one.value == self.value);
         if is_unchanged && Records::read(&parameters).generation(&self.id) == self.generation {
             admin.clear_parameter(vhost, COMPONENT, &self.name).await?;
         }
         Ok(())
     }
 
+    /// Returns `None` if the shovel has to connect again at once, without having failed.
     async fn run_once(
         &self,
         cluster: &Cluster,
         status: &Status,
         context: &mut LinkContext,
-        count: &mut Countdown,
-        position: &mut Position<'_>,
-        until: Option<Instant>,
-    ) -> AttemptOutcome {
+        Progress { count, count_store, position }: &mut Progress<'_>,
+    ) -> Option<AttemptOutcome> {
         status.set_starting();
         let definition = &self.definition;
         let opening = self.open(cluster, status, count, position);
-        let opened = match context.stop.run_until_cancelled(opening).await {
-            None => return AttemptOutcome::Stopped,
-            Some(Err((side, error))) => return AttemptOutcome::failed(None, side, &error),
+        let (source, destination, destination_uri) = match context.stop.run_until_cancelled(opening).await {
+            None => return Some(AttemptOutcome::Stopped),
+            Some(Err((side, error))) => return Some(AttemptOutcome::failed(None, side, &error)),
             Some(Ok(opened)) => opened,
         };
-        let ConnectedEnds { mut source, mut destination, queue, uris } = opened;
-        let mut ends = Map::new();
-        ends.insert("src_uri".to_owned(), uris.0.as_str().into());
-        ends.insert("dest_uri".to_owned(), uris.1.as_str().into());
-        status.set_running(ends);
+        let ConnectedSource { end: source, uri, window, queue, exchange_queue } = source;
+        let uris = (uri.to_string(), destination_uri.to_string());
+        let mut fields = Map::new();
+        fields.insert("src_uri".to_owned(), uris.0.as_str().into());
+        fields.insert("dest_uri".to_owned(), uris.1.as_str().into());
+        status.set_running(fields);
         let names = (self.vhost.as_str(), self.name.as_str());
         let shovelled_entry =
             shovelled_entry(&cluster.admin.cluster_identity(), names, (&uris.0, &uris.1), definition);
-        let mut rules = ShovelRules::new(definition, count, queue, shovelled_entry, until);
-        let since = Instant::now();
-        let both = (&mut source, &mut destination);
-        let exit = tokio::select! {
-            exit = pump::run(both, definition.ack_mode, &mut rules, status, context) => exit,
+        // A stream keeps its messages anyway.
+        let keeps_returns = parks_returns(definition) && !position.has_read_stream();
+        let mut rules =
+            ShovelRules::new(definition, count, (queue, exchange_queue), keeps_returns, shovelled_entry);
+        rules.aligns_count = position.reads_whole_stream();
+        let reopener = Reopener::new(&self.identity, self.reconnect_delay(), || async {
+            let (end, uri) = self.open_destination(cluster).await?;
+            status.set_end("dest_uri", uri.to_string().into());
+            Ok(end)
+        });
+        let ends = Ends { source, window, destination, reopener };
+        let outcome = tokio::select! {
+            outcome = pump::run(ends, definition.ack_mode, &mut rules, status, context) => outcome,
             never = position.save_continuously() => match never {},
+            never = count_store.save_continuously() => match never {},
         };
-        if !context.lease.is_valid() {
-            return AttemptOutcome::Stopped;
+        if context.lease.is_valid() && !context.is_deleted() {
+            // A failure only causes duplicates, or moves more messages.
+            let saving = async { tokio::join!(position.save(), count_store.save()) };
+            drop(tokio::time::timeout(SAVE_TIMEOUT, saving).await);
         }
-        if !context.is_deleted() {
-            // A failure only causes duplicates.
-            drop(tokio::time::timeout(SAVE_TIMEOUT, position.save()).await);
-        }
-        tokio::join!(source.close(), destination.close());
-        match exit {
-            Exit::Finished => AttemptOutcome::Finished,
-            Exit::Stopped => AttemptOutcome::Stopped,
-            Exit::Failed(side, error) => AttemptOutcome::failed(Some(since), side, &error),
-        }
+        (!rules.has_switched).then_some(outcome)
     }
 
-    async fn open(
-        &self,
-        cluster: &Cluster,
+    /// Opens the destination first, so that the shovel consumes nothing that it cannot forward.
+    async fn open<'a>(
+        &'a self,
+        cluster: &'a Cluster,
         status: &Status,
         count: &mut Countdown,
         position: &mut Position<'_>,
-    ) -> Result<ConnectedEnds, (Side, ClientError)> {
+    ) -> Result<(ConnectedSource<'a>, ShovelEnd, &'a AmqpUri), (Side, ClientError)> {
         let destination = status.track_request(Side::Destination, self.open_destination(cluster)).await;
-        let (destination, destination_uri) = destination.map_err(|error| (Side::Destination, error))?;
-        let opening = async {
-            let probe = Probe { cluster, identity: &self.identity, definition: &self.definition };
-            // This precedes the shovel's own connection, because the broker may allow only one.
-            let missing = Box::pin(position.find_missing_marker(&probe)).await?;
-            let mut opened = self.open_source(cluster, count, position).await;
-            if opened.as_ref().is_err_and(|error| position.forget_if_refused(error)) {
-                opened = self.open_source(cluster, count, position).await;
-            }
-            let (mut source, queue, uri) = opened?;
-            // A shovel that has nothing left to move has no consumer.
-            if count.remaining() != Some(0) {
-                Box::pin(position.start(&mut source, &probe, missing)).await?;
-            }
-            Ok((source, queue, uri))
-        };
-        let source = status.track_request(Side::Source, opening).await;
-        let (source, queue, source_uri) = match source {
+        let (destination, uri) = match destination {
             Ok(opened) => opened,
             Err(error) => {
-                destination.close().await;
-                return Err((Side::Source, error));
+                // The queue collects the exchange's messages meanwhile. The next attempt reports any failure.
+                drop(Box::pin(exchange_queue::prepare(self, cluster)).await);
+                return Err((Side::Destination, error));
             }
         };
-        let uris = (source_uri.to_string(), destination_uri.to_string());
-        Ok(ConnectedEnds { source, destination, queue, uris })
+        match status.track_request(Side::Source, source::open(self, cluster, count, position)).await {
+            Ok(source) => Ok((source, destination, uri)),
+            Err(error) => {
+                destination.close().await;
+                Err((Side::Source, error))
+            }
+        }
     }
 
     async fn open_destination(&self, cluster: &Cluster) -> Result<(ShovelEnd, &AmqpUri), ClientError> {
@@ -230,40 +292,21 @@ impl Shovel {
             uri,
         ))
     }
-
-    /// Also returns the name or the address of the queue that the shovel consumes from.
-    async fn open_source(
-        &self,
-        cluster: &Cluster,
-        count: &mut Countdown,
-        position: &mut Position<'_>,
-    ) -> Result<(ShovelEnd, String, &AmqpUri), ClientError> {
-        let definition = &self.definition;
-        if let Source::Address(address) = &definition.source {
-            let needed = count.remaining().or(definition.delete_after.messages());
-            let arguments = position.consumer_arguments().await?;
-            let attachment = Attachment::source(
-                definition,
-                &self.name,
-                address,
-                definition.prefetch_for(needed),
-                &arguments,
-                position.has_read_stream(),
-            );
-            let (end, uri) = attachment.open(cluster, &self.identity).await?;
-            count.initialize(definition.delete_after, 0);
-            return Ok((ShovelEnd::new(Protocol::Amqp10(Box::new(end))), address.clone(), uri));
-        }
-        let (connection, uri) = cluster.connect(&definition.source_uris, &self.identity).await?;
-        let (end, queue) = ends::open_source(definition, connection, count, position).await?;
-        Ok((ShovelEnd::new(Protocol::Amqp091(Box::new(end))), queue, uri))
-    }
 }
 
-/// The two connected ends of a shovel, ready to move messages.
-struct ConnectedEnds {
-    source: ShovelEnd,
-    destination: ShovelEnd,
-    queue: String,
-    uris: (String, String),
+/// Whether a shovel parks what its destination exchange returns. A message from an exchange is an ordinary unroutable one.
+fn parks_returns(definition: &Definition) -> bool {
+    let is_from_exchange = match &definition.source {
+        Source::Queue(_) => false,
+        Source::Exchange(..) => true,
+        Source::Address(address) => {
+            matches!(
+                Address::parse(address).or_else(|| Address::parse_v1(address)),
+                Some(Address::Exchange { .. })
+            )
+        }
+    };
+    let is_to_exchange =
+        matches!(definition.destination, Destination::Exchange(..) | Destination::OriginalExchange(_));
+    definition.ack_mode == AckMode::OnConfirm && is_to_exchange && !is_from_exchange
 }

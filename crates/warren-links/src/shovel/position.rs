@@ -10,7 +10,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::watch;
-use warren_amqp10::address::Address;
 use warren_broker::StreamOwner;
 use warren_types::{AMQPValue, FieldTable};
 
@@ -99,9 +98,10 @@ impl<'a> Position<'a> {
         link: Id,
         generation: u64,
         default_vhost: &'a str,
+        has_count: bool,
     ) -> Self {
         let uris = &definition.source_uris;
-        let (Source::Queue(name) | Source::Address(name) | Source::Exchange(name, _)) = &definition.source;
+        let name = definition.source.name();
         let places: BTreeSet<String> = uris
             .iter()
             .map(|uri| {
@@ -116,7 +116,7 @@ impl<'a> Position<'a> {
             .collect();
         let local = uris.first().filter(|uri| uri.endpoint == Endpoint::Local && places.len() == 1);
         let source = Id::of(&[name, &definition.stream_offset, &generation.to_string()]).to_string();
-        // A `queue-length` shovel counts the whole stream again when it starts.
+        // A `queue-length` shovel without a stored count counts the whole stream again.
         let is_valid = |record: &Record| {
             // A broker with a new address is recognized by its message.
             let is_portable = local.is_none()
@@ -126,7 +126,7 @@ impl<'a> Position<'a> {
                 });
             record.source == source
                 && (is_portable || !record.places.is_disjoint(&places))
-                && definition.delete_after != DeleteAfter::QueueLength
+                && (has_count || definition.delete_after != DeleteAfter::QueueLength)
         };
         let stored = cluster.admin.global_parameter(&records::position(&link, &json!(null)).name);
         let mut record = match stored.and_then(|text| serde_json::from_str(&text).ok()).filter(is_valid) {
@@ -172,17 +172,21 @@ impl<'a> Position<'a> {
             || (is_stream && self.may_be_stream && self.progress.borrow().resume.is_some())
     }
 
+    /// Whether the shovel reads every message of a stream, so that offsets count its messages.
+    pub(super) fn reads_whole_stream(&self) -> bool {
+        let has_offset = self.definition.consumer_arguments.contains_key(STREAM_OFFSET);
+        self.definition.filter.is_none() && (self.has_read_stream() || (has_offset && self.may_be_stream))
+    }
+
+    /// Returns the offset of the next message, if it is known. Offset 0 stands for whichever message is the first.
+    pub(super) fn next_offset(&self) -> Option<u64> {
+        self.progress.borrow().resume.map(Resume::next).filter(|next| *next > 0)
+    }
+
     /// Returns the arguments with which a new connection must consume.
     pub(super) async fn consumer_arguments(&mut self) -> Result<FieldTable, ClientError> {
         let mut resume = self.progress.borrow().resume;
-        let queue = match &self.definition.source {
-            Source::Queue(queue) => Some(queue.clone()),
-            Source::Address(address) => match Address::parse(address) {
-                Some(Address::Queue(queue) | Address::DeclaredQueue(queue)) => Some(queue),
-                _ => None,
-            },
-            Source::Exchange(..) => None,
-        };
+        let queue = self.definition.source.queue();
         self.may_be_stream &= queue.is_some();
         if let Some((vhost, queue)) = self.link_vhost.zip(queue) {
             let exists = self.cluster.admin.spec(vhost, &queue).is_some();
@@ -258,7 +262,7 @@ impl<'a> Position<'a> {
         missing_marker: Option<Anchor>,
     ) -> Result<(), ClientError> {
         if !self.may_be_stream {
-            source.never_stall();
+            source.set_queue();
             return Ok(());
         }
         // Only now is it certain that the source exists, and was not just unavailable.
@@ -273,7 +277,7 @@ impl<'a> Position<'a> {
         self.record.is_stream = description.map_or(self.record.is_stream, |source| source.is_stream);
         let is_stream = is_stream || self.record.is_stream;
         if !is_stream && description.is_some() {
-            source.never_stall();
+            source.set_queue();
         }
         if needs_start && is_stream {
             let start =

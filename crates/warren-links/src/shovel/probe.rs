@@ -41,8 +41,7 @@ pub(super) struct Probe<'a> {
 impl Probe<'_> {
     /// Describes a source that the shovel is consuming from. Returns `None` if the broker cannot describe it.
     pub(super) async fn describe(&self, source: &mut ShovelEnd) -> Result<Option<Description>, ClientError> {
-        let (Source::Queue(name) | Source::Address(name) | Source::Exchange(name, _)) =
-            &self.definition.source;
+        let name = self.definition.source.name();
         if let Protocol::Amqp091(end) = &mut source.protocol {
             // A stream reports no consumers.
             let info = inspect(&mut end.connection, name).await?;

@@ -1,5 +1,7 @@
 //! An end of a shovel, in either protocol.
 
+use std::ops::RangeInclusive;
+
 use warren_types::Message;
 
 use super::cursor::{Anchor, Cursor, Resume};
@@ -16,6 +18,10 @@ pub(super) struct ShovelEnd {
     acked: Option<u64>,
     /// The delivery that [`Self::peek_start`] has seen.
     peeked: Option<Delivery>,
+    /// Whether the source is known not to be a stream.
+    is_queue: bool,
+    /// Whether deliveries were discarded that only a new consumer receives again.
+    has_gap: bool,
 }
 
 pub(super) enum Protocol {
@@ -35,7 +41,7 @@ macro_rules! either {
 
 impl ShovelEnd {
     pub(super) fn new(protocol: Protocol) -> Self {
-        Self { protocol, cursor: None, acked: None, peeked: None }
+        Self { protocol, cursor: None, acked: None, peeked: None, is_queue: false, has_gap: false }
     }
 
     /// Waits for the next delivery. Returns `None` if the source has stalled. This method is cancel safe.
@@ -64,6 +70,17 @@ impl ShovelEnd {
         Ok(first.map(Resume::With))
     }
 
+    /// Records that the source is not a stream.
+    pub(super) fn set_queue(&mut self) {
+        self.is_queue = true;
+        self.never_stall();
+    }
+
+    /// Whether the messages have offsets, and the broker could not describe their source.
+    fn may_be_stream(&self) -> bool {
+        self.cursor.is_some() && !self.is_queue
+    }
+
     /// See [`Amqp10End::never_stall`].
     pub(super) fn never_stall(&mut self) {
         if let Protocol::Amqp10(end) = &mut self.protocol {
@@ -86,14 +103,13 @@ impl ShovelEnd {
             Protocol::Amqp10(end) => Some(end),
         }
     }
-
-    pub(super) async fn close(self) {
-        either!(self.protocol, end => end.connection.close().await);
-    }
 }
 
 impl LinkEnd for ShovelEnd {
     fn take(&mut self) -> Result<Option<Event>, ClientError> {
+        if self.has_gap {
+            return Err(ClientError::Protocol("the stream sent more than the shovel can buffer".to_owned()));
+        }
         let event = match self.peeked.take() {
             None => either!(&mut self.protocol, end => end.take())?,
             Some(delivery) => Some(Event::Delivered(delivery)),
@@ -114,6 +130,9 @@ impl LinkEnd for ShovelEnd {
     }
 
     async fn wait(&mut self, reads: bool) -> Result<(), ClientError> {
+        if self.has_gap {
+            return Ok(());
+        }
         let io = async { either!(&mut self.protocol, end => end.wait(reads).await) };
         let Some(committed) = self.cursor.as_mut().and_then(|cursor| cursor.committed.as_mut()) else {
             return io.await;
@@ -146,6 +165,34 @@ impl LinkEnd for ShovelEnd {
 
     async fn requeue(&mut self) -> Result<(), ClientError> {
         either!(&mut self.protocol, end => end.requeue().await)
+    }
+
+    fn set_prefetch(&mut self, count: u16) {
+        // A second consumer of a stream would start at its own offset.
+        if self.amqp10().is_some() || !self.may_be_stream() {
+            either!(&mut self.protocol, end => end.set_prefetch(count));
+        }
+    }
+
+    fn is_resizing(&self) -> bool {
+        either!(&self.protocol, end => end.is_resizing())
+    }
+
+    async fn has_backlog(&mut self) -> Result<bool, ClientError> {
+        either!(&mut self.protocol, end => end.has_backlog().await)
+    }
+
+    fn release(&mut self, tags: RangeInclusive<u64>) {
+        self.has_gap = self.may_be_stream();
+        either!(&mut self.protocol, end => end.release(tags));
+    }
+
+    fn end_subscription(&mut self) {
+        either!(&mut self.protocol, end => end.end_subscription());
+    }
+
+    async fn close(self) {
+        either!(self.protocol, end => end.connection.close().await);
     }
 
     fn refusal(&self) -> &str {

@@ -1,7 +1,5 @@
 //! The forwarding rules of a shovel: how it rewrites messages, and when it has finished.
 
-use std::collections::VecDeque;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -12,90 +10,40 @@ use warren_message::{Properties, Property, PropertyValue, with_header, with_prop
 use warren_types::table::{AMQPValue, FieldTable};
 use warren_types::{Message, ShortStr};
 
-use super::cursor::stable_body;
+use super::countdown::Countdown;
+use super::cursor::Anchor;
 use super::definition::{Definition, DeleteAfter, Destination, Source};
+use super::exchange_queue::ExchangeQueue;
 use super::protocol::{Protocol, ShovelEnd};
 use super::{ends, probe};
 use crate::client::{ClientError, Delivery};
 use crate::headers::{prepend, sanitize_properties};
 use crate::json::ToLongString as _;
-use crate::pump::{Control, Rules};
+use crate::pump::{Control, Rules, Unroutable};
 
-/// Maximum number of message hashes to keep for recognising redeliveries after a connection failure has lost
-/// their acks.
-const IN_DOUBT_MAX: usize = 2 * u16::MAX as usize;
 /// How long a `queue-length` shovel is idle before it checks whether any messages are left.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The number of messages left to move. It survives reconnects.
-#[derive(Debug, Default)]
-pub(super) struct Countdown {
-    remaining_count: Option<u64>,
-    /// Hashes of the messages counted on this connection. A failure may undo some of their acks.
-    counted: VecDeque<u64>,
-    /// Hashes of the messages counted on the previous connection, whose acks may have been lost.
-    in_doubt: VecDeque<u64>,
-}
-
-impl Countdown {
-    /// Sets the number of messages to move, unless an earlier connection has already set it.
-    pub(super) fn initialize(&mut self, definition: DeleteAfter, ready: u64) {
-        let first = match definition {
-            DeleteAfter::Never => None,
-            DeleteAfter::Messages(count) => Some(count),
-            DeleteAfter::QueueLength => Some(ready),
-        };
-        self.remaining_count = self.remaining_count.or(first);
-        self.in_doubt = std::mem::take(&mut self.counted);
-    }
-
-    pub(super) fn remaining(&self) -> Option<u64> {
-        self.remaining_count
-    }
-
-    fn stored(&mut self, message: &Message) {
-        if let Some(remaining_count) = &mut self.remaining_count {
-            *remaining_count = remaining_count.saturating_sub(1);
-            self.counted.push_back(hash(message));
-            if self.counted.len() > IN_DOUBT_MAX {
-                self.counted.pop_front();
-            }
-        }
-    }
-
-    /// Adds a redelivered message back to the remaining count if it was already counted, because it will be
-    /// counted again.
-    fn redelivered(&mut self, message: &Message) {
-        let Some(remaining_count) = &mut self.remaining_count else { return };
-        let redelivered = hash(message);
-        // Messages whose acks were lost are among the last that were counted.
-        if let Some(index) = self.in_doubt.iter().rposition(|known| *known == redelivered) {
-            self.in_doubt.remove(index);
-            *remaining_count += 1;
-        }
-    }
-}
-
-fn hash(message: &Message) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    stable_body(message).hash(&mut hasher);
-    hasher.finish()
-}
 
 /// The rules of a running shovel.
 pub(super) struct ShovelRules<'a> {
     definition: &'a Definition,
     is_queue_length: bool,
     queue: String,
+    exchange_queue: Option<ExchangeQueue<'a>>,
     count: &'a mut Countdown,
+    /// Whether the shovel keeps the messages that its destination returns.
+    keeps_returns: bool,
     properties: Vec<(Property, OwnedValue)>,
     /// The entry for `x-shovelled`, if that header is enabled.
     shovelled_entry: Option<FieldTable>,
     timestamp: bool,
-    until: Option<Instant>,
     idle_since: Option<Instant>,
     /// Whether the last check found messages in the source queue that the shovel did not get.
     was_starved: bool,
+    /// Whether the shovel has finished only with its exclusive queue, and continues with the durable one.
+    pub(super) has_switched: bool,
+    /// Whether the offset of the next delivery decides the count.
+    pub(super) aligns_count: bool,
 }
 
 enum OwnedValue {
@@ -108,21 +56,24 @@ impl<'a> ShovelRules<'a> {
     pub(super) fn new(
         definition: &'a Definition,
         count: &'a mut Countdown,
-        queue: String,
+        (queue, exchange_queue): (String, Option<ExchangeQueue<'a>>),
+        keeps_returns: bool,
         shovelled_entry: FieldTable,
-        until: Option<Instant>,
     ) -> Self {
         Self {
             definition,
             is_queue_length: definition.delete_after == DeleteAfter::QueueLength,
             queue,
+            exchange_queue,
             count,
+            keeps_returns,
             properties: properties(&definition.properties),
             shovelled_entry: definition.forward_headers.then_some(shovelled_entry),
             timestamp: definition.timestamp_header,
-            until,
             idle_since: None,
             was_starved: false,
+            has_switched: false,
+            aligns_count: false,
         }
     }
 
@@ -198,16 +149,27 @@ impl Rules<ShovelEnd> for ShovelRules<'_> {
             Destination::OriginalExchange(key) => self.republished(message, None, key.as_deref()),
             Destination::Address(_) => self.annotated(message),
         };
+        if std::mem::take(&mut self.aligns_count)
+            && let Some(first) = Anchor::of(message)
+        {
+            self.count.align(first.offset);
+        }
         if delivery.redelivered {
             self.count.redelivered(&forwarded);
         }
         Some(forwarded)
     }
 
-    /// Returns true only if the destination is a queue. An exchange drops unroutable messages, as it does for
-    /// any other publisher.
-    fn retries_unroutable(&self) -> bool {
-        matches!(self.definition.destination, Destination::Queue(_))
+    fn unroutable(&self) -> Unroutable {
+        match (&self.definition.destination, self.keeps_returns) {
+            (Destination::Queue(_), _) => Unroutable::Retry,
+            (_, true) => Unroutable::Park,
+            (_, false) => Unroutable::Drop,
+        }
+    }
+
+    fn parked(&mut self, message: &Message) {
+        self.count.moved(message);
     }
 
     async fn repair_destination(&mut self, destination: &mut ShovelEnd) -> Result<bool, ClientError> {
@@ -220,10 +182,8 @@ impl Rules<ShovelEnd> for ShovelRules<'_> {
         source: &mut ShovelEnd,
         is_quiet: bool,
     ) -> Result<Option<String>, ClientError> {
-        let info = match (&mut source.protocol, &self.definition.source) {
-            (Protocol::Amqp091(end), Source::Exchange(exchange, key)) => {
-                return ends::rebind(&mut end.connection, &self.queue, exchange, key).await;
-            }
+        let info = match (&mut source.protocol, &self.exchange_queue) {
+            (Protocol::Amqp091(end), Some(queue)) => return queue.rebind(&mut end.connection).await,
             (Protocol::Amqp091(end), _) if is_quiet => {
                 probe::inspect(&mut end.connection, &self.queue).await?
             }
@@ -245,15 +205,23 @@ impl Rules<ShovelEnd> for ShovelRules<'_> {
     }
 
     fn stored(&mut self, message: &Message) {
-        self.count.stored(message);
+        self.count.moved(message);
     }
 
     fn needs_polling(&self) -> bool {
-        self.is_queue_length || self.until.is_some()
+        self.is_queue_length
+            || self.count.until().is_some()
+            || self.exchange_queue.as_ref().is_some_and(ExchangeQueue::needs_polling)
     }
 
     async fn poll(&mut self, source: &mut ShovelEnd, is_idle: bool) -> Result<Control, ClientError> {
-        if self.until.is_some_and(|until| until <= Instant::now()) {
+        if self.count.until().is_some_and(|until| until <= Instant::now()) {
+            return Ok(Control::Finished);
+        }
+        if let (Protocol::Amqp091(end), Some(queue)) = (&mut source.protocol, &mut self.exchange_queue)
+            && Box::pin(queue.poll(&mut end.connection, &self.queue, is_idle)).await?
+        {
+            self.has_switched = true;
             return Ok(Control::Finished);
         }
         let (Protocol::Amqp091(source), true) = (&mut source.protocol, self.is_queue_length) else {

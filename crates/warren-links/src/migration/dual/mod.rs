@@ -20,10 +20,11 @@ use warren_types::{BODY_MAX_BYTES, QueueSettings, RetryScope};
 use self::batch::Batch;
 pub(super) use self::view::{convert_if_lossless, entries};
 use super::demand::CONSUMER_PRIORITY;
-use super::transfer::{IN_FLIGHT_MAX_BYTES, Tag};
+use super::transfer::Tag;
 use crate::amqp10;
 use crate::client::{ClientError, Connection, Delivery, REQUEST_TIMEOUT};
 use crate::cluster::{Cluster, Identity};
+use crate::pump::PREFETCH_BYTES;
 use crate::uri::AmqpUri;
 
 /// The delays before each attempt to get the released messages.
@@ -245,7 +246,7 @@ impl<'a> DualReader<'a> {
             self.attach().await?.client.grant(credit.try_into().unwrap_or(u32::MAX), true);
             self.receive_until_stopped().await?;
             let (len, bytes) = (self.batch.len(), self.batch.bytes());
-            let has_capacity = len + credit <= count && bytes < IN_FLIGHT_MAX_BYTES;
+            let has_capacity = len + credit <= count && bytes < PREFETCH_BYTES;
             let may_have_more_requeued =
                 self.requeues_in_turn && self.batch.ends_with_requeued() && bytes <= BATCH_MAX_BYTES;
             if len - before != credit || self.suspects > 0 || !(has_capacity || may_have_more_requeued) {

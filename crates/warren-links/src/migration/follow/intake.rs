@@ -22,6 +22,7 @@ impl Follower<'_> {
         while let Some(event) = self.old_broker.take()? {
             match event {
                 Event::Delivered(delivery) => {
+                    self.window.on_delivery(delivery.message.size());
                     self.transfer.receive(Tag::Amqp091(delivery.tag), delivery, self.has_priorities())
                 }
                 Event::Cancelled { .. } => self.is_consuming = false,
@@ -153,10 +154,19 @@ impl Follower<'_> {
             let consume = Consume { tag: CONSUMER_TAG.to_owned(), no_ack: false, arguments };
             self.old_broker.consume(self.channel, &self.definition.spec.name, consume).await?;
         } else if !should_consume && self.is_consuming {
-            self.old_broker.cancel(self.channel, CONSUMER_TAG).await?;
+            self.old_broker.cancel_all(self.channel).await?;
         }
         self.is_consuming = should_consume;
         Ok(())
+    }
+
+    /// Adjusts the consumer's prefetch to the size of its messages.
+    pub(super) fn resize(&mut self, has_backlog: bool) {
+        if !self.old_broker.is_replacing_consumer(self.channel)
+            && let Some(count) = self.window.next_count(self.transfer.in_flight(), has_backlog)
+        {
+            self.old_broker.replace_consumer(self.channel, count);
+        }
     }
 
     /// Stops consuming, and waits until all received messages are stored and acknowledged.

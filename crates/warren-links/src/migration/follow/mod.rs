@@ -24,7 +24,7 @@ use super::transfer::Transfer;
 use super::{MIGRATION_PARAMETER, Migration, Mode, QueueLink, RECONNECT_DELAY, wait_for_local_queue};
 use crate::client::{ClientError, Connection, Login};
 use crate::cluster::{Cluster, Identity};
-use crate::pump::{LinkContext, Side};
+use crate::pump::{LinkContext, Side, Window};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::status::{Flow, Status};
 use crate::uri::AmqpUri;
@@ -117,6 +117,7 @@ async fn connect_and_follow(
 ) -> Result<(), LinkError> {
     let local = BacklogQueue::new(cluster.local.broker(), &link.vhost, &link.queue, link.migration);
     let prefetch = (PREFETCH >> (*failures).min(8)).max(PREFETCH_MIN);
+    let window = Window::new(prefetch);
     let connecting = async {
         let definition = wait_for_local_queue(&local, status).await;
         status.set_starting();
@@ -125,7 +126,7 @@ async fn connect_and_follow(
         let mut old_broker = cluster.dial(uri, &login).await?;
         wait_for_old_queue(&mut old_broker, &local, &link.queue, status).await?;
         let channel = old_broker.open_channel().await?;
-        old_broker.prefetch(channel, prefetch).await?;
+        old_broker.prefetch(channel, window.count()).await?;
         Ok::<_, LinkError>((definition, old_broker, channel))
     };
     let Some(connected) = context.stop.run_until_cancelled(connecting).await else { return Ok(()) };
@@ -153,6 +154,7 @@ async fn connect_and_follow(
         old_broker,
         channel,
         prefetch,
+        window,
         dual,
         reads_both,
         wants_batch: false,
@@ -240,6 +242,7 @@ struct Follower<'a> {
     old_broker: Connection,
     channel: u16,
     prefetch: u16,
+    window: Window,
     dual: DualReader<'a>,
     /// Whether messages are read through `dual`, instead of an AMQP 0-9-1 consumer.
     reads_both: bool,
@@ -275,16 +278,16 @@ impl Follower<'_> {
             }
             self.receive()?;
             self.send().await?;
-            let reads = self.transfer.has_capacity();
             let results = tokio::select! {
                 biased;
                 () = context.stop.cancelled() => return Ok(()),
                 results = self.local.results() => results,
-                waited = self.old_broker.wait(reads) => waited.map(|()| Vec::new())?,
+                waited = self.old_broker.wait(true) => waited.map(|()| Vec::new())?,
                 waited = self.dual.wait() => waited.map(|()| Vec::new())?,
                 () = tokio::time::sleep_until(self.next_round) => Vec::new(),
             };
             self.acknowledge(&results).await?;
+            self.resize(false);
         }
         Ok(())
     }
@@ -380,6 +383,7 @@ impl Follower<'_> {
             }
         } else {
             self.set_consuming(demand.fetch_mode() == FetchMode::Consume).await?;
+            self.resize(self.is_consuming && old_broker.messages > 0);
         }
         let polls = demand.fetch_mode() == FetchMode::Poll && old_broker.messages > 0;
         if polls {
