@@ -92,14 +92,14 @@ def test_a_crash_while_saving_keeps_the_written_part_through_a_restart_of_all_no
     assert "was interrupted" in host.log_path.read_text()
 
 
-@pytest.mark.parametrize("departure", ["stop", "crash", "removal"])
+@pytest.mark.parametrize("departure", ["stop", "timeout", "crash", "removal"])
 def test_a_backlog_keeps_moving_over_a_slow_link(binary, tmp_path, departure):
     cluster = Cluster(binary, tmp_path)
     other, _, host = cluster.nodes
     for node in cluster.nodes:
         node.options += ["--shards", "1"]
     # A removal must not depend on this timeout.
-    host.options += ["--shutdown-timeout-ms", "1000" if departure == "removal" else "200000"]
+    host.options += ["--shutdown-timeout-ms", {"removal": "1000", "timeout": "8000"}.get(departure, "200000")]
     numbers = [b"%03d" % number for number in range(48)]
     with Network(cluster) as network, cluster:
         client = connect(host)
@@ -117,12 +117,14 @@ def test_a_backlog_keeps_moving_over_a_slow_link(binary, tmp_path, departure):
             observer = connect(other)
             eventually(lambda: observer.ready(1, "jobs") >= 12, "three batches have arrived", 120)
             host.kill()
-            assert saved_files(host)
-            network.heal()
-            start(host)
         else:
             assert host.process.wait(timeout=200) == 0
+        is_interrupted = departure in ("timeout", "crash")
+        assert bool(saved_files(host)) == is_interrupted
+        if is_interrupted:
+            network.heal()
+            start(host)
         eventually(lambda: not saved_files(host), "nothing is left")
         taken = [number for number, _ in take_all(other, "jobs")]
         assert list(dict.fromkeys(taken)) == numbers
-        assert len(taken) - len(numbers) <= (4 if departure == "crash" else 0)
+        assert len(taken) - len(numbers) <= (4 if is_interrupted else 0), "only the batch in flight"
