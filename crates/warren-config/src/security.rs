@@ -16,7 +16,7 @@ const INSECURE_WARNING: &str =
 /// The steps that a new node's operator can take instead.
 const CREDENTIAL_STEPS: &str = "Give it the cluster's secret:
   For a new cluster, create one and copy it to every node:   (umask 077; openssl rand -base64 32 > secret)
-  If the cluster has generated its own, run on a member:     (umask 077; warren nodes secret > secret)
+  If the cluster has generated its own, run on a member:     warren nodes secret > secret
   Then start the node with:                                  --cluster-secret-file secret
 Or set cluster_tls_cert, cluster_tls_key and cluster_tls_ca. If a firewall admits only the nodes, you can set \
 cluster_insecure = true instead. See docs/upgrading.md, section 0.5.0";
@@ -61,10 +61,10 @@ pub(super) fn cluster_port(
     reader.set_effective("cluster_listen", [listen.to_string()]);
     let is_open = is_unauthenticated && !listen.ip().to_canonical().is_loopback();
     let mut warnings = Vec::new();
-    // Invalid credentials have their own error.
-    let has_invalid_credentials =
-        ["cluster_secret", "cluster_tls_cert"].iter().any(|key| reader.has_error(key));
-    match (is_open && !has_invalid_credentials, has_run(data_dir)) {
+    // An invalid setting has its own error, and its default would cause a misleading one.
+    let keys =
+        ["cluster_secret", "cluster_tls_cert", "cluster_insecure", "cluster_listen", "cluster_advertise"];
+    match (is_open && !keys.iter().any(|key| reader.has_error(key)), has_run(data_dir)) {
         (false, _) => {}
         (true, true) if data_dir.join(GENERATED_SECRET_FILE).exists() => {}
         (true, _) if insecure => warnings.push(INSECURE_WARNING.to_owned()),

@@ -96,7 +96,7 @@ mod tests {
 
     /// Runs one round of a node. `silent` has a bit for each member that does not respond.
     fn run_round(nodes: &mut [SecretReport], node: usize, silent: u8, reconnects: bool) {
-        let responds = |other: &usize| *other != node && silent & (1 << other) == 0;
+        let responds = |other: &usize| *other != node && silent & (1_u8 << *other) == 0;
         let others: Vec<&SecretReport> =
             (0..nodes.len()).filter(responds).map(|other| &nodes[other]).collect();
         let round = match (others.len() + 1 == nodes.len(), node) {
