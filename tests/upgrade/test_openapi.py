@@ -13,6 +13,8 @@ from .stored import connect, durable
 # Only a fenced cluster serves this route, so it has its own test.
 UNSHIPPED = "/api/standby/unshipped"
 SESSIONS = "/api/connections/{name}/sessions"
+# Only a cluster without credentials has this secret; see test_cluster_secret.py.
+SECRET = "/api/warren/cluster-secret"
 
 
 def find_path(document, path):
@@ -75,7 +77,7 @@ def test_requests_and_responses_match_the_document(binary, tmp_path):
     readable = {("GET", path) for path, item in document["paths"].items() if "get" in item}
     unchecked = {path for _, path in readable - exercised if "/health/" not in path}
     not_json = {"/api/warren/events", "/api/config/effective"}
-    assert unchecked == {"/api/session", "/api/warren/openapi.json", UNSHIPPED, SESSIONS, *not_json}
+    assert unchecked == {"/api/session", "/api/warren/openapi.json", UNSHIPPED, SESSIONS, SECRET, *not_json}
 
 
 def test_amqp10_sessions_match_the_document(binary, tmp_path):
