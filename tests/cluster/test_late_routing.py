@@ -52,7 +52,7 @@ def test_queues_that_are_bound_during_the_delay_get_the_message_after_a_crash(no
     for queue in "ab":
         got = eventually(lambda queue=queue: client.get(1, queue, no_ack=True), "the message is routed")
         assert (got.body, got.exchange, got.routing_key) == (b"kept", "later", "a")
-        assert got.properties == {"headers": {"x-delay": -HOUR_S * 1000}, "expiration": "600000"}
+        assert got.content.properties == {"headers": {"x-delay": -HOUR_S * 1000}, "expiration": "600000"}
     dropped = "warren_delayed_messages_dropped_unroutable_total 1\n"
     eventually(lambda: dropped in metrics.fetch(node, "/metrics"), "the unwanted message is counted")
 

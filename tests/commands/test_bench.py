@@ -85,7 +85,7 @@ def test_a_backlog_is_drained_only_while_its_queue_is_the_benchmarks_own(node, c
     exchanges = names(node, "exchanges")
     assert bench("run --publish-only --durable --messages 2 --exchange direct") == 0
     assert bench("run --publish-only --append --messages 1") == 0
-    assert bench("run --consume-only") == 0
+    assert bench("run --consume-only --messages 2") == 0
     assert (names(node, "queues"), names(node, "exchanges")) == (set(), exchanges)
 
     assert bench("run --publish-only --durable --messages 1") == 0

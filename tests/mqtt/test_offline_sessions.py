@@ -107,6 +107,24 @@ def test_only_a_session_of_30_days_is_evicted_for_disk_space(node):
     assert arguments(node).keys() == {"away"}
 
 
+def test_the_offline_time_survives_the_loss_of_the_clients_node(binary, tmp_path):
+    cluster = mqtt.speak_mqtt(Cluster(binary, tmp_path), "--shards", "1")
+    cluster.clock = Clock(*cluster.nodes)
+    with cluster:
+        first, second, third = cluster.nodes
+        leave(first, "gone", "a", 2)
+        age(second, 31, "gone")
+        first.kill()
+        limit = {"value": len(BODY)}
+        eventually(
+            lambda: http(second, "PUT", "/vhost-limits/%2F/max-bytes", limit)[0] < 300, "the limit is set"
+        )
+        eventually(
+            lambda: sorted(evictions(node, "max_bytes") for node in (second, third)) == [(0, 0), (1, 2)],
+            "one node evicts the session",
+        )
+
+
 def test_a_maximum_applies_to_sessions_that_were_stored_without_one(node):
     leave(node, "gone", "a")
     age(node, 8, "gone")
