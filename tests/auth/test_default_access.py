@@ -67,6 +67,11 @@ def put_shovel(node, name, source, user=TENANT, **more):
     return http(node, "PUT", f"/parameters/shovel/team/{name}", {"value": value}, user)
 
 
+def put_upstream(node, uri):
+    """Without a policy, an upstream connects to nothing."""
+    return http(node, "PUT", "/parameters/federation-upstream/team/unused", {"value": {"uri": uri}}, TENANT)
+
+
 def test_metrics_have_names_only_for_local_clients_and_after_a_login(node):
     eventually(lambda: 'vhost="team"' in scrape(node, "/metrics", {})[1], "a local client sees the name")
     for headers in REMOTE, {"Host": "news.example"}:
@@ -107,10 +112,12 @@ def test_a_tenants_link_is_not_local(node):
         f"amqp://guest:guest@localhost:{node.amqp_port}",
         f"amqp://127.0.0.1:{node.amqp_port}",
         "amqp://guest:guest@/%2F",
-        f"amqps://old.example?certfile={node.data_path}/key.pem",
     ):
         status, body = put_shovel(node, "local", source)
         assert status == 400 and UPGRADE_STEP in body["reason"], source
+
+    status, body = put_upstream(node, f"amqps://old.example?certfile={node.data_path}/key.pem")
+    assert status == 400 and "link_allowed_files does not allow" in body["reason"]
 
     def report(name):
         return next((one for one in http(node, "GET", "/shovels")[1] if one["name"] == name), {})
@@ -157,11 +164,14 @@ def test_the_image_admits_the_default_password_only_from_private_networks(binary
             stream.sendall(f"PROXY TCP4 {client} 127.0.0.1 1 2\r\n".encode() + CONNECT % password)
             return stream.makefile("rb").readline().strip() == b"CONNECTED"
 
-    with running(binary, tmp_path, "--config", str(IMAGE_DEFAULTS)) as node:
+    conf = tmp_path / "rabbitmq.conf"
+    conf.write_text(IMAGE_DEFAULTS.read_text())
+    with running(binary, tmp_path, "--config", str(conf)) as node:
         assert is_admitted("172.17.0.1") and not is_admitted("203.0.113.9")
         status, body = http(node, "GET", "/whoami", headers=REMOTE)
         assert status == 401 and UPGRADE_STEP in body["reason"]
-        assert put_shovel(node, "peer", "amqp://guest:guest@172.17.0.2")[0] == 400
+        assert put_upstream(node, "amqp://guest:guest@172.17.0.2")[0] == 400
+        assert put_upstream(node, "amqp://app:p@172.17.0.2")[0] == 201
 
         exported = http(node, "GET", "/definitions")[1]
         assert http(node, "PUT", "/users/guest", {"password": "new", "tags": "administrator"})[0] == 204

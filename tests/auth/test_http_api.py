@@ -299,7 +299,7 @@ def test_posting_a_token_needs_idp_initiated_logon(site, node):
 def test_an_external_users_shovel_with_credentials_gets_their_permissions(site, node):
     user = f":{site.provider.token('tag:policymaker', 'read:team/*', sub='guest')}"
     source, target, forbidden = unique("own"), unique("own"), unique("other")
-    uri = f"amqp://guest:{PASSWORD}@/team"
+    uri = f"amqp://dev:{PASSWORD}@/team"
 
     def define(name, uri, destination):
         value = {"src-uri": uri, "src-queue": source, "dest-uri": uri}
@@ -322,8 +322,13 @@ def test_an_external_users_shovel_with_credentials_gets_their_permissions(site, 
     assert http(node, "PUT", f"/exchanges/team/{forbidden}", {"type": "fanout"})[0] == 201
     assert define("refused", uri, forbidden)[0] == 201
     http(node, "POST", "/exchanges/team/amq.default/publish", MESSAGE | {"routing_key": source})
-    eventually(lambda: "refused for user 'guest'" in str(http(node, "GET", "/shovels")[1]), "it is refused")
+    eventually(lambda: "refused for user 'dev'" in str(http(node, "GET", "/shovels")[1]), "it is refused")
     assert http(node, "DELETE", "/parameters/shovel/team/refused")[0] == 204
+
+    # The password is right, but the link's owner is not on the node's machine.
+    assert define("local", f"amqp://guest:{PASSWORD}@/team", target)[0] == 201
+    eventually(lambda: "login refused" in str(http(node, "GET", "/shovels")[1]), "the login is refused")
+    assert http(node, "DELETE", "/parameters/shovel/team/local")[0] == 204
 
 
 def test_a_shovel_cannot_log_in_as_an_internal_user_that_the_chain_excludes(binary, tmp_path):
