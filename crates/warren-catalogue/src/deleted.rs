@@ -1,11 +1,12 @@
-//! The deleted queues that had a history. The catalogue keeps their declarations and bindings until the history
-//! expires, so that an operator can restore them.
+//! The deleted queues that had a history, or may have parked messages. The catalogue keeps their declarations and
+//! bindings until the history has expired and no message is parked, so that an operator can restore them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use warren_proto::catalogue::{DeletedQueue, Deletion};
 use warren_types::history::HistoryLimits;
+use warren_types::parking::ParkedLimits;
 use warren_types::queue_arguments::PolicyKey;
 use warren_types::{Feature, QueueHost, QueueId, QueueSpec, UnixMillis};
 
@@ -45,7 +46,18 @@ impl Catalogue {
     }
 
     fn limits_of_deleted(&self, deleted: &DeletedQueue) -> Option<HistoryLimits> {
-        self.queue_settings(&deleted.spec).history.or(deleted.deletion.limits)
+        let Deletion { limits, keeps_parked, .. } = deleted.deletion;
+        // A later policy cannot bring back the messages of a queue that had no history.
+        if keeps_parked && limits.is_none() {
+            return None;
+        }
+        self.queue_settings(&deleted.spec).history.or(limits)
+    }
+
+    /// Returns the limits on a queue's parked messages, or `None` if the queue neither exists nor is kept as deleted.
+    #[must_use]
+    pub fn parked_limits(&self, id: QueueId) -> Option<ParkedLimits> {
+        Some(self.queue_settings(self.current_or_deleted_queue(id)?).parked_limits)
     }
 
     /// Returns whether a current or deleted queue records a history that can be read.
@@ -68,7 +80,7 @@ impl Catalogue {
     #[must_use]
     pub fn deletion(&self, id: QueueId, user: &str, time: UnixMillis) -> Option<Deletion> {
         let limits = Some(self.history_limits(id)?).filter(|_| self.supports(Feature::ExactReplays));
-        Some(Deletion { user: user.to_owned(), time, limits })
+        Some(Deletion { user: user.to_owned(), time, limits, keeps_parked: false })
     }
 
     /// Returns the time until which a deleted queue can be restored, under the current policies.
@@ -86,7 +98,7 @@ impl Catalogue {
     pub(crate) fn keep_deleted(&mut self, id: QueueId, deletion: &Deletion) {
         let Some(spec) = self.queue_by_id(id).cloned() else { return };
         let bindings = self.bindings_of_queue(id).collect();
-        if self.deleted_queues.len() >= DELETED_QUEUES_MAX {
+        if self.deleted_queues.len() >= DELETED_QUEUES_MAX && !deletion.keeps_parked {
             self.evict_deleted();
         }
         self.deleted_queues.insert(id, Arc::new(DeletedQueue { spec, bindings, deletion: deletion.clone() }));
@@ -101,15 +113,29 @@ impl Catalogue {
         is_known
     }
 
-    /// Drops the earliest deletions of the virtual host that has the most, so that one tenant cannot displace another's.
-    fn evict_deleted(&mut self) {
+    /// Returns the deleted queues that should be dropped to make room, unless they have parked messages. Only the leaders
+    /// of their shards know that, so the catalogue never drops them by itself.
+    #[must_use]
+    pub fn surplus_deleted_queues(&self) -> Vec<QueueId> {
+        if self.deleted_queues.len() < DELETED_QUEUES_MAX {
+            return Vec::new();
+        }
+        self.earliest_deletions(|deletion| deletion.keeps_parked && deletion.limits.is_some())
+    }
+
+    /// Returns the earliest deletions of the virtual host that has the most, so that one tenant cannot displace another's.
+    fn earliest_deletions(&self, is_wanted: impl Fn(&Deletion) -> bool) -> Vec<QueueId> {
         let mut by_vhost = BTreeMap::<&str, Vec<(UnixMillis, QueueId)>>::new();
-        for (id, deleted) in &self.deleted_queues {
+        for (id, deleted) in self.deleted_queues.iter().filter(|(_, deleted)| is_wanted(&deleted.deletion)) {
             by_vhost.entry(&deleted.spec.vhost).or_default().push((deleted.deletion.time, *id));
         }
         let mut deletions = by_vhost.into_values().max_by_key(Vec::len).unwrap_or_default();
         deletions.sort_unstable();
-        for (_, id) in deletions.into_iter().take(EVICTED_AT_ONCE) {
+        deletions.into_iter().take(EVICTED_AT_ONCE).map(|(_, id)| id).collect()
+    }
+
+    fn evict_deleted(&mut self) {
+        for id in self.earliest_deletions(|deletion| !deletion.keeps_parked) {
             self.forget_deleted(id);
         }
         // This makes the leaders check their histories, and erase those that no queue has any more.

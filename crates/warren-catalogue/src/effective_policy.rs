@@ -4,7 +4,7 @@ use warren_proto::catalogue::PolicyRecord;
 use warren_types::{FieldTable, QueueHost, QueueSettings, QueueSpec};
 
 use crate::access::Resource;
-use crate::arguments::without;
+use crate::arguments::{is_stream, without};
 use crate::feature::{Feature, LOG_FORMAT};
 use crate::groups::arguments::GROUP_BY;
 use crate::groups::conflicts::{unusable_arguments, usable_arguments};
@@ -12,7 +12,7 @@ use crate::kinds::QueueKind;
 use crate::names::{is_hidden, is_internal, owning_exchange};
 use crate::policy::{EffectivePolicy, SkippedPolicy};
 use crate::policy_keys::with_policy;
-use crate::settings::{HISTORY_TTL, queue_settings};
+use crate::settings::{HISTORY_TTL, queue_settings, without_parking};
 use crate::state::Catalogue;
 
 impl Catalogue {
@@ -76,8 +76,10 @@ impl Catalogue {
     /// Like [`Self::queue_settings`], for a caller that has the effective arguments.
     pub(crate) fn settings_from(&self, queue: &QueueSpec, effective: &FieldTable) -> QueueSettings {
         let awaits = self.awaits_backlog(queue);
-        let settings = queue_settings(effective);
+        let (settings, parks) = (queue_settings(effective), self.parks(queue));
+        let settings = if parks { settings } else { without_parking(settings, effective) };
         QueueSettings {
+            parks,
             history: settings.history.filter(|_| may_keep_history(queue)),
             awaits_backlog: awaits == Some(true),
             is_linked: awaits.is_some(),
@@ -86,6 +88,12 @@ impl Catalogue {
             holds_records: is_internal(&queue.name) || owning_exchange(&queue.name).is_some(),
             ..settings
         }
+    }
+
+    /// Returns whether a queue parks the messages that it can neither deliver nor forward.
+    #[must_use]
+    pub fn parks(&self, queue: &QueueSpec) -> bool {
+        may_keep_history(queue) && !is_stream(&queue.arguments) && self.supports(Feature::Parking)
     }
 
     /// Returns a sentence that explains why a policy or an argument of the queue is not in effect, or `None` if

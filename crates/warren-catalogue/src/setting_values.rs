@@ -120,6 +120,7 @@ fn describe(settings: &QueueSettings) -> Values {
         dead_letter_exchange,
         dead_letter_routing_key,
         keeps_dead_letters,
+        retries_dead_letters,
         delivery_limit,
         delayed_retry,
         max_priority,
@@ -131,6 +132,7 @@ fn describe(settings: &QueueSettings) -> Values {
         delivery_rate,
         has_message_keys,
         history,
+        parked_limits,
         // These follow from the queue's type, its name and its migration.
         active_by_priority: _,
         is_mqtt_subscription: _,
@@ -138,6 +140,7 @@ fn describe(settings: &QueueSettings) -> Values {
         is_linked: _,
         holds_records: _,
         conversions: _,
+        parks: _,
     } = settings;
     let kind = match (stream, is_quorum) {
         (Some(_), _) => QueueKind::Stream,
@@ -149,7 +152,7 @@ fn describe(settings: &QueueSettings) -> Values {
         Overflow::RejectPublish => "reject-publish",
         Overflow::RejectPublishDeadLetter => "reject-publish-dlx",
     };
-    let strategy = match keeps_dead_letters {
+    let strategy = match *keeps_dead_letters || *retries_dead_letters {
         true => Some("at-least-once"),
         false => (*is_quorum && dead_letter_exchange.is_some()).then_some("at-most-once"),
     };
@@ -171,6 +174,8 @@ fn describe(settings: &QueueSettings) -> Values {
         ("message-keys", has_message_keys.then_some(SettingValue::Enabled)),
         ("history-ttl", history.map(|limits| count(limits.ttl_ms))),
         ("history-max-bytes", history.map(|limits| count(limits.max_bytes))),
+        ("parked-ttl", parked_limits.ttl_ms.map(count)),
+        ("parked-max-bytes", parked_limits.max_bytes.map(count)),
     ];
     if let Some(grouping) = grouping {
         values.extend([

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use warren_types::history::{DEFAULT_MAX_BYTES, HistoryLimits};
+use warren_types::parking::ParkedLimits;
 use warren_types::{
     AMQPValue, DelayedRetry, FieldTable, Overflow, QueueSettings, RetryScope, StreamSettings,
 };
@@ -15,6 +16,7 @@ use crate::policy_keys::with_policy;
 use crate::routing::history;
 
 pub(crate) const HISTORY_TTL: &str = "x-history-ttl";
+const DELIVERY_LIMIT: &str = "x-delivery-limit";
 
 /// The default delivery limit of a quorum queue.
 const QUORUM_DELIVERY_LIMIT: u64 = 20;
@@ -38,7 +40,8 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
         Some("reject-publish-dlx") if !quorum => Overflow::RejectPublishDeadLetter,
         Some(_) | None => Overflow::DropHead,
     };
-    let delivery_limit = match table.get("x-delivery-limit").map(integer) {
+    let is_at_least_once = quorum && text("x-dead-letter-strategy") == Some("at-least-once");
+    let delivery_limit = match table.get(DELIVERY_LIMIT).map(integer) {
         Some(Some(limit)) => u64::try_from(limit).ok(),
         Some(None) | None => quorum.then_some(QUORUM_DELIVERY_LIMIT),
     };
@@ -54,10 +57,8 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
         overflow,
         dead_letter_exchange: text("x-dead-letter-exchange").map(Arc::from),
         dead_letter_routing_key: text("x-dead-letter-routing-key").map(Arc::from),
-        // With drop-head RabbitMQ falls back to at-most-once.
-        keeps_dead_letters: quorum
-            && overflow == Overflow::RejectPublish
-            && text("x-dead-letter-strategy") == Some("at-least-once"),
+        keeps_dead_letters: is_at_least_once && overflow == Overflow::RejectPublish,
+        retries_dead_letters: is_at_least_once && overflow != Overflow::RejectPublish,
         delivery_limit,
         delayed_retry: delayed_retry(arguments),
         max_priority: number("x-max-priority").and_then(|value| u8::try_from(value).ok()),
@@ -83,6 +84,24 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
             ttl_ms,
             max_bytes: number("x-history-max-bytes").unwrap_or(DEFAULT_MAX_BYTES),
         }),
+        parks: false,
+        parked_limits: ParkedLimits {
+            ttl_ms: number("x-parked-ttl"),
+            max_bytes: number("x-parked-max-bytes"),
+        },
+    }
+}
+
+/// Adapts the settings from these arguments to a queue that cannot park, such as any queue before log format 12.
+pub(crate) fn without_parking(settings: QueueSettings, arguments: &FieldTable) -> QueueSettings {
+    // The default limit would drop messages although nobody has asked for that.
+    let is_explicit = arguments.inner().get(DELIVERY_LIMIT).and_then(integer).is_some();
+    let has_limit = is_explicit || settings.dead_letter_exchange.is_some();
+    QueueSettings {
+        delivery_limit: settings.delivery_limit.filter(|_| has_limit),
+        retries_dead_letters: false,
+        parked_limits: ParkedLimits::default(),
+        ..settings
     }
 }
 
@@ -157,6 +176,7 @@ mod tests {
             dead_letter_exchange: Some("".into()),
             dead_letter_routing_key: Some("k".into()),
             keeps_dead_letters: false,
+            retries_dead_letters: false,
             delivery_limit: Some(3),
             delayed_retry: None,
             max_priority: Some(9),
@@ -170,6 +190,8 @@ mod tests {
             delivery_rate: None,
             has_message_keys: false,
             history: None,
+            parks: false,
+            parked_limits: ParkedLimits::default(),
         };
         assert_eq!(settings, expected);
     }

@@ -517,6 +517,10 @@ pub struct Detail {
     pub looping_redeliveries: u32,
     /// The number of priorities by which the ready messages are ordered.
     pub priorities: u64,
+    /// The parked messages. They outlast their queue, so a listing may have a row for a deleted one.
+    pub parked: warren_types::parking::Parked,
+    /// The number of parked messages that this leader has evicted.
+    pub evicted: u64,
 }
 
 counters! {

@@ -30,7 +30,8 @@ pub fn is_side_lane(queue: QueueId) -> bool {
 /// queue.
 #[must_use]
 pub fn holds_messages(queue: QueueId) -> bool {
-    !(0x200..0x8000).contains(&(queue.0 >> 48))
+    // Lane 0x212 has the messages that were parked on arrival.
+    !(0x200..0x8000).contains(&(queue.0 >> 48)) || queue.0 >> 48 == 0x212
 }
 
 /// One Raft entry of a shard.

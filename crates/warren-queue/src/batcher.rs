@@ -15,14 +15,16 @@ use bytes::Bytes;
 use warren_proto::history::HistoryOp;
 use warren_proto::session::SessionResponse;
 use warren_proto::shard::{Enqueue, EnqueuedMessage, Op, SettleReason};
-use warren_types::history::{Cause, HistoryLimits};
+use warren_types::history::{Cause, Erasure, HistoryLimits};
+use warren_types::parking::ParkCause;
 use warren_types::{Message, MessageFormat, Position, PositionRange, QueueId, RequestId, SessionId};
 
 pub(crate) use self::completions::Completions;
 pub(crate) use self::history::{Archives, omit_newer_fields};
-use self::history::{PendingHistory, PendingReplay};
+use self::history::{PendingHistory, PendingPark, PendingReplay};
 pub(crate) use self::removals::{group_by_lane, purged_ranges};
 use self::removals::{merge_ranges, rank, settle_reason};
+use crate::Output;
 use crate::lane::{LaneId, stored};
 use crate::queue::{Queue, SideChanges};
 
@@ -193,7 +195,8 @@ impl Batcher {
     /// Records that clients' messages have left a queue, and why. Every such removal passes through here or through
     /// [`Self::purge`].
     pub(crate) fn remove(&mut self, queue: &mut Queue, cause: &Cause, ranges: Vec<PositionRange>) {
-        if let limits @ Some(_) = queue.settings.history {
+        let limits = queue.settings.history;
+        if limits.is_some() || cause.parked.is_some() {
             self.archive(queue.id, limits, queue.describe(cause, &ranges));
         }
         self.settle(queue.id, settle_reason(cause), ranges);
@@ -209,6 +212,11 @@ impl Batcher {
         self.history.archives.add(queue, limits, described);
     }
 
+    /// Parks messages that were never in their queue.
+    pub(crate) fn park(&mut self, queue: QueueId, cause: ParkCause, messages: Vec<Message>) {
+        self.history.parks.push(PendingPark { queue, cause, messages });
+    }
+
     /// Records the limits of a history that has got no entry since they changed.
     pub(crate) fn record_limits(&mut self, queue: QueueId, limits: HistoryLimits) {
         self.history.archives.set_limits(queue, limits);
@@ -220,8 +228,27 @@ impl Batcher {
     }
 
     /// Permanently removes entries of a history, by their positions in the log.
-    pub(crate) fn erase(&mut self, lane: QueueId, ranges: Vec<PositionRange>) {
+    pub(crate) fn erase(&mut self, cause: Erasure, lane: QueueId, ranges: Vec<PositionRange>) {
+        let (queue, messages) = (LaneId::split(lane).0, ranges.iter().map(|range| range.count()).sum());
+        self.history.reports.push(Output::Erased { queue, cause, messages });
         self.history.erasures.push(Op::History(HistoryOp::Erase { lane, ranges }));
+    }
+
+    /// Takes the reports of the erasures since the last call.
+    pub(crate) fn take_erased(&mut self) -> impl Iterator<Item = Output> {
+        self.history.reports.drain(..)
+    }
+
+    /// Turns parked messages into ordinary entries of a history with these limits.
+    pub(crate) fn unpark(
+        &mut self,
+        queue: QueueId,
+        limits: HistoryLimits,
+        entries: Vec<(Cause, PositionRange)>,
+    ) {
+        let mut archives = Archives::default();
+        archives.add(queue, Some(limits), entries);
+        self.history.erasures.extend(archives.take_as(HistoryOp::Unpark));
     }
 
     /// Stores each list of messages in one record, after those of earlier calls, and completes `ticket` with the last.
@@ -466,6 +493,11 @@ impl Batcher {
         self.completions.last_publish = self.publishes.front().map_or(self.published, |next| next.number - 1);
         let side = std::mem::take(&mut self.side);
         self.append_side_changes(side, &mut ops);
+        for park in std::mem::take(&mut self.history.parks) {
+            self.internal_seq = self.internal_seq.saturating_add(1);
+            self.completions.bytes += park.messages.iter().map(Message::size).sum::<usize>();
+            ops.extend(park.into_ops(self.internal_seq));
+        }
         ops.extend(self.history.archives.take());
         ops.append(&mut self.history.erasures);
         for ((queue, _), (reason, ranges)) in std::mem::take(&mut self.settles) {

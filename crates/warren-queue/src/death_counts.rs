@@ -22,11 +22,11 @@ pub struct DeathsByReason {
 pub struct DeathCounts {
     /// Messages that were dropped, because the queue has no dead-letter exchange.
     pub disabled: DeathsByReason,
-    /// Dead letters that are dropped if no queue accepts them.
+    /// Dead letters that are not retried if no queue accepts them.
     pub at_most_once: DeathsByReason,
     /// Dead letters that are kept until a queue accepts them.
     pub at_least_once: DeathsByReason,
-    /// The part of `at_least_once` that is no longer pending.
+    /// The part of `at_least_once` that is no longer pending in its queue.
     pub confirmed: u64,
 }
 
@@ -43,7 +43,7 @@ impl DeathsByReason {
 
 impl DeathCounts {
     pub(crate) fn count(&mut self, settings: &QueueSettings, reason: DeathReason, messages: u64) {
-        let counts = match (&settings.dead_letter_exchange, settings.keeps_dead_letters) {
+        let counts = match (&settings.dead_letter_exchange, settings.is_at_least_once()) {
             (None, _) => &mut self.disabled,
             (Some(_), false) => &mut self.at_most_once,
             (Some(_), true) => &mut self.at_least_once,

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use warren_proto::session::HomeFrame;
 use warren_proto::shard::{AppliedRecord, StoredMessage, StreamPoint};
 use warren_types::history::HistoryLimits;
+use warren_types::parking::ParkedLimits;
 use warren_types::{NodeId, Position, QueueHost, QueueId, QueueSettings, QueueSpec};
 
-use crate::{ReadTicket, Trim};
+use crate::{DeadLetterFailure, ReadTicket, Trim};
 
 /// Identifies an attached stream. The broker assigns the key, and never reuses it for the same state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -81,12 +82,22 @@ pub trait QueueDirectory {
         self.settings(id)?.history
     }
 
+    /// Returns the limits on a queue's parked messages, or `None` if the catalogue has dropped the queue completely.
+    fn parked_limits(&self, id: QueueId) -> Option<ParkedLimits> {
+        Some(self.settings(id)?.parked_limits)
+    }
+
+    /// Whether a queue was deleted without a request to remove its parked messages.
+    fn keeps_parked(&self, _id: QueueId) -> bool {
+        false
+    }
+
     /// Returns the virtual host towards whose `max-bytes` a queue or its history counts, if there is one.
     fn charged_vhost(&self, id: QueueId) -> Option<Arc<str>> {
         self.queue(id).map(|spec| Arc::clone(&spec.vhost))
     }
 
-    /// Returns the user who deleted a queue, if the queue can be restored. The name is empty if the broker did.
+    /// Returns the user who deleted a queue, if the catalogue still has it. The name is empty if the broker did.
     fn deleted_by(&self, _id: QueueId) -> Option<String> {
         None
     }
@@ -156,12 +167,21 @@ pub enum Input {
         trim: Box<Trim>,
     },
     /// The response to [`Output::DeadLetter`](crate::Output::DeadLetter), sent once the dead letter is stored
-    /// in its destination queues or found to be unroutable.
+    /// in its destination queues.
     DeadLettered {
         /// The queue that the message was dead-lettered from.
         queue: QueueId,
         /// The message's position in its source queue.
         position: Position,
+    },
+    /// The other response to [`Output::DeadLetter`](crate::Output::DeadLetter).
+    DeadLetterFailed {
+        /// The queue that the message was dead-lettered from.
+        queue: QueueId,
+        /// The message's position in its source queue.
+        position: Position,
+        /// Why a destination does not have it.
+        failure: DeadLetterFailure,
     },
     /// The queue was deleted. The directory passed to this step no longer contains it.
     QueueDeleted(QueueId),

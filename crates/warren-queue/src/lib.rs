@@ -36,8 +36,8 @@ pub use config::{HomeConfig, LeaderConfig};
 pub use consumer_groups::{ConsumerGroups, GROUP_LEASE};
 pub use death_counts::{DeathCounts, DeathsByReason};
 pub use history::{
-    HistoryView, Selected, Trim, TrimRequest, has_unrecorded, is_scheduled, plan_trim, replay_order,
-    stored_ranges,
+    HistoryView, ParkedBounds, ParkedState, Selected, Trim, TrimRequest, has_unrecorded, is_scheduled,
+    plan_trim, replay_order, share_evictable, stored_ranges,
 };
 pub use input::{Input, QueueDirectory, SessionKey};
 pub use lane::{serving_order, stream_offset};
@@ -45,7 +45,7 @@ pub use locality::{
     HEAVY_LOAD, LeaderMove, LocalityPolicy, MoveReason, PlacementHistory, TrafficSample, traffic_cost,
 };
 pub use number::{QueueLane, number as message_number};
-pub use output::{DeadLetter, DeathReason, Output};
+pub use output::{DeadLetter, DeadLetterFailure, DeathReason, Output};
 pub use positions::PositionSet;
 pub use queue::{
     BacklogState, MessageStatus, is_scheduled_lane, reencode_key_record, reencode_side_entry, republish,

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use warren_proto::session::LeaderFrame;
 use warren_proto::shard::Record;
-use warren_types::history::{Pressure, RemovalReason};
+use warren_types::history::{Erasure, Pressure, RemovalReason};
+use warren_types::parking::ParkCause;
 use warren_types::{Message, Position, PositionRange, QueueId, QueueSettings, UnixMillis};
 
 use crate::{ReadTicket, SessionKey, TrimRequest};
@@ -65,8 +66,27 @@ pub enum Output {
         /// Why they were dropped.
         pressure: Pressure,
     },
+    /// Messages were parked.
+    Parked {
+        /// The queue.
+        queue: QueueId,
+        /// Why they were parked.
+        cause: ParkCause,
+        /// Number of messages parked.
+        messages: u64,
+    },
+    /// Entries of a history are being erased. Every erasure is reported.
+    Erased {
+        /// The queue.
+        queue: QueueId,
+        /// Why they are erased.
+        cause: Erasure,
+        /// Number of entries erased.
+        messages: u64,
+    },
     /// Publish the message to the queue's dead-letter exchange, and respond with
-    /// [`Input::DeadLettered`](crate::Input::DeadLettered) once all destinations have confirmed.
+    /// [`Input::DeadLettered`](crate::Input::DeadLettered) once all destinations have confirmed, or with
+    /// [`Input::DeadLetterFailed`](crate::Input::DeadLetterFailed).
     /// The number of dead letters in flight is bounded.
     DeadLetter(Box<DeadLetter>),
     /// The queue was purged along with its dead letters, so those in flight no longer need to be published or
@@ -82,7 +102,7 @@ pub enum Output {
         /// The queue.
         queue: QueueId,
     },
-    /// Messages were dropped at the delivery limit, because the queue has no dead-letter exchange.
+    /// Messages were dropped at the delivery limit, because the queue neither dead-letters nor parks them.
     DeliveryLimitDropped {
         /// The queue.
         queue: QueueId,
@@ -136,6 +156,24 @@ impl DeathReason {
             Self::DeliveryLimit => RemovalReason::DeliveryLimit,
         }
     }
+
+    /// The inverse of [`Self::removal_reason`].
+    #[must_use]
+    pub fn of(reason: RemovalReason) -> Option<Self> {
+        let all = [Self::Rejected, Self::Expired, Self::MaxLength, Self::DeliveryLimit];
+        all.into_iter().find(|death| death.removal_reason() == reason)
+    }
+}
+
+/// Why a dead letter has not reached a destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeadLetterFailure {
+    /// The exchange does not exist or has no matching queue.
+    Unroutable,
+    /// A destination queue rejected it.
+    Refused,
+    /// Every destination has already dead-lettered it since a client last published it.
+    Cycle,
 }
 
 /// A message being published to its queue's dead-letter exchange.

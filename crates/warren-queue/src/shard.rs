@@ -28,6 +28,7 @@ mod invariant;
 mod lifecycle;
 mod message_keys;
 mod pace;
+mod parking;
 mod phase;
 mod pins;
 mod publish_ids;
@@ -144,6 +145,10 @@ impl HostLeader {
                 Some(queue) => queue.open(lane, state),
                 None => idle.get_or_insert(id, now).open(state, now),
             }
+        }
+        // The deletion of such a queue must find its lane.
+        for id in histories.parking().arrival_lanes().filter(|id| !queues.contains_key(id)) {
+            idle.get_or_insert(id, now);
         }
         if used_settings.is_stored() {
             queues.values_mut().for_each(|queue| queue.settings.inherit_ttl());
@@ -265,7 +270,10 @@ impl HostLeader {
             }
             Input::HeadFound { queue, head } => self.on_head_found(queue, head),
             Input::TrimPlanned { queue, trim } => self.on_trim_planned(queue, *trim, outputs),
-            Input::DeadLettered { queue, position } => self.on_dead_lettered(queue, position),
+            Input::DeadLettered { queue, position } => self.on_dead_lettered(queue, position, None, outputs),
+            Input::DeadLetterFailed { queue, position, failure } => {
+                self.on_dead_lettered(queue, position, Some(failure), outputs);
+            }
             Input::QueueDeleted(queue) => self.on_queue_deleted(directory, queue, outputs),
             Input::Tick => self.on_tick(now, directory, outputs),
             Input::CatalogueCurrent => {}
@@ -292,6 +300,7 @@ impl HostLeader {
         self.deliver(now, outputs);
         self.propose(now, outputs);
         self.sessions.send_progress(outputs);
+        outputs.extend(self.batcher.take_erased());
         #[cfg(any(test, debug_assertions))]
         self.check_if_small();
     }
@@ -377,6 +386,7 @@ impl HostLeader {
                 id,
                 lanes.into_iter().filter_map(|(lane, exists)| exists.then_some(lane)).collect(),
                 None,
+                outputs,
             );
         }
         let Some(mut queue) = self.remove_queue(id) else { return };
@@ -402,7 +412,7 @@ impl HostLeader {
         }
         self.batcher.cancel_additions(id);
         let lanes = [LaneId::DEFAULT].into_iter().chain(queue.stored_lanes()).collect();
-        self.drop_lanes(directory, id, lanes, Some(&mut queue));
+        self.drop_lanes(directory, id, lanes, Some(&mut queue), outputs);
     }
 
     /// Removes a queue's full state. Its counters stay in the host's totals.

@@ -46,6 +46,8 @@ pub struct MemoryStore {
     sessions: BTreeMap<SessionId, u64>,
     refused: BTreeMap<SessionId, Vec<u64>>,
     archived: BTreeMap<(QueueId, Position), MemoryMessage>,
+    /// Those of them that are parked.
+    parked: BTreeMap<(QueueId, Position), warren_types::parking::ParkCause>,
     histories: BTreeMap<QueueId, HistoryIndex>,
 }
 

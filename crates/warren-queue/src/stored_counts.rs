@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use warren_proto::history::{HistoryStore, queue_of};
 use warren_proto::session::Counts;
 use warren_proto::shard::OpeningState;
 use warren_types::QueueId;
@@ -11,7 +12,7 @@ use crate::lane::LaneId;
 /// Returns the counts of the queues that have messages, ordered by id. A replica does not know about deliveries, so it
 /// counts unacknowledged messages as ready.
 #[must_use]
-pub fn stored_counts(state: &OpeningState) -> Vec<Counts> {
+pub fn stored_counts(state: &OpeningState, histories: &dyn HistoryStore) -> Vec<Counts> {
     let lanes = state.queues.iter().map(|lane| (lane.queue, lane.live, lane.live_bytes));
     let streams = state.streams.iter().map(|stream| {
         let (head, tail) = (stream.head, stream.tail);
@@ -29,6 +30,13 @@ pub fn stored_counts(state: &OpeningState) -> Vec<Counts> {
         } else {
             counts.ready += messages;
             counts.ready_bytes += bytes;
+        }
+    }
+    for queue in state.archived.iter().copied().map(queue_of) {
+        let parked = histories.parked(queue);
+        if !parked.is_empty() {
+            by_queue.entry(queue).or_insert_with(|| Counts { queue, ..Counts::default() }).detail.parked =
+                parked;
         }
     }
     by_queue.into_values().collect()

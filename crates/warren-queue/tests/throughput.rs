@@ -76,6 +76,8 @@ fn leader_throughput() {
                     | Output::DeleteQueue { .. }
                     | Output::Pace { .. }
                     | Output::DeliveryLimitDropped { .. }
+                    | Output::Parked { .. }
+                    | Output::Erased { .. }
                     | Output::FindHead { .. }
                     | Output::Purged { .. }
                     | Output::Removed(_)

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::parking::ParkCause;
 use crate::{Position, QueueId, UnixMillis};
 
 /// The default of `history-max-bytes`.
@@ -42,11 +43,13 @@ pub enum RemovalReason {
     Replaced,
     /// Its queue was deleted. Users see this as `deleted` too, but only these messages return with their queue.
     QueueDeleted,
+    /// A shovel's destination returned it. It was parked on arrival, and was never in the queue.
+    Returned,
 }
 
 impl RemovalReason {
     /// All reasons.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Acked,
         Self::Rejected,
         Self::Expired,
@@ -57,6 +60,7 @@ impl RemovalReason {
         Self::Moved,
         Self::Replaced,
         Self::QueueDeleted,
+        Self::Returned,
     ];
 
     /// Returns the name that users see.
@@ -72,6 +76,7 @@ impl RemovalReason {
             Self::Deleted | Self::QueueDeleted => "deleted",
             Self::Moved => "moved",
             Self::Replaced => "replaced",
+            Self::Returned => "returned",
         }
     }
 }
@@ -189,13 +194,15 @@ pub struct Cause {
     pub actor: Actor,
     /// The exchange that it was dead-lettered to.
     pub dead_letter_exchange: Option<Arc<str>>,
+    /// Why it is parked, if it is. Storing this needs log format 12.
+    pub parked: Option<ParkCause>,
 }
 
 impl Cause {
     /// Creates the cause of a removal that the broker decided.
     #[must_use]
     pub fn new(reason: RemovalReason) -> Self {
-        Self { reason, deliveries: 0, actor: Actor::default(), dead_letter_exchange: None }
+        Self { reason, deliveries: 0, actor: Actor::default(), dead_letter_exchange: None, parked: None }
     }
 
     /// Creates the cause of a removal that a user requested.
@@ -222,6 +229,25 @@ impl Cause {
         let recorded = self.actor.operation.map_or(time.0, |operation| operation.id);
         (self.reason == RemovalReason::Purged).then_some(recorded)
     }
+}
+
+/// Why entries leave a history permanently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Erasure {
+    /// An operator erased them.
+    Requested,
+    /// They were parked, and a queue has stored them since.
+    Forwarded,
+    /// They exceed `history-ttl` or `history-max-bytes`, or their queue has no history.
+    HistoryLimits,
+    /// They are not parked, and had to yield before they reached those limits.
+    HistoryPressure(Pressure),
+    /// They exceed `parked-ttl` or `parked-max-bytes`.
+    ParkedLimits,
+    /// They are parked and evictable, and would have blocked publishers.
+    Evicted(Pressure),
+    /// A user has deleted their queue or its virtual host.
+    QueueDeleted,
 }
 
 /// Why entries are dropped before they reach their queue's limits.

@@ -15,6 +15,7 @@ mod ids;
 pub mod link;
 mod message;
 mod names;
+pub mod parking;
 mod queue;
 pub mod queue_arguments;
 mod reply;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::groups::{Grouping, Rate};
 use crate::history::HistoryLimits;
+use crate::parking::ParkedLimits;
 
 /// The behaviour of a queue that has reached its length limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -104,10 +105,12 @@ pub struct QueueSettings {
     /// The routing key for dead letters (`x-dead-letter-routing-key`). Without it, they keep their
     /// original key.
     pub dead_letter_routing_key: Option<Arc<str>>,
-    /// Whether dead letters that no destination queue accepts stay in this queue and are retried later
-    /// (`x-dead-letter-strategy` is `at-least-once`).
+    /// Whether dead letters that no destination queue accepts stay in this queue, count towards its length and are
+    /// retried later (`x-dead-letter-strategy` is `at-least-once`, and `x-overflow` is `reject-publish`).
     pub keeps_dead_letters: bool,
-    /// Maximum number of failed deliveries before a message is dropped or dead-lettered
+    /// Whether such dead letters are parked and retried later (`at-least-once` without `reject-publish`).
+    pub retries_dead_letters: bool,
+    /// Maximum number of failed deliveries before a message is parked or dead-lettered
     /// (`x-delivery-limit`).
     pub delivery_limit: Option<u64>,
     /// The retry delay for returned messages, or `None` to requeue them immediately.
@@ -146,4 +149,16 @@ pub struct QueueSettings {
     pub has_message_keys: bool,
     /// The limits of the history, or `None` if the queue keeps none (`x-history-ttl`).
     pub history: Option<HistoryLimits>,
+    /// Whether the queue [parks](crate::parking) messages. Durable queues do from log format 12.
+    pub parks: bool,
+    /// The limits on parked messages (`x-parked-ttl`, `x-parked-max-bytes`).
+    pub parked_limits: ParkedLimits,
+}
+
+impl QueueSettings {
+    /// Whether every dead letter is retried until all of its destinations have it.
+    #[must_use]
+    pub fn is_at_least_once(&self) -> bool {
+        self.keeps_dead_letters || self.retries_dead_letters
+    }
 }

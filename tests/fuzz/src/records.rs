@@ -271,8 +271,14 @@ pub fn side_entry(bytes: &[u8], _: &mut Rng) {
 pub fn history_seeds() -> Vec<Vec<u8>> {
     let (mut index, range) =
         (HistoryIndex::default(), PositionRange { first: Position(5), last: Position(900) });
-    for (reason, time) in RemovalReason::ALL.into_iter().zip((0..10).rev()) {
-        index.push(UnixMillis(time), QueueId(time % 2), &Cause::by_user(reason, "ops"), range);
+    for (reason, time) in RemovalReason::ALL.into_iter().zip((0..11).rev()) {
+        let parked = (time % 4 == 0).then_some(warren_types::parking::ParkCause::Cycle);
+        index.push(
+            UnixMillis(time),
+            QueueId(time % 2),
+            &Cause { parked, ..Cause::by_user(reason, "ops") },
+            range,
+        );
     }
     let receipt = ReplayReceipt {
         source: QueueId(3),

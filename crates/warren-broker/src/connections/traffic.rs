@@ -35,6 +35,11 @@ pub(crate) struct Counters {
     drop_history_disk: AtomicU64,
     drop_history_max_bytes: AtomicU64,
     drop_history_index_size: AtomicU64,
+    parked: AtomicU64,
+    evict_parked_disk: AtomicU64,
+    evict_parked_max_bytes: AtomicU64,
+    evict_parked_index_size: AtomicU64,
+    drop_parked_limit: AtomicU64,
     window: Mutex<Window<Traffic>>,
 }
 
@@ -69,6 +74,11 @@ impl Counters {
             (&self.drop_history_disk, done.drop_history_disk),
             (&self.drop_history_max_bytes, done.drop_history_max_bytes),
             (&self.drop_history_index_size, done.drop_history_index_size),
+            (&self.parked, done.parked),
+            (&self.evict_parked_disk, done.evict_parked_disk),
+            (&self.evict_parked_max_bytes, done.evict_parked_max_bytes),
+            (&self.evict_parked_index_size, done.evict_parked_index_size),
+            (&self.drop_parked_limit, done.drop_parked_limit),
         ] {
             if count > 0 {
                 counter.fetch_add(count, Ordering::Relaxed);
@@ -103,6 +113,11 @@ impl Counters {
             drop_history_disk: count(&self.drop_history_disk),
             drop_history_max_bytes: count(&self.drop_history_max_bytes),
             drop_history_index_size: count(&self.drop_history_index_size),
+            parked: count(&self.parked),
+            evict_parked_disk: count(&self.evict_parked_disk),
+            evict_parked_max_bytes: count(&self.evict_parked_max_bytes),
+            evict_parked_index_size: count(&self.evict_parked_index_size),
+            drop_parked_limit: count(&self.drop_parked_limit),
         }
     }
 

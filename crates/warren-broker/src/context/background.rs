@@ -1,7 +1,7 @@
 //! The node's long-running background tasks. They start hosts for the shards that this node leads, delete
 //! queues, notify hosts of lost nodes, and keep a session open with every shard.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,10 +11,11 @@ use tracing::debug;
 use warren_proto::catalogue::{Command, Precondition};
 use warren_raft::{CATALOGUE_RENEWAL, ShardLeadership};
 use warren_rpc::PeerTable;
-use warren_types::{AmqpError, NodeId, QueueHost, QueueId, ReplyCode, UnixMillis};
+use warren_types::{AmqpError, NodeId, QueueHost, QueueId, QueueSpec, ReplyCode, UnixMillis};
 
-use super::Broker;
+use super::{Broker, ParkedMessages};
 use crate::connections::registry::ClientEvent;
+use crate::messages::history;
 use crate::queues::host;
 use crate::queues::hosts::HostInput;
 
@@ -29,6 +30,8 @@ const CATALOGUE_RETRY_DELAY: Duration = Duration::from_millis(100);
 const ACCESS_DEBOUNCE: Duration = Duration::from_millis(500);
 /// The interval between checks for deleted queues that have expired.
 const FORGET_INTERVAL: Duration = Duration::from_secs(2);
+/// How long such a check waits for a shard.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the counters of a deleted exchange may stay in memory.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -79,8 +82,9 @@ pub(super) async fn delete_queues(broker: Arc<Broker>, running: CancellationToke
                     QueueHost::Shard(_) => Vec::new(),
                 };
                 let spec = broker.catalogue().read().queue_by_id(queue).cloned();
+                let deletion = broker.deletion(queue, ParkedMessages::Keep).await;
                 if let Err(error) =
-                    broker.change_if(preconditions, Command::DeleteQueue { queue, deletion: None }).await
+                    broker.change_if(preconditions, Command::DeleteQueue { queue, deletion }).await
                 {
                     debug!(%queue, %error, "failed to delete an unused queue; its leader will retry");
                 } else if let Some(spec) = spec {
@@ -92,7 +96,7 @@ pub(super) async fn delete_queues(broker: Arc<Broker>, running: CancellationToke
     }
 }
 
-/// Drops the deleted queues whose history has expired. Each node looks after the shards that it leads.
+/// Drops the deleted queues whose history has expired, and that have no parked messages. Each node looks after the shards that it leads.
 pub(super) async fn forget_deleted_queues(broker: Arc<Broker>) {
     // Matching policies is too slow to repeat for every queue in every round.
     let (mut known, mut known_revision) = (BTreeMap::<QueueId, UnixMillis>::new(), 0);
@@ -111,13 +115,24 @@ pub(super) async fn forget_deleted_queues(broker: Arc<Broker>) {
                 .collect()
         };
         let earlier = std::mem::take(&mut known);
-        for deleted in own {
-            let compute = || broker.catalogue().read().restorable_until(&deleted);
+        for deleted in &own {
+            let compute = || broker.catalogue().read().restorable_until(deleted);
             known.insert(deleted.spec.id, earlier.get(&deleted.spec.id).copied().unwrap_or_else(compute));
             tokio::task::consume_budget().await;
         }
-        let mut expired = Vec::from_iter(known.iter().filter(|(_, until)| **until <= now).map(|(id, _)| *id));
-        expired.retain(|id| !crate::messages::history::is_pinned(&broker.sessions, *id));
+        let surplus = BTreeSet::from_iter(broker.catalogue().read().surplus_deleted_queues());
+        let mut by_host = BTreeMap::<QueueHost, Vec<QueueId>>::new();
+        for QueueSpec { id, host, .. } in own.iter().map(|deleted| &*deleted.spec) {
+            let is_due = known.get(id).is_some_and(|until| *until <= now) || surplus.contains(id);
+            if is_due && !history::is_pinned(&broker.sessions, *id) {
+                by_host.entry(*host).or_default().push(*id);
+            }
+        }
+        let checks = by_host.into_iter().map(|(host, queues)| {
+            tokio::time::timeout(CLOSE_TIMEOUT, history::without_parked(&broker.sessions, host, queues))
+        });
+        let checked = futures_util::future::join_all(checks).await;
+        let expired = Vec::from_iter(checked.into_iter().flatten().flatten().flatten());
         if !expired.is_empty()
             && let Err(error) = broker.change(Command::ForgetQueues(expired)).await
         {

@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use warren_auth::Login;
 use warren_catalogue::{Applied, ExchangeRecord, Hashing};
-use warren_proto::catalogue::{Command, Precondition, VhostMetadata};
+use warren_proto::catalogue::{Command, Deletion, Precondition, VhostMetadata};
 use warren_proto::operate::{OperatorRequest, ProcessStats, Reply};
 use warren_store::simulation::{self, InjectedBug};
 use warren_types::{
@@ -127,6 +127,15 @@ impl std::ops::Deref for Broker {
     fn deref(&self) -> &Cluster {
         &self.cluster
     }
+}
+
+/// What the deletion of a queue does to its parked messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ParkedMessages {
+    /// They stay, because the deletion is not a request to remove messages.
+    Keep,
+    /// They go with the queue, unless its history keeps it.
+    Remove,
 }
 
 impl Broker {
@@ -285,17 +294,27 @@ impl Broker {
                 declare.slot = crate::queues::slots::choose(declare);
             }
         }
-        if let Command::DeleteQueue { queue, deletion } = &mut command {
-            let (user, time) = (crate::audit::Actor::current_user(), self.majority_time());
-            *deletion = self.catalogue().read().deletion(*queue, &user, time);
-            if deletion.is_none() {
-                let limits =
-                    Box::pin(crate::messages::history::recorded_limits(&self.sessions, *queue)).await;
-                *deletion = limits.map(|_| warren_proto::catalogue::Deletion { user, time, limits });
-            }
+        if let Command::DeleteQueue { queue, deletion: deletion @ None } = &mut command {
+            *deletion = self.deletion(*queue, ParkedMessages::Remove).await;
         }
         let command = self.catalogue().read().conditional(preconditions, command)?;
         self.propose(command).await
+    }
+
+    /// Returns what the catalogue must keep of a queue that is about to be deleted.
+    pub(crate) async fn deletion(&self, queue: QueueId, parked: ParkedMessages) -> Option<Deletion> {
+        let (user, time) = (crate::audit::Actor::current_user(), self.majority_time());
+        let (deletion, keeps_parked) = {
+            let catalogue = self.catalogue().read();
+            // The queue may park a message until its leader has seen the deletion, so asking it would prove nothing.
+            let parks = catalogue.queue_by_id(queue).is_some_and(|spec| catalogue.parks(spec));
+            (catalogue.deletion(queue, &user, time), parks && parked == ParkedMessages::Keep)
+        };
+        if let Some(deletion) = deletion {
+            return Some(Deletion { keeps_parked, ..deletion });
+        }
+        let limits = Box::pin(crate::messages::history::recorded_limits(&self.sessions, queue)).await;
+        (limits.is_some() || keeps_parked).then_some(Deletion { user, time, limits, keeps_parked })
     }
 
     /// Returns the default scope for deduplication in new queues, or `None` if their arguments decide.

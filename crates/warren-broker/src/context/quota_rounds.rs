@@ -12,8 +12,9 @@ use futures_util::future::{join, join_all};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 use warren_catalogue::quota::{QuotaMachine, ROUND};
-use warren_proto::history::HistoryUsage;
+use warren_proto::history::{Evictable, HistoryUsage};
 use warren_proto::operate::{HostBytes, OperatorRequest, QuotaReport, QuotaRound, QuotaUsage, Reply};
+use warren_queue::share_evictable;
 use warren_types::history::Pressure;
 use warren_types::{NodeId, QueueHost, QueueId, ShardId};
 
@@ -108,39 +109,40 @@ fn end_round(cluster: &Cluster, hosts: &Hosts, clients: &Clients, quotas: &[Arc<
     }
 }
 
-/// Histories never block publishers, but may use only what the queues leave of `max-bytes`. Each node shrinks those on
-/// its own hosts by the same fraction.
+/// Histories and evictable parked messages never block publishers, but may use only what the queues leave of `max-bytes`.
+/// Each node shrinks the histories on its own hosts by the same fraction. The oldest parked messages go after those.
 fn shrink_histories(cluster: &Cluster, hosts: &Hosts, quota: &Quota, reports: &[(NodeId, QuotaUsage)]) {
     let status = quota.status();
-    let total = reports
-        .iter()
-        .flat_map(|(_, report)| &report.hosts)
-        .map(|host| host.history_bytes)
-        .fold(0, u64::saturating_add);
-    quota.history_bytes.send_replace(total);
+    let measured =
+        || reports.iter().flat_map(|(node, report)| report.hosts.iter().map(move |host| (*node, host)));
+    let total = measured().map(|(_, host)| host.history_bytes).fold(0, u64::saturating_add);
+    let evictable = Vec::from_iter(measured().map(|(_, host)| host.evictable()));
+    let parked = evictable.iter().copied().fold(Evictable::default(), Evictable::union).bytes;
+    let all = total.saturating_add(parked);
+    quota.history_bytes.send_replace(all);
     let Some(room) =
-        status.max_bytes.map(|max| max.saturating_sub(status.used_bytes)).filter(|room| *room < total)
+        status.max_bytes.map(|max| max.saturating_sub(status.used_bytes)).filter(|room| *room < all)
     else {
         return;
     };
-    let mut by_host = queues_by_host(cluster, &quota.vhost);
-    let own =
-        reports.iter().filter(|(node, _)| *node == cluster.node()).flat_map(|(_, report)| &report.hosts);
-    for measured in own.filter(|measured| measured.history_bytes > 0) {
+    let (by_host, pressure) = (queues_by_host(cluster, &quota.vhost), Pressure::VhostLimit);
+    let shares = measured().zip(share_evictable(&evictable, room));
+    for ((_, measured), share) in shares.filter(|((node, _), _)| *node == cluster.node()) {
         let Some(host) = measured.shard.map(|shard| QueueHost::Shard(ShardId(shard))) else { continue };
-        let keep_bytes = HistoryUsage { bytes: measured.history_bytes, ..HistoryUsage::default() }
-            .scaled(room, total)
-            .bytes;
-        let queues = Some(by_host.remove(&host).unwrap_or_default());
-        let shrink = Inspection::History(HistoryCommand::Shrink {
-            queues,
-            keep_bytes,
-            pressure: Pressure::VhostLimit,
-        });
-        // A busy host gets the request with the next round.
-        let _is_sent = hosts
-            .get(host)
-            .is_some_and(|handle| handle.inputs().try_send(HostInput::Inspect(shrink)).is_ok());
+        let queues = || Some(by_host.get(&host).cloned().unwrap_or_default());
+        let send = |command| {
+            let input = HostInput::Inspect(Inspection::History(command));
+            // A busy host gets the request with the next round.
+            let _is_sent = hosts.get(host).is_some_and(|handle| handle.inputs().try_send(input).is_ok());
+        };
+        if measured.history_bytes > 0 {
+            let history = HistoryUsage { bytes: measured.history_bytes, ..HistoryUsage::default() };
+            let keep_bytes = history.scaled(room.saturating_sub(parked), total).bytes;
+            send(HistoryCommand::Shrink { queues: queues(), keep_bytes, pressure });
+        }
+        if share < measured.evictable().bytes {
+            send(HistoryCommand::Evict { queues: queues(), keep_bytes: share, pressure });
+        }
     }
 }
 

@@ -55,6 +55,11 @@ impl Broker {
             .spawn(running.clone().run_until_cancelled_owned(crate::events::declare_exchange(&self.events)));
         let (losses, jobs) = (Arc::clone(&context.losses), Arc::clone(&context.dead_letters));
         period.spawn(dead_letter::run(Arc::clone(&self.sessions), losses, jobs, running.clone()));
+        let retries = crate::messages::history::retry::run(
+            Arc::clone(&self.sessions),
+            Arc::clone(&context.dead_letters),
+        );
+        period.spawn(running.clone().run_until_cancelled_owned(retries));
         host::host_transient(context, self.node());
         self.resume_hosting();
         period.spawn(background::delete_queues(Arc::clone(self), running.clone()));

@@ -456,6 +456,9 @@ pub trait Admin:
         if_unused: bool,
         if_empty: bool,
     ) -> Result<(), AdminError>;
+    /// Deletes a queue that a set of definitions lacks, but keeps its parked messages. If `is_conditional`, the queue must
+    /// be unused and empty.
+    async fn prune_queue(&self, vhost: &str, name: &str, is_conditional: bool) -> Result<(), AdminError>;
     /// Removes a queue's ready messages, as a part of `purge`.
     async fn purge_queue(&self, vhost: &str, name: &str, purge: &mut Purge) -> Result<(), AdminError>;
     /// Declares an exchange, and returns whether it is new.

@@ -8,12 +8,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use warren_catalogue::{Access, Resource, is_stream, no_queue};
+use warren_message::Lineage;
 use warren_proto::operate::history::{
-    EraseHistory, HistoryReply, HistoryRequest, ListHistory, SummarizeHistory,
+    EraseHistory, HistoryReply, HistoryRequest, ListHistory, ParkMessages, SummarizeHistory,
 };
 use warren_proto::operate::{OperatorRequest, Reply};
 use warren_types::history::HistoryLimits;
-use warren_types::{AmqpError, Feature, QueueId, QueueSpec, ReplyCode, UnixMillis};
+use warren_types::parking::{ParkCause, ParkCauses};
+use warren_types::{AmqpError, Feature, Message, QueueId, QueueSpec, ReplyCode, UnixMillis};
 
 use super::Operator;
 use super::admin::{
@@ -33,6 +35,20 @@ const CONCURRENT_REQUESTS: usize = 8;
 /// is safe to repeat, so a failover need not interrupt the caller.
 const ATTEMPTS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// The size at which a request to park messages is full.
+const PARK_BYTES: usize = 1 << 20;
+const PARK_MESSAGES: usize = 4096;
+
+/// How a replay changes the size of its virtual host.
+#[derive(Clone, Copy)]
+pub(super) enum Growth {
+    /// It is a dry run.
+    None,
+    /// It ends the parking of the messages that it has copied. These may be what has filled `max-bytes`.
+    Temporary,
+    /// It adds copies.
+    Lasting,
+}
 
 #[async_trait]
 impl History for Operator {
@@ -71,8 +87,15 @@ impl History for Operator {
         intervals: Intervals,
     ) -> Result<HistorySummary, AdminError> {
         let Intervals { since, interval_ms, count: intervals } = intervals;
-        let request =
-            |queue| HistoryRequest::Summarize(SummarizeHistory { queue, since, interval_ms, intervals });
+        let request = |queue| {
+            HistoryRequest::Summarize(SummarizeHistory {
+                queue,
+                since,
+                interval_ms,
+                intervals,
+                omits_parked: false,
+            })
+        };
         let (mut all, mut removals) = (HistorySummary::default(), BTreeMap::new());
         for reply in self.ask_all(self.sources(vhost, queue).await?, request).await? {
             let HistoryReply::Summary(summary) = reply else { return Err(wrong_reply()) };
@@ -144,6 +167,46 @@ impl History for Operator {
         self.replay_to(&destination, sources, request, user_id).await
     }
 
+    async fn park(
+        &self,
+        vhost: &str,
+        queue: &str,
+        messages: Vec<Message>,
+        cause: ParkCause,
+    ) -> Result<(), AdminError> {
+        let spec = self.find(vhost, queue)?;
+        self.broker.check_admitting()?;
+        self.check_parking_enabled()?;
+        if !self.broker.catalogue().read().parks(&spec) {
+            return Err(refused(format!(
+                "queue '{queue}' in vhost '{vhost}' cannot park messages; only durable classic and quorum queues can"
+            )));
+        }
+        if let Some(reason) =
+            self.alarm_on(&spec).or_else(|| self.quota_on(&spec).filter(|_| !cause.is_evictable()))
+        {
+            return Err(AdminError::Unavailable(format!(
+                "cannot park messages while publishers are blocked: {reason}"
+            )));
+        }
+        let mut rest = messages.into_iter().peekable();
+        while rest.peek().is_some() {
+            let (mut messages, mut bytes) = (Vec::new(), 0);
+            while let Some(mut message) =
+                rest.next_if(|_| bytes < PARK_BYTES && messages.len() < PARK_MESSAGES)
+            {
+                Lineage::remove_forged(&mut message.properties);
+                bytes += message.size();
+                messages.push(message);
+            }
+            let request = HistoryRequest::Park(ParkMessages { queue: spec.id, cause, messages });
+            if self.ask_about_history(&spec, request).await? != HistoryReply::Parked {
+                return Err(wrong_reply());
+            }
+        }
+        Ok(())
+    }
+
     fn deleted_queues(&self, vhost: Option<&str>) -> Vec<Restorable> {
         let mut found = self.restorable(clock::now(), |spec| vhost.is_none_or(|vhost| *spec.vhost == *vhost));
         found.sort_by_key(|Restorable { queue, .. }| Reverse((queue.deletion.time, queue.spec.id)));
@@ -164,8 +227,11 @@ impl History for Operator {
         // A restoration that has begun keeps the queue from expiring.
         let now =
             if from.is_some_and(|from| from.selection.is_some()) { UnixMillis(0) } else { clock::now() };
-        self.undelete(user, &self.restorable(now, is_meant).pop().ok_or(AdminError::NotFound)?.queue, from)
-            .await
+        let deleted = match self.restorable(now, is_meant).pop() {
+            Some(restorable) => restorable.queue,
+            None => self.last_with_parked(is_meant).await?,
+        };
+        self.undelete(user, &deleted, from).await
     }
 }
 
@@ -181,8 +247,42 @@ impl Operator {
         wanted.into_iter().map(with_expiry).filter(|restorable| restorable.until > now).collect()
     }
 
+    /// Returns the last of the wanted deleted queues that has parked messages. They need a queue to return to.
+    async fn last_with_parked(
+        &self,
+        is_wanted: impl Fn(&QueueSpec) -> bool,
+    ) -> Result<Arc<DeletedQueue>, AdminError> {
+        let wanted: Vec<_> = self
+            .broker
+            .catalogue()
+            .read()
+            .deleted_queues()
+            .filter(|deleted| is_wanted(&deleted.spec))
+            .cloned()
+            .collect();
+        for deleted in wanted.into_iter().rev() {
+            let filter = HistoryFilter { parked: Some(ParkCauses::ALL), ..HistoryFilter::default() };
+            let list = ListHistory { queue: deleted.spec.id, filter, from: 0, count: 1, body_max: 0 };
+            let reply = self.ask_about_history(&deleted.spec, HistoryRequest::List(list)).await?;
+            if matches!(reply, HistoryReply::Listed(listing) if !listing.entries.is_empty()) {
+                return Ok(deleted);
+            }
+        }
+        Err(AdminError::NotFound)
+    }
+
+    fn check_parking_enabled(&self) -> Result<(), AdminError> {
+        let catalogue = self.broker.catalogue().read();
+        catalogue
+            .require(Feature::Parking)
+            .map_err(|awaiting| refused(format!("no message is parked until {awaiting}")))
+    }
+
     /// Older releases would ignore the filter's new conditions, and select too much.
     fn check_filter(&self, filter: &HistoryFilter) -> Result<(), AdminError> {
+        if filter.parked.is_some() {
+            self.check_parking_enabled()?;
+        }
         match self.broker.catalogue().read().require(Feature::ExactReplays) {
             Err(awaiting) if filter.has_new_conditions() => Err(refused(format!(
                 "entries can be selected only by time, reason and text until {awaiting}"
@@ -211,7 +311,7 @@ impl Operator {
         Ok(self.broker.authenticator.authorize(user, &resource_check(vhost, access, resource)).await?)
     }
 
-    pub(super) fn check_replayable(&self, destination: &QueueSpec, dry_run: bool) -> Result<(), AdminError> {
+    pub(super) fn check_replayable(&self, destination: &QueueSpec, growth: Growth) -> Result<(), AdminError> {
         let QueueSpec { vhost, name, .. } = destination;
         check_not_locked(destination)?;
         check_not_internal(vhost, name)?;
@@ -221,16 +321,28 @@ impl Operator {
                 "queue '{name}' in vhost '{vhost}' is a stream; messages can be replayed only to a queue"
             )));
         }
-        let blocked = self.broker.alarms.blocked();
-        let alarm = blocked.and_then(|blocked| {
-            blocked.all_publishers.as_ref().or(blocked.hosts.get(&destination.host)).cloned()
-        });
-        match alarm.or_else(|| self.broker.quotas.get(vhost)?.blocking_reason()).filter(|_| !dry_run) {
+        let reason = match growth {
+            Growth::None => None,
+            Growth::Temporary => self.alarm_on(destination),
+            Growth::Lasting => self.alarm_on(destination).or_else(|| self.quota_on(destination)),
+        };
+        match reason {
             Some(reason) => {
                 Err(AdminError::Unavailable(format!("cannot replay while publishers are blocked: {reason}")))
             }
             None => Ok(()),
         }
+    }
+
+    /// Returns the alarm that blocks publishes to a queue, if there is one.
+    fn alarm_on(&self, queue: &QueueSpec) -> Option<Arc<str>> {
+        let blocked = self.broker.alarms.blocked()?;
+        blocked.all_publishers.as_ref().or(blocked.hosts.get(&queue.host)).cloned()
+    }
+
+    /// Likewise for a limit of its virtual host.
+    fn quota_on(&self, queue: &QueueSpec) -> Option<Arc<str>> {
+        self.broker.quotas.get(&queue.vhost)?.blocking_reason()
     }
 
     /// Returns the current and the deleted queues with a name, oldest first.

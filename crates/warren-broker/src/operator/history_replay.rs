@@ -9,11 +9,11 @@ use std::time::Duration;
 use warren_proto::operate::history::{
     EntryCounts, HistoryReply, HistoryRequest, HistorySurvey, ReplayHistory, ReplayPin,
 };
-use warren_types::{Feature, Position, QueueId, QueueSpec, UnixMillis};
+use warren_types::{Feature, Position, QueueHost, QueueId, QueueSpec, UnixMillis};
 
 use super::Operator;
 use super::admin::{AdminError, HistoryFilter, PinnedSelection, ReplayCursor, ReplayProgress, ReplayRequest};
-use super::history::{refused, wrong_reply};
+use super::history::{Growth, refused, wrong_reply};
 use crate::clock;
 use crate::queues::host::TICK_INTERVAL;
 
@@ -29,6 +29,7 @@ struct Replay<'a> {
     filter: HistoryFilter,
     from: Option<ReplayCursor>,
     dry_run: bool,
+    unparks: bool,
     user_id: Option<&'a str>,
     /// `None` until the cluster has log format 11.
     pin: Option<ReplayPin>,
@@ -44,7 +45,14 @@ impl Operator {
         user_id: Option<&str>,
     ) -> Result<ReplayProgress, AdminError> {
         let ReplayRequest { filter, from, dry_run, to: _ } = request;
-        self.check_replayable(destination, dry_run)?;
+        // A transient queue must not get the only copy. A selection that ends in the future may meet a message that is
+        // parked again, and take it for a duplicate.
+        let is_return = sources.iter().all(|source| source.name == destination.name)
+            && filter.until.is_none_or(|until| until <= clock::now());
+        let unparks =
+            matches!(destination.host, QueueHost::Shard(_)) && (filter.parked.is_some() || is_return);
+        let growth = if unparks && filter.parked.is_some() { Growth::Temporary } else { Growth::Lasting };
+        self.check_replayable(destination, if dry_run { Growth::None } else { growth })?;
         // A replayed message that is removed again must not join the same replay.
         let until = filter.until.unwrap_or_else(clock::now);
         let filter = HistoryFilter { until: Some(until), ..filter };
@@ -59,7 +67,8 @@ impl Operator {
             }
             None => ReplayPin { id: filter.pin_id(destination.id), not_before: None, due_from: None },
         });
-        let mut replay = Replay { operator: self, destination, sources, filter, from, dry_run, user_id, pin };
+        let mut replay =
+            Replay { operator: self, destination, sources, filter, from, dry_run, unparks, user_id, pin };
         let mut progress = ReplayProgress { until, ..ReplayProgress::default() };
         let result = replay.run(&mut progress).await;
         // After any other failure, the caller repeats the request.
@@ -262,6 +271,7 @@ impl Replay<'_> {
             from: from.and_then(|from| from.position),
             to: self.destination.id,
             dry_run: self.dry_run,
+            unparks: self.unparks,
             user_id: self.user_id.map(str::to_owned),
             pin: self.pin.map(|pin| ReplayPin { due_from, ..pin }),
         }

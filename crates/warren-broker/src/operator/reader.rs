@@ -95,6 +95,10 @@ impl CatalogueReader for Reader {
         self.broker.catalogue().read().queue_by_id(queue).cloned()
     }
 
+    fn deleted_spec(&self, queue: QueueId) -> Option<Arc<QueueSpec>> {
+        Some(Arc::clone(&self.broker.catalogue().read().deleted_queue(queue)?.spec))
+    }
+
     fn queue_info(&self, spec: Arc<QueueSpec>, counts: Option<Counts>) -> QueueInfo {
         let leader = self.broker.queue_leader(spec.host);
         let members = match spec.host {

@@ -12,7 +12,11 @@ impl Operator {
         // Transient queues lose their messages when their host stops.
         let QueueHost::Shard(shard) = host else { return Some(Vec::new()) };
         let replica = self.broker.raft().replica(shard)?;
-        blocking(move || warren_queue::stored_counts(&replica.opening_state())).await.ok()
+        let count = move || {
+            let state = replica.opening_state();
+            replica.with_histories(|histories| warren_queue::stored_counts(&state, histories))
+        };
+        blocking(count).await.ok()
     }
 
     /// Like [`Self::replica_counts`], for one queue.

@@ -16,9 +16,10 @@ use super::admin::{
 use super::{Operator, admin, clients, cluster};
 use super::{membership, node_requests};
 use crate::audit::Audit;
-use crate::client::requests::delete::delete_queue;
+use crate::client::requests::delete::{delete_queue, delete_queue_with};
 use crate::client::requests::history;
 use crate::client::requests::stream;
+use crate::context::ParkedMessages;
 use crate::context::saved_purges::PurgeScope;
 use crate::messages::history::Purge;
 use crate::random::random;
@@ -312,6 +313,14 @@ impl Admin for Operator {
         clients::check_not_locked(&spec)?;
         self.broker.check_admitting()?;
         delete_queue(&self.broker, &spec, if_unused, if_empty).await?;
+        Ok(())
+    }
+
+    async fn prune_queue(&self, vhost: &str, name: &str, is_conditional: bool) -> Result<(), AdminError> {
+        let spec = self.find(vhost, name)?;
+        clients::check_not_locked(&spec)?;
+        self.broker.check_admitting()?;
+        delete_queue_with(&self.broker, &spec, is_conditional, is_conditional, ParkedMessages::Keep).await?;
         Ok(())
     }
 

@@ -13,6 +13,7 @@ use super::admin::{
     Admin as _, AdminError, Alterations as _, BindingInfo, DeletedQueue, HistoryFilter, ReplayCursor,
     ReplayProgress, ReplayRequest, Undeleted,
 };
+use super::history::Growth;
 use crate::access::Principal;
 
 impl Operator {
@@ -29,7 +30,7 @@ impl Operator {
         let created = self.find(vhost, name).is_err()
             && self.declare_queue(vhost, name, *durable, *auto_delete, (**arguments).clone()).await?;
         let queue = self.find(vhost, name)?;
-        self.check_replayable(&queue, false)?;
+        self.check_replayable(&queue, Growth::Lasting)?;
         if created || queue.arguments == *arguments {
             let old = self.broker.catalogue().read().old_declarations(*id).to_vec();
             self.restore_old_declarations(vhost, name, old).await?;

@@ -13,8 +13,9 @@ use std::time::Duration;
 use futures_util::future::{Fuse, FusedFuture as _, FutureExt as _};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
-use warren_catalogue::{Catalogue, Feature, QueueKind, holding_exchange, is_hidden, queue_settings};
+use warren_catalogue::{Catalogue, Feature, QueueKind, holding_exchange, is_hidden};
 use warren_message::{Death, Lineage, dead_letter};
+use warren_queue::{DeadLetterFailure, PositionSet};
 use warren_types::history::MessageOrigin;
 use warren_types::{QueueHost, QueueId, QueueSpec, SessionPublish, ShortStr};
 
@@ -36,8 +37,8 @@ const REFRESH_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Initial retry backoff for a dead letter that no destination accepted and that its queue retains. The
 /// backoff doubles with each retry.
-const BACKOFF_MIN: Duration = Duration::from_secs(1);
-const BACKOFF_MAX: Duration = Duration::from_secs(15);
+pub(crate) const BACKOFF_MIN: Duration = Duration::from_secs(1);
+pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(15);
 
 struct Outstanding {
     /// The host and queues of each publish.
@@ -69,6 +70,7 @@ pub(crate) async fn run(
         retained: Vec::new(),
         unknown: Vec::new(),
         waiting_sources: HashSet::new(),
+        partly_stored: BTreeMap::new(),
         losses,
     };
     let (mut taken, mut refresh) = (Vec::new(), pin!(Fuse::terminated()));
@@ -109,9 +111,10 @@ fn resubmit(sessions: &Arc<Sessions>, job: DeadLetterJob, jobs: &Mailbox<DeadLet
         return;
     }
     let catalogue = sessions.cluster.catalogue().read();
-    // The queue was deleted with its messages.
-    let Some(spec) = catalogue.queue_by_id(job.letter.queue).cloned() else { return job.end() };
-    let settings = queue_settings(&catalogue.effective_arguments(&spec));
+    let Some(spec) = catalogue.queue_by_id(job.letter.queue).cloned() else {
+        return job.end(Some(DeadLetterFailure::Unroutable));
+    };
+    let settings = catalogue.queue_settings(&spec);
     let DeadLetterJob { mut letter, done, retention_token, attempts, mut stored_in, .. } = job;
     letter.settings = Arc::new(settings);
     // Drop deleted queues from the set, since queue IDs are never reused.
@@ -139,6 +142,8 @@ struct DeadLetterPublisher {
     unknown: Vec<DeadLetterJob>,
     /// The queues whose dead letters wait for a refresh. Later ones must not overtake them if the catalogue catches up.
     waiting_sources: HashSet<QueueId>,
+    /// The parked at-least-once dead letters that some destinations have, by source and destination. A retry skips those.
+    partly_stored: BTreeMap<QueueId, BTreeMap<QueueId, PositionSet>>,
     losses: Arc<DropReporter>,
 }
 
@@ -160,20 +165,46 @@ impl DeadLetterPublisher {
         }
     }
 
-    /// Drops a dead letter that cannot reach a destination, unless its queue retains it.
-    fn give_up(&mut self, job: DeadLetterJob, loss: DropReason) {
-        if loss == DropReason::Unroutable && holding_exchange(&job.spec.name).is_some() {
+    /// Retries a dead letter that has not reached a destination if its queue retains it. Otherwise its queue parks or
+    /// drops it.
+    fn give_up(&mut self, job: DeadLetterJob, failure: DeadLetterFailure) {
+        if failure == DeadLetterFailure::Unroutable && holding_exchange(&job.spec.name).is_some() {
             // This is a client's publish that was routed late, and not a dead letter.
             self.losses.unroutable_when_due(&job.spec);
-            job.end();
-        } else if job.letter.settings.keeps_dead_letters {
-            let exchange = job.letter.settings.dead_letter_exchange.as_deref();
-            self.losses.retained(loss, &job.spec, exchange);
-            self.retained.push(job);
-        } else {
-            self.record_drop(&job, loss, 1);
-            job.end();
+            return job.end(None);
         }
+        let settings = &job.letter.settings;
+        if settings.keeps_dead_letters {
+            self.losses.retained(failure.into(), &job.spec, settings.dead_letter_exchange.as_deref());
+            return self.retained.push(job);
+        }
+        // A refused publish has no position. Its publisher has got a nack.
+        if !settings.parks || job.letter.position.0 == 0 {
+            self.record_drop(&job, failure.into(), 1);
+        } else if settings.retries_dead_letters && !job.stored_in.is_empty() {
+            self.remember_destinations(&job);
+        }
+        job.end(Some(failure));
+    }
+
+    fn remember_destinations(&mut self, job: &DeadLetterJob) {
+        if !self.partly_stored.contains_key(&job.letter.queue) {
+            let catalogue = self.sessions.cluster.catalogue().read();
+            self.partly_stored.retain(|source, _| catalogue.current_or_deleted_queue(*source).is_some());
+        }
+        let destinations = self.partly_stored.entry(job.letter.queue).or_default();
+        for queue in &job.stored_in {
+            destinations.entry(*queue).or_default().insert(job.letter.position);
+        }
+    }
+
+    /// Moves what [`Self::remember_destinations`] has recorded into the job that retries the dead letter.
+    fn recall_destinations(&mut self, job: &mut DeadLetterJob) {
+        let Some(destinations) = self.partly_stored.get_mut(&job.letter.queue) else { return };
+        destinations.retain(|queue, positions| {
+            job.stored_in.extend(positions.remove(job.letter.position).then_some(*queue));
+            !positions.is_empty()
+        });
     }
 
     fn record_drop(&self, job: &DeadLetterJob, loss: DropReason, messages: u64) {
@@ -200,7 +231,8 @@ impl DeadLetterPublisher {
             let sessions = Arc::clone(&self.sessions);
             let catalogue = sessions.cluster.catalogue().read();
             let time = clock::now().0 / 1000;
-            for job in jobs.drain(..) {
+            for mut job in jobs.drain(..) {
+                self.recall_destinations(&mut job);
                 if self.waiting_sources.contains(&job.letter.queue) {
                     self.await_refresh(job);
                     continue;
@@ -218,17 +250,17 @@ impl DeadLetterPublisher {
                         continue;
                     }
                     None if job.stored_in.is_empty() => {
-                        undeliverable.push((job, DropReason::Unroutable));
+                        undeliverable.push((job, DeadLetterFailure::Unroutable));
                         continue;
                     }
                     Some(Destinations { cycles: 1.., .. }) if job.stored_in.is_empty() => {
-                        undeliverable.push((job, DropReason::Cycle));
+                        undeliverable.push((job, DeadLetterFailure::Cycle));
                         continue;
                     }
                     // Either all destinations have the message, or none are left and some queues got it
                     // earlier. RabbitMQ also treats the latter as success.
                     Some(_) | None => {
-                        job.end();
+                        job.end(None);
                         continue;
                     }
                 };
@@ -254,8 +286,8 @@ impl DeadLetterPublisher {
         match outcomes.into_iter().max() {
             // Another queue may now have the same name, so route again after refreshing the catalogue.
             Some(Outcome::QueueGone) => self.await_refresh(job),
-            Some(Outcome::Refused) | None => self.give_up(job, DropReason::Refused),
-            Some(Outcome::Stored) => job.end(),
+            Some(Outcome::Refused) | None => self.give_up(job, DeadLetterFailure::Refused),
+            Some(Outcome::Stored) => job.end(None),
         }
     }
 }
@@ -327,7 +359,7 @@ fn route(catalogue: &Catalogue, job: &DeadLetterJob, time: u64) -> Option<Destin
                 && (other.delay_ms, other.round) == (publish.delay_ms, publish.round)
                 && other.message.properties == publish.message.properties
         };
-        let together = match settings.keeps_dead_letters {
+        let together = match settings.is_at_least_once() {
             true => None,
             false => targets.iter_mut().find(|(known, other)| alike(*known, other)),
         };

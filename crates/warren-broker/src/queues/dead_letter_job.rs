@@ -4,13 +4,31 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use warren_queue::DeadLetter;
+use warren_queue::{DeadLetter, DeadLetterFailure, Input};
 use warren_types::{Position, QueueId, QueueSpec};
 
 use crate::mailbox::Mailbox;
 
-/// A mailbox that notifies a host's task when its dead letters have been stored in their destinations.
-pub(crate) type DeadLetterCompletions = Mailbox<(QueueId, Position)>;
+/// A mailbox that receives the results of jobs.
+pub(crate) type DeadLetterCompletions = Mailbox<DeadLetterResult>;
+
+/// The result of a [`DeadLetterJob`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DeadLetterResult {
+    pub(crate) queue: QueueId,
+    pub(crate) position: Position,
+    /// `None` if the destinations have stored the message.
+    pub(crate) failure: Option<DeadLetterFailure>,
+}
+
+impl From<DeadLetterResult> for Input {
+    fn from(DeadLetterResult { queue, position, failure }: DeadLetterResult) -> Self {
+        match failure {
+            None => Self::DeadLettered { queue, position },
+            Some(failure) => Self::DeadLetterFailed { queue, position, failure },
+        }
+    }
+}
 
 /// A dead letter to publish, and the mailbox that receives the result.
 pub(crate) struct DeadLetterJob {
@@ -47,9 +65,10 @@ impl DeadLetterJob {
         }
     }
 
-    /// Reports that the dead letter was stored or dropped, so that the source queue's leader can remove the
+    /// Reports that the dead letter was stored or has failed, so that the source queue's leader can remove or park the
     /// message. If that leader is gone, the next leader publishes the message again.
-    pub(crate) fn end(self) {
-        let _stopped = self.done.push((self.letter.queue, self.letter.position));
+    pub(crate) fn end(self, failure: Option<DeadLetterFailure>) {
+        let (queue, position) = (self.letter.queue, self.letter.position);
+        let _stopped = self.done.push(DeadLetterResult { queue, position, failure });
     }
 }

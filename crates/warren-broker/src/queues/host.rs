@@ -27,14 +27,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 use warren_proto::session::LeaderFrame;
 use warren_proto::shard::{AppliedRecord, OpeningState, Record};
-use warren_queue::{DeadLetter, HostLeader, Input, LeaderConfig, Output, SessionKey};
+use warren_queue::{DeadLetter, DeadLetterFailure, HostLeader, Input, LeaderConfig, Output, SessionKey};
 use warren_raft::{
     CatalogueHandle, Deadline, HandoverRequest, Proposer, ShardLeadership, ShardPlacement, TermProbe,
 };
 use warren_rpc::ClockVerdict;
 use warren_store::Replica;
 use warren_store::simulation::{self, InjectedBug};
-use warren_types::{NodeId, Position, QueueHost, QueueId, Term, UnixMillis};
+use warren_types::{NodeId, QueueHost, QueueId, Term, UnixMillis};
 
 use self::directory::Directory;
 use self::handover::{Handover, Purpose};
@@ -44,7 +44,7 @@ use self::time::HostClock;
 use super::batching::extend_batch;
 use super::commits::CommitLatencyTracker;
 use super::consumer_groups::GroupCoordinator;
-use super::dead_letter_job::{DeadLetterCompletions, DeadLetterJob};
+use super::dead_letter_job::{DeadLetterCompletions, DeadLetterJob, DeadLetterResult};
 use super::head_timestamps::HeadTimestamps;
 use super::hosts::{HostHandle, HostInput, Hosts, ResponseSender};
 use super::inspection::{HostTotals, Removals};
@@ -302,7 +302,7 @@ enum Wakeup {
     Applied(Vec<AppliedRecord>),
     Inputs,
     Loaded(LoadResult),
-    DeadLettersCompleted(Vec<(QueueId, Position)>),
+    DeadLettersCompleted(Vec<DeadLetterResult>),
     /// One of the state machine's timers has fired, either to check the head of a queue or to flush batched
     /// acknowledgements.
     Timer,
@@ -410,10 +410,8 @@ impl HostTask {
                     );
                     break;
                 }
-                Wakeup::DeadLettersCompleted(safe) => {
-                    for (queue, position) in safe {
-                        self.step(Input::DeadLettered { queue, position });
-                    }
+                Wakeup::DeadLettersCompleted(results) => {
+                    results.into_iter().for_each(|result| self.step(result.into()));
                 }
                 Wakeup::Timer => {}
                 Wakeup::Confirmed(replies) => {
@@ -522,6 +520,12 @@ impl HostTask {
             Output::HistoryDropped { queue, messages, pressure } => {
                 self.report_dropped_history(queue, messages, pressure)
             }
+            Output::Parked { queue, cause, messages } => {
+                self.report(queue, |spec| self.losses.parked(spec, cause, messages));
+            }
+            Output::Erased { queue, cause, messages } => {
+                self.report(queue, |spec| self.losses.erased(spec, cause, messages));
+            }
             Output::DeadLetter(letter) => self.dead_letter(letter, responses),
             Output::DeleteQueue { queue } => {
                 if self.deletions.try_send((self.host, queue)).is_err() {
@@ -564,8 +568,12 @@ impl HostTask {
             ))
         });
         if !taken {
-            // The queue was deleted a moment ago, with its messages.
-            responses.push(Input::DeadLettered { queue, position });
+            // The queue was deleted a moment ago, or the node is stopping.
+            responses.push(Input::DeadLetterFailed {
+                queue,
+                position,
+                failure: DeadLetterFailure::Unroutable,
+            });
         }
     }
 

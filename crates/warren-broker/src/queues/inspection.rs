@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 use warren_proto::operate::find::Location;
-use warren_proto::operate::history::{AppendReplayed, Appended, CountDuplicates};
+use warren_proto::operate::history::{AppendReplayed, Appended, CountDuplicates, ParkMessages};
 use warren_proto::operate::{HostBytes, Taken, Tally};
 use warren_proto::session::Counts;
 use warren_proto::shard::StoredMessage;
@@ -15,6 +15,7 @@ use warren_queue::{
 };
 use warren_types::groups::{GroupList, GroupQuery, QueueControl, ScheduledAction};
 use warren_types::history::{Actor, Cause, Pressure};
+use warren_types::parking::ParkCause;
 use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
 use super::commits::CommitLatencies;
@@ -121,6 +122,16 @@ pub(crate) enum HistoryCommand {
     },
     /// Drops the oldest entries of these queues, or of all, until they take at most `keep_bytes` together.
     Shrink { queues: Option<Vec<QueueId>>, keep_bytes: u64, pressure: Pressure },
+    /// Likewise for the parked messages that may be evicted. `keep_bytes` is disk space under any pressure.
+    Evict { queues: Option<Vec<QueueId>>, keep_bytes: u64, pressure: Pressure },
+    /// Parks messages that were never in their queue.
+    Park { batch: ParkMessages, answer: oneshot::Sender<Uncommitted<Result<(), ControlError>>> },
+    /// Ends the parking of messages that a queue has stored. Responds once that is committed.
+    Unpark { queue: QueueId, entries: Vec<(Cause, PositionRange)>, answer: oneshot::Sender<()> },
+    /// Returns the queues that have messages parked for a cause.
+    ListParking { cause: ParkCause, answer: oneshot::Sender<Vec<QueueId>> },
+    /// Closes deleted queues. Responds once that is committed, after which they park nothing more.
+    Close { queues: Vec<QueueId>, answer: oneshot::Sender<()> },
 }
 
 /// The result of a command that the leader has executed, but that may not be committed yet.

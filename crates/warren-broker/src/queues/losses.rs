@@ -1,4 +1,4 @@
-//! Counts and logs the messages that the broker drops because of a built-in rule, as opposed to a configured
+//! Counts and logs the messages that the broker parks, or drops because of a built-in rule, as opposed to a configured
 //! limit. Every drop is counted, and logging is rate-limited per queue.
 
 use std::collections::HashMap;
@@ -8,8 +8,10 @@ use parking_lot::Mutex;
 use tracing::warn;
 use warren_catalogue::holding_exchange;
 use warren_proto::operate::Traffic;
+use warren_queue::DeadLetterFailure;
 use warren_rpc::Throttle;
-use warren_types::history::Pressure;
+use warren_types::history::{Erasure, Pressure};
+use warren_types::parking::ParkCause;
 use warren_types::{QueueId, QueueSpec};
 
 use crate::connections::traffic::Counters;
@@ -28,21 +30,52 @@ pub(crate) enum DropReason {
     Unroutable,
     /// A destination queue rejected the dead letter.
     Refused,
-    /// The message reached the delivery limit, and its queue has no dead-letter exchange.
+    /// The message reached the delivery limit, and its queue neither dead-letters nor parks it.
     Undeliverable,
     /// An entry of a history had to go before it reached the queue's limits.
     History(Pressure),
+    /// A parked message was evicted.
+    Evicted(Pressure),
+    /// A parked message exceeded a limit that a user has set.
+    ParkedLimit,
+}
+
+impl From<DeadLetterFailure> for DropReason {
+    fn from(failure: DeadLetterFailure) -> Self {
+        match failure {
+            DeadLetterFailure::Unroutable => Self::Unroutable,
+            DeadLetterFailure::Refused => Self::Refused,
+            DeadLetterFailure::Cycle => Self::Cycle,
+        }
+    }
+}
+
+/// A kind of log line that has its own rate limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Line {
+    Dropped(DropReason),
+    Parked(ParkCause),
+}
+
+impl From<DropReason> for Line {
+    fn from(reason: DropReason) -> Self {
+        Self::Dropped(reason)
+    }
 }
 
 impl DropReason {
     fn cause(self) -> &'static str {
         match self {
-            Self::Cycle => "dead-lettering it would form a cycle",
-            Self::Unroutable => "the dead-letter exchange does not exist or has no matching queue",
-            Self::Refused => "a dead-letter queue rejected it",
+            Self::Cycle => ParkCause::Cycle.description(),
+            Self::Unroutable => ParkCause::Unroutable.description(),
+            Self::Refused => ParkCause::Refused.description(),
             Self::Undeliverable => "it reached the delivery limit, and the queue has no dead-letter exchange",
-            Self::History(Pressure::Disk) => "a node is low on disk space",
-            Self::History(Pressure::VhostLimit) => "the virtual host has reached max-bytes",
+            Self::History(Pressure::Disk) | Self::Evicted(Pressure::Disk) => "a node is low on disk space",
+            Self::History(Pressure::VhostLimit) | Self::Evicted(Pressure::VhostLimit) => {
+                "the virtual host has reached max-bytes"
+            }
+            Self::Evicted(Pressure::IndexSize) => "their index needs more memory than a node allows",
+            Self::ParkedLimit => "they exceed parked-ttl or parked-max-bytes",
             Self::History(Pressure::IndexSize) => {
                 "their index needs more memory than history-max-bytes or a node allows"
             }
@@ -59,6 +92,10 @@ impl DropReason {
             Self::History(Pressure::Disk) => Traffic { drop_history_disk: messages, ..none },
             Self::History(Pressure::VhostLimit) => Traffic { drop_history_max_bytes: messages, ..none },
             Self::History(Pressure::IndexSize) => Traffic { drop_history_index_size: messages, ..none },
+            Self::Evicted(Pressure::Disk) => Traffic { evict_parked_disk: messages, ..none },
+            Self::Evicted(Pressure::VhostLimit) => Traffic { evict_parked_max_bytes: messages, ..none },
+            Self::Evicted(Pressure::IndexSize) => Traffic { evict_parked_index_size: messages, ..none },
+            Self::ParkedLimit => Traffic { drop_parked_limit: messages, ..none },
         }
     }
 }
@@ -67,7 +104,7 @@ impl DropReason {
 #[derive(Debug)]
 pub(crate) struct DropReporter {
     counters: Arc<Counters>,
-    throttles: Mutex<HashMap<(QueueId, DropReason), Throttle>>,
+    throttles: Mutex<HashMap<(QueueId, Line), Throttle>>,
 }
 
 impl DropReporter {
@@ -103,6 +140,36 @@ impl DropReporter {
         }
     }
 
+    /// Records parked messages.
+    pub(crate) fn parked(&self, spec: &QueueSpec, cause: ParkCause, messages: u64) {
+        self.counters.add(Traffic { parked: messages, ..Traffic::default() });
+        if let Some(suppressed) = self.pass(spec.id, Line::Parked(cause)) {
+            let (queue, vhost) = (&*spec.name, &*spec.vhost);
+            warn!(queue, vhost, messages, suppressed, "parked a message: {}", cause.description());
+        }
+    }
+
+    /// Records erased entries of a history.
+    pub(crate) fn erased(&self, spec: &QueueSpec, cause: Erasure, messages: u64) {
+        let loss = match cause {
+            Erasure::Evicted(pressure) => DropReason::Evicted(pressure),
+            Erasure::ParkedLimits => DropReason::ParkedLimit,
+            // `dropped_history` counts the entries that pressure has removed early.
+            Erasure::HistoryPressure(_)
+            | Erasure::Requested
+            | Erasure::Forwarded
+            | Erasure::HistoryLimits
+            | Erasure::QueueDeleted => return,
+        };
+        self.counters.add(loss.count(messages));
+        if loss != DropReason::ParkedLimit
+            && let Some(suppressed) = self.pass(spec.id, loss)
+        {
+            let (queue, vhost) = (&*spec.name, &*spec.vhost);
+            warn!(queue, vhost, messages, suppressed, "evicted parked messages: {}", loss.cause());
+        }
+    }
+
     /// Logs that a dead letter could not be delivered, and that its queue retains it for a retry instead of
     /// dropping it.
     pub(crate) fn retained(&self, loss: DropReason, spec: &QueueSpec, exchange: Option<&str>) {
@@ -121,12 +188,13 @@ impl DropReporter {
 
     /// Applies the log rate limit. If the loss should be logged, returns the number of log lines suppressed
     /// since the last one.
-    fn pass(&self, queue: QueueId, loss: DropReason) -> Option<u64> {
+    fn pass(&self, queue: QueueId, line: impl Into<Line>) -> Option<u64> {
+        let key = (queue, line.into());
         let mut throttles = self.throttles.lock();
-        if throttles.len() >= THROTTLES_MAX && !throttles.contains_key(&(queue, loss)) {
+        if throttles.len() >= THROTTLES_MAX && !throttles.contains_key(&key) {
             throttles.clear();
         }
-        throttles.entry((queue, loss)).or_default().pass()
+        throttles.entry(key).or_default().pass()
     }
 }
 

@@ -39,7 +39,7 @@ pub struct Loss {
 #[must_use]
 pub fn expired_entries_request(queue: QueueId, ttl_ms: u64, now: UnixMillis) -> SummarizeHistory {
     let interval_ms = now.0.saturating_sub(ttl_ms).saturating_add(1);
-    SummarizeHistory { queue, since: UnixMillis(0), interval_ms, intervals: 1 }
+    SummarizeHistory { queue, since: UnixMillis(0), interval_ms, intervals: 1, omits_parked: true }
 }
 
 impl Preview {
@@ -133,6 +133,12 @@ fn removed(
             let age_ms = now.0.saturating_sub(counts.detail.oldest_ready_at);
             let has_old_messages = counts.ready > 0 && max_age_ms.is_some_and(|max| age_ms > max);
             (!has_old_messages).then(|| excess_by_size(counts.ready, counts.ready_bytes, max_bytes))
+        }
+        Risk::Parked(limits) => {
+            let parked = counts?.detail.parked.total();
+            // The counts do not show how old the messages are.
+            (parked.messages == 0 || limits.ttl_ms.is_none())
+                .then(|| excess_by_size(parked.messages, parked.bytes, limits.max_bytes))
         }
         Risk::History { max_bytes, was_recording, .. } => match history {
             Some(history) => {

@@ -3,6 +3,7 @@
 //! A lower `message-ttl` applies only to new messages, and a lower `delivery-limit` only at a message's next failure,
 //! so neither is listed. Nor is the end of a history's recording, because its entries stay.
 
+use warren_types::parking::ParkedLimits;
 use warren_types::{Overflow, QueueSettings};
 
 use super::candidates::Action;
@@ -43,6 +44,8 @@ pub enum Risk {
         /// The new `expires`.
         expires_ms: u64,
     },
+    /// The queue erases its oldest parked messages down to these limits, each of which is lower than before.
+    Parked(ParkedLimits),
     /// The history erases its oldest entries down to these limits.
     History {
         /// The new `history-ttl`.
@@ -66,6 +69,7 @@ impl Risk {
             (Action::Change | Action::Create | Action::LimitHistory, _) => Vec::new(),
         };
         risks.extend(history(old, new));
+        risks.extend(new.and_then(|new| parked(old.parked_limits, new.parked_limits)));
         risks
     }
 }
@@ -113,6 +117,14 @@ fn expiry(old: &QueueSettings, new: &QueueSettings) -> Option<Risk> {
     let expires = |queue: &QueueSettings| queue.expires_ms.filter(|_| !queue.is_linked);
     let expires_ms = expires(new)?;
     is_lower(Some(expires_ms), expires(old)).then_some(Risk::Expiry { expires_ms })
+}
+
+fn parked(old: ParkedLimits, new: ParkedLimits) -> Option<Risk> {
+    let lower = ParkedLimits {
+        ttl_ms: new.ttl_ms.filter(|_| is_lower(new.ttl_ms, old.ttl_ms)),
+        max_bytes: new.max_bytes.filter(|_| is_lower(new.max_bytes, old.max_bytes)),
+    };
+    (lower != ParkedLimits::default()).then_some(Risk::Parked(lower))
 }
 
 /// `new` is `None` if the catalogue forgets the queue, which erases its whole history.

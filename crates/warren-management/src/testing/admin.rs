@@ -303,6 +303,10 @@ impl Admin for FakeBroker {
         Ok(())
     }
 
+    async fn prune_queue(&self, vhost: &str, name: &str, is_conditional: bool) -> Result<(), AdminError> {
+        self.delete_queue(vhost, name, is_conditional, is_conditional).await
+    }
+
     async fn purge_queue(
         &self,
         vhost: &str,

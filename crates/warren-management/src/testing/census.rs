@@ -128,6 +128,10 @@ impl CatalogueReader for FakeReader {
         self.queue_specs(None).into_iter().find(|spec| spec.id == queue)
     }
 
+    fn deleted_spec(&self, _: QueueId) -> Option<Arc<QueueSpec>> {
+        None
+    }
+
     fn queue_info(&self, spec: Arc<QueueSpec>, counts: Option<Counts>) -> QueueInfo {
         let leader =
             queues().into_iter().find(|queue| queue.spec.id == spec.id).and_then(|queue| queue.leader);

@@ -10,6 +10,7 @@ use warren_broker::admin::{
     ReplayCursor, ReplayProgress, ReplayRequest, Restorable, Undeleted,
 };
 use warren_types::history::{Cause, HistoryLimits, RemovalReason};
+use warren_types::parking::ParkCause;
 use warren_types::{FieldTable, Message, Position, QueueHost, QueueId, QueueSpec, ShardId, UnixMillis};
 
 use super::FakeBroker;
@@ -57,6 +58,10 @@ fn progress(is_full: bool) -> ReplayProgress {
 
 #[async_trait]
 impl History for FakeBroker {
+    async fn park(&self, _: &str, queue: &str, _: Vec<Message>, _: ParkCause) -> Result<(), AdminError> {
+        find(queue)
+    }
+
     fn history_limits(&self, _: &str, queue: &str) -> Result<Option<HistoryLimits>, AdminError> {
         find(queue).map(|()| Some(HistoryLimits { ttl_ms: 60_000, max_bytes: 1000 }))
     }
@@ -166,7 +171,8 @@ impl History for FakeBroker {
                 auto_delete: false,
                 arguments: FieldTable::default().into(),
             };
-            let deletion = Deletion { user: "ann".to_owned(), time: UnixMillis(1), limits: None };
+            let deletion =
+                Deletion { user: "ann".to_owned(), time: UnixMillis(1), limits: None, keeps_parked: false };
             let queue = Arc::new(DeletedQueue { spec: Arc::new(spec), bindings: Vec::new(), deletion });
             Restorable { queue, until: UnixMillis(2) }
         };

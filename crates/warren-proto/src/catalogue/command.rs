@@ -49,6 +49,9 @@ impl Command {
             Self::SetVhostLimits { limits, .. } if limits.limits_publishers() => {
                 Feature::PublishLimits.log_format()
             }
+            Self::DeleteQueue { deletion: Some(deletion), .. } if deletion.keeps_parked => {
+                Feature::Parking.log_format()
+            }
             Self::DeleteQueue { deletion: Some(_), .. } | Self::ForgetQueues(_) => {
                 Feature::History.log_format()
             }

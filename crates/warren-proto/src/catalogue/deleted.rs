@@ -1,4 +1,4 @@
-//! What the catalogue keeps of a deleted queue that had a history, so that an operator can restore it.
+//! What the catalogue keeps of a deleted queue that had a history or may have parked messages, so that an operator can restore it.
 
 use std::sync::Arc;
 
@@ -20,6 +20,9 @@ pub struct Deletion {
     pub time: UnixMillis,
     /// The limits of the queue's history, which apply if it loses its policy. They need log format 11.
     pub limits: Option<HistoryLimits>,
+    /// Whether the queue must stay until it has no parked messages, because nobody has asked for their removal. If
+    /// `limits` is `None`, it stays only for those. This needs log format 12.
+    pub keeps_parked: bool,
 }
 
 /// A deleted queue whose history still exists.
@@ -37,13 +40,14 @@ impl Wire<pb::Deletion> for Deletion {
     fn to_wire(&self) -> pb::Deletion {
         let (history_ttl_ms, history_max_bytes) =
             self.limits.map_or((0, 0), |limits| (limits.ttl_ms, limits.max_bytes));
-        pb::Deletion { user: self.user.clone(), time_ms: self.time.0, history_ttl_ms, history_max_bytes }
+        let (user, time_ms, keeps_parked) = (self.user.clone(), self.time.0, self.keeps_parked);
+        pb::Deletion { user, time_ms, history_ttl_ms, history_max_bytes, keeps_parked }
     }
 
     fn from_wire(wire: pb::Deletion, _: Context) -> Result<Self, DecodeError> {
         let limits = HistoryLimits { ttl_ms: wire.history_ttl_ms, max_bytes: wire.history_max_bytes };
         let limits = (limits.ttl_ms > 0).then_some(limits);
-        Ok(Self { user: wire.user, time: UnixMillis(wire.time_ms), limits })
+        Ok(Self { user: wire.user, time: UnixMillis(wire.time_ms), limits, keeps_parked: wire.keeps_parked })
     }
 }
 

@@ -22,6 +22,8 @@ pub(super) const CONTEXT: Context = Context::new("history operation", usize::MAX
 pub enum HistoryOp {
     /// Move messages from their queue to its history. Later settlements and purges ignore them.
     Archive(Archive),
+    /// Turn parked messages into ordinary entries with these causes. Other positions are ignored. It needs log format 12.
+    Unpark(Archive),
     /// Permanently remove archived messages. Other positions are ignored.
     Erase {
         /// The lane.
@@ -134,6 +136,7 @@ impl HistoryOp {
 wire_oneof! {
     HistoryOp <=> Step {
         Archive(archive) <=> Archive(archive),
+        Unpark(archive) <=> Unpark(archive),
         Erase { lane, ranges } <=> Erase(wire::LaneRanges { lane, ranges }),
         ImportPage { queue, page } <=> ImportPage(wire::ImportPage { queue, page }),
         ImportArchived { lane, ranges } <=> ImportArchived(wire::LaneRanges { lane, ranges }),
@@ -157,7 +160,8 @@ wire_enums! {
     RemovalReason <=> wire::RemovalReason {
         Acked as RemovedAcked, Rejected as RemovedRejected, Expired as RemovedExpired, MaxLength as RemovedMaxLength,
         DeliveryLimit as RemovedDeliveryLimit, Purged as RemovedPurged, Deleted as RemovedDeleted,
-        Moved as RemovedMoved, Replaced as RemovedReplaced, QueueDeleted as RemovedWithQueue
+        Moved as RemovedMoved, Replaced as RemovedReplaced, QueueDeleted as RemovedWithQueue,
+        Returned as RemovedReturned
     }
 }
 
@@ -206,6 +210,7 @@ impl Wire<wire::Cause> for Cause {
             dead_letter_exchange: self.dead_letter_exchange.to_wire(),
             connection: self.actor.connection.to_wire(),
             operation: self.actor.operation.to_wire(),
+            parked: self.parked.to_wire(),
         }
     }
 
@@ -215,6 +220,7 @@ impl Wire<wire::Cause> for Cause {
             deliveries: wire.deliveries,
             actor: actor_from_wire(wire.user, wire.consumer, wire.connection, wire.operation)?,
             dead_letter_exchange: wire.dead_letter_exchange.map(Arc::from),
+            parked: Wire::from_wire(wire.parked, at.field("parked"))?,
         })
     }
 }

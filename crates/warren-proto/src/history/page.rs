@@ -8,7 +8,8 @@ use std::sync::Arc;
 use prost::Message as _;
 use prost::encoding::{decode_varint, encode_varint};
 use warren_types::history::{Cause, HistoryLimits, Reasons};
-use warren_types::{PositionRange, QueueId, UnixMillis};
+use warren_types::parking::ParkCause;
+use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
 use super::op::{CONTEXT, range};
 use crate::DecodeError;
@@ -112,6 +113,12 @@ impl Page {
         self.reasons
     }
 
+    /// Returns why the page's messages are parked. A page has parked messages of one cause, or none.
+    #[must_use]
+    pub fn park_cause(&self) -> Option<ParkCause> {
+        self.causes.first()?.1.parked
+    }
+
     /// Returns the spans in the order of removal.
     pub fn spans(&self) -> impl Iterator<Item = Span<'_>> {
         let (mut unread, mut cursor) =
@@ -164,16 +171,36 @@ impl Page {
         self.spans.len() >= limit || self.causes.len() >= CAUSES_MAX
     }
 
-    pub(super) fn push(&mut self, time: UnixMillis, lane: QueueId, cause: &Cause, range: PositionRange) {
+    /// Adds a span whose number is at least `min_number`.
+    pub(super) fn push(
+        &mut self,
+        min_number: u64,
+        time: UnixMillis,
+        lane: QueueId,
+        cause: &Cause,
+        range: PositionRange,
+    ) {
         let key = (lane, cause.clone());
-        let cause = self.known.get(&key).copied().unwrap_or_else(|| self.add_cause(key));
+        let index = self.known.get(&key).copied().unwrap_or_else(|| self.add_cause(key));
+        let gap = min_number.saturating_sub(self.end.number.max(time.0.saturating_mul(NUMBERS_PER_MS)));
+        if gap > 0 {
+            // Numbers are not stored, so a hidden span passes over those that other pages have taken.
+            let hidden = self.causes.iter().position(|known| known.0 == DROPPED_LANE);
+            let hidden = hidden.unwrap_or_else(|| self.add_cause((DROPPED_LANE, cause.clone())));
+            let last = Position(range.first.0.saturating_add(gap - 1));
+            self.write_span(hidden, time, PositionRange { last, ..range });
+        }
+        self.write_span(index, time, range);
+        self.compact_if_full();
+    }
+
+    fn write_span(&mut self, cause: usize, time: UnixMillis, range: PositionRange) {
         let (position, elapsed) = (delta(self.end.position, range.first.0), delta(self.end.time, time.0));
         for value in [cause as u64, position, range.count(), elapsed] {
             encode_varint(value, &mut self.spans);
         }
         self.end.advance(time.0, range);
         self.include_time(time);
-        self.compact_if_full();
     }
 
     /// Hides the spans of a lane. The others keep their numbers.

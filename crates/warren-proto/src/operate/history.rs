@@ -5,6 +5,7 @@ mod filter;
 mod pinned;
 
 use warren_types::history::{Cause, HistoryLimits, MessageOrigin, RemovalReason};
+use warren_types::parking::ParkCause;
 use warren_types::{Message, Position, PositionRange, QueueId, ShardId, UnixMillis};
 
 pub use self::filter::HistoryFilter;
@@ -44,6 +45,8 @@ pub enum HistoryRequest {
         keep_bytes: u64,
         /// Whether that is memory, and not disk space.
         is_memory: bool,
+        /// The disk space that evictable parked messages may keep; `None` if all may stay.
+        keep_evictable_bytes: Option<u64>,
     },
     /// Count the entries that a replay selects, and pin them unless it is a dry run.
     Survey(ReplayHistory),
@@ -63,6 +66,8 @@ pub enum HistoryRequest {
     },
     /// Count the duplicates in a batch of a dry run. The source's leader sends this to the destination's.
     CountDuplicates(CountDuplicates),
+    /// Park messages that were never in the queue. It needs log format 12.
+    Park(ParkMessages),
 }
 
 /// The response to a [`HistoryRequest`].
@@ -91,6 +96,8 @@ pub enum HistoryReply {
     },
     /// Response to `Unpin`.
     Unpinned,
+    /// Response to `Park`, once the messages are committed.
+    Parked,
     /// The request failed for this reason, and may be repeated.
     Failed(String),
 }
@@ -179,13 +186,17 @@ pub struct ReplayHistory {
     pub user_id: Option<String>,
     /// Fixes the selection across requests. It needs log format 11.
     pub pin: Option<ReplayPin>,
+    /// Whether to end the parking of the messages that the destination has stored.
+    pub unparks: bool,
 }
 
 impl ReplayHistory {
     /// Returns the ID under which the destination records the copies.
     #[must_use]
     pub fn selection(&self) -> Option<SelectionId> {
-        self.pin.map(|pin| SelectionId { id: pin.id, is_operation: self.filter.operation.is_some() })
+        // A message is no longer parked once it counts as received, so it must not depend on the copy of another entry.
+        let is_operation = self.filter.operation.is_some() || self.filter.parked.is_some();
+        self.pin.map(|pin| SelectionId { id: pin.id, is_operation })
     }
 }
 
@@ -233,6 +244,27 @@ pub struct SummarizeHistory {
     pub interval_ms: u64,
     /// The number of intervals.
     pub intervals: u32,
+    /// Whether to leave out the parked messages.
+    pub omits_parked: bool,
+}
+
+impl SummarizeHistory {
+    /// Creates a request without intervals.
+    #[must_use]
+    pub fn totals(queue: QueueId) -> Self {
+        Self { queue, since: UnixMillis(u64::MAX), interval_ms: 1, intervals: 0, omits_parked: false }
+    }
+}
+
+/// Messages to park in a queue's history.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ParkMessages {
+    /// The queue.
+    pub queue: QueueId,
+    /// Why they are parked.
+    pub cause: ParkCause,
+    /// The messages in order.
+    pub messages: Vec<Message>,
 }
 
 /// The size of a history, and its entries by time and reason.
@@ -333,11 +365,13 @@ wire_oneof! {
         Summarize(summarize) <=> Summarize(summarize),
         Append(append) <=> Append(append),
         Receipts { queue, source } <=> Receipts(wire::GetReceipts { queue, source }),
-        Shrink { shard, keep_bytes, is_memory } <=> Shrink(wire::ShrinkHistories { shard, keep_bytes, is_memory }),
+        Shrink { shard, keep_bytes, is_memory, keep_evictable_bytes }
+            <=> Shrink(wire::ShrinkHistories { shard, keep_bytes, is_memory, keep_evictable_bytes }),
         Survey(replay) <=> Survey(replay),
         Reclaim { replay via Required, space_bytes } <=> Reclaim(wire::ReclaimHistory { replay, space_bytes }),
         Unpin { queue, pin } <=> Unpin(wire::UnpinHistory { queue, pin }),
         CountDuplicates(count) <=> CountDuplicates(count),
+        Park(park) <=> Park(park),
     }
 }
 
@@ -353,6 +387,7 @@ wire_oneof! {
         Surveyed(survey) <=> Surveyed(survey),
         Reclaimed { kept_bytes } <=> Reclaimed(wire::Reclaimed { kept_bytes }),
         Unpinned <=> Unpinned(_),
+        Parked <=> Parked(_),
         Failed(reason) <=> Failed(wire::HistoryFailure { reason }),
     }
 }
@@ -366,12 +401,12 @@ wire_structs! {
     }
     EraseHistory <=> wire::EraseHistory { queue, filter via Required, from, dry_run }
     HistoryErased <=> wire::HistoryErased { erased, searched, next }
-    ReplayHistory <=> wire::ReplayHistory { queue, filter via Required, from, to, dry_run, user_id, pin }
+    ReplayHistory <=> wire::ReplayHistory { queue, filter via Required, from, to, dry_run, user_id, pin, unparks }
     HistoryReplayed <=> wire::HistoryReplayed {
         replayed, skipped, oversized, superseded, missing, left, is_full, next, forbidden_user_id, duplicates,
         vanished, before via OmitDefault, after via OmitDefault, next_due as next_due_ms
     }
-    SummarizeHistory <=> wire::SummarizeHistory { queue, since as since_ms, interval_ms, intervals }
+    SummarizeHistory <=> wire::SummarizeHistory { queue, since as since_ms, interval_ms, intervals, omits_parked }
     HistorySummary <=> wire::HistorySummary {
         messages, bytes, oldest as oldest_ms, newest as newest_ms, last_purge as last_purge_ms, removals, limits
     }
@@ -379,14 +414,30 @@ wire_structs! {
     Appended <=> wire::Appended { appended, skipped, oversized, superseded, duplicates }
 }
 
+fn encode_message(number: u64, message: &Message) -> wire::Message {
+    let (message, state) = (message.clone(), MessageState::Ready);
+    BrowsedMessage { number, state, redelivered: false, message, body_bytes: 0, due_at: None }.to_wire()
+}
+
+impl Wire<wire::ParkMessages> for ParkMessages {
+    fn to_wire(&self) -> wire::ParkMessages {
+        let messages = self.messages.iter().map(|message| encode_message(0, message)).collect();
+        wire::ParkMessages { queue: self.queue.0, cause: self.cause.to_wire(), messages }
+    }
+
+    fn from_wire(wire: wire::ParkMessages, at: Context) -> Result<Self, DecodeError> {
+        let decode = |message| Ok(BrowsedMessage::from_wire(message, at)?.message);
+        Ok(Self {
+            queue: QueueId(wire.queue),
+            cause: Wire::from_wire(wire.cause, at.field("cause"))?,
+            messages: wire.messages.into_iter().map(decode).collect::<Result<_, DecodeError>>()?,
+        })
+    }
+}
+
 impl Wire<wire::AppendReplayed> for AppendReplayed {
     fn to_wire(&self) -> wire::AppendReplayed {
-        let encode = |replayed: &ReplayedMessage| {
-            let (number, message, state) =
-                (replayed.position.0, replayed.message.clone(), MessageState::Ready);
-            BrowsedMessage { number, state, redelivered: false, message, body_bytes: 0, due_at: None }
-                .to_wire()
-        };
+        let encode = |replayed: &ReplayedMessage| encode_message(replayed.position.0, &replayed.message);
         wire::AppendReplayed {
             queue: self.queue.0,
             source: self.source.0,

@@ -56,7 +56,7 @@ counters! {
         drop_dead_unroutable,
         /// Dead letters that were dropped because the destination queue rejected them.
         drop_dead_refused,
-        /// Messages that were dropped at the delivery limit, in queues without a dead-letter exchange.
+        /// Messages that were dropped at the delivery limit, in queues that neither dead-letter nor park them.
         drop_undeliverable,
         /// History entries that were dropped early because a node was low on disk space.
         drop_history_disk,
@@ -64,6 +64,16 @@ counters! {
         drop_history_max_bytes,
         /// History entries that were dropped early because their index needed too much memory.
         drop_history_index_size,
+        /// Messages that were parked.
+        parked,
+        /// Parked messages that were evicted because a node was low on disk space.
+        evict_parked_disk,
+        /// Parked messages that were evicted because their virtual host had reached `max-bytes`.
+        evict_parked_max_bytes,
+        /// Parked messages that were evicted because their index needed too much memory.
+        evict_parked_index_size,
+        /// Parked messages that were erased under `parked-ttl` or `parked-max-bytes`.
+        drop_parked_limit,
     }
 }
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message as _;
+use warren_types::parking::{ParkCause, ParkedAmount};
 use warren_types::{
     AckMode, Message, NodeId, Position, PositionRange, QueueId, RequestId, SessionId, SessionPublish,
     SubscriptionId,
@@ -238,6 +239,8 @@ fn every_kind_of_leader_frame_survives_a_round_trip() {
             looping_number: 31,
             looping_redeliveries: 32,
             priorities: 33,
+            parked: [(ParkCause::Cycle, ParkedAmount { messages: 34, bytes: 35 })].into_iter().collect(),
+            evicted: 36,
         },
     };
     for response in [

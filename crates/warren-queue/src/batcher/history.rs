@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use warren_message::scheduling::message_key_text;
 use warren_proto::history::{Archive, HistoryOp};
-use warren_proto::shard::{EnqueuedMessage, Op};
-use warren_types::history::{Cause, HistoryLimits};
-use warren_types::{PositionRange, QueueId};
+use warren_proto::shard::{Enqueue, EnqueuedMessage, Op};
+use warren_types::history::{Cause, HistoryLimits, RemovalReason};
+use warren_types::parking::ParkCause;
+use warren_types::{Message, PositionRange, QueueId};
 
+use super::INTERNAL_SESSION;
+use crate::Output;
 use crate::lane::{LaneId, stored_range};
 
 /// The messages that leave their queues in one record, by lane.
@@ -57,8 +60,12 @@ impl Archives {
 
     /// Takes the operations. They must precede the settlements and purges of the same messages.
     pub(crate) fn take(&mut self) -> impl Iterator<Item = Op> + use<> {
-        let op = |(lane, pending): (QueueId, PendingArchive)| {
-            Op::History(HistoryOp::Archive(Archive { lane, ..pending.archive }))
+        self.take_as(HistoryOp::Archive)
+    }
+
+    pub(super) fn take_as(&mut self, kind: fn(Archive) -> HistoryOp) -> impl Iterator<Item = Op> + use<> {
+        let op = move |(lane, pending): (QueueId, PendingArchive)| {
+            Op::History(kind(Archive { lane, ..pending.archive }))
         };
         std::mem::take(&mut self.0).into_iter().map(op)
     }
@@ -86,10 +93,36 @@ pub(super) struct PendingReplay {
     pub(super) keyed_queue: Option<QueueId>,
 }
 
+/// Messages that are parked on arrival.
+#[derive(Debug)]
+pub(super) struct PendingPark {
+    pub(super) queue: QueueId,
+    pub(super) cause: ParkCause,
+    pub(super) messages: Vec<Message>,
+}
+
+impl PendingPark {
+    /// Returns the operations that store the messages and archive them at once. They must share a record.
+    pub(super) fn into_ops(self, seq: u64) -> [Op; 2] {
+        let lane = LaneId::PARKED.of(self.queue);
+        let enqueued = |message| EnqueuedMessage { seq, queues: vec![lane], message };
+        let messages = self.messages.into_iter().map(enqueued).collect();
+        let causes = vec![Cause { parked: Some(self.cause), ..Cause::new(RemovalReason::Returned) }];
+        let spans = vec![(0, stored_range(LaneId::PARKED.all()))];
+        [
+            Op::Enqueue(Enqueue { session: INTERNAL_SESSION, last_seq: seq, messages }),
+            Op::History(HistoryOp::Archive(Archive { lane, causes, spans, limits: None })),
+        ]
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct PendingHistory {
+    pub(super) parks: Vec<PendingPark>,
     pub(super) archives: Archives,
+    /// The operations on entries that exist already.
     pub(super) erasures: Vec<Op>,
+    pub(super) reports: Vec<Output>,
     pub(super) replays: VecDeque<PendingReplay>,
 }
 
@@ -111,7 +144,7 @@ impl PendingHistory {
 
     /// An archive is as urgent as the settlement that it accompanies.
     pub(super) fn is_urgent(&self) -> bool {
-        !(self.erasures.is_empty() && self.replays.is_empty())
+        !(self.erasures.is_empty() && self.replays.is_empty() && self.parks.is_empty())
     }
 }
 
@@ -119,7 +152,7 @@ impl PendingHistory {
 mod tests {
     use std::sync::Arc;
 
-    use warren_types::history::{Actor, RemovalReason};
+    use warren_types::history::Actor;
 
     use super::*;
 

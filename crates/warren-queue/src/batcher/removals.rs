@@ -49,6 +49,7 @@ pub(super) fn settle_reason(cause: &Cause) -> SettleReason {
         | RemovalReason::Deleted
         | RemovalReason::Moved
         | RemovalReason::Replaced
+        | RemovalReason::Returned
         | RemovalReason::QueueDeleted => SettleReason::Dropped,
     }
 }

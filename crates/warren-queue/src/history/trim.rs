@@ -1,12 +1,10 @@
 //! Chooses the oldest entries of a history that must go.
 
-use std::collections::BTreeMap;
-
 use warren_proto::history::{HistoryStore, HistoryUsage};
 use warren_types::history::{HistoryLimits, Pressure};
 use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
-use crate::PositionSet;
+use super::parked::{ByLane, ParkedBounds, ParkedState, beyond_bounds};
 
 /// A history may use this fraction of its `history-max-bytes` as memory, and at least [`MEMORY_FLOOR_BYTES`]. Only tiny
 /// messages that arrive one at a time reach that.
@@ -24,6 +22,8 @@ pub struct TrimRequest {
     pub max_bytes: u64,
     /// A lower limit on the number and the size of the entries, and the reason for it.
     pub cap: Option<(HistoryUsage, Pressure)>,
+    /// The bounds on the parked messages, which none of the above applies to.
+    pub parked: ParkedBounds,
     /// Maximum number of steps in the plan, each of which covers a span or a run.
     pub steps_max: usize,
 }
@@ -35,6 +35,8 @@ pub struct Trim {
     pub erase: Vec<(QueueId, Vec<PositionRange>)>,
     /// How many of those entries are within the queue's limits, and why they must go.
     pub early: Option<(u64, Pressure)>,
+    /// The parked messages to erase in each lane.
+    pub erase_parked: Vec<(QueueId, Vec<PositionRange>)>,
     /// Whether the plan has ended because it has used all its steps.
     pub is_partial: bool,
     /// When the oldest entry that stays was removed from the queue.
@@ -43,8 +45,10 @@ pub struct Trim {
     pub newest: Option<UnixMillis>,
     /// The limits that the index has recorded.
     pub limits: Option<HistoryLimits>,
-    /// The history's size.
+    /// The history's size. Like the times above, it leaves out the parked messages.
     pub usage: HistoryUsage,
+    /// The parked messages.
+    pub parked: ParkedState,
     /// The lanes that have entries.
     pub lanes: Vec<QueueId>,
 }
@@ -86,8 +90,8 @@ pub fn plan_trim(store: &dyn HistoryStore, request: TrimRequest) -> Trim {
         capped_bytes: cap.map_or(0, |(cap, _)| usage.bytes.saturating_sub(cap.bytes)),
         capped_messages: cap.map_or(0, |(cap, _)| usage.messages.saturating_sub(cap.messages)),
     };
-    let (mut erase, mut early, mut oldest, mut steps) = (BTreeMap::<QueueId, PositionSet>::new(), 0, None, 0);
-    'spans: for span in index.pages().flat_map(|page| page.spans()) {
+    let (mut erase, mut early, mut oldest, mut steps) = (ByLane::new(), 0, None, 0);
+    'spans: for span in index.section(None).flat_map(|page| page.spans()) {
         for PositionRange { mut first, last } in store.archived(span.lane, span.range) {
             while first <= last {
                 let (size, end) = store.body_size(span.lane, first);
@@ -106,15 +110,21 @@ pub fn plan_trim(store: &dyn HistoryStore, request: TrimRequest) -> Trim {
         }
     }
     Trim {
-        erase: erase.into_iter().map(|(lane, positions)| (lane, positions.ranges().collect())).collect(),
+        erase: to_ranges(erase),
         early: cap.filter(|_| early > 0).map(|(_, pressure)| (early, pressure)),
         is_partial: steps >= request.steps_max,
         oldest,
-        newest: index.newest(),
+        erase_parked: to_ranges(beyond_bounds(store, request.queue, request.parked, request.steps_max)),
+        parked: ParkedState::of(store, request.queue),
+        newest: index.newest(None),
         limits: index.limits(),
         usage,
         lanes: index.lanes().filter(|lane| store.lane_usage(*lane).messages > 0).collect(),
     }
+}
+
+fn to_ranges(positions: ByLane) -> Vec<(QueueId, Vec<PositionRange>)> {
+    positions.into_iter().map(|(lane, positions)| (lane, positions.ranges().collect())).collect()
 }
 
 fn memory_cap(usage: HistoryUsage, max_bytes: u64) -> Option<(HistoryUsage, Pressure)> {

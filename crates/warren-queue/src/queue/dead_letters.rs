@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use warren_proto::shard::StoredMessage;
 use warren_types::history::Cause;
+use warren_types::parking::ParkCause;
 use warren_types::{Message, Position, PositionRange, QueueId, QueueSettings};
 
 use super::size_of;
-use crate::{DeadLetter, DeathReason};
+use crate::{DeadLetter, DeadLetterFailure, DeathReason};
 
 /// Maximum number of dead letters per queue that the broker publishes at a time.
 const IN_FLIGHT_MESSAGES: usize = 256;
@@ -68,8 +69,32 @@ struct Unread {
 struct InFlight {
     reason: DeathReason,
     size: u64,
-    /// A policy may change the queue's exchange before the publish is confirmed.
-    exchange: Option<Arc<str>>,
+    failures: u32,
+    /// A policy may change the queue's settings before the publish is confirmed.
+    settings: Arc<QueueSettings>,
+}
+
+/// Returns the cause of a dead letter's removal. With a `failure`, it is parked.
+fn cause_of(
+    reason: DeathReason,
+    failures: u32,
+    settings: &QueueSettings,
+    failure: Option<DeadLetterFailure>,
+) -> Cause {
+    let dead_letter_exchange = settings.dead_letter_exchange.clone();
+    let cause = Cause { dead_letter_exchange, ..Cause::new(reason.removal_reason()) };
+    let Some(failure) = failure else { return cause };
+    let has_exchange = settings.dead_letter_exchange.is_some();
+    let parked = match failure {
+        _ if has_exchange && settings.is_at_least_once() => ParkCause::AtLeastOnce,
+        _ if reason == DeathReason::DeliveryLimit => ParkCause::DeliveryLimit,
+        // The dead letter has outlasted its policy, which may have been at-least-once.
+        _ if !has_exchange => ParkCause::AtLeastOnce,
+        DeadLetterFailure::Unroutable => ParkCause::Unroutable,
+        DeadLetterFailure::Refused => ParkCause::Refused,
+        DeadLetterFailure::Cycle => ParkCause::Cycle,
+    };
+    Cause { parked: Some(parked), deliveries: failures, ..cause }
 }
 
 impl DeadLetters {
@@ -220,9 +245,9 @@ impl DeadLetters {
         settings: &Arc<QueueSettings>,
     ) -> impl Iterator<Item = Box<DeadLetter>> + use<> {
         let due = std::mem::take(&mut self.due);
-        for (position, reason, _, message) in &due {
-            let exchange = settings.dead_letter_exchange.clone();
-            self.in_flight.insert(*position, InFlight { reason: *reason, size: size_of(message), exchange });
+        for &(position, reason, failures, ref message) in &due {
+            let settings = Arc::clone(settings);
+            self.in_flight.insert(position, InFlight { reason, size: size_of(message), failures, settings });
         }
         let settings = Arc::clone(settings);
         due.into_iter().map(move |(position, reason, failures, message)| {
@@ -237,12 +262,31 @@ impl DeadLetters {
         })
     }
 
-    /// Removes a dead letter that its destination queues have stored. Returns why it died, or `None` if no dead
-    /// letter is in flight at this position.
-    pub(crate) fn complete(&mut self, position: Position) -> Option<Cause> {
-        let InFlight { reason, size, exchange } = self.in_flight.remove(&position)?;
+    /// Removes a dead letter that its destination queues have stored, or that has failed. Returns the cause of its
+    /// removal, or `None` if no dead letter is in flight at this position.
+    pub(crate) fn complete(
+        &mut self,
+        position: Position,
+        failure: Option<DeadLetterFailure>,
+    ) -> Option<Cause> {
+        let InFlight { reason, size, failures, settings } = self.in_flight.remove(&position)?;
         self.bytes = self.bytes.saturating_sub(size);
-        Some(Cause { dead_letter_exchange: exchange, ..Cause::new(reason.removal_reason()) })
+        Some(cause_of(reason, failures, &settings, failure))
+    }
+
+    /// Returns the causes with which the dead letters of a deleted queue are parked.
+    pub(crate) fn abandon(&self, settings: &QueueSettings) -> Vec<(Cause, PositionRange)> {
+        let unread = self.unread.iter().map(|(position, letter)| (*position, letter.reason, letter.failures));
+        let due = self.due.iter().map(|(position, reason, failures, _)| (*position, *reason, *failures));
+        let in_flight =
+            self.in_flight.iter().map(|(position, letter)| (*position, letter.reason, letter.failures));
+        let park = |(position, reason, failures)| {
+            (
+                cause_of(reason, failures, settings, Some(DeadLetterFailure::Unroutable)),
+                PositionRange::one(position),
+            )
+        };
+        in_flight.chain(due).chain(unread).map(park).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use warren_message::Properties;
 use warren_proto::session::Detail;
+use warren_types::parking::Parked;
 use warren_types::{Position, UnixMillis};
 
 use super::policy::NO_EXPIRY;
@@ -50,6 +51,9 @@ impl Queue {
             looping_number,
             looping_redeliveries,
             priorities: self.priorities_in_use(),
+            // These outlast the queue's state, so the host adds them.
+            parked: Parked::default(),
+            evicted: 0,
         }
     }
 

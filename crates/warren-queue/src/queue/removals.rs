@@ -134,12 +134,8 @@ impl Queue {
         );
         let with = |Note { deliveries, actor }| {
             let actor = actor.filter(|_| names_holder).unwrap_or_else(|| cause.actor.clone());
-            Cause {
-                deliveries,
-                actor,
-                dead_letter_exchange: cause.dead_letter_exchange.clone(),
-                reason: cause.reason,
-            }
+            let dead_letter_exchange = cause.dead_letter_exchange.clone();
+            Cause { deliveries, actor, dead_letter_exchange, reason: cause.reason, parked: cause.parked }
         };
         let removals = self.redeliveries.removals_mut();
         if !removals.settled.is_empty() {

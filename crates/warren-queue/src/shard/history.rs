@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_proto::history::{HistoryOp, HistoryUsage};
 use warren_proto::shard::OpeningState;
-use warren_types::history::{Cause, HistoryLimits, Pressure, RemovalReason};
+use warren_types::history::{Cause, Erasure, HistoryLimits, Pressure, RemovalReason};
+use warren_types::parking::ParkedLimits;
 use warren_types::{QueueId, UnixMillis};
 
 use super::HostLeader;
+use super::parking::Parking;
 use super::pins::Pins;
-use crate::history::{Trim, TrimRequest, stored_ranges};
+use crate::history::{ParkedBounds, Trim, TrimRequest, stored_ranges};
 use crate::lane::LaneId;
 use crate::queue::Queue;
 use crate::{Output, PositionSet, QueueDirectory};
@@ -41,13 +43,15 @@ struct Tracked {
     /// The limits that the index had recorded at the last check; `None` before the first.
     recorded: Option<Option<HistoryLimits>>,
     cap: Option<(HistoryUsage, Pressure)>,
+    /// The limits on parked messages at the last check; `None` if the catalogue has dropped the queue.
+    parked_limits: Option<ParkedLimits>,
     /// The lanes of a deleted queue, which are dropped once the history is empty.
     remains: Option<Vec<LaneId>>,
     /// Whether the record that archives a deleted queue's messages is not applied yet.
     is_closing: bool,
 }
 
-/// The limits that a check enforces.
+/// The limits that a check enforces on the entries that are not parked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Basis {
     /// The queue's own.
@@ -112,18 +116,32 @@ pub(super) struct Histories {
     /// The time of the last tick. New checks are due then, so they wait behind those that it has left.
     last_tick: UnixMillis,
     pins: Pins,
+    parking: Parking,
 }
 
 impl Histories {
     /// Starts from the lanes that have archived messages.
     pub(super) fn open(state: &mut OpeningState, now: UnixMillis) -> Self {
-        let mut histories = Self { pins: Pins::open(state, now), ..Self::default() };
+        let mut histories =
+            Self { pins: Pins::open(state, now), parking: Parking::open(state), ..Self::default() };
         state.archived.iter().for_each(|lane| histories.on_archived(*lane));
         histories
     }
 
     pub(super) fn pins(&mut self) -> &mut Pins {
         &mut self.pins
+    }
+
+    pub(super) fn is_pinned(&self, queue: QueueId) -> bool {
+        self.pins.has(queue)
+    }
+
+    pub(super) fn parking(&self) -> &Parking {
+        &self.parking
+    }
+
+    pub(super) fn parking_mut(&mut self) -> &mut Parking {
+        &mut self.parking
     }
 
     pub(super) fn queues(&self) -> impl Iterator<Item = QueueId> {
@@ -142,7 +160,7 @@ impl Histories {
 
     pub(super) fn on_applied(&mut self, change: &HistoryOp) {
         match change {
-            HistoryOp::Archive(archive) => {
+            HistoryOp::Archive(archive) | HistoryOp::Unpark(archive) => {
                 self.on_archived(archive.lane);
                 if let Some(tracked) = self.tracked.get_mut(&LaneId::split(archive.lane).0) {
                     tracked.recorded = archive.limits.map(Some).or(tracked.recorded);
@@ -153,7 +171,10 @@ impl Histories {
                     tracked.is_closing = false;
                 }
             }
-            HistoryOp::Erase { lane, .. } => self.schedule_soon(LaneId::split(*lane).0),
+            HistoryOp::Erase { lane, ranges } => {
+                self.parking.on_erased(*lane, ranges);
+                self.schedule_soon(LaneId::split(*lane).0);
+            }
             // Only a standby imports, and it hosts no queues.
             HistoryOp::ImportPage { .. } | HistoryOp::ImportArchived { .. } => {}
         }
@@ -198,10 +219,20 @@ impl HostLeader {
     /// Permanently removes entries of a queue's history, and emits [`Output::Removed`] with `ticket` once that is
     /// committed. With no positions, it only waits for the removals that clients have requested so far.
     pub fn erase_history(&mut self, id: QueueId, positions: &PositionSet, ticket: u64) {
+        self.erase_entries(Erasure::Requested, id, positions, ticket);
+    }
+
+    pub(super) fn erase_entries(
+        &mut self,
+        cause: Erasure,
+        id: QueueId,
+        positions: &PositionSet,
+        ticket: u64,
+    ) {
         for (lane, ranges) in
             stored_ranges(id, positions).into_iter().filter(|(_, ranges)| !ranges.is_empty())
         {
-            self.batcher.erase(lane, ranges);
+            self.batcher.erase(cause, lane, ranges);
         }
         self.batcher.urge();
         self.batcher.defer_removal(ticket);
@@ -288,11 +319,21 @@ impl HostLeader {
                 Basis::Unlimited => (UnixMillis(0), u64::MAX),
                 Basis::Abandoned => (UnixMillis(u64::MAX), 0),
             };
+            tracked.parked_limits = directory.parked_limits(id);
+            let parked = match tracked.parked_limits {
+                None => ParkedBounds { expired_to: Some(UnixMillis(u64::MAX)), max_bytes: None },
+                Some(_) if is_pinned => ParkedBounds::default(),
+                Some(ParkedLimits { ttl_ms, max_bytes }) => {
+                    let expired_to = ttl_ms.map(|ttl_ms| UnixMillis(now.0.saturating_sub(ttl_ms)));
+                    ParkedBounds { expired_to, max_bytes }
+                }
+            };
             outputs.push(Output::TrimHistory(TrimRequest {
                 queue: id,
                 expired_to,
                 max_bytes,
                 cap: tracked.cap,
+                parked,
                 steps_max: STEPS_PER_TICK / if tracked.is_behind { behind } else { all },
             }));
             self.histories.schedule(id, None);
@@ -309,6 +350,7 @@ impl HostLeader {
             tracked.mean_other_bytes = queue.inventory.mean_other_bytes();
         }
         tracked.measure(trim.usage);
+        self.histories.parking.measure(id, trim.parked, tracked.mean_other_bytes);
         self.worklist.mark_changed(id);
         tracked.is_behind = trim.is_partial;
         tracked.cap.take_if(|_| !trim.is_partial);
@@ -326,9 +368,14 @@ impl HostLeader {
             messages,
             pressure,
         }));
-        if !trim.erase.is_empty() {
+        if !(trim.erase.is_empty() && trim.erase_parked.is_empty()) {
+            let cause =
+                trim.early.map_or(Erasure::HistoryLimits, |(_, pressure)| Erasure::HistoryPressure(pressure));
+            trim.erase.into_iter().for_each(|(lane, ranges)| self.batcher.erase(cause, lane, ranges));
+            let cause = tracked.parked_limits.map_or(Erasure::QueueDeleted, |_| Erasure::ParkedLimits);
+            trim.erase_parked.into_iter().for_each(|(lane, ranges)| self.batcher.erase(cause, lane, ranges));
             // The next check follows once this is applied.
-            return trim.erase.into_iter().for_each(|(lane, ranges)| self.batcher.erase(lane, ranges));
+            return;
         }
         if tracked.basis == Basis::Unlimited && trim.newest.is_some() {
             // The end of a pin brings the check forward.
@@ -340,7 +387,13 @@ impl HostLeader {
         // The index of a deleted queue outlasts its entries, because it shows how many are lost.
         let index_expiry = trim.newest.filter(|_| tracked.remains.is_some() && ttl_ms.is_some()).map(expiry);
         let index_expiry = index_expiry.filter(|expiry| *expiry > self.histories.last_tick);
-        if let Some(due) = trim.oldest.map(expiry).or(index_expiry) {
+        // Without a TTL, only a change of the settings or the end of a pin brings this check forward.
+        let parked_ttl_ms = tracked.parked_limits.and_then(|limits| limits.ttl_ms).filter(|_| !is_pinned);
+        let parked_expiry = trim
+            .parked
+            .oldest
+            .map(|time| UnixMillis(time.0.saturating_add(parked_ttl_ms.unwrap_or(u64::MAX))));
+        if let Some(due) = trim.oldest.map(expiry).or(index_expiry).into_iter().chain(parked_expiry).min() {
             return self.histories.schedule(id, Some(due));
         }
         self.histories.schedule(id, None);
@@ -348,29 +401,38 @@ impl HostLeader {
         remains.into_iter().flatten().for_each(|lane| self.batcher.drop_lane(lane.of(id)));
     }
 
-    /// Archives the messages of a deleted queue if it keeps a history, and drops its other lanes.
+    /// Archives the messages of a deleted queue if the catalogue keeps it, and drops its other lanes. Without a history,
+    /// the next check erases all but the parked ones.
     pub(super) fn drop_lanes(
         &mut self,
         directory: &dyn QueueDirectory,
         id: QueueId,
-        lanes: Vec<LaneId>,
+        mut lanes: Vec<LaneId>,
         queue: Option<&mut Queue>,
+        outputs: &mut Vec<Output>,
     ) {
+        lanes.extend(self.histories.parking.on_queue_deleted(id));
         self.drop_receipts(id);
         self.worklist.mark_changed(id);
         let Some(user) = directory.deleted_by(id) else {
             self.histories.schedule(id, None);
             self.histories.tracked.remove(&id);
+            self.histories.parking.remove(id);
             self.batcher.cancel_removals(id);
             return lanes.into_iter().for_each(|lane| self.batcher.drop_lane(lane.of(id)));
         };
-        let (remains, others): (Vec<_>, Vec<_>) = lanes.into_iter().partition(|lane| lane.holds_messages());
+        let (remains, others): (Vec<_>, Vec<_>) =
+            lanes.into_iter().partition(|lane| lane.holds_messages() || *lane == LaneId::PARKED);
         others.into_iter().for_each(|lane| self.batcher.drop_lane(lane.of(id)));
         let cause = Cause::by_user(RemovalReason::QueueDeleted, &user);
         let ranges = Vec::from_iter(remains.iter().map(|lane| lane.all()));
         let mean_other_bytes = queue.as_ref().map(|queue| queue.inventory.mean_other_bytes());
         let described = match queue {
             Some(queue) => {
+                if directory.keeps_parked(id) {
+                    let letters = self.histories.parking.abandon_dead_letters(queue, outputs);
+                    self.batcher.archive(id, directory.history(id), letters);
+                }
                 queue.end_deliveries();
                 queue.describe(&cause, &ranges)
             }

@@ -6,6 +6,7 @@ use warren_message::scheduling::{delivery_time, remove_exchange_delay};
 use warren_proto::session::{LeaderFrame, SessionResponse};
 use warren_proto::shard::EnqueuedMessage;
 use warren_types::history::Cause;
+use warren_types::parking::ParkCause;
 use warren_types::{
     Message, Overflow, Position, PositionRange, QueueId, SessionId, SessionPublish, UnixMillis,
 };
@@ -20,7 +21,7 @@ use crate::lane::LaneId;
 use crate::queue::Queue;
 use crate::session::leader::Sessions;
 use crate::wall_offset::WallOffset;
-use crate::{DeadLetter, DeathReason, Output, QueueDirectory};
+use crate::{DeadLetter, DeadLetterFailure, DeathReason, Output, QueueDirectory};
 
 /// Maximum number of refused publishes being dead-lettered at a time; further ones are dropped.
 const REFUSED_IN_FLIGHT_MAX: usize = 1024;
@@ -142,15 +143,16 @@ impl HostLeader {
                 let mut positions: Vec<Position> = same.iter().map(|(_, position)| *position).collect();
                 positions.sort_unstable();
                 self.metrics.count_deaths(&queue.settings, *reason, positions.len() as u64);
-                if *reason == DeathReason::DeliveryLimit {
-                    outputs
-                        .push(Output::DeliveryLimitDropped { queue: id, messages: positions.len() as u64 });
+                let (mut cause, messages) = (Cause::new(reason.removal_reason()), positions.len() as u64);
+                if *reason == DeathReason::DeliveryLimit && queue.settings.parks {
+                    let limit = queue.settings.delivery_limit.and_then(|limit| u32::try_from(limit).ok());
+                    cause.deliveries = limit.unwrap_or_default().saturating_add(1);
+                    cause.parked = Some(ParkCause::DeliveryLimit);
+                    outputs.push(Output::Parked { queue: id, cause: ParkCause::DeliveryLimit, messages });
+                } else if *reason == DeathReason::DeliveryLimit {
+                    outputs.push(Output::DeliveryLimitDropped { queue: id, messages });
                 }
-                self.batcher.remove(
-                    queue,
-                    &Cause::new(reason.removal_reason()),
-                    PositionRange::collect(positions),
-                );
+                self.batcher.remove(queue, &cause, PositionRange::collect(positions));
             }
         }
         if queue.inventory.dead_letters().is_empty() {
@@ -171,14 +173,24 @@ impl HostLeader {
         self.worklist.set_timer(queue, next);
     }
 
-    /// Settles a dead letter that its destination queues have stored.
-    pub(super) fn on_dead_lettered(&mut self, id: QueueId, position: Position) {
+    /// Settles a dead letter that its destination queues have stored, or parks one that has failed.
+    pub(super) fn on_dead_lettered(
+        &mut self,
+        id: QueueId,
+        position: Position,
+        failure: Option<DeadLetterFailure>,
+        outputs: &mut Vec<Output>,
+    ) {
         if position == Position(0) {
             self.admission.refused_in_flight = self.admission.refused_in_flight.saturating_sub(1);
             return;
         }
-        let Some(queue) = self.queues.get_mut(&id) else { return };
-        if let Some(cause) = queue.inventory.dead_letters_mut().complete(position) {
+        let Some(queue) = self.queues.get_mut(&id) else {
+            return self.on_abandoned_dead_letter(id, position, failure);
+        };
+        let failure = failure.filter(|_| queue.settings.parks);
+        if let Some(cause) = queue.inventory.dead_letters_mut().complete(position, failure) {
+            outputs.extend(cause.parked.map(|cause| Output::Parked { queue: id, cause, messages: 1 }));
             self.metrics.count_dead_letter_stored(&queue.settings);
             // A new leader relies on the stored death being removed in the same record as its message.
             queue.forget_retries(PositionRange::one(position));

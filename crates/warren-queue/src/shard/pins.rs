@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use warren_proto::history::HistoryStore;
 use warren_proto::operate::history::ReplayPin;
 use warren_proto::shard::OpeningState;
+use warren_types::history::{Erasure, Pressure};
 use warren_types::{Position, QueueId, UnixMillis};
 
 use super::HostLeader;
@@ -72,7 +73,12 @@ impl HostLeader {
         let bytes = self.histories.disk_bytes(id);
         let erases = bytes > space_bytes && !is_shared && !restored.is_empty();
         let none = PositionSet::new();
-        self.erase_history(id, if erases { restored } else { &none }, ticket);
+        self.erase_entries(
+            Erasure::HistoryPressure(Pressure::VhostLimit),
+            id,
+            if erases { restored } else { &none },
+            ticket,
+        );
         (erases, bytes)
     }
 

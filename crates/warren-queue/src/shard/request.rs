@@ -254,9 +254,8 @@ impl HostLeader {
             }
             SessionRequest::List => {
                 let in_use = self.queues.values().map(|queue| queue.counts_at(now));
-                Some(SessionResponse::List(
-                    self.metrics.inherited().add_to_list(in_use.chain(self.idle.list()).collect()),
-                ))
+                let list = self.metrics.inherited().add_to_list(in_use.chain(self.idle.list()).collect());
+                Some(SessionResponse::List(self.histories.parking().add_to_list(list)))
             }
             SessionRequest::Browse { queue, after, max_messages } => {
                 let Some(queue) = self.queue(now, *queue, directory) else {
@@ -283,7 +282,10 @@ impl HostLeader {
         }
         let counts = self.counts_for_info(now, id, uses, directory);
         match counts.or_else(|| self.exists(id, directory).then(|| empty_counts(id))) {
-            Some(counts) => SessionResponse::Info(Box::new(self.metrics.inherited().add_to(counts))),
+            Some(counts) => {
+                let counts = self.histories.parking().add_to(self.metrics.inherited().add_to(counts));
+                SessionResponse::Info(Box::new(counts))
+            }
             None => SessionResponse::NoQueue,
         }
     }

@@ -142,7 +142,7 @@ impl Metrics {
 
     /// Counts a dead letter that its destination queues have stored.
     pub(super) fn count_dead_letter_stored(&mut self, settings: &QueueSettings) {
-        self.retained.for_settings_mut(settings).deaths.confirmed += u64::from(settings.keeps_dead_letters);
+        self.retained.for_settings_mut(settings).deaths.confirmed += u64::from(settings.is_at_least_once());
     }
 
     pub(super) fn inherited(&self) -> &InheritedCounters {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use warren_proto::history::Evictable;
 use warren_types::QueueId;
 
 use super::HostLeader;
@@ -13,10 +14,12 @@ use crate::queue::Queue;
 /// What a virtual host has on one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VhostUsage {
-    /// The size of its messages, including delayed and unacknowledged ones.
+    /// The size of its messages, including delayed and unacknowledged ones, and the parked ones that are never evicted.
     pub bytes: u64,
     /// The disk space that its histories took at their last check.
     pub history_bytes: u64,
+    /// The parked messages that may be evicted, by queue.
+    pub evictable: BTreeMap<QueueId, Evictable>,
     /// The queues that hold no message at all, and have a consumer that would take one.
     pub waiting_queues: BTreeSet<QueueId>,
 }
@@ -26,6 +29,7 @@ pub struct VhostUsage {
 struct Share {
     bytes: u64,
     history_bytes: u64,
+    evictable: Option<Evictable>,
     is_waiting: bool,
 }
 
@@ -43,6 +47,7 @@ impl RunningTotals {
         total.bytes = total.bytes.saturating_sub(share.bytes);
         total.history_bytes = total.history_bytes.saturating_sub(share.history_bytes);
         total.waiting_queues.remove(&id);
+        total.evictable.remove(&id);
         if *total == VhostUsage::default() {
             self.by_vhost.remove(&vhost);
         }
@@ -52,6 +57,7 @@ impl RunningTotals {
         let total = self.by_vhost.entry(Arc::clone(&vhost)).or_default();
         total.bytes = total.bytes.saturating_add(share.bytes);
         total.history_bytes = total.history_bytes.saturating_add(share.history_bytes);
+        total.evictable.extend(share.evictable.map(|evictable| (id, evictable)));
         total.waiting_queues.extend(share.is_waiting.then_some(id));
         self.by_queue.insert(id, (vhost, share));
     }
@@ -82,8 +88,11 @@ impl HostLeader {
 
     fn share_of(&self, id: QueueId) -> Share {
         let queue = self.queues.get(&id);
+        let (queued, parking) =
+            (queue.map_or(0, |queue| queue.inventory.stored_bytes()), self.histories.parking());
         Share {
-            bytes: queue.map_or(0, |queue| queue.inventory.stored_bytes()),
+            bytes: queued.saturating_add(parking.protected_bytes(id)),
+            evictable: Some(parking.evictable(id)).filter(|it| it.bytes > 0 && !self.histories.is_pinned(id)),
             history_bytes: self.history_bytes(&[id]),
             is_waiting: queue.is_some_and(|queue| awaits_message(queue)),
         }

@@ -3,6 +3,7 @@
 use warren_proto::history::{Archive, HistoryIndex, HistoryOp, HistoryStore, HistoryUsage, queue_of};
 use warren_proto::shard::StoredMessage;
 use warren_types::history::Cause;
+use warren_types::parking::ParkCause;
 use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
 use super::{MemoryMessage, MemoryStore};
@@ -17,8 +18,12 @@ impl MemoryStore {
 
     pub(super) fn change_history(&mut self, change: &HistoryOp, time: UnixMillis) {
         match change {
-            HistoryOp::Archive(archive) => {
-                self.archive(archive, time);
+            HistoryOp::Archive(archive) | HistoryOp::Unpark(archive) => {
+                if matches!(change, HistoryOp::Unpark(_)) {
+                    self.unpark(archive, time)
+                } else {
+                    self.archive(archive, time)
+                }
                 if let Some((index, limits)) =
                     self.histories.get_mut(&queue_of(archive.lane)).zip(archive.limits)
                 {
@@ -54,14 +59,46 @@ impl MemoryStore {
                     PositionRange::one(position),
                 );
                 self.archived.insert((*lane, position), stored);
+                self.parked.extend(cause.parked.map(|parked| ((*lane, position), parked)));
             }
         }
     }
 
+    fn unpark(&mut self, Archive { lane, causes, spans, .. }: &Archive, time: UnixMillis) {
+        let Some(index) = self.histories.get_mut(&queue_of(*lane)) else { return };
+        for (cause, range) in spans {
+            let Some(cause) = causes.get(*cause as usize) else { continue };
+            for ((_, at), _) in
+                self.parked.extract_if((*lane, range.first)..=(*lane, range.last), |_, _| true)
+            {
+                index.push(time, *lane, cause, PositionRange::one(at));
+            }
+        }
+        self.prune(*lane);
+    }
+
+    fn usage_in(&self, lane: QueueId, range: PositionRange) -> HistoryUsage {
+        let archived = self.archived.range((lane, range.first)..=(lane, range.last));
+        let one = |(_, stored): (_, &MemoryMessage)| HistoryUsage {
+            messages: 1,
+            bytes: stored.message.body.len() as u64,
+            memory: 0,
+        };
+        archived.map(one).fold(HistoryUsage::default(), HistoryUsage::saturating_add)
+    }
+
     fn erase(&mut self, lane: QueueId, range: PositionRange) {
         self.archived.extract_if((lane, range.first)..=(lane, range.last), |_, _| true).for_each(drop);
+        self.parked.extract_if((lane, range.first)..=(lane, range.last), |_, _| true).for_each(drop);
+        self.prune(lane);
+    }
+
+    fn prune(&mut self, lane: QueueId) {
         let Some(index) = self.histories.get_mut(&queue_of(lane)) else { return };
-        index.prune(|span| self.archived.contains_key(&(span.lane, span.range.first)));
+        index.prune(|span| {
+            let key = (span.lane, span.range.first);
+            self.archived.contains_key(&key) && self.parked.get(&key).copied() == span.cause.parked
+        });
         if index.is_empty() {
             self.histories.remove(&queue_of(lane));
         }
@@ -74,13 +111,21 @@ impl HistoryStore for MemoryStore {
     }
 
     fn lane_usage(&self, lane: QueueId) -> HistoryUsage {
-        let archived = self.archived.range((lane, Position(0))..=(lane, Position(u64::MAX)));
-        let one = |(_, stored): (_, &MemoryMessage)| HistoryUsage {
-            messages: 1,
-            bytes: stored.message.body.len() as u64,
-            memory: 0,
-        };
-        archived.map(one).fold(HistoryUsage::default(), HistoryUsage::saturating_add)
+        self.usage_in(lane, PositionRange { first: Position(0), last: Position(u64::MAX) })
+    }
+
+    fn parked_in_lane(&self, lane: QueueId, cause: ParkCause) -> HistoryUsage {
+        let ranges =
+            self.parked_in(lane, cause, PositionRange { first: Position(0), last: Position(u64::MAX) });
+        ranges
+            .into_iter()
+            .map(|range| self.usage_in(lane, range))
+            .fold(HistoryUsage::default(), HistoryUsage::saturating_add)
+    }
+
+    fn parked_in(&self, lane: QueueId, cause: ParkCause, range: PositionRange) -> Vec<PositionRange> {
+        let parked = self.parked.range((lane, range.first)..=(lane, range.last));
+        PositionRange::collect(parked.filter(|(_, other)| **other == cause).map(|((_, at), _)| *at))
     }
 
     fn archived(&self, lane: QueueId, range: PositionRange) -> Vec<PositionRange> {

@@ -22,7 +22,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use warren_proto::history::{HistoryStore, HistoryUsage};
+use warren_proto::history::{HistoryStore, Reclaimable};
 use warren_proto::shard::{AppliedRecord, OpeningState, Record, is_side_lane};
 use warren_types::{GroupId, LogIndex, QueueId, ShardId, Term};
 
@@ -173,10 +173,10 @@ impl Replica {
         read(&self.locked().state)
     }
 
-    /// Returns the total size of the histories. The cost is linear in their number.
+    /// Returns what the histories could free. The cost is linear in their number.
     #[must_use]
-    pub fn total_history(&self) -> HistoryUsage {
-        self.locked().state.total_history()
+    pub fn reclaimable(&self) -> Reclaimable {
+        self.locked().state.reclaimable()
     }
 
     /// Returns a hash of the whole state, for comparing replicas that have applied the same entry.

@@ -3,6 +3,10 @@
 //! An archived message is still *live*: its run and its body are kept, moved and copied like any other. Only the
 //! queue's own reads and operations pass over it.
 
+use std::collections::BTreeMap;
+
+use warren_types::parking::ParkCause;
+
 use super::queue::Queue;
 use super::ranges::RangeSet;
 use super::runs::Run;
@@ -15,6 +19,8 @@ pub(crate) struct Archived {
     bytes: u64,
     /// The number of runs that have an archived message.
     runs: u64,
+    /// The subsets that are parked. None is empty.
+    parked: BTreeMap<ParkCause, Self>,
 }
 
 impl Archived {
@@ -35,8 +41,16 @@ impl Archived {
         self.runs
     }
 
+    /// Returns the messages that are parked for a cause, if there are any.
+    pub(crate) fn parked(&self, cause: ParkCause) -> Option<&Self> {
+        self.parked.get(&cause)
+    }
+
     /// Adds live positions of `run` that are not archived yet.
-    pub(super) fn insert(&mut self, run: &Run, first: u64, last: u64) {
+    fn insert(&mut self, run: &Run, first: u64, last: u64, parked: Option<ParkCause>) {
+        if let Some(cause) = parked {
+            self.parked.entry(cause).or_default().insert(run, first, last, None);
+        }
         let before = self.positions.count_in(run.first, run.last());
         self.positions.insert(first, last);
         self.recount(run, before, before + (last - first + 1));
@@ -52,6 +66,14 @@ impl Archived {
             (self.positions.count_in(run.first, run.last()), self.positions.count_in(first, last));
         self.positions.remove(first, last);
         self.recount(run, before, before - removed);
+        self.unpark(run, first, last);
+    }
+
+    fn unpark(&mut self, run: &Run, first: u64, last: u64) {
+        self.parked.retain(|_, parked| {
+            parked.remove(run, first, last);
+            parked.messages > 0
+        });
     }
 
     fn recount(&mut self, run: &Run, before: u64, after: u64) {
@@ -85,9 +107,27 @@ impl Queue {
         })
     }
 
+    /// Makes the parked messages in `first..=last` ordinary entries, and returns their ranges.
+    pub(super) fn unpark(&mut self, first: u64, last: u64) -> Vec<(u64, u64)> {
+        let parked = self.archived.parked.values().flat_map(|parked| parked.positions.in_range(first, last));
+        let ranges = Vec::from_iter(parked);
+        for &(mut from, to) in &ranges {
+            while let Some(run) = self.runs.next_from(from).filter(|run| from <= to && run.first <= to) {
+                self.archived.unpark(&run, from.max(run.first), to.min(run.last()));
+                from = run.last().saturating_add(1);
+            }
+        }
+        ranges
+    }
+
     /// Archives the queued messages in `first..=last`. Returns their ranges in order, each with its stored delivery
     /// count, which is dropped.
-    pub(super) fn archive(&mut self, first: u64, last: u64) -> Vec<(u64, u64, u32)> {
+    pub(super) fn archive(
+        &mut self,
+        first: u64,
+        last: u64,
+        parked: Option<ParkCause>,
+    ) -> Vec<(u64, u64, u32)> {
         let mut archived: Vec<(u64, u64, u32)> = Vec::new();
         let mut push = |from: u64, to: u64, count: u32| match archived.last_mut() {
             Some((_, end, same)) if *end + 1 == from && *same == count => *end = to,
@@ -96,7 +136,7 @@ impl Queue {
         let mut next = first;
         while let Some((run, queued)) = { self.queued_in(next, last).next() } {
             for (mut from, to) in queued {
-                self.archived.insert(&run, from, to);
+                self.archived.insert(&run, from, to, parked);
                 while let Some((&position, &count)) =
                     self.counts.range(from..).next().filter(|(at, _)| **at <= to)
                 {

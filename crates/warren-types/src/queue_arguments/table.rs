@@ -8,7 +8,7 @@ use super::Value::{
 };
 use super::builder::{extension, original, policy_only, row};
 use super::{Argument, QueueKinds};
-use crate::Feature::{DeduplicationPolicies, Groups, History};
+use crate::Feature::{DeduplicationPolicies, Groups, History, Parking};
 
 const ALL: QueueKinds = &QueueKind::ALL;
 const QUEUES: QueueKinds = &[Classic, Quorum];
@@ -47,8 +47,8 @@ pub static ARGUMENTS: &[Argument] = &[
         .effect("Replaces the routing key of dead letters"),
     original("x-dead-letter-strategy", STRATEGY, QUORUM)
         .policy("dead letter strategy", First)
-        .effect("`at-most-once` (default) or `at-least-once`, which takes effect only with \
-                 `x-overflow: reject-publish`"),
+        .effect("`at-most-once` (default) or `at-least-once`, which retries a dead letter until its queues \
+                 take it"),
     original("x-max-length", COUNT, QUEUES)
         .policy("maximum length", Min).operator(Min)
         .effect("Maximum number of ready messages"),
@@ -147,6 +147,12 @@ pub static ARGUMENTS: &[Argument] = &[
     extension("x-history-max-bytes", POSITIVE, QUEUES, History)
         .policy("maximum history size", Min).operator(Min)
         .effect("Maximum total body size of the history. The default is 1 GiB"),
+    extension("x-parked-ttl", Ttl(0), QUEUES, Parking)
+        .policy("TTL of parked messages", Min).operator(Min)
+        .effect("Milliseconds after which a [parked](#dead-lettering) message is erased. By default it never is"),
+    extension("x-parked-max-bytes", POSITIVE, QUEUES, Parking)
+        .policy("maximum size of parked messages", Min).operator(Min)
+        .effect("Maximum total body size of the parked messages. By default there is no limit"),
 
     row(RabbitMq, "x-delayed-retry-type", RETRY_TYPE, QUEUES).extended_to(Classic, Some(Groups))
         .policy("delayed retry type", Second).reach(ALL).legacy_reach(QUORUM).operator(First)

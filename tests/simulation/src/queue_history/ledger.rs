@@ -277,7 +277,10 @@ impl Ledger {
             RemovalReason::DeliveryLimit => self.settings.is_quorum && deliveries > 1,
             RemovalReason::Purged => self.has_purged,
             RemovalReason::QueueDeleted => self.deletions.contains_key(&location.0),
-            RemovalReason::Deleted | RemovalReason::Moved | RemovalReason::Replaced => false,
+            RemovalReason::Deleted
+            | RemovalReason::Moved
+            | RemovalReason::Replaced
+            | RemovalReason::Returned => false,
         };
         if !is_plausible {
             self.violation(format_args!("reason: nothing explains {entry:?} after {deliveries} deliveries"));

@@ -10,7 +10,7 @@ use warren_proto::session::{DeleteOutcome, SessionRequest, SessionResponse};
 use warren_types::{AmqpError, QueueSpec, ReplyCode};
 
 use crate::client::caller::Caller;
-use crate::context::Broker;
+use crate::context::{Broker, ParkedMessages};
 use crate::session::ask::{ask, unexpected};
 
 /// Deletes a queue and returns its number of ready messages, or 0 if the queue does not exist.
@@ -61,11 +61,28 @@ pub(crate) async fn delete_queue(
     if_unused: bool,
     if_empty: bool,
 ) -> Result<u64, AmqpError> {
+    let parked = if if_empty { ParkedMessages::Keep } else { ParkedMessages::Remove };
+    delete_queue_with(broker, spec, if_unused, if_empty, parked).await
+}
+
+/// Like [`delete_queue`], for a caller that decides about the parked messages.
+pub(crate) async fn delete_queue_with(
+    broker: &Broker,
+    spec: &Arc<QueueSpec>,
+    if_unused: bool,
+    if_empty: bool,
+    parked: ParkedMessages,
+) -> Result<u64, AmqpError> {
     let messages = loop {
         let same_host = broker.catalogue().read().same_host(spec.id);
         let messages = check(broker, spec, if_unused, if_empty).await?;
         let preconditions = if if_unused || if_empty { same_host } else { Vec::new() };
-        let command = Command::DeleteQueue { queue: spec.id, deletion: None };
+        let deletion = match parked {
+            ParkedMessages::Keep => broker.deletion(spec.id, parked).await,
+            // `change_if` fills this in.
+            ParkedMessages::Remove => None,
+        };
+        let command = Command::DeleteQueue { queue: spec.id, deletion };
         let Err(error) = broker.change_if(preconditions.clone(), command).await else { break messages };
         // If the queue has moved, its new host must check it again.
         if error.code != ReplyCode::PreconditionFailed

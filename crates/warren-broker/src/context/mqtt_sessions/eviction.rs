@@ -242,7 +242,8 @@ impl Broker {
             Err(error) if error.code != ReplyCode::NotFound => return Err(error),
             Ok(_) | Err(_) => return Ok(None),
         };
-        let applied = self.change(Command::DeleteQueue { queue: queue.id, deletion: None }).await?;
+        let deletion = self.deletion(queue.id, crate::context::ParkedMessages::Keep).await;
+        let applied = self.change(Command::DeleteQueue { queue: queue.id, deletion }).await?;
         Ok((!applied.deleted_queues.is_empty()).then_some(messages))
     }
 }

@@ -129,7 +129,7 @@ fn search(
     }
 }
 
-fn one_by_one(entries: Selected<'_>) -> impl Iterator<Item = Selected<'_>> {
+pub(super) fn one_by_one(entries: Selected<'_>) -> impl Iterator<Item = Selected<'_>> {
     let one = move |(position, number): (Position, u64)| Selected {
         number,
         range: PositionRange::one(position),

@@ -5,6 +5,7 @@ mod entries;
 pub(crate) mod pressure;
 mod purge;
 mod replay;
+pub(crate) mod retry;
 pub(super) mod search;
 mod selection;
 mod source;
@@ -19,7 +20,7 @@ use warren_proto::operate::history::{Appended, HistoryReply, HistoryRequest, Sum
 use warren_proto::operate::{OperatorRequest, Reply};
 use warren_queue::ControlError;
 use warren_types::history::{HistoryLimits, Pressure};
-use warren_types::{QueueHost, QueueId, UnixMillis};
+use warren_types::{QueueHost, QueueId};
 
 pub use self::purge::Purge;
 use self::replay::Step;
@@ -63,10 +64,31 @@ pub(super) async fn handle_request(
         request @ (HistoryRequest::Append(_)
         | HistoryRequest::Receipts { .. }
         | HistoryRequest::CountDuplicates(_)) => receive(sessions, &request).await,
-        HistoryRequest::Shrink { shard, keep_bytes, is_memory } => {
+        HistoryRequest::Park(batch) => {
+            let command = |answer| HistoryCommand::Park { batch: batch.clone(), answer };
+            let failure = |error| {
+                HistoryReply::Failed(format!(
+                    "failed to park messages: {}",
+                    match error {
+                        ControlError::NoQueue => "the queue has been deleted",
+                        ControlError::Loading => "the leader is still loading the queue",
+                        ControlError::Stream | ControlError::NotGrouped | ControlError::Unsupported =>
+                            "the queue does not park",
+                    }
+                ))
+            };
+            Some(
+                commit(sessions, batch.queue, command).await?.map_or_else(failure, |()| HistoryReply::Parked),
+            )
+        }
+        HistoryRequest::Shrink { shard, keep_bytes, is_memory, keep_evictable_bytes } => {
             let pressure = if is_memory { Pressure::IndexSize } else { Pressure::Disk };
             let shrink = HistoryCommand::Shrink { queues: None, keep_bytes, pressure };
             notify(sessions, QueueHost::Shard(shard), shrink).await?;
+            if let Some(keep_bytes) = keep_evictable_bytes {
+                let evict = HistoryCommand::Evict { queues: None, keep_bytes, pressure };
+                notify(sessions, QueueHost::Shard(shard), evict).await?;
+            }
             Some(HistoryReply::Shrinking)
         }
     }
@@ -82,8 +104,7 @@ pub(crate) async fn recorded_limits(sessions: &Arc<Sessions>, queue: QueueId) ->
     if let Some(replica) = sessions.cluster.raft().replica(shard) {
         return replica.with_histories(|store| store.index(queue)?.limits());
     }
-    let none = SummarizeHistory { queue, since: UnixMillis(u64::MAX), interval_ms: 1, intervals: 0 };
-    let request = OperatorRequest::History(HistoryRequest::Summarize(none));
+    let request = OperatorRequest::History(HistoryRequest::Summarize(SummarizeHistory::totals(queue)));
     // A node without a replica is not the leader.
     match sessions.cluster.ask_host(host, &request, || async { Reply::NotServed }).await {
         Ok(Reply::History(HistoryReply::Summary(summary))) => summary.limits,
@@ -97,6 +118,25 @@ pub(crate) fn is_pinned(sessions: &Sessions, queue: QueueId) -> bool {
     let Some(QueueHost::Shard(shard)) = host else { return false };
     let replica = sessions.cluster.raft().replica(shard);
     replica.is_some_and(|replica| replica.with_histories(|store| warren_queue::is_pinned(store, queue)))
+}
+
+/// Returns those deleted queues of a shard that this node leads which have no parked messages, and will get none.
+pub(crate) async fn without_parked(
+    sessions: &Sessions,
+    host: QueueHost,
+    mut queues: Vec<QueueId>,
+) -> Option<Vec<QueueId>> {
+    let QueueHost::Shard(shard) = host else { return Some(queues) };
+    let replica = sessions.cluster.raft().replica(shard)?;
+    let has_none = |queue: &QueueId| replica.with_histories(|store| store.parked(*queue).is_empty());
+    queues.retain(has_none);
+    if !queues.is_empty() {
+        let (answer, closed) = tokio::sync::oneshot::channel();
+        notify(sessions, host, HistoryCommand::Close { queues: queues.clone(), answer }).await?;
+        closed.await.ok()?;
+        queues.retain(has_none);
+    }
+    Some(queues)
 }
 
 /// Handles the requests to the destination of a replay.

@@ -1,14 +1,15 @@
 //! Keeps histories from filling this node's disk or memory. They may use the disk only while they leave as much space
 //! free above the disk limit and [`MARGIN_BYTES`] as they take themselves, up to [`HEADROOM_BYTES`]. The oldest entries
-//! thus go well before an alarm.
+//! thus go well before an alarm. Evictable parked messages count as history here, but go only once the others are gone.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use warren_proto::history::HistoryUsage;
+use warren_proto::history::{HistoryUsage, Reclaimable};
 use warren_proto::operate::history::HistoryRequest;
 use warren_proto::operate::{OperatorRequest, Reply};
+use warren_queue::share_evictable;
 use warren_raft::blocking;
 use warren_types::{GroupId, ShardId};
 
@@ -62,17 +63,28 @@ async fn shrink(sessions: &Arc<Sessions>, is_memory: bool, allowed: impl FnOnce(
     let shards: Vec<ShardId> = cluster.catalogue().read().shards().map(|shard| shard.shard).collect();
     let replicas: Vec<_> = shards.into_iter().filter_map(|shard| cluster.raft().replica(shard)).collect();
     let measure =
-        move || Vec::from_iter(replicas.iter().map(|replica| (replica.shard(), replica.total_history())));
-    let sizes: Vec<(ShardId, HistoryUsage)> = blocking(measure).await.unwrap_or_default();
+        move || Vec::from_iter(replicas.iter().map(|replica| (replica.shard(), replica.reclaimable())));
+    let sizes: Vec<(ShardId, Reclaimable)> = blocking(measure).await.unwrap_or_default();
     let size = |usage: HistoryUsage| if is_memory { usage.memory } else { usage.disk_bytes() };
-    let total = sizes.iter().map(|(_, usage)| size(*usage)).fold(0, u64::saturating_add);
+    let sum = |part: fn(&Reclaimable) -> HistoryUsage| {
+        sizes.iter().map(|(_, sizes)| part(sizes)).fold(HistoryUsage::default(), HistoryUsage::saturating_add)
+    };
+    let (history, parked) = (sum(|sizes| sizes.history), sum(|sizes| sizes.parked));
+    let total = size(history.saturating_add(parked));
     let keep = allowed(total);
     if keep >= total {
         return if total == 0 { Verdict::Unconcerned } else { Verdict::Fitting };
     }
-    let shrink = |(shard, usage): (ShardId, HistoryUsage)| async move {
-        let request =
-            HistoryRequest::Shrink { shard, keep_bytes: size(usage.scaled(keep, total)), is_memory };
+    let evictable = Vec::from_iter(sizes.iter().map(|(_, sizes)| sizes.evictable));
+    let keep_parked = (keep < size(parked)).then(|| parked.scaled(keep, size(parked)).disk_bytes());
+    let shares = keep_parked.map(|keep_bytes| share_evictable(&evictable, keep_bytes)).unwrap_or_default();
+    let requests = sizes.iter().enumerate().filter_map(|(at, &(shard, sizes))| {
+        let keep_bytes = size(sizes.history.scaled(keep.saturating_sub(size(parked)), size(history)));
+        let keep_evictable_bytes = shares.get(at).copied().filter(|share| *share < sizes.evictable.bytes);
+        let request = HistoryRequest::Shrink { shard, keep_bytes, is_memory, keep_evictable_bytes };
+        (sizes.history.messages > 0 || keep_evictable_bytes.is_some()).then_some((shard, request))
+    });
+    let shrink = |(shard, request): (ShardId, HistoryRequest)| async move {
         match cluster.leader_of(GroupId::from(shard))? {
             leader if leader == cluster.node() => {
                 super::handle_request(sessions, request).await.map(Reply::History)
@@ -84,7 +96,7 @@ async fn shrink(sessions: &Arc<Sessions>, is_memory: bool, allowed: impl FnOnce(
             }
         }
     };
-    join_all(sizes.into_iter().filter(|(_, usage)| usage.messages > 0).map(shrink)).await;
+    join_all(Vec::from_iter(requests).into_iter().map(shrink)).await;
     Verdict::Shrinking
 }
 

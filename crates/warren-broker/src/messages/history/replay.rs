@@ -157,6 +157,11 @@ impl Replay<'_> {
         });
         let (progress, due_times) = finish.await.ok_or(Stop::NotServed)?;
         self.sessions.due_times.put(key, due_times.unwrap_or_default());
+        if self.request.unparks && !*dry_run && self.source.history.view.has_parked() {
+            // The receipts also cover an earlier request that has failed before this step.
+            let returned = self.select(|_, _, selection| selection.returned()).await?;
+            self.source.unpark(returned, 0).await.ok_or(Stop::NotServed)?;
+        }
         Ok(progress)
     }
 

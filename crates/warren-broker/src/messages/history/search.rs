@@ -27,7 +27,7 @@ impl HistorySearch {
         until: Option<UnixMillis>,
     ) -> Option<Self> {
         let source = HistorySource::open(sessions, queue).await?;
-        let totals = SummarizeHistory { queue, since: UnixMillis(u64::MAX), interval_ms: 1, intervals: 0 };
+        let totals = SummarizeHistory::totals(queue);
         let until = match until {
             Some(until) => until,
             None => {

@@ -4,13 +4,16 @@ use std::collections::BTreeSet;
 
 use warren_proto::operate::history::{EntryCounts, HistoryFilter, HistorySurvey, ReplayHistory};
 use warren_queue::{PositionSet, is_scheduled, replay_order};
-use warren_types::{Position, PositionRange};
+use warren_types::parking::ParkCauses;
+use warren_types::{Position, PositionRange, UnixMillis};
 
 use super::source::History;
 
 pub(super) struct Selection {
     /// The positions of the entries that match the filter, apart from its search.
     pub(super) selected: PositionSet,
+    /// Those of them that are parked.
+    parked: PositionSet,
     /// The positions in this history that the destination has received, from any replay.
     received: PositionSet,
     /// Whether the scheduled messages return in the order of their due times, which their positions do not show.
@@ -19,7 +22,12 @@ pub(super) struct Selection {
 
 impl Selection {
     pub(super) fn new(history: &History, request: &ReplayHistory, received: Vec<PositionRange>) -> Self {
+        let parked = HistoryFilter {
+            parked: request.filter.parked.or(Some(ParkCauses::ALL)),
+            ..request.filter.clone()
+        };
         Self {
+            parked: history.select(&parked, 0).map(|entries| entries.range).collect(),
             selected: history.select(&request.filter, 0).map(|entries| entries.range).collect(),
             received: received.into_iter().collect(),
             sorts_scheduled: request.pin.is_some(),
@@ -31,9 +39,14 @@ impl Selection {
         without(self.rest(&self.selected, from), &self.received)
     }
 
-    /// Returns the entries that the destination has received.
+    /// Returns the entries that the destination has received, apart from parked messages.
     pub(super) fn restored(&self) -> PositionSet {
-        without(self.selected.clone(), &self.outstanding(None))
+        without(without(self.selected.clone(), &self.outstanding(None)), &self.parked)
+    }
+
+    /// Returns the parked messages that the destination has received.
+    pub(super) fn returned(&self) -> PositionSet {
+        without(self.parked.clone(), &self.outstanding(None))
     }
 
     /// Counts the entries from a position on.
@@ -56,7 +69,11 @@ impl Selection {
             recorded: history.view.recorded(&request.filter, 0).map(|entries| entries.range.count()).sum(),
             operations: operations.len() as u64,
             not_before: history.unexpired_from,
-            complete_since: history.complete_since(),
+            complete_since: if request.filter.parked.is_some() {
+                UnixMillis(0)
+            } else {
+                history.complete_since()
+            },
         }
     }
 
@@ -69,7 +86,10 @@ impl Selection {
         let is_named = filter.operation.or(filter.entry).is_some();
         let wanted = if is_named { filter.clone() } else { history.unexpired(filter) };
         let (mut recorded, mut purged) = (PositionSet::new(), 0);
-        for entries in history.view.recorded(&wanted, 0) {
+        // A parked message that is gone has usually been returned or retried.
+        for entries in
+            history.view.recorded(&wanted, 0).filter(|entries| is_named || entries.cause.parked.is_none())
+        {
             recorded.insert_range(entries.range);
             purged = entries.cause.actor.operation.map_or(purged, |operation| operation.messages.max(purged));
         }

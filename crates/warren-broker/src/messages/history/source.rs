@@ -10,6 +10,7 @@ use warren_proto::shard::StoredMessage;
 use warren_queue::{HistoryView, PositionSet, QueueLane, Selected, has_unrecorded, stored_ranges};
 use warren_raft::blocking;
 use warren_store::{Replica, StoreError};
+use warren_types::parking::ParkCauses;
 use warren_types::{GroupId, Position, QueueHost, QueueId, UnixMillis};
 
 use crate::clock;
@@ -17,6 +18,9 @@ use crate::messages::scan::{Inspector, ScannedMessage};
 use crate::queues::hosts::HostInput;
 use crate::queues::inspection::{HistoryCommand, Inspection, Uncommitted};
 use crate::session::Sessions;
+
+/// Maximum number of ranges whose parking one record ends.
+const UNPARKED_RANGES_MAX: usize = 4096;
 
 /// The entries that a history had when a request began.
 pub(super) struct History {
@@ -31,11 +35,11 @@ pub(super) struct History {
 impl History {
     /// Returns the entries from number `from` that match a filter, apart from its search.
     pub(super) fn select(&self, filter: &HistoryFilter, from: u64) -> impl Iterator<Item = Selected<'_>> {
-        self.view.select(&self.unexpired(filter), from)
+        self.view.select(filter, from)
     }
 
     pub(super) fn summarize(&self, request: &SummarizeHistory) -> HistorySummary {
-        self.view.summarize(&self.unexpired(&HistoryFilter::default()), request)
+        self.view.summarize(request)
     }
 
     /// Returns the time before which the history may lack messages that have left the queue.
@@ -43,8 +47,8 @@ impl History {
         if !self.replica.with_histories(|store| has_unrecorded(store, self.queue)) {
             return if self.ttl_ms > 0 { self.unexpired_from } else { UnixMillis(0) };
         }
-        let oldest = self.select(&HistoryFilter::default(), 0).next().map(|entries| entries.time);
-        oldest.unwrap_or_else(clock::now)
+        let oldest = self.select(&HistoryFilter::default(), 0).find(|entries| entries.cause.parked.is_none());
+        oldest.map_or_else(clock::now, |entries| entries.time)
     }
 
     /// Reads messages by their positions in the queue, lane by lane, and skips those that have been erased. If they
@@ -134,11 +138,15 @@ impl HistorySource {
         };
         let (replica, now) = (cluster.raft().replica(shard)?, clock::now());
         let open = move || {
-            let view = replica.with_histories(|store| HistoryView::new(store, queue));
+            let mut view = replica.with_histories(|store| HistoryView::new(store, queue));
             let limits = limits.or(view.limits().filter(|_| outlasts_policy));
-            let (view, ttl_ms) = limits.map(|limits| (view, limits.ttl_ms)).unwrap_or_default();
+            if limits.is_none() {
+                view.retain_parked();
+            }
+            let ttl_ms = limits.map_or(0, |limits| limits.ttl_ms);
             let unexpired_from =
                 not_before.unwrap_or(UnixMillis(now.0.saturating_add(1).saturating_sub(ttl_ms)));
+            view.expire_before(unexpired_from);
             History { queue, ttl_ms, replica, view, unexpired_from }
         };
         Some(Self { history: Arc::new(blocking(open).await.ok()?), inspector })
@@ -161,6 +169,30 @@ impl HistorySource {
     /// Erases entries, and waits until that is committed.
     pub(super) async fn erase(&self, positions: PositionSet) -> Option<()> {
         erase(self.inspector.as_ref()?, self.history.queue, positions).await
+    }
+
+    /// Ends the parking of messages that a queue has stored, and waits until that is committed. None of them has an entry
+    /// number below `from`.
+    pub(super) async fn unpark(&self, positions: PositionSet, from: u64) -> Option<()> {
+        let describe = move |history: &History| {
+            let parked = HistoryFilter { parked: Some(ParkCauses::ALL), ..HistoryFilter::default() };
+            let (mut selected, mut described, mut missing) =
+                (history.select(&parked, from), Vec::new(), positions.count());
+            while let Some(entries) = selected.next().filter(|_| missing > 0) {
+                for range in positions.within(entries.range) {
+                    missing = missing.saturating_sub(range.count());
+                    described.push((entries.cause.clone(), range));
+                }
+            }
+            Ok(described)
+        };
+        let (queue, mut rest) = (self.history.queue, self.read(describe).await?.into_iter().peekable());
+        while rest.peek().is_some() {
+            let entries = rest.by_ref().take(UNPARKED_RANGES_MAX).collect();
+            let command = |answer| Inspection::History(HistoryCommand::Unpark { queue, entries, answer });
+            self.inspector.as_ref()?.request(command).await?;
+        }
+        Some(())
     }
 
     /// Erases the entries that a replay has restored, if the history takes more than `space_bytes`. Returns the space

@@ -39,6 +39,8 @@ pub enum CountsTimeout {
 pub trait CatalogueReader: Send + Sync {
     /// Looks up a queue's definition by ID.
     fn spec_by_id(&self, queue: QueueId) -> Option<Arc<QueueSpec>>;
+    /// Looks up the definition of a deleted queue that still has a history or parked messages.
+    fn deleted_spec(&self, queue: QueueId) -> Option<Arc<QueueSpec>>;
     /// Describes a queue's placement and policies, together with `counts`.
     fn queue_info(&self, spec: Arc<QueueSpec>, counts: Option<Counts>) -> QueueInfo;
     /// The earlier declarations of the queue that clients may still use, oldest first.

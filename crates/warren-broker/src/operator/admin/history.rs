@@ -11,7 +11,8 @@ pub use warren_proto::operate::history::{
     EntryCounts, HistoryEntry, HistoryErased, HistoryFilter, HistoryListing, HistorySummary, RemovalCount,
 };
 use warren_types::history::HistoryLimits;
-use warren_types::{Position, QueueId, UnixMillis};
+use warren_types::parking::ParkCause;
+use warren_types::{Message, Position, QueueId, UnixMillis};
 
 use super::{AdminError, BindingInfo};
 use crate::access::Principal;
@@ -176,7 +177,7 @@ pub struct Undeleted {
 /// The operator interface for queue history. The caller must have checked the user's read permission on the queue.
 ///
 /// A name stands for the queue that has it now and for the deleted ones that had it. Every method fails with
-/// [`AdminError::NotFound`] if there is none. A queue without a history has no entries.
+/// [`AdminError::NotFound`] if there is none. A queue without a history has only its parked messages.
 #[async_trait]
 pub trait History: Send + Sync {
     /// Returns the limits of the newest queue with this name, or `None` if it keeps no history.
@@ -208,6 +209,9 @@ pub trait History: Send + Sync {
     ) -> Result<HistoryErased, AdminError>;
     /// Replays entries. The user needs write permission on the default exchange. Only an impersonator or an
     /// administrator may replay another user's `user_id` to another queue.
+    ///
+    /// A message is no longer parked once a durable destination has stored it, if that has the same name or the filter selects
+    /// only parked messages.
     async fn replay_history(
         &self,
         user: Option<&Principal>,
@@ -215,6 +219,15 @@ pub trait History: Send + Sync {
         queue: &str,
         request: ReplayRequest,
     ) -> Result<ReplayProgress, AdminError>;
+    /// Parks messages in a durable queue's history, and waits until that is committed. It checks no permission, so only the
+    /// broker's own components may call it. A repeated call parks the messages again.
+    async fn park(
+        &self,
+        vhost: &str,
+        queue: &str,
+        messages: Vec<Message>,
+        cause: ParkCause,
+    ) -> Result<(), AdminError>;
     /// Returns the deleted queues that can be restored, most recent deletion first.
     fn deleted_queues(&self, vhost: Option<&str>) -> Vec<Restorable>;
     /// Restores the deleted queue with this `id`, or the last one with this name. The user needs the permissions to

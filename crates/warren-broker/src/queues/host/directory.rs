@@ -7,6 +7,7 @@ use warren_catalogue::{Catalogue, Feature, holding_exchange, is_hidden, is_inter
 use warren_queue::QueueDirectory;
 use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_types::history::HistoryLimits;
+use warren_types::parking::ParkedLimits;
 use warren_types::{QueueHost, QueueId, QueueSettings, QueueSpec};
 
 /// The state machine's view of the catalogue.
@@ -89,6 +90,14 @@ impl QueueDirectory for Directory<'_> {
 
     fn history(&self, id: QueueId) -> Option<HistoryLimits> {
         self.0.history_limits(id)
+    }
+
+    fn parked_limits(&self, id: QueueId) -> Option<ParkedLimits> {
+        self.0.parked_limits(id)
+    }
+
+    fn keeps_parked(&self, id: QueueId) -> bool {
+        self.0.deleted_queue(id).is_some_and(|deleted| deleted.deletion.keeps_parked)
     }
 
     fn charged_vhost(&self, id: QueueId) -> Option<Arc<str>> {

@@ -3,7 +3,7 @@
 use warren_proto::history::HistoryStore as _;
 use warren_queue::{Input, TrimRequest, plan_trim};
 use warren_types::history::Pressure;
-use warren_types::{Position, QueueId};
+use warren_types::{Position, QueueId, QueueSpec};
 
 use super::{Backend, Directory, HostTask};
 use crate::queues::inspection::{HistoryCommand, Uncommitted};
@@ -72,6 +72,37 @@ impl HostTask {
                 // A small disk may be full before the next tick.
                 self.step(Input::Tick);
             }
+            HistoryCommand::Evict { queues, keep_bytes, pressure } => {
+                // Only replicated queues park.
+                if let Backend::Raft { replica, .. } = &self.backend {
+                    replica.with_histories(|store| {
+                        self.machine.evict_parked(store, queues, keep_bytes, pressure);
+                    });
+                }
+            }
+            HistoryCommand::Park { batch, answer } => {
+                let (ticket, committed) = self.commit_ticket();
+                let catalogue = self.catalogue.read();
+                let directory = Directory(&catalogue, self.host);
+                let result =
+                    self.machine.park(self.clock.now(), &directory, batch, ticket, &mut self.outputs);
+                if result.is_err() {
+                    self.removals.done(ticket);
+                }
+                let _gone = answer.send(Uncommitted { result, committed });
+            }
+            HistoryCommand::Unpark { queue, entries, answer } => {
+                let (ticket, catalogue) = (self.removals.ticket(answer), self.catalogue.read());
+                self.machine.unpark(&Directory(&catalogue, self.host), queue, entries, ticket);
+            }
+            HistoryCommand::ListParking { cause, answer } => {
+                let _gone = answer.send(self.machine.queues_with_parked(cause));
+            }
+            HistoryCommand::Close { queues, answer } => {
+                queues.into_iter().for_each(|queue| self.step(Input::QueueDeleted(queue)));
+                let ticket = self.removals.ticket(answer);
+                self.machine.confirm_leadership(ticket);
+            }
         }
     }
 
@@ -84,8 +115,13 @@ impl HostTask {
     }
 
     pub(super) fn report_dropped_history(&self, queue: QueueId, messages: u64, pressure: Pressure) {
+        self.report(queue, |spec| self.losses.dropped_history(spec, messages, pressure));
+    }
+
+    /// Calls `report` with the declaration of a current or deleted queue.
+    pub(super) fn report(&self, queue: QueueId, report: impl FnOnce(&QueueSpec)) {
         if let Some(spec) = self.catalogue.read().current_or_deleted_queue(queue) {
-            self.losses.dropped_history(spec, messages, pressure);
+            report(spec);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use tokio::sync::oneshot;
 use tracing::debug;
+use warren_proto::history::Evictable;
 use warren_proto::operate::HostBytes;
 use warren_proto::shard::StoredMessage;
 use warren_queue::VhostUsage;
@@ -121,7 +122,15 @@ impl HostTask {
             let usage = by_vhost.get(vhost.as_str()).unwrap_or(&unused);
             let waiting_queues =
                 usage.waiting_queues.iter().take_while(|_| *lists_waiting).map(|queue| queue.0).collect();
-            HostBytes { shard, bytes: usage.bytes, history_bytes: usage.history_bytes, waiting_queues }
+            let evictable = usage.evictable.values().copied().fold(Evictable::default(), Evictable::union);
+            HostBytes {
+                shard,
+                bytes: usage.bytes,
+                history_bytes: usage.history_bytes,
+                waiting_queues,
+                evictable: None,
+            }
+            .with_evictable(evictable)
         };
         vhosts.iter().map(report).collect()
     }

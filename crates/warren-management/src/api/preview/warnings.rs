@@ -108,6 +108,7 @@ fn describe_loss(loss: &Loss) -> String {
         Risk::GroupLength { dead_letters, .. } => ("group-max-length", drop(dead_letters), false, MESSAGES),
         Risk::Retention { .. } => ("the retention limit", "discard", true, MESSAGES),
         Risk::Expiry { .. } => ("queue expiry", "delete", false, MESSAGES),
+        Risk::Parked(_) => ("the parking limit", "erase", true, ["parked message", "parked messages"]),
         Risk::History { .. } => ("the history limit", "erase", false, ["history entry", "history entries"]),
     };
     let text = match loss.count {

@@ -208,6 +208,7 @@ fn audit_filter(filter: &HistoryFilter) -> String {
         connection,
         host,
         ignore_case: _,
+        parked: _,
     } = filter;
     let name = |key, name: &Option<String>| name.as_ref().map(|name| format!("; {key} {name:?}"));
     let parts = [

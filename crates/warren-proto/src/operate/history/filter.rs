@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use warren_types::history::{Cause, Reasons};
+use warren_types::parking::ParkCauses;
 use warren_types::{QueueId, UnixMillis};
 
 use super::pinned::ReplayPin;
@@ -35,6 +36,8 @@ pub struct HistoryFilter {
     pub connection: Option<String>,
     /// The client's IP address.
     pub host: Option<String>,
+    /// Selects only the messages that are parked for one of these causes. It needs log format 12.
+    pub parked: Option<ParkCauses>,
 }
 
 impl Default for HistoryFilter {
@@ -51,6 +54,7 @@ impl Default for HistoryFilter {
             consumer: None,
             connection: None,
             host: None,
+            parked: None,
         }
     }
 }
@@ -73,6 +77,7 @@ impl HistoryFilter {
             && is(&self.consumer, &cause.actor.consumer)
             && (is(&self.connection, name) || is(&self.connection, client_name))
             && is(&self.host, host)
+            && self.parked.is_none_or(|causes| cause.parked.is_some_and(|cause| causes.contains(cause)))
     }
 
     /// Returns whether the filter has a condition that needs log format 11.
@@ -107,7 +112,7 @@ fn is_shown_as(name: &str, wanted: &str) -> bool {
 wire_structs! {
     HistoryFilter <=> wire::HistoryFilter {
         since as since_ms, until as until_ms, reasons, search, entry, operation, user, consumer, connection, host,
-        ignore_case
+        ignore_case, parked
     }
 }
 

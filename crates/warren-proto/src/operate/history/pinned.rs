@@ -72,7 +72,7 @@ pub struct HistorySurvey {
 pub struct SelectionId {
     /// The [ID](ReplayPin::id) of its pin.
     pub id: u64,
-    /// Whether it undoes a purge or a deletion, whose messages all return even if they share an original.
+    /// Whether it undoes a purge or a deletion, or returns parked messages. These all return even if they share an original.
     pub is_operation: bool,
 }
 

@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "test code")]
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use warren_proto::session::{
@@ -16,7 +16,8 @@ use warren_queue::{
     DeadLetter, HandoverStage, HostLeader, Input, LeaderConfig, MemoryStore, Output, QueueDirectory,
     SessionKey, plan_trim,
 };
-use warren_types::history::{Actor, Cause, HistoryLimits, Pressure, RemovalReason};
+use warren_types::history::{Actor, Cause, Erasure, HistoryLimits, Pressure, RemovalReason};
+use warren_types::parking::{ParkCause, ParkedLimits};
 use warren_types::{
     AckMode, FieldTable, Message, NodeId, Position, PositionRange, QueueHost, QueueId, QueueSettings,
     QueueSpec, RequestId, SessionId, SessionPublish, ShardId, SubscriptionId, UnixMillis,
@@ -40,6 +41,8 @@ pub struct Directory {
     pub allows_segments: bool,
     /// The deleted queues that can be restored, and the limits of their histories.
     pub deleted: BTreeMap<QueueId, HistoryLimits>,
+    /// The deleted queues that stay for their parked messages.
+    pub expired: BTreeSet<QueueId>,
 }
 
 impl Directory {
@@ -75,7 +78,7 @@ impl QueueDirectory for Directory {
 
     fn charged_vhost(&self, id: QueueId) -> Option<Arc<str>> {
         self.charges.set(self.charges.get() + 1);
-        (self.queues.contains_key(&id) || self.deleted.contains_key(&id)).then(|| "/".into())
+        (self.queues.contains_key(&id) || self.deleted_by(id).is_some()).then(|| "/".into())
     }
 
     fn newest(&self) -> QueueId {
@@ -92,7 +95,16 @@ impl QueueDirectory for Directory {
     }
 
     fn deleted_by(&self, id: QueueId) -> Option<String> {
-        self.deleted.contains_key(&id).then(|| "ops".to_owned())
+        (self.deleted.contains_key(&id) || self.keeps_parked(id)).then(|| "ops".to_owned())
+    }
+
+    fn parked_limits(&self, id: QueueId) -> Option<ParkedLimits> {
+        let limits = self.settings.get(&id).map(|settings| settings.parked_limits).unwrap_or_default();
+        (self.queues.contains_key(&id) || self.deleted_by(id).is_some()).then_some(limits)
+    }
+
+    fn keeps_parked(&self, id: QueueId) -> bool {
+        self.expired.contains(&id)
     }
 
     fn allows_segments(&self, _: QueueId) -> bool {
@@ -186,6 +198,8 @@ pub struct Harness {
     pub delivery_limit_drops: Vec<(QueueId, u64)>,
     /// The history entries that were dropped early.
     pub history_drops: Vec<(QueueId, u64, Pressure)>,
+    pub parked: Vec<(QueueId, ParkCause, u64)>,
+    pub erasures: Vec<(QueueId, Erasure, u64)>,
     /// The tickets of operator-requested removals that have been recorded.
     pub removed: Vec<u64>,
     /// The sequence numbers of nacked publishes.
@@ -226,6 +240,8 @@ impl Harness {
             purged: Vec::new(),
             delivery_limit_drops: Vec::new(),
             history_drops: Vec::new(),
+            parked: Vec::new(),
+            erasures: Vec::new(),
             removed: Vec::new(),
             nacked: Vec::new(),
             frames: BTreeMap::new(),
@@ -327,7 +343,7 @@ impl Harness {
         self.handle_outputs(outputs);
     }
 
-    fn handle_outputs(&mut self, outputs: Vec<Output>) {
+    pub fn handle_outputs(&mut self, outputs: Vec<Output>) {
         for output in outputs {
             match output {
                 Output::Record(record) => {
@@ -390,6 +406,8 @@ impl Harness {
                 Output::HistoryDropped { queue, messages, pressure } => {
                     self.history_drops.push((queue, messages, pressure))
                 }
+                Output::Parked { queue, cause, messages } => self.parked.push((queue, cause, messages)),
+                Output::Erased { queue, cause, messages } => self.erasures.push((queue, cause, messages)),
                 Output::Purged { queue } => self.purged.push(queue),
                 Output::Removed(ticket) => self.removed.push(ticket),
                 Output::DeleteQueue { queue } => self.deletes.push(queue),

@@ -167,6 +167,9 @@ impl World {
                 }
                 load @ (Output::Load { .. } | Output::Read { .. }) => self.loads.push_back(load),
                 Output::DeadLetter(letter) => panic!("{} has no dead-letter exchange", letter.queue),
+                Output::Parked { queue, .. } | Output::Erased { queue, .. } => {
+                    panic!("{queue} has no history")
+                }
                 Output::DeliveryLimitDropped { queue, .. } => panic!("{queue} has no delivery limit"),
                 Output::FindHead { queue, .. } => panic!("{queue} is not a stream"),
                 Output::Purged { queue } => panic!("{queue} has no dead letters"),

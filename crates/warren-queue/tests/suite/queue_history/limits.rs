@@ -6,6 +6,7 @@ use warren_proto::history::{HistoryIndex, HistoryUsage};
 use warren_queue::{MemoryStore, TrimRequest, plan_trim};
 use warren_types::groups::QueueControl;
 use warren_types::history::Pressure;
+use warren_types::parking::ParkCause;
 use warren_types::{Position, UnixMillis};
 
 use super::*;
@@ -119,6 +120,14 @@ impl HistoryStore for Heavy<'_> {
         HistoryUsage { memory: usage.messages * self.1, ..usage }
     }
 
+    fn parked_in_lane(&self, lane: QueueId, cause: ParkCause) -> HistoryUsage {
+        self.0.parked_in_lane(lane, cause)
+    }
+
+    fn parked_in(&self, lane: QueueId, cause: ParkCause, range: PositionRange) -> Vec<PositionRange> {
+        self.0.parked_in(lane, cause, range)
+    }
+
     fn archived(&self, lane: QueueId, range: PositionRange) -> Vec<PositionRange> {
         self.0.archived(lane, range)
     }
@@ -145,6 +154,7 @@ fn a_history_may_use_an_eighth_of_its_maximum_size_as_memory_and_at_least_16_mib
             expired_to: UnixMillis(0),
             max_bytes: max_mib << 20,
             cap: None,
+            parked: warren_queue::ParkedBounds::default(),
             steps_max: 1 << 16,
         };
         let trim = plan_trim(&Heavy(&harness.store, mib_each << 20), request);

@@ -103,8 +103,7 @@ impl ApiRequest<'_> {
         // A queue that has got a message or a consumer since the preview stays, with its bindings.
         let is_conditional = !is_forced;
         for queue in &removals.queues {
-            let result =
-                self.admin.delete_queue(&queue.vhost, &queue.name, is_conditional, is_conditional).await;
+            let result = self.admin.prune_queue(&queue.vhost, &queue.name, is_conditional).await;
             self.record_deletion(&queue_identity(queue), result)?;
         }
         let deleted: BTreeSet<&str> = removals.queues.iter().map(|queue| &*queue.name).collect();

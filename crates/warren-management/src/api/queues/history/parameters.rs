@@ -97,6 +97,7 @@ impl<'a> Parameters<'a> {
             connection: text("connection")?,
             host: text("host")?,
             ignore_case: self.flag("ignore_case")?,
+            parked: None,
         })
     }
 
