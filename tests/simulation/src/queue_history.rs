@@ -6,12 +6,14 @@
 //! | consumer | acks, rejects, requeues, and disconnects with unacked deliveries |
 //! | operator | lists, purges, erases, replays, deletes and undeletes, and repeats the requests that fail |
 //!
-//! [`ledger`] holds the checks. [`policy`] enables history for the queues of the other workloads.
+//! [`ledger`] holds the checks. [`policy`] enables history for the queues of the other workloads. [`parking`] adds a queue
+//! with clients of its own.
 
 mod admin;
 mod clients;
 mod ledger;
 mod operator;
+mod parking;
 pub(crate) mod policy;
 
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use warren_types::{AMQPValue, FieldTable};
 pub(crate) use self::admin::AdminClient;
 use self::ledger::Ledger;
 use self::operator::Operator;
+use self::parking::Jobs;
 use crate::clients::ClientContext;
 use crate::rng::Rng;
 use crate::runtime::NodeRuntime;
@@ -66,6 +69,7 @@ pub(crate) struct HistoryWorkload {
     admin: AdminClient,
     settings: Settings,
     ledger: Arc<Mutex<Ledger>>,
+    jobs: Arc<Mutex<Jobs>>,
 }
 
 impl HistoryWorkload {
@@ -77,17 +81,22 @@ impl HistoryWorkload {
         };
         context.trace.record(format_args!("{QUEUE}: {settings:?}"));
         let ledger = Ledger::new(context.history.clone(), context.trace.clone(), settings);
-        Self { context, admin, settings, ledger: Arc::new(Mutex::new(ledger)) }
+        Self { context, admin, settings, ledger: Arc::new(Mutex::new(ledger)), jobs: Arc::default() }
     }
 
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock()
     }
 
+    pub(crate) fn jobs(&self) -> MutexGuard<'_, Jobs> {
+        self.jobs.lock()
+    }
+
     /// Starts the operator, which declares the queue and then starts the clients.
     pub(crate) fn start(&self, clients: &NodeRuntime, rng: &mut Rng) {
         self.context.controls.publishers.fetch_add(1, Ordering::Relaxed);
         clients.spawn(Operator::run(self.clone(), rng.fork()));
+        clients.spawn(self.clone().run_parking(rng.fork()));
     }
 
     fn must_stop(&self) -> bool {

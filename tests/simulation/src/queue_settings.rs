@@ -53,7 +53,7 @@ impl QueueSettings {
             arguments.push(("x-dead-letter-exchange", Text("")));
             arguments.push(("x-dead-letter-routing-key", Text(DEAD_LETTER_QUEUE)));
         } else if queue_type == QueueKind::Quorum {
-            // The default limit would drop a message that is returned too often.
+            // The default limit would park a message that is returned too often.
             arguments.push(("x-delivery-limit", Number(1_000_000)));
         }
         let deduplicates = has(&arguments, "x-message-deduplication");

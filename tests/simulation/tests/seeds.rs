@@ -197,6 +197,7 @@ fn a_history_keeps_its_guarantees() {
         "HistoryRestored",
         "HistorySkipped",
         "HistoryOrdered",
+        "ParkedReturned",
     ];
     pass_until_counted("--history", &counters);
     pass_until_counted("--amqp --history-policy", &["HistoryPolicies"]);

@@ -7,6 +7,7 @@ use warren_proto::session::DeleteOutcome;
 use warren_queue::DeathReason;
 use warren_types::groups::GroupState;
 use warren_types::history::RemovalReason;
+use warren_types::parking::ParkCause;
 
 /// The time at which every case starts. Scheduled messages fall on both sides of a time bucket's end.
 pub const START_MS: u64 = (3_400_000 << 19) - 5_250;
@@ -90,7 +91,7 @@ pub enum Op {
     Erase(usize),
 
     Wait(u64),
-    /// The destination of at-least-once dead letters stops accepting them, or accepts them again.
+    /// The destination of dead letters stops accepting them, or accepts them again.
     DeadLetterOutage(bool),
     Reconnect(u8),
     /// A home node restarts, and loses its clients.
@@ -226,6 +227,7 @@ pub struct Entry {
     pub deliveries: u32,
     pub by: Option<Remover>,
     pub is_dead_lettered: bool,
+    pub parked: Option<ParkCause>,
 }
 
 /// The user and the consumer that a history entry names.

@@ -31,6 +31,8 @@ fn values(row: &Argument) -> &'static [&'static str] {
         ("x-delayed-retry-multiplier", _) => &["2"],
         ("x-history-ttl", _) => &["0", "3000", "30000", "1000000"],
         ("x-history-max-bytes", _) => &["25", "80"],
+        ("x-parked-ttl", _) => &["0", "3000", "30000"],
+        ("x-parked-max-bytes", _) => &["25", "80"],
         ("x-delayed-retry-jitter", _) => &["0.5"],
         (
             "x-overflow"

@@ -109,7 +109,7 @@ impl HistoryWorkload {
     }
 
     /// Connects to a random node, retrying until it succeeds.
-    async fn connect(&self, rng: &mut Rng) -> Connection {
+    pub(super) async fn connect(&self, rng: &mut Rng) -> Connection {
         loop {
             let host = 1 + rng.index(self.context.controls.nodes.load(Ordering::Relaxed));
             let opening =
@@ -121,7 +121,7 @@ impl HistoryWorkload {
         }
     }
 
-    fn record_end(&self, client: &str, result: io::Result<()>) {
+    pub(super) fn record_end(&self, client: &str, result: io::Result<()>) {
         match result {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 self.context.history.violation(format_args!("protocol: {client} of {QUEUE}: {error}"));
@@ -133,10 +133,10 @@ impl HistoryWorkload {
 }
 
 /// Returns a random time within the next `max_ms`.
-fn within(rng: &mut Rng, max_ms: u64) -> Instant {
+pub(super) fn within(rng: &mut Rng, max_ms: u64) -> Instant {
     Instant::now() + Duration::from_millis(rng.range(1, max_ms))
 }
 
-fn unexpected(event: &Event) -> io::Error {
+pub(super) fn unexpected(event: &Event) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("unexpected {event:?}"))
 }

@@ -1,4 +1,5 @@
-//! Connects the history workload and the history policy to the nodes, and watches for entries that are dropped early.
+//! Connects the history workload and the history policy to the nodes, and watches for removals that nobody has
+//! asked for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,6 +59,7 @@ impl HistoryRun {
     pub(super) fn counters(&self) -> BTreeMap<String, u64> {
         let mut counters = self.workload.as_ref().map(|one| one.ledger().counters()).unwrap_or_default();
         counters.insert("HistoryPolicies".to_owned(), self.policies.load(Ordering::Relaxed));
+        counters.extend(self.workload.as_ref().map(|one| ("ParkedReturned".to_owned(), one.jobs().returned)));
         counters.insert("HistoryDiskDrops".to_owned(), self.drops.values().sum());
         counters
     }
@@ -77,8 +79,12 @@ impl World {
                 machine.with_admin(request);
             }
         }
+        if now.is_multiple_of(POLL_INTERVAL_MS) {
+            self.check_removal_causes();
+        }
         let run = &mut self.queue_history;
         let Some(workload) = &run.workload else { return };
+        workload.jobs().may_evict = run.has_disk_pressure;
         let mut ledger = workload.ledger();
         ledger.has_hold = self.mix.has_hold;
         ledger.has_clock_skew |= self.machines.iter().any(|machine| machine.clock_skew_s != 0);
@@ -102,12 +108,40 @@ impl World {
         ledger.allowed_drops = ledger.allowed_drops.max(run.drops.values().sum());
     }
 
+    /// Fails if a node has removed a message for a cause that no client, operator or setting has asked for.
+    fn check_removal_causes(&self) {
+        for machine in &self.machines {
+            let Some(node) = machine.node() else { continue };
+            let done = node.admin().local_traffic().total;
+            let dropped = done.drop_undeliverable
+                + done.drop_dead_unroutable
+                + done.drop_dead_refused
+                + done.drop_cycle;
+            // No workload limits its parked messages or its virtual host, and nothing is parked under a hold.
+            let unrequested = [
+                if self.mix.has_hold { 0 } else { dropped },
+                if self.queue_history.has_disk_pressure { 0 } else { done.evict_parked_disk },
+                done.evict_parked_max_bytes + done.evict_parked_index_size + done.drop_parked_limit,
+            ];
+            if unrequested != [0; 3] {
+                self.history
+                    .violation(format_args!("unrequested: node {} has removed {done:?}", machine.host));
+            }
+        }
+    }
+
     /// Waits for the operator's final checks.
     pub(super) fn finish_queue_history(&mut self) {
         let Some(workload) = self.queue_history.workload.clone() else { return };
         if !self.until(FINISH_TIMEOUT_MS, |_| workload.ledger().is_finished) {
             let failure = self.queue_history.admin.last_failure();
             self.history.violation(format_args!("stuck: the history's operator has not finished: {failure}"));
+        }
+        if !self.until(FINISH_TIMEOUT_MS, |_| workload.jobs().is_finished) {
+            let (missing, failure) = (workload.jobs().missing(), self.queue_history.admin.last_failure());
+            self.history.violation(format_args!(
+                "lost: the jobs {missing:?} are neither acked nor parked: {failure}"
+            ));
         }
     }
 }

@@ -56,7 +56,9 @@ pub(crate) async fn run(sessions: Arc<Sessions>, jobs: Arc<Mailbox<DeadLetterJob
     loop {
         tokio::select! {
             biased;
-            Some((queue, schedule)) = attempts.next() => _ = schedules.insert(queue, schedule),
+            Some((queue, schedule)) = attempts.next() => {
+                schedules.insert(queue, schedule);
+            }
             () = tokio::time::sleep_until(next_poll) => {}
         }
         if Instant::now() >= next_poll {

@@ -42,6 +42,7 @@ impl Cluster<'_> {
                 deliveries: selected.cause.deliveries,
                 by: remover(&selected.cause.actor),
                 is_dead_lettered: selected.cause.dead_letter_exchange.as_deref() == Some("failed"),
+                parked: selected.cause.parked,
             };
             for position in selected.range.iter() {
                 let (lane, stored) = self.read_archived(position);
@@ -86,8 +87,8 @@ impl Cluster<'_> {
                 break;
             }
         }
-        let ttl_ms =
-            self.directory.settings[&Q].history.or(self.store.index(Q).unwrap().limits()).unwrap().ttl_ms;
+        let limits = self.directory.settings[&Q].history.or(self.store.index(Q).unwrap().limits());
+        let ttl_ms = limits.map_or(0, |limits| limits.ttl_ms);
         let mut result = self.append(batch.clone(), ttl_ms);
         match self.change {
             Some(LeaderChange::CrashWithRecordInFlight { is_committed: false }) => {

@@ -12,9 +12,10 @@ use std::sync::Arc;
 use warren_proto::history::HistoryStore;
 use warren_proto::shard::Record;
 use warren_queue::{
-    DeadLetter, HandoverStage, HomeConfig, HomeOutput, HomeSession, HostLeader, Input, LeaderConfig,
-    MemoryStore, Output, SessionKey, plan_trim, read_ranges,
+    DeadLetter, DeadLetterFailure, HandoverStage, HomeConfig, HomeOutput, HomeSession, HostLeader, Input,
+    LeaderConfig, MemoryStore, Output, SessionKey, plan_trim, read_ranges,
 };
+use warren_types::history::Erasure;
 use warren_types::{NodeId, Position, QueueHost, QueueSettings, SessionId, UnixMillis};
 
 use crate::case::{Case, Fault, LeaderChange, Observation, Op, START_MS, Settings, Setup};
@@ -45,6 +46,8 @@ pub struct Cluster<'a> {
     /// The last ticket that the leader has reported as committed.
     committed: u64,
     has_outage: bool,
+    /// Whether the current operation requests an erasure.
+    is_erasing: bool,
     fault: Option<Fault>,
     /// The leader change during the current operation.
     pub change: Option<LeaderChange>,
@@ -106,6 +109,7 @@ impl<'a> Cluster<'a> {
             dead_letters: VecDeque::new(),
             committed: 0,
             has_outage: false,
+            is_erasing: false,
             fault: None,
             change: None,
             published: 0,
@@ -124,6 +128,7 @@ impl<'a> Cluster<'a> {
     /// Executes a resolved operation completely.
     pub fn apply(&mut self, op: &Op, fault: Option<Fault>) -> Observation {
         self.change = None;
+        self.is_erasing = matches!(op, Op::Erase(_));
         let may_be_stale = self.node_of(op).is_some() || matches!(op, Op::Crash(..) | Op::Restart(_));
         let stale =
             self.stale_directory.clone().filter(|_| may_be_stale && fault == Some(Fault::StaleCatalogue));
@@ -207,6 +212,11 @@ impl<'a> Cluster<'a> {
             self.step(Input::Tick);
             self.run();
         }
+        // A second one enforces the size of the parked messages, once the expired ones are gone.
+        if !self.store.parked(Q).is_empty() {
+            self.step(Input::Tick);
+            self.run();
+        }
         self.observe()
     }
 
@@ -222,8 +232,11 @@ impl<'a> Cluster<'a> {
     }
 
     fn update_settings(&mut self) {
-        let settings =
-            QueueSettings { conversions: self.conversions, ..effective(&self.arguments, &self.policy) };
+        let settings = QueueSettings {
+            conversions: self.conversions,
+            parks: !self.case.setup.contains(&Setup::Transient),
+            ..effective(&self.arguments, &self.policy)
+        };
         self.directory.settings.insert(Q, Arc::new(settings));
         self.directory.revision += 1;
         self.directory.settings_revision += 1;
@@ -317,8 +330,13 @@ impl<'a> Cluster<'a> {
                 }),
             }
         } else if let Some(letter) = self.dead_letters.pop_front_if(|_| may_dead_letter) {
-            self.receive_dead_letter(&letter);
-            self.step(Input::DeadLettered { queue: Q, position: letter.position });
+            let (queue, position) = (Q, letter.position);
+            if self.has_outage {
+                self.step(Input::DeadLetterFailed { queue, position, failure: DeadLetterFailure::Refused });
+            } else {
+                self.receive_dead_letter(&letter);
+                self.step(Input::DeadLettered { queue, position });
+            }
         } else {
             return false;
         }
@@ -358,6 +376,24 @@ impl<'a> Cluster<'a> {
                     self.step(Input::TrimPlanned { queue: request.queue, trim });
                 }
                 Output::HistoryDropped { .. } => panic!("entries were dropped without pressure"),
+                Output::Erased { cause, .. } => {
+                    let is_requested = match cause {
+                        Erasure::Requested => self.is_erasing,
+                        // The comparison checks which entries these remove.
+                        Erasure::HistoryLimits | Erasure::ParkedLimits => true,
+                        Erasure::Forwarded
+                        | Erasure::HistoryPressure(_)
+                        | Erasure::Evicted(_)
+                        | Erasure::QueueDeleted => false,
+                    };
+                    assert!(is_requested, "nobody has asked for an erasure with the cause {cause:?}");
+                }
+                Output::DeliveryLimitDropped { .. } => {
+                    assert!(
+                        !self.directory.settings[&Q].parks,
+                        "nobody has asked to drop a message at the delivery limit"
+                    );
+                }
                 Output::Removed(ticket) => self.committed = ticket,
                 Output::DeadLetter(letter) => self.dead_letters.push_back(*letter),
                 Output::Purged { .. } => self.dead_letters.clear(),

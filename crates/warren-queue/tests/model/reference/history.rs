@@ -5,6 +5,7 @@
 use warren_queue::{DeathReason, RECEIPT_GRACE_MS};
 use warren_types::Overflow;
 use warren_types::history::RemovalReason;
+use warren_types::parking::ParkCause;
 
 use super::{Choices, Message, Model, Reason, State};
 use crate::case::{
@@ -23,6 +24,9 @@ pub(super) struct Trace {
     may_lack_holder: bool,
     may_lack_deliveries: bool,
     pub(super) is_dead_lettered: bool,
+    /// Whether the destination has refused the dead letter, and whether the queue had kept it for a retry.
+    pub(super) is_refused: bool,
+    pub(super) was_pending: bool,
     pub(super) is_replayed: bool,
 }
 
@@ -60,6 +64,10 @@ impl Trace {
         self.may_lack_deliveries |= !has_history;
     }
 
+    pub(super) fn on_put_back(&mut self) {
+        (self.is_dead_lettered, self.is_refused, self.was_pending) = (false, false, false);
+    }
+
     pub(super) fn erase(&mut self) {
         self.stage = Stage::Absent;
     }
@@ -72,6 +80,10 @@ impl Trace {
 impl Message {
     pub(super) fn is_in_history(&self) -> bool {
         self.trace.archived().is_some()
+    }
+
+    fn is_parked(&self) -> bool {
+        self.trace.archived().is_some_and(|(_, entry)| entry.parked.is_some())
     }
 }
 
@@ -92,7 +104,8 @@ impl Model {
                 (self.messages[id].state, self.messages[id].trace.stage)
             {
                 let entry = self.entry(&self.messages[id], reason, change, actual.history.get(&id));
-                let archived = self.settings.history.map(|_| Stage::Archived { step: self.step, entry });
+                let is_kept = self.settings.history.is_some() || entry.parked.is_some();
+                let archived = is_kept.then_some(Stage::Archived { step: self.step, entry });
                 self.messages[id].trace.stage = archived.unwrap_or_default();
             }
         }
@@ -113,7 +126,10 @@ impl Model {
         }));
         // The oldest entries go first. The leader chooses the order of those that one operation has added.
         entries.sort_by_key(|(order, ..)| *order);
-        let mut bytes = self.bytes(Message::is_in_history);
+        let (parked, entries): (Vec<_>, Vec<_>) =
+            entries.into_iter().partition(|(.., entry)| entry.parked.is_some());
+        self.limit_parked(parked.into_iter().map(|(_, id, entry)| (id, entry)).collect());
+        let mut bytes = self.bytes(|m| m.is_in_history() && !m.is_parked());
         for ((_, _, size), id, entry) in entries {
             if bytes > max_bytes || START_MS + entry.removed_at + ttl_ms <= self.now {
                 self.messages[id].trace.erase();
@@ -124,6 +140,54 @@ impl Model {
         }
     }
 
+    /// Applies a user's limits to the parked messages, which come oldest first. No other limit applies to them.
+    fn limit_parked(&mut self, mut parked: Vec<(usize, Entry)>) {
+        let limits = self.settings.parked_limits;
+        let has_expired =
+            |entry: &Entry| limits.ttl_ms.is_some_and(|ms| START_MS + entry.removed_at + ms <= self.now);
+        parked.sort_by_key(|(_, entry)| (!has_expired(entry), !entry.parked.unwrap().is_evictable()));
+        let mut bytes = self.bytes(Message::is_parked);
+        for (id, entry) in parked {
+            if has_expired(&entry) || limits.max_bytes.is_some_and(|max| bytes > max) {
+                self.messages[id].trace.erase();
+                bytes -= self.messages[id].size();
+            } else {
+                self.expected.history.insert(id, entry);
+            }
+        }
+    }
+
+    /// Whether a client, an operator or a setting has asked for a removal.
+    fn is_requested(&self, reason: Reason, trace: &Trace) -> bool {
+        match reason {
+            // A consumer's choice, or a nack to the publisher.
+            Reason::Acked | Reason::Refused => true,
+            // An operator's command.
+            Reason::Purged | Reason::Deleted | Reason::Moved => true,
+            // The publisher has supplied the key, and a setting acts on it.
+            Reason::Duplicate | Reason::Superseded => true,
+            // A dead letter exchange asks to forward the message, and not to drop it.
+            Reason::Died(_) if trace.is_dead_lettered => !trace.is_refused,
+            Reason::Died(DeathReason::Rejected | DeathReason::Expired | DeathReason::MaxLength) => true,
+            // The limit asks only to stop the deliveries.
+            Reason::Died(DeathReason::DeliveryLimit) => false,
+        }
+    }
+
+    fn park_cause(&self, reason: Reason, trace: &Trace, actual: Option<&Entry>) -> Option<ParkCause> {
+        if !self.is_durable || self.is_requested(reason, trace) {
+            return None;
+        }
+        // A leader that has started since the change of settings knows only the new ones.
+        let is_at_least_once = (trace.is_dead_lettered && self.settings.is_at_least_once())
+            || (trace.was_pending && actual.is_none_or(|entry| entry.parked == Some(ParkCause::AtLeastOnce)));
+        Some(match reason {
+            _ if is_at_least_once => ParkCause::AtLeastOnce,
+            Reason::Died(DeathReason::DeliveryLimit) => ParkCause::DeliveryLimit,
+            _ => ParkCause::Refused,
+        })
+    }
+
     fn entry(
         &self,
         message: &Message,
@@ -132,6 +196,7 @@ impl Model {
         actual: Option<&Entry>,
     ) -> Entry {
         let trace = &message.trace;
+        let parked = self.park_cause(reason, trace, actual);
         // A new leader gets a consumer's name from its home node, but may record an ack during the takeover without it.
         let is_claimed = reason == Reason::Acked
             && change.is_none()
@@ -162,7 +227,7 @@ impl Model {
         };
         let is_dead_lettered =
             trace.is_dead_lettered && matches!(message.state, State::Removed(Reason::Died(_)));
-        Entry { reason, removed_at: self.now - START_MS, deliveries, by, is_dead_lettered }
+        Entry { reason, removed_at: self.now - START_MS, deliveries, by, is_dead_lettered, parked }
     }
 
     /// Appends copies of the entries from `first` on, up to the first one that does not fit.
@@ -171,7 +236,7 @@ impl Model {
         let was_superseded =
             find!(choices.actual.responses, Response::Replayed { superseded, .. } => superseded) == Some(1);
         let (mut appended, mut skipped, mut superseded) = (0, 0, 0);
-        let ttl_ms = self.history_limits.unwrap().ttl_ms;
+        let ttl_ms = self.history_limits.map_or(0, |limits| limits.ttl_ms);
         let (was_within_limits, drops) = (self.first_over_limit().is_none(), self.drops());
         let mut batch = self.select(Message::is_in_history);
         batch.retain(|id| *id >= first);

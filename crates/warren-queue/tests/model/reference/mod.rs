@@ -1,7 +1,8 @@
 //! The reference model: a queue as one list of messages, with no log, cache or leader.
 //!
 //! A message is never taken off the list. It ends in a state that names the reason for its removal, so the comparison
-//! with the store accounts for every accepted message at every step.
+//! with the store accounts for every accepted message at every step. A durable queue must park a message unless somebody
+//! has asked for its removal (`history::Model::is_requested`).
 //!
 //! `operations` has the effect of each operation, `rules` has the changes that a queue makes by itself, and `history`
 //! has the entries of removed messages and their replay.
@@ -30,6 +31,7 @@ pub struct Model {
     policy: Settings,
     settings: Rc<QueueSettings>,
     is_auto_delete: bool,
+    is_durable: bool,
     /// Whether messages have arrived while priorities were ignored. They stay ignored until no message is waiting.
     is_mixed: bool,
     /// Whether the current operation must find that no message is waiting.
@@ -178,6 +180,7 @@ impl Model {
             arguments: case.arguments.clone(),
             settings: effective(&case.arguments, &Vec::new()).into(),
             is_auto_delete: case.setup.contains(&Setup::AutoDelete),
+            is_durable: !case.setup.contains(&Setup::Transient),
             now: START_MS,
             last_used: START_MS,
             ..Self::default()

@@ -440,7 +440,7 @@ impl Model {
 
     fn put_back(&mut self, id: usize, state: State) {
         (self.messages[id].state, self.messages[id].has_returned) = (state, true);
-        self.messages[id].trace.is_dead_lettered = false;
+        self.messages[id].trace.on_put_back();
     }
 
     /// A message that was replaced meanwhile returns only if the newest value is still delivered after it.

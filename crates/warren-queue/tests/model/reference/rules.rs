@@ -236,8 +236,12 @@ impl Model {
     fn dead_letter(&mut self, id: usize, reason: DeathReason) {
         let message = &mut self.messages[id];
         message.trace.is_dead_lettered = true;
+        message.trace.was_pending |= message.is_dead_letter();
+        message.trace.is_refused = self.has_outage;
         if self.has_outage && self.settings.keeps_dead_letters {
             message.state = State::DeadLetter(reason);
+        } else if self.has_outage {
+            message.state = State::Removed(Reason::Died(reason));
         } else {
             message.state = State::Removed(Reason::Died(reason));
             self.expected.dead_letters.insert(id, (reason, message.failures, message.is_annotated));

@@ -343,7 +343,7 @@ impl Harness {
         self.handle_outputs(outputs);
     }
 
-    pub fn handle_outputs(&mut self, outputs: Vec<Output>) {
+    fn handle_outputs(&mut self, outputs: Vec<Output>) {
         for output in outputs {
             match output {
                 Output::Record(record) => {

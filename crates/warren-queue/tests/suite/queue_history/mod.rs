@@ -5,6 +5,7 @@
 mod copies;
 mod deletion;
 mod limits;
+mod parking;
 mod pins;
 mod replay;
 mod replayed_keys;
