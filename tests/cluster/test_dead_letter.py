@@ -47,17 +47,18 @@ def test_every_expired_message_reaches_the_dead_letter_queue_though_the_leader_i
     leader.wait_ready()
 
 
-def test_what_a_rule_ends_is_told_and_counted_and_what_must_not_end_stays(single):
-    """No limit asked for it, no client took it: in a circle,
-    without a queue, refused, or failed too often."""
+def test_a_transient_queue_logs_and_counts_the_dead_letters_that_a_durable_one_keeps(single):
     node = single.nodes[0]
     client = connected(single)
     client.call(1, "confirm.select")
 
-    def dying(queue, to, **more):
+    def dying(queue, to, durable=False, **more):
         arguments = {"x-message-ttl": 50, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": to}
         client.declare(
-            1, queue, durable=True, arguments=arguments | {f"x-{key}": value for key, value in more.items()}
+            1,
+            queue,
+            durable=durable,
+            arguments=arguments | {f"x-{key}": value for key, value in more.items()},
         )
 
     dying("loop", "loop")
@@ -65,7 +66,7 @@ def test_what_a_rule_ends_is_told_and_counted_and_what_must_not_end_stays(single
     dying("refused", "full")
     client.declare(1, "full", durable=True, arguments={"x-max-length": 0, "x-overflow": "reject-publish"})
     keeps = {"queue-type": "quorum", "overflow": "reject-publish", "dead-letter-strategy": "at-least-once"}
-    dying("kept", "kept", **keeps)
+    dying("kept", "kept", durable=True, **keeps)
     client.declare(1, "poison", durable=True, arguments={"x-queue-type": "quorum", "x-delivery-limit": 0})
     for queue in ("loop", "nowhere", "refused", "kept", "poison"):
         client.publish_confirmed(1, "", queue, b"1", b"2")
@@ -75,13 +76,15 @@ def test_what_a_rule_ends_is_told_and_counted_and_what_must_not_end_stays(single
 
     def counted():
         lines = urllib.request.urlopen(metrics, timeout=10).read().decode().splitlines()
-        return [line.split()[1] for line in lines if line.startswith("warren_") and "_dropped_" in line] == [
-            "2"
-        ] * 4
+        values = dict(line.split() for line in lines if line.startswith("warren_") and "{" not in line)
+        names = [f"dead_letters_dropped_{cause}" for cause in ("circle", "unroutable", "refused")]
+        counts = [values[f"warren_{name}_total"] for name in (*names, "messages_dropped_undeliverable")]
+        return counts == ["2", "2", "2", "0"]
 
-    eventually(counted, "two of each kind")
+    eventually(counted, "two dead letters of each kind")
+    eventually(lambda: "parked a message" in node.log_path.read_text(), "the poison message is parked")
     told = [line for line in node.log_path.read_text().splitlines() if "WARN" in line and "losses" in line]
-    for queue in ("loop", "nowhere", "refused", "poison"):
+    for queue in ("loop", "nowhere", "refused"):
         # Once in a while, not for each.
         assert len([line for line in told if f'queue="{queue}"' in line and "dropped a message" in line]) == 1
     assert any('queue="kept"' in line and "retaining a dead letter" in line for line in told)

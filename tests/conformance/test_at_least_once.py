@@ -113,7 +113,7 @@ def test_what_is_alive_is_delivered_past_those_that_wait(client, name, exchange)
     assert client.expect("basic.deliver", 1).body == b"alive"
 
 
-def test_with_drop_head_what_goes_nowhere_is_gone(client, name, exchange):
+def test_with_drop_head_what_goes_nowhere_is_not_length(client, name, exchange):
     dying = mortal(client, name("q"), exchange, **{"x-overflow": None})
     client.publish(1, "", dying, b"1")
     eventually(lambda: client.ready(1, dying) == 0, "it has expired")

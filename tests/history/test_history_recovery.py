@@ -13,7 +13,8 @@ from .history_vhost import HOUR_MS, Vhost, numbered, payloads, small_cluster
 
 
 class Scenario:
-    """Every kind of stored state: entries, an erasure, a replay, a deleted queue and a lost policy."""
+    """Every kind of stored state: entries, an erasure, a replay, a deleted queue, a lost policy and
+    parked messages."""
 
     def __init__(self, vhost):
         self.vhost, self.queue = vhost, vhost.declare()
@@ -32,11 +33,14 @@ class Scenario:
         vhost.set_policy("lost", {"history-ttl": HOUR_MS})
         self.lost_policy.publish_and_purge("recorded")
         vhost.set_policy("lost", None)
+        self.parking = vhost.declare("parking", history_ttl=None, message_ttl=0, dead_letter_exchange="none")
+        self.parking.publish("parked")
+        self.parking.wait_for_entries(1)
         self.before = self.state()
         vhost.close()
 
     def state(self):
-        queues = self.queue, self.deleted, self.lost_policy
+        queues = self.queue, self.deleted, self.lost_policy, self.parking
         return *(queue.entries() for queue in queues), self.vhost.deleted_queues()
 
     def check(self, node):
@@ -48,6 +52,10 @@ class Scenario:
         # New entries follow the old ones.
         assert self.queue.wait_for_entries(6)[:3] == self.before[0]
         assert (self.deleted.undelete()["bindings"], self.deleted.drain()) == (1, ["held"])
+        # Only a message that the store still knows as parked is erased by this policy.
+        assert payloads(self.before[3]) == ["parked"]
+        self.vhost.set_policy("parking", {"parked-ttl": 0})
+        self.parking.wait_for_entries(0)
 
 
 def wait_for_shards(cluster, condition, what):

@@ -19,7 +19,8 @@ objects! {
         /// The message.
         #[serde(flatten)]
         pub message: BrowsedMessage,
-        /// `acked`, `rejected`, `expired`, `maxlen`, `delivery_limit`, `purged`, `deleted`, `moved` or `replaced`.
+        /// `acked`, `rejected`, `expired`, `maxlen`, `delivery_limit`, `purged`, `deleted`, `moved`, `replaced` or
+        /// `returned`.
         pub reason: String,
         /// When the message entered the queue, as Unix time in milliseconds. 0 if an earlier release stored it.
         pub arrived_at: u64,

@@ -74,8 +74,8 @@ ACCEPTED = [
     ).notable(),
     Accepted(
         "Dead letters",
-        "With the `at-least-once` strategy, a message that is unroutable or would form a cycle stays in "
-        "its queue, counts towards the queue length and is retried.",
+        "With the `at-least-once` strategy, a message that is unroutable or would form a cycle is retried, "
+        "also without `reject-publish`. With that, it counts towards the queue length.",
         "The strategy promises not to lose a dead letter.",
     ).notable(),
     Accepted(
@@ -87,8 +87,9 @@ ACCEPTED = [
     ).notable(),
     Accepted(
         "Dead letters",
-        "Messages that the broker drops, other than by a limit that you set, are logged with their queue "
-        "and counted (`warren_dead_letters_dropped_circle_total`, `..._unroutable_total`, "
+        "A durable queue parks a message that it can neither deliver nor dead-letter. A transient one drops "
+        "it, which is logged and counted "
+        "(`warren_dead_letters_dropped_circle_total`, `..._unroutable_total`, "
         "`..._refused_total`, `warren_messages_dropped_undeliverable_total`).",
         "An operator can detect the loss.",
     ),

@@ -2,7 +2,7 @@
 
 use crate::world::*;
 use warren_catalogue::{ApplyTo, Catalogue, LOG_FORMAT, PolicyReach, PolicyRecord};
-use warren_proto::catalogue::{Command, DeclareQueue, NodeUp};
+use warren_proto::catalogue::{Command, DeclareQueue, Deletion, NodeUp};
 use warren_types::history::{DEFAULT_MAX_BYTES, HistoryLimits};
 use warren_types::{QueueId, UnixMillis};
 
@@ -128,4 +128,34 @@ fn at_the_limit_the_earliest_deletions_of_the_busiest_virtual_host_are_dropped()
     }
     assert_eq!(catalogue.deleted_queues().count(), 99_002);
     assert!([other, long_lived].iter().all(|id| catalogue.deleted_queue(*id).is_some()));
+}
+
+#[test]
+fn the_default_delivery_limit_waits_for_parking() {
+    let quorum = || ("x-queue-type", text("quorum"));
+    for (log_format, parks) in [(11, false), (LOG_FORMAT, true)] {
+        let mut catalogue = cluster(log_format);
+        for (name, arguments, limit) in [
+            ("default", table([quorum()]), parks.then_some(20)),
+            ("explicit", table([quorum(), ("x-delivery-limit", int(3))]), Some(3)),
+            ("dead-letters", table([quorum(), ("x-dead-letter-exchange", text("x"))]), Some(20)),
+        ] {
+            let id = declared(&mut catalogue, DeclareQueue { arguments, ..queue(name) });
+            let settings = catalogue.queue_settings(catalogue.queue_by_id(id).unwrap());
+            assert_eq!((settings.parks, settings.delivery_limit), (parks, limit), "{name} in {log_format}");
+        }
+    }
+}
+
+#[test]
+fn a_queue_that_stays_for_its_parked_messages_gets_no_history_from_a_later_policy() {
+    let mut catalogue = cluster(LOG_FORMAT);
+    let queue = declared(&mut catalogue, queue("jobs"));
+    let deletion = Deletion { user: String::new(), time: UnixMillis(5), limits: None, keeps_parked: true };
+    let command = Command::DeleteQueue { queue, deletion: Some(deletion) };
+    assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(&command));
+    apply(&mut catalogue, command);
+    apply(&mut catalogue, history_policy());
+    assert!(catalogue.may_have_history(queue) && catalogue.parked_limits(queue).is_some());
+    assert_eq!(catalogue.restorable_until(catalogue.deleted_queue(queue).unwrap()), UnixMillis(0));
 }

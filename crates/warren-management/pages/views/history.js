@@ -45,7 +45,7 @@ const PERIODS = /** @type {[label: string, seconds: number][]} */ ([
   ["30 days", 2_592_000],
 ]);
 /** The reasons, each with its colour. */
-const REASONS = Object.entries({ acked: "in", rejected: "bad", expired: "ready", maxlen: "olive", delivery_limit: "pink", purged: "ack", deleted: "muted", moved: "out", replaced: "teal" });
+const REASONS = Object.entries({ acked: "in", rejected: "bad", expired: "ready", maxlen: "olive", delivery_limit: "pink", purged: "ack", deleted: "muted", moved: "out", replaced: "teal", returned: "bad" });
 
 /** The size and the chart are updated automatically. The list is not, because each request reads messages from disk. */
 export class QueueHistory {

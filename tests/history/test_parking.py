@@ -1,0 +1,190 @@
+"""A durable queue keeps the messages that it can neither deliver nor forward, also without a history."""
+
+import pytest
+from kit.private_disk import use_private_disk
+from kit.wait import eventually
+
+from .history_vhost import Vhost, numbered, payloads, small_cluster
+
+UNROUTABLE = {"message_ttl": 0, "dead_letter_exchange": "missing"}
+AT_LEAST_ONCE = {
+    "message_ttl": 0,
+    "dead_letter_exchange": "amq.direct",
+    "dead_letter_strategy": "at-least-once",
+}
+
+
+def declare(vhost, name="jobs", **arguments):
+    return vhost.declare(name, history_ttl=None, **arguments)
+
+
+def fail(queue, *bodies):
+    """Publishes messages, and fails their deliveries. The queue's delivery limit must be 0."""
+    queue.publish(*bodies)
+    for _ in bodies:
+        tag = eventually(lambda: queue.get(no_ack=False), "a delivery").delivery_tag
+        queue.vhost.client.send(1, "basic.reject", delivery_tag=tag, requeue=True)
+
+
+def bind(queue, key="jobs"):
+    queue.vhost.client.call(1, "queue.bind", queue=queue.name, exchange="amq.direct", routing_key=key)
+
+
+def wait_until_deleted(queue):
+    def is_gone():
+        return queue.name not in [
+            one["name"] for one in queue.vhost.api("GET", f"/queues/{queue.vhost.name}")
+        ]
+
+    eventually(is_gone, f"{queue.name} is deleted")
+
+
+def test_a_message_over_the_delivery_limit_is_found_and_returns_once(vhost):
+    queue = declare(vhost, delivery_limit=0)
+    fail(queue, "job-a", "job-b", "job-c")
+    assert payloads(queue.wait_for_entries(3, reason="delivery_limit")) == ["job-a", "job-b", "job-c"]
+    assert (queue.ready(), queue.purge()) == (0, 0)
+    assert "job-b" in vhost.run("find", "job-", "--output", "json").stdout
+    assert queue.erase(search="job-b") == 1
+    assert (queue.replay(), queue.entries()) == ((2, 0, 0), [])
+    assert queue.drain() == ["job-a", "job-c"]
+
+
+def test_a_message_that_does_not_fit_stays_parked(vhost):
+    queue = declare(vhost, delivery_limit=0)
+    fail(queue, "a", "b", "c")
+    queue.wait_for_entries(3)
+    vhost.set_policy("jobs", {"max-length": 2})
+    assert queue.replay() == (2, 0, 1)
+    assert (payloads(queue.entries()), queue.drain()) == (["c"], ["a", "b"])
+
+
+@pytest.mark.parametrize("target", ["unbound", "full", "jobs"])
+def test_a_dead_letter_that_no_queue_takes_is_parked(vhost, kind, target):
+    declare(vhost, "full", max_length=0, overflow="reject-publish", queue_type="classic")
+    queue = declare(
+        vhost, queue_type=kind, message_ttl=0, dead_letter_exchange="", dead_letter_routing_key=target
+    )
+    queue.publish("a", "b")
+    assert payloads(queue.wait_for_entries(2, reason="expired")) == ["a", "b"]
+
+
+def test_at_least_once_retries_without_reject_publish(vhost):
+    queue, dead, bodies = declare(vhost, **AT_LEAST_ONCE), declare(vhost, "dead"), numbered(300)
+    queue.publish(*bodies)
+    queue.wait_for_entries(300)
+    # The dead letters are retried by a leader that has only the store.
+    leader = queue.leader()
+    vhost.close()
+    leader.kill()
+    vhost.use(next(iter(vhost.node.cluster.running())))
+    bind(dead)
+    eventually(lambda: dead.ready() == 300, "the dead letters arrive", 60)
+    queue.wait_for_entries(0)
+    assert sorted(dead.drain()) == bodies
+
+
+def test_a_retry_skips_the_queue_that_has_the_dead_letter(vhost):
+    queue, open_queue, full = (
+        declare(vhost, **AT_LEAST_ONCE),
+        declare(vhost, "open"),
+        declare(vhost, "full", queue_type="classic"),
+    )
+    vhost.set_policy("full", {"max-length": 0, "overflow": "reject-publish"})
+    bind(open_queue)
+    bind(full)
+    queue.publish("once")
+    queue.wait_for_entries(1)
+    vhost.set_policy("full", None)
+    eventually(lambda: full.ready() == 1, "the dead letter arrives", 60)
+    assert open_queue.drain() == ["once"]
+
+
+@pytest.mark.parametrize("end", ["expiry", "prune"])
+def test_parked_messages_outlast_their_queue(vhost, tmp_path, end):
+    queue = declare(vhost, delivery_limit=0)
+    fail(queue, "parked")
+    queue.wait_for_entries(1)
+    queue.publish("ready")
+    # Once this queue is gone from the catalogue, the other has been checked too.
+    empty = declare(vhost, "empty")
+    if end == "expiry":
+        vhost.set_policy("jobs", {"expires": 1})
+        wait_until_deleted(queue)
+        vhost.set_policy("empty", {"expires": 1})
+    else:
+        (tmp_path / "none.json").write_text('{"queues": []}')
+        done = vhost.run("definitions", "apply", tmp_path / "none.json", "--prune", "--force")
+        assert done.returncode == 0, done
+    eventually(lambda: vhost.run("history", "list", empty.name).returncode != 0, "the empty queue is dropped")
+    if end == "expiry":
+        vhost.set_policy("jobs", None)
+    assert (payloads(queue.entries()), vhost.deleted_queues()) == (["parked"], [])
+    assert queue.undelete()["replayed"] == 0
+    assert (queue.replay(), queue.drain()) == ((1, 0, 0), ["parked"])
+
+
+def test_a_requested_deletion_removes_parked_messages(vhost):
+    queue = declare(vhost, **UNROUTABLE)
+    queue.publish("parked")
+    queue.wait_for_entries(1)
+    queue.delete()
+    assert declare(vhost).entries() == []
+
+
+def test_max_bytes_evicts_the_oldest_dead_letters_but_no_protected_message(vhost):
+    vhost.api("PUT", f"/vhost-limits/{vhost.name}/max-bytes", {"value": 1_000_000})
+    bodies = [body.ljust(10_000, ".") for body in numbered(150)]
+    protected, evictable = declare(vhost, "protected", delivery_limit=0), declare(vhost, **UNROUTABLE)
+    fail(protected, *bodies[:20])
+    protected.wait_for_entries(20, truncate=5)
+    for count, body in enumerate(bodies, 1):
+        # `connection.blocked` would fail the publish.
+        evictable.publish(body)
+        if count % 10 == 0:
+            eventually(lambda: evictable.entries(search=body[:5], truncate=5), "the dead letters are parked")
+    eventually(lambda: evictable.summary()["bytes"] <= 800_000, "the dead letters fit beside the others")
+    kept = payloads(evictable.entries(truncate=5))
+    assert kept and kept == numbered(150)[-len(kept) :]
+    assert len(protected.entries(truncate=5)) == 20
+    assert vhost.log_lines("WARN", "evicted parked messages", "max-bytes")
+
+
+def test_protected_messages_count_towards_max_bytes(vhost):
+    queue = declare(vhost, delivery_limit=0)
+    fail(queue, "x" * 50_000)
+    queue.wait_for_entries(1, truncate=5)
+    vhost.api("PUT", f"/vhost-limits/{vhost.name}/max-bytes", {"value": 10_000})
+
+    def used_bytes():
+        return vhost.api("GET", f"/vhost-limits/{vhost.name}")[0].get("usage", {}).get("bytes", 0)
+
+    eventually(lambda: used_bytes() >= 50_000, "the parked message counts")
+    assert queue.erase() == 1
+    eventually(lambda: used_bytes() == 0, "the space is free")
+
+
+def test_a_nearly_full_disk_evicts_dead_letters_but_no_protected_message(binary, tmp_path):
+    cluster = small_cluster(binary, tmp_path, 1)
+    use_private_disk(cluster.nodes[0], 300)
+    with cluster:
+        vhost = Vhost(cluster.nodes[0], "disk").create()
+        protected, evictable = declare(vhost, "protected", delivery_limit=0), declare(vhost, **UNROUTABLE)
+        fail(protected, "oldest")
+        protected.wait_for_entries(1)
+        for body in numbered(320):
+            # `connection.blocked` would fail the publish.
+            evictable.publish(body.ljust(2**20, "."))
+        assert vhost.log_lines("WARN", "evicted parked messages", "disk")
+        assert payloads(protected.entries()) == ["oldest"]
+        vhost.close()
+
+
+def test_a_policy_limits_parked_messages(vhost):
+    queue = declare(vhost, delivery_limit=0)
+    fail(queue, "a", "b", "c")
+    queue.wait_for_entries(3)
+    vhost.set_policy("jobs", {"parked-max-bytes": 2})
+    assert payloads(queue.wait_for_entries(2)) == ["b", "c"]
+    vhost.set_policy("jobs", {"parked-ttl": 1})
+    queue.wait_for_entries(0)
