@@ -212,6 +212,16 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }}: publishers are sending unroutable messages"
+      - alert: WarrenMessagesParked
+        expr: max by (job) (max_over_time(warren_problems{kind="parked_messages"}[1m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }}: {{ $value }} queues have parked messages"
+      - alert: WarrenParkedMessagesEvicted
+        expr: round(sum by (job) (increase(warren_parked_evictions_total{cause!="policy"}[15m]))) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }}: {{ $value }} parked messages were evicted to keep publishers running"
       # `increase` drops the metric's name, so each counter needs a label that keeps its series apart from the others.
       - alert: WarrenMessagesLostByRule
         expr: >

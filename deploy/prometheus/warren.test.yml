@@ -177,6 +177,27 @@ tests:
           - exp_labels: { severity: warning, job: w }
             exp_annotations: { summary: "w: 225 dead letters or undeliverable messages were dropped" }
 
+  - name: parked messages are reported, and so are evictions that no policy asked for
+    interval: 1m
+    input_series:
+      - series: 'warren_problems{job="w", kind="parked_messages", severity="warning"}'
+        values: "2x20"
+      - series: 'warren_parked_evictions_total{job="w", cause="disk"}'
+        values: "0+1x20"
+      - series: 'warren_parked_evictions_total{job="w", cause="policy"}'
+        values: "0+100x20"
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: WarrenMessagesParked
+        exp_alerts:
+          - exp_labels: { severity: warning, job: w }
+            exp_annotations: { summary: "w: 2 queues have parked messages" }
+      - eval_time: 20m
+        alertname: WarrenParkedMessagesEvicted
+        exp_alerts:
+          - exp_labels: { severity: warning, job: w }
+            exp_annotations: { summary: "w: 15 parked messages were evicted to keep publishers running" }
+
   - name: a short burst of unroutable messages is no alert
     interval: 1m
     input_series:

@@ -42,9 +42,11 @@ def test_every_rule_evaluates_and_a_loss_and_an_outage_raise_their_alerts(binary
         client = amqp.Client(*first.address).login()
         client.confirm_channel(1)
         arguments = {"x-message-ttl": 0, "x-dead-letter-exchange": "amq.direct"}
-        client.declare(1, "jobs", durable=True, arguments=arguments)
-        client.publish_confirmed(1, "", "jobs", b"expires and has nowhere to go")
+        for queue, durable in ("jobs", True), ("events", False):
+            client.declare(1, queue, durable=durable, arguments=arguments)
+            client.publish_confirmed(1, "", queue, b"expires and has nowhere to go")
         client.close()
+        await_alert("WarrenMessagesParked")
         await_alert("WarrenMessagesLostByRule")
 
         second.kill()

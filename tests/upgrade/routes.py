@@ -270,6 +270,8 @@ UNMAKE: list[tuple[str, Any]] = [
     ("POST /warren/find/%2F", {"search": "KEPT", "ignore_case": True}),
     ("DELETE /warren/queues/%2F/kept/history", None),
     ("DELETE /queues/%2F/kept", None),
+    ("GET /warren/parked", None),
+    ("GET /warren/parked/%2F", None),
     ("GET /warren/deleted-queues", None),
     ("GET /warren/deleted-queues/%2F", None),
     ("POST /warren/queues/%2F/kept/undelete", {}),

@@ -420,3 +420,32 @@ def test_the_history_pages_are_accessible(
     here.open(f"queues/{orders.vhost}", "Queues")
     expect(page.get_by_role("heading", name="Recently deleted")).to_be_visible()
     check("deleted")
+
+
+def test_parked_messages_are_shown_returned_and_erased(desk: Window, orders: Orders) -> None:
+    orders.declare("jobs", {"x-queue-type": "quorum", "x-delivery-limit": 0})
+    page = desk.open(f"queues/{orders.vhost}/jobs", "jobs")
+    notice = page.locator(".notice.parked")
+
+    def park(body: str) -> None:
+        orders.publish(body, queue="jobs")
+        tag = orders.client.call(1, "basic.get", queue="jobs").delivery_tag
+        orders.client.send(1, "basic.reject", delivery_tag=tag, requeue=True)
+        expect(notice).to_contain_text("it reached the delivery limit")
+
+    park(MARKUP)
+    notice.get_by_role("link", name="Show the messages").click()
+    expect(page.locator(".message-list")).to_contain_text(MARKUP)
+    button(notice, "Return parked …").click()
+    expect(page.get_by_role("dialog")).to_contain_text("1 message to return")
+    confirm(page, "Return")
+    expect(notice).to_be_hidden()
+    assert orders.drain("jobs") == [MARKUP]
+
+    park("second")
+    button(notice, "Erase parked …").click()
+    page.get_by_label("Type").fill("jobs")
+    confirm(page, "Erase")
+    expect(notice).to_be_hidden()
+    assert http(orders.node, "GET", f"/warren/parked/{orders.vhost}")[1] == []
+    assert orders.drain("jobs") == []

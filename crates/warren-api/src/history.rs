@@ -22,6 +22,8 @@ objects! {
         /// `acked`, `rejected`, `expired`, `maxlen`, `delivery_limit`, `purged`, `deleted`, `moved`, `replaced` or
         /// `returned`.
         pub reason: String,
+        /// Why the message is parked. Null if it is an ordinary entry.
+        pub parked: Option<String>,
         /// When the message entered the queue, as Unix time in milliseconds. 0 if an earlier release stored it.
         pub arrived_at: u64,
         /// When the message left the queue, as Unix time in milliseconds.
@@ -110,6 +112,8 @@ objects! {
         pub until?: HistoryTime,
         /// Selects only entries with one of these reasons.
         pub reason?: HistoryReasons,
+        /// Selects only parked messages: `true` for all, or comma-separated causes. Those that the destination stores are no longer parked.
+        pub parked?: String,
         /// Selects only the entry with this `position`.
         pub entry?: u64,
         /// Selects only the entries of this purge or deletion.

@@ -43,6 +43,8 @@ objects! {
         pub operator_policy: Option<String>,
         /// The merged definition of the policy and the operator policy.
         pub effective_policy_definition: Table,
+        /// Messages that are parked. `messages` does not include them.
+        pub messages_parked?: u64,
         /// The reason why a policy or an argument is not in effect. Absent if there is no conflict.
         pub policy_conflict?: String,
         /// Where the group key comes from, such as `header:tenant`. Absent if the queue has no message groups.
@@ -73,6 +75,12 @@ objects! {
         pub messages_scheduled?: u64,
         /// Ready messages in groups that a failure has stopped.
         pub messages_held?: u64,
+        /// Messages that are parked. `messages` does not include them.
+        pub messages_parked?: u64,
+        /// The parked messages, by cause. Absent if there are none.
+        pub parked?: Vec<crate::ParkedMessages>,
+        /// Parked messages that were evicted under the current leader. Absent if there are none.
+        pub messages_evicted?: u64,
         /// The number of groups that a failure has stopped.
         pub groups_held?: u64,
         /// Messages stored on disk.

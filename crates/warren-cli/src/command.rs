@@ -74,6 +74,9 @@ enum Operator {
     /// List, replay and erase the messages that have left a queue.
     #[command(subcommand)]
     History(operator::History),
+    /// List, return and erase the messages that could not be delivered or forwarded.
+    #[command(subcommand)]
+    Parked(operator::Parked),
     /// Remove deleted messages, erased history and deleted virtual hosts from all disks now.
     Compact(operator::CompactArguments),
     /// Migrate from another broker without downtime.
@@ -125,6 +128,7 @@ impl Command {
             Operator::Browse(arguments) => operator::browse(&arguments),
             Operator::Move(arguments) => operator::move_messages(&arguments),
             Operator::History(command) => operator::history(&command),
+            Operator::Parked(command) => operator::parked(&command),
             Operator::Compact(arguments) => operator::compact(&arguments),
             Operator::Migrate(command) => operator::migrate(&command),
             Operator::Check(arguments) => operator::check::check(&arguments),

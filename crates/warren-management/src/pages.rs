@@ -87,6 +87,7 @@ const FILES: &[File] = files! {
     "views/messages.js"
     "views/overview.js"
     "views/parameters.js"
+    "views/parked.js"
     "views/policies.js"
     "views/preview.js"
     "views/problems.js"

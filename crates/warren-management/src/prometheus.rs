@@ -255,6 +255,18 @@ fn loss_metrics(page: &mut Page, done: &Traffic) {
     ] {
         page.single(&format!("warren_{name}_total"), help, count);
     }
+    page.single("warren_messages_parked_total", "Messages that have been parked.", done.parked);
+    let causes = [
+        ("disk", done.evict_parked_disk),
+        ("max_bytes", done.evict_parked_max_bytes),
+        ("index_size", done.evict_parked_index_size),
+        ("policy", done.drop_parked_limit),
+    ];
+    page.rows(
+        "warren_parked_evictions_total",
+        "Parked messages evicted, by cause: disk, max_bytes, index_size, or policy for `parked-ttl` and `parked-max-bytes`.",
+        causes.into_iter().map(|(cause, count)| (format!("cause=\"{cause}\""), count)),
+    );
     let causes = [
         ("disk", done.drop_history_disk),
         ("max_bytes", done.drop_history_max_bytes),

@@ -5,6 +5,7 @@ mod census;
 mod directory;
 mod history;
 mod id_map;
+pub(crate) mod parked;
 mod problems;
 mod queue_table;
 mod recorder;

@@ -301,6 +301,11 @@ kinds! {
         .remedy("Inspect them with `warren browse QUEUE`. After fixing the cause, return them with `warren move \
             QUEUE --to-origin`")
         .for_vhost_users();
+    PARKED_MESSAGES = warning("parked_messages", "messages are parked")
+        .summary("Messages could not be delivered or forwarded, and are parked: {}")
+        .remedy("Inspect them with `warren parked list QUEUE`. After fixing the cause, return them with `warren \
+            parked return QUEUE`. See docs/parking.md for how to erase or limit them")
+        .for_vhost_users();
     GROWING_QUEUES = warning("growing_queues", "queues are growing and have no consumers")
         .summary("Queues are growing and have no consumers: {}")
         .remedy("Start their consumers, or stop their publishers")

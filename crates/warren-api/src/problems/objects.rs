@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::findings::Findings;
 use super::kinds::{self, Kind};
+use crate::ParkedQueue;
 use crate::health::CLUSTER_NOT_FORMED;
 
 /// Certificates that expire within this many days are reported.
@@ -105,6 +106,17 @@ impl Findings {
         } else if queue.is_growing {
             self.add_of_queue(kinds::GROWING_QUEUES, vhost, name, subject);
         }
+    }
+
+    /// Adds a queue that has parked messages.
+    pub fn add_parked(&mut self, queue: &ParkedQueue) {
+        let ParkedQueue { vhost, name, deleted, parked } = queue;
+        self.add_of_queue(kinds::PARKED_MESSAGES, vhost, name, || {
+            let causes =
+                parked.iter().map(|one| format!("{}: {}", counted(one.messages, "message"), one.description));
+            let prefix = if *deleted { "deleted queue " } else { "" };
+            format!("{prefix}{} ({})", qualified(vhost, name), Vec::from_iter(causes).join("; "))
+        });
     }
 
     /// Adds a problem of a queue.

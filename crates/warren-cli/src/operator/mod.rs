@@ -62,7 +62,7 @@ pub(crate) use self::explain_access::{ExplainAccessArguments, explain_access};
 pub use self::failure::Failure;
 pub(crate) use self::find::{FindArguments, find};
 pub(crate) use self::groups::{Groups, groups};
-pub(crate) use self::history::{History, history};
+pub(crate) use self::history::{History, Parked, history, parked};
 pub(crate) use self::manage::{
     Permissions, Policies, Users, Vhosts, permissions, policies, read_text, split_tags, users, vhosts,
 };

@@ -23,7 +23,7 @@ pub(super) fn object_at(path: &str, reason: &str) -> Option<String> {
         ["users" | "user-limits", user, ..] => return Some(format!("user '{user}'")),
         ["global-parameters", name] => return Some(format!("global parameter '{name}'")),
         ["vhosts" | "vhost-limits", vhost, ..]
-        | ["queues" | "deleted-queues" | "exchanges" | "definitions" | "find", vhost] => {
+        | ["queues" | "deleted-queues" | "parked" | "exchanges" | "definitions" | "find", vhost] => {
             return Some(format!("vhost '{vhost}'"));
         }
         ["queues", vhost, queue, "messages", position] => {

@@ -6,7 +6,7 @@ import { count, plural } from "./format.js";
 import { path } from "./route.js";
 
 /** @typedef {{ vhost: string, name: string }} QueueName */
-/** @typedef {{ search?: string, ignore_case?: boolean, reason?: string, since?: number, until?: number, entry?: string, operation?: number | string, user?: string, consumer?: string, connection?: string, host?: string }} Filter times are Unix milliseconds */
+/** @typedef {{ search?: string, ignore_case?: boolean, reason?: string, parked?: string, since?: number, until?: number, entry?: string, operation?: number | string, user?: string, consumer?: string, connection?: string, host?: string }} Filter times are Unix milliseconds */
 
 /**
  * The totals of a replay or an erasure so far.

@@ -166,7 +166,7 @@ function item(vhost, match) {
     <header>
       <a class="user-key" href=${href(["queues", vhost, queue], { tab: isRemoved ? "history" : "messages" })}><b>${escapeInvisible(queue)}</b></a>
       <span>#${isRemoved ? match.original_position : match.position}</span>
-      ${isRemoved ? reasonLabel(match.reason) : state(SEVERITIES[match.state] ?? "idle", match.state.replace("_", "-"))}
+      ${isRemoved ? [match.parked ? state("warn", "parked") : nothing, reasonLabel(match.reason)] : state(SEVERITIES[match.state] ?? "idle", match.state.replace("_", "-"))}
       ${messageSummary(match)}
     </header>
     ${facts(details)}

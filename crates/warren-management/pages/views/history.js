@@ -9,11 +9,12 @@ import { href } from "../core/route.js";
 import { errorMessage, notify, valuesOf } from "../ui/dialog.js";
 import { card, empty, facts, loaded, notice } from "../ui/parts.js";
 import { MAX_PAYLOAD_BYTES, messageContent, messageSummary, savePayload } from "./messages.js";
-import { eraseDialog, replayDialog } from "./replay.js";
+import { eraseDialog, replayDialog, returnDialog } from "./replay.js";
 
 /**
  * @typedef {object} Removal
  * @property {string} reason
+ * @property {string | null} parked
  * @property {number | null} arrived_at
  * @property {number} removed_at
  * @property {number} deliveries
@@ -85,6 +86,11 @@ export class QueueHistory {
    * @param {any} response the summary */
   view(queue, response) {
     if (queue.type === "stream") return empty("Streams have no history", "A stream keeps its messages after they are consumed. The Messages tab shows them.");
+    const parked = this.#context.route.params.has("parked") ? "true" : undefined;
+    if (parked !== this.#filter.parked) {
+      [this.#filter, this.#list, this.#next] = [{ ...this.#filter, parked }, [], null];
+      this.invalidate();
+    }
     return loaded(response, (summary) => {
       if (!summary.enabled && summary.messages === 0) {
         this.invalidate();
@@ -93,7 +99,7 @@ export class QueueHistory {
       if (!this.#isLoaded && !this.#isBusy) queueMicrotask(() => this.#load());
       return html`
         ${queue.name ? nothing : notice("calm", "Deleted", html`This queue has been deleted. You can restore it on the <a href=${href(["queues"])}><b>Queues</b></a> page.`)}
-        ${summary.enabled ? nothing : notice("calm", "History is off", "The queue records no new entries. These stay until they expire.")}
+        ${summary.enabled ? nothing : notice("calm", "History is off", "The queue records only parked messages, which stay until they are returned or erased. Other entries stay until they expire.")}
         ${facts([
           ["Entries", count(summary.messages)],
           ["Size", bytes(summary.bytes)],
@@ -126,7 +132,7 @@ export class QueueHistory {
       this.#fields = valuesOf(/** @type {HTMLFormElement} */ (event.target));
       const { search, ignore_case, reason, since, until, field = "", value } = this.#fields;
       // The fields have whole seconds, and the range includes all of the last one.
-      this.#filter = { search: search || undefined, ignore_case: search && ignore_case ? true : undefined, reason: reason || undefined, since: since ? new Date(since).getTime() : undefined, until: until ? new Date(until).getTime() + 999 : undefined, [field]: value?.trim().replace(field === "entry" ? /^#/ : "", "") || undefined };
+      this.#filter = { parked: this.#filter.parked, search: search || undefined, ignore_case: search && ignore_case ? true : undefined, reason: reason || undefined, since: since ? new Date(since).getTime() : undefined, until: until ? new Date(until).getTime() + 999 : undefined, [field]: value?.trim().replace(field === "entry" ? /^#/ : "", "") || undefined };
       [this.#list, this.#next] = [[], null];
       void this.#load();
     };
@@ -136,6 +142,7 @@ export class QueueHistory {
     return html`<form class="filters" @submit=${submit}>
       <input class="search" name="search" type="search" data-search placeholder="Search headers and payloads  ( / )" aria-label="Search headers and payloads" value=${this.#fields.search ?? ""} />
       <label class="check"><input type="checkbox" name="ignore_case" ?checked=${Boolean(this.#fields.ignore_case)} /> Ignore case</label>
+      <label class="check"><input type="checkbox" .checked=${Boolean(this.#filter.parked)} @change=${() => this.#context.set({ parked: this.#filter.parked ? "" : "true" })} /> Only parked</label>
       <select name="reason" aria-label="reason">
         <option value="">All reasons</option>
         ${REASONS.map(([reason]) => html`<option ?selected=${reason === this.#fields.reason}>${reason}</option>`)}
@@ -154,7 +161,7 @@ export class QueueHistory {
     const run = (dialog) => async () => {
       await dialog(this.#queue, this.#filter);
       // Even a cancelled erasure may have removed some entries.
-      if (dialog === eraseDialog) this.invalidate();
+      if (dialog !== replayDialog) this.invalidate();
       this.#context.reload();
     };
     const placeholder = () => {
@@ -168,7 +175,7 @@ export class QueueHistory {
       ${this.#list.length === 0
         ? placeholder()
         : html`<div class="under">
-              <button data-write @click=${run(replayDialog)}>Replay ${which} …</button>
+              <button data-write @click=${run(this.#filter.parked ? returnDialog : replayDialog)}>${this.#filter.parked ? "Return" : "Replay"} ${which} …</button>
               <button data-write class="danger" @click=${run(eraseDialog)}>Erase ${which} …</button>
             </div>
             <ol class="message-list">${this.#list.map((entry) => this.#entry(entry))}</ol>`}
@@ -236,8 +243,8 @@ export const reasonLabel = (reason) => html`<span class="reason-label"><i class=
 
 /** @param {Entry} entry
  * @returns {[string, unknown][]} */
-export function removalFacts({ arrived_at, removed_at, deliveries, user, consumer, host, connection, client_name, operation, dead_letter_exchange }) {
-  const names = Object.entries({ User: user, Consumer: consumer, Host: host, Connection: connection, "Client name": client_name, Operation: operation && String(operation), "Dead letter exchange": dead_letter_exchange === "" ? "(AMQP default)" : dead_letter_exchange });
+export function removalFacts({ arrived_at, removed_at, deliveries, user, consumer, host, connection, client_name, operation, dead_letter_exchange, parked }) {
+  const names = Object.entries({ Parked: parked, User: user, Consumer: consumer, Host: host, Connection: connection, "Client name": client_name, Operation: operation && String(operation), "Dead letter exchange": dead_letter_exchange === "" ? "(AMQP default)" : dead_letter_exchange });
   return [
     ["Arrived", time(arrived_at)],
     ["Removed", time(removed_at)],

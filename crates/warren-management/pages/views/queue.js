@@ -17,6 +17,7 @@ import { Groups } from "./groups.js";
 import { QueueHistory } from "./history.js";
 import { Messages } from "./messages.js";
 import { ranges } from "./overview.js";
+import { parkedNotice } from "./parked.js";
 import { publishDialog } from "./publish.js";
 import { features } from "./queues.js";
 import { Scheduled } from "./scheduled.js";
@@ -152,6 +153,7 @@ export function queue(context) {
       })}
       ${undo.view()}
       ${queue?.name ? notices(queue) : nothing}
+      ${queue?.name ? parkedNotice(queue, () => (invalidateLists(), context.reload())) : nothing}
       ${tabBar(queue)}
       ${loaded(showsDeletedQueue(queue) ? {} : queue, (queue) => content(queue, others))}
     `,

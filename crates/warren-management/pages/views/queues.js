@@ -52,6 +52,7 @@ export const features = (queue) => html`
   ${queue.group_by ? badge("grouped", `Grouped by ${queue.group_by}`) : nothing}
   ${queue.messages_scheduled ? badge(`${count(queue.messages_scheduled)} scheduled`, "Messages that are not due yet") : nothing}
   ${queue.messages_held ? badge(`${count(queue.messages_held)} held`, "Messages in groups that a failure has stopped") : nothing}
+  ${queue.messages_parked ? badge(`${count(queue.messages_parked)} parked`, "Messages that could not be delivered or forwarded") : nothing}
   ${queue.policy ? badge(queue.policy, "Policy") : nothing}
   ${queue.policy_conflict ? html`<span title=${queue.policy_conflict}>${state("warn", "Policy conflict")}</span>` : nothing}
 `;

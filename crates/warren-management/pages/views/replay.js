@@ -89,10 +89,10 @@ class Job {
 }
 
 /** @param {Filter} filter */
-function describeFilter({ search, ignore_case, reason, since, until, ...values }) {
+function describeFilter({ search, ignore_case, reason, parked, since, until, ...values }) {
   const fields = FIELDS.map(([field, label]) => values[field] && html`${label}: <code class="user-key">${escapeInvisible(String(values[field]))}</code>`);
-  const conditions = [...fields, reason && `Reason: ${reason}`, since && `Since: ${time(since)}`, until && `Until: ${time(until)}`, search && html`Contains${ignore_case ? ", ignoring case" : ""}: <code class="user-key">${escapeInvisible(search)}</code>`].filter(Boolean);
-  return conditions.length === 0 ? html`<p>All entries are selected.</p>` : html`<ul>${conditions.map((condition) => html`<li>${condition}</li>`)}</ul>`;
+  const conditions = [parked && "Parked messages", ...fields, reason && `Reason: ${reason}`, since && `Since: ${time(since)}`, until && `Until: ${time(until)}`, search && html`Contains${ignore_case ? ", ignoring case" : ""}: <code class="user-key">${escapeInvisible(search)}</code>`].filter(Boolean);
+  return conditions.length === 0 ? html`<p>All entries are selected, parked messages included.</p>` : html`<ul>${conditions.map((condition) => html`<li>${condition}</li>`)}</ul>`;
 }
 
 /** @param {QueueName} queue
@@ -124,12 +124,37 @@ export async function replayDialog(queue, filter) {
   job.stop();
 }
 
+/** Returns parked messages to a queue.
+ * @param {QueueName} queue
+ * @param {Filter} filter */
+export async function returnDialog(queue, filter) {
+  const job = new Job((filter, options) => replay(queue, filter, options), filter);
+  await openDialog({
+    title: `Return the parked messages of ${queue.name}`,
+    body: ({ to }, refresh) => html`
+      ${describeFilter(filter)}
+      <label>Destination queue <input name="to" autocomplete="off" placeholder=${queue.name} ?readonly=${job.isRunning()} /></label>
+      <p class="note">The messages are appended in their original order, with a fresh delivery count. Each stays parked until the queue has stored it.</p>
+      ${job.view(to || undefined, refresh, ({ done }) => `${plural(done, "message")} to return`)}
+    `,
+    action: "Return",
+    isReady: job.isReady,
+    run: async () => {
+      const { done, hasMore, ...totals } = await job.run();
+      const [text, leftOut] = [`${plural(done, "message")} returned${hasMore ? ", the rest cancelled" : ""}`, describeLeftOut(totals)];
+      if (leftOut) throw new Error(`${text}${leftOut}. Those are still parked.`);
+      notify(text);
+    },
+  });
+  job.stop();
+}
+
 /** @param {QueueName} queue
  * @param {Filter} filter */
 export async function eraseDialog(queue, filter) {
   const job = new Job((filter, options) => erase(queue, filter, options), filter);
   await openDialog({
-    title: `Erase entries from the history of ${queue.name}?`,
+    title: filter.parked ? `Erase the parked messages of ${queue.name}?` : `Erase entries from the history of ${queue.name}?`,
     body: (_, refresh) => html`
       ${describeFilter(filter)}
       <p>The entries are erased permanently, and can no longer be replayed. Messages in the queue are not affected.</p>
@@ -137,7 +162,7 @@ export async function eraseDialog(queue, filter) {
     `,
     action: "Erase",
     danger: true,
-    confirmation: queryOf(filter).size === 0 ? queue.name : "",
+    confirmation: queryOf({ ...filter, parked: undefined }).size === 0 ? queue.name : "",
     isReady: job.isReady,
     run: async () => {
       const { done, hasMore } = await job.run();

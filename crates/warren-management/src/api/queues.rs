@@ -10,6 +10,7 @@ mod groups;
 pub(super) mod history;
 mod list;
 mod messages;
+mod parked;
 mod quorum;
 mod search;
 

@@ -29,6 +29,9 @@ pub(super) fn write_per_queue(
     page.formatted_gauge(&format!("{prefix}_queue_oldest_message_age_seconds"), help, ages);
     let paused = known().map(|(queue, detail)| (label(queue), detail.is_paused.into()));
     page.rows(&format!("{prefix}_queue_paused"), "1 while the queue is paused.", paused);
+    let parked = known().map(|(queue, detail)| (label(queue), detail.parked.total().messages));
+    let help = "Messages that could not be delivered or forwarded, and are parked.";
+    page.rows(&format!("{prefix}_queue_messages_parked"), help, parked);
     let grouped = known().filter(|(queue, _)| queue.group_by.is_some());
     let groups = grouped.map(|(queue, detail)| (label(queue), detail.groups));
     let help = "Message groups in a queue that has `x-group-by`.";

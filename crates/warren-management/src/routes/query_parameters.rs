@@ -126,6 +126,8 @@ const CONSUMER: QueryParameter =
 const CONNECTION: QueryParameter =
     ("connection", "string", "Only entries with this `connection` or `client_name`.");
 const HOST: QueryParameter = ("host", "string", "Only messages that a client with this IP address removed.");
+const PARKED: QueryParameter =
+    ("parked", "string", "Only parked messages: `true` for all, or comma-separated causes.");
 const FROM_ENTRY: QueryParameter = ("from", "integer", "The `next` value of the previous response.");
 
 pub(super) const HISTORY: &[QueryParameter] = &[
@@ -134,6 +136,7 @@ pub(super) const HISTORY: &[QueryParameter] = &[
     SINCE,
     UNTIL,
     REASON,
+    PARKED,
     ENTRY,
     OPERATION,
     REMOVED_BY,
@@ -161,6 +164,7 @@ pub(super) const ERASE_HISTORY: &[QueryParameter] = &[
     SINCE,
     UNTIL,
     REASON,
+    PARKED,
     ENTRY,
     OPERATION,
     REMOVED_BY,

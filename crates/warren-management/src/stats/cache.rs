@@ -1,6 +1,7 @@
 //! Caches the directory of queues and the latest snapshot of their counts, and refreshes both on a blocking
 //! thread.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use warren_broker::admin::{Admin, CountsTimeout, StreamActivity};
+use warren_types::QueueHost;
 
 use super::census::Snapshot;
 use super::directory::Directory;
@@ -63,7 +65,7 @@ impl QueueCache {
     }
 
     /// Takes a snapshot without caching it, and without delaying other callers.
-    pub(super) async fn take_snapshot(
+    pub(crate) async fn take_snapshot(
         &self,
         admin: &dyn Admin,
         timeout: CountsTimeout,
@@ -77,8 +79,10 @@ impl QueueCache {
             let activity = tokio::time::timeout(STREAM_CONSUMERS_TIMEOUT, admin.stream_activity()).await;
             activity.unwrap_or_else(|_| admin.local_stream_activity())
         };
-        let (responses, activity) =
-            join(admin.counts(&directory.hosts(None), timeout), stream_activity).await;
+        // A shard without queues may still have the parked messages of deleted ones.
+        let shards = admin.shards().into_iter().filter_map(|shard| shard.shard).map(QueueHost::Shard);
+        let hosts = Vec::from_iter(BTreeSet::from_iter(directory.hosts(None).into_iter().chain(shards)));
+        let (responses, activity) = join(admin.counts(&hosts, timeout), stream_activity).await;
         let stream_consumers = count_by_stream(admin, &activity);
         let build = move || Arc::new(Snapshot::new(taken_at, directory, &responses, &stream_consumers));
         spawn_blocking(build).await.map_err(|_| ApiError::stopping())

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use warren_broker::admin::{Counts, QueueCounters, is_internal_queue};
+use warren_types::parking::Parked;
 use warren_types::{QueueHost, QueueId};
 
 use super::directory::Directory;
@@ -30,6 +31,8 @@ pub(crate) struct Snapshot {
     backlogs: BTreeMap<Arc<str>, Totals>,
     /// The counters of queues with traffic.
     pub(crate) active_queues: Vec<Counts>,
+    /// The queues that have parked messages. Some may be deleted, and thus not in the directory.
+    pub(super) parked: Vec<(QueueId, Parked)>,
 }
 
 /// The queue statistics that lists display and sort by.
@@ -45,6 +48,7 @@ pub(crate) struct QueueStats {
     pub(crate) scheduled: u64,
     pub(crate) held: u64,
     pub(crate) has_held_groups: bool,
+    pub(crate) parked: u64,
     pub(crate) bytes: u64,
     /// When the oldest ready message arrived, in Unix milliseconds; 0 if no message is ready.
     pub(crate) oldest_ready_at: u64,
@@ -87,6 +91,7 @@ impl QueueStats {
             scheduled: counts.delayed.saturating_sub(counts.detail.retrying),
             held: counts.detail.held,
             has_held_groups: counts.detail.held_groups > 0,
+            parked: counts.detail.parked.total().messages,
             bytes: counts.ready_bytes.saturating_add(counts.unacked_bytes),
             oldest_ready_at: counts.detail.oldest_ready_at,
             publish: rate(publish),
@@ -222,7 +227,14 @@ impl Snapshot {
             totals.insert(Arc::clone(vhost), sum);
             backlogs.insert(Arc::clone(vhost), backlog);
         }
-        Self { taken_at, directory, queue_stats, unresponsive, totals, backlogs, active_queues }
+        let parked = counted.values().map(|counts| (counts.queue, counts.detail.parked));
+        let parked = parked.filter(|(_, parked)| !parked.is_empty()).collect();
+        Self { taken_at, directory, queue_stats, unresponsive, totals, backlogs, active_queues, parked }
+    }
+
+    /// Returns whether every shard that has queues has responded.
+    pub(crate) fn has_all_shards(&self) -> bool {
+        !self.unresponsive.iter().any(|host| matches!(host, QueueHost::Shard(_)))
     }
 
     /// Sums the queues whose messages wait for consumers, in the selected virtual hosts.

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use warren_api::{BrowsedMessage, FindResult, HistoryEntry, MessageHolder, QueuedMatch, RemovedMatch};
+use warren_types::parking::ParkCause;
 
 use crate::operator::messages::payload_preview;
 use crate::operator::scheduled::format_time;
@@ -10,13 +11,14 @@ use crate::operator::table::{Table, or_dash};
 /// Lists the matches in the order of their arrival.
 pub(super) fn table(all: &FindResult) -> Table {
     let removed = all.removed.iter().map(|one| {
-        let HistoryEntry { message, reason, arrived_at, .. } = &one.entry;
-        (*arrived_at, &one.queue, reason, message, removal(one))
+        let HistoryEntry { message, reason, parked, arrived_at, .. } = &one.entry;
+        let state = if parked.is_some() { "parked" } else { reason };
+        (*arrived_at, &one.queue, state, message, removal(one))
     });
     let queued = all
         .queued
         .iter()
-        .map(|one| (one.arrived_at, &one.queue, &one.message.state, &one.message, location(one)));
+        .map(|one| (one.arrived_at, &one.queue, one.message.state.as_str(), &one.message, location(one)));
     let mut rows = Vec::from_iter(removed.chain(queued));
     // A dead letter can arrive in the same millisecond as its original.
     rows.sort_by_key(|(arrived_at, _, _, message, _)| (*arrived_at, origin(message).is_some()));
@@ -31,7 +33,7 @@ pub(super) fn table(all: &FindResult) -> Table {
             or_dash((arrived_at > 0).then(|| format_time(arrived_at))),
             queue.clone(),
             message.position.to_string(),
-            state.clone(),
+            state.to_owned(),
             or_dash((!details.is_empty()).then(|| details.join("; "))),
             or_dash(id),
             payload_preview(message),
@@ -87,6 +89,8 @@ fn removal(found: &RemovedMatch) -> Vec<Option<String>> {
         connection,
         client_name,
         dead_letter_exchange,
+        reason,
+        parked,
         ..
     } = &found.entry;
     let actor = names([("user", user), ("consumer", consumer)]).map(|actor| format!(" by {actor}"));
@@ -95,7 +99,15 @@ fn removal(found: &RemovedMatch) -> Vec<Option<String>> {
         Some(format!("removed at {}{}", format_time(*removed_at), actor.unwrap_or_default())),
         names([("client", client_name), ("connection", connection), ("host", host)]),
         (*deliveries > 1).then(|| format!("{deliveries} deliveries")),
-        dead_letter_exchange.as_deref().map(|exchange| format!("dead-lettered to {}", destination(exchange))),
+        match parked.as_deref() {
+            Some(cause) => Some(format!(
+                "{reason}, and parked because {}",
+                ParkCause::named(cause).map_or(cause, |cause| cause.description())
+            )),
+            None => dead_letter_exchange
+                .as_deref()
+                .map(|exchange| format!("dead-lettered to {}", destination(exchange))),
+        },
     ]
 }
 

@@ -6,13 +6,14 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use warren_api::{HistoryReasons, HistoryReplayRequest, HistoryTime, parse_age, unix_time_ms};
 use warren_types::history::RemovalReason;
+use warren_types::parking::ParkCause;
 
 use crate::operator::api::encode;
 
 const EARLIEST_MS: u64 = 1_000_000_000;
 
 /// The filters of `warren history`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(crate) struct Filter {
     // An unset shell variable must not turn an erasure by search into one of the whole history.
     /// Select only messages that contain this text.
@@ -31,6 +32,11 @@ pub(crate) struct Filter {
     /// Select only messages that were removed for one of these comma-separated reasons. Can be repeated.
     #[arg(long, value_name = "REASON", value_delimiter = ',', value_parser = reason_parser())]
     reason: Vec<String>,
+    /// Select only messages that are parked for one of these comma-separated causes. Can be repeated.
+    #[arg(long, value_name = "CAUSE", value_delimiter = ',', value_parser = ParkCause::ALL.map(ParkCause::as_str))]
+    cause: Vec<String>,
+    #[arg(skip)]
+    is_parked: bool,
     /// Select only the entry at this position.
     #[arg(long, alias = "position", value_name = "POSITION")]
     entry: Option<u64>,
@@ -66,6 +72,20 @@ pub(super) struct Selection<'a> {
 }
 
 impl Filter {
+    /// Narrows the filter to parked messages.
+    pub(super) fn only_parked(&self) -> Self {
+        Self { is_parked: true, ..self.clone() }
+    }
+
+    /// Returns the value of the API's `parked` filter.
+    pub(super) fn parked(&self) -> Option<String> {
+        if self.cause.is_empty() {
+            self.is_parked.then(|| "true".to_owned())
+        } else {
+            Some(self.cause.join(","))
+        }
+    }
+
     /// Resolves the ages against the node's clock.
     pub(super) fn at(&self, now_ms: u64) -> Selection<'_> {
         let resolve = |time| match time {
@@ -103,6 +123,7 @@ impl Selection<'_> {
             self.since.map(|ms| format!("&since={ms}")),
             self.until.map(|ms| format!("&until={ms}")),
             (!reason.is_empty()).then(|| format!("&reason={}", reason.join(","))),
+            self.filter.parked().map(|causes| format!("&parked={causes}")),
             entry.map(|entry| format!("&entry={entry}")),
             operation.map(|operation| format!("&operation={operation}")),
             text("user", removed_by),
@@ -117,6 +138,7 @@ impl Selection<'_> {
         let Filter { search, reason, entry, operation, removed_by, consumer, connection, host, .. } =
             self.filter;
         HistoryReplayRequest {
+            parked: self.filter.parked(),
             entry: *entry,
             operation: *operation,
             user: removed_by.clone(),

@@ -4,6 +4,7 @@ pub(super) mod batches;
 mod counts;
 mod deleted;
 mod filter;
+mod parked;
 pub(super) mod undo;
 
 use std::sync::Once;
@@ -21,6 +22,7 @@ use self::counts::Counts;
 pub(super) use self::deleted::{DeletedArguments, UndeleteArguments, list_deleted, undelete};
 use self::filter::Filter;
 pub(super) use self::filter::check_time;
+pub(crate) use self::parked::{Parked, parked};
 use super::api::{Api, Failure, WriteMethod, decode};
 use super::messages::payload_preview;
 use super::queue_target::QueueTarget;
@@ -96,11 +98,11 @@ struct Status {
 }
 
 impl Status {
-    fn fetch(api: &Api, queue: &QueueTarget) -> Result<Self, Failure> {
+    fn fetch(api: &Api, queue: &QueueTarget, filter: &Filter) -> Result<Self, Failure> {
         // The only interval of this summary is the node's current millisecond.
         let summary: HistorySummary =
             api.get_as(&queue.extension_path("history/summary?interval=1&intervals=1"))?;
-        let absence = (!summary.enabled && summary.messages == 0).then(|| {
+        let absence = (!summary.enabled && summary.messages == 0 && filter.parked().is_none()).then(|| {
             format!("{} keeps no history: it must be durable and have a history-ttl, and any upgrade must be complete", queue.description())
         });
         Ok(Self { now_ms: summary.since, newest_ms: summary.newest_at.unwrap_or(summary.since), absence })
@@ -115,7 +117,7 @@ impl Status {
 
 fn list(queue: &QueueTarget, filter: &Filter, from: Option<u64>, count: u64) -> Result<(), Failure> {
     let api = queue.connection.api()?;
-    let status = Status::fetch(&api, queue)?;
+    let status = Status::fetch(&api, queue, filter)?;
     status.note_absence();
     let query = filter.at(status.now_ms).query();
     let mut all = HistoryPage { next: Some(from.unwrap_or_default()), ..HistoryPage::default() };
@@ -156,6 +158,7 @@ fn table(entries: &[HistoryEntry]) -> Table {
         "connection",
         "client name",
         "operation",
+        "parked",
     ];
     let mut table = Table::new(&columns, columns.len());
     for entry in entries {
@@ -173,6 +176,7 @@ fn table(entries: &[HistoryEntry]) -> Table {
             or_dash(entry.connection.as_ref()),
             or_dash(entry.client_name.as_ref()),
             or_dash(entry.operation),
+            or_dash(entry.parked.as_ref()),
         ]);
     }
     table
@@ -186,7 +190,7 @@ fn format_exact_time(unix_ms: u64) -> String {
 
 fn replay(queue: &QueueTarget, filter: &Filter, to: Option<&str>, dry_run: bool) -> Result<(), Failure> {
     let (api, path) = (queue.connection.api()?, queue.extension_path("history/replay"));
-    let Status { now_ms, newest_ms, absence } = retry(&api, || Status::fetch(&api, queue))?;
+    let Status { now_ms, newest_ms, absence } = retry(&api, || Status::fetch(&api, queue, filter))?;
     if let Some(text) = absence {
         return Err(Failure::Failed(text));
     }
@@ -204,7 +208,8 @@ fn replay(queue: &QueueTarget, filter: &Filter, to: Option<&str>, dry_run: bool)
             explain_resumption.call_once(|| eprintln!("to continue an interrupted replay, {again}"));
         }
     };
-    let verb = if dry_run { "would be replayed" } else { "replayed" };
+    let verb = if filter.parked().is_some() { "returned" } else { "replayed" };
+    let verb = &if dry_run { format!("would be {verb}") } else { verb.to_owned() };
     let (mut total, mut progress) = (Counts::default(), Progress::new());
     loop {
         let sent = progress.send(&api, || api.post(&path, &request));
@@ -255,7 +260,7 @@ fn warn_of_scope(batch: &HistoryReplayResult) {
 
 fn erase(queue: &QueueTarget, filter: &Filter, dry_run: bool) -> Result<(), Failure> {
     let api = queue.connection.api()?;
-    let status = retry(&api, || Status::fetch(&api, queue))?;
+    let status = retry(&api, || Status::fetch(&api, queue, filter))?;
     status.note_absence();
     let query = filter.at(status.now_ms).up_to(status.newest_ms).query();
     let verb = if dry_run { "would be erased" } else { "erased" };
@@ -294,7 +299,7 @@ mod tests {
         let page: HistoryPage = decode(page).unwrap();
         assert_eq!(
             table(&page.messages).plain().lines().nth(1),
-            Some("3\t2026-12-22T02:00:00.999Z\tacked\t2\tann\t-\tq\t3\ta\u{fffd}b\t10.0.0.7\t-\t-\t-")
+            Some("3\t2026-12-22T02:00:00.999Z\tacked\t2\tann\t-\tq\t3\ta\u{fffd}b\t10.0.0.7\t-\t-\t-\t-")
         );
     }
 }

@@ -27,6 +27,8 @@ pub(crate) fn add(described: &mut Queue, queue: &QueueInfo) {
         retrying,
         held_groups,
         held,
+        parked,
+        evicted,
         ..
     } = detail;
     let ready_bytes = queue.ready_bytes.unwrap_or_default();
@@ -52,6 +54,9 @@ pub(crate) fn add(described: &mut Queue, queue: &QueueInfo) {
     described.messages_held = is_grouped.then_some(held);
     described.messages_ungrouped = is_grouped.then_some(ungrouped);
     described.messages_scheduled = queue.delayed.map(|delayed| delayed.saturating_sub(retrying));
+    described.messages_parked = Some(parked.total().messages);
+    described.parked = (!parked.is_empty()).then(|| crate::stats::parked::by_cause(&parked));
+    described.messages_evicted = (evicted > 0).then_some(evicted);
     described.reductions = Some(0);
     described.reductions_details = Some(Rate::default());
     described.garbage_collection = Some(GarbageCollection::default());

@@ -17,6 +17,7 @@ use warren_broker::admin::{
 };
 use warren_broker::auth::Permission;
 use warren_types::history::Reasons;
+use warren_types::parking::ParkCause;
 use warren_types::{QueueId, UnixMillis};
 
 use self::parameters::{FILTERS, Parameters, reason_names};
@@ -200,6 +201,7 @@ fn audit_filter(filter: &HistoryFilter) -> String {
         since,
         until,
         reasons,
+        parked,
         search,
         entry,
         operation,
@@ -208,11 +210,14 @@ fn audit_filter(filter: &HistoryFilter) -> String {
         connection,
         host,
         ignore_case: _,
-        parked: _,
     } = filter;
     let name = |key, name: &Option<String>| name.as_ref().map(|name| format!("; {key} {name:?}"));
     let parts = [
         (*reasons != Reasons::ALL).then(|| format!("; reason {}", reason_names(*reasons).join(","))),
+        parked.map(|causes| {
+            let named = ParkCause::ALL.into_iter().filter(|cause| causes.contains(*cause));
+            format!("; parked {}", Vec::from_iter(named.map(ParkCause::as_str)).join(","))
+        }),
         since.map(|time| format!("; since {}", time.0)),
         until.map(|time| format!("; until {}", time.0)),
         entry.map(|entry| format!("; entry {entry}")),
@@ -236,6 +241,7 @@ pub(super) fn describe_entry(entry: &HistoryEntry) -> warren_api::HistoryEntry {
             ..describe_message(message)
         },
         reason: cause.reason.as_str().to_owned(),
+        parked: cause.parked.map(|cause| cause.as_str().to_owned()),
         arrived_at: arrived_at.0,
         removed_at: removed_at.0,
         deliveries: cause.deliveries.into(),

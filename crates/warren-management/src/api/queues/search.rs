@@ -209,6 +209,7 @@ impl Search {
             messages_ready: Some(stats.ready),
             messages_scheduled: Some(stats.scheduled).filter(|count| *count > 0),
             messages_held: stats.has_held_groups.then_some(stats.held),
+            messages_parked: Some(stats.parked).filter(|count| *count > 0),
             messages_unacknowledged: Some(stats.unacked),
             message_bytes: Some(stats.bytes),
             consumers: Some(stats.consumers.into()),

@@ -134,6 +134,12 @@ pub(super) static ROUTES: &[Route] = routes! {
     POST "/api/warren/queues/{vhost}/{queue}/undelete" [Management, Vhost, Messages, Configure]
         Json(UndeleteRequest) AuditedData -> Object(UndeleteResult)
         => call!(|api, vhost, queue| api.undelete_queue(vhost, queue).await);
+    /// List the queues that have parked messages
+    GET "/api/warren/parked" [Management] Ignored Read -> List(ParkedQueue)
+        => call!(|api| api.parked_queues(None).await);
+    /// List a vhost's queues that have parked messages
+    GET "/api/warren/parked/{vhost}" [Management, Vhost] Ignored Read -> List(ParkedQueue)
+        => call!(|api, vhost| api.parked_queues(Some(vhost)).await);
     /// List the deleted queues that the user may read
     GET "/api/warren/deleted-queues" [Management] Ignored Read -> List(DeletedQueue)
         => call!(|api| api.deleted_queues(None).await);

@@ -11,10 +11,10 @@ use warren_broker::admin::{Admin, CatalogueReader, CountsTimeout, Role};
 use warren_types::{NodeId, QueueHost, QueueId};
 
 use super::consumers::consumers_by_queue;
-use crate::stats::age_ms;
 use crate::stats::cache::QueueCache;
 use crate::stats::census::Snapshot;
 use crate::stats::directory::{Entry, Position};
+use crate::stats::{age_ms, parked};
 
 pub(super) async fn collect(admin: Arc<dyn Admin>, cache: Arc<QueueCache>, max_age: Duration) -> Findings {
     // The queues of a cluster that refuses clients do not run. The primary reports their problems.
@@ -25,7 +25,7 @@ pub(super) async fn collect(admin: Arc<dyn Admin>, cache: Arc<QueueCache>, max_a
     let Ok(mut snapshot) = cache.snapshot(admin.as_ref(), max_age).await else { return Findings::default() };
     let (reader, leaderless) = (admin.reader(), leaderless_hosts(admin.as_ref()));
     // A busy leader can miss the UI's short timeout, and its queues must not look healthy for that reason.
-    if leaderless.is_empty() && snapshot.unresponsive.iter().any(|host| matches!(host, QueueHost::Shard(_))) {
+    if leaderless.is_empty() && !snapshot.has_all_shards() {
         snapshot = cache.take_snapshot(admin.as_ref(), CountsTimeout::Long).await.unwrap_or(snapshot);
     }
     let scanned = Arc::clone(&snapshot);
@@ -81,6 +81,7 @@ fn scan(
         }
     }
     add_abandoned_sessions(snapshot, reader, &mut findings);
+    parked::queues(snapshot, reader).iter().for_each(|queue| findings.add_parked(queue));
     (findings, suspects)
 }
 

@@ -7,17 +7,19 @@ use warren_api::{parse_age, unix_time_ms};
 use warren_broker::admin::{HistoryFilter, Intervals, ReplayCursor};
 use warren_types::UnixMillis;
 use warren_types::history::{Reasons, RemovalReason};
+use warren_types::parking::{ParkCause, ParkCauses};
 use warren_types::scalar::parse_boolean;
 
 use crate::error::ApiError;
 use crate::request::body::{Object, integer};
 
-pub(super) const FILTERS: [&str; 11] = [
+pub(super) const FILTERS: [&str; 12] = [
     "search",
     "ignore_case",
     "since",
     "until",
     "reason",
+    "parked",
     "entry",
     "operation",
     "user",
@@ -89,6 +91,7 @@ impl<'a> Parameters<'a> {
             since,
             until,
             reasons: self.reasons()?,
+            parked: self.parked()?,
             search: text("search")?.unwrap_or_default().into(),
             entry: self.number("entry")?,
             operation: self.number("operation")?,
@@ -97,7 +100,6 @@ impl<'a> Parameters<'a> {
             connection: text("connection")?,
             host: text("host")?,
             ignore_case: self.flag("ignore_case")?,
-            parked: None,
         })
     }
 
@@ -174,6 +176,18 @@ impl<'a> Parameters<'a> {
             }
         }
         Ok(selected.unwrap_or(Reasons::ALL))
+    }
+
+    /// Refuses `false`, which would select parked messages too if it were taken for an absent filter.
+    fn parked(&self) -> Result<Option<ParkCauses>, ApiError> {
+        let expected = format!("true, or some of {}", ParkCause::ALL.map(ParkCause::as_str).join(", "));
+        self.read("parked", &expected, |value| {
+            if value == true || value == "true" {
+                return Some(ParkCauses::ALL);
+            }
+            let mut causes = value.as_str()?.split(',').map(|name| ParkCause::named(name.trim()));
+            causes.try_fold(ParkCauses::default(), |all, cause| Some(all.union(ParkCauses::only(cause?))))
+        })
     }
 
     /// Parses a parameter. An empty value counts as absent, as it does in browsing.
