@@ -429,7 +429,7 @@ def test_parked_messages_are_shown_returned_and_erased(desk: Window, orders: Ord
 
     def park(body: str) -> None:
         orders.publish(body, queue="jobs")
-        tag = orders.client.call(1, "basic.get", queue="jobs").delivery_tag
+        tag = orders.client.get(1, "jobs").delivery_tag
         orders.client.send(1, "basic.reject", delivery_tag=tag, requeue=True)
         expect(notice).to_contain_text("it reached the delivery limit")
 
