@@ -99,3 +99,17 @@ def test_after_a_consumer_timeout_the_shovel_waits_for_its_destination(here, the
     assert here.http("DELETE", f"/queues/%2F/{name}")[0] == 204
     eventually(lambda: there.http("GET", f"/queues/%2F/{name}")[1]["messages"] == 0, "all has moved", 90)
     assert set(bodies(here.take(name))) == set(BODIES[:5])
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+def test_returned_messages_are_parked_and_outlive_the_shovel(here, there, shovel, name, is_local):
+    origin, queue = (here, name) if is_local else (there, f"shovel: {name} (parked)")
+    origin.declare(name)
+    origin.fill(name, *(f"{name}-{number}".encode() for number in range(3)))
+    uri = "amqp://" if is_local else there.uri
+    shovel(there, here, src_uri=uri, dest_queue=None, dest_exchange="amq.direct", dest_exchange_key=name)
+    eventually(lambda: here.states()[name].get("unroutable") == 3, "the messages are returned")
+    assert here.drop(name) == 204
+    assert (origin.ready(name), here.ready(queue)) == (0, 0)
+    status, found = here.cluster.nodes[0].ask("find", f"{name}-", "--output", "json")
+    assert status == 0 and queue in found and all(f"{name}-{number}" in found for number in range(3)), found

@@ -8,6 +8,7 @@ mod cursor;
 pub(crate) mod definition;
 mod ends;
 mod exchange_queue;
+mod parking;
 mod position;
 mod probe;
 mod protocol;
@@ -26,6 +27,7 @@ use self::addresses::Attachment;
 use self::countdown::{Countdown, CountdownStore};
 use self::definition::{Definition, Destination, Source};
 pub(crate) use self::exchange_queue::initial_record;
+use self::parking::{Parking, Routing};
 use self::position::Position;
 use self::protocol::{Protocol, ShovelEnd};
 use self::rules::{ShovelRules, shovelled_entry};
@@ -112,6 +114,7 @@ struct Progress<'a> {
     count: Countdown,
     count_store: CountdownStore<'a>,
     position: Position<'a>,
+    routing: Routing,
 }
 
 impl Shovel {
@@ -140,7 +143,7 @@ impl Shovel {
             &self.identity.vhost,
             has_count,
         );
-        let mut progress = Progress { count, count_store, position };
+        let mut progress = Progress { count, count_store, position, routing: Routing::default() };
         let mut reconnect = Reconnect::new(self.reconnect_delay());
         loop {
             match Box::pin(self.run_once(cluster, status, context, &mut progress)).await {
@@ -208,7 +211,7 @@ impl Shovel {
         cluster: &Cluster,
         status: &Status,
         context: &mut LinkContext,
-        Progress { count, count_store, position }: &mut Progress<'_>,
+        Progress { count, count_store, position, routing }: &mut Progress<'_>,
     ) -> Option<AttemptOutcome> {
         status.set_starting();
         let definition = &self.definition;
@@ -228,9 +231,10 @@ impl Shovel {
         let shovelled_entry =
             shovelled_entry(&cluster.admin.cluster_identity(), names, (&uris.0, &uris.1), definition);
         // A stream keeps its messages anyway.
-        let keeps_returns = parks_returns(definition) && !position.has_read_stream();
+        let parking = (parks_returns(definition) && !position.has_read_stream())
+            .then(|| (Parking::new(self, cluster, uri), routing));
         let mut rules =
-            ShovelRules::new(definition, count, (queue, exchange_queue), keeps_returns, shovelled_entry);
+            ShovelRules::new(definition, count, (queue, exchange_queue), parking, shovelled_entry);
         rules.aligns_count = position.reads_whole_stream();
         let reopener = Reopener::new(&self.identity, self.reconnect_delay(), || async {
             let (end, uri) = self.open_destination(cluster).await?;

@@ -1,8 +1,10 @@
 //! The forwarding rules of a shovel: how it rewrites messages, and when it has finished.
 
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use serde_json::{Map, Value};
 use tokio::time::{Duration, Instant};
 use warren_message::amqp10;
@@ -14,12 +16,13 @@ use super::countdown::Countdown;
 use super::cursor::Anchor;
 use super::definition::{Definition, DeleteAfter, Destination, Source};
 use super::exchange_queue::ExchangeQueue;
+use super::parking::{Parking, Routing};
 use super::protocol::{Protocol, ShovelEnd};
 use super::{ends, probe};
 use crate::client::{ClientError, Delivery};
 use crate::headers::{prepend, sanitize_properties};
 use crate::json::ToLongString as _;
-use crate::pump::{Control, Rules, Unroutable};
+use crate::pump::{Control, Returned, Rules, Unroutable};
 
 /// How long a `queue-length` shovel is idle before it checks whether any messages are left.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,8 +34,8 @@ pub(super) struct ShovelRules<'a> {
     queue: String,
     exchange_queue: Option<ExchangeQueue<'a>>,
     count: &'a mut Countdown,
-    /// Whether the shovel keeps the messages that its destination returns.
-    keeps_returns: bool,
+    /// Set if the shovel parks the messages that its destination returns.
+    parking: Option<(Arc<Parking>, &'a mut Routing)>,
     properties: Vec<(Property, OwnedValue)>,
     /// The entry for `x-shovelled`, if that header is enabled.
     shovelled_entry: Option<FieldTable>,
@@ -57,7 +60,7 @@ impl<'a> ShovelRules<'a> {
         definition: &'a Definition,
         count: &'a mut Countdown,
         (queue, exchange_queue): (String, Option<ExchangeQueue<'a>>),
-        keeps_returns: bool,
+        parking: Option<(Arc<Parking>, &'a mut Routing)>,
         shovelled_entry: FieldTable,
     ) -> Self {
         Self {
@@ -66,7 +69,7 @@ impl<'a> ShovelRules<'a> {
             queue,
             exchange_queue,
             count,
-            keeps_returns,
+            parking,
             properties: properties(&definition.properties),
             shovelled_entry: definition.forward_headers.then_some(shovelled_entry),
             timestamp: definition.timestamp_header,
@@ -161,11 +164,21 @@ impl Rules<ShovelEnd> for ShovelRules<'_> {
     }
 
     fn unroutable(&self) -> Unroutable {
-        match (&self.definition.destination, self.keeps_returns) {
+        match (&self.definition.destination, &self.parking) {
             (Destination::Queue(_), _) => Unroutable::Retry,
-            (_, true) => Unroutable::Park,
-            (_, false) => Unroutable::Drop,
+            (_, Some(_)) => Unroutable::Park,
+            (_, None) => Unroutable::Drop,
         }
+    }
+
+    fn park(&mut self, messages: Vec<Returned>) -> BoxFuture<'static, Result<(), String>> {
+        let Some((parking, routing)) = &mut self.parking else {
+            return Box::pin(std::future::ready(Err("this shovel does not park messages".to_owned())));
+        };
+        let now = Instant::now();
+        let with_cause =
+            |one: Returned| (routing.on_returned(&one.published.routing_key, now), one.delivered);
+        Arc::clone(parking).park(messages.into_iter().map(with_cause).collect())
     }
 
     fn parked(&mut self, message: &Message) {
@@ -206,6 +219,9 @@ impl Rules<ShovelEnd> for ShovelRules<'_> {
 
     fn stored(&mut self, message: &Message) {
         self.count.moved(message);
+        if let Some((_, routing)) = &mut self.parking {
+            routing.on_routed(&message.routing_key);
+        }
     }
 
     fn needs_polling(&self) -> bool {
