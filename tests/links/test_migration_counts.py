@@ -1,4 +1,4 @@
-"""A migration does not trust the counts that RabbitMQ gets wrong."""
+"""Migrations and shovels do not trust the counts that RabbitMQ gets wrong."""
 
 import contextlib
 import json
@@ -61,6 +61,22 @@ def test_a_true_count_of_zero_releases_messages_without_a_consumer(binary, old, 
     migrate(new, binary, "start", *place(old))
     new.fill(name, b"new")
     eventually(lambda: new.ready(name) == 1, "the message is released")
+
+
+def test_a_shovel_moves_the_length_of_a_queue_that_reports_zero(old, new, name):
+    bodies = [str(number).encode() for number in range(20)]
+    old.declare(name, **{"x-queue-type": "quorum"})
+    old.fill(name, *bodies)
+    with contextlib.closing(Leaderless(old.cluster.nodes[0].address)) as relay:
+        ends = {"src_uri": f"amqp://guest:guest@127.0.0.1:{relay.port}", "dest_uri": "amqp://"}
+        assert (
+            new.shovel(name, **ends, src_queue=name, dest_queue=name, src_delete_after="queue-length")[0]
+            == 201
+        )
+        eventually(
+            lambda: new.http("GET", f"/parameters/shovel/%2F/{name}")[0] == 404, "the shovel has finished"
+        )
+        assert relay.lies and [one.body for one in new.take(name)] == bodies
 
 
 class PluginNode(ThreadingHTTPServer):

@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use warren_broker::admin::RESTORED_AS;
 
-use crate::client::{ClientError, Connection, NOT_FOUND, PRECONDITION_FAILED};
+use crate::client::{ClientError, Connection, NOT_FOUND, NOT_IMPLEMENTED, PRECONDITION_FAILED};
 use crate::cluster::{Cluster, Identity};
 use crate::records::{self, Id, Records};
 use crate::uri::AmqpUri;
 
 /// The argument that marks an exchange or queue as internal to a link. Such objects are never federated.
 pub(crate) const PURPOSE_ARGUMENT: &str = "x-internal-purpose";
-/// The reply code with which a quorum queue refuses a conditional deletion.
-const NOT_IMPLEMENTED: u16 = 540;
 /// How long a link that has ended may take to remove its objects from the source.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often, and at which interval, a deletion is tried while the broker applies the link's last acks.

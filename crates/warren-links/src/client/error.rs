@@ -4,6 +4,8 @@
 pub(crate) const NOT_FOUND: u16 = 404;
 /// The reply code for a request whose conditions or arguments do not match.
 pub(crate) const PRECONDITION_FAILED: u16 = 406;
+/// The reply code with which a quorum queue refuses a conditional deletion, and a stream `basic.get`.
+pub(crate) const NOT_IMPLEMENTED: u16 = 540;
 
 /// An error returned by a [`Connection`](super::Connection). Only [`ClientError::Channel`] leaves the
 /// connection usable.

@@ -12,6 +12,7 @@ mod parking;
 mod position;
 mod probe;
 mod protocol;
+mod queue_length;
 mod rules;
 mod source;
 

@@ -251,7 +251,7 @@ impl Rules<ShovelEnd> for ShovelRules<'_> {
         }
         self.idle_since = None;
         let queue = source.connection.declare_passive(source.channel, &self.queue).await?;
-        Ok(if queue.messages == 0 { Control::Finished } else { Control::Continue })
+        Ok(if queue.is_reliable() && queue.messages == 0 { Control::Finished } else { Control::Continue })
     }
 }
 

@@ -2,7 +2,6 @@
 
 use warren_types::FieldTable;
 
-use super::Shovel;
 use super::addresses::Attachment;
 use super::countdown::Countdown;
 use super::cursor::STREAM_OFFSET;
@@ -12,6 +11,7 @@ use super::exchange_queue::ExchangeQueue;
 use super::position::Position;
 use super::probe::Probe;
 use super::protocol::{Protocol, ShovelEnd};
+use super::{Shovel, queue_length};
 use crate::client::{ClientError, Consume};
 use crate::cluster::Cluster;
 use crate::pump::{AckMode, End, LinkEnd as _, Window};
@@ -93,6 +93,10 @@ async fn consume<'a>(
         let end = ShovelEnd::new(Protocol::Amqp10(Box::new(end)));
         return Ok(ConnectedSource { end, uri, window, queue: address.clone(), exchange_queue: None });
     }
+    let length = match count.remaining() {
+        None => Box::pin(queue_length::of_remote_source(shovel, cluster)).await?,
+        Some(_) => None,
+    };
     let (mut connection, uri) = cluster.connect(&definition.source_uris, identity).await?;
     let (queue, exchange_queue, channel, ready) = match &definition.source {
         Source::Queue(queue) | Source::Address(queue) => {
@@ -109,7 +113,7 @@ async fn consume<'a>(
             (queue.bound.clone(), Some(queue), channel, ready)
         }
     };
-    count.initialize(definition.delete_after, ready.into());
+    count.initialize(definition.delete_after, length.unwrap_or(ready).into());
     let mut window = None;
     if count.remaining() != Some(0) {
         let (tag, arguments) = (definition.consumer_tag.clone(), position.consumer_arguments().await?);
