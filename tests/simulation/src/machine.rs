@@ -448,7 +448,8 @@ impl Machine {
         if process.busy_until.is_none() && process.writer.take() {
             process.busy_until = Some(now + self.rng.range(1, self.sync_ms + 1));
         }
-        match process.started.lock().take() {
+        let started = process.started.lock().take();
+        match started {
             Some(Ok(node)) => {
                 let local =
                     || warren_gateway::simulated_local_clients(&GatewayConfig::default(), node.admission());
@@ -467,7 +468,8 @@ impl Machine {
             process.writer.seal();
             return Turn::Stopped;
         }
-        match process.node.as_ref().and_then(|node| node.fatal().borrow().clone()) {
+        let fatal = process.node.as_ref().and_then(|node| node.fatal().borrow().clone());
+        match fatal {
             Some(reason) => Turn::Fatal(reason),
             None => Turn::Nothing,
         }
