@@ -95,7 +95,8 @@ impl Resolver {
 
     /// Gives access to the history of a target's addresses. An unknown target has an empty one.
     pub(crate) fn with_history<T>(&self, target: &Target, access: impl FnOnce(&mut History) -> T) -> T {
-        match self.state.lock().known.get_mut(target) {
+        let mut state = self.state.lock();
+        match state.known.get_mut(target) {
             Some(known) => access(&mut known.history),
             None => access(&mut History::default()),
         }
