@@ -96,7 +96,8 @@ impl Claims {
 
     /// Records that a connection's claim has succeeded.
     pub(crate) fn establish(&self, name: &str, connection: ConnectionId) {
-        for (_, holder) in self.0.lock().holders.get_mut(name).into_iter().flatten() {
+        let mut known = self.0.lock();
+        for (_, holder) in known.holders.get_mut(name).into_iter().flatten() {
             holder.is_established |= holder.connection == connection;
         }
     }

@@ -92,13 +92,14 @@ pub(super) async fn list(broker: &Broker) -> Vec<OldPasswordInfo> {
 /// Reports the use of old passwords on this node. A connection that was opened before the rotation counts too, because
 /// its client is likely to reconnect with the same password.
 pub(super) fn local_uses(broker: &Broker) -> Vec<OldPasswordUse> {
-    let mut uses = BTreeMap::new();
-    for user in broker.catalogue().read().users() {
+    let (mut uses, catalogue) = (BTreeMap::new(), broker.catalogue().read());
+    for user in catalogue.users() {
         let Some(old) = &user.old_password else { continue };
         let last_login_ms = broker.authenticator.last_old_password_login(&user.name, &old.password_hash);
         let used = OldPasswordUse { user: user.name.clone(), connections: 0, last_login_ms };
         uses.insert(user.name.clone(), (PasswordId::of(&user.password_hash), used));
     }
+    drop(catalogue);
     for client in broker.clients.all() {
         if let Some((current, used)) = client.opened_by().and_then(|user| uses.get_mut(user)) {
             used.connections += u64::from(![0, current.0].contains(&client.password.load(Ordering::Relaxed)));

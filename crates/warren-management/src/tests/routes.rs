@@ -128,6 +128,8 @@ fn example_body(path: &str) -> String {
     // These routes refuse unknown fields.
     if path.contains("/groups/") {
         return json!({ "key": "k" }).to_string();
+    } else if path.ends_with("/rotate-password") {
+        return json!({ "password": "p", "keep_old_ms": 1 }).to_string();
     } else if path.ends_with("/alter") {
         return json!({ "set": { "x-max-length": 1 } }).to_string();
     } else if path.ends_with("/purge") {

@@ -113,6 +113,7 @@ fn requests_and_responses_round_trip_and_corruption_is_rejected() {
         OperatorRequest::PublishBarrier { revision: 7, queue: QueueId(3) },
         OperatorRequest::TransientBarrier { revision: 7, node: 2 },
         OperatorRequest::Compact { id: 9 },
+        OperatorRequest::OldPasswordUses,
         OperatorRequest::HoldHistory { queue: QueueId(3), token: 9, is_held: true },
         OperatorRequest::BeginAdoption { from: 2 },
         OperatorRequest::Adopt { from: 2, record: "record".into() },
