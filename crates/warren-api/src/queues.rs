@@ -43,8 +43,6 @@ objects! {
         pub operator_policy: Option<String>,
         /// The merged definition of the policy and the operator policy.
         pub effective_policy_definition: Table,
-        /// Messages that are parked. `messages` does not include them.
-        pub messages_parked?: u64,
         /// The reason why a policy or an argument is not in effect. Absent if there is no conflict.
         pub policy_conflict?: String,
         /// Where the group key comes from, such as `header:tenant`. Absent if the queue has no message groups.
