@@ -208,6 +208,8 @@ objects! {
         pub messages_scheduled?: u64,
         /// Ready messages in groups that a failure has stopped.
         pub messages_held?: u64,
+        /// Messages that are parked. `messages` does not include them.
+        pub messages_parked?: u64,
         /// The reason why a policy or an argument is not in effect. Absent if there is no conflict.
         pub policy_conflict?: String,
         /// Where the group key comes from, such as `header:tenant`. Absent if the queue has no message groups.
