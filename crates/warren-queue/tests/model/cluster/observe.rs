@@ -82,7 +82,9 @@ impl Cluster<'_> {
 
     pub(super) fn observe(&mut self) -> Observation {
         let mut seen = std::mem::take(&mut self.actual);
-        seen.is_deleted |= matches!(seen.responses[..], [Response::Delete(DeleteOutcome::Allowed { .. })]);
+        // A new leader cancels the consumers that attach after it has allowed the deletion.
+        seen.is_deleted |=
+            matches!(seen.responses[..], [Response::Delete(DeleteOutcome::Allowed { .. }), ..]);
         for (id, stored) in self.stored() {
             let listed = match self.leader.statuses(Q, &[stored.position])[0] {
                 Some(MessageStatus::Ready { .. }) => Listed::Ready,
