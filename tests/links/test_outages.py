@@ -113,3 +113,11 @@ def test_returned_messages_are_parked_and_outlive_the_shovel(here, there, shovel
     assert (origin.ready(name), here.ready(queue)) == (0, 0)
     status, found = here.cluster.nodes[0].ask("find", f"{name}-", "--output", "json")
     assert status == 0 and queue in found and all(f"{name}-{number}" in found for number in range(3)), found
+
+    here.declare(f"{name}-out")
+    assert here.http("POST", f"/bindings/%2F/e/amq.direct/q/{name}-out", {"routing_key": name})[0] == 201
+    status, output = here.cluster.nodes[0].ask("parked", "return", queue)
+    assert status == 0, output
+    ends = {"src_uri": "amqp://", "src_queue": queue, "dest_queue": None, "dest_exchange": "amq.direct"}
+    shovel(here, here, dest_exchange_key=name, **ends)
+    eventually(lambda: here.ready(f"{name}-out") == 3, "the messages are sent again")
