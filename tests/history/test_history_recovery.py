@@ -36,11 +36,17 @@ class Scenario:
         self.parking = vhost.declare("parking", history_ttl=None, message_ttl=0, dead_letter_exchange="none")
         self.parking.publish("parked")
         self.parking.wait_for_entries(1)
+        # The returned message becomes an ordinary entry, and its copy is parked again.
+        self.returned = vhost.declare("returned", message_ttl=0, dead_letter_exchange="none")
+        self.returned.publish("again")
+        self.returned.wait_for_entries(1)
+        assert self.returned.replay() == (1, 0, 0)
+        self.returned.wait_for_entries(2)
         self.before = self.state()
         vhost.close()
 
     def state(self):
-        queues = self.queue, self.deleted, self.lost_policy, self.parking
+        queues = self.queue, self.deleted, self.lost_policy, self.parking, self.returned
         return *(queue.entries() for queue in queues), self.vhost.deleted_queues()
 
     def check(self, node):
@@ -56,6 +62,8 @@ class Scenario:
         assert payloads(self.before[3]) == ["parked"]
         self.vhost.set_policy("parking", {"parked-ttl": 0})
         self.parking.wait_for_entries(0)
+        self.vhost.set_policy("returned", {"parked-ttl": 0})
+        self.returned.wait_for_entries(1)
 
 
 def wait_for_shards(cluster, condition, what):
