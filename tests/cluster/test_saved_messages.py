@@ -4,9 +4,10 @@ import os
 import stat
 
 import pytest
-from kit import amqp
+from kit import amqp, problems
 from kit.cluster import Cluster
 from kit.network import Network
+from kit.private_disk import use_private_disk
 from kit.wait import eventually
 
 pytestmark = pytest.mark.limit(300)
@@ -20,8 +21,8 @@ def connect(node):
     return client
 
 
-def fill(client, queue, bodies):
-    client.declare(1, queue)
+def fill(client, queue, bodies, **options):
+    client.declare(1, queue, **options)
     client.publish_confirmed(1, "", queue, *bodies)
 
 
@@ -128,3 +129,78 @@ def test_a_backlog_keeps_moving_over_a_slow_link(binary, tmp_path, departure):
         taken = [number for number, _ in take_all(other, "jobs")]
         assert list(dict.fromkeys(taken)) == numbers
         assert len(taken) - len(numbers) <= (4 if is_interrupted else 0), "only the batch in flight"
+
+
+def test_an_auto_delete_queue_without_consumers_outlasts_a_restart_of_all_nodes(cluster):
+    host = cluster.nodes[0]
+    client = connect(host)
+    fill(client, "waiting", BODIES, auto_delete=True)
+    fill(client, "consumed", BODIES, auto_delete=True)
+    client.consume(1, "consumed")
+    stop_last(host)
+    start(*cluster.nodes)
+    eventually(lambda: not saved_files(host), "the messages have returned")
+    assert take_all(host, "waiting") == [(body, False) for body in BODIES]
+    client = connect(host)
+    client.send(1, "queue.declare", queue="consumed", passive=True)
+    client.expect("channel.close", 1, reply_code=404)
+
+
+def test_saved_messages_that_no_healthy_node_can_take_are_kept_and_reported(cluster):
+    host, *others = cluster.nodes
+    host.restart("--shutdown-timeout-ms", "10000")
+    client = connect(host)
+    fill(client, "jobs", BODIES, auto_delete=True)
+    client.close()
+    options = [node.options.copy() for node in others]
+    for node in others:
+        node.restart("--memory-high-watermark", "1MB")
+        problems.reported(host, "publishers_blocked", node.name)
+    assert host.stop() == 0
+    assert saved_files(host)
+    problems.reported(others[0], "saved_messages", host.name)
+    status, output = others[0].ask("nodes", "remove", host.name, "--wait", "0")
+    assert status != 0 and "--force" in output, output
+
+    start(host)
+    for node, original in zip(others, options, strict=True):
+        assert node.stop() == 0
+        node.options = original
+        start(node)
+    eventually(lambda: not saved_files(host), "the messages have returned")
+    problems.cleared(others[0], "saved_messages")
+    assert take_all(host, "jobs") == [(body, False) for body in BODIES]
+
+
+def test_a_corrupt_file_is_reported_until_it_is_deleted(cluster):
+    host, other, _ = cluster.nodes
+    client = connect(host)
+    fill(client, "jobs", [body + FILLER for body in BODIES[:6]])
+    client.close()
+    path = stop_last(host)
+    content = bytearray(path.read_bytes())
+    content[-100] ^= 1
+    path.write_bytes(content)
+    start(*cluster.nodes)
+    problems.reported(other, "corrupt_saved_messages", path.name)
+    assert take_all(host, "jobs") == [(body, False) for body in BODIES[:4]]
+    path.unlink()
+    problems.cleared(other, "corrupt_saved_messages")
+
+
+def test_a_backlog_moves_even_if_the_disk_is_too_full_to_save_it(binary, tmp_path):
+    cluster = Cluster(binary, tmp_path)
+    other, _, host = cluster.nodes
+    for node in cluster.nodes:
+        node.options += ["--shards", "1"]
+    host.options += ["--shutdown-timeout-ms", "200000"]
+    use_private_disk(host, 2, "saved-messages")
+    numbers = [b"%03d" % number for number in range(48)]
+    with Network(cluster) as network, cluster:
+        client = connect(host)
+        fill(client, "jobs", [number + FILLER for number in numbers])
+        client.close()
+        network.delays_s[host] = 0.05
+        assert host.stop(200) == 0
+        assert "No space left" in host.log_path.read_text()
+        assert [number for number, _ in take_all(other, "jobs")] == numbers

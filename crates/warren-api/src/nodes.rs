@@ -39,6 +39,8 @@ objects! {
         pub replicas: u64,
         /// Number of the node's shards whose membership is changing, or that have yet to leave the node.
         pub moving: u64,
+        /// Whether the node has saved messages of transient queues at a stop, and has not returned all of them.
+        pub has_saved_messages: bool,
         /// The node's current health issues.
         pub troubles: Vec<HealthIssue>,
         /// Running nodes that this node cannot reach.

@@ -412,6 +412,19 @@ impl RaftNode {
         known.and_then(leader_claims::has_saved_messages).unwrap_or(true)
     }
 
+    /// Whether a member is known to have saved messages of transient queues. During a stop, that is not known yet.
+    #[must_use]
+    pub fn has_saved_messages(&self, node: NodeId) -> bool {
+        if node == self.shared.options.node {
+            return self.may_have_saved_messages(node) && !self.shared.stopping.load(Ordering::Acquire);
+        }
+        let table = self.shared.peers.table();
+        table.get(&node).is_some_and(|peer| {
+            leader_claims::has_saved_messages(peer) == Some(true)
+                && (leader_claims::has_exited(peer) || !leader_claims::is_stopping(peer))
+        })
+    }
+
     /// Whether a peer has announced that it is shutting down or cannot serve. Maintenance mode does not count.
     #[must_use]
     pub fn is_peer_stopping(&self, node: NodeId) -> bool {

@@ -1,9 +1,10 @@
 //! The options of a node's Raft groups.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use warren_proto::catalogue::AccessPatterns;
-use warren_types::NodeId;
+use warren_types::{NodeId, QueueId};
 
 /// The first user of a new cluster.
 #[derive(Clone, PartialEq, Eq)]
@@ -60,6 +61,8 @@ pub struct RaftOptions {
     pub forms_held: bool,
     /// Whether an earlier run has saved messages of transient queues.
     pub has_saved_messages: bool,
+    /// The queues of those messages. This node's start keeps them even if they are auto-delete queues.
+    pub saved_queues: BTreeSet<QueueId>,
     /// The first virtual host of a new cluster.
     pub default_vhost: String,
     /// The name of a new cluster.
@@ -111,6 +114,7 @@ impl Default for RaftOptions {
             default_permissions: None,
             forms_held: false,
             has_saved_messages: false,
+            saved_queues: BTreeSet::new(),
             default_vhost: "/".to_owned(),
             cluster_name: "warren".to_owned(),
             checkpoint_bytes: 16 << 20,

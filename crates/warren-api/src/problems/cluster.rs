@@ -183,6 +183,9 @@ fn check_membership(node: &Node, findings: &mut Findings) {
     } else if node.being_drained {
         findings.add_on_node(kinds::NODE_DRAINED, name, name.to_owned());
     }
+    if node.has_saved_messages {
+        findings.add_on_node(kinds::SAVED_MESSAGES, name, name.to_owned());
+    }
     if node.running && !node.partitions.is_empty() {
         let others = node.partitions.join(" and ");
         findings.add_on_node(kinds::PARTITION, name, format!("{name} cannot reach {others}"));

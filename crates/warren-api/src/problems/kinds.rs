@@ -243,6 +243,14 @@ kinds! {
         .summary("Clocks differ: {}")
         .remedy("Synchronize them with NTP. Otherwise messages can expire too early or too late after a leader \
             change");
+    SAVED_MESSAGES = warning("saved_messages", "{} has saved messages of transient queues")
+        .summary("Nodes have saved messages at a stop, which have not returned to their transient queues yet: {}")
+        .remedy("Start these nodes with their data directories, and clear any resource alarms. Removing a node \
+            while it is down discards its saved messages");
+    CORRUPT_SAVED_MESSAGES = warning("corrupt_saved_messages", "{} has saved messages that it cannot read")
+        .summary("Some saved messages of transient queues cannot be returned from these files: {}")
+        .remedy("The node has returned the readable messages, and its log has the cause. Check the disk. Only if \
+            you do not need to inspect a file, delete it");
     NODE_LEAVING = warning("node_leaving", "{} is being removed")
         .summary("Nodes are being removed: {}")
         .remedy("Keep all nodes running until `warren nodes` no longer lists these. A removal waits while another \

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use warren_proto::catalogue::{Command, Duty, Precondition};
 use warren_proto::operate::{OperatorRequest, Reply};
+use warren_queue::ExportedLane;
 use warren_raft::blocking;
 use warren_store::SavedAt;
 use warren_types::{NodeId, QueueId};
@@ -94,14 +95,17 @@ impl Broker {
         let successor = if own.is_empty() { None } else { self.move_to_successor().await };
         let exported = self.ask_slots(Relocation::Export).await;
         let (mut moved, mut others) = (Vec::new(), Vec::new());
+        let is_isolated = self.is_last_running() || !self.has_majority();
         for (id, (messages, lanes)) in exported.into_iter().flatten().flatten() {
             let Some(spec) = self.catalogue().read().queue_by_id(id).cloned() else { continue };
             if spec.exclusive.is_some_and(|owner| owner.node == me) {
                 continue;
             }
+            // Its consumers end with this node. The next start deletes it, unless it has saved messages.
+            let is_abandoned = is_isolated && spec.auto_delete && lanes.iter().any(ExportedLane::is_used);
             if successor.is_some_and(|(to, _)| spec.host.is_on(to)) {
                 moved.push(OutgoingQueue { spec, messages, lanes });
-            } else if own.contains(&id) || spec.host.is_on(me) {
+            } else if !is_abandoned && (own.contains(&id) || spec.host.is_on(me)) {
                 // Any other queue has moved elsewhere during a partition, and left stale state here.
                 others.push(OutgoingQueue { spec, messages, lanes });
             }
@@ -134,6 +138,16 @@ impl Broker {
 
     /// Returns the nodes that can take transient queues, best first.
     fn successors(&self) -> Vec<NodeId> {
+        let mut nodes = self.remaining_nodes();
+        nodes.retain(|node| {
+            !self.raft().is_peer_stopping(*node)
+                && troubles::conditions_of(self, &self.alarms, *node).is_healthy()
+        });
+        nodes
+    }
+
+    /// Returns the reachable nodes that are not leaving, healthy or not, best first.
+    fn remaining_nodes(&self) -> Vec<NodeId> {
         let mut candidates = {
             let catalogue = self.catalogue().read();
             let others =
@@ -144,12 +158,15 @@ impl Broker {
             }))
         };
         candidates.sort_unstable();
-        let is_fit = |node: &NodeId| {
-            self.is_reachable(*node)
-                && !self.raft().is_peer_stopping(*node)
-                && troubles::conditions_of(self, &self.alarms, *node).is_healthy()
-        };
-        candidates.into_iter().map(|(.., node)| node).filter(is_fit).collect()
+        candidates.into_iter().map(|(.., node)| node).filter(|node| self.is_reachable(*node)).collect()
+    }
+
+    /// Whether all other nodes are unreachable or stopping.
+    fn is_last_running(&self) -> bool {
+        self.peers()
+            .table()
+            .keys()
+            .all(|node| !self.is_reachable(*node) || self.raft().is_peer_stopping(*node))
     }
 
     /// Moves the queues, and waits for the publishes that were routed to this node before that. Returns the revision.
@@ -268,13 +285,16 @@ impl Broker {
     /// Moves the queues if no node has adopted them, or else waits. Returns false if the node should give up.
     async fn prepare_retry(&self, departure: Departure) -> bool {
         let successor = self.successors().first().copied();
-        let is_alone = || {
-            self.peers()
-                .table()
-                .keys()
-                .all(|node| !self.is_reachable(*node) || self.raft().is_peer_stopping(*node))
-        };
-        if !self.has_time(departure) || (matches!(departure, Departure::Stop(_)) && is_alone()) {
+        let is_stop = matches!(departure, Departure::Stop(_));
+        if !self.has_time(departure) || (is_stop && self.is_last_running()) {
+            // The cluster deletes the auto-delete queues that remain on a stopped node, so even an unhealthy host is better.
+            if is_stop
+                && !self.is_rid_of_queues()
+                && let Some(to) =
+                    self.remaining_nodes().into_iter().find(|node| !self.raft().is_peer_stopping(*node))
+            {
+                self.move_in_catalogue(to).await;
+            }
             return false;
         }
         if let Some(to) = successor.filter(|_| !self.is_rid_of_queues())

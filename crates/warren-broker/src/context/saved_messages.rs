@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +37,8 @@ pub(super) struct SavedMessages {
     is_departing: parking_lot::Mutex<bool>,
     /// Held during a pass.
     pass: tokio::sync::Mutex<()>,
+    /// The files that are kept because a part of them is unreadable.
+    corrupt: parking_lot::Mutex<BTreeSet<PathBuf>>,
 }
 
 /// What has become of a batch.
@@ -64,6 +66,12 @@ pub(super) async fn run(broker: Arc<Broker>) {
         if may_run() {
             broker.clear_recorded_purges().await;
         }
+        for path in broker.corrupt_saved_files() {
+            let file = path.clone();
+            if file_operation(move || file.try_exists()).await.is_ok_and(|exists| !exists) {
+                broker.saved.corrupt.lock().remove(&path);
+            }
+        }
         warren_raft::pause(PASS_INTERVAL).await;
     }
 }
@@ -79,6 +87,11 @@ impl Broker {
     /// Records that this node hosts transient queues again.
     pub(super) fn resume_hosting(&self) {
         *self.saved.is_departing.lock() = false;
+    }
+
+    /// Returns the files with messages that cannot be returned, until an operator deletes them.
+    pub(crate) fn corrupt_saved_files(&self) -> Vec<PathBuf> {
+        self.saved.corrupt.lock().iter().cloned().collect()
     }
 
     fn is_departing(&self) -> bool {
@@ -103,6 +116,7 @@ impl Broker {
                 Ok(()) => {}
                 Err(error) if error.kind() == ErrorKind::InvalidData => {
                     error!(path = %path.display(), %error, "failed to return some saved messages of transient queues; keeping the file");
+                    self.saved.corrupt.lock().insert(path);
                 }
                 Err(error) => {
                     warn!(path = %path.display(), %error, "failed to access the saved messages of transient queues; retrying");

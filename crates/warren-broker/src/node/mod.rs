@@ -226,6 +226,7 @@ impl Node {
         let has_saved_messages = saved_files::recover(&config.data_dir).unwrap_or(true);
         let options = RaftOptions {
             has_saved_messages,
+            saved_queues: saved_files::queues(&config.data_dir),
             snapshot_log_retention_bytes: RaftOptions::default()
                 .snapshot_log_retention_bytes
                 .min(retained_files * (16 << 20)),

@@ -194,6 +194,8 @@ pub struct NodeInfo {
     pub replicas: usize,
     /// Number of the node's replicas whose shard is being moved, or that have yet to leave the node.
     pub moving: usize,
+    /// Whether the node has saved messages of transient queues at a stop, and has not returned all of them.
+    pub has_saved_messages: bool,
 }
 
 /// A membership operation that an operator requests for a node.

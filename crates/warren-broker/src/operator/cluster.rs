@@ -71,6 +71,9 @@ pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
                 metadata_voter: voters.contains(&node.id),
                 replicas: held(node.id).count(),
                 moving: moving(node),
+                // A running node returns them before its removal ends.
+                has_saved_messages: broker.raft().has_saved_messages(node.id)
+                    && !(node.duty == Duty::Leaving && broker.is_reachable(node.id)),
                 alarms: troubles::conditions_of(broker, &broker.alarms, node.id).into(),
                 troubles: Vec::new(),
             })

@@ -52,6 +52,10 @@ impl Diagnostics for Operator {
         self.broker.raft().checkpoint_stall()
     }
 
+    fn corrupt_saved_files(&self) -> Vec<String> {
+        self.broker.corrupt_saved_files().iter().map(|path| path.display().to_string()).collect()
+    }
+
     fn largest_memory_holder(&self) -> Option<MemoryHolder> {
         let memory = self.broker.host_memory();
         let is_low = self.broker.alarms.own().has(Condition::LowMemory) || memory.is_overflowing();

@@ -1,12 +1,15 @@
 //! The files in which a stopping node saves transient messages, one for each stop. Every function here blocks.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use warren_config::data_files::sync;
-use warren_store::{SavedAt, SavedWriter};
+use warren_proto::history::queue_of;
+use warren_store::{SavedAt, SavedIndex, SavedWriter};
+use warren_types::QueueId;
 
 use super::outgoing::Outgoing;
 
@@ -47,6 +50,13 @@ pub(crate) fn recover(data_dir: &Path) -> io::Result<bool> {
         fs::rename(&path, path.with_extension(""))?;
     }
     Ok(!list(data_dir)?.is_empty())
+}
+
+/// Returns the queues that have messages in the readable files.
+pub(crate) fn queues(data_dir: &Path) -> BTreeSet<QueueId> {
+    let paths = list(data_dir).unwrap_or_default();
+    let indexes = paths.iter().filter_map(|path| File::open(path).and_then(SavedIndex::read).ok());
+    indexes.flat_map(|index| index.pending).map(|batch| queue_of(batch.lane)).collect()
 }
 
 /// Deletes the file of a save that has failed.

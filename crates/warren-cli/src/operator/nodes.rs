@@ -40,9 +40,9 @@ enum Nodes {
     ///
     /// The node may be down. The command fails if data would be lost. A removed node stops, and cannot rejoin with
     /// its data directory.
-    Remove(Target),
+    Remove(Removal),
     /// Remove a node, but only if another node can take its replicas. Start the new node first.
-    Replace(Target),
+    Replace(Removal),
     /// Print the secret that the cluster has generated, for the cluster_secret_file of a new node.
     ///
     /// Only a cluster that was running without credentials generates one. A configured secret is never printed.
@@ -76,6 +76,35 @@ struct Target {
     connection: Connection,
 }
 
+#[derive(Debug, Args)]
+struct Removal {
+    #[command(flatten)]
+    target: Target,
+    /// Discard the transient messages that a stopped node has saved.
+    #[arg(long)]
+    force: bool,
+}
+
+impl Removal {
+    /// Returns the target, unless its removal would discard saved messages without `--force`.
+    fn checked_target(&self) -> Result<&Target, Failure> {
+        let Target { name, connection, .. } = &self.target;
+        if !self.force && has_stranded_messages(&connection.api()?.get_as::<Vec<Node>>("/api/nodes")?, name) {
+            let failure =
+                Failure::Failed(format!("{name} is down, and has saved messages of transient queues"));
+            return Err(
+                failure.with_hint("start the node so that it returns them, or add --force to discard them")
+            );
+        }
+        Ok(&self.target)
+    }
+}
+
+/// Whether a node has saved messages that it cannot return, because it is down.
+fn has_stranded_messages(nodes: &[Node], name: &str) -> bool {
+    find(nodes, name).is_some_and(|node| node.has_saved_messages && !node.running)
+}
+
 /// Runs `warren nodes`.
 pub(crate) fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
     let (target, operation) = match &arguments.command {
@@ -87,8 +116,8 @@ pub(crate) fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
         Some(Nodes::Revoke(host)) => return change_admission(host, WriteMethod::Delete),
         Some(Nodes::Drain(target)) => (target, NodeOperation::Drain),
         Some(Nodes::Undrain(target)) => (target, NodeOperation::Undrain),
-        Some(Nodes::Remove(target)) => (target, NodeOperation::Remove),
-        Some(Nodes::Replace(target)) => (target, NodeOperation::Replace),
+        Some(Nodes::Remove(removal)) => (removal.checked_target()?, NodeOperation::Remove),
+        Some(Nodes::Replace(removal)) => (removal.checked_target()?, NodeOperation::Replace),
     };
     operation.run(&target.connection.api()?, &target.name, target.wait)
 }
@@ -140,6 +169,9 @@ impl NodeOperation {
         if let Err(failure) = api.change(WriteMethod::Post, &path, &json!({})) {
             let is_unknown = matches!(failure, Failure::NotFound { .. });
             return Err(if is_unknown { unknown_node(name, &nodes) } else { failure });
+        }
+        if matches!(self, Self::Remove | Self::Replace) && has_stranded_messages(&nodes, name) {
+            eprintln!("{name}: its saved messages of transient queues are discarded");
         }
         let mut reported = String::new();
         loop {

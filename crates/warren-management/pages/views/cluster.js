@@ -57,7 +57,8 @@ export function cluster(context) {
   const confirmAction = async (node, change) => {
     const [action, description] = ACTIONS[change];
     const isFinal = change === "remove" || change === "replace";
-    const succeeded = await openDialog({ title: `${action} ${node.name}?`, body: html`<p>${description}</p>`, action, danger: isFinal, confirmation: isFinal ? node.name : "", run: () => send("POST", path("warren", "nodes", node.name, change)), done: `${action} started for ${node.name}` });
+    const loss = isFinal && node.has_saved_messages && !node.running ? html`<p>The node has saved messages of transient queues, and they will be lost. To keep them, start the node first.</p>` : nothing;
+    const succeeded = await openDialog({ title: `${action} ${node.name}?`, body: html`<p>${description}</p>${loss}`, action, danger: isFinal, confirmation: isFinal ? node.name : "", run: () => send("POST", path("warren", "nodes", node.name, change)), done: `${action} started for ${node.name}` });
     if (succeeded) context.reload();
   };
   return {

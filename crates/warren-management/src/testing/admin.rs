@@ -98,6 +98,7 @@ impl Admin for FakeBroker {
             metadata_voter: true,
             replicas: 2,
             moving: 0,
+            has_saved_messages: false,
             alarms: self.alarms.get(&id).copied().unwrap_or_default(),
             troubles: self.troubles.get(&id).cloned().into_iter().collect(),
         };

@@ -36,6 +36,10 @@ impl Diagnostics for FakeBroker {
         None
     }
 
+    fn corrupt_saved_files(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     fn largest_memory_holder(&self) -> Option<MemoryHolder> {
         None
     }

@@ -23,6 +23,12 @@ pub struct ExportedLane {
 }
 
 impl ExportedLane {
+    /// Whether the lane records that its auto-delete queue has had a consumer.
+    #[must_use]
+    pub fn is_used(&self) -> bool {
+        self.used
+    }
+
     /// Returns the operation that completes the lane. Those of a queue must follow all of its entries, in one record.
     #[must_use]
     pub fn completion(&self) -> Op {

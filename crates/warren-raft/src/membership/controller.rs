@@ -416,7 +416,10 @@ pub(super) async fn delete_auto_delete_queues<F: Future<Output = bool>>(
     let ended: Vec<QueueId> = {
         let catalogue = shared.catalogue.read();
         let hosted = catalogue.queues_of_node(node);
-        hosted.filter(|spec| spec.auto_delete && spec.exclusive.is_none()).map(|spec| spec.id).collect()
+        let ended = hosted.filter(|spec| spec.auto_delete && spec.exclusive.is_none()).map(|spec| spec.id);
+        ended
+            .filter(|queue| node != shared.options.node || !shared.options.saved_queues.contains(queue))
+            .collect()
     };
     for batch in ended.chunks(DELETIONS_MAX) {
         let deletions: Vec<F> = batch

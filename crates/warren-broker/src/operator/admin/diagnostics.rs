@@ -27,6 +27,8 @@ pub trait Diagnostics: Send + Sync {
     fn largest_memory_holder(&self) -> Option<MemoryHolder>;
     /// For how long a stalled checkpoint of this node has made no progress.
     fn checkpoint_stall(&self) -> Option<Duration>;
+    /// This node's files with saved messages that cannot be returned.
+    fn corrupt_saved_files(&self) -> Vec<String>;
 
     /// The number of members that this node's settings expect.
     fn expected_nodes(&self) -> usize;

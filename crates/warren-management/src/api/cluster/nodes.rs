@@ -108,6 +108,7 @@ impl ApiRequest<'_> {
             shards_led: node.shards_led as u64,
             replicas: node.replicas as u64,
             moving: node.moving as u64,
+            has_saved_messages: node.has_saved_messages,
             troubles: node.troubles.iter().map(describe_issue).collect(),
             partitions: node.partitioned_from.clone(),
             os_pid: process_stats.process_id.to_string(),

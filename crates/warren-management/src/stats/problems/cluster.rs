@@ -84,6 +84,7 @@ fn node_facts(node: &NodeInfo, process_stats: Option<&ProcessStats>) -> Node {
         duty: node.duty.into(),
         metadata_voter: node.metadata_voter,
         replicas: node.replicas as u64,
+        has_saved_messages: node.has_saved_messages,
         troubles: issues.collect(),
         partitions: node.partitioned_from.clone(),
         fd_total: process_stats.open_files_max,

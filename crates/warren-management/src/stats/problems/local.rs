@@ -11,6 +11,8 @@ use crate::server::listeners::{Listener, deadline};
 const OPEN_PORT_FORMAT: u32 = 11;
 /// The same for `unmatched_node_certificate`.
 const NODE_CERTIFICATE_FORMAT: u32 = 12;
+/// The same for `corrupt_saved_messages`.
+const SAVED_MESSAGES_FORMAT: u32 = 12;
 
 pub(crate) fn local_findings(admin: &dyn Admin, listeners: &[Listener], is_suspended: bool) -> Findings {
     let (mut findings, name, nodes) = (Findings::default(), admin.node_name(), admin.nodes());
@@ -42,6 +44,11 @@ pub(crate) fn local_findings(admin: &dyn Admin, listeners: &[Listener], is_suspe
     }
     if admin.log_formats().enabled >= NODE_CERTIFICATE_FORMAT {
         check_node_certificates(admin, &mut findings);
+    }
+    if admin.log_formats().enabled >= SAVED_MESSAGES_FORMAT {
+        for file in admin.corrupt_saved_files() {
+            findings.add_on_node(kinds::CORRUPT_SAVED_MESSAGES, &name, format!("{file} on {name}"));
+        }
     }
     findings
 }
