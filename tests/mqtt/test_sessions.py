@@ -171,6 +171,22 @@ def test_a_disconnect_can_change_the_session_expiry(connect, mqtt_client, nodes,
     assert mqtt_client(name + "long").connect(**LASTING).present == 1
 
 
+def test_parked_messages_outlast_a_session_that_a_disconnect_has_shortened(connect, nodes, name):
+    def parked():
+        return [one["deleted"] for one in http(nodes[0], "GET", "/warren/parked")[1] if name in one["name"]]
+
+    policy = {"pattern": name, "definition": {"max-length": 1, "dead-letter-exchange": "missing"}}
+    assert http(nodes[0], "PUT", f"/policies/%2F/{name}", policy)[0] == 201
+    client = connect(name, **LASTING)
+    client.subscribe(name, qos=1)
+    client.disconnect()
+    for body in b"parked", b"queued":
+        connect().store(name, body, qos=1)
+    eventually(lambda: parked() == [False], "the first message is parked")
+    connect(name, **LASTING).disconnect(session_expiry=1)
+    eventually(lambda: parked() == [True], "the session has ended, and its message is still parked")
+
+
 def test_an_owed_pubrel_is_sent_by_the_next_node(connect, name):
     client = connect(name, node=0, **LASTING)
     client.subscribe(name, qos=2)

@@ -18,9 +18,9 @@ use warren_types::{
 
 use crate::access::Principal;
 use crate::client::publishing::router::Router;
-use crate::client::requests::delete::delete_queue;
+use crate::client::requests::delete::delete_queue_with;
 use crate::connections::registry::Outcome;
-use crate::context::Broker;
+use crate::context::{Broker, ParkedMessages};
 use crate::publishing::publisher::InternalPublisher;
 use crate::session::ask::{ask, unexpected};
 use crate::session::handle::SessionInput;
@@ -170,9 +170,11 @@ impl Journals {
         })
     }
 
-    /// Deletes a queue, or fails if it has consumers.
+    /// Deletes a queue that has expired, or fails if it has consumers. Its parked messages stay.
     pub fn delete_if_unused<'a>(&'a self, queue: &'a Arc<QueueSpec>) -> BoxFuture<'a, Result<(), AmqpError>> {
-        Box::pin(async move { delete_queue(&self.broker, queue, true, false).await.map(drop) })
+        Box::pin(async move {
+            delete_queue_with(&self.broker, queue, true, false, ParkedMessages::Keep).await.map(drop)
+        })
     }
 
     /// Returns whether a migration links the queue to another broker.
