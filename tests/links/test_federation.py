@@ -253,6 +253,31 @@ def test_an_exchange_link_keeps_its_queue_when_the_upstream_is_edited_and_the_cl
     delete(new, name)
 
 
+def test_an_ended_link_leaves_its_queue_bound_for_the_link_that_replaces_it(new, there, name):
+    def select(upstream):
+        policy = {"pattern": f"^{name}$", "definition": {"federation-upstream": upstream}}
+        assert new.http("PUT", f"/policies/%2F/{name}", policy | {"apply-to": "exchanges"})[0] in (201, 204)
+
+    def define_successor(uri):
+        path = f"/parameters/federation-upstream/%2F/{successor}"
+        assert new.http("PUT", path, {"value": {"uri": uri}})[0] in (201, 204)
+
+    successor = f"{name}-next"
+    exchange(new, name)
+    bind(new, name, name, "#")
+    federate(new, name, there.uri, "exchanges")
+    runs(new, name)
+    # The successor cannot log in, so it repairs nothing that the first link removes.
+    define_successor(there.uri.replace(":guest@", ":wrong@"))
+    select(successor)
+    eventually(lambda: not links(new, name), "the first link has ended")
+    there.fill("key", b"meanwhile", exchange=name)
+    define_successor(there.uri)
+    assert [one.body for one in eventually(lambda: new.take(name), "the message arrives")] == [b"meanwhile"]
+    delete(new, name)
+    eventually(lambda: bindings(there, name) == [], "the last link has unbound the queue")
+
+
 @pytest.mark.parametrize("pattern", ["", r"^\Qa.b\E$"])
 def test_a_queue_is_federated_whenever_its_policy_matches(here, name, pattern):
     old, new = f"{name}-old", f"{name}-new"

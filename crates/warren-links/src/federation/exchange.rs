@@ -43,9 +43,36 @@ pub(super) async fn run(
     let Downstream::Exchange(exchange) = &link.downstream else { return };
     run_attempts(link, identity, cluster, status, &mut context, || open(link, exchange, identity, cluster))
         .await;
-    if context.is_deleted() && !link.upstream.keeps_resources {
+    if context.is_deleted() && !link.upstream.keeps_resources && !is_queue_needed(link, cluster).await {
         remote_queue::retire(cluster, &link.upstream.uris, identity, UpstreamQueue { link, cluster }).await;
     }
+}
+
+/// Whether a current link uses the upstream queue of one that has ended. The queue's name does not contain the
+/// upstream's, so a link continues with the same queue if its upstream is replaced by one of another name.
+async fn is_queue_needed(ended: &FederationLink, cluster: &Cluster) -> bool {
+    let (ended, cluster) = (ended.clone(), cluster.clone());
+    let check = warren_broker::blocking(move || {
+        let mut parameters = cluster.admin.parameters();
+        parameters.retain(|one| one.vhost.as_ref() == Some(&ended.vhost));
+        let cluster_name = |link: &FederationLink| remote_queue::cluster_name(&link.id(), &cluster);
+        let current = super::links(cluster.admin.as_ref(), &parameters);
+        current.iter().any(|link| has_same_ends(link, &ended) && cluster_name(link) == cluster_name(&ended))
+    });
+    check.await.unwrap_or(true)
+}
+
+/// Whether two links of one virtual host connect the same two exchanges.
+fn has_same_ends(one: &FederationLink, other: &FederationLink) -> bool {
+    let is_shared = |uri: &AmqpUri| {
+        other.upstream.uris.iter().any(|known| {
+            known.endpoint == uri.endpoint && upstream_vhost(known, other) == upstream_vhost(uri, one)
+        })
+    };
+    one.downstream.kind() == other.downstream.kind()
+        && one.downstream.name() == other.downstream.name()
+        && one.upstream_name() == other.upstream_name()
+        && one.upstream.uris.iter().any(is_shared)
 }
 
 /// Returns the virtual host on the upstream broker.
