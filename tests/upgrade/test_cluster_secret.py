@@ -59,7 +59,7 @@ def test_an_open_cluster_closes_itself_without_disturbing_clients(binary, previo
         published = []
         eventually(publish_until_closed, "all ports are closed", 120)
         problems.cleared(first, "open_cluster_port")
-        assert [one.body for one in clients[0].get_all(1, "held")] == [b"meanwhile"] * sum(published)
+        assert clients[0].get_all(1, "held") == [b"meanwhile"] * sum(published)
 
         status, secret = second.ask("nodes", "secret")
         assert status == 0 and third.ask("nodes", "secret") == (0, secret)
