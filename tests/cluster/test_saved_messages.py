@@ -155,7 +155,9 @@ def test_saved_messages_that_no_healthy_node_can_take_are_kept_and_reported(clus
     options = [node.options.copy() for node in others]
     for node in others:
         node.restart("--memory-high-watermark", "1MB")
-        problems.reported(host, "publishers_blocked", node.name)
+    eventually(
+        lambda: problems.listed(host).get("low_memory", {}).get("count") == 2, "both are low on memory", 60
+    )
     assert host.stop() == 0
     assert saved_files(host)
     problems.reported(others[0], "saved_messages", host.name)
