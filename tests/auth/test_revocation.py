@@ -61,7 +61,7 @@ class Operation:
         return socket
 
     def publish(self, body):
-        self.admin.publish_confirmed(1, "amq.topic", "own", body)
+        self.admin.publish_confirmed(1, "amq.topic", "own", body, delivery_mode=2)
 
     def assert_running(self):
         self.publish(b"unacknowledged")
