@@ -83,6 +83,17 @@ def test_a_stored_session_passes_to_the_user_who_resumes_it(connect, name, user,
     assert_refused(first)
 
 
+def test_messages_that_outlast_their_subscription_need_their_topic(connect, name, user, assert_refused):
+    client = connect(name, **user([name]), **PERSISTENT)
+    assert client.subscribe(f"{name}/secret", qos=1) == [1]
+    connect().store(f"{name}/secret", b"unacknowledged")
+    client.expect(mqtt.PUBLISH)
+    assert client.unsubscribe(f"{name}/secret") == [0]
+    client.disconnect()
+    assert_refused(user(["other"]))
+    assert connect(name, **user([name]), **PERSISTENT).message().payload == b"unacknowledged"
+
+
 @pytest.mark.parametrize("is_connected", [True, False], ids=["connected", "delayed"])
 def test_a_will_is_ended_only_by_a_user_who_may_publish_it(
     connect, nodes, name, user, assert_refused, is_connected

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use warren_catalogue::no_queue;
 use warren_proto::catalogue::{BindingRecord, Command, DeclareQueue, Destination};
-use warren_proto::operate::{Browse, OperatorRequest, Reply};
+use warren_proto::operate::{Browse, Browsed, OperatorRequest, Reply};
 use warren_proto::session::{Delivery, SessionRequest, SessionResponse};
 use warren_types::request::{Binding, ReturnReason};
 use warren_types::{
@@ -210,30 +210,7 @@ impl Journals {
             let spec = self.find(name)?;
             let mut records = Vec::new();
             loop {
-                let look = Browse {
-                    queue: spec.id,
-                    from,
-                    from_time: None,
-                    count: READ_MAX,
-                    search: Bytes::new(),
-                    ignore_case: false,
-                    body_max: u64::MAX,
-                    scheduled_only: false,
-                };
-                let looked = match self.broker.ask_server(&spec, OperatorRequest::Browse(look)).await {
-                    Ok(Reply::Browsed(looked)) => looked,
-                    failed => {
-                        // The queue may have been deleted in the meantime.
-                        self.find(name)?;
-                        let cause = failed
-                            .err()
-                            .map_or_else(|| "unexpected response".to_owned(), |error| error.to_string());
-                        return Err(AmqpError::new(
-                            ReplyCode::InternalError,
-                            format!("failed to read queue '{name}': {cause}"),
-                        ));
-                    }
-                };
+                let looked = self.browse(&spec, from, u64::MAX).await?;
                 from = looked.next.or(looked.messages.last().map(|last| last.number + 1)).unwrap_or(from);
                 records.extend(looked.messages.into_iter().map(|seen| seen.message));
                 if looked.next.is_none() {
@@ -241,6 +218,43 @@ impl Journals {
                 }
             }
         })
+    }
+
+    /// Reads some of a queue's messages without their bodies, starting at number `from`. Also returns the number at
+    /// which to continue, unless there are no more.
+    pub fn envelopes<'a>(
+        &'a self,
+        queue: &'a Arc<QueueSpec>,
+        from: u64,
+    ) -> BoxFuture<'a, Result<(Vec<Message>, Option<u64>), AmqpError>> {
+        Box::pin(async move {
+            let Browsed { messages, next, .. } = self.browse(queue, from, 0).await?;
+            Ok((messages.into_iter().map(|seen| seen.message).collect(), next))
+        })
+    }
+
+    async fn browse(&self, queue: &Arc<QueueSpec>, from: u64, body_max: u64) -> Result<Browsed, AmqpError> {
+        let request = Browse {
+            queue: queue.id,
+            from,
+            from_time: None,
+            count: READ_MAX,
+            search: Bytes::new(),
+            ignore_case: false,
+            body_max,
+            scheduled_only: false,
+        };
+        match self.broker.ask_server(queue, OperatorRequest::Browse(request)).await {
+            Ok(Reply::Browsed(browsed)) => Ok(browsed),
+            failed => {
+                // The queue may have been deleted in the meantime.
+                self.find(&queue.name)?;
+                let cause =
+                    failed.err().map_or_else(|| "unexpected response".to_owned(), |error| error.to_string());
+                let text = format!("failed to read queue '{}': {cause}", queue.name);
+                Err(AmqpError::new(ReplyCode::InternalError, text))
+            }
+        }
     }
 
     /// Reads a stream's records after a position. Also returns the position of its last record.

@@ -51,7 +51,8 @@ pub fn level_key(topic: &str) -> Option<String> {
 
 /// Whether a topic exchange routes a message with this routing key through a binding with this key. `#` is
 /// only recognised as the last word, which is the only place where a filter can have it.
-pub(crate) fn key_matches(binding_key: &str, routing_key: &str) -> bool {
+#[must_use]
+pub fn key_matches(binding_key: &str, routing_key: &str) -> bool {
     let mut words = routing_key.split('.');
     for wanted in binding_key.split('.') {
         if wanted == "#" {

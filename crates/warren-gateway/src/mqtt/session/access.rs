@@ -3,6 +3,7 @@
 //! A session belongs to the user who has declared its queues, or has resumed it last. Another user may resume or
 //! discard it only if allowed to read all its filters, and to publish the wills that the CONNECT would trigger or cancel.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
@@ -13,7 +14,7 @@ use warren_broker::client::{Authorizer, Need, Stakes};
 use warren_mqtt::connection::{Event, Failure};
 use warren_mqtt::stored::names;
 use warren_mqtt::stored::will::StoredWill;
-use warren_mqtt::topic::Sparkplug;
+use warren_mqtt::topic::{Sparkplug, key_matches};
 use warren_mqtt::{Reason, binding_to_authorize, group_binding};
 use warren_types::request::Binding;
 use warren_types::{AmqpError, QueueId, ReplyCode};
@@ -68,6 +69,9 @@ impl SessionAccess {
             if let Some((_, error)) = self.refused(&checked.filters).await?.pop() {
                 return Err(self.refusal(error));
             }
+            for (_, name) in &checked.foreign {
+                self.may_take_backlog(name).await?;
+            }
         } else if !self.clean_start && !self.refused(&checked.filters).await?.is_empty() {
             if !self.authorizer.principal().has_token() {
                 tokio::time::sleep(REVOCATION_GRACE).await;
@@ -112,6 +116,36 @@ impl SessionAccess {
         });
         let access = self.clone();
         async move { access.require_as_other_user(Vec::from_iter(need)).await }
+    }
+
+    /// Checks the topics of the queued messages that no filter covers, because they were queued before an UNSUBSCRIBE.
+    async fn may_take_backlog(&self, name: &str) -> Result<(), AmqpError> {
+        let queue = self.journals.find(name).ok().filter(|queue| queue.exclusive.is_none());
+        let Some(queue) = queue else { return Ok(()) };
+        let bindings = self.journals.broker().queue_bindings(&queue, Some(&self.exchange));
+        let mut next = Some(0);
+        while let Some(from) = next {
+            let (messages, rest) = match self.journals.envelopes(&queue, from).await {
+                Err(error) if error.code == ReplyCode::NotFound => return Ok(()),
+                result => result?,
+            };
+            let needs = self.needs_of_uncovered(&messages, &bindings);
+            self.require_as_other_user(needs).await?;
+            next = rest;
+        }
+        Ok(())
+    }
+
+    fn needs_of_uncovered(&self, messages: &[warren_types::Message], bindings: &[Binding]) -> Vec<Need> {
+        let keys: BTreeSet<String> = messages
+            .iter()
+            .filter(|message| message.exchange.to_string_lossy() == self.exchange.as_str())
+            .map(|message| message.routing_key.to_string_lossy().into_owned())
+            .collect();
+        keys.into_iter()
+            .filter(|key| !bindings.iter().any(|binding| key_matches(&binding.routing_key, key)))
+            .map(|key| Need::Subscribe { exchange: self.exchange.clone(), key })
+            .collect()
     }
 
     fn read(&self) -> Subscriptions {
