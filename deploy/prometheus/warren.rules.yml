@@ -230,6 +230,7 @@ groups:
             or label_replace(increase(warren_dead_letters_dropped_refused_total[15m]), "cause", "refused", "", "")
             or label_replace(increase(warren_dead_letters_dropped_unroutable_total[15m]), "cause", "unroutable", "", "")
             or label_replace(increase(warren_messages_dropped_undeliverable_total[15m]), "cause", "undeliverable", "", "")
+            or label_replace(increase(warren_delayed_messages_dropped_unroutable_total[15m]), "cause", "delayed", "", "")
           )) > 0
         labels: { severity: warning }
         annotations:
