@@ -169,7 +169,10 @@ impl Catalogue {
             "x-history-max-bytes" => return requires(HISTORY_TTL),
             "x-overflow" if kind == QueueKind::Quorum => return unsupported(kind, "reject-publish-dlx"),
             "x-dead-letter-strategy" if lacks(DEAD_LETTER_EXCHANGE) => return requires(DEAD_LETTER_EXCHANGE),
-            "x-dead-letter-strategy" => "at-least-once requires overflow reject-publish",
+            "x-dead-letter-strategy" => "at-least-once requires overflow reject-publish until log format 12",
+            "x-parked-ttl" | "x-parked-max-bytes" if !self.parks(queue) => {
+                "only durable queues park messages"
+            }
             _ if is_linear_retry(row) && !merged.contains_key(row.name) => {
                 "it affects a classic queue only if the policy's apply-to is classic_queues"
             }

@@ -43,7 +43,8 @@ impl Links for Operator {
                     id: QueueId(0),
                     vhost: vhost.as_str().into(),
                     name: name.as_str().into(),
-                    host: QueueHost::Node(self.broker.node(), Default::default()),
+                    // Only a queue on a shard parks, and the default delivery limit depends on that.
+                    host: QueueHost::Shard(warren_types::ShardId(1)),
                     durable: true,
                     exclusive: None,
                     auto_delete: false,

@@ -258,12 +258,14 @@ fn the_previews_add_up_to_the_real_settings_of_every_queue() {
             for spec in real.queues("/") {
                 let (queue, settings, policy) =
                     (&known[&spec.id], real.queue_settings(spec), real.queue_policy(spec));
-                let QueueSettings { awaits_backlog, is_linked, holds_records, conversions, .. } = settings;
+                let QueueSettings { awaits_backlog, is_linked, holds_records, conversions, parks, .. } =
+                    settings;
                 let previewed = QueueSettings {
                     awaits_backlog,
                     is_linked,
                     holds_records,
                     conversions,
+                    parks,
                     ..queue_settings(&queue.arguments())
                 };
                 assert_eq!(previewed, settings, "seed {seed}: {spec:?}");

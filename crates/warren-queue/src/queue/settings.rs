@@ -80,7 +80,8 @@ impl Settings {
     }
 
     pub(crate) fn is_default(&self) -> bool {
-        *self.current == QueueSettings::default()
+        // Every durable queue parks, but one without other settings has nothing to park.
+        *self.current == QueueSettings { parks: self.current.parks, ..QueueSettings::default() }
     }
 
     pub(super) fn replace(&mut self, settings: Arc<QueueSettings>) {
