@@ -127,7 +127,26 @@ def test_the_owner_resumes_without_a_revoked_filter(connect, name, user, allow):
         client.disconnect()
     allow(login, [name, f"{name}b"])
     client = connect(name, **login, **PERSISTENT)
-    assert client.message().payload == b"unacknowledged"
+    assert [one.payload for one in client.messages(2)] == [b"unacknowledged", b"forbidden"]
+
+
+def test_a_revoked_filter_keeps_its_backlog_until_the_permission_returns(connect, channel, name, user, allow):
+    login, publisher = user([name, f"{name}b"]), connect()
+    client = connect(name, **login, **PERSISTENT)
+    assert client.subscribe(f"{name}/#", f"{name}b/#", qos=1) == [1, 1]
+    client.disconnect()
+    # More than a session without a backlog keeps.
+    backlog = [b"%d" % number for number in range(1100)]
+    for body in backlog:
+        channel.publish(1, "amq.topic", f"{name}b.a", body, delivery_mode=2)
+    queue = f"mqtt-subscription-{name}qos1"
+    eventually(lambda: channel.declare(1, queue, passive=True).message_count == 1100, "all are queued")
+    allow(login, [name])
+    client = connect(name, **login, **PERSISTENT)
+    publisher.store(f"{name}/a", b"allowed")
+    assert client.message().payload == b"allowed"
+    allow(login, [name, f"{name}b"])
+    assert [one.payload for one in client.messages(len(backlog))] == backlog
 
 
 def test_a_sessions_queue_needs_its_topics_on_other_protocols(connect, nodes, name, user):

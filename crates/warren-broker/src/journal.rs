@@ -296,6 +296,18 @@ impl Journals {
         }
     }
 
+    /// Returns the number of messages in a queue, including unacknowledged and delayed ones.
+    pub fn length<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<u64, AmqpError>> {
+        Box::pin(async move {
+            let spec = self.find(name)?;
+            let request = SessionRequest::Info { queue: spec.id, uses: false, after_deaths: false };
+            match ask(&self.broker.sessions, &spec, request).await? {
+                SessionResponse::Info(counts) => Ok(counts.ready + counts.unacked + counts.delayed),
+                other => Err(unexpected(&other)),
+            }
+        })
+    }
+
     /// Appends records in order and waits until they are stored. Returns false if the queue rejected any of
     /// them or has been deleted.
     pub fn append<'a>(

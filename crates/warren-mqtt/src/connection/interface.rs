@@ -122,6 +122,10 @@ pub enum Action {
     /// Keep a delivery of the given size unsettled without sending it, until the connection closes. Its consumer needs
     /// the given prefetch count from now on.
     SetAside(DeliveryRef, usize, u16),
+    /// Requeue deliveries that were set aside, and give their consumer this prefetch count again.
+    ReturnSetAside(Vec<DeliveryRef>, u16),
+    /// Count the messages in one of the session's queues. The response is [`Event::Backlog`].
+    CountBacklog(String),
     /// Check that the user may still read what the session consumes. A refusal leads to [`Event::Revoked`] for a
     /// filter, and to [`Event::Close`] for a queue.
     CheckAccess {
@@ -129,6 +133,8 @@ pub enum Action {
         queues: Vec<String>,
         /// The filters, each with the binding that routes its messages.
         filters: Vec<(String, Binding)>,
+        /// The revoked filters. A grant leads to [`Event::Restored`].
+        revoked: Vec<(String, Binding)>,
     },
     /// Cancel a consumer.
     Cancel(SubscriptionId),
@@ -277,6 +283,10 @@ pub enum Event {
     CheckAccess,
     /// The user may no longer read these filters.
     Revoked(Vec<String>),
+    /// The user may read these revoked filters again.
+    Restored(Vec<String>),
+    /// The response to [`Action::CountBacklog`]; `None` if the request has failed.
+    Backlog(Option<u64>),
     /// A consumer's queue was deleted.
     QueueDeleted,
     /// A resource alarm has started or stopped blocking this connection's publishes.

@@ -299,6 +299,8 @@ impl Connection {
             Event::Blocked(is_blocked) => self.inbound.is_blocked = is_blocked,
             Event::CheckAccess => self.check_access(),
             Event::Revoked(filters) => self.on_revoked(filters, out),
+            Event::Restored(filters) => self.on_restored(&filters),
+            Event::Backlog(messages) => self.on_backlog(messages),
             Event::QueueDeleted => self.on_queue_deleted(),
             Event::Replaced { resumes } => self.on_replaced(resumes, out),
             Event::Shutdown(failure) => self.on_shutdown(failure, out),

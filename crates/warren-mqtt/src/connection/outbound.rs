@@ -14,6 +14,7 @@ use warren_types::request::Settlement;
 use warren_types::{DeliveryRef, Message};
 
 use super::log_writer::Waiter;
+use super::revocation::SetAside;
 use super::session::{SessionQueueKind, shared_filter};
 use super::{Action, Connection, Delivery, Phase};
 use crate::alias::OutgoingAliases;
@@ -28,8 +29,6 @@ use crate::{Reason, Received, topic};
 /// A multiplier that spreads out the packet identifiers of different shared subscriptions, so that they
 /// rarely collide.
 const GROUP_PACKET_ID_STRIDE: u64 = 7919;
-/// The maximum number of deliveries of revoked subscriptions that a connection keeps unsettled.
-const SET_ASIDE_MAX: u16 = 10_000;
 
 /// The queue that a delivery comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,8 +58,7 @@ pub(super) struct Outbound {
     pub(super) aliases: OutgoingAliases,
     /// The number of acknowledgements that are not durable in their queues yet.
     settling: usize,
-    /// The number of deliveries of revoked subscriptions that are kept unsettled.
-    set_aside: u16,
+    pub(super) set_aside: SetAside,
 }
 
 impl Outbound {
@@ -303,16 +301,11 @@ impl Connection {
         }
     }
 
-    /// Disposes of a delivery of a revoked subscription. One that the client has received earlier but not acknowledged
-    /// stays in the queue, in case the permission returns.
+    /// Disposes of a delivery of a revoked subscription. QoS 0 subscriptions have no acknowledgements to withhold.
     fn withhold(&mut self, delivery: &Delivery, origin: Origin) {
-        let is_unacknowledged = delivery.redelivered && origin == Origin::Own(SessionQueueKind::Acknowledged);
-        if !is_unacknowledged || self.outbound.set_aside >= SET_ASIDE_MAX {
-            return self.skip(delivery, origin, Settlement::Reject);
+        if origin != Origin::Own(SessionQueueKind::Acknowledged) || !self.set_aside(delivery) {
+            self.skip(delivery, origin, Settlement::Reject);
         }
-        self.outbound.set_aside += 1;
-        let prefetch = self.client.in_flight_max.saturating_add(self.outbound.set_aside);
-        self.actions.push_back(Action::SetAside(delivery.source, delivery.message.size(), prefetch));
     }
 
     /// Removes the waiting deliveries of revoked subscriptions.

@@ -7,7 +7,7 @@
 //! one on the shared queue keeps that queue from being deleted, and the one on the member's own queue is used
 //! to restore the membership.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use warren_message::EXPIRATION_MAX_MS;
@@ -81,7 +81,7 @@ pub(super) struct Session {
     pub(super) is_contended: bool,
     pub(super) subscriptions: Subscriptions,
     /// The filters that are still bound, but that the user may no longer read.
-    pub(super) revoked: BTreeSet<String>,
+    pub(super) revoked: BTreeMap<String, Subscription>,
     /// The shared subscriptions, keyed by their full filter including the `$share/` prefix.
     pub(super) groups: BTreeMap<String, Group>,
     /// The bindings of each filter, exactly as they were created, so that they can be removed on unsubscribe.
@@ -118,7 +118,7 @@ impl Session {
 
     /// Returns whether a topic belongs to a revoked subscription, and to no other.
     pub(super) fn is_revoked(&self, topic: &[u8]) -> bool {
-        self.revoked.iter().any(|filter| topic::matches(filter.as_bytes(), topic))
+        self.revoked.keys().any(|filter| topic::matches(filter.as_bytes(), topic))
             && topic::valid_name(topic)
                 .is_none_or(|topic| self.subscriptions.matching(topic).next().is_none())
     }
@@ -130,7 +130,6 @@ impl Session {
             group.subscription = subscription;
         } else {
             self.subscriptions.insert(filter, subscription);
-            self.revoked.remove(filter);
         }
     }
 }

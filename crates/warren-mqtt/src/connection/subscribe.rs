@@ -80,7 +80,8 @@ impl Connection {
         let mut bindings = Vec::new();
         for filter in &unsubscribe.filters {
             let filter = filter.as_str().to_owned();
-            let subscription = self.session.get(&filter);
+            let subscription =
+                self.session.get(&filter).or_else(|| self.session.revoked.get(&filter).copied());
             let binding = subscription.and_then(|subscription| self.routing_binding(&filter, &subscription));
             let rejection = binding.is_none().then_some(Reason::NoSubscriptionExisted);
             bindings.extend(binding.map(|(binding, _)| binding));
@@ -136,6 +137,8 @@ impl Connection {
         let mut before: BTreeMap<String, Vec<AliasedBinding>> = BTreeMap::new();
         let (mut add, mut remove, mut later) = (Vec::new(), Vec::new(), Vec::new());
         for Entry { filter, subscription, rejection } in change.accepted() {
+            // The change was authorized, so a revoked filter's permission has returned.
+            self.restore(filter);
             let previous = self.session.get(filter);
             let old = self.session.bindings.remove(filter).unwrap_or_default();
             before.entry(filter.clone()).or_insert(old);

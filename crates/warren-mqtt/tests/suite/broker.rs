@@ -341,6 +341,8 @@ impl Broker {
             | Action::EndChange
             | Action::CheckAccess { .. }
             | Action::SetAside(..)
+            | Action::ReturnSetAside(..)
+            | Action::CountBacklog(_)
             | Action::Sent { .. }
             | Action::Skipped(..) => {}
         }

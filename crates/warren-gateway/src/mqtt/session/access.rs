@@ -16,8 +16,9 @@ use warren_mqtt::stored::names;
 use warren_mqtt::stored::will::StoredWill;
 use warren_mqtt::topic::{Sparkplug, key_matches};
 use warren_mqtt::{Reason, binding_to_authorize, group_binding};
-use warren_types::request::Binding;
-use warren_types::{AmqpError, QueueId, ReplyCode};
+use warren_types::connection::Command;
+use warren_types::request::{Binding, ReturnReason};
+use warren_types::{AmqpError, DeliveryRef, QueueId, ReplyCode};
 
 use super::LoggedIn;
 use crate::mqtt::settings::Settings;
@@ -223,6 +224,40 @@ impl LoggedIn {
             .into_iter()
             .flat_map(|(filter, binding)| needs_of(&binding).map(|need| (Some(filter.clone()), need)));
         self.access.check(self.channel.authorizer(), of_session.chain(of_filters).collect());
+    }
+
+    /// Starts a check of the revoked filters. Only a grant restores one, so a backend's failure does not.
+    pub(super) fn check_restored(&mut self, revoked: Vec<(String, Binding)>) {
+        if revoked.is_empty() {
+            return;
+        }
+        let authorizer = self.channel.authorizer();
+        // It has its own task, because it holds a backend's resources while the connection may be blocked.
+        let checking = self.channel.broker().spawn_serving(async move {
+            let mut restored = Vec::new();
+            for (filter, binding) in revoked {
+                let needs = needs_of(&binding);
+                if authorizer.require(&needs).await.is_ok() {
+                    restored.push(filter);
+                }
+            }
+            restored
+        });
+        self.tasks.push(Box::pin(async move {
+            let restored = checking?.await.ok()?;
+            (!restored.is_empty()).then_some(Event::Restored(restored))
+        }));
+    }
+
+    pub(super) fn count_backlog(&mut self, queue: String) {
+        let journals = self.store.journals.clone();
+        self.tasks.push(Box::pin(async move { Some(Event::Backlog(journals.length(&queue).await.ok())) }));
+    }
+
+    pub(super) fn return_set_aside(&mut self, deliveries: Vec<DeliveryRef>, prefetch: u16) {
+        let consumer = deliveries.last().and_then(|delivery| delivery.subscription);
+        self.command(Command::SetPrefetch(Vec::from_iter(consumer.map(|id| (id, prefetch)))));
+        self.command(Command::Return(deliveries, ReturnReason::NeverDelivered));
     }
 
     pub(super) fn on_revoked(&self, mut revoked: Vec<(Option<String>, AmqpError)>) -> Option<Event> {

@@ -262,7 +262,12 @@ impl LoggedIn {
                 self.change = None;
                 self.access.on_started(&self.channel.authorizer());
             }
-            Action::CheckAccess { queues, filters } => self.check_access(queues, filters),
+            Action::CheckAccess { queues, filters, revoked } => {
+                self.check_access(queues, filters);
+                self.check_restored(revoked);
+            }
+            Action::CountBacklog(queue) => self.count_backlog(queue),
+            Action::ReturnSetAside(deliveries, prefetch) => self.return_set_aside(deliveries, prefetch),
             Action::SetAside(delivery, bytes, prefetch) => {
                 self.channel.set_aside(delivery, bytes);
                 self.command(Command::SetPrefetch(Vec::from_iter(
