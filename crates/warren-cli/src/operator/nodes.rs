@@ -13,6 +13,8 @@ use super::{Connection, pluralize};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A node that is asked about its own removal exits soon after its last replica has moved.
 const OWN_REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Behind a load balancer, a node that has not applied the operation yet may respond. That is no cancellation.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The metadata group keeps a drained voter while it has fewer other nodes.
 const METADATA_VOTERS_MIN: usize = 3;
 const ADMITTED_HOSTS: &str = "/api/warren/admitted-hosts";
@@ -174,11 +176,19 @@ impl NodeOperation {
             eprintln!("{name}: its saved messages of transient queues are discarded");
         }
         let mut reported = String::new();
+        let mut mismatch_since: Option<Instant> = None;
         loop {
             match api.get_as::<Vec<Node>>("/api/nodes") {
                 Ok(nodes) => {
                     let node = find(&nodes, id);
-                    self.ensure_not_cancelled(name, node)?;
+                    if let Err(cancelled) = self.ensure_not_cancelled(name, node) {
+                        if mismatch_since.get_or_insert_with(Instant::now).elapsed() >= CATCH_UP_TIMEOUT {
+                            return Err(cancelled);
+                        }
+                        std::thread::sleep(POLL_INTERVAL);
+                        continue;
+                    }
+                    mismatch_since = None;
                     let progress = match node {
                         Some(node) => self.progress(node, &nodes),
                         // A removed node no longer learns of the other nodes' progress.
