@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use warren_api::{AlterQueueRequest, AlterQueueResult, OldDeclaration, Table};
 
 use super::api::{Failure, WriteMethod};
+use super::dates::format_time;
 use super::preview::render;
 use super::queue_target::QueueTarget;
-use super::scheduled::format_time;
 use super::topology::parse_argument;
 use crate::escape;
 

@@ -11,6 +11,7 @@ pub(crate) mod backup;
 pub(crate) mod check;
 mod compact;
 mod conflicts;
+mod dates;
 mod definitions;
 mod doctor;
 pub(crate) mod explain_access;

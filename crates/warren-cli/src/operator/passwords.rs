@@ -5,7 +5,7 @@ use warren_api::{OldPassword, PasswordRotationRequest, User, parse_age};
 
 use super::Connection;
 use super::api::{Api, Failure, WriteMethod, decode, encode};
-use super::scheduled::format_time;
+use super::dates::format_time;
 use super::table::Table;
 
 pub(super) fn parse_keep_ms(text: &str) -> Result<u64, &'static str> {

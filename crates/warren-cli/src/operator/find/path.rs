@@ -4,8 +4,8 @@ use serde_json::Value;
 use warren_api::{BrowsedMessage, FindResult, HistoryEntry, MessageHolder, QueuedMatch, RemovedMatch};
 use warren_types::parking::ParkCause;
 
+use crate::operator::dates::format_time;
 use crate::operator::messages::payload_preview;
-use crate::operator::scheduled::format_time;
 use crate::operator::table::{Table, or_dash};
 
 /// Lists the matches in the order of their arrival.

@@ -9,8 +9,8 @@ use super::counts::Counts;
 use super::{print_result, undo};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, encode};
+use crate::operator::dates::format_time;
 use crate::operator::queue_target::QueueTarget;
-use crate::operator::scheduled::format_time;
 use crate::operator::table::{Table, or_dash};
 use crate::operator::{Connection, pluralize};
 
