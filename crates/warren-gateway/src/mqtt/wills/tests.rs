@@ -48,7 +48,7 @@ impl Fixture {
         };
         timeout(Duration::from_secs(60), is_ready).await.unwrap();
         let store = Stores::new(Sparkplug::Off, Limits { topics: 1, bytes: 1024 }).for_vhost(&broker, "/");
-        store.journals.create_queue(WATCHER, &[], |_| async { Ok(()) }).await.unwrap();
+        store.journals.create_queue(WATCHER, &[]).await.unwrap();
         let binding = Binding {
             queue: WATCHER.into(),
             exchange: "amq.topic".into(),
@@ -181,7 +181,7 @@ async fn will_logs_and_session_logs_are_read_after_a_commit() {
     let fixture = Fixture::start(0).await;
     let (journals, admin) = (&fixture.store.journals, fixture.node.admin());
     let session_log = names::session_log(CLIENT);
-    journals.create_queue(&session_log, &[], |_| async { Ok(()) }).await.unwrap();
+    journals.create_queue(&session_log, &[]).await.unwrap();
     let commits = async || admin.figures().await.commits.classes.iter().sum::<u64>();
     for log in [&*fixture.log.name, &session_log] {
         let before = commits().await;
