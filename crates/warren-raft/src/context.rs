@@ -23,7 +23,7 @@ use crate::election::peer_health;
 use crate::election::step_down_requests::StepDownRequests;
 use crate::groups::Groups;
 use crate::membership::bootstrap_promise::Promise;
-use crate::membership::evacuation::Evacuation;
+use crate::membership::evacuation_state::Evacuation;
 use crate::membership::seeds::Seeds;
 use crate::membership::tombstones::Tombstones;
 use crate::metadata::catalogue::CatalogueHandle;

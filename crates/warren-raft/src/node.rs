@@ -28,7 +28,7 @@ use crate::election::step_down;
 use crate::election::step_down_requests::StepDownRequests;
 use crate::membership::announcement;
 use crate::membership::bootstrap_promise;
-use crate::membership::evacuation::Evacuation;
+use crate::membership::evacuation_state::Evacuation;
 use crate::membership::failed_nodes;
 use crate::membership::tombstones::Tombstones;
 use crate::metadata::leader::MetadataLeader;

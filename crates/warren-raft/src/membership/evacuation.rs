@@ -10,21 +10,10 @@ use warren_types::{GroupId, NodeId};
 use crate::context::Shared;
 use crate::election::leader_claims;
 use crate::kind;
+use crate::membership::evacuation_state::Evacuation;
 use crate::membership::failed_nodes;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The progress of this node's evacuation.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Evacuation {
-    /// The node is not about to be removed.
-    #[default]
-    NotRequested,
-    /// The metadata leader is waiting for the broker.
-    Requested,
-    /// The node has no clients and no transient queues.
-    Done,
-}
 
 /// Asks a running node to evacuate, and returns why its removal must wait. There is no timeout, because the removal would
 /// delete the messages that are left.

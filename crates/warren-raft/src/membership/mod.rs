@@ -7,6 +7,7 @@ pub(crate) mod change;
 pub(crate) mod check;
 pub(crate) mod controller;
 pub(crate) mod evacuation;
+pub(crate) mod evacuation_state;
 pub(crate) mod failed_nodes;
 pub(crate) mod rebalance;
 pub(crate) mod rejoin;
