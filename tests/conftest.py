@@ -52,7 +52,7 @@ def previous_release():
 
 @pytest.fixture(scope="session")
 def release_0_2():
-    """The binary of 0.2.0, which `./warren.sh test --all` builds from git history."""
+    """The binary of 0.2.0. Its tests count as slow, and `./warren.sh qualify` builds it."""
     found = release_binary("b1f76911")
     if not found.is_file():
         pytest.skip("tests/upgrade/release.sh b1f76911 builds 0.2.0")

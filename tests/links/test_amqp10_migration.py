@@ -28,7 +28,7 @@ NATIVE = [
 ]
 # AMQP 1.0 has no application properties of these types.
 NESTED = {"delivery_mode": 2, "type": "t", "headers": {"limits": [1, None], "stamps": {"a": "b"}}}
-PREVIOUS = pytest.param("previous", marks=pytest.mark.extended)
+PREVIOUS = pytest.param("previous", marks=pytest.mark.slow)
 READ_TWICE = [PREVIOUS, "rabbit43"] if IS_LIVE else [PREVIOUS]
 read_twice = pytest.mark.parametrize("migration", READ_TWICE, indirect=True)
 every_source = pytest.mark.parametrize("migration", ["warren", *READ_TWICE], indirect=True)

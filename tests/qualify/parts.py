@@ -68,6 +68,7 @@ ALL = (
         "scale",
         (
             Command("tests/setup/install.sh python clients test all"),
+            Command("tests/upgrade/release.sh b1f76911"),
             Command(
                 './warren.sh suite --all --full -m "slow or scale" --ignore tests/upgrade', PYTEST_PASSED
             ),

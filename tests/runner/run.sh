@@ -82,11 +82,8 @@ run_in_background() {
 # run_tests [--all]
 run_tests() {
     mkdir -p "$COSTS"
-    # If this fails, the tests that need a release are skipped.
-    local release
-    for release in ${1:+"$PREVIOUS_RELEASE" b1f76911}; do
-        tests/upgrade/release.sh "$release" || echo "failed to build the release $release"
-    done
+    # If this fails, the tests that need the release are skipped.
+    [ $# = 0 ] || tests/upgrade/release.sh "$PREVIOUS_RELEASE" || echo "failed to build the previous release"
     step "compiling the broker" ./warren.sh build || return
     # Cargo replaces the binary while it compiles the tests.
     cp "$CARGO_TARGET_DIR/debug/warren" "$STEPS/warren"

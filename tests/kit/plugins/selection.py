@@ -8,7 +8,7 @@ TESTS = Path(__file__).resolve().parents[2]
 # These have their own commands in warren.sh.
 NAMED_ONLY = {TESTS / "overload", TESTS / "package", TESTS / "deploy/test_on_kubernetes.py"}
 EXTENDED_FOLDERS = {TESTS / "applications", TESTS / "deploy", TESTS / "web"}
-EXTENDED_FIXTURES = {"chromium", "previous_release", "rabbit", "release_0_2"}
+EXTENDED_FIXTURES = {"chromium", "previous_release", "rabbit"}
 
 
 def pytest_addoption(parser):
@@ -37,6 +37,11 @@ def pytest_ignore_collect(collection_path, config):
     ):
         return True
     return None
+
+
+def pytest_itemcollected(item):
+    if "release_0_2" in item.fixturenames:
+        item.add_marker(pytest.mark.slow)
 
 
 def pytest_collection_modifyitems(config, items):
