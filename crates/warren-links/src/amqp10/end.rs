@@ -11,7 +11,7 @@ use warren_types::Message;
 
 use super::{Connection, message};
 use crate::client::{ClientError, Event, REQUEST_TIMEOUT};
-use crate::pump::LinkEnd;
+use crate::pump::end::LinkEnd;
 
 /// Maximum number of entries in [`Amqp10End::sent_users`].
 const SENT_USERS_MAX: usize = 64;

@@ -10,7 +10,7 @@
 
 mod backoff;
 mod destination;
-mod end;
+pub(crate) mod end;
 mod intake;
 mod ledger;
 #[cfg(test)]
