@@ -3,10 +3,13 @@
 import contextlib
 import os
 import re
+import socket
 import time
 from pathlib import Path
 
 from .balancer import Balancer
+
+TCP_ESTABLISHED = 1
 
 
 class Network(contextlib.ExitStack):
@@ -30,18 +33,26 @@ class Network(contextlib.ExitStack):
 class _Proxy(Balancer):
     def __init__(self, network, node):
         super().__init__([node.cluster_port])
-        self.network, self.node, self._ends = network, node, {}
+        self.network, self.node, self._ends, self._sockets = network, node, {}, ""
 
     def _forward(self, client, ports):
-        # All nodes connect from the same address, so only the socket's owner identifies the caller.
         with contextlib.suppress(OSError):
-            remote = _remote_socket(client)
-            for caller in self.node.cluster.running():
-                if remote in _open_files(caller.process.pid):
-                    self._ends[client] = {caller, self.node}
-                    super()._forward(client, ports)
-                    return
+            # Reading the table is slow on a busy machine, so one read serves all waiting connections.
+            caller = self._caller(client)
+            if not caller and client.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == TCP_ESTABLISHED:
+                self._sockets = Path("/proc/net/tcp").read_text()
+                caller = self._caller(client)
+            if caller:
+                self._ends[client] = {caller, self.node}
+                super()._forward(client, ports)
+                return
         client.close()
+
+    def _caller(self, client):
+        """All nodes connect from the same address, so only the socket's owner identifies the caller."""
+        remote = _remote_socket(client, self._sockets)
+        nodes = self.node.cluster.running() if remote else []
+        return next((node for node in nodes if remote in _open_files(node.process.pid)), None)
 
     def _copy(self, source, target):
         self._ends[target] = self._ends.get(target) or self._ends[source]
@@ -55,10 +66,10 @@ class _Proxy(Balancer):
         super()._send(target, data)
 
 
-def _remote_socket(connection):
+def _remote_socket(connection, sockets):
     """The other end of a loopback connection, as `_open_files` names it."""
     ports = rf":{connection.getpeername()[1]:04X} \w+:{connection.getsockname()[1]:04X}"
-    found = re.search(rf"{ports}(?: +\S+){{6}} +(\d+)", Path("/proc/net/tcp").read_text())
+    found = re.search(rf"{ports}(?: +\S+){{6}} +(\d+)", sockets)
     return found and f"socket:[{found[1]}]"
 
 
