@@ -23,6 +23,7 @@ from .oauth2_broker import warren
 TIMEOUT_S = 90
 SEARCH_DONE, UNAVAILABLE = 0x65, 52
 SETTINGS = f"""
+heartbeat = 0
 auth_backends.1 = internal
 auth_backends.2 = http
 auth_backends.3 = ldap
@@ -440,7 +441,8 @@ def expect_survival(operation, was_noticed):
 
 
 def test_a_revocation_ends_every_operation_and_a_blink_or_an_outage_ends_none(node):
-    cases = CONTROLS + REVOCATIONS
+    # WebSockets open last, because their clients answer the node's pings only while they read.
+    cases = sorted(CONTROLS + REVOCATIONS, key=lambda case: bool(case.operation.web))
     with ThreadPoolExecutor(4) as pool:
         running = dict(zip(cases, pool.map(lambda case: start(node, case), cases), strict=True))
     with ThreadPoolExecutor(len(REVOCATIONS)) as pool, contextlib.ExitStack() as stack:

@@ -87,6 +87,8 @@ def node(binary, tmp_path_factory):
     (node,) = cluster.nodes
     node.stomp_port = free_port()
     node.options += ["--stomp-listen", f"127.0.0.1:{node.stomp_port}"]
+    # The consumers stay silent for as long as this module's tests take.
+    node.options += ["--heartbeat-s", "0"]
     with cluster, contextlib.ExitStack() as cleanup:
         start_links(node)
         consume_with_every_protocol(node, cleanup)
