@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import math
 import socket
 import struct
 import threading
@@ -22,7 +23,7 @@ EXCHANGE = {"vhost": "/", "name": "later", "type": "x-delayed-message"}
 class Leaderless(Relay):
     """Reports 0 messages and 0 consumers in each `queue.declare-ok`, like a quorum queue without a leader."""
 
-    is_lying, lies = True, 0
+    lies, lies_max = 0, math.inf
 
     def copy(self, source, destination):
         if source.getpeername() != self.target:
@@ -30,7 +31,7 @@ class Leaderless(Relay):
         with contextlib.suppress(OSError), source.makefile("rb") as frames:
             while header := frames.read(7):
                 rest = frames.read(int.from_bytes(header[3:]) + 1)
-                if self.is_lying and header[0] == 1 and rest.startswith(DECLARE_OK):
+                if self.lies < self.lies_max and header[0] == 1 and rest.startswith(DECLARE_OK):
                     rest = rest[:-9] + bytes(8) + rest[-1:]
                     self.lies += 1
                 destination.sendall(header + rest)
@@ -48,8 +49,10 @@ def test_a_false_count_of_zero_releases_no_newer_message(binary, old, new, name,
         new.fill(name, b"new")
         lies = relay.lies
         eventually(lambda: relay.lies > lies + 5, "the link has seen false counts")
-        assert "has no leader" in migrate(new, binary, "status")
-        relay.is_lying = False
+        # Otherwise `basic.get` may have emptied the queue by now, and proved that.
+        if is_single_active:
+            assert "has no leader" in migrate(new, binary, "status")
+        relay.lies_max = 0
         client = new.connect()
         client.consume(1, name, no_ack=True)
         assert [one.body for one in client.deliveries(len(before) + 1, 1)] == [*before, b"new"]
@@ -68,6 +71,8 @@ def test_a_shovel_moves_the_length_of_a_queue_that_reports_zero(old, new, name):
     old.declare(name, **{"x-queue-type": "quorum"})
     old.fill(name, *bodies)
     with contextlib.closing(Leaderless(old.cluster.nodes[0].address)) as relay:
+        # The election lasts for the shovel's count and for its check that the queue exists.
+        relay.lies_max = 2
         ends = {"src_uri": f"amqp://guest:guest@127.0.0.1:{relay.port}", "dest_uri": "amqp://"}
         assert (
             new.shovel(name, **ends, src_queue=name, dest_queue=name, src_delete_after="queue-length")[0]
