@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use warren_broker::admin::{Admin, Traffic};
 
-pub(crate) use self::access::{AnonymousScrapers, LOGIN_REQUIRED};
+pub(crate) use self::access::LOGIN_REQUIRED;
 pub(crate) use self::pages::Pages;
 pub(crate) use self::selection::Selection;
 use crate::MetricsLogin;

@@ -9,6 +9,7 @@ pub(crate) mod parked;
 mod problems;
 mod queue_table;
 mod recorder;
+mod scrapers;
 mod series;
 mod stream_consumers;
 
@@ -26,8 +27,8 @@ pub(crate) use self::queue_table::{QueueResponses, QueueTable};
 pub(crate) use self::stream_consumers::{add_stream_consumers, count_by_stream, stream_activity};
 
 use self::cache::QueueCache;
+use self::scrapers::AnonymousScrapers;
 use crate::Management;
-use crate::prometheus::AnonymousScrapers;
 
 /// The statistics that a node keeps in memory.
 #[derive(Default)]

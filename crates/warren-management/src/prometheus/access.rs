@@ -1,9 +1,6 @@
 //! Decides which metrics a client may read without a login.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use warren_types::Feature;
 
@@ -13,10 +10,6 @@ use crate::{Management, MetricsLogin};
 /// The reason of the response to a request for names that has no credentials.
 pub(crate) const LOGIN_REQUIRED: &str = "Metrics with names require a login; scrape them as a user with the \
      monitoring tag, or set metrics_login (see docs/upgrading.md, section 0.5.0)";
-/// How long an address is listed after its last scrape.
-const SCRAPER_LIFETIME: Duration = Duration::from_secs(3600);
-/// Maximum number of listed addresses.
-const SCRAPERS_MAX: usize = 32;
 
 impl Management {
     /// Returns the rule for this client, which is never [`MetricsLogin::Remote`].
@@ -41,25 +34,5 @@ impl Management {
     fn is_metrics_login_postponed(&self) -> bool {
         let earlier = 1..Feature::PrivateMetrics.log_format();
         self.admin().is_some_and(|admin| earlier.contains(&admin.log_formats().enabled))
-    }
-}
-
-/// The addresses that have recently read metrics with names without a login.
-#[derive(Default)]
-pub(crate) struct AnonymousScrapers(Mutex<BTreeMap<IpAddr, Instant>>);
-
-impl AnonymousScrapers {
-    fn add(&self, address: IpAddr, now: Instant) {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.retain(|_, at| now.duration_since(*at) < SCRAPER_LIFETIME);
-        if seen.len() < SCRAPERS_MAX || seen.contains_key(&address) {
-            seen.insert(address, now);
-        }
-    }
-
-    pub(crate) fn list(&self) -> Vec<String> {
-        let seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let recent = seen.iter().filter(|(_, at)| at.elapsed() < SCRAPER_LIFETIME);
-        recent.map(|(address, _)| address.to_string()).collect()
     }
 }
