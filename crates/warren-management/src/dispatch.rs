@@ -145,11 +145,13 @@ async fn authenticate(
 ) -> Result<Caller, ApiError> {
     let admin = management.running()?.as_ref();
     if matches!(route.handler, Handler::Metrics(_)) {
-        if route.role == Role::MetricObjects && !head.headers.contains_key(header::AUTHORIZATION) {
+        // Browsers send a cookie to every port of a host, but a UI session is valid only for the API.
+        let caller = Caller::of(admin, &head.headers, vhost, peer, user).await;
+        let is_anonymous = !head.headers.contains_key(header::AUTHORIZATION);
+        if caller.is_err() && is_anonymous && route.role == Role::MetricObjects {
             return Err(ApiError::LoginRequired(prometheus::LOGIN_REQUIRED));
         }
-        // Browsers send a cookie to every port of a host, but a UI session is valid only for the API.
-        return Caller::of(admin, &head.headers, vhost, peer, user).await;
+        return caller;
     }
     management.sessions.caller(admin, head, vhost, peer, user).await.map_err(|error| {
         match (error, admin.ready()) {

@@ -24,6 +24,7 @@ async fn an_entry_is_a_browsed_message_with_its_cause() {
         "truncated": false, "due_at": null, "message_key": null, "reason": "acked", "arrived_at": 100,
         "removed_at": 200, "deliveries": 2, "user": "ann", "consumer": null, "dead_letter_exchange": null,
         "connection": null, "client_name": null, "host": null, "operation": null, "original_position": 4, "queue_id": 6,
+        "parked": null,
     });
     let reply = client.get(&format!("{HISTORY}?{query}")).await;
     assert_eq!(reply.body, json!({ "messages": [entry], "next": 12, "searched": 3 }));
