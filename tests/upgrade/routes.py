@@ -300,6 +300,8 @@ UNMAKE: list[tuple[str, Any]] = [
     ("DELETE /user-limits/anna/max-connections", None),
     ("DELETE /topic-permissions/%2F/anna", None),
     ("DELETE /permissions/%2F/anna", None),
+    ("POST /warren/users/anna/rotate-password", {"password": "rotated", "keep_old_ms": 3_600_000}),
+    ("GET /warren/old-passwords", None),
     ("DELETE /users/anna", None),
     ("POST /users/bulk-delete", {"users": ["nobody"]}),
     ("DELETE /vhosts/shop", None),
