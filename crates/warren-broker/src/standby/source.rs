@@ -126,9 +126,13 @@ fn check_primary(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that the standby can read the definitions.
+/// Checks that the standby can read the definitions and the shards.
 fn check_format(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
-    let needed = standby.broker.catalogue().read().stored_format_above(fetch.log_format);
+    let catalogue = standby.broker.catalogue().read();
+    // The definitions do not show whether a shard has parked messages, and an older standby would end the parking.
+    let parking = warren_catalogue::Feature::Parking.log_format();
+    let lacks_parking = (1..parking).contains(&fetch.log_format) && catalogue.enabled_log_format() >= parking;
+    let needed = lacks_parking.then_some(parking).or_else(|| catalogue.stored_format_above(fetch.log_format));
     needed.map_or(Ok(()), |needed| {
         Err(format!("the primary's definitions need log format {needed}; upgrade every node of the standby"))
     })
