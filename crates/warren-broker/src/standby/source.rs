@@ -130,7 +130,7 @@ fn check_primary(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
 fn check_format(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
     let catalogue = standby.broker.catalogue().read();
     // The definitions do not show whether a shard has parked messages, and an older standby would end the parking.
-    let parking = warren_catalogue::Feature::Parking.log_format();
+    let parking = Feature::Parking.log_format();
     let lacks_parking = (1..parking).contains(&fetch.log_format) && catalogue.enabled_log_format() >= parking;
     let needed = lacks_parking.then_some(parking).or_else(|| catalogue.stored_format_above(fetch.log_format));
     needed.map_or(Ok(()), |needed| {
