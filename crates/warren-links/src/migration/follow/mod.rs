@@ -322,7 +322,10 @@ impl Follower<'_> {
         {
             self.fetch().await?;
         }
-        let needs_proof = self.mode == Mode::Drain || released.as_ref().is_ok_and(|state| state.holds);
+        // `holds` describes only the next message, so it misses the local ones that wait behind moved messages.
+        let may_hold = released.as_ref().is_ok_and(|state| state.holds || state.waiting > 0);
+        let has_local = released.as_ref().is_ok_and(|state| state.holds || state.ready > state.waiting);
+        let needs_proof = self.mode == Mode::Drain || (may_hold && has_local);
         let OldCount { info: mut old_broker, is_known } = self.count(needs_proof).await?;
         old_broker.messages = old_broker.messages.saturating_add(self.dual.held());
         let left = is_known.then_some(old_broker.messages);
