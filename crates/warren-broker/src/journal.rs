@@ -25,6 +25,9 @@ use crate::publishing::publisher::InternalPublisher;
 use crate::session::ask::{ask, unexpected};
 use crate::session::handle::SessionInput;
 
+/// Messages without their bodies, and the number at which to continue.
+type Envelopes = (Vec<Message>, Option<u64>);
+
 /// How long to wait for the confirms of one batch.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of records read per request.
@@ -226,7 +229,7 @@ impl Journals {
         &'a self,
         queue: &'a Arc<QueueSpec>,
         from: u64,
-    ) -> BoxFuture<'a, Result<(Vec<Message>, Option<u64>), AmqpError>> {
+    ) -> BoxFuture<'a, Result<Envelopes, AmqpError>> {
         Box::pin(async move {
             let Browsed { messages, next, .. } = self.browse(queue, from, 0).await?;
             Ok((messages.into_iter().map(|seen| seen.message).collect(), next))
