@@ -279,7 +279,7 @@ kubernetes() {
         -v tests/deploy/test_on_kubernetes.py "$@"
 }
 
-# Regenerates the Helm chart's values schema and docs/configuration.md from the settings.
+# Regenerates the Helm chart's values schema and docs/reference/configuration.md from the settings.
 schema() {
     need_cargo
     UPDATE_SCHEMA=1 cargo test --locked -p warren-features -p warren-config --test chart_schema

@@ -1,4 +1,4 @@
-"""Measures the figures of docs/guides/sizing.md on three encrypted nodes, and prints Markdown tables.
+"""Measures the figures of docs/production/sizing.md on three encrypted nodes, and prints Markdown tables.
 
 WARREN_BIN is the broker's binary. It needs `ss`, and about 10 GB in $TMPDIR.
 """

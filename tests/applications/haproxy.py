@@ -1,4 +1,4 @@
-"""A real HAProxy with the configuration in `docs/deployment-tools.md`."""
+"""A real HAProxy with the configuration in `docs/production/deployment-tools.md`."""
 
 import csv
 import os
@@ -50,7 +50,7 @@ class Connection:
 
 def documented(section):
     """The lines of the `frontend` or `backend` section in the docs."""
-    page = (ROOT / "docs/deployment-tools.md").read_text().partition("\n## HAProxy\n")[2]
+    page = (ROOT / "docs/production/deployment-tools.md").read_text().partition("\n## HAProxy\n")[2]
     return re.search(rf"^{section} \w+\n((?: +.+\n)+)", page, re.MULTILINE)[1].splitlines()
 
 

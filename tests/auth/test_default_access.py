@@ -22,7 +22,7 @@ IMAGE_DEFAULTS = Path(__file__).parents[2] / "deploy/docker/10-defaults.conf"
 # The tests connect over loopback. This header makes a request count as another host's.
 REMOTE = {"X-Forwarded-For": "10.0.0.7"}
 CONNECT = b"CONNECT\naccept-version:1.2\nlogin:guest\npasscode:%s\n\n\0"
-UPGRADE_STEP = "docs/upgrading.md, section 0.5.0"
+UPGRADE_STEP = "docs/reference/upgrading.md, section 0.5.0"
 TENANT = "tenant:p"
 
 

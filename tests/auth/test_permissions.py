@@ -107,7 +107,7 @@ def requests(site):
 
 
 def is_allowed(kind, tag, pattern, rights, vhost, name):
-    """Restates the rules of docs/http-api.md. A new term in the route table raises a KeyError."""
+    """Restates the rules of docs/reference/http-api.md. A new term in the route table raises a KeyError."""
     is_administrator, is_monitor = tag == "administrator", tag in ("administrator", "monitoring")
     is_unrestricted = is_administrator and kind == "internal"
     is_exempt = is_unrestricted and not MESSAGE_ROUTES.search(pattern)

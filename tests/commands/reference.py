@@ -1,4 +1,4 @@
-"""Generates docs/command-reference.md from the help of a `warren` binary.
+"""Generates docs/reference/command-reference.md from the help of a `warren` binary.
 
 Usage: python3 tests/commands/reference.py BINARY
 """
@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-PAGE = Path(__file__).resolve().parents[2] / "docs/command-reference.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs/reference/command-reference.md"
 COMMON = "Common options"
 # The help shows the values of WARREN_* variables and wraps at COLUMNS, so it gets no other variable.
 ENVIRONMENT = {"COLUMNS": "100000"}
@@ -23,8 +23,8 @@ INTRODUCTION = """\
 
 This page lists every `warren` command with its arguments and options. `warren COMMAND --help` prints the same
 text, and `warren --version` prints the version. [Command-line tools](commands.md) explains how a command
-finds its node, the exit codes, and RabbitMQ's tools such as `rabbitmqctl`. [Concepts](concepts.md) defines
-terms such as shard and policy.
+finds its node, the exit codes, and RabbitMQ's tools such as `rabbitmqctl`.
+[Concepts](../start/concepts.md) defines terms such as shard and policy.
 
 In a usage line, replace `<NAME>` with a value. `[NAME]` is optional, `...` can be repeated, and `<A|B>` needs
 at least one of its alternatives. `[env: NAME]` names an environment variable that sets the option.
@@ -179,7 +179,7 @@ def render(binary: Path) -> str:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description="Rewrite docs/command-reference.md.")
+    parser = argparse.ArgumentParser(description="Rewrite docs/reference/command-reference.md.")
     parser.add_argument("binary", type=Path, help="the path of a warren binary")
     PAGE.write_text(render(parser.parse_args().binary), encoding="utf-8")
 

@@ -1,4 +1,4 @@
-"""docs/command-reference.md matches the binary's help."""
+"""docs/reference/command-reference.md matches the binary's help."""
 
 import difflib
 from pathlib import Path
@@ -16,6 +16,7 @@ def test_the_command_reference_is_up_to_date(binary, tmp_path, monkeypatch):
     generated = reference.render(renamed).splitlines()
     differences = "\n".join(difflib.unified_diff(documented, generated, "page", "help", n=0, lineterm=""))
     assert not differences, (
-        f"docs/command-reference.md is out of date. Run: python3 tests/commands/reference.py {binary}\n"
+        f"docs/reference/command-reference.md is out of date. "
+        f"Run: python3 tests/commands/reference.py {binary}\n"
         f"{differences}"
     )

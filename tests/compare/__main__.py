@@ -41,7 +41,7 @@ def parse_arguments() -> argparse.Namespace:
     mode = parser.add_mutually_exclusive_group().add_argument
     mode("--record", action="store_true", help="also save RabbitMQ's responses for CI")
     mode("--replay", action="store_true", help="use the recordings instead of a live RabbitMQ")
-    mode("--docs", action="store_true", help="only regenerate docs/compatibility.md")
+    mode("--docs", action="store_true", help="only regenerate docs/rabbitmq/compatibility.md")
     options = parser.parse_args()
     if unknown := set(options.parts) - set(part.names()):
         parser.error(f"unknown part: {', '.join(sorted(unknown))}")

@@ -1,10 +1,10 @@
-"""Generates docs/compatibility.md from the notable entries in the list of accepted differences."""
+"""Generates docs/rabbitmq/compatibility.md from the notable entries in the list of accepted differences."""
 
 from pathlib import Path
 
 from . import accepted
 
-PATH = Path(__file__).resolve().parents[2] / "docs/compatibility.md"
+PATH = Path(__file__).resolve().parents[2] / "docs/rabbitmq/compatibility.md"
 TEMPLATE = Path(__file__).with_name("compatibility.md.in")
 SECTIONS = (
     "Not supported", "Queues", "Policies", "Exchanges", "Publishing", "Delivery", "Dead letters", "Streams",

@@ -56,7 +56,7 @@ def connect(url):
 def test_the_guide(binary, sandbox, tmp_path):
     (tmp_path / "warren").symlink_to(binary.resolve())
     environment = sandbox.environment | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
-    commands = listings.commands("guides/testing.md")
+    commands = listings.commands("start/testing.md")
     assert commands
     for command, expected in commands:
         done = subprocess.run(
@@ -90,7 +90,7 @@ def test_the_exit_status_is_the_commands(dev, command, status, error):
 
 
 def test_without_a_command_it_prints_the_urls_and_runs_until_a_signal(dev):
-    (shown,) = (text for _, text in listings.blocks("guides/testing.md") if text.startswith("$ warren dev\n"))
+    (shown,) = (text for _, text in listings.blocks("start/testing.md") if text.startswith("$ warren dev\n"))
     expected = shown.splitlines(keepends=True)[1:]
     process = dev()
     printed = [process.stdout.readline() for _ in expected]

@@ -45,7 +45,7 @@ def test_the_wheel_runs_the_pytest_example(packages, sandbox, tmp_path):
     variables = sandbox.environment | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     assert "1 passed" in run(python, "-m", "pytest", "-q", cwd=project, env=variables)
     assert run(python, "-m", "warren", "--version") == run(environment / "bin/warren", "--version")
-    assert ("python", (project / "conftest.py").read_text()) in listings.blocks("guides/testing.md")
+    assert ("python", (project / "conftest.py").read_text()) in listings.blocks("start/testing.md")
 
 
 def test_the_binary_is_found_in_a_target_directory(packages, tmp_path):

@@ -1,4 +1,4 @@
-"""Runs the examples in docs/message-groups.md as they are printed there, with real Celery and pika."""
+"""Runs the examples in docs/applications/message-groups.md verbatim, with real Celery and pika."""
 
 import re
 import shlex
@@ -10,7 +10,7 @@ from kit.http import http
 from kit.programs import Program
 from kit.wait import eventually
 
-PAGE = (ROOT / "docs/message-groups.md").read_text()
+PAGE = (ROOT / "docs/applications/message-groups.md").read_text()
 
 
 def example(start):

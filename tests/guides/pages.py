@@ -12,8 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 from kit import listings
+from kit.cluster import ROOT
 from kit.wait import eventually
 
+PATHS = {path.stem: path for path in (ROOT / "docs").glob("*/*.md") if path.parent.name != "design"}
 ORDER = (
     "install", "cluster", "tls", "users", "limits", "policies", "retries", "undo", "prometheus", "backups",
     "restart", "cannot-connect", "growing-queue", "missing-messages", "blocked-publishers", "logs", "secrets",
@@ -64,7 +66,7 @@ class Step:
 
 
 def steps(page):
-    found = listings.blocks(f"guides/{page}.md")
+    found = listings.blocks(PATHS[page])
     for (language, body), (following, text) in zip(found, [*found[1:], ("", "")], strict=True):
         first = body.partition("\n")[0]
         hosts = re.findall(r"(\w+)\.example", first) if first.startswith("# ") else []

@@ -1,22 +1,23 @@
 """The commands of the guides work in order on one cluster, and print what the guides show."""
 
+import re
 import shutil
 
 import pytest
 from kit import prometheus
-from kit.cluster import ROOT
 from kit.container import has_namespaces
 
 from .hosts import Lab
 from .incidents import prepare
-from .pages import ORDER, Reader, steps
-
-# `dev/` runs the first. The second needs an earlier release, and the third has no commands for these hosts.
-NOT_IN_ORDER = {"testing", "upgrade", "sizing"}
+from .pages import ORDER, PATHS, Reader, steps
 
 
 def test_no_guide_is_left_out():
-    assert {path.stem for path in (ROOT / "docs/guides").glob("*.md")} == {*ORDER, *NOT_IN_ORDER}
+    on_hosts = {
+        page for page, path in PATHS.items() if re.search(r"# On (each host|\w+\.example)", path.read_text())
+    }
+    troubleshooting = {page for page, path in PATHS.items() if path.parent.name == "troubleshooting"}
+    assert on_hosts and on_hosts | troubleshooting <= set(ORDER)
 
 
 @pytest.mark.extended

@@ -1,4 +1,4 @@
-"""Runs the commands in docs/history.md as they are printed there. A fake clock supplies the hour."""
+"""Runs the commands in docs/reference/history.md verbatim. A fake clock supplies the hour."""
 
 import re
 import shlex
@@ -9,7 +9,7 @@ from kit.cluster import ROOT
 
 from .history_vhost import Vhost, headers, numbered, payloads, small_cluster
 
-PAGE = (ROOT / "docs/history.md").read_text()
+PAGE = (ROOT / "docs/reference/history.md").read_text()
 
 
 def run_example(vhost, start):

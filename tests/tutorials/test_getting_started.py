@@ -1,4 +1,4 @@
-"""Runs the listings of docs/getting-started.md as they are printed there."""
+"""Runs the listings of docs/start/getting-started.md as they are printed there."""
 
 import os
 import re
@@ -15,7 +15,7 @@ from kit.wait import eventually
 
 CACHE = Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren"))
 GOPATH = "/usr/share/gocode"
-PAGE = (ROOT / "docs/getting-started.md").read_text()
+PAGE = (ROOT / "docs/start/getting-started.md").read_text()
 LISTING = re.compile(r"^```(?:python|js|go)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 PROGRAMS = ("work", "pubsub", "routing", "rpc", "reliable")
 LANGUAGES = ("py", "mjs", "go")

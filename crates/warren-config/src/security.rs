@@ -19,7 +19,7 @@ const CREDENTIAL_STEPS: &str = "Give it the cluster's secret:
   If the cluster has generated its own, run on a member:     warren nodes secret > secret
   Then start the node with:                                  --cluster-secret-file secret
 Or set cluster_tls_cert, cluster_tls_key and cluster_tls_ca. If a firewall admits only the nodes, you can set \
-cluster_insecure = true instead. See docs/upgrading.md, section 0.5.0";
+cluster_insecure = true instead. See docs/reference/upgrading.md, section 0.5.0";
 
 /// The effective configuration of the cluster port.
 pub(super) struct ClusterPort {

@@ -41,7 +41,7 @@ impl OwnerLimits {
             reason.push_str(
                 "; unless a link's owner is an administrator, `*` allows no files, no loopback or link-local \
                  addresses, and no login as guest in a container's network; list the host or the file \
-                 (see docs/upgrading.md, section 0.5.0)",
+                 (see docs/reference/upgrading.md, section 0.5.0)",
             );
         }
         error

@@ -9,7 +9,7 @@ use crate::shard::ApplyError;
 /// Recovery advice for the operator, appended to every corruption error.
 const RECOVERY_ADVICE: &str = "this node's data is no longer reliable: on restart it is rebuilt from the other nodes if \
      every shard has a majority without it; otherwise start the nodes that are down, or follow \"A corrupt store\" in \
-     docs/runbook.md; to start a single node without its data, move its data directory away";
+     docs/recovery/runbook.md; to start a single node without its data, move its data directory away";
 
 /// Returns whether an error message reports corruption, even if other layers have wrapped it.
 #[must_use]

@@ -7,8 +7,8 @@ fn root() -> PathBuf {
     Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap_or_default()).join("../..")
 }
 
-/// Collects the Markdown files below a folder, skipping hidden and generated folders.
-fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
+/// Collects the files below a folder, skipping hidden and generated folders.
+fn files(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("the folder is readable") {
         let entry = entry.expect("the folder is readable");
         let name = entry.file_name();
@@ -18,8 +18,8 @@ fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
         }
         let path = entry.path();
         if path.is_dir() {
-            pages(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "md") {
+            files(&path, found);
+        } else {
             found.push(path);
         }
     }
@@ -58,7 +58,8 @@ fn broken_links(page: &Path) -> Vec<String> {
 #[test]
 fn every_file_and_link_that_a_page_names_exists() {
     let mut all = Vec::new();
-    pages(&root(), &mut all);
+    files(&root(), &mut all);
+    all.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
     assert!(all.len() > 10, "too few pages were found: {all:?}");
     let found: Vec<String> = all.iter().flat_map(|page| broken_links(page)).collect();
     assert!(found.is_empty(), "{found:#?}");
@@ -72,4 +73,26 @@ fn a_short_path_resolves_to_its_crate() {
     for other in ["application/json", "x-death", "/api/nodes", "a b/c", "127.0.0.1:5672"] {
         assert_eq!(resolve(other), None, "{other}");
     }
+}
+
+/// Help texts, errors, alerts and comments name pages by their paths.
+#[test]
+fn every_page_that_the_product_names_exists() {
+    let mut all = Vec::new();
+    for folder in ["crates", "deploy", "examples", "proto"] {
+        files(&root().join(folder), &mut all);
+    }
+    let mut named = 0;
+    for file in all {
+        let Ok(text) = std::fs::read_to_string(&file) else { continue };
+        for rest in text.split("docs/").skip(1) {
+            let path = rest.split(|c: char| !c.is_ascii_alphanumeric() && !"-/.".contains(c)).next().unwrap();
+            let path = path.trim_end_matches('.');
+            if Path::new(path).extension().is_some_and(|extension| extension == "md") {
+                named += 1;
+                assert!(root().join("docs").join(path).exists(), "{}: docs/{path}", file.display());
+            }
+        }
+    }
+    assert!(named > 20, "too few pages are named: {named}");
 }

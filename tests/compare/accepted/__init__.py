@@ -1,4 +1,4 @@
-"""The list of accepted differences from RabbitMQ. Its notable entries generate docs/compatibility.md.
+"""The accepted differences from RabbitMQ. The notable ones generate docs/rabbitmq/compatibility.md.
 
 Each file defines `ACCEPTED`. A file that is named after a part applies to that part's differences only.
 """

@@ -43,7 +43,8 @@ ACCEPTED = [
         "Warren has no Erlang runtime.",
     ).notable(),
     entry(
-        "`eval` accepts only the expressions that [deployment tools](deployment-tools.md) send.",
+        "`eval` accepts only the expressions that "
+        "[deployment tools](../production/deployment-tools.md) send.",
         "Warren has no Erlang runtime.",
         Match(r"eval lists:.*\.exit", "0", "69"),
     ).notable(),

@@ -11,7 +11,7 @@ ACCEPTED = [
     Accepted(
         "Not supported",
         "Deduplicating exchanges",
-        "[Queues can deduplicate](deduplication.md) instead.",
+        "[Queues can deduplicate](../applications/deduplication.md) instead.",
     ).notable(),
     Accepted(
         "Not supported",
@@ -62,14 +62,14 @@ ACCEPTED = [
     Accepted(
         "Delivery",
         "After a leader change, messages that were never delivered may be [flagged "
-        "`redelivered`](guarantees.md#the-redelivered-flag).",
+        "`redelivered`](../applications/guarantees.md#the-redelivered-flag).",
         "The leader records deliveries ahead in batches, which saves a disk write per delivery.",
     ).notable(),
     Accepted(
         "Delivery",
         "When a consumer's node stops responding, its unacknowledged messages are requeued after 3 s; "
         "RabbitMQ waits 60 s. If you use a single message as a lock, hold it for less than that or add "
-        "[fencing](message-groups.md#fencing).",
+        "[fencing](../applications/message-groups.md#fencing).",
         "Processing resumes quickly after a node failure.",
     ).notable(),
     Accepted(
@@ -108,15 +108,15 @@ ACCEPTED = [
     Accepted(
         "Publishing",
         "A published message with a future `x-opt-delivery-time` is "
-        "[scheduled](message-groups.md#scheduled-messages) on every queue type. RabbitMQ 4.3 delivers it "
-        "at once.",
+        "[scheduled](../applications/message-groups.md#scheduled-messages) on every queue type. "
+        "RabbitMQ 4.3 delivers it at once.",
         "Scheduling is a Warren feature that uses the same annotation.",
     ).notable(),
     Accepted(
         "Publishing",
         "A resource alarm blocks only the publishers that depend on the affected node "
-        '([operating.md](operating.md#unhealthy-nodes)). Set `alarm_scope = "cluster"` to block all '
-        "publishers, as RabbitMQ does.",
+        '([operating.md](../reference/operating.md#unhealthy-nodes)). Set `alarm_scope = "cluster"` '
+        "to block all publishers, as RabbitMQ does.",
         "One unhealthy node does not stop the cluster.",
     ).notable(),
     Accepted(
@@ -185,8 +185,8 @@ ACCEPTED = [
     ),
     Accepted(
         "Streams",
-        "The stream protocol's metadata gives the [address of the queried node](streams.md) for the leader "
-        "and for every replica. RabbitMQ gives each member's own address.",
+        "The stream protocol's metadata gives the [address of the queried node](../applications/streams.md) "
+        "for the leader and for every replica. RabbitMQ gives each member's own address.",
         "Every node serves every stream, so a plain TCP load balancer is enough.",
     ),
 ]

@@ -77,7 +77,8 @@ ACCEPTED = [
         SECTION,
         """AMQP 0-9-1 and STOMP consumers get the same message from a stream as from a queue. Array and table
         headers are kept, byte arrays keep their type, and `delivery_mode` is not added. MQTT's response topic
-        and correlation data are converted as [for a queue](mqtt.md#topics-and-routing-keys).""",
+        and correlation data are converted as
+        [for a queue](../applications/mqtt.md#topics-and-routing-keys).""",
         "RabbitMQ converts the messages of a stream to AMQP 1.0 and back, which alters them.",
         added(path("amqp", "amqp", "headers:(list|map)", "stream")),
         retyped(path("amqp", "amqp", "headers:(x-)?byte-array", "stream"), "S", "x"),

@@ -18,8 +18,8 @@ ACCEPTED = [
     ),
     Accepted(
         "Policies",
-        "A policy from an earlier release keeps its [legacy reach](upgrading.md#legacy-reach) until it "
-        "is set again.",
+        "A policy from an earlier release keeps its [legacy reach](../reference/upgrading.md#legacy-reach) "
+        "until it is set again.",
         "An upgrade must not delete messages.",
     ),
     Accepted(
@@ -30,7 +30,8 @@ ACCEPTED = [
     ).notable(),
     Accepted(
         "Exchanges",
-        "A [hash exchange](upgrading.md#legacy-hash-exchanges) from an earlier release keeps its algorithm.",
+        "A [hash exchange](../reference/upgrading.md#legacy-hash-exchanges) from an earlier release "
+        "keeps its algorithm.",
         "Moving a key to another queue would break the order of its messages.",
     ),
     Accepted(

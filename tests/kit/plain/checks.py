@@ -1,4 +1,4 @@
-"""Compares what plain clients saw with "Clients with default settings" in docs/guarantees.md.
+"""Compares what plain clients saw with "Clients with default settings" in docs/applications/guarantees.md.
 
 This module has no clock or I/O.
 """

@@ -90,7 +90,7 @@ pub(super) fn named(name: &str) -> &'static Kind {
 macro_rules! kinds {
     ($($constant:ident = $kind:expr;)*) => {
         $(
-            /// A kind of problem, which `docs/problems.md` describes.
+            /// A kind of problem, which `docs/reference/problems.md` describes.
             pub const $constant: &Kind = &$kind;
         )*
         /// All kinds, the most severe first.
@@ -104,7 +104,7 @@ kinds! {
         .summary("A majority of the replicas is down or unreachable in these Raft groups: {}")
         .remedy("Start the missing nodes with their data directories, or fix the network. Run `warren doctor` on \
             them too, because they may still have a majority. Only if their disks are permanently lost, \
-            follow \"A lost majority\" in docs/runbook.md");
+            follow \"A lost majority\" in docs/recovery/runbook.md");
     SPLIT_CLUSTER = failing("split_cluster", "the cluster is split in two");
     LEADERLESS_SHARDS = failing("leaderless_shards", "shards have no leader: their queues are unavailable")
         .summary("Shards have no leader and are unavailable: {}")
@@ -278,7 +278,7 @@ kinds! {
     LEGACY_POLICIES = warning("legacy_policies", "policies keep their legacy reach")
         .summary("Policies keep their legacy reach, and may match other queues than in RabbitMQ: {}")
         .remedy("First check which limits would apply with RabbitMQ's reach, because they can delete messages; \
-            see \"Legacy reach\" in docs/queues.md. Once the upgrade is complete, set each again with \
+            see \"Legacy reach\" in docs/applications/queues.md. Once the upgrade is complete, set each again with \
             `warren policies set`")
         .for_vhost_users();
     STUCK_CONSUMERS = warning("stuck_consumers", "consumers are stuck")
@@ -312,7 +312,7 @@ kinds! {
     PARKED_MESSAGES = warning("parked_messages", "messages are parked")
         .summary("Messages could not be delivered or forwarded, and are parked: {}")
         .remedy("Inspect them with `warren parked list QUEUE`. After fixing the cause, return them with `warren \
-            parked return QUEUE`. See docs/parking.md for how to erase or limit them")
+            parked return QUEUE`. See docs/reference/parking.md for how to erase or limit them")
         .for_vhost_users();
     GROWING_QUEUES = warning("growing_queues", "queues are growing and have no consumers")
         .summary("Queues are growing and have no consumers: {}")

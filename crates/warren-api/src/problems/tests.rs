@@ -268,7 +268,7 @@ fn the_order_of_the_nodes_responses_does_not_matter() {
 #[test]
 fn the_reference_and_the_alert_rules_match_the_table() {
     let root = std::path::Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("../..");
-    let reference = std::fs::read_to_string(root.join("docs/problems.md")).unwrap();
+    let reference = std::fs::read_to_string(root.join("docs/reference/problems.md")).unwrap();
     assert!(kinds::ALL.is_sorted_by_key(|kind| kind.severity));
     for kind in kinds::ALL {
         let (name, severity) = (format!("`{}`", kind.name), format!("| {} |", kind.severity.as_str()));

@@ -37,7 +37,7 @@ pub(super) enum InvalidToken {
     NotYetValid(u64),
     #[error(
         "the token's issuer (iss) is {found}, but this node expects {expected}; if the provider has several \
-         names, list them in auth_oauth2.accepted_issuers (see docs/upgrading.md, section 0.5.0)"
+         names, list them in auth_oauth2.accepted_issuers (see docs/reference/upgrading.md, section 0.5.0)"
     )]
     UnknownIssuer { found: String, expected: String },
     #[error("the token is signed with {0:?}, which is not among the configured algorithms")]

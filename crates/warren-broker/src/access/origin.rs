@@ -17,13 +17,13 @@ pub enum OriginRefusal {
     /// As `Remote`, for a connection that acts for another party.
     #[error(
         "user '{0}' can only connect via localhost, and not through a proxy, a web page of another site or \
-         another user's link; log in as another user (see docs/upgrading.md, section 0.5.0)"
+         another user's link; log in as another user (see docs/reference/upgrading.md, section 0.5.0)"
     )]
     Indirect(String),
     /// `guest` has its default password, and the client is not in a private network.
     #[error(
         "user 'guest' has its default password, so it can only connect directly from a private network; change \
-         its password or log in as another user (see docs/upgrading.md, section 0.5.0)"
+         its password or log in as another user (see docs/reference/upgrading.md, section 0.5.0)"
     )]
     PublicGuest,
 }

@@ -156,15 +156,15 @@ impl IssueContext {
             Condition::Diverged => (
                 "holding committed data that the other nodes have lost",
                 "stop it, move its data directory to a safe place, and start it with an empty one. To recover \
-                 its messages, follow \"A diverged node\" in docs/runbook.md",
+                 its messages, follow \"A diverged node\" in docs/recovery/runbook.md",
             ),
             Condition::Corrupt => (
                 "running on a corrupt store",
-                "start the nodes that are down, or follow \"A corrupt store\" in docs/runbook.md if none is",
+                "start the nodes that are down, or follow \"A corrupt store\" in docs/recovery/runbook.md if none is",
             ),
             Condition::HaltedShard => (
                 "unable to apply a record of a shard",
-                "upgrade it to the newest release, or follow \"A halted shard\" in docs/runbook.md",
+                "upgrade it to the newest release, or follow \"A halted shard\" in docs/recovery/runbook.md",
             ),
             Condition::ClockSkew => (
                 "running with a clock that is far from the majority's",

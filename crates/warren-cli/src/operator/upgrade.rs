@@ -83,7 +83,7 @@ fn describe(status: &UpgradeStatus) -> String {
         addresses if addresses.is_empty() => String::new(),
         addresses => format!(
             "These addresses have scraped this node's metrics with names without a login: {}. They need one \
-             once the upgrade is complete; see docs/upgrading.md, section 0.5.0.\n",
+             once the upgrade is complete; see docs/reference/upgrading.md, section 0.5.0.\n",
             crate::escape::escaped(&addresses)
         ),
     };

@@ -55,7 +55,8 @@ fn a_new_node_opens_the_port_only_with_credentials_or_a_confirmation() {
     for open in open_ports() {
         let errors = open.errors();
         assert_eq!(errors.len(), 1, "{errors:?}");
-        for step in ["openssl rand", "warren nodes secret", "cluster_insecure", "docs/upgrading.md"] {
+        for step in ["openssl rand", "warren nodes secret", "cluster_insecure", "docs/reference/upgrading.md"]
+        {
             assert!(errors[0].contains(step), "{errors:?}");
         }
     }

@@ -9,7 +9,7 @@ use crate::{Management, MetricsLogin};
 
 /// The reason of the response to a request for names that has no credentials.
 pub(crate) const LOGIN_REQUIRED: &str = "Metrics with names require a login; scrape them as a user with the \
-     monitoring tag, or set metrics_login (see docs/upgrading.md, section 0.5.0)";
+     monitoring tag, or set metrics_login (see docs/reference/upgrading.md, section 0.5.0)";
 
 impl Management {
     /// Returns the rule for this client, which is never [`MetricsLogin::Remote`].

@@ -60,7 +60,7 @@ pub(super) fn schema<T: JsonSchema>(generator: &mut SchemaGenerator) -> Value {
 }
 
 impl Route {
-    /// Describes the permissions that the route requires, using the terms of `docs/http-api.md`.
+    /// Describes the permissions that the route requires, using the terms of `docs/reference/http-api.md`.
     pub(crate) fn required_permissions(&self) -> String {
         let role = match self.role {
             Role::Public => "none",

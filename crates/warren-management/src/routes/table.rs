@@ -5,7 +5,7 @@
 //! METHOD "/pattern" [Role, Requirement…] BodyKind(RequestType) Effect ?QUERY -> Returns(ResponseType) => handler;
 //! ```
 //!
-//! The summary, the types and the query parameters go into the OpenAPI document and `docs/http-api.md`.
+//! The summary, the types and the query parameters go into the OpenAPI document and `docs/reference/http-api.md`.
 //!
 //! A handler checks only what the path cannot express: rights on names in the body, and which items of a
 //! listing the user may see. The UI's static files and the WebSocket upgrade need no login and are served

@@ -41,7 +41,7 @@ fn the_http_api_reference_lists_every_route() {
             )
         })
         .collect();
-    check_table("http-api.md", "| Method | Path | Rights | Purpose |", &rows);
+    check_table("reference/http-api.md", "| Method | Path | Rights | Purpose |", &rows);
 }
 
 #[tokio::test]
@@ -85,7 +85,7 @@ async fn the_metrics_reference_lists_every_warren_metric() {
         }
     }
     check_table(
-        "metrics.md",
+        "reference/metrics.md",
         "| Metric | Type | Labels | Meaning |",
         &rows.into_values().collect::<Vec<_>>(),
     );

@@ -46,7 +46,7 @@ fn users() -> Vec<User> {
     tagged.chain([User::Anonymous, User::WrongPassword, User::Operator]).collect()
 }
 
-/// Returns whether `user` may call `route`. This restates the access rules of docs/security.md independently
+/// Returns whether `user` may call `route`. This restates the access rules of docs/reference/security.md independently
 /// of the dispatcher.
 fn is_allowed(user: User, route: &Route) -> bool {
     let (tag, patterns) = match user {

@@ -237,7 +237,7 @@ impl CatalogueMachine {
 fn undecodable(error: DecodeError) -> io::Error {
     io::Error::other(format!(
         "failed to decode a change of the catalogue: {error}; upgrade this node to the newest release, or follow \
-         \"An invalid catalogue entry\" in docs/runbook.md"
+         \"An invalid catalogue entry\" in docs/recovery/runbook.md"
     ))
 }
 

@@ -184,7 +184,7 @@ fn proof(connection: &CommonState, keys: &Keys) -> Proof {
 fn unknown_host(whose: &str, certificate: &NodeCertificate) -> String {
     format!(
         "{whose} certificate {}, and matches no seed or member of the cluster; to let the node join, {} (see \
-         docs/upgrading.md, section 0.5.0)",
+         docs/reference/upgrading.md, section 0.5.0)",
         certificate.describe(),
         certificate.remedy()
     )

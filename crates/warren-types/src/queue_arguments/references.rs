@@ -52,10 +52,10 @@ fn the_docs_list_the_arguments_and_policy_keys() {
     let arguments = offered().filter(|row| row.origin != Origin::PolicyOnly);
     let arguments =
         arguments.map(|row| format!("| `{}` | {} | {} |", row.name, names(row.kinds), row.effect));
-    check_table("docs/queues.md", "| Argument | Types | Effect |", arguments);
+    check_table("docs/applications/queues.md", "| Argument | Types | Effect |", arguments);
     let ignored = ARGUMENTS.iter().filter(|row| row.is_ignored());
     check_table(
-        "docs/queues.md",
+        "docs/applications/queues.md",
         "| Ignored arguments | Types |",
         grouped(ignored.map(|row| (row.name, names(row.kinds)))),
     );
@@ -63,7 +63,7 @@ fn the_docs_list_the_arguments_and_policy_keys() {
         (key.name, format!("{} | {}", names(key.reach), if key.operator.is_some() { "yes" } else { "no" }))
     };
     check_table(
-        "docs/queues.md",
+        "docs/applications/queues.md",
         "| Keys | Matched types | In operator policies |",
         grouped(keys().map(reach)),
     );
@@ -71,7 +71,7 @@ fn the_docs_list_the_arguments_and_policy_keys() {
     let changed =
         changed.map(|key| (key.name, format!("{} | {}", names(key.legacy_reach), names(key.reach))));
     check_table(
-        "docs/upgrading.md",
+        "docs/reference/upgrading.md",
         "| Keys | Legacy reach | After the policy is set again |",
         grouped(changed),
     );

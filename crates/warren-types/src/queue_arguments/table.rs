@@ -142,7 +142,7 @@ pub static ARGUMENTS: &[Argument] = &[
         .effect("Maximum fraction by which a retry delay is randomly shortened, from 0 to 1"),
     extension("x-history-ttl", Ttl(0), QUEUES, History)
         .policy("history TTL", Min).operator(Min)
-        .effect("Milliseconds for which a durable queue keeps a removed message in its [history](history.md); 0 keeps \
+        .effect("Milliseconds for which a durable queue keeps a removed message in its [history](../reference/history.md); 0 keeps \
                  none"),
     extension("x-history-max-bytes", POSITIVE, QUEUES, History)
         .policy("maximum history size", Min).operator(Min)

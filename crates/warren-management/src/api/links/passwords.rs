@@ -56,7 +56,7 @@ impl ApiRequest<'_> {
         changed.map_or(Ok(has_restored), |key| {
             Err(format!(
                 "{key} has a masked password, but differs from the stored URI; supply its password \
-                 (see docs/upgrading.md, section 0.5.0)"
+                 (see docs/reference/upgrading.md, section 0.5.0)"
             ))
         })
     }
