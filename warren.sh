@@ -22,11 +22,11 @@ die() { printf 'warren.sh: %s\n' "$*" >&2; exit 1; }
 amqp_port() { echo $((5671 + $1)); }
 http_port() { echo $((15671 + $1)); }
 
-# need GROUP...: installs what is missing of these groups of tests/setup/tools.txt, or exits.
-need() { tests/setup/install.sh "$@" || die "install the missing tools by hand; tests/setup/tools.txt lists them"; }
+# need GROUP...: installs what is missing of these groups of tests/tooling/setup/tools.txt, or exits.
+need() { tests/tooling/setup/install.sh "$@" || die "install the missing tools by hand; tests/tooling/setup/tools.txt lists them"; }
 
 # want GROUP...: the same for tools whose tests are skipped without them.
-want() { tests/setup/install.sh "$@" || say "continuing without the tools that failed to install"; }
+want() { tests/tooling/setup/install.sh "$@" || say "continuing without the tools that failed to install"; }
 
 need_cargo() {
     [ -x "$HOME/.cargo/bin/cargo" ] && export PATH=$HOME/.cargo/bin:$PATH
@@ -194,13 +194,13 @@ run_tests() {
     [[ -d $CARGO_TARGET_DIR/debug && ${CI:-} != true ]] || export CARGO_INCREMENTAL=0
     # Without cached bytecode, each pytest worker would compile all tests.
     unset PYTHONDONTWRITEBYTECODE
-    exec tests/runner/run.sh test "$@"
+    exec tests/tooling/runner/run.sh test "$@"
 }
 
 check() {
     need_cargo
     want lint
-    exec tests/runner/run.sh check
+    exec tests/tooling/runner/run.sh check
 }
 
 clean() {
@@ -226,7 +226,7 @@ chaos() {
     local run=()
     [ "$(id -u)" = 0 ] || ! command -v sudo >/dev/null || run=(sudo)
     "${run[@]}" env WARREN_BIN="${WARREN_BIN:-$CARGO_TARGET_DIR/debug/warren}" \
-        WARREN_OLD_BIN="${WARREN_OLD_BIN:-}" "$CACHE/venv/bin/python" -m chaos "$@"
+        WARREN_OLD_BIN="${WARREN_OLD_BIN:-}" "$CACHE/venv/bin/python" -m faults.chaos "$@"
 }
 
 # overload [--full] [-k NAME]: floods, hoards and hostile octets.
@@ -235,7 +235,7 @@ overload() {
     need python
     [ -n "${WARREN_BIN:-}" ] || build
     ulimit -n "$(ulimit -Hn)" 2>/dev/null || true
-    suites tests/overload "$@"
+    suites tests/faults/overload "$@"
 }
 
 # compare [PART...] [--seeds FIRST:END] [--record]: the differential tests, against a live RabbitMQ 4.3.
@@ -247,10 +247,10 @@ compare() {
         [ -n "${WARREN_BIN:-}" ] || { need_cargo; build; }
     fi
     if [ "${1:-}" != migration ]; then
-        PYTHONPATH=$ROOT/tests "$CACHE/venv/bin/python" -m compare "$@"
+        PYTHONPATH=$ROOT/tests "$CACHE/venv/bin/python" -m protocols.compare "$@"
         [ $# -eq 0 ] || return 0
     fi
-    MIGRATION_LIVE=1 exec "$CACHE/venv/bin/python" -m pytest -n0 "$ROOT/tests/links" \
+    MIGRATION_LIVE=1 exec "$CACHE/venv/bin/python" -m pytest -n0 "$ROOT/tests/features/links" \
         -k "rabbit43 or migration_seeds" "${@:2}"
 }
 
@@ -276,7 +276,7 @@ kubernetes() {
     [ "$(id -u)" = 0 ] || run=(sudo)
     "${run[@]}" env PATH="$PATH" WARREN_BIN="${WARREN_BIN:-$CARGO_TARGET_DIR/debug/warren}" \
         WARREN_OLD_BIN="${WARREN_OLD_BIN:-}" "$CACHE/venv/bin/python" -m pytest \
-        -v tests/deploy/test_on_kubernetes.py "$@"
+        -v tests/operations/deploy/test_on_kubernetes.py "$@"
 }
 
 # Regenerates the Helm chart's values schema and docs/reference/configuration.md from the settings.
@@ -323,7 +323,7 @@ package() {
     own_builds "$CACHE/package"
     "$ROOT/deploy/package/build.sh" "$@"
     if [[ $# = 0 || " $* " == *" $(native_architecture) "* ]]; then
-        "$ROOT/tests/package/run.sh" "$CACHE/package/stage/$(native_architecture)/warren"
+        "$ROOT/tests/operations/package/run.sh" "$CACHE/package/stage/$(native_architecture)/warren"
     fi
 }
 
@@ -344,7 +344,7 @@ exec qemu-aarch64 -L /usr/aarch64-linux-gnu "${0%/*}/bin/warren" "$@"
 TEXT
     chmod +x "$directory/warren"
     # The tutorials come last, because their shared cluster runs until the end, and is expensive to emulate.
-    WARREN_BIN=$directory/warren suites -n0 tests/upgrade/test_stored.py tests/tutorials "$@" || status=$?
+    WARREN_BIN=$directory/warren suites -n0 tests/operations/upgrade/test_stored.py tests/protocols/tutorials "$@" || status=$?
     rm -rf "$directory"
     return "$status"
 }
@@ -352,19 +352,19 @@ TEXT
 soak() {
     need python
     [ -n "${WARREN_BIN:-}" ] || { need_cargo; build; }
-    PYTHONPATH=$ROOT/tests exec "$CACHE/venv/bin/python" -m soak "$@"
+    PYTHONPATH=$ROOT/tests exec "$CACHE/venv/bin/python" -m faults.soak "$@"
 }
 
 shapes() {
     need python
     [ -n "${WARREN_BIN:-}" ] || { need_cargo; build; }
-    PYTHONPATH=$ROOT/tests exec "$CACHE/venv/bin/python" -m shapes "$@"
+    PYTHONPATH=$ROOT/tests exec "$CACHE/venv/bin/python" -m faults.shapes "$@"
 }
 
 qualify() {
     need_cargo
     need python
-    cd tests && exec "$CACHE/venv/bin/python" -m qualify "$@"
+    cd tests && exec "$CACHE/venv/bin/python" -m tooling.qualify "$@"
 }
 
 usage() {
@@ -378,7 +378,7 @@ usage() {
 ./warren.sh check       run only the linters and type checkers
 ./warren.sh build       build the debug binary and print its path
 ./warren.sh unit        run the Rust tests of one crate: ./warren.sh unit warren-queue --lib
-./warren.sh suite       run Python tests against the debug binary: ./warren.sh suite tests/mqtt -k will
+./warren.sh suite       run Python tests against the debug binary: ./warren.sh suite tests/protocols/mqtt -k will
 ./warren.sh schema      regenerate the files that are derived from the settings
 ./warren.sh package     build and test archives, packages and images: ./warren.sh package [amd64] [arm64]
 ./warren.sh bench       run the load generator: ./warren.sh bench run --help

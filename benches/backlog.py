@@ -13,9 +13,9 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
 from cluster_load import QUORUM, TIMEOUT_S, connect, progress, start_cluster
+from faults.shapes.load import await_confirms  # type: ignore[import-not-found]
 from kit.cluster import Cluster, Node  # type: ignore[import-not-found]
 from kit.wait import eventually  # type: ignore[import-not-found]
-from shapes.load import await_confirms  # type: ignore[import-not-found]
 
 QUEUES, BODY_BYTES, BATCH = 100, 100, 10_000
 SETTLE_S = 10

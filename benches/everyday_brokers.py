@@ -83,7 +83,7 @@ class Tools:
         self.faultdisk, self.redirect = directory / "faultdisk.so", directory / "redirect.so"
         go = {"GOPATH": "/usr/share/gocode"} | os.environ | {"GO111MODULE": "off"}
         subprocess.run(["go", "build", "-o", self.client], cwd=BENCHES / "goclient", env=go, check=True)
-        sources = {self.faultdisk: "../tests/chaos/faultdisk.c", self.redirect: "redirect.c"}
+        sources = {self.faultdisk: "../tests/faults/chaos/faultdisk.c", self.redirect: "redirect.c"}
         for library, source in sources.items():
             subprocess.run(
                 ["cc", "-shared", "-fPIC", "-O1", "-o", library, BENCHES / source, "-ldl"], check=True

@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-# The layout and the mode of tests/chaos/faultdisk.c: mode, delay in ms, number of syncs.
+# The layout and the mode of tests/faults/chaos/faultdisk.c: mode, delay in ms, number of syncs.
 CONTROL, SYNC_SLOW = struct.Struct("=IIQ"), 4
 SECTOR_BYTES = 512
 

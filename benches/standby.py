@@ -20,9 +20,9 @@ from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "tests"))
 
-from chaos.lab import Lab, isolate_network, missing  # type: ignore[import-not-found]
-from chaos.regions import Regions, cut_time  # type: ignore[import-not-found]
 from cluster_load import TIMEOUT_S, Report, progress
+from faults.chaos.lab import Lab, isolate_network, missing  # type: ignore[import-not-found]
+from faults.chaos.regions import Regions, cut_time  # type: ignore[import-not-found]
 from kit.cluster import find_binary  # type: ignore[import-not-found]
 from kit.wait import eventually  # type: ignore[import-not-found]
 from standby_load import Consumer, Publisher, declare, running, wait_until_serving

@@ -43,7 +43,7 @@ for candidate in "${CARGO_TARGET_DIR:-$CACHE/target}"/{release,debug}/warren; do
 done
 
 if [[ -x $PYTHON ]]; then
-    if "$PYTHON" -m pytest -q -rs tests/deploy >"$scratch/log" 2>&1; then
+    if "$PYTHON" -m pytest -q -rs tests/operations/deploy >"$scratch/log" 2>&1; then
         ok "manifests, chart and Compose file: $(tail -n 1 "$scratch/log")"
         grep '^SKIPPED' "$scratch/log" || true
     else

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-# Last on the path, because suites have the names of other modules, such as the client library `stomp`.
 sys.path.append(str(Path(__file__).resolve().parent))
 
 from kit import amqp, skips
@@ -55,7 +54,7 @@ def release_0_2():
     """The binary of 0.2.0. Its tests count as slow, and `./warren.sh qualify` builds it."""
     found = release_binary("b1f76911")
     if not found.is_file():
-        pytest.skip("tests/upgrade/release.sh b1f76911 builds 0.2.0")
+        pytest.skip("tests/operations/upgrade/release.sh b1f76911 builds 0.2.0")
     return found
 
 

@@ -1,4 +1,4 @@
-"""The binaries of earlier releases, which `tests/upgrade/release.sh` builds from git history."""
+"""The binaries of earlier releases, which `tests/operations/upgrade/release.sh` builds from git history."""
 
 import os
 from pathlib import Path

@@ -19,5 +19,5 @@ runs:
         path: |
           ~/.cache/warren
           ~/.cargo/registry
-        key: ${{ inputs.cache }}-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'tests/setup/tools.txt', 'tests/requirements*.txt') }}
+        key: ${{ inputs.cache }}-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'tests/tooling/setup/*.txt', 'tests/requirements.txt') }}
         restore-keys: ${{ inputs.cache }}-

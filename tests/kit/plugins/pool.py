@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from ..cluster import ROOT, find_binary
-from .selection import NAMED_ONLY, TESTS, named_paths
+from .selection import NAMED_ONLY, named_paths
 
 # Tests wait for timers and other processes for most of their time.
 WORKERS_PER_CORE = 3
@@ -42,5 +42,5 @@ def pytest_sessionstart(session):
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items):
-    ranks = {TESTS / suite: rank for rank, suite in enumerate(LONGEST_SUITES)}
-    items.sort(key=lambda item: ranks.get(item.path.parent, len(ranks)))
+    ranks = {suite: rank for rank, suite in enumerate(LONGEST_SUITES)}
+    items.sort(key=lambda item: ranks.get(item.path.parent.name, len(ranks)))

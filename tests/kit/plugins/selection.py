@@ -6,8 +6,12 @@ import pytest
 
 TESTS = Path(__file__).resolve().parents[2]
 # These have their own commands in warren.sh.
-NAMED_ONLY = {TESTS / "overload", TESTS / "package", TESTS / "deploy/test_on_kubernetes.py"}
-EXTENDED_FOLDERS = {TESTS / "applications", TESTS / "deploy", TESTS / "web"}
+NAMED_ONLY = {
+    TESTS / "faults/overload",
+    TESTS / "operations/package",
+    TESTS / "operations/deploy/test_on_kubernetes.py",
+}
+EXTENDED_FOLDERS = {TESTS / "protocols/applications", TESTS / "operations/deploy", TESTS / "features/web"}
 EXTENDED_FIXTURES = {"chromium", "previous_release", "rabbit"}
 
 

@@ -1,4 +1,4 @@
-//! Tests the rules against facts. `tests/commands/test_problems.py` causes problems on real nodes.
+//! Tests the rules against facts. `tests/features/commands/test_problems.py` causes problems on real nodes.
 
 use serde_json::json;
 

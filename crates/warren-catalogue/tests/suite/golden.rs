@@ -148,7 +148,7 @@ fn commands_are_still_written_as_version_1_wrote_them() {
 }
 
 #[test]
-#[ignore = "overwrites the golden files of version 1; tests/upgrade has the data of later releases"]
+#[ignore = "overwrites the golden files of version 1; tests/operations/upgrade has the data of later releases"]
 fn write_the_golden_files() {
     let log: Vec<_> = every_command().iter().map(|command| command.encode().to_vec()).collect();
     let framed: Vec<u8> = log

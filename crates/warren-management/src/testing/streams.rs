@@ -1,4 +1,4 @@
-//! The fake broker has no streams. `tests/streams/test_management.py` covers them.
+//! The fake broker has no streams. `tests/protocols/streams/test_management.py` covers them.
 
 use async_trait::async_trait;
 use warren_broker::admin::{AdminError, StreamActivity, StreamInfo, Streams};

@@ -1,4 +1,4 @@
-//! Tests of the codec and the state machine. `tests/mqtt/statements.md` maps the specifications to them.
+//! Tests of the codec and the state machine. `tests/protocols/mqtt/statements.md` maps the specifications to them.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "tests")]
 

@@ -264,7 +264,7 @@ impl World {
         match self.model.sessions.get(&client) {
             None => assert_eq!(connack, "CONNACK 0000"),
             Some(session) if !session.subscriptions.is_empty() => assert_eq!(connack, "CONNACK 0100"),
-            // Warren stores nothing for an empty session; see `tests/mqtt/statements.md`.
+            // Warren stores nothing for an empty session; see `tests/protocols/mqtt/statements.md`.
             Some(_) => assert!(connack == "CONNACK 0000" || connack == "CONNACK 0100"),
         }
         let session = self.model.sessions.entry(client).or_default();

@@ -1,4 +1,4 @@
-//! Tests without a network. `tests/auth` covers discovery, HTTPS, RSA keys and PEM files.
+//! Tests without a network. `tests/features/auth` covers discovery, HTTPS, RSA keys and PEM files.
 
 mod claims;
 mod key_cache;

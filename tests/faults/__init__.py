@@ -1,0 +1,1 @@
+"""What holds when nodes, disks and networks fail, and under hostile load."""

@@ -1,0 +1,1 @@
+"""Warren's features, through its protocols, its HTTP API, its commands and its pages."""

@@ -1,0 +1,352 @@
+"""`warren definitions diff` and `apply`."""
+
+import copy
+import json
+import lzma
+import random
+import uuid
+from pathlib import Path
+
+import pytest
+from kit import amqp
+from kit.http import http
+from kit.wait import eventually
+
+RECORDING = Path(__file__).parents[2] / "protocols/compare/recordings/api.json.xz"
+LISTS = ("queues", "exchanges", "bindings", "policies", "parameters")
+EXCHANGES = [
+    {"name": "x0", "type": "direct", "arguments": {"alternate-exchange": "amq.fanout"}},
+    {"name": "x1", "type": "topic", "auto_delete": True},
+    {"name": "x2", "type": "headers", "internal": True},
+]
+
+
+class Place:
+    """A virtual host and the commands that act on it."""
+
+    def __init__(self, node, run):
+        def is_upgraded():
+            upgrade = http(node, "GET", "/warren/upgrade")[1]
+            return upgrade["enabled_format"] == upgrade["supported_format"]
+
+        eventually(is_upgraded, "the node has announced its format")
+        self.node, self.run, self.vhost = node, run, f"apply-{uuid.uuid4().hex[:6]}"
+        assert http(node, "PUT", f"/vhosts/{self.vhost}", {})[0] == 201
+        self.client = amqp.Client(*node.address).login(vhost=self.vhost)
+        self.client.confirm_channel(1)
+
+    def __call__(self, command, document, flags="", status=0, is_scoped=True):
+        scope = f"-p {self.vhost}" if is_scoped else ""
+        line = f"warren definitions {command} - {scope} --timeout 60 {flags}"
+        done = self.run(line, stdin=json.dumps(document))
+        assert done.status == status, done
+        return done
+
+    def converge(self, document, flags="", **options):
+        self("apply", document, flags, **options)
+        assert self("diff", document, flags, **options).out.startswith("no differences\n")
+
+    def export(self):
+        return http(self.node, "GET", f"/definitions/{self.vhost}")[1]
+
+    def names(self, collection):
+        listed = http(self.node, "GET", f"/{collection}/{self.vhost}")[1]
+        return {one["name"] for one in listed if one["name"] and not one["name"].startswith("amq.")}
+
+    def arguments(self, name):
+        return http(self.node, "GET", f"/queues/{self.vhost}/{name}")[1]["arguments"]
+
+    def publish(self, name, count):
+        self.client.publish_confirmed(1, "", name, *[b"%d" % number for number in range(count)])
+
+
+@pytest.fixture
+def place(node, run):
+    made = Place(node, run)
+    yield made
+    made.client.close()
+    assert http(node, "DELETE", f"/vhosts/{made.vhost}")[0] == 204
+
+
+def queue(name, **arguments):
+    return {"name": name, "arguments": {f"x-{k.replace('_', '-')}": v for k, v in arguments.items()}}
+
+
+def binding(source, destination, key="", kind="queue"):
+    return {"source": source, "destination": destination, "destination_type": kind, "routing_key": key}
+
+
+def some(rng, entries):
+    return {key: value for key, value in entries.items() if rng.random() < 0.5}
+
+
+def random_document(rng):
+    queues = []
+    for number in rng.sample(range(5), rng.randint(1, 4)):
+        kind = rng.choice(["classic", "quorum"])
+        arguments = {
+            "x-message-ttl": rng.choice([1000, 2000.0]),
+            "x-max-length": rng.randint(1, 3),
+            "x-overflow": rng.choice(["drop-head", "reject-publish"]),
+            "x-dead-letter-exchange": "amq.fanout",
+        } | ({"x-delivery-limit": rng.randint(1, 3)} if kind == "quorum" else {})
+        queues.append({"name": f"q{number}", "type": kind, "arguments": some(rng, arguments)})
+    exchanges = rng.sample(EXCHANGES, rng.randint(1, 3))
+    sources = ["amq.topic", *(one["name"] for one in exchanges)]
+    ends = [(one["name"], "queue") for one in queues] + [(one["name"], "exchange") for one in exchanges]
+    bindings = [
+        binding(rng.choice(sources), name, rng.choice("ab"), kind) | {"arguments": some(rng, {"n": 1})}
+        for name, kind in rng.choices(ends, k=5)
+    ]
+
+    def policy():
+        definition = {"max-length-bytes": rng.randint(1, 3) * 1000}
+        return {"pattern": rng.choice(["q", "[12]"]), "priority": rng.randint(0, 1), "definition": definition}
+
+    parameters = {
+        ("operator_policy", "cap"): policy(),
+        ("vhost-limits", "limits"): {"max-queues": rng.randint(50, 52)},
+    }
+    return {
+        "queues": queues,
+        "exchanges": exchanges,
+        "bindings": bindings,
+        "policies": [{"name": name} | policy() for name in rng.sample("abc", rng.randint(0, 2))],
+        "parameters": [
+            {"component": component, "name": name, "value": value}
+            for (component, name), value in some(rng, parameters).items()
+        ],
+    }
+
+
+def summary(document):
+    """Reduces definitions to what they mean, so that a file can be compared with an export."""
+
+    def arguments(one):
+        return frozenset((one["arguments"] | {"x-queue-type": one["type"]}).items())
+
+    ends = ("source", "destination", "destination_type", "routing_key")
+    return {
+        *(("queue", one["name"], arguments(one)) for one in document["queues"]),
+        *(("exchange", one["name"], one["type"]) for one in document["exchanges"]),
+        *((*(one[end] for end in ends), json.dumps(one["arguments"])) for one in document["bindings"]),
+        *(
+            ("policy", one["name"], one["pattern"], one["priority"], frozenset(one["definition"].items()))
+            for one in document["policies"]
+        ),
+        *((one["component"], one["name"]) for one in document["parameters"]),
+    }
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_diff_is_empty_after_apply(place, seed):
+    rng = random.Random(seed)
+    if seed % 2:
+        http(place.node, "PUT", f"/vhosts/{place.vhost}", {"default_queue_type": "quorum"})
+    for _ in range(6):
+        document, flags, before = random_document(rng), rng.choice(["", "--prune"]), place.export()
+        if not summary(document) <= summary(before):
+            place("diff", document, flags, status=1)
+            place("apply", document, f"--dry-run {flags}")
+            assert place.export() == before
+        place.converge(document, flags)
+        after = place.export()
+        assert summary(document) == summary(after) if flags else summary(document) <= summary(after)
+        assert place("apply", document, flags).out == "no differences\n"
+        assert place("diff", after, "--prune").out == "no differences\n"
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_diff_is_empty_after_applying_rabbitmqs_export(place, seed):
+    observed = json.loads(lzma.decompress(RECORDING.read_bytes()))["cases"]["reads"]["observed"]
+    body = observed["GET /definitions/depot"]["body"]
+    exported = body | {name: list(body[name].values()) for name in LISTS}
+    rng, drifted = random.Random(seed), copy.deepcopy(exported)
+    drifted["bindings"] = [*rng.sample(drifted["bindings"], 4), binding("parcels", "stray")]
+    for one in drifted["queues"]:
+        one["arguments"] |= some(rng, {"x-max-length-bytes": 10**9})
+    drifted["queues"].append(queue("stray"))
+    place.converge(drifted)
+    place("diff", exported, "--prune", status=1)
+    place.converge(exported, "--prune")
+    stored = {one["name"]: one["arguments"] for one in place.export()["queues"]}
+    assert stored == {one["name"]: one["arguments"] for one in exported["queues"]}
+
+
+def test_what_a_default_type_changes_in_a_declaration_is_no_difference(place):
+    http(place.node, "PUT", f"/vhosts/{place.vhost}", {"default_queue_type": "quorum"})
+    queues = [queue("plain"), queue("lazy", queue_mode="lazy"), queue("ranked", max_priority=3)]
+    place.converge({"queues": [*queues, {"name": "transient", "durable": False}]})
+    assert place.arguments("lazy") == {"x-queue-type": "quorum"}
+
+
+def test_a_queue_is_altered_in_place_and_data_is_removed_only_with_force(place):
+    place.converge({"queues": [queue("jobs")]})
+    place.publish("jobs", 10)
+    document = {"queues": [queue("jobs", max_length=4), queue("new")]}
+    shown = place("diff", document, status=1).out
+    assert shown.startswith(f"change queue 'jobs' in vhost '{place.vhost}'\n  x-max-length: none -> 4\n")
+    assert "the length limit drops 6 messages" in shown
+    assert "--force" in place("apply", document, "--dry-run").err
+    assert "drops 6 messages" in place("apply", document, status=1).err
+    assert (place.names("queues"), place.client.ready(1, "jobs")) == ({"jobs"}, 10)
+    place("apply", document, "--force")
+    eventually(lambda: place.client.ready(1, "jobs") == 4, "the messages to be dropped")
+    assert place.client.get_all(1, "jobs") == [b"6", b"7", b"8", b"9"]
+
+
+def test_no_intermediate_state_drops_messages(place):
+    place.converge({"queues": [queue("jobs")]})
+    place.publish("jobs", 10)
+    cap = {"name": "cap", "pattern": "jobs", "definition": {"max-length": 4}}
+    place.converge({"queues": [queue("jobs", overflow="reject-publish")], "policies": [cap]})
+    place.converge({"queues": [queue("jobs")]}, "--prune")
+    assert len(place.client.get_all(1, "jobs")) == 10
+
+
+@pytest.mark.parametrize(
+    ("entries", "text"),
+    [
+        ({"queues": [queue("jobs", note="new")]}, "'x-note' is not a queue argument that can be altered"),
+        ({"queues": [queue("jobs", note="old") | {"durable": False}]}, "durable is fixed"),
+        ({"exchanges": [{"name": "post", "type": "fanout"}]}, "cannot alter exchange 'post'"),
+        ({"exchanges": [{"name": "later", "type": "x-delayed-message"}]}, "x-delayed-type"),
+        ({"queues": [queue("a"), queue("a", max_length=1)]}, "'a' is defined twice"),
+        ({"queues": [queue("a", queue_type="classic") | {"type": "quorum"}]}, "contradicts"),
+        ({"queues": [queue("a") | {"type": "qourum"}]}, "unknown type 'qourum'"),
+        ({"queus": [queue("a")]}, "unknown list 'queus'"),
+    ],
+)
+def test_a_file_that_cannot_be_applied_changes_nothing(place, entries, text):
+    place.converge({"queues": [queue("jobs", note="old")], "exchanges": [{"name": "post"}]})
+    before = place.export()
+    document = {"policies": [{"name": "p", "pattern": "x", "definition": {"max-length": 1}}], **entries}
+    for command, flags in ("diff", ""), ("apply", "--dry-run"), ("apply", "--force"):
+        done = place(command, document, flags, status=1)
+        assert text in done.out + done.err, done
+    assert place.export() == before
+
+
+def test_pruning_spares_runtime_objects_and_the_exchanges_that_they_use(place):
+    link = {"x-internal-purpose": "federation"}
+    spared = [
+        {"name": "transient", "durable": False},
+        queue("expiring", expires=600_000, dead_letter_exchange="failed"),
+        queue("mqtt-subscription-aqos1"),
+        {"name": "federation: up -> b", "arguments": link},
+    ]
+    used = ["events", "upstream", "failed", "up", "private"]
+    kept = [
+        binding("events", "transient"),
+        binding("upstream", "events", kind="exchange"),
+        binding("amq.topic", "mqtt-subscription-aqos1"),
+        binding("up", "federation: up -> b B", kind="exchange"),
+        binding("federation: up -> b B", "federation: up -> b"),
+    ]
+    exchanges = [{"name": name} for name in (*used, "old")]
+    place.converge(
+        {
+            "queues": [*spared, queue("jobs"), queue("stale")],
+            "exchanges": [*exchanges, {"name": "federation: up -> b B", "arguments": link}],
+            "bindings": [*kept, binding("old", "jobs"), binding("events", "stale")],
+        }
+    )
+    place.client.declare(1, "mine", exclusive=True)
+    place.client.call(1, "queue.bind", queue="mine", exchange="private")
+    place.converge({"queues": [queue("jobs")]}, "--prune")
+    assert place.names("queues") == {"jobs", "mine", *(one["name"] for one in spared)}
+    assert place.names("exchanges") == {*used, "federation: up -> b B"}
+    bound = {(one["source"], one["destination"]) for one in place.export()["bindings"]}
+    assert bound == {(one["source"], one["destination"]) for one in kept}
+
+
+def test_pruning_keeps_to_its_pattern_and_refuses_queues_in_use(place):
+    names = {"app.full", "app.busy", "app.idle", "other"}
+    place.converge({"queues": [queue(name) for name in names]})
+    place.publish("app.full", 1)
+    place.client.consume(1, "app.busy")
+    for name, text in ("full", "removes 1 message"), ("busy", "cancels consumers"):
+        assert text in place("apply", {"queues": []}, f"--prune '{name}|idle'", status=1).err
+    assert place.names("queues") == names
+    place.converge({"queues": []}, "--prune idle")
+    place("apply", {"queues": []}, "--prune full --force")
+    assert place.names("queues") == {"app.busy", "other"}
+
+
+def test_pruning_refuses_a_request_that_looks_like_a_mistake(place):
+    place.converge({"queues": [queue("jobs")]})
+    place("apply", {"queues": []}, "--prune", status=2, is_scoped=False)
+    assert "no definitions" in place("apply", {}, "--prune", status=1).err
+    foreign = {"queues": [queue("a") | {"vhost": "staging"}]}
+    assert "other virtual hosts" in place("apply", foreign, "--prune", status=1).err
+    path = f"/warren/apply/definitions/{place.vhost}"
+    for query in "prune=true&patern=x", "prune=true&dry_run=maybe", "pattern=x":
+        assert http(place.node, "POST", f"{path}?{query}", {"queues": []})[0] == 400, query
+    assert http(place.node, "POST", f"{path}?prune=true&dry_run=true", {"queues": []})[0] == 200
+    foreign["queues"].append(queue("jobs") | {"vhost": place.vhost})
+    done = place.run(f"warren definitions apply -p {place.vhost} --prune -", stdin=json.dumps(foreign))
+    assert (done.status, place.names("queues")) == (0, {"jobs"}), done
+
+
+def test_pruning_keeps_the_limits_that_a_file_has_outside_its_parameters(place):
+    document = {"vhosts": [{"name": place.vhost, "limits": {"max-queues": 9}}], "queues": []}
+    place.converge(document, is_scoped=False)
+    place.converge(document, "--prune")
+    assert place.export()["limits"] == {"max-queues": 9}
+    place.converge({"limits": {"max-queues": 8}, "queues": []}, "--prune")
+    assert place.export()["limits"] == {"max-queues": 8}
+    place.converge({"limits": {}, "queues": []}, "--prune")
+    assert not place.export()["limits"]
+
+
+def test_the_default_timeout_allows_for_a_large_file(run):
+    for command in "diff", "apply":
+        assert "[default: 600]" in " ".join(run(f"warren definitions {command} --help").out.split())
+
+
+def test_the_errors_of_an_invalid_link_have_no_secrets(place):
+    uri = f"amqp://ann:hunter@127.0.0.1:{place.node.address[1]}"
+    shovel = {"src-uri": uri, "src-queue": "a", "dest-uri": uri, "dest-queue": "b"}
+    for component, value, text in [
+        ("shovel", shovel | {"dest_uri": uri}, "unknown keys: dest_uri"),
+        ("shovel", shovel | {"dest-uri": {"uri": uri}}, "dest-uri should be list"),
+        ("shovel", shovel | {"dest-uri": f"{uri}x"}, "not a valid URI"),
+        ("shovel", json.dumps(shovel), "wrong JSON type"),
+        ("federation-upstream", {"uri": uri, "password": "hunter"}, "unknown keys: password"),
+        ("federation-upstream-set", [{"upstream": "up", "url": uri}], "unknown keys: url"),
+    ]:
+        document = {"parameters": [{"component": component, "name": "link", "value": value}]}
+        done = place("diff", document, status=1)
+        assert text in done.err and "hunter" not in done.out + done.err, done
+
+
+def test_users_and_parameters_are_compared_without_printing_secrets(place):
+    name = place.vhost
+
+    def document(secret):
+        uri = f"amqp://ann:{secret}@127.0.0.1:{place.node.address[1]}"
+        rights = {"user": name, "vhost": name, "configure": "", "write": "", "read": ".*"}
+        upstream = {"vhost": name, "component": "federation-upstream", "name": "up", "value": {"uri": uri}}
+        return {
+            "users": [{"name": name, "password": secret, "tags": "management"}],
+            "vhosts": [{"name": name, "description": "shop", "limits": {"max-queues": 9}}],
+            "permissions": [rights],
+            "topic_permissions": [rights | {"exchange": "amq.topic"}],
+            "global_parameters": [{"name": name, "value": {"token": secret}}],
+            "parameters": [upstream],
+        }
+
+    try:
+        for secret, count in ("hunter1", 7), ("hunter2", 3):
+            shown = place("diff", document(secret), "-o json", status=1, is_scoped=False).out
+            assert json.loads(shown)["difference_count"] == count, shown
+            shown += place("apply", document(secret), is_scoped=False).out
+            assert "hunter" not in shown and "password" in shown
+            place("diff", document(secret), is_scoped=False)
+        place.converge({"users": [{"name": name, "tags": "monitoring"}]}, is_scoped=False)
+        assert http(place.node, "GET", "/whoami", user=f"{name}:hunter2")[0] == 200
+        invalid = {"users": [{"name": name, "password_hash": "hunter!"}]}
+        assert "hunter" not in place("apply", invalid, status=1, is_scoped=False).err
+    finally:
+        http(place.node, "DELETE", f"/users/{name}")
+        http(place.node, "DELETE", f"/global-parameters/{name}")

@@ -1,0 +1,1 @@
+"""What clients of each protocol see, with RabbitMQ as the reference."""

@@ -1,0 +1,1 @@
+"""What installs the tools, runs the tests and checks the repository itself."""
