@@ -12,11 +12,13 @@ mkdir -p "$release/source"
 git archive "$commit" | tar -x -C "$release/source"
 changed_patches=$(git diff --no-renames --diff-filter=M --name-only "$commit" -- patches)
 cd "$release/source"
-if [[ -d tests/tooling/cargo-features && -z $changed_patches ]]; then
+# The package is in another folder in some releases.
+features=$(grep -rlx --include=Cargo.toml 'name = "warren-features"' tests || true)
+if [[ -n $features && -z $changed_patches ]]; then
     # The build shares the compiled dependencies. Cargo would confuse the two workspaces' own crates unless their profiles
     # differ, and this profile is also the quickest to compile.
     options=(-p warren-features --test unified)
-    for crate in crates/* tests/tooling/cargo-features; do
+    for crate in crates/* "${features%/*}"; do
         name=$(awk -F'"' '/^name/ { print $2; exit }' "$crate/Cargo.toml")
         options+=(--config "profile.dev.package.$name.opt-level=0" --config "profile.dev.package.$name.codegen-units=4")
     done
