@@ -215,45 +215,6 @@ bench() {
     exec "$CARGO_TARGET_DIR/release/warren" bench "$@"
 }
 
-# chaos [SCENARIO...] [--seconds N] [--seed N]: breaks clusters on purpose and judges what clients saw.
-chaos() {
-    need_cargo
-    need python chaos
-    [ -n "${WARREN_BIN:-}" ] || build
-    ulimit -n "$(ulimit -Hn)" 2>/dev/null || true
-    cd "$ROOT/tests"
-    # Namespaces and loop devices need root.
-    local run=()
-    [ "$(id -u)" = 0 ] || ! command -v sudo >/dev/null || run=(sudo)
-    "${run[@]}" env WARREN_BIN="${WARREN_BIN:-$CARGO_TARGET_DIR/debug/warren}" \
-        WARREN_OLD_BIN="${WARREN_OLD_BIN:-}" "$CACHE/venv/bin/python" -m faults.chaos "$@"
-}
-
-# overload [--full] [-k NAME]: floods, hoards and hostile octets.
-overload() {
-    need_cargo
-    need python
-    [ -n "${WARREN_BIN:-}" ] || build
-    ulimit -n "$(ulimit -Hn)" 2>/dev/null || true
-    suites tests/faults/overload "$@"
-}
-
-# compare [PART...] [--seeds FIRST:END] [--record]: the differential tests, against a live RabbitMQ 4.3.
-# compare migration [PYTEST-ARGUMENT...]: migrations from it. Without arguments, both run.
-compare() {
-    need python
-    if [[ " $* " != *" --docs "* && " $* " != *" --help "* ]]; then
-        [[ -n ${!RABBITMQ43_*} || " $* " == *" --replay "* ]] || need compare
-        [ -n "${WARREN_BIN:-}" ] || { need_cargo; build; }
-    fi
-    if [ "${1:-}" != migration ]; then
-        PYTHONPATH=$ROOT/tests "$CACHE/venv/bin/python" -m protocols.compare "$@"
-        [ $# -eq 0 ] || return 0
-    fi
-    MIGRATION_LIVE=1 exec "$CACHE/venv/bin/python" -m pytest -n0 "$ROOT/tests/features/links" \
-        -k "rabbit43 or migration_seeds" "${@:2}"
-}
-
 # The package warren-features keeps a partial build from compiling dependencies again with other features.
 build() {
     cargo build --locked -p warren -p warren-features --bin warren --test unified
@@ -266,37 +227,10 @@ unit() {
     cargo test --locked -p warren-features -p "$@"
 }
 
-# kubernetes [-k NAME]: the Helm chart and the Kustomize base on a real Kubernetes, in namespaces of its own.
-kubernetes() {
-    need_cargo
-    need python kubernetes
-    local run=()
-    export PATH=$CACHE/conda/kube-apiserver/bin:$PATH:/usr/sbin
-    [ -n "${WARREN_BIN:-}" ] || build
-    [ "$(id -u)" = 0 ] || run=(sudo)
-    "${run[@]}" env PATH="$PATH" WARREN_BIN="${WARREN_BIN:-$CARGO_TARGET_DIR/debug/warren}" \
-        WARREN_OLD_BIN="${WARREN_OLD_BIN:-}" "$CACHE/venv/bin/python" -m pytest \
-        -v tests/operations/deploy/test_on_kubernetes.py "$@"
-}
-
 # Regenerates the Helm chart's values schema and docs/reference/configuration.md from the settings.
 schema() {
     need_cargo
     UPDATE_SCHEMA=1 cargo test --locked -p warren-features -p warren-config --test chart_schema
-}
-
-fuzz() {
-    need_cargo
-    cargo build --locked -p warren-fuzz -p warren-features --bin warren-fuzz --test unified
-    exec "$CARGO_TARGET_DIR/debug/warren-fuzz" "$@"
-}
-
-# simulate [--seconds N] [--seed N] [--jobs N]: whole clusters in one thread, from seeds;
-# `simulate run --seed N --trace` is one again.
-simulate() {
-    need_cargo
-    cargo build --locked --profile simulation -p warren-simulation
-    exec "$CARGO_TARGET_DIR/simulation/warren-simulation" "$@"
 }
 
 # Installs as much of the arm64 cross toolchain as it can. build.sh reports what is still missing.
@@ -327,41 +261,14 @@ package() {
     fi
 }
 
-# arm64 [PYTEST_OPTION...]: runs the tutorials and the stored-data check against the arm64 release under qemu-user.
-arm64() {
-    local version archive directory status=0
-    version=$(awk -F'"' '/^version/ { print $2; exit }' Cargo.toml)
-    archive=dist/warren-$version-aarch64-linux.tar.gz
-    [ -f "$archive" ] || die "$archive is missing: run ./warren.sh package"
-    need python arm64
-    want clients
-    directory=$(mktemp -d)
-    tar -xzf "$archive" -C "$directory" --strip-components 1
-    # Unlike a binfmt handler, a wrapper needs no root and changes nothing on the host.
-    cat >"$directory/warren" <<'TEXT'
-#!/bin/sh
-exec qemu-aarch64 -L /usr/aarch64-linux-gnu "${0%/*}/bin/warren" "$@"
-TEXT
-    chmod +x "$directory/warren"
-    # The tutorials come last, because their shared cluster runs until the end, and is expensive to emulate.
-    WARREN_BIN=$directory/warren suites -n0 tests/operations/upgrade/test_stored.py tests/protocols/tutorials "$@" || status=$?
-    rm -rf "$directory"
-    return "$status"
-}
-
-soak() {
-    need python
-    [ -n "${WARREN_BIN:-}" ] || { need_cargo; build; }
-    PYTHONPATH=$ROOT/tests exec "$CACHE/venv/bin/python" -m faults.soak "$@"
-}
-
-shapes() {
-    need python
-    [ -n "${WARREN_BIN:-}" ] || { need_cargo; build; }
-    PYTHONPATH=$ROOT/tests exec "$CACHE/venv/bin/python" -m faults.shapes "$@"
-}
-
+# qualify [PART...] [OPTION...], or qualify SUITE -- [ARGUMENT...]
 qualify() {
+    if [ "${2:-}" = -- ]; then
+        # shellcheck source=tests/tooling/qualify/suites.sh
+        . tests/tooling/qualify/suites.sh
+        run_suite "$1" "${@:3}"
+        return
+    fi
     need_cargo
     need python
     cd tests && exec "$CACHE/venv/bin/python" -m tooling.qualify "$@"
@@ -382,18 +289,8 @@ usage() {
 ./warren.sh schema      regenerate the files that are derived from the settings
 ./warren.sh package     build and test archives, packages and images: ./warren.sh package [amd64] [arm64]
 ./warren.sh bench       run the load generator: ./warren.sh bench run --help
-
-These longer suites are not part of `test`:
-./warren.sh simulate    simulate whole clusters deterministically: ./warren.sh simulate --seconds 300
-./warren.sh fuzz        fuzz all decoders: ./warren.sh fuzz --seconds 60
-./warren.sh chaos       inject faults into real clusters, as root: ./warren.sh chaos --list
-./warren.sh overload    flood clusters with abusive clients: ./warren.sh overload --full -k NAME
-./warren.sh compare     compare Warren with a live RabbitMQ 4.3: ./warren.sh compare amqp --seeds 0:100
-./warren.sh kubernetes  test the Helm chart and the Kustomize base on a real Kubernetes, as root
-./warren.sh arm64       test the arm64 release in dist/ under qemu-user
-./warren.sh soak        run every feature under faults, and check for leaks: ./warren.sh soak --duration 3d
-./warren.sh shapes      check the memory and disk use of small nodes under seeded loads: ./warren.sh shapes --seeds 100
-./warren.sh qualify     build the packages and run the long suites for a release: ./warren.sh qualify --list
+./warren.sh qualify     run the long suites for a release, such as chaos and soak: ./warren.sh qualify --list
+                        or one of them with its own arguments: ./warren.sh qualify chaos -- kill-leader --seconds 60
 TEXT
 }
 
@@ -408,17 +305,8 @@ case ${1:-help} in
     suite) shift; need_cargo; need python; build; suites "$@" ;;
     clean) clean ;;
     package) shift; package "$@" ;;
-    arm64) shift; arm64 "$@" ;;
     bench) shift; bench "$@" ;;
-    chaos) shift; chaos "$@" ;;
-    overload) shift; overload "$@" ;;
-    kubernetes) shift; kubernetes "$@" ;;
-    compare) shift; compare "$@" ;;
     schema) schema ;;
-    fuzz) shift; fuzz "$@" ;;
-    simulate) shift; simulate "$@" ;;
-    shapes) shift; shapes "$@" ;;
-    soak) shift; soak "$@" ;;
     qualify) shift; qualify "$@" ;;
     help | -h | --help) usage ;;
     *) usage >&2; exit 2 ;;

@@ -16,12 +16,12 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { cache: simulation, command: simulate --seconds 3600 }
-          - { cache: simulation, command: simulate --seconds 1800 --careless }
-          - { cache: simulation, command: simulate --seconds 900 --maintenance }
-          - { cache: simulation, command: simulate --seconds 900 --partitions }
-          - { cache: simulation, command: simulate --seconds 1800 --restless }
-          - { cache: fuzz, command: fuzz --seconds 1800 }
+          - { cache: simulation, command: simulation -- --seconds 3600 }
+          - { cache: simulation, command: simulation -- --seconds 1800 --careless }
+          - { cache: simulation, command: simulation -- --seconds 900 --maintenance }
+          - { cache: simulation, command: simulation -- --seconds 900 --partitions }
+          - { cache: simulation, command: simulation -- --seconds 1800 --restless }
+          - { cache: fuzz, command: fuzz -- --seconds 1800 }
     name: ${{ matrix.command }}
     steps:
       - uses: actions/checkout@v4
@@ -29,4 +29,4 @@ jobs:
         with:
           cache: ${{ matrix.cache }}
       # Each run has its own million seeds. A failure prints the command that reproduces it.
-      - run: ./warren.sh ${{ matrix.command }} --seed "$((GITHUB_RUN_NUMBER * 1000000))"
+      - run: ./warren.sh qualify ${{ matrix.command }} --seed "$((GITHUB_RUN_NUMBER * 1000000))"

@@ -3,7 +3,7 @@
 import os
 
 ALLOWED_IN_CI = (
-    # `./warren.sh kubernetes` installs Kubernetes.
+    # `./warren.sh qualify kubernetes` installs Kubernetes.
     "neither kustomize nor kubectl is installed",
     "helm template never looks into a cluster",
     "set WARREN_PICTURES=1",

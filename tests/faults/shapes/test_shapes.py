@@ -1,4 +1,4 @@
-"""A few small load shapes. `./warren.sh shapes` runs many at full size."""
+"""A few small load shapes. `./warren.sh qualify shapes` runs many at full size."""
 
 import pytest
 

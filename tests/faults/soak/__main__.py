@@ -59,7 +59,7 @@ def main() -> int:
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="./warren.sh soak", description=__doc__)
+    parser = argparse.ArgumentParser(prog="./warren.sh qualify soak --", description=__doc__)
     add = parser.add_argument
     add("--duration", type=duration, default="1h", help="such as 10m or 3d [default: 1h]")
     add("--fault-interval", type=duration, default="3m", help="time between two faults [default: 3m]")

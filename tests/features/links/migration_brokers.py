@@ -12,7 +12,7 @@ from .places import Place
 from .sides import Side
 from .test_migration import migrate
 
-# `./warren.sh compare migration` sets this, and runs the tests that need RabbitMQ 4.3.
+# `./warren.sh qualify compare -- migration` sets this, and runs the tests that need RabbitMQ 4.3.
 IS_LIVE = bool(os.environ.get("MIGRATION_LIVE"))
 
 

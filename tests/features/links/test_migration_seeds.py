@@ -1,4 +1,4 @@
-"""Seeded migrations from a live RabbitMQ 4.3 under load: `./warren.sh compare migration`.
+"""Seeded migrations from a live RabbitMQ 4.3 under load: `./warren.sh qualify compare -- migration`.
 
 Each seed draws policies, queue types, hash exchanges and stream retention. Either `plan` blocks, or every
 confirmed message arrives unchanged and in order. A blocked seed is then migrated with `--accept-drops`, to

@@ -1,4 +1,4 @@
-"""The chart, the Kustomize base and the cluster operator's pod on Kubernetes: `./warren.sh kubernetes`.
+"""The chart, the Kustomize base and the cluster operator's pod: `./warren.sh qualify kubernetes`.
 
 Each test chains several scenarios, because starting pods takes most of the time."""
 
@@ -26,7 +26,7 @@ NAMESPACES = (f"test-{number}" for number in itertools.count())
 @pytest.fixture(scope="module")
 def cluster(binary):
     assert os.geteuid() == 0, "these tests need root"
-    assert not kubernetes.missing(), "programs are missing: run ./warren.sh kubernetes"
+    assert not kubernetes.missing(), "programs are missing: run ./warren.sh qualify kubernetes --"
     with kubernetes.Kubernetes() as made:
         made.load_image(binary, "current")
         yield made

@@ -14,4 +14,4 @@ if [ "$(id -u)" != 0 ] && ! command -v sudo >/dev/null; then
     echo "skipped the crash and power-loss tests: they need root"
     exit
 fi
-./warren.sh chaos kill-all power-one power-all torn-all
+./warren.sh qualify chaos -- kill-all power-one power-all torn-all

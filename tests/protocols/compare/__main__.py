@@ -32,7 +32,7 @@ def main() -> int:
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="./warren.sh compare", description=__doc__)
+    parser = argparse.ArgumentParser(prog="./warren.sh qualify compare --", description=__doc__)
     add = parser.add_argument
     add("parts", nargs="*", metavar="PART", help=f"[default: {' '.join(part.names())}]")
     add("--seeds", type=seed_range, metavar="FIRST[:END]", help="run only these seeds; END is excluded")

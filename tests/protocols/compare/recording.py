@@ -23,7 +23,9 @@ def load(part: str, cases: dict[str, Steps]) -> dict[str, Any]:
     recorded = json.loads(lzma.decompress((FOLDER / f"{part}.json.xz").read_bytes()))["cases"]
     for name, steps in cases.items():
         if recorded.get(name, {}).get("digest") != digest(steps):
-            raise LookupError(f"{name} has no current recording: run ./warren.sh compare {part} --record")
+            raise LookupError(
+                f"{name} has no current recording: run ./warren.sh qualify compare -- {part} --record"
+            )
     return {name: recorded[name]["observed"] for name in cases}
 
 

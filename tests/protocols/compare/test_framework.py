@@ -7,7 +7,7 @@ from protocols.compare.shrink import shrink
 
 
 def test_the_compatibility_page_is_current():
-    assert page.PATH.read_text() == page.render(), "run ./warren.sh compare --docs"
+    assert page.PATH.read_text() == page.render(), "run ./warren.sh qualify compare -- --docs"
 
 
 def test_every_entry_has_a_reason_and_none_excuses_a_whole_case():

@@ -241,8 +241,8 @@ impl SeedRunner<'_> {
         }
         let count = found.count;
         println!(
-            "seed {seed} FAILS, number {count} of this run. Again: ./warren.sh simulate run --seed \
-             {seed}{options} --trace"
+            "seed {seed} FAILS, number {count} of this run. Again: ./warren.sh qualify \
+             simulation -- run --seed {seed}{options} --trace"
         );
         if again.is_none_or(|again| again.stdout != ran.stdout) {
             let text = again.map(|again| String::from_utf8_lossy(&again.stdout)).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Runs the first seeds, and checks that runs are deterministic and that planted bugs are found. `./warren.sh simulate`
+//! Runs the first seeds, and checks that runs are deterministic and that planted bugs are found. `./warren.sh qualify simulation`
 //! runs more seeds.
 //!
 //! A change to the broker alters every run, but not a seed's mix. A test that needs an event therefore tries seeds until

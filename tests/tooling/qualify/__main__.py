@@ -1,4 +1,7 @@
-"""Runs the long suites for a release. After a fix, name the parts that the fix can affect."""
+"""Runs the long suites for a release. After a fix, name the parts that the fix can affect.
+
+`./warren.sh qualify PART -- ARGUMENT...` runs one suite directly, with its own arguments.
+"""
 
 import argparse
 import os

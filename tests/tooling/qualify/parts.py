@@ -28,7 +28,7 @@ class Part:
 
 
 def chaos(arguments: str, count: str = r"[1-9]\d*") -> Command:
-    line = f'WARREN_OLD_BIN="$WARREN_PREVIOUS_BIN" ./warren.sh chaos {arguments}'.strip()
+    line = f'WARREN_OLD_BIN="$WARREN_PREVIOUS_BIN" ./warren.sh qualify chaos -- {arguments}'.strip()
     return Command(line, rf"^{count} kept every promise, 0 did not")
 
 
@@ -41,7 +41,7 @@ CORES = len(os.sched_getaffinity(0))
 
 
 def simulation(seeds: int, options: str = "") -> Command:
-    line = f"./warren.sh simulate --seed 1 --seeds {seeds} {options}".strip()
+    line = f"./warren.sh qualify simulation -- --seed 1 --seeds {seeds} {options}".strip()
     return Command(line, rf"^{seeds} seeds from .*: nothing found$")
 
 
@@ -49,7 +49,7 @@ ALL = (
     # These find the most defects, and need no package. With random seeds, a rerun could pass without the fix.
     Part(
         "fuzz",
-        (Command("./warren.sh fuzz --seed 1 --seconds 600", r"^\S+: [1-9]\d* rounds"),),
+        (Command("./warren.sh qualify fuzz -- --seed 1 --seconds 600", r"^\S+: [1-9]\d* rounds"),),
         uses_package=False,
     ),
     Part("careless", (simulation(200, "--careless"),), uses_package=False),
@@ -61,9 +61,9 @@ ALL = (
     ),
     PACKAGE,
     Part("chaos", (PREVIOUS_RELEASE, chaos(f"--jobs {2 * CORES}"))),
-    Part("overload", (Command("./warren.sh overload --full", PYTEST_PASSED),)),
-    Part("shapes", (Command("./warren.sh shapes", r"^100 shapes passed, 0 failed$"),)),
-    Part("compare", (Command("./warren.sh compare", PYTEST_PASSED),)),
+    Part("overload", (Command("./warren.sh qualify overload -- --full", PYTEST_PASSED),)),
+    Part("shapes", (Command("./warren.sh qualify shapes --", r"^100 shapes passed, 0 failed$"),)),
+    Part("compare", (Command("./warren.sh qualify compare --", PYTEST_PASSED),)),
     Part(
         "scale",
         (
@@ -86,16 +86,26 @@ ALL = (
             chaos("upgrade upgrade-and-back", "2"),
         ),
     ),
-    Part("kubernetes", (Command("./warren.sh kubernetes", PYTEST_PASSED),)),
+    Part("kubernetes", (Command("./warren.sh qualify kubernetes --", PYTEST_PASSED),)),
     Part("systemd", (Command('tests/operations/package/systemd.sh "$WARREN_DEB"'),)),
     Part(
         "soak",
         # The soak's partitions need the chaos suite's tools.
-        (Command("tests/tooling/setup/install.sh chaos"), Command("./warren.sh soak", r"^soak passed$")),
+        (
+            Command("tests/tooling/setup/install.sh chaos"),
+            Command("./warren.sh qualify soak --", r"^soak passed$"),
+        ),
     ),
     Part(
         "narrow-link",
         (chaos(f"narrow-link --seed 1 --rounds 100 --timed-jobs {CORES}", "100"),),
+        on_request=True,
+    ),
+    # This tests the archive that `./warren.sh package` has written to dist/.
+    Part(
+        "arm64",
+        (Command("./warren.sh qualify arm64 --", PYTEST_PASSED),),
+        uses_package=False,
         on_request=True,
     ),
 )
