@@ -13,7 +13,7 @@ use crate::arguments::{QUEUE_TYPE, bytes, integer, is_stream, parse_max_age_ms};
 use crate::deduplication;
 use crate::groups::arguments::{JITTER, MULTIPLIER, delivery_rate, grouping, has_message_keys, permille};
 use crate::policy_keys::with_policy;
-use crate::routing::history;
+use crate::routing::recent_history;
 
 pub(crate) const HISTORY_TTL: &str = "x-history-ttl";
 const DELIVERY_LIMIT: &str = "x-delivery-limit";
@@ -66,8 +66,9 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
         conversions: 0,
         deduplication: deduplication::settings(arguments),
         stream: match text(QUEUE_TYPE) {
-            Some(history::HISTORY_TYPE) => {
-                let max_messages = number(history::LENGTH_ARGUMENT).or(Some(history::LENGTH_DEFAULT));
+            Some(recent_history::HISTORY_TYPE) => {
+                let max_messages =
+                    number(recent_history::LENGTH_ARGUMENT).or(Some(recent_history::LENGTH_DEFAULT));
                 Some(StreamSettings { max_age_ms: None, max_messages })
             }
             _ => is_stream(arguments).then(|| StreamSettings {

@@ -190,21 +190,22 @@ impl Dialer {
         attempt: impl Fn(SocketAddr) -> F,
     ) -> Result<T, DialError> {
         addresses.retain(|address| allows(*address));
-        let (addresses, running_at) =
-            self.resolver.with_history(target, |history| (history.order(&addresses), history.running_at()));
+        let (addresses, running_at) = self
+            .resolver
+            .with_outcomes(target, |outcomes| (outcomes.order(&addresses), outcomes.running_at()));
         let limited = |address| {
             let connecting = timeout(self.profile.attempt_timeout, attempt(address));
             let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "connection timed out"));
             async move { connecting.await.unwrap_or_else(timed_out) }
         };
         let outcome = race(&addresses, running_at.filter(|_| self.profile.fails_fast), limited).await;
-        self.resolver.with_history(target, |history| match outcome {
+        self.resolver.with_outcomes(target, |outcomes| match outcome {
             Outcome::Connected { stream, address, silent } => {
-                history.on_connected(address, silent);
+                outcomes.on_connected(address, silent);
                 Ok(stream)
             }
             Outcome::Failed(failures) => {
-                Err(history.on_failed(failures).map_or(DialError::NotAllowed, DialError::Connect))
+                Err(outcomes.on_failed(failures).map_or(DialError::NotAllowed, DialError::Connect))
             }
         })
     }

@@ -4,7 +4,7 @@
 //! is slow or down, and staggers its attempts over all addresses. It knows nothing of TLS or of any protocol.
 
 mod dialer;
-mod history;
+mod outcomes;
 mod race;
 mod resolver;
 

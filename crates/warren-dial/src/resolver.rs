@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::history::History;
+use crate::outcomes::Outcomes;
 
 /// Maximum number of concurrent lookups. Further ones wait.
 const LOOKUPS_MAX: usize = 64;
@@ -62,7 +62,7 @@ struct State {
 struct Known {
     addresses: Vec<SocketAddr>,
     resolved: Instant,
-    history: History,
+    outcomes: Outcomes,
 }
 
 impl Resolver {
@@ -93,12 +93,12 @@ impl Resolver {
         known.map(|known| known.addresses.clone())
     }
 
-    /// Gives access to the history of a target's addresses. An unknown target has an empty one.
-    pub(crate) fn with_history<T>(&self, target: &Target, access: impl FnOnce(&mut History) -> T) -> T {
+    /// Gives access to the outcomes of earlier attempts to connect to a target. An unknown target has none.
+    pub(crate) fn with_outcomes<T>(&self, target: &Target, access: impl FnOnce(&mut Outcomes) -> T) -> T {
         let mut state = self.state.lock();
         match state.known.get_mut(target) {
-            Some(known) => access(&mut known.history),
-            None => access(&mut History::default()),
+            Some(known) => access(&mut known.outcomes),
+            None => access(&mut Outcomes::default()),
         }
     }
 
@@ -130,13 +130,13 @@ impl State {
         self.in_flight.remove(&target);
         match outcome {
             Ok(addresses) => {
-                let mut history = self.known.remove(&target).map(|known| known.history).unwrap_or_default();
-                history.retain(addresses);
+                let mut outcomes = self.known.remove(&target).map(|known| known.outcomes).unwrap_or_default();
+                outcomes.retain(addresses);
                 if self.known.len() >= NAMES_MAX {
                     let oldest = self.known.values().map(|known| known.resolved).min();
                     self.known.retain(|_, known| Some(known.resolved) != oldest);
                 }
-                let known = Known { addresses: addresses.clone(), resolved: Instant::now(), history };
+                let known = Known { addresses: addresses.clone(), resolved: Instant::now(), outcomes };
                 self.known.insert(target, known);
             }
             Err(LookupError::NotFound(_)) => drop(self.known.remove(&target)),

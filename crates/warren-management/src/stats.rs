@@ -3,12 +3,12 @@
 mod cache;
 mod census;
 mod directory;
-mod history;
 mod id_map;
 pub(crate) mod parked;
 mod problems;
 mod queue_table;
 mod recorder;
+mod samples;
 mod scrapers;
 mod series;
 mod stream_consumers;
@@ -21,9 +21,9 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::census::{QueueStats, SNAPSHOT_MAX_AGE, Snapshot, Totals, per_second};
 pub(crate) use self::directory::{Directory, Entry, Position};
-pub(crate) use self::history::{History, Ranges, Subject};
 pub(crate) use self::problems::{Problems, local_findings};
 pub(crate) use self::queue_table::{QueueResponses, QueueTable};
+pub(crate) use self::samples::{Ranges, SampleStore, Subject};
 pub(crate) use self::stream_consumers::{add_stream_consumers, count_by_stream, stream_activity};
 
 use self::cache::QueueCache;
@@ -35,7 +35,7 @@ use crate::Management;
 pub(crate) struct Stats {
     pub(crate) queues: Arc<QueueCache>,
     pub(crate) problems: Problems,
-    pub(crate) history: History,
+    pub(crate) history: SampleStore,
     pub(crate) scrapers: AnonymousScrapers,
     /// Notified when the recorder has taken a snapshot of all queues.
     pub(crate) recorded: Notify,

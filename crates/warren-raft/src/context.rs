@@ -21,7 +21,7 @@ use crate::election::leadership_event::Leadership;
 use crate::election::loads::Loads;
 use crate::election::peer_health;
 use crate::election::step_down_requests::StepDownRequests;
-use crate::groups::Groups;
+use crate::group_table::GroupTable;
 use crate::membership::bootstrap_promise::Promise;
 use crate::membership::evacuation_state::Evacuation;
 use crate::membership::seeds::Seeds;
@@ -50,7 +50,7 @@ pub(crate) struct Shared {
     pub(crate) compactions: Compactions,
     pub(crate) catalogue: CatalogueHandle,
     pub(crate) catalogue_lease: RwLock<HeldLease>,
-    pub(crate) groups: Groups,
+    pub(crate) groups: GroupTable,
     pub(crate) incoming: Incoming,
     pub(crate) leaders: watch::Sender<Arc<LeaderMap>>,
     /// The latest leadership claim for each group.

@@ -14,7 +14,7 @@ mod deadline;
 mod election;
 mod error;
 mod group;
-mod groups;
+mod group_table;
 mod kind;
 mod membership;
 mod metadata;

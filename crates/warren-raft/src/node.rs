@@ -44,7 +44,7 @@ use crate::storage::log_retention::LogRetention;
 use crate::storage::snapshot_rate::RateLimiter;
 
 use crate::group;
-use crate::groups::Groups;
+use crate::group_table::GroupTable;
 use crate::peer_service::Service;
 
 use crate::election::failover;
@@ -134,7 +134,7 @@ impl RaftNode {
                 rate_limiter,
                 catalogue,
                 catalogue_lease: parking_lot::RwLock::default(),
-                groups: Groups::default(),
+                groups: GroupTable::default(),
                 incoming: Incoming::default(),
                 leaders: watch::Sender::default(),
                 leader_claims: LeaderClaims::default(),

@@ -16,7 +16,7 @@ use crate::context::Shared;
 use crate::group::LEASE;
 use crate::kind;
 use crate::metadata::pending_commands;
-use crate::soundness::history::Mark;
+use crate::soundness::incarnations::Mark;
 use crate::soundness::witness::current_history;
 use crate::standby_state::StandbyHandler;
 use crate::types::{Kind, raft_index};

@@ -16,9 +16,9 @@ pub(crate) use self::amqp10::{Amqp10Consumer, Amqp10Publisher};
 pub(crate) use self::consumer::Consumer;
 pub(crate) use self::publisher::Publisher;
 use crate::amqp::{Client, HEARTBEAT_S, Method, Value};
-use crate::history::History;
 use crate::kinds::{Kind, Traits};
 use crate::network::{CLIENTS, Host, Net, Port};
+use crate::observations::Observations;
 use crate::queue_settings::QueueSettings;
 use crate::rng::Rng;
 use crate::trace::Trace;
@@ -37,7 +37,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(40);
 #[derive(Clone)]
 pub(crate) struct ClientContext {
     pub(crate) net: Net,
-    pub(crate) history: History,
+    pub(crate) history: Observations,
     pub(crate) trace: Trace,
     /// The queues that the AMQP 0-9-1 and AMQP 1.0 workloads share.
     pub(crate) queues: Arc<[QueueSettings]>,

@@ -1,6 +1,6 @@
 //! The properties of the shared queues that their clients and checks depend on.
 
-use crate::history::MessageId;
+use crate::observations::MessageId;
 
 /// The name of the dead-letter queue.
 pub(crate) const DEAD_LETTER_QUEUE: &str = "dead";

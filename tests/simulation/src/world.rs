@@ -34,10 +34,10 @@ use self::upgrade::Upgrade;
 use crate::clients::{ClientContext, Controls};
 use crate::faults::{MembershipChanges, Theme};
 use crate::groups::GroupWorkload;
-use crate::history::History;
 use crate::machine::{Crash, Machine, Plan, SMALL_SEGMENT_BYTES, Turn};
 use crate::mix::{Mix, Selection, Workload};
 use crate::network::{Host, Net};
+use crate::observations::Observations;
 use crate::protocols::MqttWorkload;
 use crate::queue_settings::QueueSettings;
 use crate::rng::Rng;
@@ -71,7 +71,7 @@ pub(crate) struct Outcome {
 struct World {
     trace: Trace,
     net: Net,
-    history: History,
+    history: Observations,
     context: ClientContext,
     mix: Mix,
     mqtt: Option<MqttWorkload>,
@@ -166,7 +166,7 @@ impl World {
             | Theme::MovingLeaders => u64::MAX,
         };
         let history =
-            History::new(trace.clone(), queues.iter().map(|queue| queue.kind).collect(), max_confirm_ms);
+            Observations::new(trace.clone(), queues.iter().map(|queue| queue.kind).collect(), max_confirm_ms);
         let controls = Arc::new(Controls { is_upgrading: mix.has_hold.into(), ..Controls::default() });
         // An accident takes long, and a few messages are enough to show a loss.
         let is_light = is_short || (mix.theme == Theme::Careless && rng.chance_permille(850));

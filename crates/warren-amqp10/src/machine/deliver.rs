@@ -4,7 +4,7 @@
 //! delivered, so the client's credit translates to a limit on that count, which stays valid across a failover.
 
 use bytes::{Buf, Bytes, BytesMut};
-use warren_message::amqp10::{History, encode_delivery};
+use warren_message::amqp10::{PriorDeliveries, encode_delivery};
 use warren_types::AckMode;
 use warren_types::connection::{Command, Delivery, DeliveryOrigin, SentDelivery};
 use warren_types::request::{Grant, ReturnReason};
@@ -116,7 +116,7 @@ impl Session {
         // A stream ignores outcomes, so its deliveries need not be remembered.
         let ack_mode = if is_settled || origin.is_stream { AckMode::Automatic } else { AckMode::Manual };
         for (index, delivery) in messages.iter().enumerate() {
-            let history = History {
+            let history = PriorDeliveries {
                 redelivered: delivery.redelivered,
                 failures: delivery.delivery_count,
                 counts: origin.counts(delivery),

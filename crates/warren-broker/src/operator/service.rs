@@ -17,7 +17,7 @@ use super::{Operator, admin, clients, cluster};
 use super::{membership, node_requests};
 use crate::audit::Audit;
 use crate::client::requests::delete::{delete_queue, delete_queue_with};
-use crate::client::requests::history;
+use crate::client::requests::recent_history;
 use crate::client::requests::stream;
 use crate::context::ParkedMessages;
 use crate::context::saved_purges::PurgeScope;
@@ -356,7 +356,7 @@ impl Admin for Operator {
 
     async fn bind(&self, binding: BindingInfo) -> Result<bool, AdminError> {
         self.check_destination_not_locked(&binding)?;
-        Ok(history::bind(&self.broker, binding.into_record()?).await?)
+        Ok(recent_history::bind(&self.broker, binding.into_record()?).await?)
     }
 
     async fn unbind(&self, binding: BindingInfo) -> Result<(), AdminError> {

@@ -20,7 +20,7 @@ use warren_types::{GroupId, NodeId};
 
 use super::calls::{self, QUICK_TIMEOUT};
 use super::state::StandbyNode;
-use super::{contact, history, sampling};
+use super::{contact, reverts, sampling};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a planned promotion waits for the primary to reach its standby.
@@ -59,7 +59,7 @@ async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, Stri
     let is_yielding = refusal.is_empty() && follow_attempt(standby, &fetch).await?;
     let has_history = standby.broker.catalogue().read().supports(Feature::StandbyHistory);
     let reverted = match has_history && fetch.checks_history {
-        true => history::find_reverted(standby, &fetch).await?,
+        true => reverts::find_reverted(standby, &fetch).await?,
         false => fetch.reverted.clone(),
     };
     let response = |cursors| Fetched {

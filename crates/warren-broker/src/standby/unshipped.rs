@@ -20,7 +20,7 @@ use warren_types::{
     AmqpError, GroupId, Message, MessageFormat, Position, QueueHost, QueueId, ReplyCode, ShardId, UnixMillis,
 };
 
-use super::history;
+use super::reverts;
 use super::state::StandbyNode;
 use crate::cluster::Cluster;
 use crate::cluster::requests::AdminError;
@@ -68,7 +68,7 @@ pub(crate) async fn page(standby: &StandbyNode, cursor: Option<&str>) -> Result<
         Some(text) => parse_cursor(text),
         // The cursor carries the result, so that all pages make the same selection.
         None => {
-            let is_reverted = history::is_reverted(standby, &cut).await.map_err(AdminError::Unavailable)?;
+            let is_reverted = reverts::is_reverted(standby, &cut).await.map_err(AdminError::Unavailable)?;
             if is_reverted {
                 tracing::warn!(
                     "this cluster's disks were reverted to before the cut; all of its messages count as unshipped"

@@ -14,7 +14,7 @@ use crate::names::{
     amqp_error, check_exchange_deletable, check_exchange_name, check_length, check_not_default_exchange,
     exchange_resource, history_queue_name, holding_queue_name, no_vhost,
 };
-use crate::routing::{check_arguments, delayed, history};
+use crate::routing::{check_arguments, delayed, recent_history};
 use crate::state::Catalogue;
 
 impl Catalogue {
@@ -54,7 +54,7 @@ impl Catalogue {
         declared: &ExchangeRecord,
     ) -> Result<Option<Arc<QueueSpec>>, AmqpError> {
         let (name, arguments) = if declared.kind == ExchangeKind::RecentHistory {
-            (history_queue_name(&declared.name), history::queue_arguments(&declared.arguments))
+            (history_queue_name(&declared.name), recent_history::queue_arguments(&declared.arguments))
         } else if declared.kind == ExchangeKind::DelayedMessage && self.supports(Feature::LateRouting) {
             (holding_queue_name(&declared.name), delayed::holding_queue_arguments(&declared.name))
         } else {

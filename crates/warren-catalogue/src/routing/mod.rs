@@ -9,7 +9,7 @@ mod explain;
 mod fanout;
 mod hash;
 mod headers;
-pub(crate) mod history;
+pub(crate) mod recent_history;
 mod targets;
 mod topic;
 mod walk;
@@ -201,7 +201,7 @@ pub(crate) enum Router {
 pub(crate) fn check_arguments(kind: ExchangeKind, arguments: &FieldTable) -> Result<(), AmqpError> {
     match kind {
         ExchangeKind::ConsistentHash => HashOn::parse(arguments).map(|_| ()),
-        ExchangeKind::RecentHistory => history::check(arguments),
+        ExchangeKind::RecentHistory => recent_history::check(arguments),
         ExchangeKind::Direct
         | ExchangeKind::Fanout
         | ExchangeKind::Topic

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use warren_proto::catalogue::ExchangeKind;
 use warren_types::{AmqpError, FieldTable};
 
-use super::history;
+use super::recent_history;
 use super::{RouteInput, RouteSet, Router};
 use crate::binding_key::Target;
 use crate::names::{amqp_error, exchange_resource, no_exchange, no_vhost};
@@ -220,7 +220,7 @@ impl<'a> Walk<'a, '_> {
             exchange.own_queue.as_ref().filter(|_| exchange.record.kind == ExchangeKind::RecentHistory)
         {
             is_message_dependent = true;
-            if history::should_store(headers_of()) {
+            if recent_history::should_store(headers_of()) {
                 out.histories.push((history.host, history.id));
             }
         }

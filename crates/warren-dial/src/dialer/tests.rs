@@ -89,7 +89,7 @@ async fn silent_addresses_do_not_hide_the_others_and_are_then_dialed_last() {
 fn address_families_alternate() {
     let [a, b, c, d] = ["[2001:db8::2]:1", "[2001:db8::1]:1", "192.0.2.2:1", "192.0.2.1:1"]
         .map(|text| text.parse::<SocketAddr>().unwrap());
-    assert_eq!(crate::history::History::default().order(&[a, b, a, c, d]), [a, c, b, d]);
+    assert_eq!(crate::outcomes::Outcomes::default().order(&[a, b, a, c, d]), [a, c, b, d]);
 }
 
 #[tokio::test]

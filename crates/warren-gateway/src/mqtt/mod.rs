@@ -9,12 +9,12 @@
 //! | `wills` | wills that survive their node, delayed wills, and changed session expiry intervals |
 
 mod changes;
-mod groups;
 mod import;
 mod login;
 mod retained;
 mod session;
 mod settings;
+mod shared_subscriptions;
 mod upgrade;
 mod wills;
 
@@ -41,7 +41,7 @@ pub(crate) fn start(settings: &Arc<Settings>, broker: &Arc<Broker>) {
         loop {
             let period = broker.wait_until_serving().await;
             period.spawn(wills::timers::run(Arc::clone(&stores), Arc::clone(&broker)));
-            period.spawn(groups::run(Arc::clone(&broker)));
+            period.spawn(shared_subscriptions::run(Arc::clone(&broker)));
             period.spawn(upgrade::run(Arc::clone(&broker), Arc::clone(&machine)));
             period.spawn(Arc::clone(&broker).end_offline_mqtt_sessions(machine.session_expiry_max_s));
             period.ended().await;

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use warren_message::amqp10::{
-    History, MessageError, Published, Sections, Value, annotation, decode, encode_delivery,
+    MessageError, PriorDeliveries, Published, Sections, Value, annotation, decode, encode_delivery,
 };
 use warren_types::{Message, MessageFormat, ShortStr};
 
@@ -38,7 +38,7 @@ pub(super) fn stream_offset(payload: &[u8]) -> Option<u64> {
 /// Encodes a message of any format in two parts. The second one is not copied.
 pub(crate) fn encode(message: &Message) -> [Bytes; 2] {
     let mut head = BytesMut::new();
-    let rest = encode_delivery(message, History::default(), &mut head);
+    let rest = encode_delivery(message, PriorDeliveries::default(), &mut head);
     [head.freeze(), rest]
 }
 

@@ -27,7 +27,7 @@ import { UndoBanner, offerOnNextPage, undoDeletion, undoPurge } from "./undo.js"
 
 /** @typedef {import("../app.js").Context} Context */
 
-/** How long the server keeps a queue's samples: `QUEUE_RETENTION` in `stats/history.rs`. */
+/** How long the server keeps a queue's samples: `QUEUE_RETENTION` in `stats/samples.rs`. */
 const RETENTION_SECONDS = 3_600;
 const DEPTH = [
   { name: "messages_ready", label: "Ready", colour: "ready" },

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use warren_broker::admin::{Admin, Counts, QueueCounters, Traffic};
 use warren_types::QueueId;
 
-use super::history::{ClusterSample, QueueSample, now_ms};
+use super::samples::{ClusterSample, QueueSample, now_ms};
 use super::{SNAPSHOT_MAX_AGE, Stats};
 use crate::Management;
 

@@ -25,7 +25,7 @@ pub const ENCODED_CONTENT_TYPE: &str = "message/vnd.rabbitmq.amqp";
 
 /// What has happened to a message in its queue.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct History {
+pub struct PriorDeliveries {
     /// Whether the message may have been delivered before.
     pub redelivered: bool,
     /// The number of failed deliveries.
@@ -34,7 +34,7 @@ pub struct History {
     pub counts: DeliveryCounts,
 }
 
-impl History {
+impl PriorDeliveries {
     /// The history that a stream client sees. A stream counts no deliveries, so only earlier rejections are known.
     pub(crate) fn in_stream(message: &Message) -> Self {
         let Some(AMQPValue::FieldArray(deaths)) = Properties::new(&message.properties).header(X_DEATH) else {
@@ -53,7 +53,7 @@ type Annotations = Vec<(String, Value)>;
 
 /// Appends the first part of the encoded message to `head`, and returns the rest, which is not copied.
 #[must_use]
-pub fn encode_delivery(message: &Message, history: History, head: &mut BytesMut) -> Bytes {
+pub fn encode_delivery(message: &Message, history: PriorDeliveries, head: &mut BytesMut) -> Bytes {
     let properties = Properties::new(&message.properties);
     let headers = properties.ordered_headers();
     let deaths = match headers.iter().find(|(key, _)| key == X_DEATH) {
@@ -91,7 +91,12 @@ fn is_set_per_delivery(key: &str) -> bool {
     matches!(key, "x-exchange" | "x-routing-key" | "x-acquired-count" | "x-delivery-count")
 }
 
-fn put_header(properties: &Properties<'_>, history: History, deaths: &[AMQPValue], out: &mut BytesMut) {
+fn put_header(
+    properties: &Properties<'_>,
+    history: PriorDeliveries,
+    deaths: &[AMQPValue],
+    out: &mut BytesMut,
+) {
     encode::descriptor(HEADER, out);
     encode::list(out, |out| {
         encode::boolean(properties.is_persistent(), out);

@@ -27,7 +27,7 @@ mod value;
 pub use self::annotate::{annotate, merge_annotations};
 pub(crate) use self::deaths::{DEATHS_ANNOTATION, with_published_deaths};
 pub use self::decode::{DEPTH_MAX, DecodeError, EMPTY_VALUES_MAX, VALUES_MAX, decode};
-pub use self::deliver::{ENCODED_CONTENT_TYPE, History, encode_delivery};
+pub use self::deliver::{ENCODED_CONTENT_TYPE, PriorDeliveries, encode_delivery};
 pub(crate) use self::fields::UUID_PREFIX;
 pub use self::fields::{from_field, from_table, to_field};
 pub use self::lookup::{annotation, lost_milliseconds};

@@ -11,7 +11,7 @@ use proptest::test_runner::RngSeed;
 use warren_types::{AMQPValue, Message, MessageFormat, ShortStr};
 
 use super::descriptor::{APPLICATION_PROPERTIES, DATA};
-use super::{Described, Descriptor, History, Published, Value, decode, encode_delivery};
+use super::{Described, Descriptor, PriorDeliveries, Published, Value, decode, encode_delivery};
 use crate::{OrderedHeaders, PropertiesBuilder};
 
 pub(super) fn seeded(cases: u32) -> ProptestConfig {
@@ -118,7 +118,7 @@ pub(crate) fn amqp_091(builder: &PropertiesBuilder, headers: &[(&str, AMQPValue)
     }
 }
 
-fn delivery(message: &Message, history: History) -> Vec<u8> {
+fn delivery(message: &Message, history: PriorDeliveries) -> Vec<u8> {
     let mut head = BytesMut::new();
     let rest = encode_delivery(message, history, &mut head);
     [&head[..], &rest[..]].concat()
@@ -130,5 +130,5 @@ fn decode_all(mut bytes: &[u8]) -> Vec<Value> {
 
 /// Returns the sections that an AMQP 1.0 consumer receives on the first delivery.
 pub(crate) fn deliver(message: &Message) -> Vec<Value> {
-    decode_all(&delivery(message, History::default()))
+    decode_all(&delivery(message, PriorDeliveries::default()))
 }

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use warren_types::chunk::{Chunk, Entry, UNKNOWN_FILTER_VALUE};
 use warren_types::{AMQPValue, Message, MessageFormat, ShortStr};
 
-use crate::amqp10::{History, Published, Value, annotate, encode_delivery};
+use crate::amqp10::{PriorDeliveries, Published, Value, annotate, encode_delivery};
 use crate::{Properties, with_header};
 
 /// The header that holds a message's filter value.
@@ -63,7 +63,7 @@ pub fn split_chunk(chunk: &Message, skip: u32, max: usize) -> Vec<(u32, Message)
 pub fn encode_entry(message: &Message, out: &mut Vec<u8>) {
     // Enough for the header and the annotations of a typical message.
     let mut head = BytesMut::with_capacity(256);
-    let rest = encode_delivery(message, History::in_stream(message), &mut head);
+    let rest = encode_delivery(message, PriorDeliveries::in_stream(message), &mut head);
     out.reserve(head.len() + rest.len());
     out.extend_from_slice(&head);
     out.extend_from_slice(&rest);

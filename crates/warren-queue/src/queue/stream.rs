@@ -14,7 +14,7 @@ use warren_proto::session::{Delivery, StreamFilter, StreamOffset};
 use warren_proto::shard::{StoredMessage, StreamPoint, StreamState};
 use warren_types::{Message, Position, PositionRange, SessionId, SubscriptionId, UnixMillis};
 
-use super::history::BrowseRequests;
+use super::recent_history::BrowseRequests;
 use super::stream_age::ObservedAges;
 use super::stream_filter::ReaderFilter;
 use super::stream_log::StreamLog;

@@ -6,7 +6,7 @@
 
 pub(crate) mod committed;
 pub(crate) mod floor;
-pub(crate) mod history;
+pub(crate) mod incarnations;
 pub(crate) mod recovery;
 pub(crate) mod state;
 pub(crate) mod witness;

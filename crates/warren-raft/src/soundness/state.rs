@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use warren_rpc::{PeerState, Peers};
 use warren_types::{Condition, Conditions, GroupId, NodeId};
 
-use crate::soundness::history::Stored;
+use crate::soundness::incarnations::Stored;
 use crate::types::LogId;
 
 /// How long a Raft message waits for the check with its peer. It is shorter than a vote's timeout.

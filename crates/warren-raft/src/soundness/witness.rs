@@ -16,7 +16,7 @@ use warren_types::{Condition, GroupId, NodeId};
 use crate::blocking::blocking;
 use crate::context::Shared;
 use crate::replication::wire::{Malformed, Reader};
-use crate::soundness::history::{History, Mark, Stored};
+use crate::soundness::incarnations::{Incarnations, Mark, Stored};
 use crate::soundness::state::{Soundness, State};
 use crate::{kind, runtime};
 
@@ -122,14 +122,14 @@ async fn report_to(shared: Arc<Shared>, node: NodeId) {
     }
 }
 
-pub(crate) fn current_history(shared: &Shared) -> History {
+pub(crate) fn current_history(shared: &Shared) -> Incarnations {
     let mut history = shared.soundness.state.borrow().stored.history.clone();
     history.advance(shared.store.synced_batches());
     history
 }
 
 /// Sends one report and checks the response. Returns `false` if it must be retried.
-async fn exchange(shared: &Shared, node: NodeId, history: &History) -> bool {
+async fn exchange(shared: &Shared, node: NodeId, history: &Incarnations) -> bool {
     let mut request = Vec::new();
     history.put(&mut request);
     let response = shared.peers.call(node, GroupId::METADATA, kind::WITNESS, request.into(), REQUEST_TIMEOUT);
@@ -163,7 +163,7 @@ async fn exchange(shared: &Shared, node: NodeId, history: &History) -> bool {
 /// # Errors
 /// Returns [`Malformed`] if the report cannot be decoded.
 pub(crate) fn handle(shared: &Arc<Shared>, from: NodeId, request: Bytes) -> Result<Bytes, Malformed> {
-    let history = History::read(&mut Reader::new(request, "history of runs"))?;
+    let history = Incarnations::read(&mut Reader::new(request, "history of runs"))?;
     let (mut response, mut is_new_run) = (Vec::new(), false);
     shared.soundness.state.send_if_modified(|state| {
         let witnessed = state.stored.witnessed.entry(from).or_default();

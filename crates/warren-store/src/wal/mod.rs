@@ -16,7 +16,7 @@
 
 mod files;
 mod format;
-mod groups;
+mod index;
 mod link;
 mod locations;
 mod open;
@@ -38,7 +38,7 @@ use bytes::Bytes;
 use warren_types::{GroupId, LogIndex};
 
 use self::format::{Batch, PAGE_BYTES, RECORD_HEADER_BYTES, SegmentHeader};
-use self::groups::Groups;
+use self::index::WalIndex;
 use self::locations::{Location, Locations};
 use self::retention::CHECKPOINT_GRACE_SEGMENTS;
 use self::segment::{begin, put, read_entry};
@@ -49,7 +49,7 @@ use crate::{LogEntry, StoreError, simulated};
 pub(crate) use self::files::{BODIES_DIRECTORY, BODIES_EXTENSION, DiskDir, has_spare, number_of};
 pub use self::files::{LogDir, LogFile};
 pub(crate) use self::format::{Kind, RecordHeader};
-pub(crate) use self::groups::Group;
+pub(crate) use self::index::Group;
 pub(crate) use self::open::NewLog;
 pub(crate) use self::salvage::{SalvagedLog, read_tolerantly, readable, records_of};
 pub(crate) use self::scrub::READ_MIN_BYTES;
@@ -77,7 +77,7 @@ pub(crate) struct Wal {
 
 /// The index and segment files that readers use. It reflects only data that is on disk.
 struct Shared {
-    groups: Groups,
+    groups: WalIndex,
     segments: BTreeMap<u64, Arc<dyn LogFile>>,
 }
 

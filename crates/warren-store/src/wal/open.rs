@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::files::LogDir;
 use super::format::SegmentHeader;
-use super::groups::Groups;
+use super::index::WalIndex;
 use super::recover::{RecoveredLog, recover};
 use super::{Shared, Wal, WritePosition, begin};
 use crate::StoreError;
@@ -83,7 +83,7 @@ fn first(dir: &dyn LogDir, segment_bytes: u64, new_log: NewLog) -> Result<Recove
     };
     let (file, end) = begin(dir, &mut header, segment_bytes, 0)?;
     Ok(RecoveredLog {
-        groups: Groups::default(),
+        groups: WalIndex::default(),
         segments: BTreeMap::from([(header.segment, Arc::clone(&file))]),
         log,
         newest: header.segment,

@@ -13,13 +13,13 @@ use super::files::{LogDir, LogFile};
 use super::format::{
     ALIGN, BATCH_HEADER_BYTES, Batch, Kind, PAGE_BYTES, RECORD_HEADER_BYTES, RecordHeader, SegmentHeader,
 };
-use super::groups::Groups;
+use super::index::WalIndex;
 use super::locations::Location;
 use crate::StoreError;
 
 /// The recovered state of the log.
 pub(super) struct RecoveredLog {
-    pub(super) groups: Groups,
+    pub(super) groups: WalIndex,
     pub(super) segments: BTreeMap<u64, Arc<dyn LogFile>>,
     /// The log's identity.
     pub(super) log: u64,
@@ -85,7 +85,7 @@ pub(super) fn recover(dir: &dyn LogDir) -> Result<Option<RecoveredLog>, StoreErr
     }
     segments.push(newest);
     let before = segments.first_mut().map(|segment| std::mem::take(&mut segment.header.groups));
-    let mut groups = Groups::restore(before.unwrap_or_default());
+    let mut groups = WalIndex::restore(before.unwrap_or_default());
     for pair in segments.windows(2) {
         let [segment, after] = pair else { continue };
         if after.header.log != segment.header.log {

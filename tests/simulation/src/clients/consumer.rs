@@ -9,9 +9,9 @@ use tokio::time::{sleep, timeout};
 
 use super::{COMMIT_TIMEOUT, ClientContext, HEARTBEAT_INTERVAL, READ_TIMEOUT};
 use crate::amqp::{Client, Event, Method};
-use crate::history::MessageId;
 use crate::kinds::Kind;
 use crate::network::Host;
+use crate::observations::MessageId;
 use crate::rng::Rng;
 
 /// Consumes from one queue at a time until the run ends.

@@ -11,8 +11,8 @@ use super::{
     COMMIT_TIMEOUT, ClientContext, DELAYED_EXCHANGE, FANOUT_EXCHANGE, HEARTBEAT_INTERVAL, READ_TIMEOUT,
 };
 use crate::amqp::{Client, Event, Method, Publish, Value};
-use crate::history::{MessageId, PublishState, Published};
 use crate::kinds::{PUBLISHER_HEADER, priority};
+use crate::observations::{MessageId, PublishState, Published};
 use crate::rng::Rng;
 
 /// The number of recent deduplication keys from which a publisher may pick a duplicate.

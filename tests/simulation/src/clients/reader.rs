@@ -10,8 +10,8 @@ use tokio::time::timeout;
 use super::consumer::{Consumer, acknowledge};
 use super::{HEARTBEAT_INTERVAL, READ_TIMEOUT};
 use crate::amqp::{Client, Event, Method, Value};
-use crate::history::{MessageId, StartOffset};
 use crate::network::Host;
+use crate::observations::{MessageId, StartOffset};
 
 impl Consumer {
     /// Reads with `basic.consume`.

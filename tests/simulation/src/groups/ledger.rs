@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use super::Settings;
 use crate::amqp::Arguments;
-use crate::history::{History, MessageId};
 use crate::network::Host;
+use crate::observations::{MessageId, Observations};
 use crate::rng::Rng;
 use crate::trace::Trace;
 
@@ -175,7 +175,7 @@ struct Session {
 
 /// Everything that the clients have observed.
 pub(crate) struct Ledger {
-    history: History,
+    history: Observations,
     trace: Trace,
     queues: Arc<[Settings]>,
     messages: BTreeMap<MessageId, Message>,
@@ -194,7 +194,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(super) fn new(history: History, trace: Trace, queues: Arc<[Settings]>) -> Self {
+    pub(super) fn new(history: Observations, trace: Trace, queues: Arc<[Settings]>) -> Self {
         let (messages, keys, deliveries, sessions, failovers, regrouping_ms, counters) = Default::default();
         Self {
             history,

@@ -11,7 +11,7 @@ use super::ledger::{OnDuplicate, Published};
 use super::settings::GROUP_HEADERS;
 use super::{GroupWorkload, Settings, unexpected, within};
 use crate::amqp::{Connection, Event, Method, Publish, Value};
-use crate::history::MessageId;
+use crate::observations::MessageId;
 use crate::rng::Rng;
 
 /// The maximum number of unconfirmed messages, apart from the backlog.

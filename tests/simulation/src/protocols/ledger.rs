@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::{DEVICES, PUBLISHERS, SUBSCRIBERS};
-use crate::history::History;
+use crate::observations::Observations;
 use crate::trace::Trace;
 
 const NO_MATCHING_SUBSCRIBERS: u8 = 0x10;
@@ -103,7 +103,7 @@ struct Dashboard {
 }
 
 pub(crate) struct Ledger {
-    history: History,
+    history: Observations,
     trace: Trace,
     pub(super) is_audit_stream: bool,
     /// The QoS of each message.
@@ -123,7 +123,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(super) fn new(history: History, trace: Trace) -> Self {
+    pub(super) fn new(history: Observations, trace: Trace) -> Self {
         Self {
             history,
             trace,

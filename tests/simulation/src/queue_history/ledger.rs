@@ -14,7 +14,7 @@ use warren_types::history::{REPLAYED_HEADER, Reasons, RemovalReason};
 use warren_types::{QueueId, UnixMillis};
 
 use super::{QUEUE, Settings};
-use crate::history::History;
+use crate::observations::Observations;
 use crate::rng::Rng;
 use crate::trace::Trace;
 
@@ -27,7 +27,7 @@ pub(super) const CUSTOMERS: usize = 3;
 type Location = (QueueId, u64);
 
 pub(crate) struct Ledger {
-    history: History,
+    history: Observations,
     trace: Trace,
     settings: Settings,
     orders: Vec<Order>,
@@ -96,7 +96,7 @@ pub(super) fn customer_tag(customer: usize) -> String {
 }
 
 impl Ledger {
-    pub(super) fn new(history: History, trace: Trace, settings: Settings) -> Self {
+    pub(super) fn new(history: Observations, trace: Trace, settings: Settings) -> Self {
         Self {
             history,
             trace,

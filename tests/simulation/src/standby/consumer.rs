@@ -9,8 +9,8 @@ use super::ledger::Delivery;
 use super::session::{REPLY_TIMEOUT, Session, take_covered};
 use super::{Queue, StandbyWorkload};
 use crate::amqp::{Event, Method};
-use crate::history::MessageId;
 use crate::network::Host;
+use crate::observations::MessageId;
 use crate::rng::Rng;
 
 /// How often an idle consumer checks whether its session is over.

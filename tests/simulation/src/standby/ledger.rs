@@ -9,13 +9,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use warren_types::UnixMillis;
 
 use super::Queue;
-use crate::history::{History, MessageId};
 use crate::network::Host;
+use crate::observations::{MessageId, Observations};
 use crate::trace::Trace;
 
 /// The clients' history.
 pub(crate) struct Ledger {
-    history: History,
+    history: Observations,
     trace: Trace,
     messages: BTreeMap<MessageId, Message>,
     queues: BTreeMap<Queue, Definition>,
@@ -84,7 +84,7 @@ impl Moment {
 }
 
 impl Ledger {
-    pub(super) fn new(history: History, trace: Trace) -> Self {
+    pub(super) fn new(history: Observations, trace: Trace) -> Self {
         Self {
             history,
             trace,

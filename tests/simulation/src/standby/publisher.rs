@@ -8,7 +8,7 @@ use tokio::time::{Duration, Instant, sleep};
 use super::session::{REPLY_TIMEOUT, Session, take_covered};
 use super::{Queue, StandbyWorkload};
 use crate::amqp::{Event, Method};
-use crate::history::MessageId;
+use crate::observations::MessageId;
 use crate::rng::Rng;
 
 /// A session in confirm mode.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::ledger::Start;
 use super::{Phase, Stream, StreamWorkload, invalid, within};
 use crate::amqp::{Connection, Event, Method, Publish, SEND_INTERVAL, Value};
-use crate::history::MessageId;
+use crate::observations::MessageId;
 use crate::rng::Rng;
 
 const STREAM: Stream = Stream::Events;

@@ -14,8 +14,8 @@ pub(super) use self::deliveries::{Start, Subscription};
 use self::group::Group;
 use super::offsets::TRACKER;
 use super::{Phase, Stream};
-use crate::history::{History, MessageId};
 use crate::network::Host;
+use crate::observations::{MessageId, Observations};
 use crate::trace::Trace;
 
 /// An event that a run counts, to show that it has reached the code in question.
@@ -71,7 +71,7 @@ struct Record {
 
 /// Everything that the stream clients have observed.
 pub(crate) struct Ledger {
-    history: History,
+    history: Observations,
     trace: Trace,
     pub(crate) phase: Phase,
     /// The number of auditors that have not finished.
@@ -97,7 +97,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(super) fn new(history: History, trace: Trace) -> Self {
+    pub(super) fn new(history: Observations, trace: Trace) -> Self {
         Self {
             history,
             trace,

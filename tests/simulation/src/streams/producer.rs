@@ -10,7 +10,7 @@ use tokio::time::{Duration, Instant};
 use super::ledger::Counter;
 use super::wire::{BATCH, Client, Frame, Request, code, key};
 use super::{Phase, Stream, StreamWorkload, invalid, pause, within};
-use crate::history::MessageId;
+use crate::observations::MessageId;
 use crate::rng::Rng;
 
 const PUBLISHER_ID: u8 = 7;

@@ -11,7 +11,7 @@ use super::ledger::Counter;
 use super::producer::encode;
 use super::wire::{Client, Request, code, key};
 use super::{Phase, Stream, StreamWorkload, pause};
-use crate::history::MessageId;
+use crate::observations::MessageId;
 use crate::rng::Rng;
 
 /// A stream remembers this many sequences that were read.

@@ -7,7 +7,7 @@ use warren_types::request::{Binding, ExchangeBinding, Reply};
 use warren_types::{AmqpError, ReplyCode};
 
 use super::exchange::check_exists;
-use super::history;
+use super::recent_history;
 use crate::client::caller::Caller;
 use crate::context::Broker;
 
@@ -85,7 +85,7 @@ pub(in crate::client) async fn exchange(
 async fn apply(caller: &Caller, record: BindingRecord, change: Change) -> Result<Reply, AmqpError> {
     let changed = match change {
         Change::Bind if is_in_effect(&caller.broker, &record).await => Ok(()),
-        Change::Bind => history::bind(&caller.broker, record).await.map(drop),
+        Change::Bind => recent_history::bind(&caller.broker, record).await.map(drop),
         Change::Unbind => {
             let unbound = caller.broker.change(Command::Unbind(record)).await.map(drop);
             // Wait until all nodes have applied the change, so that later publishes on other nodes do not use

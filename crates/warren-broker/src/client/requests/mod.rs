@@ -9,11 +9,11 @@ pub(crate) mod delete;
 pub(super) mod direct_reply;
 pub(super) mod exchange;
 pub(super) mod get;
-pub(crate) mod history;
 pub(super) mod in_flight;
 pub(super) mod link;
 pub(crate) mod performed;
 pub(super) mod purge;
+pub(crate) mod recent_history;
 pub(crate) mod stream;
 pub(super) mod subscribe;
 

@@ -17,8 +17,8 @@ use warren_types::table::integer;
 use warren_types::{AmqpError, Message, ReplyCode};
 
 use super::LoggedIn;
-use crate::mqtt::groups::has_persistent_member;
 use crate::mqtt::settings::Settings;
+use crate::mqtt::shared_subscriptions::has_persistent_member;
 use crate::mqtt::wills::Successor;
 
 /// The will of a connected client.

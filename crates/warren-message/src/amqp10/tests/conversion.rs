@@ -14,8 +14,8 @@ use crate::amqp10::descriptor::{
     SEQUENCE, VALUE,
 };
 use crate::amqp10::{
-    DEPTH_MAX, DecodeError, EMPTY_VALUES_MAX, History, MessageError, MessageProperties, Published, Value,
-    annotate, from_field, merge_annotations, to_amqp_091, to_field,
+    DEPTH_MAX, DecodeError, EMPTY_VALUES_MAX, MessageError, MessageProperties, PriorDeliveries, Published,
+    Value, annotate, from_field, merge_annotations, to_amqp_091, to_field,
 };
 use crate::{Death, Properties, PropertiesBuilder, check, dead_letter, restore_dead_lettered};
 
@@ -108,7 +108,7 @@ fn the_bare_message_is_delivered_byte_for_byte() {
     let added = symbol_map(&[("x-b", Value::ULong(2)), ("x-cc", Value::List(Vec::new()))]);
     annotate(&mut annotated, &merge_annotations(&[], &added.to_bytes()).unwrap());
     for message in [&published, &annotated, &rejected(&published), &rejected(&annotated)] {
-        let delivered = delivery(message, History::default());
+        let delivered = delivery(message, PriorDeliveries::default());
         let head = decode_all(delivered.strip_suffix(&bare[..]).unwrap());
         assert_eq!(
             head.iter().map(Value::code).collect::<Vec<_>>(),
@@ -132,12 +132,12 @@ fn the_header_and_annotations_report_the_history() {
     };
     let message = publish(&[header(Value::UInt(500), false, 9), data(b"")]);
     assert_eq!(deliver(&message)[0], header(Value::UInt(500), true, 0));
-    let history = History { redelivered: true, failures: 2, ..History::default() };
+    let history = PriorDeliveries { redelivered: true, failures: 2, ..PriorDeliveries::default() };
     assert_eq!(decode_all(&delivery(&message, history))[0], header(Value::UInt(500), false, 2));
 
     let dead = rejected(&message);
     assert_eq!(deliver(&dead)[0], header(Value::Null, false, 0));
-    assert_eq!(History::in_stream(&dead).failures, 1);
+    assert_eq!(PriorDeliveries::in_stream(&dead).failures, 1);
     let death = symbol_map(&[
         ("queue", Value::string("q")),
         ("reason", Value::symbol("rejected")),
@@ -418,7 +418,7 @@ proptest! {
             if let Ok(published) = Published::parse(&Bytes::from(bytes)) {
                 let mut message = store(published);
                 prop_assert!(check(&message.properties).is_ok());
-                prop_assert!(Published::parse(&delivery(&message, History::default()).into()).is_ok());
+                prop_assert!(Published::parse(&delivery(&message, PriorDeliveries::default()).into()).is_ok());
                 to_amqp_091(&mut message);
             }
         }

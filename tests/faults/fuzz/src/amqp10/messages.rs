@@ -4,8 +4,8 @@
 use bytes::{Bytes, BytesMut};
 use warren_amqp10::{Value, descriptor};
 use warren_message::amqp10::{
-    ENCODED_BODY_TYPE, History, MessageProperties, Published, Sections, annotate, decode, encode_delivery,
-    merge_annotations, to_amqp_091,
+    ENCODED_BODY_TYPE, MessageProperties, PriorDeliveries, Published, Sections, annotate, decode,
+    encode_delivery, merge_annotations, to_amqp_091,
 };
 use warren_message::{OrderedHeaders, PropertiesBuilder, check};
 use warren_types::{AMQPValue, DeliveryCounts, FieldTable, Message, MessageFormat, ShortStr, table};
@@ -95,7 +95,7 @@ pub fn message(bytes: &[u8], rng: &mut Rng) {
 fn deliver(message: &Message, rng: &mut Rng) -> Bytes {
     let mut count = || [0, 1, u32::MAX].get(rng.below(3)).copied().unwrap_or_default();
     let counts = DeliveryCounts { acquired: count(), failed: count() };
-    let history = History { redelivered: count() > 0, failures: count(), counts };
+    let history = PriorDeliveries { redelivered: count() > 0, failures: count(), counts };
     let mut head = BytesMut::new();
     let rest = encode_delivery(message, history, &mut head);
     let stored = message.properties.len() + message.body.len();

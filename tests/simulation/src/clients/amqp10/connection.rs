@@ -13,8 +13,8 @@ use warren_rpc::network::Wire;
 
 use super::{first_serial, remaining};
 use crate::clients::{ClientContext, READ_TIMEOUT};
-use crate::history::History;
 use crate::network::Host;
+use crate::observations::Observations;
 use crate::rng::Rng;
 
 /// A client detects that its node has lost power only when it sends something.
@@ -28,7 +28,7 @@ pub(super) struct Connection {
     pub(super) max_frame_size: u32,
     /// Whether the server has closed the connection because it is shutting down.
     pub(super) was_shut_down: bool,
-    history: History,
+    history: Observations,
     stream: Box<dyn Wire>,
     input: BytesMut,
     output: BytesMut,

@@ -15,8 +15,8 @@ use super::link::{FlowRequest, ReceiverLink};
 use super::message::{RETURNED_AS, Received};
 use super::{Connection, connect};
 use crate::clients::Consumer;
-use crate::history::{MessageId, StartOffset};
 use crate::kinds::Kind;
+use crate::observations::{MessageId, StartOffset};
 
 /// The credit and the session window with which the queues are emptied at the end of a run.
 const FINAL_CREDIT: u32 = 200;

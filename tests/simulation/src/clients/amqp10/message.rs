@@ -4,8 +4,8 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use warren_amqp10::{Value, descriptor};
 use warren_message::amqp10::{MessageProperties, Sections, decode, encode};
 
-use crate::history::MessageId;
 use crate::kinds::priority;
+use crate::observations::MessageId;
 use crate::rng::Rng;
 
 /// The annotation in which a publisher repeats the message's ID.

@@ -14,8 +14,8 @@ use warren_amqp10::performative::{
 
 use super::{Connection, connect, first_serial, message, remaining};
 use crate::clients::{DELAYED_EXCHANGE, FANOUT_EXCHANGE, Publisher};
-use crate::history::{MessageId, PublishState, Published};
 use crate::kinds::PUBLISHER_HEADER;
+use crate::observations::{MessageId, PublishState, Published};
 
 const HANDLE: u32 = 0;
 

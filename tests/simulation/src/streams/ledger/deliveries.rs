@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::{Counter, Ledger, Record};
-use crate::history::MessageId;
 use crate::network::Host;
+use crate::observations::MessageId;
 use crate::rng::Rng;
 use crate::streams::wire::Chunk;
 use crate::streams::{Phase, Stream};

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_types::{Position, QueueHost};
 
 use super::StandbyRun;
-use crate::history::MessageId;
 use crate::machine::Machine;
 use crate::network::Host;
+use crate::observations::MessageId;
 use crate::standby::Queue;
 
 /// The messages that each replica of the plain queue last had, by machine and number of starts. A replica that restarts

@@ -10,9 +10,9 @@ use crate::group::Group;
 
 /// The groups that run on this node.
 #[derive(Default)]
-pub(crate) struct Groups(RwLock<BTreeMap<GroupId, Arc<Group>>>);
+pub(crate) struct GroupTable(RwLock<BTreeMap<GroupId, Arc<Group>>>);
 
-impl Groups {
+impl GroupTable {
     pub(crate) fn get(&self, group: GroupId) -> Option<Arc<Group>> {
         self.0.read().get(&group).cloned()
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{History, MessageId};
+use super::{MessageId, Observations};
 use crate::network::Host;
 
 #[derive(Default)]
@@ -33,7 +33,7 @@ pub(crate) struct Progress {
     pub(crate) drains: u64,
 }
 
-impl History {
+impl Observations {
     pub(crate) fn record_bare_message(&self, id: MessageId, bare: Bytes) {
         self.0.lock().amqp10.bare_messages.insert(id, bare);
     }

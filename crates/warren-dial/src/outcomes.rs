@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct History {
+pub(crate) struct Outcomes {
     /// The addresses that did not respond while a later one did.
     silent: BTreeSet<SocketAddr>,
     /// The address of the last connection.
@@ -15,7 +15,7 @@ pub(crate) struct History {
     has_failed: bool,
 }
 
-impl History {
+impl Outcomes {
     /// Orders the addresses: as the resolver did, but with alternating families (RFC 8305 §4) and silent ones last.
     pub(crate) fn order(&self, addresses: &[SocketAddr]) -> Vec<SocketAddr> {
         let first_is_v6 = addresses.first().is_some_and(SocketAddr::is_ipv6);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{History, Inner, MessageId};
+use super::{Inner, MessageId, Observations};
 
 /// The contents of a stream, as observed by all of its readers.
 #[derive(Default)]
@@ -64,7 +64,7 @@ impl Stream {
     }
 }
 
-impl History {
+impl Observations {
     /// Records that a reader has started.
     pub(crate) fn begin_stream_read(&self, session: u64, queue: usize, from: StartOffset, final_read: bool) {
         let mut inner = self.0.lock();

@@ -32,14 +32,14 @@ impl Mark {
 
 /// The marks that a node's disk has passed through.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct History {
+pub(crate) struct Incarnations {
     /// The last mark of each run, oldest first.
     runs: Vec<Mark>,
     /// Marks up to this one are not checked, because their runs are too old or the node has recovered from their loss.
     unchecked: Mark,
 }
 
-impl History {
+impl Incarnations {
     /// Ends the previous run with the batches that survived it, and begins a new one.
     pub(crate) fn begin_run(&mut self, start: Mark) {
         self.advance(start.batches);
@@ -94,7 +94,7 @@ impl History {
 /// The part of a node's soundness that survives a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stored {
-    pub(crate) history: History,
+    pub(crate) history: Incarnations,
     /// Whether the disk was reverted and the replicas have not caught up yet.
     pub(crate) is_reverted: bool,
     /// The groups whose leader contradicts the local replica's committed entries.
@@ -122,7 +122,7 @@ impl Stored {
         if reader.u8()? != VERSION {
             return Err(Malformed("version of the history of runs"));
         }
-        let (is_reverted, history) = (reader.flag()?, History::read(&mut reader)?);
+        let (is_reverted, history) = (reader.flag()?, Incarnations::read(&mut reader)?);
         let diverged = (0..reader.u32()?).map(|_| reader.u32().map(GroupId)).collect::<Result<_, _>>()?;
         let mut witnessed = BTreeMap::new();
         for _ in 0..reader.u32()? {
@@ -141,15 +141,15 @@ mod tests {
         Mark { incarnation, batches }
     }
 
-    fn history(starts: &[(u64, u64)]) -> History {
-        let mut history = History::default();
+    fn history(starts: &[(u64, u64)]) -> Incarnations {
+        let mut history = Incarnations::default();
         starts.iter().for_each(|(incarnation, batches)| history.begin_run(mark(*incarnation, *batches)));
         history
     }
 
     #[test]
     fn a_loss_is_unnoticed_until_a_peer_reports_one_in_the_same_run() {
-        let (mut history, lost) = (History::default(), Mark { incarnation: 1, batches: 9 });
+        let (mut history, lost) = (Incarnations::default(), Mark { incarnation: 1, batches: 9 });
         history.begin_run(Mark { incarnation: 1, batches: 0 });
         history.begin_run(Mark { incarnation: 2, batches: 5 });
         assert!(history.has_lost_unnoticed(lost) && !history.has_lost_unnoticed(Mark { batches: 5, ..lost }));

@@ -1,5 +1,5 @@
 //! Records what the clients observe, and checks it against the broker's guarantees. Most rules are checked as
-//! events arrive. [`History::check_outcome`] checks those that apply at the end of a run.
+//! events arrive. [`Observations::check_outcome`] checks those that apply at the end of a run.
 
 mod amqp10;
 mod checks;
@@ -142,7 +142,7 @@ impl FaultTimeline {
 
 /// Everything that clients saw. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct History(Arc<Mutex<Inner>>);
+pub(crate) struct Observations(Arc<Mutex<Inner>>);
 
 struct Inner {
     trace: Trace,
@@ -175,7 +175,7 @@ struct Inner {
 /// The maximum number of violations to keep, because one bug causes many.
 const VIOLATIONS_MAX: usize = 20;
 
-impl History {
+impl Observations {
     /// Creates an empty history. `max_confirm_ms` is the maximum allowed confirm latency.
     pub(crate) fn new(trace: Trace, kinds: Arc<[Kind]>, max_confirm_ms: u64) -> Self {
         Self(Arc::new(Mutex::new(Inner {

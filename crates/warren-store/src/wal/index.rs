@@ -43,7 +43,7 @@ impl Group {
 
 /// The state of all groups, and the live entries of each segment.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Groups {
+pub(crate) struct WalIndex {
     pub(super) groups: BTreeMap<GroupId, Group>,
     /// The live entries of each segment.
     pub(super) live: BTreeMap<u64, LiveStats>,
@@ -56,7 +56,7 @@ pub(super) struct LiveStats {
     pub(super) bytes: u64,
 }
 
-impl Groups {
+impl WalIndex {
     /// Creates the index from the state in the oldest segment's header. Entries from earlier segments were
     /// either purged or appear later as [`Kind::Moved`] records.
     pub(super) fn restore(headers: Vec<GroupHeader>) -> Self {

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{History, Inner, Message, MessageId, PublishState};
+use super::{Inner, Message, MessageId, Observations, PublishState};
 use crate::kinds::{Kind, Traits};
 
-impl History {
+impl Observations {
     /// Returns the confirmed messages that no client has acked yet, by queue. For a stream, returns the
     /// messages that the final readers have not read.
     pub(crate) fn outstanding(&self) -> BTreeMap<usize, Vec<MessageId>> {

@@ -55,17 +55,17 @@ pub(super) type ClusterSample = [u64; QUEUE_FIELDS.len() + PUBLISHER_FIELDS.len(
 type NodeSample = [u64; NODE_FIELDS.len()];
 
 /// The samples that a node keeps.
-pub(crate) struct History {
+pub(crate) struct SampleStore {
     cluster: Mutex<Series<{ QUEUE_FIELDS.len() + PUBLISHER_FIELDS.len() }>>,
     backlog: Mutex<Series<{ BACKLOG_FIELDS.len() }>>,
     nodes: Mutex<BTreeMap<String, Series<{ NODE_FIELDS.len() }>>>,
     /// The last two samples of each node, from which its rates are computed.
     processes: Mutex<BTreeMap<String, [ProcessStats; 2]>>,
-    queues: Mutex<BTreeMap<QueueId, QueueHistory>>,
+    queues: Mutex<BTreeMap<QueueId, QueueSeries>>,
     last_request: Mutex<Option<Instant>>,
 }
 
-struct QueueHistory {
+struct QueueSeries {
     series: Series<{ QUEUE_FIELDS.len() }>,
     /// When the queue was last requested or had traffic.
     last_used: Instant,
@@ -78,7 +78,7 @@ pub(crate) enum Subject<'a> {
     Queue(QueueId),
 }
 
-impl Default for History {
+impl Default for SampleStore {
     fn default() -> Self {
         Self {
             cluster: Mutex::new(Series::new(&DAY_RESOLUTIONS)),
@@ -140,7 +140,7 @@ impl Ranges {
     }
 }
 
-impl History {
+impl SampleStore {
     /// Adds the requested samples to the `_details` objects of a document.
     pub(crate) fn put(&self, document: &mut Value, subject: &Subject<'_>, ranges: Ranges) {
         *lock(&self.last_request) = Some(Instant::now());
@@ -215,10 +215,8 @@ impl History {
             let oldest = queues.iter().min_by_key(|(_, known)| known.last_used).map(|(queue, _)| *queue);
             oldest.and_then(|oldest| queues.remove(&oldest));
         }
-        queues.insert(
-            queue,
-            QueueHistory { series: Series::new(&HOUR_RESOLUTIONS), last_used: Instant::now() },
-        );
+        queues
+            .insert(queue, QueueSeries { series: Series::new(&HOUR_RESOLUTIONS), last_used: Instant::now() });
     }
 
     /// Discards the history of all queues, because their ids may now belong to other queues.
@@ -308,7 +306,7 @@ mod tests {
 
     #[test]
     fn samples_are_added_only_to_the_requested_rates() {
-        let history = History::default();
+        let history = SampleStore::default();
         let now = now_ms();
         for ago_s in [20, 10, 0] {
             let mut values = [0; QUEUE_FIELDS.len() + PUBLISHER_FIELDS.len()];
@@ -337,7 +335,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_least_recently_used_queue_is_evicted() {
-        let history = History::default();
+        let history = SampleStore::default();
         for number in 0..=QUEUES_MAX as u64 {
             history.track(QueueId(number));
         }

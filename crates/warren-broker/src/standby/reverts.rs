@@ -1,4 +1,4 @@
-//! Checks that this cluster still has the history that its standby has received from it.
+//! Checks that this cluster still has the writes that its standby has received from it.
 
 use std::time::Duration;
 

@@ -3,10 +3,10 @@
 
 use warren_broker::BrokerConfig;
 
-use super::{History, MessageId, PublishState};
+use super::{MessageId, Observations, PublishState};
 use crate::network::Host;
 
-impl History {
+impl Observations {
     /// Records that a node was asked to shut down.
     pub(crate) fn record_shutdown(&self, host: Host) {
         let mut inner = self.0.lock();
