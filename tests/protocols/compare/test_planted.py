@@ -24,7 +24,7 @@ def test_a_planted_difference_fails_the_replay(binary, tmp_path, monkeypatch):
 
     with running_warren(binary, tmp_path) as warren:
         clean.replay(warren, cases, recorded)
-        monkeypatch.setattr("compare.amqp.Run", DroppingRun)
+        monkeypatch.setattr("protocols.compare.amqp.Run", DroppingRun)
         monkeypatch.setattr(run, "TIMEOUT_S", 1)
         planted.replay(warren, cases, recorded)
     assert clean.matched and not clean.unlisted
