@@ -2,7 +2,6 @@
 
 use warren_proto::catalogue::{Command, ParameterRecord};
 use warren_proto::standby::Role;
-use warren_types::Feature;
 
 use crate::names::LAST_LOCAL_BACKUP;
 use crate::state::Catalogue;
@@ -18,15 +17,11 @@ impl Catalogue {
         PARAMETERS.iter().filter_map(|name| self.global_parameter(name)?.parse().ok()).max()
     }
 
-    /// Returns the command that records a complete backup, or `None` if a node of an older release would refuse it.
+    /// Returns the command that records a complete backup.
     #[must_use]
-    pub fn record_backup(&self, unix_s: u64) -> Option<Command> {
-        let name = if self.role() == Role::Primary {
-            LAST_BACKUP
-        } else {
-            self.supports(Feature::LocalBackupTime).then_some(LAST_LOCAL_BACKUP)?
-        };
+    pub fn record_backup(&self, unix_s: u64) -> Command {
+        let name = if self.role() == Role::Primary { LAST_BACKUP } else { LAST_LOCAL_BACKUP };
         let (name, value) = (name.to_owned(), unix_s.to_string());
-        Some(Command::SetParameter(ParameterRecord { vhost: None, component: String::new(), name, value }))
+        Command::SetParameter(ParameterRecord { vhost: None, component: String::new(), name, value })
     }
 }

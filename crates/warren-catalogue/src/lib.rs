@@ -61,7 +61,7 @@ mod topology;
 
 pub use access::{Access, Pattern, Resource};
 pub use alteration::{Alteration, Backlog, OLD_DECLARATIONS_MAX, check_backlog, depends_on_backlog};
-pub use apply::AWAITS_BACKLOG;
+pub use apply::{AWAITS_BACKLOG, policy_commands};
 pub use arguments::{is_stream, parse_max_age_ms, term as erlang_term, validate_queue_arguments};
 pub use deduplication::store_default_scope;
 pub use desired::desired_arguments;

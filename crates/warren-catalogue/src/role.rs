@@ -45,15 +45,6 @@ impl Catalogue {
         self.last_queue_id
     }
 
-    /// Checks that no node would stop at a command for a standby. Call it before proposing the first one.
-    ///
-    /// # Errors
-    /// Returns a 406 error that names a node that must be upgraded or started.
-    pub fn check_nodes_support_standby(&self) -> Result<(), AmqpError> {
-        self.require(Feature::Standby)
-            .map_err(|awaiting| refusal(format!("cannot pair the clusters until {awaiting}")))
-    }
-
     /// Checks that the cluster has nothing that would be lost if it became a standby, other than its users.
     ///
     /// # Errors

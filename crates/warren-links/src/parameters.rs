@@ -109,32 +109,6 @@ impl LinkAdmin for LinkOperations {
         Ok(())
     }
 
-    async fn set_owner(
-        &self,
-        admin: &dyn Admin,
-        owner: &Owner,
-        component: &str,
-        vhost: &str,
-        name: &str,
-    ) -> Result<(), AdminError> {
-        let record = records::owner(&parameter_id(component, vhost, name), owner);
-        if !admin.parameters().contains(&record) {
-            admin.set_parameter(record).await?;
-        }
-        Ok(())
-    }
-
-    async fn clear_owner(
-        &self,
-        admin: &dyn Admin,
-        component: &str,
-        vhost: &str,
-        name: &str,
-    ) -> Result<(), AdminError> {
-        let record = records::owner(&parameter_id(component, vhost, name), &Owner::Operator);
-        admin.clear_parameter(None, "", &record.name).await
-    }
-
     async fn reports(&self, admin: &dyn Admin) -> Vec<Map<String, Value>> {
         let mut reports = BTreeMap::new();
         for report in admin.link_reports().await.into_iter().flat_map(|(_, reports)| reports) {

@@ -139,8 +139,7 @@ pub trait LinkAdmin: Send + Sync {
     /// owner's permissions.
     fn has_local_end(&self, value: &str) -> bool;
 
-    /// Records the owner of exactly this definition, which is about to be set. The node's catalogue must be up to date,
-    /// and `Feature::LinkGrants` must be enabled.
+    /// Records the owner of exactly this definition, which is about to be set. The node's catalogue must be up to date.
     ///
     /// # Errors
     /// Returns an [`AdminError`] if a write fails. The caller must not set the parameter in that case.
@@ -151,38 +150,12 @@ pub trait LinkAdmin: Send + Sync {
         definition: &ParameterRecord,
     ) -> Result<(), AdminError>;
 
-    /// Records the owner of a parameter under its name alone, where older releases read it. The node's catalogue must be
-    /// up to date.
-    ///
-    /// # Errors
-    /// Returns an [`AdminError`] if the write fails. The caller must not set the parameter in that case.
-    async fn set_owner(
-        &self,
-        admin: &dyn Admin,
-        owner: &Owner,
-        component: &str,
-        vhost: &str,
-        name: &str,
-    ) -> Result<(), AdminError>;
-
     /// Keeps a shovel that is about to be created from inheriting the position of a deleted one with the same name. This
     /// node's catalogue must be up to date.
     ///
     /// # Errors
     /// Returns an [`AdminError`] if the write fails. The caller must not set the parameter in that case.
     async fn start_generation(
-        &self,
-        admin: &dyn Admin,
-        component: &str,
-        vhost: &str,
-        name: &str,
-    ) -> Result<(), AdminError>;
-
-    /// Removes the owner of a parameter. Its links stop until [`Self::set_owner`] sets a new one.
-    ///
-    /// # Errors
-    /// Returns an [`AdminError`] if the write fails. The owner may still be set in that case.
-    async fn clear_owner(
         &self,
         admin: &dyn Admin,
         component: &str,

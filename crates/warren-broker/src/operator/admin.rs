@@ -477,8 +477,6 @@ pub trait Admin:
     fn matching_policies(&self, vhost: &str, object: Resource<'_>) -> Option<Vec<String>>;
     /// Creates or updates a policy, and returns whether it is new.
     async fn put_policy(&self, policy: PolicyInfo) -> Result<bool, AdminError>;
-    /// Checks that [`Self::put_policies`] can set these policies without a step in which a queue loses messages.
-    async fn check_policies(&self, policies: Vec<PolicyInfo>) -> Result<(), AdminError>;
     /// Creates or updates several policies. Those of one virtual host take effect together.
     async fn put_policies(&self, policies: Vec<PolicyInfo>) -> Result<(), AdminError>;
     /// Deletes a policy.

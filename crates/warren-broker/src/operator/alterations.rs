@@ -30,14 +30,9 @@ impl Alterations for Operator {
     }
 
     async fn alter_queue(&self, command: AlterQueue) -> Result<(), AdminError> {
-        self.check_supports_alterations()?;
         self.change(Command::AlterQueue(command)).await?;
         self.broker.wait_for_catalogue_sync().await;
         Ok(())
-    }
-
-    fn check_supports_alterations(&self) -> Result<(), AdminError> {
-        Ok(self.broker.catalogue().read().check_supports_alterations()?)
     }
 
     async fn restore_old_declarations(
@@ -49,7 +44,6 @@ impl Alterations for Operator {
         if old.is_empty() {
             return Ok(());
         }
-        self.check_supports_alterations()?;
         let spec = self.find(vhost, queue)?;
         let from = FieldTable::clone(&spec.arguments);
         let command = AlterQueue { queue: spec.id, to: from.clone(), from, old, finish: false };

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use warren_catalogue::{Feature, queue_settings, settings_under_policy};
+use warren_catalogue::{queue_settings, settings_under_policy};
 use warren_proto::catalogue::{BindingRecord, ExchangeRecord};
 use warren_proto::operate::{OperatorRequest, Released, Reply, Taken, Tally};
 use warren_types::{Message, QueueSettings, QueueSpec, SessionPublish};
@@ -94,15 +94,11 @@ impl BacklogQueue {
     }
 
     /// Commits the link's count, unless a higher one is stored. Returns the counts before the change, or `None` if the
-    /// queue's leader runs a release that keeps none.
+    /// queue's leader is still loading them.
     ///
     /// # Errors
     /// Returns [`AdminError`] if the queue does not exist or has no leader.
     pub async fn record_taken(&self, taken: Taken) -> Result<Option<Tally>, AdminError> {
-        // This feature introduced the stored state of queues.
-        if !self.broker.catalogue().read().supports(Feature::Groups) {
-            return Ok(None);
-        }
         Ok(self.request(0, Some(taken)).await?.tally)
     }
 
@@ -110,12 +106,6 @@ impl BacklogQueue {
     #[must_use]
     pub fn unsuspended_settings(&self, spec: &QueueSpec) -> QueueSettings {
         settings_under_policy(&spec.arguments, &self.broker.catalogue().read().queue_policy(spec).definition)
-    }
-
-    /// Whether every node can store AMQP 1.0 messages.
-    #[must_use]
-    pub fn accepts_amqp10(&self) -> bool {
-        self.broker.catalogue().read().supports(Feature::Amqp10)
     }
 
     async fn request(&self, snapshot: u64, taken: Option<Taken>) -> Result<Released, AdminError> {

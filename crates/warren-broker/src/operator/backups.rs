@@ -67,7 +67,6 @@ impl Backups for Operator {
 
     async fn record_backup(&self) -> Result<(), AdminError> {
         let command = self.broker.catalogue().read().record_backup(clock::now().0 / 1000);
-        let Some(command) = command else { return Ok(()) };
         self.change(command).await.map(drop)
     }
 

@@ -84,11 +84,6 @@ impl Groups for Operator {
         if is_stream(&spec.arguments) {
             return Err(refused(format!("{} is a stream; streams cannot be purged", describe(&spec))));
         }
-        if !self.broker.catalogue().read().supports(warren_catalogue::Feature::ScheduledPurge) {
-            return Err(refused(
-                "scheduled messages can be purged once the upgrade of all nodes is complete".to_owned(),
-            ));
-        }
         let user = self.purger(&spec, purge);
         let control = self.control(&spec, QueueControl::PurgeScheduled, user);
         purge.messages += self.broker.purge_with_saved(&spec, PurgeScope::Scheduled, control).await?.0;
@@ -105,7 +100,6 @@ impl Groups for Operator {
     ) -> Result<(), AdminError> {
         let spec = self.find_accessible(vhost, queue)?;
         check_id(&spec, id)?;
-        self.check_all_nodes_upgraded()?;
         let request =
             OperatorRequest::ActOnScheduled { queue: spec.id, number, action, user: Actor::current_user() };
         match self.ask_leader(&spec, request).await? {
@@ -117,15 +111,6 @@ impl Groups for Operator {
 }
 
 impl Operator {
-    /// Checks that every node supports message groups, pausing and scheduled messages.
-    pub(super) fn check_all_nodes_upgraded(&self) -> Result<(), AdminError> {
-        if self.broker.catalogue().read().supports(warren_catalogue::Feature::Groups) {
-            Ok(())
-        } else {
-            Err(older_nodes_error())
-        }
-    }
-
     /// Finds a queue that is neither exclusive nor internal.
     fn find_accessible(&self, vhost: &str, queue: &str) -> Result<Arc<QueueSpec>, AdminError> {
         let spec = self.find(vhost, queue)?;
@@ -141,7 +126,6 @@ impl Operator {
         if is_stream(&spec.arguments) {
             return Err(refusal_error(&spec, Refusal::Stream));
         }
-        self.check_all_nodes_upgraded()?;
         Ok(spec)
     }
 
@@ -242,19 +226,11 @@ fn refusal_error(spec: &QueueSpec, refusal: Refusal) -> AdminError {
         Refusal::NotGrouped => refused(format!(
             "{queue} has no message groups; set the argument x-group-by or the policy key group-by"
         )),
-        Refusal::Unsupported => older_nodes_error(),
+        Refusal::Unsupported => refused(format!("{queue} does not support this operation")),
         Refusal::Loading => {
             AdminError::Unavailable(format!("the leader is still loading {queue}; try again later"))
         }
     }
-}
-
-fn older_nodes_error() -> AdminError {
-    refused(
-        "some nodes run an older release without message groups, pausing and scheduled messages; \
-         upgrade all nodes first"
-            .to_owned(),
-    )
 }
 
 fn refused(reason: String) -> AdminError {

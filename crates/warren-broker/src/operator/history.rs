@@ -64,7 +64,6 @@ impl History for Operator {
         query: HistoryQuery,
     ) -> Result<HistoryListing, AdminError> {
         let HistoryQuery { filter, from, count, body_max } = query;
-        self.check_search(filter.ignore_case)?;
         self.check_filter(&filter)?;
         let request = |queue| {
             HistoryRequest::List(ListHistory { queue, filter: filter.clone(), from, count, body_max })
@@ -121,7 +120,6 @@ impl History for Operator {
         dry_run: bool,
     ) -> Result<HistoryErased, AdminError> {
         self.require(user, vhost, Access::Configure, Resource::Queue(queue)).await?;
-        self.check_search(filter.ignore_case)?;
         self.broker.check_admitting()?;
         self.check_filter(&filter)?;
         let request =
@@ -151,7 +149,6 @@ impl History for Operator {
         request: ReplayRequest,
     ) -> Result<ReplayProgress, AdminError> {
         self.require(user, vhost, Access::Write, Resource::Exchange("")).await?;
-        self.check_search(request.filter.ignore_case)?;
         let sources = self.sources(vhost, queue).await?;
         self.check_filter(&request.filter)?;
         let destination = match &request.to {
@@ -278,17 +275,9 @@ impl Operator {
             .map_err(|awaiting| refused(format!("no message is parked until {awaiting}")))
     }
 
-    /// Older releases would ignore the filter's new conditions, and select too much.
+    /// Release 0.4.0 would ignore the condition for parked messages, and select too much.
     fn check_filter(&self, filter: &HistoryFilter) -> Result<(), AdminError> {
-        if filter.parked.is_some() {
-            self.check_parking_enabled()?;
-        }
-        match self.broker.catalogue().read().require(Feature::ExactReplays) {
-            Err(awaiting) if filter.has_new_conditions() => Err(refused(format!(
-                "entries can be selected only by time, reason and text until {awaiting}"
-            ))),
-            Ok(()) | Err(_) => Ok(()),
-        }
+        if filter.parked.is_some() { self.check_parking_enabled() } else { Ok(()) }
     }
 
     /// Publishing needs the tag `impersonator`, but an administrator can grant themselves that.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use warren_proto::operate::history::{
     EntryCounts, HistoryReply, HistoryRequest, HistorySurvey, ReplayHistory, ReplayPin,
 };
-use warren_types::{Feature, Position, QueueHost, QueueId, QueueSpec, UnixMillis};
+use warren_types::{Position, QueueHost, QueueId, QueueSpec, UnixMillis};
 
 use super::Operator;
 use super::admin::{AdminError, HistoryFilter, PinnedSelection, ReplayCursor, ReplayProgress, ReplayRequest};
@@ -31,8 +31,7 @@ struct Replay<'a> {
     dry_run: bool,
     unparks: bool,
     user_id: Option<&'a str>,
-    /// `None` until the cluster has log format 11.
-    pin: Option<ReplayPin>,
+    pin: ReplayPin,
 }
 
 impl Operator {
@@ -56,17 +55,14 @@ impl Operator {
         // A replayed message that is removed again must not join the same replay.
         let until = filter.until.unwrap_or_else(clock::now);
         let filter = HistoryFilter { until: Some(until), ..filter };
-        let is_supported = self.broker.catalogue().read().supports(Feature::ExactReplays);
-        // A destination that was deleted and declared again has none of the messages before the cursor. An older
-        // release does not know the order of a pinned replay.
-        let from = from
-            .filter(|from| from.destination == destination.id && (is_supported || from.selection.is_none()));
-        let pin = is_supported.then(|| match from.and_then(|from| from.selection) {
+        // A destination that was deleted and declared again has none of the messages before the cursor.
+        let from = from.filter(|from| from.destination == destination.id);
+        let pin = match from.and_then(|from| from.selection) {
             Some(PinnedSelection { id, not_before, .. }) => {
                 ReplayPin { id, not_before: Some(not_before), due_from: None }
             }
             None => ReplayPin { id: filter.pin_id(destination.id), not_before: None, due_from: None },
-        });
+        };
         let mut replay =
             Replay { operator: self, destination, sources, filter, from, dry_run, unparks, user_id, pin };
         let mut progress = ReplayProgress { until, ..ReplayProgress::default() };
@@ -140,7 +136,6 @@ impl Replay<'_> {
         pending: &[Arc<QueueSpec>],
         all: &mut ReplayProgress,
     ) -> Result<(EntryCounts, Vec<(QueueId, EntryCounts)>), AdminError> {
-        let Some(pin) = self.pin else { return Ok(Default::default()) };
         let begun = self.from.and_then(|from| Some((from.source, from.selection?)));
         let sources = pending.iter().filter(|source| begun.is_none_or(|(current, _)| source.id != current));
         let sources = Vec::from_iter(sources.cloned());
@@ -156,7 +151,7 @@ impl Replay<'_> {
             return Ok((selection.rest, counts));
         }
         let not_before = surveys.iter().map(|(_, survey)| survey.not_before).min().unwrap_or_default();
-        self.pin = Some(ReplayPin { not_before: Some(not_before), ..pin });
+        self.pin.not_before = Some(not_before);
         if self.from.is_none() {
             self.report_start(&surveys, all)?;
         }
@@ -220,7 +215,7 @@ impl Replay<'_> {
     /// Lets the copies displace their own entries if `max-bytes` has no space for both. Otherwise the histories of the
     /// virtual host would lose entries that have no copy.
     async fn reclaim(&self, has_ended: bool) -> Result<(), AdminError> {
-        let quota = self.operator.broker.quotas.get(&self.destination.vhost).filter(|_| self.pin.is_some());
+        let quota = self.operator.broker.quotas.get(&self.destination.vhost);
         let Some((max_bytes, quota)) = quota.and_then(|quota| Some((quota.status().max_bytes?, quota)))
         else {
             return Ok(());
@@ -253,13 +248,10 @@ impl Replay<'_> {
     }
 
     async fn unpin(&self) {
-        if let Some(ReplayPin { id: pin, .. }) = self.pin {
-            // A pin that is not ended expires.
-            let _failed = self
-                .operator
-                .ask_all(self.sources.clone(), |queue| HistoryRequest::Unpin { queue, pin })
-                .await;
-        }
+        let pin = self.pin.id;
+        // A pin that is not ended expires.
+        let _failed =
+            self.operator.ask_all(self.sources.clone(), |queue| HistoryRequest::Unpin { queue, pin }).await;
     }
 
     fn request(&self, source: QueueId) -> ReplayHistory {
@@ -273,7 +265,7 @@ impl Replay<'_> {
             dry_run: self.dry_run,
             unparks: self.unparks,
             user_id: self.user_id.map(str::to_owned),
-            pin: self.pin.map(|pin| ReplayPin { due_from, ..pin }),
+            pin: Some(ReplayPin { due_from, ..self.pin }),
         }
     }
 
@@ -283,9 +275,9 @@ impl Replay<'_> {
         next: Option<(Position, Option<UnixMillis>)>,
         rest: EntryCounts,
     ) -> ReplayCursor {
-        let selection = self.pin.map(|ReplayPin { id, not_before, .. }| PinnedSelection {
-            id,
-            not_before: not_before.unwrap_or_default(),
+        let selection = Some(PinnedSelection {
+            id: self.pin.id,
+            not_before: self.pin.not_before.unwrap_or_default(),
             due_from: next.and_then(|(_, due)| due),
             rest,
         });

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use warren_catalogue::{Access, Destination, Resource};
 use warren_proto::operate::{Move, OperatorRequest, Reply};
-use warren_types::{AmqpError, Feature, FieldTable, QueueId, QueueSpec, ReplyCode};
+use warren_types::{FieldTable, QueueId, QueueSpec};
 
 use super::Operator;
 use super::admin::{
@@ -23,11 +23,6 @@ impl Messages for Operator {
         check_not_internal(vhost, queue)?;
         if !self.broker.is_read_only() {
             self.broker.check_admitting()?;
-        }
-        self.check_search(look.ignore_case)?;
-        if look.scheduled_only {
-            // An older leader would ignore the flag.
-            self.check_all_nodes_upgraded()?;
         }
         match self
             .broker
@@ -83,7 +78,6 @@ impl Messages for Operator {
         }
         self.check_destination(user, vhost, &request.to).await?;
         let MoveRequest { numbers, from, until, search, ignore_case, copy, include_delayed, to } = request;
-        self.check_search(ignore_case)?;
         let moving = Move {
             queue: spec.id,
             numbers,
@@ -136,18 +130,6 @@ impl Messages for Operator {
 }
 
 impl Operator {
-    /// Refuses a search that an older leader would carry out differently.
-    pub(super) fn check_search(&self, ignore_case: bool) -> Result<(), AdminError> {
-        let catalogue = self.broker.catalogue().read();
-        match catalogue.require(Feature::IgnoreCase) {
-            Err(awaiting) if ignore_case => {
-                let text = format!("a search cannot ignore case until {awaiting}");
-                Err(AmqpError::new(ReplyCode::PreconditionFailed, text).into())
-            }
-            Ok(()) | Err(_) => Ok(()),
-        }
-    }
-
     /// Checks that the user may publish to the destination of a move. A local operator, for whom `user` is
     /// `None`, needs no permission.
     async fn check_destination(

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use warren_catalogue::{Feature, is_stream};
+use warren_catalogue::is_stream;
 use warren_message::amqp10::Sections;
 use warren_types::chunk::{Chunk, chunk_message};
 use warren_types::{Message, MessageFormat, QueueSpec, SessionPublish, ShortStr};
@@ -99,7 +99,7 @@ impl Operator {
         warren_message::check(&message.properties).map_err(|_| "the message's properties are malformed")?;
         warren_message::Lineage::remove_forged(&mut message.properties);
         message.body = checked_size(&self.broker, message.body).map_err(|error| error.to_string())?;
-        let message = self.check_format(&spec, message)?;
+        let message = check_format(&spec, message)?;
         if self.broker.alarms.blocks(spec.host) {
             return Err("publishers are blocked by an alarm".to_owned());
         }
@@ -109,38 +109,27 @@ impl Operator {
             SessionPublish { queues: vec![spec.id], message, delay_ms, ..SessionPublish::default() };
         Ok((spec, publish))
     }
+}
 
-    /// Validates a message's body, because the file may have been edited.
-    fn check_format(&self, spec: &QueueSpec, message: Message) -> Result<Message, String> {
-        let require = |feature| {
-            let catalogue = self.broker.catalogue().read();
-            catalogue
-                .require(feature)
-                .map_err(|awaiting| format!("cannot store the message until {awaiting}"))
-        };
-        match message.format {
-            MessageFormat::AMQP_091 | MessageFormat::MQTT_RPC => Ok(message),
-            MessageFormat::AMQP_10 => {
-                require(Feature::Amqp10)?;
-                Sections::parse(&message.body).map_err(|_| MALFORMED)?;
-                Ok(message)
-            }
-            MessageFormat::CHUNK if !is_stream(&spec.arguments) => {
-                Err("the queue is not a stream".to_owned())
-            }
-            MessageFormat::CHUNK if is_rest_of_batch(&message) => Ok(message),
-            MessageFormat::CHUNK => {
-                require(Feature::StreamProtocol)?;
-                let chunk = Chunk::of(&message).filter(|chunk| chunk.entries == 1).ok_or(MALFORMED)?;
-                // Names that are not UTF-8 are reserved for the broker. Rebuilding the chunk recomputes its trailer.
-                let producer = str::from_utf8(chunk.producer).unwrap_or_default();
-                let body = chunk.split(producer.as_bytes()).next();
-                let body =
-                    body.filter(|body| Chunk::parse(body).is_some_and(|rebuilt| rebuilt.crc == chunk.crc));
-                Ok(chunk_message(ShortStr::try_from(&*spec.name).unwrap_or_default(), body.ok_or(MALFORMED)?))
-            }
-            MessageFormat(format) => Err(format!("unknown message format {format}")),
+/// Validates a message's body, because the file may have been edited.
+fn check_format(spec: &QueueSpec, message: Message) -> Result<Message, String> {
+    match message.format {
+        MessageFormat::AMQP_091 | MessageFormat::MQTT_RPC => Ok(message),
+        MessageFormat::AMQP_10 => {
+            Sections::parse(&message.body).map_err(|_| MALFORMED)?;
+            Ok(message)
         }
+        MessageFormat::CHUNK if !is_stream(&spec.arguments) => Err("the queue is not a stream".to_owned()),
+        MessageFormat::CHUNK if is_rest_of_batch(&message) => Ok(message),
+        MessageFormat::CHUNK => {
+            let chunk = Chunk::of(&message).filter(|chunk| chunk.entries == 1).ok_or(MALFORMED)?;
+            // Names that are not UTF-8 are reserved for the broker. Rebuilding the chunk recomputes its trailer.
+            let producer = str::from_utf8(chunk.producer).unwrap_or_default();
+            let body = chunk.split(producer.as_bytes()).next();
+            let body = body.filter(|body| Chunk::parse(body).is_some_and(|rebuilt| rebuilt.crc == chunk.crc));
+            Ok(chunk_message(ShortStr::try_from(&*spec.name).unwrap_or_default(), body.ok_or(MALFORMED)?))
+        }
+        MessageFormat(format) => Err(format!("unknown message format {format}")),
     }
 }
 

@@ -7,7 +7,7 @@ use warren_catalogue::{
 use warren_proto::catalogue::{Command, DeclareQueue, PermissionRecord, PolicyRecord, UserRecord};
 use warren_proto::operate::ConnectionFilter;
 use warren_proto::session::{SessionRequest, SessionResponse};
-use warren_types::{Feature, FieldTable, NodeId};
+use warren_types::{FieldTable, NodeId};
 
 use super::admin::{
     Admin, AdminError, Attempt, BindingInfo, CatalogueReader as _, ConnectionInfo, ExchangeInfo, Mechanisms,
@@ -397,16 +397,10 @@ impl Admin for Operator {
         self.change(Command::SetPolicy(self.policy_record(policy)?)).await
     }
 
-    async fn check_policies(&self, policies: Vec<PolicyInfo>) -> Result<(), AdminError> {
-        let record = |policy: PolicyInfo| policy.into_record_for(&self.broker.catalogue().read());
-        let records = policies.into_iter().map(record).collect::<Result<_, _>>()?;
-        self.policy_commands(records).await.map(drop)
-    }
-
     async fn put_policies(&self, policies: Vec<PolicyInfo>) -> Result<(), AdminError> {
         let records =
             policies.into_iter().map(|policy| self.policy_record(policy)).collect::<Result<_, _>>()?;
-        for command in self.policy_commands(records).await? {
+        for command in warren_catalogue::policy_commands(records) {
             self.change(command).await?;
         }
         Ok(())
@@ -427,27 +421,7 @@ impl Admin for Operator {
 }
 
 impl Operator {
-    async fn policy_commands(&self, records: Vec<PolicyRecord>) -> Result<Vec<Command>, AdminError> {
-        if records.is_empty() || self.broker.catalogue().read().supports(Feature::PolicySets) {
-            return Ok(self.broker.catalogue().read().policy_commands(records)?);
-        }
-        // The order depends on the stored policies, and finding it matches every queue against every policy.
-        self.broker.linearize().await?;
-        let catalogue = self.broker.catalogue().read().clone();
-        let commands = warren_raft::blocking(move || catalogue.policy_commands(records)).await;
-        Ok(commands.map_err(|_| AdminError::Unavailable("the node is stopping".to_owned()))??)
-    }
-
     fn policy_record(&self, policy: PolicyInfo) -> Result<PolicyRecord, AdminError> {
-        let keeps_reach = policy.has_legacy_reach;
-        let record = policy.into_record_for(&self.broker.catalogue().read())?;
-        if !keeps_reach && has_legacy_reach(&record) {
-            tracing::warn!(
-                vhost = record.vhost,
-                policy = record.name,
-                "the policy gets the legacy reach, because the upgrade is not complete; set it again afterwards"
-            );
-        }
-        Ok(record)
+        Ok(policy.into_record_for(&self.broker.catalogue().read())?)
     }
 }

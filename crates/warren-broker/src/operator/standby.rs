@@ -74,7 +74,6 @@ impl Operator {
     /// Gives the cluster its key pair if it has none, and describes it.
     async fn identify(&self, options: PairingOptions) -> Result<Peer, AdminError> {
         if self.broker.pairing().identity.is_none() {
-            self.broker.catalogue().read().check_nodes_support_standby()?;
             let new = warren_rpc::remote::Identity::generate().map_err(AdminError::Unavailable)?;
             self.broker
                 .change_pairing(0, Change::Identify(Identity { certificate: new.certificate, key: new.key }))

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use warren_catalogue::{Access, Feature, Resource};
+use warren_catalogue::{Access, Resource};
 use warren_proto::catalogue::{BindingRecord, Command};
 use warren_types::history::{Reasons, RemovalReason};
 use warren_types::{AMQPValue, QueueSpec, ReplyCode, UnixMillis};
@@ -60,11 +60,11 @@ impl Operator {
         self.broker.wait_for_catalogue_sync().await;
         // The leader archives the messages a little after the deletion.
         let (reasons, until) = (Reasons::only(RemovalReason::QueueDeleted), Some(UnixMillis(u64::MAX)));
-        let operation = self.broker.catalogue().read().supports(Feature::ExactReplays).then_some(id.0);
+        let operation = Some(id.0);
         let filter = HistoryFilter { reasons, until, operation, ..HistoryFilter::default() };
         let request = ReplayRequest { filter, to: None, from, dry_run: false };
         let messages = self.replay_to(&queue, vec![Arc::clone(&deleted.spec)], request, None).await?;
-        // During an upgrade, the filter does not name the deletion.
+        // Every missing entry belongs to this deletion.
         let messages = ReplayProgress { lost: messages.missing, ..messages };
         Ok(Undeleted { deleted: *id, created, bindings, lost_bindings, messages })
     }

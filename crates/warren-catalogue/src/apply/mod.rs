@@ -11,7 +11,6 @@ mod mirror;
 mod pairing;
 mod parameter;
 mod policy;
-mod policy_order;
 mod predecessors;
 mod queue;
 mod upgrade;
@@ -28,6 +27,7 @@ use crate::state::Catalogue;
 
 pub(crate) use binding::target;
 pub use parameter::AWAITS_BACKLOG;
+pub use policy::policy_commands;
 
 /// The effect of a command.
 #[derive(Debug, Default)]

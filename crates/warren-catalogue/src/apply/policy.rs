@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use warren_proto::catalogue::{Command, PolicyRecord};
-use warren_types::{AmqpError, Feature};
+use warren_types::AmqpError;
 
 use super::Effect;
 use crate::names::{check_name, no_vhost};
@@ -43,23 +43,6 @@ impl Catalogue {
         self.vhosts.get(record.vhost.as_str())?.policies.get(record.operator, &record.name)
     }
 
-    /// Returns the commands that set these policies. Of two with one name, the later wins.
-    ///
-    /// If they were set one by one, a queue could briefly get a policy that it has neither before nor afterwards, and
-    /// lose messages to its limits. During an upgrade they have to be, in an order that prevents this.
-    ///
-    /// # Errors
-    /// Returns 406 during an upgrade, if a policy is invalid or no safe order is found.
-    pub fn policy_commands(&self, records: Vec<PolicyRecord>) -> Result<Vec<Command>, AmqpError> {
-        let keyed = records.into_iter().map(|one| ((one.vhost.clone(), one.operator, one.name.clone()), one));
-        let records: Vec<_> = keyed.collect::<BTreeMap<_, _>>().into_values().collect();
-        if self.supports(Feature::PolicySets) {
-            let vhosts = records.chunk_by(|one, next| one.vhost == next.vhost);
-            return Ok(vhosts.map(|records| Command::SetPolicies(records.to_vec())).collect());
-        }
-        Ok(self.order_policies(records)?.into_iter().map(Command::SetPolicy).collect())
-    }
-
     pub(super) fn clear_policy(&mut self, vhost: &str, name: &str, operator: bool) -> Effect {
         let Some(state) = self.vhosts.get_mut(vhost) else { return Effect::unchanged() };
         if !state.policies.remove(operator, name) {
@@ -68,4 +51,16 @@ impl Catalogue {
         state.apply_policies();
         Effect::changed().with_topology_change(vhost)
     }
+}
+
+/// Returns the commands that set these policies, one for each virtual host. Of two with one name, the later wins.
+///
+/// If they were set one by one, a queue could briefly get a policy that it has neither before nor afterwards, and
+/// lose messages to its limits.
+#[must_use]
+pub fn policy_commands(records: Vec<PolicyRecord>) -> Vec<Command> {
+    let keyed = records.into_iter().map(|one| ((one.vhost.clone(), one.operator, one.name.clone()), one));
+    let records: Vec<_> = keyed.collect::<BTreeMap<_, _>>().into_values().collect();
+    let vhosts = records.chunk_by(|one, next| one.vhost == next.vhost);
+    vhosts.map(|records| Command::SetPolicies(records.to_vec())).collect()
 }

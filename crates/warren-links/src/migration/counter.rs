@@ -14,7 +14,7 @@ pub(super) enum Counter {
         taken: Taken,
         is_committed: bool,
     },
-    /// The queue's leader runs a release that keeps no counts.
+    /// The queue's leader has not reported the counts.
     Unsupported,
 }
 

@@ -15,7 +15,6 @@ mod dangling;
 mod errors;
 mod export;
 mod hashing;
-mod legacy;
 mod round_trip;
 pub(crate) mod startup;
 
@@ -124,10 +123,6 @@ impl ApiRequest<'_> {
         self.keep_queue_types(&mut steps)?;
         let exceeded_limits = Exporter::of(self.body).lift_exceeded_limits(&mut steps);
         self.check_steps(&steps)?;
-        // A node must still start with the file that the earlier release has loaded.
-        if occasion == Occasion::Request {
-            self.refuse_legacy_routing(&steps)?;
-        }
         self.check_bindings(&mut steps)?;
         self.skip_unchanged(&mut steps)?;
         for step in &steps {
@@ -135,7 +130,6 @@ impl ApiRequest<'_> {
                 self.authorize_import(record, vhost).await?;
             }
         }
-        self.admin.check_policies(policies_of(&steps)).await?;
         Ok((steps, exceeded_limits))
     }
 

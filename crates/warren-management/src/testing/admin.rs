@@ -391,10 +391,6 @@ impl Admin for FakeBroker {
         Ok(name == "new")
     }
 
-    async fn check_policies(&self, _: Vec<PolicyInfo>) -> Result<(), AdminError> {
-        Ok(())
-    }
-
     async fn put_policies(&self, policies: Vec<PolicyInfo>) -> Result<(), AdminError> {
         for policy in policies {
             self.put_policy(policy).await?;

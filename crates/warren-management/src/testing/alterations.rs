@@ -25,10 +25,6 @@ impl Alterations for FakeBroker {
         Ok(())
     }
 
-    fn check_supports_alterations(&self) -> Result<(), AdminError> {
-        Ok(())
-    }
-
     async fn restore_old_declarations(
         &self,
         vhost: &str,

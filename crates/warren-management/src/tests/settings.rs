@@ -208,12 +208,12 @@ async fn topic_permissions_are_always_returned_as_a_list() {
 }
 
 #[tokio::test]
-async fn a_link_without_an_owner_is_replaced_before_it_gets_one() {
+async fn a_definition_gets_its_owner_before_it_is_stored() {
     let client = Client::of("guest");
     assert!(client.send("PUT", "/api/parameters/shovel/%2F/move", SHOVEL).await.status.is_success());
     let changes = client.fake.changes.lock().unwrap().clone();
     let sets_owner: Vec<bool> = changes.iter().map(|change| change.contains("internal_link_owner")).collect();
-    assert_eq!(sets_owner, [false, true]);
+    assert_eq!(sets_owner, [true, false]);
 }
 
 #[tokio::test]

@@ -20,11 +20,6 @@ pub trait Alterations: Send + Sync {
     /// Commits a planned alteration, and waits until every node uses it. It is refused if another alteration has
     /// changed the queue since it was planned.
     async fn alter_queue(&self, command: AlterQueue) -> Result<(), AdminError>;
-    /// Checks that every node supports old declarations.
-    ///
-    /// # Errors
-    /// Returns what must happen first.
-    fn check_supports_alterations(&self) -> Result<(), AdminError>;
     /// Adds the old declarations of an exported or deleted queue to the queue that has replaced it.
     async fn restore_old_declarations(
         &self,

@@ -63,13 +63,6 @@ pub fn check_policy(policy: &PolicyInfo) -> Result<(), AmqpError> {
 }
 
 impl PolicyInfo {
-    /// Whether the legacy reach could make the policy match other queues than in RabbitMQ.
-    #[must_use]
-    pub fn depends_on_reach(&self) -> bool {
-        let legacy = Self { has_legacy_reach: true, ..self.clone() }.into_record();
-        legacy.is_ok_and(|record| warren_catalogue::has_legacy_reach(&record))
-    }
-
     /// Converts the policy to the record that sets it in this catalogue.
     pub(crate) fn into_record_for(
         self,

@@ -50,7 +50,7 @@ pub struct ReplayCursor {
     pub position: Option<Position>,
     /// The queue that has received the messages before it.
     pub destination: QueueId,
-    /// The replay's selection; `None` until the cluster has log format 11.
+    /// The replay's selection. A cursor without one pins the rest again.
     pub selection: Option<PinnedSelection>,
 }
 

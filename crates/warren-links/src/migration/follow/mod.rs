@@ -121,8 +121,7 @@ async fn connect_and_follow(
     let connecting = async {
         let definition = wait_for_local_queue(&local, status).await;
         status.set_starting();
-        let login =
-            Login { keeps_amqp10: local.accepts_amqp10(), ..Login::from_uri(uri, &link.vhost, &link.name()) };
+        let login = Login { keeps_amqp10: true, ..Login::from_uri(uri, &link.vhost, &link.name()) };
         let mut old_broker = cluster.dial(uri, &login).await?;
         wait_for_old_queue(&mut old_broker, &local, &link.queue, status).await?;
         let channel = old_broker.open_channel().await?;
@@ -133,8 +132,7 @@ async fn connect_and_follow(
     let (definition, old_broker, channel) = connected?;
     let spec = &definition.spec;
     let settings = &local.unsuspended_settings(spec);
-    let reads_both = local.accepts_amqp10()
-        && !old_broker.keeps_amqp10()
+    let reads_both = !old_broker.keeps_amqp10()
         && preserves_amqp10(&old_broker.version, &spec.name, spec.auto_delete, settings);
     let identity = Identity::of_migration(link.name(), &link.vhost);
     let dual = DualReader::new(

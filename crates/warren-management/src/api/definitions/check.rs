@@ -63,12 +63,6 @@ impl ApiRequest<'_> {
         if !errors.is_empty() {
             return Err(combine(errors));
         }
-        if steps
-            .iter()
-            .any(|step| matches!(step, Step::Queue { old_declarations, .. } if !old_declarations.is_empty()))
-        {
-            self.admin.check_supports_alterations()?;
-        }
         self.check_queue_limits(steps, &limits)
     }
 

@@ -35,9 +35,7 @@ impl ApiRequest<'_> {
         value: &Value,
     ) -> Result<Owner, String> {
         let user = self.caller.qualified_name().into_owned();
-        // An older node runs a delegated link as an administrator, as it does with every external administrator's link.
-        let may_delegate = self.caller.is_administrator() || self.all_nodes_enforce_grants();
-        let Some(external) = self.caller.externally_authorized().filter(|_| may_delegate) else {
+        let Some(external) = self.caller.externally_authorized() else {
             return Ok(if self.caller.is_operator { Owner::Operator } else { Owner::User(user) });
         };
         let grants =
@@ -50,10 +48,6 @@ impl ApiRequest<'_> {
         Ok(Owner::Delegated(Arc::new(Delegation { user, may_impersonate, is_administrator, grants, login })))
     }
 
-    fn all_nodes_enforce_grants(&self) -> bool {
-        !(1..Feature::LinkGrants.log_format()).contains(&self.admin.log_formats().enabled)
-    }
-
     /// Stores a link's parameter and its owner. Returns whether the parameter is new.
     pub(crate) async fn set_link(&self, record: ParameterRecord, owner: &Owner) -> Result<bool, AdminError> {
         let ParameterRecord { vhost: Some(vhost), component, name, .. } = record.clone() else {
@@ -62,37 +56,8 @@ impl ApiRequest<'_> {
         // The writes below depend on the stored parameter and its owner, which another node may have just changed.
         self.admin.linearize().await?;
         self.links.start_generation(self.admin, &component, &vhost, &name).await?;
-        if self.admin.log_formats().enabled >= Feature::LinkGrants.log_format() {
-            self.links.bind_owner(self.admin, owner, &record).await?;
-            return self.admin.set_parameter(record).await;
-        }
-        // Older nodes find an owner only by the parameter's name.
-        let stored = self.stored_parameter(&component, &vhost, &name);
-        let previous = stored
-            .as_ref()
-            .and_then(|stored| self.links.owners(self.admin)(&component, &vhost, &name, &parse(stored)));
-        let set_owner = |owner| self.links.set_owner(self.admin, owner, &component, &vhost, &name);
-        if previous.is_none() && stored.is_some() {
-            // The stored definition may be any user's, so it must not run with this owner's permissions.
-            let is_new = self.admin.set_parameter(record).await?;
-            return set_owner(owner).await.map(|()| is_new);
-        }
-        let Some(previous) = previous.as_ref().filter(|previous| *previous != owner) else {
-            set_owner(owner).await?;
-            return self.admin.set_parameter(record).await;
-        };
-        // The owner and the definition are separate writes. Clear the owner first, because a link without an
-        // owner does not run. That way neither definition can run with the other user's permissions between
-        // the writes or after a failure.
-        self.links.clear_owner(self.admin, &component, &vhost, &name).await?;
-        let result = self.admin.set_parameter(record).await;
-        match &result {
-            Ok(_) => set_owner(owner).await?,
-            Err(AdminError::Refused(_) | AdminError::NotFound) => set_owner(previous).await?,
-            // It is unknown which definition is stored, so leave the link without an owner.
-            Err(AdminError::Unavailable(_)) => {}
-        }
-        result
+        self.links.bind_owner(self.admin, owner, &record).await?;
+        self.admin.set_parameter(record).await
     }
 
     /// Adds the owner to exported link parameters. The owner is omitted for internal administrators' links, so that
@@ -175,9 +140,6 @@ impl ApiRequest<'_> {
         // The document can name any user and any permissions.
         self.caller.require_all_messages(self.admin, &FULL_ACCESS).await?;
         Ok(Some(match named {
-            Owner::Delegated(delegation) if !self.all_nodes_enforce_grants() => {
-                Owner::User(delegation.user.clone())
-            }
             Owner::Delegated(delegation)
                 if self.admin.log_formats().enabled < Feature::LinkAdministrators.log_format() =>
             {

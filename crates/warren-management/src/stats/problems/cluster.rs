@@ -12,7 +12,7 @@ use warren_broker::admin::{
 };
 use warren_types::NodeId;
 
-use super::local::{check_cluster_port, check_node_certificates, is_local};
+use super::local::{check_node_certificates, is_local};
 
 pub(super) async fn collect(admin: Arc<dyn Admin>) -> Findings {
     let (statuses, process_stats, links, flow, standby) = tokio::join!(
@@ -55,7 +55,6 @@ pub(super) async fn collect(admin: Arc<dyn Admin>) -> Findings {
         }
     }
     // During an upgrade, this node's status omits these.
-    check_cluster_port(admin.as_ref(), &mut findings);
     check_node_certificates(admin.as_ref(), &mut findings);
     let reported = statuses.values().flat_map(|status| &status.findings);
     for finding in reported.filter_map(|text| serde_json::from_str(text).ok()) {

@@ -6,10 +6,8 @@ use warren_broker::admin::{Admin, HealthReport};
 
 use crate::server::listeners::{Listener, deadline};
 
-/// The first log format whose nodes all know `open_cluster_port`. An older node would report it as `other`, and so the
-/// cluster as degraded.
-const OPEN_PORT_FORMAT: u32 = 11;
-/// The same for `unmatched_node_certificate`.
+/// The first log format whose nodes all know `unmatched_node_certificate`. An older node would report it as `other`, and
+/// so the cluster as degraded.
 const NODE_CERTIFICATE_FORMAT: u32 = 12;
 /// The same for `corrupt_saved_messages`.
 const SAVED_MESSAGES_FORMAT: u32 = 12;
@@ -39,9 +37,7 @@ pub(crate) fn local_findings(admin: &dyn Admin, listeners: &[Listener], is_suspe
         findings.add_on_node(kinds::CHECKPOINT_STALLED, &name, format!("{name} for {} s", stall.as_secs()));
     }
     check_certificates(admin, listeners, &mut findings);
-    if admin.log_formats().enabled >= OPEN_PORT_FORMAT {
-        check_cluster_port(admin, &mut findings);
-    }
+    check_cluster_port(admin, &mut findings);
     if admin.log_formats().enabled >= NODE_CERTIFICATE_FORMAT {
         check_node_certificates(admin, &mut findings);
     }
@@ -59,7 +55,7 @@ pub(super) fn check_node_certificates(admin: &dyn Admin, findings: &mut Findings
     }
 }
 
-pub(super) fn check_cluster_port(admin: &dyn Admin, findings: &mut Findings) {
+fn check_cluster_port(admin: &dyn Admin, findings: &mut Findings) {
     if let Some(address) = admin.exposed_cluster_port() {
         let name = admin.node_name();
         findings.add_on_node(kinds::OPEN_CLUSTER_PORT, &name, format!("{address} on {name}"));

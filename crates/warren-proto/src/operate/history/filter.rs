@@ -11,7 +11,7 @@ use crate::DecodeError;
 use crate::convert::{Context, Wire};
 use crate::generated::operate as wire;
 
-/// Selects entries of a history. The conditions after `search` need log format 11, because older releases ignore them.
+/// Selects entries of a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryFilter {
     /// The earliest time of removal.
@@ -78,13 +78,6 @@ impl HistoryFilter {
             && (is(&self.connection, name) || is(&self.connection, client_name))
             && is(&self.host, host)
             && self.parked.is_none_or(|causes| cause.parked.is_some_and(|cause| causes.contains(cause)))
-    }
-
-    /// Returns whether the filter has a condition that needs log format 11.
-    #[must_use]
-    pub fn has_new_conditions(&self) -> bool {
-        let names = [&self.user, &self.consumer, &self.connection, &self.host];
-        self.entry.or(self.operation).is_some() || names.iter().any(|name| name.is_some())
     }
 
     /// Returns the [ID](ReplayPin::id) of a replay with this filter. All replays of one operation share it.
