@@ -1,4 +1,4 @@
-"""Policy matching, hash rings and redeclarations, where `compare/routing` cannot observe them."""
+"""Policy matching, hash rings and redeclarations, where `protocols/compare` cannot observe them."""
 
 import json
 import os

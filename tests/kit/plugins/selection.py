@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).resolve().parents[2]
-# These have their own commands in warren.sh.
+# `./warren.sh qualify` and `./warren.sh package` run these.
 NAMED_ONLY = {
     TESTS / "faults/overload",
     TESTS / "operations/package",

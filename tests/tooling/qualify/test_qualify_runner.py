@@ -139,7 +139,7 @@ def test_the_parts_without_a_package_run_first_and_include_the_operators_faults(
     first = parts.ALL[: parts.ALL.index(parts.PACKAGE)]
     assert not any(part.uses_package for part in first)
     lines = " ".join(command.line for part in first for command in part.commands)
-    assert [word for word in ("fuzz", "simulate", "--careless", "--restless") if word not in lines] == []
+    assert [word for word in ("fuzz", "simulation", "--careless", "--restless") if word not in lines] == []
 
 
 def test_a_skipped_part_is_not_a_pass(repository):

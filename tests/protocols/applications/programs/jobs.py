@@ -1,4 +1,4 @@
-"""The jobs and event records of the Python applications. `applications/clients.py` describes both."""
+"""The jobs and event records of the Python applications. `../clients.py` describes both."""
 
 import json
 import logging
