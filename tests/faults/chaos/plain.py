@@ -5,11 +5,11 @@ import itertools
 from collections.abc import Iterator
 
 from kit import amqp
+from kit.checker import Violation
 from kit.plain import operations
 from kit.plain.checks import Impact
 from kit.plain.round import Round
 
-from .checker import Violation
 from .lab import Node
 from .run import World
 

@@ -10,9 +10,9 @@ import time
 from pathlib import Path
 
 from kit import amqp
+from kit.ledger import read_body
 from kit.wait import eventually
 
-from .history import read_body
 from .regions import cut_time, within
 from .run import PIKA_QUEUE, declare
 from .workload import LOST, Consumer, Publisher

@@ -4,7 +4,7 @@ import json
 import math
 from collections import defaultdict
 
-from .checker import percentile
+from kit.checker import percentile
 
 
 def write(results, directory, seed, seconds):

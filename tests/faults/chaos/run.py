@@ -7,10 +7,10 @@ import time
 import traceback
 from dataclasses import dataclass, field
 
-from kit import amqp
+from kit import amqp, checker
+from kit.ledger import History
 
-from . import checker, workload_amqp10
-from .history import History
+from . import workload_amqp10
 from .waits import OneByOne
 from .workload import Consumer, PikaConsumer, PikaPublisher, Publisher, drain
 

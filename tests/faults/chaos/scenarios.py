@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kit import amqp, mqtt_load
+from kit.ledger import make_body
 from kit.wait import eventually
 
 from . import damage, degraded, plain, region_loss, sick, workload_amqp10
-from .history import make_body
 from .lab import Lab, run
 from .regions import Regions, url
 from .run import declare

@@ -2,8 +2,9 @@
 
 import time
 
-from .checker import percentile
-from .history import make_body
+from kit.checker import percentile
+from kit.ledger import make_body
+
 from .workload import Client, leave
 
 EVERY_S = 0.02

@@ -11,9 +11,8 @@ from collections import deque
 import pika
 import pika.exceptions
 from kit import amqp
+from kit.ledger import Delivery, make_body, read_body
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
-
-from .history import Delivery, make_body, read_body
 
 LOST = (OSError, amqp.ClosedByPeer, TimeoutError, EOFError, struct.error)
 STALL_S = 4.0  # a publisher that hears nothing for so long tries another node

@@ -7,8 +7,8 @@ from collections import deque
 
 from kit import amqp10
 from kit.amqp10_codec import message
+from kit.ledger import Delivery, read_body
 
-from .history import Delivery, read_body
 from .workload import CONNECT_S, STALL_S, Consumer, Publisher, keep_alive
 
 QUEUES = ("chaos-amqp10", "chaos-both-protocols")

@@ -1,8 +1,8 @@
 """The checker finds what is planted, and nothing in a history that keeps every promise."""
 
 import pytest
-from faults.chaos.checker import check, percentile
-from faults.chaos.history import Connection, Delivery, Fault, History, make_body, read_body
+from kit.checker import check, percentile
+from kit.ledger import Connection, Delivery, Fault, History, make_body, read_body
 
 INFINITY = float("inf")
 
