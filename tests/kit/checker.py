@@ -1,145 +1,347 @@
-"""Judges a `History`: pure, knows no broker. Each rule is a function that yields violations."""
+"""Judges a `ledger.History`. This module has no clock or I/O.
 
+Each rule is a function that yields violations. A suite passes `check` the rules that its clients may rely on.
+"""
+
+import enum
 import itertools
+import math
 from collections import Counter, defaultdict
-from dataclasses import dataclass, field
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+from .ledger import Delivery, History, Message
 
 # A whole cluster records an acknowledgement that it has read in less than this, on a busy machine too
 SETTLE_S = 4.0
 
 
+class Kind(enum.StrEnum):
+    LOST = "lost"
+    INVENTED = "invented"
+    DUPLICATE = "duplicate"
+    UNFLAGGED = "unflagged"
+    FALSE_FLAG = "false flag"
+    ORDER = "order"
+    CONTRADICTION = "contradiction"
+    CAME_BACK = "came back"
+    ACK_UNDONE = "ack undone"
+    TWO_HOLDERS = "two holders"
+    STUCK = "stuck"
+    DEPTH = "depth"
+    UNEXPECTED = "unexpected"
+
+
 @dataclass(frozen=True)
 class Violation:
-    """A promise that was broken."""
+    """A broken guarantee. `message` is set if it concerns one message."""
 
-    rule: str
+    kind: str
     text: str
+    message: Message | None = None
+
+    def __str__(self) -> str:
+        return f"{self.kind}: {self.text}"
 
 
-@dataclass
-class Verdict:
-    """What came of a run."""
-
-    violations: list
-    published: int
-    confirmed: int
-    unknown: int
-    delivered: int
-    duplicates: int
-    flagged: int
-    unavailable: list = field(default_factory=list)  # seconds, one for each fault and queue
-    waits: dict = field(default_factory=dict)  # kind of fault -> the same
-
-    @property
-    def ok(self):
-        return not self.violations
-
-    def count(self, rule):
-        return sum(1 for violation in self.violations if violation.rule == rule)
+Rule = Callable[[History], Iterable[Violation]]
 
 
-def lost(history):
+def check(history: History, rules: Iterable[Rule]) -> list[Violation]:
+    return [violation for rule in rules for violation in rule(history)]
+
+
+def describe(violations: Sequence[Violation]) -> str:
+    """The counts and the first examples, for the text of an assertion."""
+    counts = Counter(str(violation.kind) for violation in violations)
+    return "\n".join([f"violations: {dict(counts)}", *map(str, violations[:9])])
+
+
+def compact(history: History, rules: Sequence[Rule]) -> list[Violation]:
+    """Checks a history, and replaces its delivered messages with a summary, so that a long run stays small.
+
+    The history must have only one queue, and no client may record meanwhile. The summary is not enough for
+    `twice_unflagged`, or for the rules that read acks."""
+    violations, archive = check(history, rules), history.archive
+    for order in (rule for rule in rules if isinstance(rule, Order)):
+        order.archive(history)
+    for delivery, is_first in list(_arrivals(history)):
+        archive.delivered.add(delivery.message)
+        archive.received += is_first
+        archive.duplicates += not is_first
+    # A confirm can follow the delivery, so it may belong to a message of an earlier call.
+    for message in [*history.published, *history.confirmed, *history.abandoned]:
+        if message in archive.delivered:
+            history.published.pop(message, None)
+            archive.confirmed += history.confirmed.pop(message, None) is not None
+            archive.abandoned += history.abandoned.pop(message, None) is not None
+    for connection in history.ended:
+        history.connections.pop(connection, None)
+    for entries in history.ended, history.deliveries, history.corrupt, history.unexpected:
+        entries.clear()
+    return violations
+
+
+# Loss.
+
+
+def missing(history: History, confirmed_before: float = math.inf) -> list[Message]:
+    """The messages that were confirmed before that time, and have not arrived. Clients may still record."""
+    confirmed = history.confirmed.copy()
+    deliveries = history.deliveries.copy()
+    delivered = {delivery.message for delivery in deliveries if _was_published(history, delivery)}
+    return [
+        message
+        for message, at in confirmed.items()
+        if at < confirmed_before and message not in delivered and message not in history.archive.delivered
+    ]
+
+
+def undelivered(history: History) -> Iterator[Violation]:
+    """A confirmed message that never arrived."""
+    for message in missing(history):
+        yield _lost(history, message, "never delivered")
+
+
+def unacked(history: History) -> Iterator[Violation]:
     """A confirmed message that no consumer was left to acknowledge. After a forced promotion, a message that
     was confirmed after the cut may be in the file of unshipped messages instead."""
     acked = {message for _, message, _ in history.acks}
     delivered = {delivery.message for delivery in history.deliveries}
     for message, at in history.confirmed.items():
         if message not in acked and not (at >= history.cut and message in history.saved):
-            what = (
-                "delivered, given back, and never seen again" if message in delivered else "never delivered"
-            )
-            queue = history.published[message][1]
-            yield Violation("lost", f"{message} on {queue}, confirmed at {at:.3f}: {what}")
+            fate = "delivered, requeued, and never seen again" if message in delivered else "never delivered"
+            yield _lost(history, message, fate)
 
 
-def invented(history):
-    """A delivery of what nobody published, or published elsewhere, or whose bytes are others."""
+def _lost(history: History, message: Message, fate: str) -> Violation:
+    queue, at = history.published[message][1], history.confirmed[message]
+    return Violation(Kind.LOST, f"{message} on {queue}, confirmed at {at:.3f}: {fate}", message)
+
+
+def wrong_depth(history: History) -> Iterator[Violation]:
+    """A queue that has more or fewer messages than its clients left in it."""
+    for queue, depth in history.depths.items():
+        if depth != (expected := history.expected_depths[queue]):
+            yield Violation(Kind.DEPTH, f"{queue} has {depth} messages instead of {expected}")
+
+
+def stuck(history: History) -> Iterator[Violation]:
+    """What only the drain's own consumer got, though the queue's consumers had been there all the time."""
+    first = (delivery for delivery, is_first in _arrivals(history) if is_first)
+    late = [d for d in first if d.consumer == history.drain and d.message in history.confirmed]
+    for queue, count in Counter(delivery.queue for delivery in late).items():
+        yield Violation(
+            Kind.STUCK, f"{count} messages of {queue} were not delivered until a new consumer asked for them"
+        )
+
+
+# Messages that should not exist.
+
+
+def _was_published(history: History, delivery: Delivery) -> bool:
+    if known := history.published.get(delivery.message):
+        at, queue, _ = known
+        return queue == delivery.queue and at <= delivery.at
+    return delivery.message in history.archive.delivered
+
+
+def invented(history: History) -> Iterator[Violation]:
+    """A corrupt body, or a delivery or ack of a message that was not published to that queue."""
     for at, queue, consumer in history.corrupt:
-        yield Violation("invented", f"{consumer} got a body on {queue} at {at:.3f} that nobody sent")
+        yield Violation(Kind.INVENTED, f"{consumer} received a corrupt body on {queue} at {at:.3f}")
     for delivery in history.deliveries:
-        known = history.published.get(delivery.message)
-        if known is None or known[1] != delivery.queue:
-            yield Violation("invented", f"{delivery} was not published there")
+        if not _was_published(history, delivery):
+            yield Violation(Kind.INVENTED, f"{delivery} was not published there", delivery.message)
+    delivered = {delivery.message for delivery in history.deliveries}
+    for message in {message for _, message, _ in history.acks} - delivered - history.published.keys():
+        yield Violation(Kind.INVENTED, f"{message} was acknowledged, but not published", message)
 
 
-def unflagged(history):
-    """A message delivered twice, where the second time does not say so."""
+def refused_and_kept(history: History) -> Iterator[Violation]:
+    """A publish that was both confirmed and nacked. One that was only nacked may be stored or not."""
+    for message in history.nacked:
+        if message in history.confirmed:
+            yield Violation(Kind.CONTRADICTION, f"{message} was confirmed and nacked", message)
+
+
+def surprises(history: History) -> Iterator[Violation]:
+    """An error or a frame that a client did not expect."""
+    for at, client, text in history.unexpected:
+        yield Violation(Kind.UNEXPECTED, f"{client} at {at:.3f}: {text}")
+
+
+# Duplicates, and the redelivered flag.
+
+
+def _arrivals(history: History) -> Iterator[tuple[Delivery, bool]]:
+    """The deliveries that are not invented, by time, and whether each is the first of its message."""
+    seen: set[Message] = set()
+    for delivery in sorted(history.deliveries, key=lambda delivery: delivery.at):
+        if _was_published(history, delivery):
+            yield delivery, delivery.message not in seen and delivery.message not in history.archive.delivered
+            seen.add(delivery.message)
+
+
+def duplicates(history: History) -> Iterator[Violation]:
+    """A second delivery, with or without the flag."""
+    for delivery, is_first in _arrivals(history):
+        if not is_first:
+            yield Violation(Kind.DUPLICATE, f"{delivery} repeats a message", delivery.message)
+
+
+def acked_twice(history: History) -> Iterator[Violation]:
+    """Each time that a consumer finished a message again."""
+    for message, count in Counter(message for _, message, _ in history.acks).items():
+        yield from [Violation(Kind.DUPLICATE, f"{message} was finished {count} times", message)] * (count - 1)
+
+
+def unflagged_duplicates(history: History) -> Iterator[Violation]:
+    """A second delivery without the flag."""
+    for delivery, is_first in _arrivals(history):
+        if not is_first and not delivery.redelivered:
+            yield Violation(Kind.UNFLAGGED, f"{delivery} repeats a message", delivery.message)
+
+
+def twice_unflagged(history: History) -> Iterator[Violation]:
+    """Two deliveries without the flag. This allows a paused or partitioned consumer to read the original
+    after another one has read the redelivery."""
     fresh = defaultdict(list)
     for delivery in history.deliveries:
         if not delivery.redelivered:
             fresh[delivery.message].append(delivery)
     for message, twice in fresh.items():
         if len(twice) > 1:
-            yield Violation("unflagged", f"{message} came {len(twice)} times without `redelivered`: {twice}")
+            text = f"{message} came {len(twice)} times without `redelivered`: {twice}"
+            yield Violation(Kind.UNFLAGGED, text, message)
 
 
-def refused_and_kept(history):
-    """A nacked publish may have been stored or not; one that is both confirmed and nacked is a lie."""
-    for message in history.nacked:
-        if message in history.confirmed:
-            yield Violation("contradiction", f"{message} was confirmed and nacked")
+def false_flags(history: History) -> Iterator[Violation]:
+    """A first delivery with the flag."""
+    for delivery, is_first in _arrivals(history):
+        if is_first and delivery.redelivered:
+            yield Violation(Kind.FALSE_FLAG, f"{delivery} is the first delivery", delivery.message)
 
 
-def sure_acks(history):
+# Order.
+
+
+@dataclass(frozen=True)
+class Order:
+    """A consumer receives each publisher's messages in order. An abandoned publish may arrive late.
+
+    By default, this is AMQP's guarantee: it covers the deliveries without the flag, from one connection of
+    the publisher to one connection of the consumer. Message `n` belongs to the group `n % groups`, and each
+    group has its own order."""
+
+    across_publisher_connections: bool = False
+    across_consumer_connections: bool = False
+    # Covers the first delivery of each message instead, with or without the flag.
+    with_flagged: bool = False
+    groups: int = 1
+
+    def __call__(self, history: History) -> list[Violation]:
+        return self._scan(history, history.archive.highest.copy())
+
+    def archive(self, history: History) -> None:
+        """Keeps what later checks need of the deliveries that `compact` removes."""
+        highest = history.archive.highest
+        self._scan(history, highest)
+        if not self.across_consumer_connections:
+            for key in [key for key, delivery in highest.items() if delivery.connection in history.ended]:
+                del highest[key]
+
+    def _scan(self, history: History, highest: dict[Hashable, Delivery]) -> list[Violation]:
+        violations = []
+        for delivery, is_first in _arrivals(history):
+            if not (is_first if self.with_flagged else not delivery.redelivered):
+                continue
+            key, message = self._sequence(history, delivery), delivery.message
+            before = highest.setdefault(key, delivery).message
+            if message > before:
+                highest[key] = delivery
+            elif message < before and delivery.at < history.abandoned.get(message, math.inf):
+                violations.append(Violation(Kind.ORDER, f"{delivery} came after number {before[1]}", message))
+        return violations
+
+    def _sequence(self, history: History, delivery: Delivery) -> Hashable:
+        publisher, number = delivery.message
+        published = history.published.get(delivery.message)
+        source = None if self.across_publisher_connections or not published else published[2]
+        target = None if self.across_consumer_connections else delivery.connection
+        return delivery.queue, delivery.consumer, target, publisher, source, number % self.groups
+
+
+TOTAL_ORDER = Order(across_publisher_connections=True, across_consumer_connections=True, with_flagged=True)
+
+
+# Acknowledgements. These rules need the history's connections and faults.
+
+
+def sure_acks(history: History) -> dict[Message, float]:
     """message -> the moment from which its acknowledgement must hold: its node had read it, and then the
     whole cluster was well for a while with the connection still standing."""
     by_connection = defaultdict(list)
     for asked, answered, connection in history.synced:
         by_connection[connection].append((asked, answered))
     calm = calm_spans(history)
-    sure = {}
+    sure: dict[Message, float] = {}
     for at, message, connection in history.acks:
         read = next((answered for asked, answered in by_connection[connection] if asked >= at), None)
         if read is None:
             continue
-        over = history.ended.get(connection, float("inf"))
+        over = history.ended.get(connection, math.inf)
         for start, end in calm:
             begins = max(start, read)
             if begins + SETTLE_S <= min(end, over):
-                sure[message] = min(sure.get(message, float("inf")), begins + SETTLE_S)
+                sure[message] = min(sure.get(message, math.inf), begins + SETTLE_S)
                 break
     return sure
 
 
-def calm_spans(history):
+def calm_spans(history: History) -> list[tuple[float, float]]:
     """The spans without any fault, with time to recover after each."""
-    spans, begin = [], float("-inf")
+    spans, begin = [], -math.inf
     for fault in sorted(history.faults, key=lambda fault: fault.start):
         if fault.start > begin:
             spans.append((begin, fault.start))
         begin = max(begin, fault.end + SETTLE_S)
-    spans.append((begin, float("inf")))
+    spans.append((begin, math.inf))
     return spans
 
 
-def came_back(history):
+def came_back(history: History) -> Iterator[Violation]:
     """A message delivered again after its acknowledgement was surely recorded."""
     sure = sure_acks(history)
     for delivery in history.deliveries:
         since = sure.get(delivery.message)
         if since is not None and delivery.at > since:
-            yield Violation("came back", f"{delivery}, though acknowledged for good by {since:.3f}")
+            yield Violation(
+                Kind.CAME_BACK, f"{delivery}, though its ack was committed by {since:.3f}", delivery.message
+            )
 
 
-def ack_undone(history):
+def ack_undone(history: History) -> Iterator[Violation]:
     """A message delivered again after an ack whose consumer is still connected, in a run whose faults hit the
     network and no node."""
     if not history.faults or any(fault.nodes for fault in history.faults):
         return
     acks = defaultdict(list)
     for at, message, connection in history.acks:
-        acks[message].append((at, history.ended.get(connection, float("inf"))))
+        acks[message].append((at, history.ended.get(connection, math.inf)))
     for delivery in history.deliveries:
         for at, disconnected in acks[delivery.message]:
             if at < delivery.at < disconnected:
-                yield Violation("ack undone", f"{delivery}, though acknowledged at {at:.3f}")
+                yield Violation(
+                    Kind.ACK_UNDONE, f"{delivery}, though acknowledged at {at:.3f}", delivery.message
+                )
 
 
-def was_closed_after(history, delivery):
-    return history.ended.get(delivery.connection, float("inf")) <= delivery.at + 1.0
+def was_closed_after(history: History, delivery: Delivery) -> bool:
+    return history.ended.get(delivery.connection, math.inf) <= delivery.at + 1.0
 
 
-def first_holders(history, earlier, later):
+def first_holders(history: History, earlier: Delivery, later: Delivery) -> list[Delivery]:
     """Which of two deliveries, given in the order of reading, the broker may have sent first."""
     # A delivery can still be in a socket's buffer when its node closes the connection.
     if not (earlier.redelivered and was_closed_after(history, later)):
@@ -147,9 +349,9 @@ def first_holders(history, earlier, later):
     return [earlier, later] if later.redelivered else [later]
 
 
-def two_holders(history):
+def two_holders(history: History) -> Iterator[Violation]:
     """A message handed to a second consumer while the first one holds it, its node not being hurt."""
-    let_go = {}
+    let_go: dict[tuple[Message, int], list[float]] = {}
     for at, message, connection in [*history.acks, *history.requeues]:
         let_go.setdefault((message, connection), []).append(at)
     by_message = defaultdict(list)
@@ -159,7 +361,7 @@ def two_holders(history):
         deliveries.sort(key=lambda delivery: delivery.at)
         for earlier, later in itertools.pairwise(deliveries):
             ends = [at for at in let_go.get((message, earlier.connection), []) if at >= earlier.at]
-            end = min([*ends, history.ended.get(earlier.connection, float("inf"))])
+            end = min([*ends, history.ended.get(earlier.connection, math.inf)])
             if end <= later.at:
                 continue
             nodes = {history.connections[d.connection].node for d in first_holders(history, earlier, later)}
@@ -168,107 +370,4 @@ def two_holders(history):
                 for fault in history.faults
             )
             if not hurt:
-                yield Violation("two holders", f"{later}, while {earlier} was still held")
-
-
-def out_of_order(history):
-    """What a consumer gets for the first time comes in the order it was published in, on each publisher's
-    connection: over two connections AMQP promises none."""
-    newest = {}
-    for delivery in sorted(history.deliveries, key=lambda delivery: delivery.at):
-        if delivery.redelivered:
-            continue
-        publisher, number = delivery.message
-        source = history.published.get(delivery.message, (0, "", None))[2]
-        key = delivery.queue, delivery.connection, publisher, source
-        before = newest.get(key, -1)
-        if number < before:
-            yield Violation("order", f"{delivery} came after number {before}")
-        newest[key] = max(number, before)
-
-
-def stuck(history):
-    """What only the drain's own consumer got, though the queue's consumers had been there all the time."""
-    first = {}
-    for delivery in sorted(history.deliveries, key=lambda delivery: delivery.at):
-        first.setdefault(delivery.message, delivery)
-    late = [d for d in first.values() if d.consumer == history.drain and d.message in history.confirmed]
-    for queue, count in Counter(delivery.queue for delivery in late).items():
-        yield Violation(
-            "stuck", f"{count} messages of {queue} were not delivered until a new consumer asked for them"
-        )
-
-
-def surprises(history):
-    """What a client could not make sense of."""
-    for at, client, text in history.unexpected:
-        yield Violation("unexpected", f"{client} at {at:.3f}: {text}")
-
-
-RULES = (
-    lost,
-    invented,
-    unflagged,
-    refused_and_kept,
-    came_back,
-    ack_undone,
-    two_holders,
-    out_of_order,
-    stuck,
-    surprises,
-)
-
-
-def unavailability(history):
-    """(kind of fault, queue, seconds): from the fault to the first confirm of something published after it.
-    Whose publisher was at a node that the fault hit waits for another reason, its own connection, and is told
-    apart where other nodes stayed whole."""
-    by_queue = defaultdict(list)
-    for message, at in history.confirmed.items():
-        published, queue, _ = history.published[message]
-        by_queue[queue].append((published, at))
-    sent = defaultdict(list)
-    for published, queue, connection in history.published.values():
-        sent[queue].append((published, connection))
-    all_nodes = {connection.node for connection in history.connections.values()}
-    for fault in history.faults:
-        for queue, confirms in by_queue.items():
-            after = [at - fault.start for published, at in confirms if published >= fault.start]
-            if not after:
-                continue
-            before = [entry for entry in sent[queue] if entry[0] < fault.start]
-            if not before and any(entries[0][0] < fault.start for entries in sent.values() if entries):
-                # This queue's clients joined later, so they did not wait for this fault.
-                continue
-            connection = history.connections.get(max(before)[1]) if before else None
-            is_hit = (
-                connection is not None and connection.node in fault.nodes and not all_nodes <= fault.nodes
-            )
-            yield f"{fault.kind}: its own clients" if is_hit else fault.kind, queue, min(after)
-
-
-def check(history):
-    """The verdict on a run that is over."""
-    violations = [violation for rule in RULES for violation in rule(history)] + history.plain_violations
-    waits = defaultdict(list)
-    for kind, _, seconds in unavailability(history):
-        waits[kind].append(seconds)
-    times = Counter(delivery.message for delivery in history.deliveries)
-    return Verdict(
-        violations=violations,
-        published=len(history.published),
-        confirmed=len(history.confirmed),
-        unknown=len(history.published.keys() - history.confirmed.keys() - history.nacked.keys()),
-        delivered=len(history.deliveries),
-        duplicates=sum(count - 1 for count in times.values()),
-        flagged=sum(1 for delivery in history.deliveries if delivery.redelivered),
-        unavailable=sorted(wait for waited in waits.values() for wait in waited),
-        waits=dict(waits),
-    )
-
-
-def percentile(sorted_values, share):
-    """Nearest rank; None of nothing."""
-    if not sorted_values:
-        return None
-    return sorted_values[min(len(sorted_values) - 1, int(share * len(sorted_values)))]
+                yield Violation(Kind.TWO_HOLDERS, f"{later}, while {earlier} was still held", message)

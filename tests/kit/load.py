@@ -1,16 +1,22 @@
-"""Publishers and consumers that keep books: what was confirmed, what was received, in which order.
+"""AMQP 0-9-1 publishers and consumers that record their messages in a `History`.
 
-A publisher that has to connect again publishes again what was in doubt. Such a copy is a message of its own,
-so a body says which publisher, on which of its connections, and which message; only the broker can make two
-of the same."""
+After a reconnect, a publisher sends new messages instead of the unconfirmed ones, so only the broker can
+duplicate a message."""
 
-import struct
+import contextlib
 import threading
 import time
 
-from . import amqp
+from . import amqp, checker
+from .ledger import make_body, read_body
+from .wait import eventually
 
-BODY = struct.Struct(">IIQ")  # publisher, its connection, message
+RULES = (
+    checker.undelivered,
+    checker.invented,
+    checker.unflagged_duplicates,
+    checker.Order(across_publisher_connections=True, across_consumer_connections=True),
+)
 # A node that stops in order says so, also in the middle of a handshake.
 LOST = (OSError, amqp.ClosedByPeer, amqp.Unexpected, TimeoutError, EOFError)
 
@@ -19,7 +25,7 @@ class Publisher(threading.Thread):
     """Publishes numbered messages with confirms, `window` at a time, and pauses after each batch.
     Reconnects to any node if `addresses` has several."""
 
-    def __init__(self, number, addresses, queue, count, window=500, login=None, pause_s=0):
+    def __init__(self, number, addresses, queue, history, count, window=500, login=None, pause_s=0):
         super().__init__(daemon=True)
         self.number, self.addresses, self.queue, self.count, self.window = (
             number,
@@ -28,31 +34,27 @@ class Publisher(threading.Thread):
             count,
             window,
         )
-        self.login, self.pause_s = login or {}, pause_s
-        self.confirmed, self.errors, self.reconnects = set(), [], 0
+        self.history, self.login, self.pause_s = history, login or {}, pause_s
+        self.confirmed, self.errors, self.reconnects = 0, [], 0
 
     def run(self):
         attempt = self.number
         next_message = 0
-        unconfirmed = {}
-        while len(self.confirmed) < self.count:
+        while self.confirmed < self.count:
             try:
                 client = amqp.Client(*self.addresses[attempt % len(self.addresses)], timeout_s=30)
                 client.login(**self.login)
                 client.confirm_channel(1)
-                # What was in doubt is published again, in its order.
-                again = sorted(unconfirmed.values())
                 unconfirmed, tag = {}, 0
-                while len(self.confirmed) < self.count:
+                while self.confirmed < self.count:
                     batch = bytearray()
-                    while len(unconfirmed) < self.window and (again or next_message < self.count):
-                        message = again.pop(0) if again else next_message
-                        if message == next_message:
-                            next_message += 1
+                    while len(unconfirmed) < min(self.window, self.count - self.confirmed):
+                        message = self.number, next_message
+                        next_message += 1
                         tag += 1
                         unconfirmed[tag] = message
-                        body = BODY.pack(self.number, self.reconnects, message)
-                        batch += client.publish_bytes(1, "", self.queue, body, delivery_mode=2)
+                        self.history.publish(message, self.queue)
+                        batch += client.publish_bytes(1, "", self.queue, make_body(*message), delivery_mode=2)
                     if batch:
                         client.send_bytes(bytes(batch))
                         time.sleep(self.pause_s)
@@ -63,7 +65,8 @@ class Publisher(threading.Thread):
                         last = got.delivery_tag
                         done = [t for t in unconfirmed if t <= last] if got.multiple else [last]
                         for one in done:
-                            self.confirmed.add(unconfirmed.pop(one))
+                            self.history.confirm(unconfirmed.pop(one))
+                        self.confirmed += len(done)
                     else:
                         self.errors.append(f"unexpected {got}")
                         return
@@ -78,13 +81,13 @@ class Publisher(threading.Thread):
 
 
 class Consumer(threading.Thread):
-    """Consumes with manual acks until told to stop; remembers each delivery."""
+    """Consumes with manual acks until told to stop."""
 
-    def __init__(self, number, addresses, queue, prefetch=100, login=None):
-        super().__init__(daemon=True)
+    def __init__(self, number, addresses, queue, history, prefetch=100, login=None):
+        super().__init__(daemon=True, name=f"consumer {number}")
         self.number, self.addresses, self.queue, self.prefetch = number, addresses, queue, prefetch
-        self.login = login or {}
-        self.received, self.errors, self.reconnects = [], [], 0
+        self.history, self.login = history, login or {}
+        self.errors, self.reconnects = [], 0
         self.stopping = threading.Event()
 
     def run(self):
@@ -111,7 +114,7 @@ class Consumer(threading.Thread):
                     if got.name != "basic.deliver":
                         self.errors.append(f"unexpected {got}")
                         return
-                    self.received.append((*BODY.unpack(got.body), got.redelivered, time.monotonic()))
+                    self.history.receive(read_body(got.body), self.queue, self.name, got.redelivered)
                     unacked += 1
                     if unacked >= self.prefetch // 2:
                         client.send(1, "basic.ack", delivery_tag=got.delivery_tag, multiple=True)
@@ -126,28 +129,12 @@ class Consumer(threading.Thread):
                 time.sleep(0.1)
 
 
-def check_books(publishers, consumers):
-    """Every confirmed message was received; a second delivery says so;
-    first deliveries keep each publisher's order."""
-    confirmed = {(p.number, message) for p in publishers for message in p.confirmed}
-    received = {(publisher, message) for c in consumers for publisher, _, message, _, _ in c.received}
-    lost = confirmed - received
-    assert not lost, f"{len(lost)} confirmed messages were never received, such as {sorted(lost)[:5]}"
-    deliveries = sorted((d for c in consumers for d in c.received), key=lambda d: d[4])
-    seen, silent = set(), []
-    for publisher, connection, message, redelivered, _ in deliveries:
-        if (publisher, connection, message) in seen and not redelivered:
-            silent.append((publisher, connection, message))
-        seen.add((publisher, connection, message))
-    assert not silent, f"{len(silent)} messages came twice without `redelivered`, such as {silent[:5]}"
-    for consumer in consumers:
-        newest = {}
-        for publisher, connection, message, redelivered, _ in consumer.received:
-            if redelivered:
-                continue
-            before = newest.get(publisher, (-1, -1))
-            assert (connection, message) > before, (
-                f"consumer {consumer.number} got {message} of publisher {publisher}'s connection "
-                f"{connection} after {before}"
-            )
-            newest[publisher] = (connection, message)
+def wait_for_deliveries(history, timeout_s=60):
+    """Waits until every confirmed message has arrived. After a timeout, `verify` reports the others."""
+    with contextlib.suppress(AssertionError):
+        eventually(lambda: not checker.missing(history), "every confirmed message arrives", timeout_s, 0.2)
+
+
+def verify(history):
+    violations = checker.check(history, RULES)
+    assert not violations, checker.describe(violations)

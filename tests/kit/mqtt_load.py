@@ -1,11 +1,13 @@
-"""MQTT clients that keep books: a publisher and a subscriber with lasting sessions, which keep what the
-standard asks of them from connection to connection, and come back whatever is done to the nodes."""
+"""An MQTT publisher and a subscriber with persistent sessions, which record their messages in a `History`.
+
+They keep the state that the standard requires between connections, and reconnect after any fault."""
 
 import struct
 import threading
 import time
 
-from . import mqtt
+from . import checker, mqtt
+from .ledger import make_body, read_body
 
 LOST = (OSError, mqtt.Closed, TimeoutError, AssertionError, struct.error)
 PATIENCE_S = 5.0
@@ -14,8 +16,9 @@ PATIENCE_S = 5.0
 class Client(threading.Thread):
     """A thread with a session, at whichever node answers."""
 
-    def __init__(self, name, addresses):
+    def __init__(self, name, addresses, topic, history):
         super().__init__(daemon=True, name=name)
+        self.topic, self.history = topic, history
         self.addresses, self.turn = list(addresses), 0
         self.stopping = threading.Event()
 
@@ -35,16 +38,14 @@ class Client(threading.Thread):
 class Publisher(Client):
     """Numbered messages of QoS 1 and 2 in turn, a window of them under way."""
 
-    def __init__(self, name, addresses, topic, window=10, rate=100.0):
-        super().__init__(name, addresses)
-        self.topic, self.window, self.rate = topic, window, rate
+    def __init__(self, name, addresses, topic, history, window=10, rate=100.0):
+        super().__init__(name, addresses, topic, history)
+        self.window, self.rate = window, rate
         self.next = self.last_id = 0
         self.under_way = {}  # packet identifier: number of the message, whether PUBREC has come
-        self.confirmed = set()
-        self.refused = []
 
     def send(self, client, number, identifier, dup=0):
-        client.publish(self.topic, b"%d" % number, 1 + number % 2, number=identifier, dup=dup)
+        client.publish(self.topic, make_body(0, number), qos_of(number), number=identifier, dup=dup)
 
     def live(self, client):
         for identifier, (number, recorded) in list(self.under_way.items()):
@@ -64,6 +65,7 @@ class Publisher(Client):
                 # Counted first: the connection may break as it is sent, and it is under way all the same.
                 self.next += 1
                 self.under_way[self.last_id] = (number, False)
+                self.history.publish((0, number), self.topic)
                 self.send(client, number, self.last_id)
             try:
                 packet = client.recv(max(0.001, min(0.05, due - time.monotonic())))
@@ -82,18 +84,17 @@ class Publisher(Client):
                 # A PUBCOMP may say that the identifier is not known: the one before was lost with its node.
                 is_refused = packet.reason >= 0x80 and packet.kind != mqtt.PUBCOMP
                 if number is not None:
-                    (self.refused.append if is_refused else self.confirmed.add)(number)
+                    (self.history.nacked if is_refused else self.history.confirmed)[0, number] = heard
         client.disconnect()
 
 
 class Subscriber(Client):
-    """Takes everything of a topic and counts how often each message came."""
+    """Receives every message of a topic."""
 
-    def __init__(self, name, addresses, topic):
-        super().__init__(name, addresses)
-        self.topic, self.ready = topic, threading.Event()
+    def __init__(self, name, addresses, topic, history):
+        super().__init__(name, addresses, topic, history)
+        self.ready = threading.Event()
         self.known = set()  # packet identifiers of QoS 2 that the server has not released
-        self.counts = {}
 
     def live(self, client):
         assert client.subscribe(self.topic, qos=2) == [2]
@@ -108,16 +109,18 @@ class Subscriber(Client):
                 client.ack(mqtt.PUBCOMP, packet.id)
             elif packet.kind == mqtt.PUBLISH:
                 if packet.qos == 1 or packet.id not in self.known:
-                    number = int(packet.payload)
-                    self.counts[number] = self.counts.get(number, 0) + 1
+                    self.history.receive(read_body(packet.payload), self.topic, self.name, bool(packet.dup))
                 if packet.qos == 2:
                     self.known.add(packet.id)
                 client.ack(mqtt.PUBREC if packet.qos == 2 else mqtt.PUBACK, packet.id)
 
 
-def judge(publisher, subscriber):
-    """What is wrong, in words: messages that were acknowledged and never came, or came twice with QoS 2."""
-    lost = sorted(publisher.confirmed - subscriber.counts.keys())
-    twice = sorted(number for number, count in subscriber.counts.items() if number % 2 and count > 1)
-    wrong = [f"{len(lost)} acknowledged messages never came: {lost[:9]}"] if lost else []
-    return wrong + ([f"{len(twice)} messages of QoS 2 came twice: {twice[:9]}"] if twice else [])
+def qos_of(number):
+    return 1 + number % 2
+
+
+def verify(history):
+    """Asserts that every acknowledged message arrived intact, and with QoS 2 only once."""
+    violations = checker.check(history, [checker.undelivered, checker.invented])
+    violations += [one for one in checker.duplicates(history) if qos_of(one.message[1]) == 2]
+    assert not violations, checker.describe(violations)

@@ -80,7 +80,7 @@ def main():
         print(f"{result.line()} time={result.seconds:.0f}s cpu={job.cpu_s:.0f}s", flush=True)
         if not result.ok:
             for violation in (result.verdict.violations if result.verdict else [])[:8]:
-                print(f"    {violation.rule}: {violation.text[:400]}")
+                print(f"    {violation.kind}: {violation.text[:400]}")
             if result.error:
                 print(result.error)
             print(f"    logs: {job.directory}", flush=True)

@@ -83,7 +83,7 @@ def _round(world: World, kind: str, target: Node, impact: Impact) -> Iterator[Ro
     world.note(f"plain clients: {outcome.summary()}")
     for violation in outcome.violations:
         text = f"{kind} of {target.name}: {violation.text}"
-        world.history.plain_violations.append(Violation(f"plain {violation.rule}", text))
+        world.plain_violations.append(Violation(f"plain {violation.kind}", text))
 
 
 def _dial(node: Node) -> amqp.Client:

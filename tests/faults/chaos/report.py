@@ -4,7 +4,7 @@ import json
 import math
 from collections import defaultdict
 
-from kit.checker import percentile
+from .verdict import percentile
 
 
 def write(results, directory, seed, seconds):
@@ -37,7 +37,7 @@ def markdown(results, waits, seed, seconds):
         word = (
             "kept"
             if result.ok
-            else "**" + (", ".join(sorted({v.rule for v in verdict.violations})) or "failed") + "**"
+            else "**" + (", ".join(sorted({v.kind for v in verdict.violations})) or "failed") + "**"
         )
         lines.append(
             f"| {result.name} | {word} | {verdict.confirmed} | {verdict.count('lost')} | "
@@ -72,7 +72,7 @@ def plain(results, waits, seed, seconds):
                 "unknown": result.verdict.unknown if result.verdict else None,
                 "duplicates": result.verdict.duplicates if result.verdict else None,
                 "violations": [
-                    {"rule": v.rule, "text": v.text}
+                    {"rule": v.kind, "text": v.text}
                     for v in (result.verdict.violations if result.verdict else [])[:100]
                 ],
                 "notes": result.notes,

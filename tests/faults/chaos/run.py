@@ -7,10 +7,11 @@ import time
 import traceback
 from dataclasses import dataclass, field
 
-from kit import amqp, checker
+from kit import amqp
 from kit.ledger import History
 
 from . import workload_amqp10
+from .verdict import judge, percentile
 from .waits import OneByOne
 from .workload import Consumer, PikaConsumer, PikaPublisher, Publisher, drain
 
@@ -39,9 +40,9 @@ class Result:
         if self.verdict is None:
             return f"{self.name:<20} FAILED  {self.error.splitlines()[-1] if self.error else 'no verdict'}"
         verdict, waits = self.verdict, self.verdict.unavailable
-        p50, p99 = checker.percentile(waits, 0.5), checker.percentile(waits, 0.99)
+        p50, p99 = percentile(waits, 0.5), percentile(waits, 0.99)
         seconds = lambda value: "-" if value is None else f"{value:.2f}s"  # noqa: E731
-        wrong = {v.rule for v in verdict.violations}
+        wrong = {v.kind for v in verdict.violations}
         return (
             f"{self.name:<20} {'OK' if self.ok else 'VIOLATED' if wrong else 'FAILED':<8} "
             f"confirmed={verdict.confirmed} "
@@ -60,6 +61,7 @@ class World:
         self.random = random.Random(seed)
         self.until = time.monotonic() + seconds
         self.notes = []
+        self.plain_violations = []  # the plain clients keep their own histories
 
     def add(self, thread):
         """Another client, which ends with the others."""
@@ -215,11 +217,7 @@ def run(scenario, binary, directory, seed, seconds):
                     if thread.is_alive():
                         history.unexpected.append((time.monotonic(), thread.name, "does not end"))
                 for queue in queues:
-                    left = drain(queue, lab.nodes, history)
-                    if left:
-                        history.unexpected.append(
-                            (time.monotonic(), "drain", f"{queue} still counts {left} messages")
-                        )
+                    history.depths[queue] = drain(queue, lab.nodes, history)
                 if scenario.after is not None:
                     scenario.after(world)
             finally:
@@ -228,7 +226,8 @@ def run(scenario, binary, directory, seed, seconds):
                 broken = [n for n in lab.nodes if not n.running]
                 if broken:
                     result.notes.append(f"not running at the end: {broken}")
-        result.verdict = checker.check(history)
+        result.verdict = judge(history)
+        result.verdict.violations += world.plain_violations
     except (AssertionError, RuntimeError, OSError, amqp.ClosedByPeer, TimeoutError) as error:
         first_line = next(iter(str(error).splitlines()), "")
         result.error = f"{traceback.format_exc()}\n{type(error).__name__}: {first_line}"

@@ -6,8 +6,8 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from kit import amqp, mqtt_load
-from kit.ledger import make_body
+from kit import amqp, checker, mqtt_load
+from kit.ledger import History, make_body
 from kit.wait import eventually
 
 from . import damage, degraded, plain, region_loss, sick, workload_amqp10
@@ -613,8 +613,9 @@ def mqtt_sessions(world):
     world.sessions = []
     for number in range(3):
         turned = addresses[number:] + addresses[:number]
-        subscriber = mqtt_load.Subscriber(f"subscriber{number}", turned, f"load/{number}")
-        publisher = mqtt_load.Publisher(f"publisher{number}", turned[1:] + turned[:1], f"load/{number}")
+        history, topic = History(), f"load/{number}"
+        subscriber = mqtt_load.Subscriber(f"subscriber{number}", turned, topic, history)
+        publisher = mqtt_load.Publisher(f"publisher{number}", turned[1:] + turned[:1], topic, history)
         subscriber.start()
         assert subscriber.ready.wait(30)
         publisher.start()
@@ -643,15 +644,12 @@ def mqtt_judged(world):
         publisher.stopping.set()
     for publisher, subscriber in world.sessions:
         publisher.join(60)
-        eventually(
-            lambda p=publisher, s=subscriber: p.confirmed <= s.counts.keys(), "everything has come", 60
-        )
+        history = publisher.history
+        eventually(lambda: not checker.missing(history), "everything has come", 60)
         subscriber.stopping.set()
         subscriber.join(20)
-        world.note(f"{publisher.name}: {len(publisher.confirmed)} acknowledged")
-        wrong = mqtt_load.judge(publisher, subscriber)
-        if wrong:
-            raise AssertionError(f"{publisher.name}: {'; '.join(wrong)}")
+        world.note(f"{publisher.name}: {len(history.confirmed)} acknowledged")
+        mqtt_load.verify(history)
 
 
 ALL = [

@@ -2,9 +2,9 @@
 
 import time
 
-from kit.checker import percentile
 from kit.ledger import make_body
 
+from .verdict import percentile
 from .workload import Client, leave
 
 EVERY_S = 0.02

@@ -1,13 +1,13 @@
 """Nodes die; nothing that was confirmed does."""
 
-import contextlib
 import itertools
 import struct
 import time
 
 import pytest
 from kit import amqp
-from kit.load import Consumer, Publisher, check_books
+from kit.ledger import History
+from kit.load import Consumer, Publisher, verify, wait_for_deliveries
 from kit.wait import eventually
 
 QUEUE = "failover"
@@ -22,23 +22,15 @@ def declare(cluster, queue=QUEUE):
 
 
 def progress(publishers):
-    return sum(len(p.confirmed) for p in publishers)
+    return sum(p.confirmed for p in publishers)
 
 
-def finish(publishers, consumers, timeout_s=300):
+def finish(history, publishers, consumers, timeout_s=300):
     for publisher in publishers:
         publisher.join(timeout_s)
-        assert not publisher.is_alive(), (
-            f"stuck after {len(publisher.confirmed)} confirms: {publisher.errors}"
-        )
+        assert not publisher.is_alive(), f"stuck after {publisher.confirmed} confirms: {publisher.errors}"
         assert not publisher.errors, publisher.errors
-    wanted = {(p.number, message) for p in publishers for message in p.confirmed}
-
-    def all_received():
-        return wanted <= {(p, m) for c in consumers for p, _, m, _, _ in c.received}
-
-    with contextlib.suppress(AssertionError):  # check_books says which are missing
-        eventually(all_received, "every confirmed message received", timeout_s=60)
+    wait_for_deliveries(history)
     for consumer in consumers:
         consumer.stopping.set()
     for consumer in consumers:
@@ -50,8 +42,9 @@ def finish(publishers, consumers, timeout_s=300):
 def test_every_confirmed_message_survives_two_kills_of_the_queues_leader(cluster):
     declare(cluster)
     addresses = cluster.addresses()
-    publishers = [Publisher(n, addresses, QUEUE, 25_000) for n in range(2)]
-    consumers = [Consumer(n, addresses, QUEUE) for n in range(2)]
+    history = History()
+    publishers = [Publisher(n, addresses, QUEUE, history, 25_000) for n in range(2)]
+    consumers = [Consumer(n, addresses, QUEUE, history) for n in range(2)]
     for thread in consumers + publishers:
         thread.start()
     for kills_at in (10_000, 30_000):
@@ -63,8 +56,8 @@ def test_every_confirmed_message_survives_two_kills_of_the_queues_leader(cluster
         print(f"first confirm {time.monotonic() - killed:.2f} s after the kill of {leader}")
         leader.start()
         leader.wait_ready()
-    finish(publishers, consumers)
-    check_books(publishers, consumers)
+    finish(history, publishers, consumers)
+    verify(history)
 
 
 @pytest.mark.limit(600)
@@ -74,14 +67,15 @@ def test_clients_of_surviving_nodes_see_no_error_and_no_duplicate(cluster_withou
     declare(cluster)
     leader = cluster.leader_of(QUEUE)
     survivors = [node.address for node in cluster.nodes if node is not leader]
-    publishers = [Publisher(n, [survivors[n]], QUEUE, 10_000) for n in range(2)]
-    consumers = [Consumer(n, [survivors[n]], QUEUE) for n in range(2)]
+    history = History()
+    publishers = [Publisher(n, [survivors[n]], QUEUE, history, 10_000) for n in range(2)]
+    consumers = [Consumer(n, [survivors[n]], QUEUE, history) for n in range(2)]
     for thread in consumers + publishers:
         thread.start()
     eventually(lambda: progress(publishers) >= 5_000, "confirms", timeout_s=120)
     leader.kill()
-    finish(publishers, consumers)
-    check_books(publishers, consumers)
+    finish(history, publishers, consumers)
+    verify(history)
 
 
 def test_deliveries_held_across_a_failover_stay_held_and_their_acks_count(cluster):

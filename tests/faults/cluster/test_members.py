@@ -1,7 +1,6 @@
 """Nodes come and go after the cluster has formed: replicas,
 leaders and votes follow, and clients see nothing of it."""
 
-import contextlib
 import re
 import shutil
 import time
@@ -9,7 +8,8 @@ import time
 import pytest
 from kit import amqp
 from kit import cluster as clusters
-from kit.load import Consumer, Publisher, check_books
+from kit.ledger import History
+from kit.load import Consumer, Publisher, verify, wait_for_deliveries
 from kit.wait import eventually
 
 QUEUES = [f"members-{n}" for n in range(4)]
@@ -40,16 +40,17 @@ class Load:
     """A publisher and a consumer for each queue, on one node that stays: whatever they notice is an error."""
 
     def __init__(self, node, queues=QUEUES):
+        self.history = History()
         self.publishers = [
-            Publisher(n, [node.address], queue, 10**9, window=20, pause_s=0.05)
+            Publisher(n, [node.address], queue, self.history, 10**9, window=20, pause_s=0.05)
             for n, queue in enumerate(queues)
         ]
-        self.consumers = [Consumer(n, [node.address], queue) for n, queue in enumerate(queues)]
+        self.consumers = [Consumer(n, [node.address], queue, self.history) for n, queue in enumerate(queues)]
         for thread in self.consumers + self.publishers:
             thread.start()
 
     def confirmed(self):
-        return sum(len(p.confirmed) for p in self.publishers)
+        return len(self.history.confirmed)
 
     def must_go_on(self):
         before = self.confirmed()
@@ -63,20 +64,14 @@ class Load:
         for publisher in self.publishers:
             publisher.join(60)
             assert not publisher.errors, publisher.errors
-        wanted = {(p.number, message) for p in self.publishers for message in p.confirmed}
-
-        def all_received():
-            return wanted <= {(p, m) for c in self.consumers for p, _, m, _, _ in c.received}
-
-        with contextlib.suppress(AssertionError):  # check_books says which are missing
-            eventually(all_received, "every confirmed message received", timeout_s=60)
+        wait_for_deliveries(self.history)
         for consumer in self.consumers:
             consumer.stopping.set()
         for consumer in self.consumers:
             consumer.join(30)
             assert not consumer.errors, consumer.errors
-        check_books(self.publishers, self.consumers)
-        return len(wanted)
+        verify(self.history)
+        return self.confirmed()
 
 
 def wait_settled(cluster, replicas, timeout_s=180):

@@ -6,6 +6,7 @@ import threading
 from collections import Counter
 
 from kit import amqp
+from kit.ledger import History
 
 from .shape import MIB, Shape
 
@@ -30,8 +31,8 @@ class Load:
         self._consumed = range(0, 0 if shape.consumers == "absent" else shape.queues, 2)
         self._stop_acking, self._has_stopped_acking = threading.Event(), threading.Event()
         self._consumer = threading.Thread(target=self._consume, daemon=True)
-        # The number of messages that each queue must have.
-        self.expected: Counter[str] = Counter()
+        # It holds only the queues' depths, because a shape can have millions of identical messages.
+        self.history = History()
         self._acked: Counter[str] = Counter()
 
     def declare(self) -> None:
@@ -73,14 +74,15 @@ class Load:
             await_confirms(client, first, end)
         client.close()
         for number in range(self._keys * shape.fanout):
-            self.expected[f"q{number}"] = len(range(number // shape.fanout, shape.publishes, self._keys))
+            routed = range(number // shape.fanout, shape.publishes, self._keys)
+            self.history.expected_depths[f"q{number}"] = len(routed)
 
     def finish(self) -> None:
         """Stops acknowledging, and purges some queues."""
         if self._shape.consumers == "slow":
             self._stop_acking.set()
             self._has_stopped_acking.wait()
-            self.expected.subtract(self._acked)
+            self.history.expected_depths.subtract(self._acked)
         # A purge leaves delayed messages alone.
         tenths = 0 if self._shape.is_delayed else self._shape.purged_tenths
         other = amqp.Client(*self._address, timeout_s=TIMEOUT_S).login()
@@ -93,7 +95,7 @@ class Load:
                 (self._owner if is_exclusive else other).send(
                     1, "queue.purge", queue=f"q{number}", no_wait=True
                 )
-                self.expected[f"q{number}"] = 0
+                self.history.expected_depths[f"q{number}"] = 0
         other.close()
 
     def close(self) -> None:

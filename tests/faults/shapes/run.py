@@ -5,6 +5,7 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from kit import checker
 from kit.cluster import Cluster, Node
 from kit.private_disk import use_private_disk
 
@@ -59,11 +60,11 @@ def settle(cluster: Cluster, shape: Shape, load: Load, outcome: Outcome) -> None
         listed = cluster.nodes[0].http("/api/queues?columns=name,messages,messages_delayed", 60)
         counts = {one["name"]: one.get("messages", 0) + one.get("messages_delayed", 0) for one in listed}
         # The broker may close a consumer that has stopped reading, which deletes its exclusive queues.
-        names = counts if shape.consumers == "deaf" else load.expected
-        wrong = [name for name in names if counts.get(name) != load.expected[name]]
+        names = counts if shape.consumers == "deaf" else load.history.expected_depths
+        load.history.depths = {name: counts.get(name) for name in names}
         outcome.live_bytes = sum(counts.values()) * (shape.body_bytes + ENVELOPE_BYTES)
         outcome.disk_bytes = max(map(disk_use, cluster.nodes))
-        failures = [f"{name} has {counts.get(name)} of {load.expected[name]} messages" for name in wrong[:3]]
+        failures = [violation.text for violation in checker.wrong_depth(load.history)][:3]
         if outcome.disk_bytes > DISK_FACTOR * outcome.live_bytes + LOG_BYTES:
             failures.append(
                 f"{outcome.live_bytes // MIB} MiB of messages take {outcome.disk_bytes // MIB} MiB"

@@ -1,19 +1,32 @@
 """Runs a workload's publisher and consumer in two threads, reconnects them, and records what they see."""
 
 import contextlib
+import itertools
 import random
 import threading
 import time
 import traceback
 from collections.abc import Callable, Generator
+from dataclasses import dataclass
 
+from kit import checker
 from kit.cluster import Node
+from kit.ledger import History
 
 from .clients import ERRORS
-from .ledger import Ledger, body_of
+from .messages import body_of, message_of
 from .workload import Workload
 
 RECONNECT_DELAY_S = 0.3
+VIOLATIONS_MAX = 20
+
+
+@dataclass(frozen=True)
+class Totals:
+    confirmed: int
+    received: int
+    abandoned: int
+    duplicates: int
 
 
 class Role:
@@ -49,25 +62,46 @@ class Role:
                 driver.errors += 1
                 driver.last_error = f"the {self._name} failed on {deployment.name_of(node)}: {error!r:.300}"
                 if deployment.was_calm_since(began_s):
-                    driver.ledger.report(f"without a fault, {driver.last_error}")
+                    self._report(f"without a fault, {driver.last_error}")
         except Exception:
             with driver.lock:
-                driver.ledger.report(f"the {self._name} crashed: {traceback.format_exc()}")
+                self._report(f"crashed: {traceback.format_exc()}")
+
+    def _report(self, text: str) -> None:
+        self._driver.history.unexpected.append((time.monotonic(), self._name, text))
 
 
 class Driver:
-    """Hold `lock` to use `ledger`. A connection lasts `lifetime_s` on average."""
+    """Hold `lock` to use `history`. A connection lasts `lifetime_s` on average."""
 
     def __init__(self, workload: Workload, lifetime_s: float) -> None:
         self.workload, self.lifetime_s = workload, lifetime_s
-        self.ledger, self.lock = Ledger(workload.name, workload.rules), threading.Lock()
+        self.history, self.lock = History(), threading.Lock()
+        self._numbers = itertools.count()
+        self._violations: list[str] = []
         self.errors, self.last_error = 0, ""
         self.publisher = Role(self, "publisher", self._publish)
         self.consumer = Role(self, "consumer", self._consume)
 
     def missing(self, confirmed_before_s: float = float("inf")) -> list[int]:
         with self.lock:
-            return self.ledger.missing(confirmed_before_s)
+            return [number for _, number in checker.missing(self.history, confirmed_before_s)]
+
+    def check(self) -> list[str]:
+        """Returns the first violations of the run. Call it regularly: it also compacts the history."""
+        rules = [checker.invented, checker.surprises, *self.workload.rules]
+        with self.lock:
+            found = checker.compact(self.history, rules)[: VIOLATIONS_MAX - len(self._violations)]
+        self._violations += [f"{self.workload.name}: {violation}" for violation in found]
+        return self._violations
+
+    def totals(self) -> Totals:
+        self.check()
+        with self.lock:
+            history, archive = self.history, self.history.archive
+            confirmed = archive.confirmed + len(history.confirmed)
+            abandoned = archive.abandoned + len(history.abandoned)
+            return Totals(confirmed, archive.received, abandoned, archive.duplicates)
 
     def _publish(self, node: Node, until_s: float) -> None:
         with contextlib.closing(self._batches(until_s)) as batches:
@@ -76,25 +110,34 @@ class Driver:
     def _batches(self, until_s: float) -> Generator[list[bytes], None, None]:
         workload = self.workload
         while self.publisher.enabled.is_set() and (began_s := time.monotonic()) < until_s:
+            size = max(1, workload.rate // workload.batches_per_s)
+            messages = [(0, number) for number in itertools.islice(self._numbers, size)]
             with self.lock:
-                numbers = self.ledger.send(max(1, workload.rate // workload.batches_per_s))
+                for message in messages:
+                    self.history.publish(message, workload.name)
             try:
-                yield [body_of(workload.name, number) for number in numbers]
+                yield [body_of(workload.name, number) for _, number in messages]
             except GeneratorExit:
                 with self.lock:
-                    self.ledger.doubt(numbers)
+                    self.history.abandoned |= dict.fromkeys(messages, time.monotonic())
                 raise
             with self.lock:
-                self.ledger.confirm(numbers, time.monotonic())
+                self.history.confirmed |= dict.fromkeys(messages, time.monotonic())
             time.sleep(max(0, began_s + 1 / workload.batches_per_s - time.monotonic()))
 
     def _consume(self, node: Node, until_s: float) -> None:
+        name = self.workload.name
         with self.lock:
-            self.ledger.on_consumer_connected()
-        with contextlib.closing(self.workload.consume(node)) as deliveries:
-            for delivery in deliveries:
-                if delivery:
-                    with self.lock:
-                        self.ledger.receive(delivery)
-                if not self.consumer.enabled.is_set() or time.monotonic() > until_s:
-                    return
+            connection = self.history.connect("consumer", node.name)
+        try:
+            with contextlib.closing(self.workload.consume(node)) as deliveries:
+                for delivery in deliveries:
+                    if delivery:
+                        message = message_of(name, delivery.body)
+                        with self.lock:
+                            self.history.receive(message, name, "consumer", delivery.redelivered, connection)
+                    if not self.consumer.enabled.is_set() or time.monotonic() > until_s:
+                        return
+        finally:
+            with self.lock:
+                self.history.disconnect(connection)

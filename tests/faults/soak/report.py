@@ -10,12 +10,12 @@ def print_messages(run: Run) -> None:
         "\n" + row("workload", "confirmed", "received", "missing", "in doubt", "duplicates", "client errors")
     )
     for driver in run.drivers:
-        ledger = driver.ledger
-        counts = ledger.confirmed, ledger.received, len(driver.missing()), ledger.in_doubt, ledger.duplicates
-        print(row(ledger.name, *counts, driver.errors))
+        totals = driver.totals()
+        counts = totals.confirmed, totals.received, len(driver.missing()), totals.abandoned, totals.duplicates
+        print(row(driver.workload.name, *counts, driver.errors))
     print()
-    for period, totals in sorted(run.plain_counts.items()):
-        print(f"plain clients, {period}: " + ", ".join(f"{name}: {count}" for name, count in totals.items()))
+    for period, plain in sorted(run.plain_counts.items()):
+        print(f"plain clients, {period}: " + ", ".join(f"{name}: {count}" for name, count in plain.items()))
     print("\n" + ", ".join(f"{event}: {count}" for event, count in sorted(run.events.items())))
 
 

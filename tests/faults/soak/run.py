@@ -81,7 +81,7 @@ class Run:
 
     def _check(self, timeout_s: float = DELIVERY_TIMEOUT_S) -> None:
         self.monitor.check_nodes()
-        violations = [violation for driver in self.drivers for violation in driver.ledger.violations]
+        violations = [violation for driver in self.drivers for violation in driver.check()]
         for driver in self.drivers:
             if lost := driver.missing(time.monotonic() - timeout_s):
                 violations.append(
@@ -104,7 +104,7 @@ class Run:
         self._log(f"plain clients: {outcome.summary()}")
         period = "planned" if clients.impact.is_planned else "failures"
         self.plain_counts.setdefault(period, Counter()).update(outcome.counts)
-        assert not outcome.violations, "\n".join(f"{one.rule}: {one.text}" for one in outcome.violations)
+        assert not outcome.violations, "\n".join(map(str, outcome.violations))
 
     def _inject(self, fault: faults.Fault, clients: Round[Node]) -> None:
         outage = "" if fault.kind in faults.PRIMARY_ONLY else f", for {fault.outage_s:.0f} s after detection"
@@ -115,14 +115,16 @@ class Run:
             self._wait_for("confirmed")
             self._wait_for("received")
         self.events[fault.kind] += 1
-        self._log(f"recovered; {sum(driver.ledger.confirmed for driver in self.drivers)} messages confirmed")
+        self._log(
+            f"recovered; {sum(driver.totals().confirmed for driver in self.drivers)} messages confirmed"
+        )
 
     def _wait_for(self, counter: str) -> None:
-        """Waits until this counter of every ledger has risen."""
-        for driver, before in [(driver, getattr(driver.ledger, counter)) for driver in self.drivers]:
+        """Waits until this counter of every workload has risen."""
+        for driver, before in [(driver, getattr(driver.totals(), counter)) for driver in self.drivers]:
 
             def has_risen() -> bool:
-                assert getattr(driver.ledger, counter) > before, driver.ledger.violations or driver.last_error
+                assert getattr(driver.totals(), counter) > before, driver.check() or driver.last_error
                 return True
 
             eventually(has_risen, f"{driver.workload.name} has more messages {counter}", RECOVERY_TIMEOUT_S)

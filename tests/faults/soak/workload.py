@@ -6,7 +6,7 @@ from collections.abc import Generator, Iterable
 from kit.cluster import Node
 
 from .deployment import Deployment
-from .ledger import Delivery, Rules
+from .messages import QUEUE_RULES, Delivery, Rules
 
 # A confirmed message that has not arrived after this time counts as lost.
 DELIVERY_TIMEOUT_S = 300
@@ -20,7 +20,8 @@ class Workload(abc.ABC):
     """One publisher and one consumer. Each call gets a node, and uses a new connection to it."""
 
     name: str
-    rules = Rules()
+    # Every workload is also checked for lost and invented messages.
+    rules: Rules = QUEUE_RULES
     batches_per_s = 10
 
     def __init__(self, deployment: Deployment, rate: int) -> None:

@@ -1,10 +1,11 @@
-"""Clients that move from one broker to another while they work, and keep the books of `kit.load`."""
+"""Clients that move from one broker to another while they work, and record a `History`."""
 
 import threading
 import time
 
 from kit import amqp
-from kit.load import BODY, LOST
+from kit.ledger import make_body, read_body
+from kit.load import LOST
 
 
 def say_goodbye(client):
@@ -18,8 +19,9 @@ def say_goodbye(client):
 class Mover(threading.Thread):
     """Works at `there` until told to move, then at `here`, where nodes may die."""
 
-    def __init__(self, number, there, here, queue):
+    def __init__(self, number, there, here, queue, history):
         super().__init__(daemon=True)
+        self.history = history
         self.number, self.there, self.here, self.queue = number, there, here, queue
         self.moving, self.stopping = threading.Event(), threading.Event()
         self.errors, self.reconnects = [], 0
@@ -57,39 +59,33 @@ class Publisher(Mover):
 
     def __init__(self, *args):
         super().__init__(*args)
-        self.confirmed, self.next, self.doubtful = set(), 0, []
+        self.confirmed = self.next = 0
 
     def work(self, client, at):
         client.confirm_channel(1)
-        again, unconfirmed, tag = sorted(self.doubtful), {}, 0
-        self.doubtful = again
-        while self.goes_on(at) or again:
+        unconfirmed, tag = {}, 0
+        while self.goes_on(at):
             batch = bytearray()
             for _ in range(20):
-                message = again.pop(0) if again else self.next
-                self.next = max(self.next, message + 1)
+                message = self.number, self.next
+                self.next += 1
                 tag += 1
                 unconfirmed[tag] = message
-                body = BODY.pack(self.number, self.reconnects, message)
-                batch += client.publish_bytes(1, "", self.queue, body, delivery_mode=2)
-            self.doubtful = list(unconfirmed.values()) + again
+                self.history.publish(message, self.queue)
+                batch += client.publish_bytes(1, "", self.queue, make_body(*message), delivery_mode=2)
             client.send_bytes(bytes(batch))
             while unconfirmed:
                 got = client.recv()
                 assert got.name == "basic.ack", got
                 last = got.delivery_tag
                 for one in [t for t in unconfirmed if t <= last] if got.multiple else [last]:
-                    self.confirmed.add(unconfirmed.pop(one))
-            self.doubtful = list(again)
+                    self.history.confirm(unconfirmed.pop(one))
+                    self.confirmed += 1
             time.sleep(0.02)
 
 
 class Consumer(Mover):
     """Consumes with manual acknowledgements."""
-
-    def __init__(self, *args):
-        super().__init__(*args)
-        self.received = []
 
     def work(self, client, at):
         client.channel(1)
@@ -101,5 +97,5 @@ class Consumer(Mover):
             except TimeoutError:
                 continue
             assert got.name == "basic.deliver", got
-            self.received.append((*BODY.unpack(got.body), got.redelivered, time.monotonic()))
+            self.history.receive(read_body(got.body), self.queue, self.name, got.redelivered)
             client.send(1, "basic.ack", delivery_tag=got.delivery_tag)

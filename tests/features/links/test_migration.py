@@ -7,7 +7,8 @@ import subprocess
 from urllib.parse import quote
 
 import pytest
-from kit.load import check_books
+from kit.ledger import History
+from kit.load import verify
 from kit.relay import Relay
 from kit.wait import eventually
 
@@ -57,12 +58,13 @@ def test_clients_move_in_any_order_and_nothing_is_lost(binary, old, new, name):
     for number, queue in enumerate(queues):
         old.declare(queue, **({"x-queue-type": "quorum"} if number % 2 else {}))
     there, here = old.cluster.nodes[0].address, [node.address for node in new.cluster.nodes]
-    publishers = [Publisher(number, there, here, queue) for number, queue in enumerate(queues)]
-    consumers = [Consumer(number, there, here, queue) for number, queue in enumerate(queues)]
+    history = History()
+    publishers = [Publisher(number, there, here, queue, history) for number, queue in enumerate(queues)]
+    consumers = [Consumer(number, there, here, queue, history) for number, queue in enumerate(queues)]
     # Half of the queues have no consumer at first, and so a backlog.
     for one in publishers + consumers[::2]:
         one.start()
-    eventually(lambda: all(len(one.confirmed) > 300 for one in publishers), "there is a load")
+    eventually(lambda: all(one.confirmed > 300 for one in publishers), "there is a load")
     assert "To migrate" in migrate(new, binary, "plan", *place(old))
     assert f"{QUEUES} queues are linked" in migrate(new, binary, "start", *place(old))
     assert "still use the old broker" in migrate(new, binary, "finish", ok=False)
@@ -83,9 +85,9 @@ def test_clients_move_in_any_order_and_nothing_is_lost(binary, old, new, name):
         if turn == QUEUES + 4:
             victim.start()
     assert cuts > 0
-    so_far = {one.number: len(one.confirmed) for one in publishers}
+    so_far = {one.number: one.confirmed for one in publishers}
     eventually(
-        lambda: all(len(one.confirmed) > so_far[one.number] + 100 for one in publishers),
+        lambda: all(one.confirmed > so_far[one.number] + 100 for one in publishers),
         "all publish here",
         60,
     )
@@ -99,7 +101,7 @@ def test_clients_move_in_any_order_and_nothing_is_lost(binary, old, new, name):
         one.stopping.set()
         one.join(30)
     assert [one.errors for one in movers if one.errors] == []
-    check_books(publishers, consumers)
+    verify(history)
     for queue in queues:
         old.http("DELETE", f"/queues/%2F/{queue}")
 

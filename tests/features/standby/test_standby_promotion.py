@@ -5,7 +5,9 @@ import time
 
 import pytest
 from kit import amqp, standby
-from kit.load import BODY, LOST, Publisher
+from kit.checker import check, invented, undelivered
+from kit.ledger import History, read_body
+from kit.load import LOST, Publisher
 from kit.wait import eventually
 
 from .standby_steps import (
@@ -46,10 +48,10 @@ def pair(clusters):
 class CommittingConsumer(threading.Thread):
     """Acknowledges in transactions, so that it knows which acknowledgements the broker has received."""
 
-    def __init__(self, addresses, queue):
+    def __init__(self, addresses, queue, history):
         super().__init__(daemon=True)
         self.addresses, self.queue, self.is_stopping = addresses, queue, False
-        self.received, self.committed, self.undone = set(), set(), []
+        self.history, self.committed, self.undone = history, set(), []
 
     def run(self):
         while not self.is_stopping:
@@ -64,7 +66,7 @@ class CommittingConsumer(threading.Thread):
         client.call(1, "tx.select")
         while not self.is_stopping:
             if got := client.get(1, self.queue):
-                self.received.add(got.body)
+                self.history.receive(read_body(got.body), self.queue, self.name, got.redelivered)
                 if got.body in self.committed:
                     self.undone.append(got.body)
                 client.send(1, "basic.ack", delivery_tag=got.delivery_tag)
@@ -75,7 +77,7 @@ class CommittingConsumer(threading.Thread):
 
 def wait_for_traffic(publishers, consumer):
     def counts():
-        return [len(consumer.committed), *(len(publisher.confirmed) for publisher in publishers)]
+        return [len(consumer.committed), *(publisher.confirmed for publisher in publishers)]
 
     before = counts()
     eventually(
@@ -89,11 +91,12 @@ def test_swapping_twice_under_load_loses_nothing_and_copies_nothing(pair):
     for queue in queues:
         fill(primary, queue, [])
     addresses = primary.addresses() + follower.addresses()
+    history = History()
     publishers = [
-        Publisher(number, addresses, queue, 10**9, window=10, pause_s=0.02)
+        Publisher(number, addresses, queue, history, 10**9, window=10, pause_s=0.02)
         for number, queue in enumerate(queues)
     ]
-    consumer = CommittingConsumer(list(addresses), queues[0])
+    consumer = CommittingConsumer(list(addresses), queues[0], history)
     for client in (*publishers, consumer):
         client.start()
     try:
@@ -124,12 +127,13 @@ def test_swapping_twice_under_load_loses_nothing_and_copies_nothing(pair):
         client.join()
 
     assert [bodies_of(primary, f"declared-in-{number}") for number in (epoch, epoch + 1)] == [[b"new"]] * 2
-    left = {body for queue in queues for body in bodies_of(primary, queue)}
-    assert (consumer.undone, left & consumer.committed) == ([], set())
-    found = {(number, message) for number, _, message in map(BODY.unpack, left | consumer.received)}
+    left = {body: queue for queue in queues for body in bodies_of(primary, queue)}
+    assert (consumer.undone, left.keys() & consumer.committed) == ([], set())
+    for body, queue in left.items():
+        history.receive(read_body(body), queue, history.drain, redelivered=False)
+    assert check(history, [undelivered, invented]) == []
     for publisher in publishers:
         assert (publisher.errors, publisher.reconnects >= 2) == ([], True)
-        assert {(publisher.number, message) for message in publisher.confirmed} - found == set()
 
 
 def test_added_shards_are_replicated_and_promoted(pair):

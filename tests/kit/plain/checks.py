@@ -1,12 +1,16 @@
 """Compares what plain clients saw with "Clients with default settings" in docs/applications/guarantees.md.
 
-This module has no clock or I/O.
+`kit.checker` finds the anomalies of their messages, and this module decides which ones a fault excuses.
 """
 
 import enum
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+
+from .. import checker
+from ..checker import Kind, Violation
+from ..ledger import History
 
 CONNECTION_FORCED = 320
 
@@ -35,45 +39,38 @@ class Path(enum.Enum):
     OTHER_MEMORY = enum.auto()
 
 
-class Rule(enum.StrEnum):
-    LOST = "lost"
-    DUPLICATE = "duplicate"
-    FALSE_FLAG = "false flag"
-    ORDER = "order"
-    INVENTED = "invented"
+class ClientKind(enum.StrEnum):
+    """The kinds of violation that a history of messages does not show."""
+
     MISSED_BINDING = "missed binding"
     FALSE_EMPTY = "false empty"
     EXCLUSIVE_QUEUE = "exclusive queue"
     CLIENT_ERROR = "client error"
-    STUCK = "stuck"
     LEFTOVER = "leftover"
-
-
-@dataclass(frozen=True)
-class Violation:
-    rule: Rule
-    text: str
-
-
-@dataclass(frozen=True)
-class Delivery:
-    """`attempt` is the number of times that the consumer has rejected the message."""
-
-    number: int
-    redelivered: bool = False
-    attempt: int = 0
 
 
 @dataclass
 class FlowRecord:
-    """Messages 0 to `sent - 1`, from a publisher to a consumer. Neither is connected to the target."""
+    """Messages 0 to `sent - 1`, from a publisher to a consumer. Neither is connected to the target.
+
+    In the history, each attempt is a message of its own: `(1, 7)` is message 7 after one rejection."""
 
     name: str
     path: Path
     attempts: int = 1
     sent: int = 0
     sent_before_recovery: int = 0
-    deliveries: list[Delivery] = field(default_factory=list)
+    history: History = field(default_factory=History)
+
+    def record_sent(self) -> None:
+        for attempt in range(self.attempts):
+            self.history.publish((attempt, self.sent), self.name)
+        self.history.confirm((self.attempts - 1, self.sent))
+        self.sent += 1
+
+    def record_delivery(self, body: bytes, redelivered: bool, attempt: int) -> None:
+        message = (attempt, int(body)) if body.isdigit() else None
+        self.history.receive(message, self.name, "consumer", redelivered)
 
 
 @dataclass(frozen=True)
@@ -104,74 +101,66 @@ class OwnerRecord:
     close_code: int | None = None
 
 
-def tolerated(path: Path, impact: Impact) -> set[Rule]:
+def tolerated(path: Path, impact: Impact) -> set[Kind]:
     """The anomalies that the guarantees allow."""
     if impact.is_planned:
         return set()
     return {
-        Path.DURABLE: {Rule.FALSE_FLAG},
-        Path.DEAD_LETTERS: {Rule.FALSE_FLAG, Rule.DUPLICATE},
-        Path.TARGET_MEMORY: {Rule.FALSE_FLAG, Rule.DUPLICATE, Rule.ORDER, Rule.LOST},
+        Path.DURABLE: {Kind.FALSE_FLAG},
+        Path.DEAD_LETTERS: {Kind.FALSE_FLAG, Kind.DUPLICATE},
+        Path.TARGET_MEMORY: {Kind.FALSE_FLAG, Kind.DUPLICATE, Kind.ORDER, Kind.LOST},
         Path.OTHER_MEMORY: set(),
     }[path]
 
 
-def missing(flow: FlowRecord, first: int = 0) -> list[int]:
-    """The messages from `first` on whose last attempt has not arrived."""
-    finished = {one.number for one in flow.deliveries if one.attempt == flow.attempts - 1}
-    return [number for number in range(first, flow.sent) if number not in finished]
-
-
 def awaited(flow: FlowRecord, impact: Impact) -> list[int]:
     """The missing messages that must still arrive. A transient queue outlives the messages that it loses."""
-    return missing(flow, flow.sent_before_recovery if Rule.LOST in tolerated(flow.path, impact) else 0)
+    first = flow.sent_before_recovery if Kind.LOST in tolerated(flow.path, impact) else 0
+    return [number for _, number in checker.missing(flow.history) if number >= first]
 
 
-def anomalies(flow: FlowRecord) -> dict[Rule, list[int]]:
-    """The numbers of the affected messages, whether or not the guarantees allow the anomaly."""
-    found: dict[Rule, list[int]] = {rule: [] for rule in Rule}
-    found[Rule.LOST] = missing(flow)
-    seen, highest = set(), -1
-    for one in flow.deliveries:
-        if not 0 <= one.number < flow.sent:
-            found[Rule.INVENTED].append(one.number)
-        elif (one.number, one.attempt) in seen:
-            found[Rule.DUPLICATE].append(one.number)
-        else:
-            seen.add((one.number, one.attempt))
-            # The flag of a retry is true, because the message was delivered before it was dead-lettered.
-            if one.redelivered and one.attempt == 0:
-                found[Rule.FALSE_FLAG].append(one.number)
-            if one.number < highest and flow.path is not Path.DEAD_LETTERS:
-                found[Rule.ORDER].append(one.number)
-            highest = max(highest, one.number)
-    return found
+def anomalies(flow: FlowRecord) -> list[Violation]:
+    """Every anomaly, whether or not the guarantees allow it."""
+    rules: list[checker.Rule] = [checker.undelivered, checker.invented, checker.duplicates]
+    if flow.path is not Path.DEAD_LETTERS:
+        rules.append(checker.TOTAL_ORDER)
+    # The flag of a retry is true, because the message was delivered before it was dead-lettered.
+    flags = [one for one in checker.false_flags(flow.history) if one.message and one.message[0] == 0]
+    return checker.check(flow.history, rules) + flags
 
 
-def count_anomalies(flows: list[FlowRecord]) -> Counter[Rule]:
-    return Counter(rule for flow in flows for rule, numbers in anomalies(flow).items() for _ in numbers)
+def count_anomalies(flows: list[FlowRecord]) -> Counter[str]:
+    return Counter(one.kind for flow in flows for one in anomalies(flow))
 
 
 def check_flow(flow: FlowRecord, impact: Impact) -> Iterator[Violation]:
-    allowed = tolerated(flow.path, impact)
-    found = {rule: numbers for rule, numbers in anomalies(flow).items() if rule not in allowed}
-    for rule, numbers in (found | {Rule.LOST: awaited(flow, impact)}).items():
+    """Yields one violation for each kind of anomaly."""
+    allowed, found = tolerated(flow.path, impact), defaultdict(list)
+    for one in anomalies(flow):
+        if one.kind not in allowed:
+            found[one.kind].append(one.message[1] if one.message else -1)
+    found[Kind.LOST] = awaited(flow, impact)
+    for kind, numbers in found.items():
         if numbers:
-            yield Violation(rule, f"{flow.name}: {len(numbers)} of {flow.sent} messages: {numbers[:9]}")
+            yield Violation(kind, f"{flow.name}: {len(numbers)} of {flow.sent} messages: {numbers[:9]}")
 
 
 def check_probe(probe: ProbeRecord) -> Iterator[Violation]:
     for read in probe.reads:
         if read.body not in read.returned:
-            rule = Rule.MISSED_BINDING if probe.binds else Rule.FALSE_EMPTY
-            yield Violation(rule, f"{probe.name}: the queue was empty after {read.body!r} was confirmed")
+            kind = ClientKind.MISSED_BINDING if probe.binds else ClientKind.FALSE_EMPTY
+            yield Violation(kind, f"{probe.name}: the queue was empty after {read.body!r} was confirmed")
 
 
 def check_owner(owner: OwnerRecord, impact: Impact) -> Iterator[Violation]:
     if owner.is_open and not owner.received_marker:
-        yield Violation(Rule.EXCLUSIVE_QUEUE, f"{owner.name}: the connection is open, but receives nothing")
+        yield Violation(
+            ClientKind.EXCLUSIVE_QUEUE, f"{owner.name}: the connection is open, but receives nothing"
+        )
     elif not owner.is_on_target or impact is Impact.NONE:
         if not owner.is_open:
-            yield Violation(Rule.CLIENT_ERROR, f"{owner.name}: closed with code {owner.close_code}")
+            yield Violation(ClientKind.CLIENT_ERROR, f"{owner.name}: closed with code {owner.close_code}")
     elif impact is not Impact.FAILURE and owner.close_code != CONNECTION_FORCED:
-        yield Violation(Rule.EXCLUSIVE_QUEUE, f"{owner.name}: the close code is {owner.close_code}, not 320")
+        yield Violation(
+            ClientKind.EXCLUSIVE_QUEUE, f"{owner.name}: the close code is {owner.close_code}, not 320"
+        )

@@ -5,7 +5,7 @@ from collections import deque
 from dataclasses import dataclass
 
 from .. import amqp
-from .checks import Delivery, FlowRecord, Impact, Path, awaited
+from .checks import FlowRecord, Impact, Path, awaited
 from .client import Client, bind_sink, receive
 
 INTERVAL_S = 0.2
@@ -42,7 +42,8 @@ class Flow(Client):
     @property
     def completed(self) -> int:
         record = self.records[-1]
-        return max((one.number for one in record.deliveries if one.attempt == record.attempts - 1), default=0)
+        messages = (one.message for one in record.history.deliveries)
+        return max((number for attempt, number in messages if attempt == record.attempts - 1), default=0)
 
     @property
     def started(self) -> int:
@@ -67,7 +68,7 @@ class Flow(Client):
     def _send_next(self) -> None:
         self._publish(str(self.record.sent).encode())
         for record in self.records:
-            record.sent += 1
+            record.record_sent()
 
     def _poll(self) -> None:
         self._settle_due()
@@ -87,7 +88,7 @@ class Flow(Client):
 
     def _on_consumer_method(self, method: amqp.Method) -> None:
         assert method.name == "basic.deliver", f"the consumer received {method}"
-        self.record.deliveries.append(_delivery_of(method))
+        self.record.record_delivery(method.body, method.redelivered, _rejections(method))
         self._delivered_at_s = time.monotonic()
         self._held.append((self._delivered_at_s, method))
         self._settle_due()
@@ -113,7 +114,7 @@ class RetryLoop(Flow):
         self._publisher.publish(1, "", self._delay, body)
 
     def _settle(self, delivery: amqp.Method) -> None:
-        if _delivery_of(delivery).attempt < self.record.attempts - 1:
+        if _rejections(delivery) < self.record.attempts - 1:
             self._consumer.send(1, "basic.reject", delivery_tag=delivery.delivery_tag)
         else:
             super()._settle(delivery)
@@ -138,7 +139,7 @@ class Rpc(Flow):
 
     def _on_publisher_method(self, method: amqp.Method) -> None:
         assert method.name == "basic.deliver", f"the caller received {method}"
-        self._replies.deliveries.append(_delivery_of(method))
+        self._replies.record_delivery(method.body, method.redelivered, _rejections(method))
 
 
 class Rebinding(Flow):
@@ -158,8 +159,8 @@ class Rebinding(Flow):
         self._publisher.publish(1, self._exchange, str(key), body)
         if self._is_requesting:
             return
-        deliveries = self.record.deliveries
-        if len(self._keys) > 1 and deliveries and deliveries[-1].number >= self._keys[1][1]:
+        deliveries = self.record.history.deliveries
+        if len(self._keys) > 1 and deliveries and deliveries[-1].message[1] >= self._keys[1][1]:
             self._request("queue.unbind", self._keys.popleft()[0])
         elif self.record.sent >= first + MESSAGES_PER_BINDING:
             self._request("queue.bind", key + 1)
@@ -180,7 +181,6 @@ class Rebinding(Flow):
             super()._on_consumer_method(method)
 
 
-def _delivery_of(method: amqp.Method) -> Delivery:
+def _rejections(method: amqp.Method) -> int:
     deaths = method.content.properties.get("headers", {}).get("x-death", [])
-    rejections = sum(death["count"] for death in deaths if death["reason"] == "rejected")
-    return Delivery(int(method.body) if method.body.isdigit() else -1, method.redelivered, rejections)
+    return sum(death["count"] for death in deaths if death["reason"] == "rejected")

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from .. import amqp
+from ..checker import Kind, Violation
 from ..wait import eventually
 from . import checks
-from .checks import FlowRecord, Impact, Path, Rule, Violation
+from .checks import ClientKind, FlowRecord, Impact, Path
 from .client import TIMEOUT_S, Client, Node, close
 from .flows import Ends, Flow, Rebinding, RetryLoop, Rpc
 from .operations import get, wait_for_preferred_leaders
@@ -101,9 +102,9 @@ class Round(Generic[NodeT]):
         counts = {
             "messages": sum(record.sent for record in records),
             "reads": sum(len(probe.record.reads) for probe in self._probes),
-            "lost": anomalies[Rule.LOST],
-            "duplicates": anomalies[Rule.DUPLICATE],
-            "false flags": anomalies[Rule.FALSE_FLAG],
+            "lost": anomalies[Kind.LOST],
+            "duplicates": anomalies[Kind.DUPLICATE],
+            "false flags": anomalies[Kind.FALSE_FLAG],
         }
         return Outcome(violations, Counter(counts))
 
@@ -216,7 +217,7 @@ class Round(Generic[NodeT]):
         while waiting and time.monotonic() < deadline_s:
             time.sleep(0.2)
             waiting = {one: step for one, step in waiting.items() if one.completed <= step and not one.error}
-        self._violations += [Violation(Rule.STUCK, f"{one.name}: no progress {when}") for one in waiting]
+        self._violations += [Violation(Kind.STUCK, f"{one.name}: no progress {when}") for one in waiting]
 
     def _stop_clients(self) -> None:
         for client in self._clients:
@@ -224,9 +225,9 @@ class Round(Generic[NodeT]):
         for client in self._clients:
             client.join(2 * TIMEOUT_S)
             if client.is_alive():
-                self._violations.append(Violation(Rule.STUCK, f"{client.name}: failed to stop"))
+                self._violations.append(Violation(Kind.STUCK, f"{client.name}: failed to stop"))
             elif client.error:
-                self._violations.append(Violation(Rule.CLIENT_ERROR, f"{client.name}: {client.error}"))
+                self._violations.append(Violation(ClientKind.CLIENT_ERROR, f"{client.name}: {client.error}"))
 
     def _delete_objects(self, admin: amqp.Client) -> None:
         for queue in set(self._queues) - set(self._self_deleting):
@@ -237,4 +238,6 @@ class Round(Generic[NodeT]):
         while left and time.monotonic() < deadline_s:
             time.sleep(1)
             left &= {queue["name"] for queue in get(self._first, "/api/queues?columns=name")}
-        self._violations += [Violation(Rule.LEFTOVER, f"{queue} outlived its consumer") for queue in left]
+        self._violations += [
+            Violation(ClientKind.LEFTOVER, f"{queue} outlived its consumer") for queue in left
+        ]

@@ -2,22 +2,27 @@
 
 import pytest
 
+from ..checker import Kind
 from . import checks
-from .checks import Delivery, FlowRecord, Impact, OwnerRecord, Path, ProbeRecord, Read, Rule
+from .checks import ClientKind, FlowRecord, Impact, OwnerRecord, Path, ProbeRecord, Read
 
 PLANNED = [Impact.NONE, Impact.RESTART]
 FAILURES = [Impact.FAILURE, Impact.LONG_PARTITION]
-ANOMALIES = {Rule.LOST: "0 2", Rule.DUPLICATE: "0 1 1r 2", Rule.FALSE_FLAG: "0 1r 2"}
+ANOMALIES = {Kind.LOST: "0 2", Kind.DUPLICATE: "0 1 1r 2", Kind.FALSE_FLAG: "0 1r 2"}
 
 
 def flow_of(events, path=Path.DURABLE, attempts=1):
     """Three messages, the last one after the recovery. "1r" is a flagged delivery, and "1+" a retry."""
-    deliveries = [Delivery(int(event[0]), "r" in event, event.count("+")) for event in events.split()]
-    return FlowRecord("flow", path, attempts, sent=3, sent_before_recovery=2, deliveries=deliveries)
+    flow = FlowRecord("flow", path, attempts, sent_before_recovery=2)
+    for _ in range(3):
+        flow.record_sent()
+    for event in events.split():
+        flow.record_delivery(event[0].encode(), "r" in event, event.count("+"))
+    return flow
 
 
 def broken(flow, impact):
-    return [violation.rule for violation in checks.check_flow(flow, impact)]
+    return [violation.kind for violation in checks.check_flow(flow, impact)]
 
 
 @pytest.mark.parametrize("path", Path)
@@ -31,10 +36,10 @@ def test_a_planned_operation_allows_no_anomaly(path):
 @pytest.mark.parametrize(
     ("path", "forbidden"),
     [
-        (Path.DURABLE, [Rule.LOST, Rule.DUPLICATE]),
-        (Path.DEAD_LETTERS, [Rule.LOST]),
+        (Path.DURABLE, [Kind.LOST, Kind.DUPLICATE]),
+        (Path.DEAD_LETTERS, [Kind.LOST]),
         (Path.TARGET_MEMORY, []),
-        (Path.OTHER_MEMORY, [Rule.LOST, Rule.DUPLICATE, Rule.FALSE_FLAG]),
+        (Path.OTHER_MEMORY, [Kind.LOST, Kind.DUPLICATE, Kind.FALSE_FLAG]),
     ],
 )
 def test_a_failure_allows_only_the_documented_anomalies(path, forbidden):
@@ -45,31 +50,34 @@ def test_a_failure_allows_only_the_documented_anomalies(path, forbidden):
 
 
 def test_a_failed_nodes_transient_queue_must_lose_nothing_after_the_recovery():
-    assert broken(flow_of("0 1", Path.TARGET_MEMORY), Impact.FAILURE) == [Rule.LOST]
+    assert broken(flow_of("0 1", Path.TARGET_MEMORY), Impact.FAILURE) == [Kind.LOST]
 
 
 def test_reordered_and_unpublished_messages_are_reported():
-    assert broken(flow_of("0 2 1"), Impact.FAILURE) == [Rule.ORDER]
-    assert broken(flow_of("0 1 2 3"), Impact.FAILURE) == [Rule.INVENTED]
+    assert broken(flow_of("0 2 1"), Impact.FAILURE) == [Kind.ORDER]
+    assert broken(flow_of("0 1 2 3"), Impact.FAILURE) == [Kind.INVENTED]
+    assert broken(flow_of("0 1 x 2"), Impact.FAILURE) == [Kind.INVENTED]
 
 
 @pytest.mark.parametrize(
     ("events", "rules"),
     [
         ("0 1 0+ 2 1+r 2+", []),
-        ("0 1 0+ 2 2+", [Rule.LOST]),
-        ("0 1 0+ 2 1+ 1+ 2+", [Rule.DUPLICATE]),
+        ("0 1 0+ 2 2+", [Kind.LOST]),
+        ("0 1 0+ 2 1+ 1+ 2+", [Kind.DUPLICATE]),
     ],
 )
 def test_a_retry_loop_delivers_each_attempt_once(events, rules):
     assert broken(flow_of(events, Path.DEAD_LETTERS, attempts=2), Impact.RESTART) == rules
 
 
-@pytest.mark.parametrize(("binds", "rule"), [(True, Rule.MISSED_BINDING), (False, Rule.FALSE_EMPTY)])
+@pytest.mark.parametrize(
+    ("binds", "rule"), [(True, ClientKind.MISSED_BINDING), (False, ClientKind.FALSE_EMPTY)]
+)
 def test_a_get_must_find_the_confirmed_message(binds, rule):
     reads = [Read(b"1", (b"1",)), Read(b"2", (b"1", b"2")), Read(b"3", ()), Read(b"4", (b"3",))]
     violations = checks.check_probe(ProbeRecord("probe", binds, reads))
-    assert [violation.rule for violation in violations] == [rule, rule]
+    assert [violation.kind for violation in violations] == [rule, rule]
 
 
 WORKS = dict(is_open=True, received_marker=True)

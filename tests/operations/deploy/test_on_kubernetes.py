@@ -11,9 +11,11 @@ import socket
 import pytest
 import yaml
 from kit import kubernetes
+from kit.checker import missing
 from kit.kubernetes import DEPLOY, cluster_operator
 from kit.kubernetes.release import CHART, Release
-from kit.load import Consumer, Publisher, check_books
+from kit.ledger import History
+from kit.load import Consumer, Publisher, verify
 
 pytestmark = pytest.mark.limit(1800)
 
@@ -229,17 +231,16 @@ def test_nothing_is_lost_while_pods_are_killed_replaced_and_scaled(cluster, rele
     client.channel(1)
     client.declare(1, queue, durable=True)
     client.close()
-    publisher = Publisher(0, [address] * 2, queue, 10**9, window=20, login=login)
-    consumer = Consumer(0, [address] * 2, queue, login=login)
+    history = History()
+    publisher = Publisher(0, [address] * 2, queue, history, 10**9, window=20, login=login)
+    consumer = Consumer(0, [address] * 2, queue, history, login=login)
     with cluster.network():
         publisher.start()
         consumer.start()
 
     def must_go_on():
-        before = len(publisher.confirmed)
-        release.wait(
-            lambda: len(publisher.confirmed) > before + 100 or not publisher.is_alive(), "confirms go on"
-        )
+        before = publisher.confirmed
+        release.wait(lambda: publisher.confirmed > before + 100 or not publisher.is_alive(), "confirms go on")
         assert not publisher.errors + consumer.errors
 
     must_go_on()
@@ -264,14 +265,11 @@ def test_nothing_is_lost_while_pods_are_killed_replaced_and_scaled(cluster, rele
 
     publisher.count = 0
     publisher.join(60)
-    release.wait(
-        lambda: publisher.confirmed <= {message for _, _, message, _, _ in consumer.received},
-        "everything confirmed arrives",
-    )
+    release.wait(lambda: not missing(history), "everything confirmed arrives")
     consumer.stopping.set()
     consumer.join(60)
     assert not publisher.errors + consumer.errors
-    check_books([publisher], [consumer])
+    verify(history)
 
 
 def test_the_chart_pairs_a_standby_that_is_promoted_and_swapped_back(release, other_release):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from kit.cluster import find_binary
 
-from . import brokers, clients, health, ledger
+from . import brokers, clients, health, incidents
 from .scenario import Scenario
 
 parser = argparse.ArgumentParser(prog="python -m protocols.applications", description=__doc__)
@@ -41,5 +41,5 @@ with broker, Scenario(broker, directory, restarts_stalled_clients=not is_warren)
         scenario.wait_for_progress()
         sys.exit(1 if reported.problems or reported.alerts else 0)
     run = scenario.restart_nodes()
-(directory / "incidents.log").write_text(ledger.details(run))
-print(ledger.table(run))
+(directory / "incidents.log").write_text(incidents.details(run))
+print(incidents.table(run))

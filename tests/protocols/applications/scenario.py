@@ -74,7 +74,7 @@ class Scenario:
         moves = [("a", first, third), ("b", second, first), ("a", third, second)]
         restarts = [self.restart(*move) for move in moves]
         ended = self.wait_for_progress()
-        # Jobs can finish out of order. The ledger reports any that never finish.
+        # Jobs can finish out of order. The checker reports any that never finish.
         with contextlib.suppress(AssertionError):
             eventually(lambda: not self.unfinished(ended), "the workers finish their jobs", 30, 0.25)
         for client in self.clients:

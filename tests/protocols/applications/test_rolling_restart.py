@@ -1,10 +1,11 @@
 """A healthy period and one graceful rolling restart, and what each application saw of them."""
 
 import pytest
+from kit import checker
 
 from . import clients, health
 from .brokers import Warren
-from .ledger import Ledger, details, table
+from .incidents import Application, details, table
 from .scenario import Scenario
 
 pytestmark = pytest.mark.limit(600)
@@ -49,7 +50,7 @@ def run(observed):
 
 @pytest.fixture(scope="module", params=clients.APPLICATIONS)
 def ledger(request, run):
-    return Ledger(run, request.param)
+    return Application(run, request.param)
 
 
 def test_healthy_applications_raise_no_problem_and_no_alert(observed):
@@ -85,7 +86,7 @@ def test_each_restart_has_busy_clients_on_the_node_and_on_another(run, ledger):
 
 
 def test_every_delivered_job_was_published(ledger):
-    assert_none(sorted((ledger.received.keys() | ledger.done.keys()) - set(ledger.jobs)))
+    assert_none(ledger.jobs_that_break(checker.invented))
 
 
 def test_clients_of_other_nodes_see_no_error_loss_or_duplicate(ledger):

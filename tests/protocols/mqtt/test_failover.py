@@ -5,11 +5,13 @@ import time
 
 import pytest
 from kit import mqtt
+from kit.checker import missing
 from kit.cluster import Cluster
 from kit.faketime import Clock
 from kit.http import http
+from kit.ledger import History
 from kit.mqtt import speak_mqtt
-from kit.mqtt_load import Publisher, Subscriber, judge
+from kit.mqtt_load import Publisher, Subscriber, verify
 from kit.wait import eventually
 
 
@@ -43,15 +45,16 @@ def kill_and_skip_grace_period(node):
 @pytest.mark.limit(240)
 def test_nothing_acknowledged_is_lost_and_qos_2_comes_once_though_nodes_die(own_nodes):
     addresses = [("127.0.0.1", node.mqtt_port) for node in own_nodes]
-    subscriber = Subscriber("subscriber", addresses, "load")
-    publisher = Publisher("publisher", addresses[1:] + addresses[:1], "load")
+    history = History()
+    subscriber = Subscriber("subscriber", addresses, "load", history)
+    publisher = Publisher("publisher", addresses[1:] + addresses[:1], "load", history)
     subscriber.start()
     assert subscriber.ready.wait(30)
     publisher.start()
     dice = random.Random(7)
     for _ in range(4):
-        before = len(publisher.confirmed)
-        eventually(lambda before=before: len(publisher.confirmed) > before + 100, "publishes go on", 60)
+        before = len(history.confirmed)
+        eventually(lambda before=before: len(history.confirmed) > before + 100, "publishes go on", 60)
         node = own_nodes[dice.randrange(3)]
         node.kill()
         time.sleep(1)
@@ -60,12 +63,12 @@ def test_nothing_acknowledged_is_lost_and_qos_2_comes_once_though_nodes_die(own_
     publisher.stopping.set()
     publisher.join(60)
     assert not publisher.is_alive() and not publisher.under_way
-    eventually(lambda: publisher.confirmed <= subscriber.counts.keys(), "everything has come", 60)
+    eventually(lambda: not missing(history), "everything has come", 60)
     time.sleep(1)
     subscriber.stopping.set()
     subscriber.join(20)
-    assert not judge(publisher, subscriber)
-    assert len(publisher.confirmed) > 400 and not publisher.refused
+    verify(history)
+    assert len(history.confirmed) > 400 and not history.nacked
 
 
 def test_an_alarm_stops_publishers_only_and_a_node_that_stops_says_so(binary, tmp_path):

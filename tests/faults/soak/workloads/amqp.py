@@ -3,7 +3,7 @@
 from kit.cluster import Node
 
 from ..clients import over_amqp
-from ..ledger import Delivery
+from ..messages import Delivery
 from ..workload import POLL_S, Batches, Deliveries, Workload
 
 PREFETCH = 50

@@ -5,7 +5,7 @@ from kit.amqp10_codec import message
 from kit.cluster import Node
 
 from ..clients import over_amqp, over_amqp10
-from ..ledger import Delivery
+from ..messages import Delivery
 from ..workload import POLL_S, Batches, Deliveries, Workload
 
 CREDIT = 50

@@ -1,11 +1,13 @@
 """A queue with message groups of concurrency 1, whose order must survive every fault."""
 
+import dataclasses
 import itertools
 
+from kit import checker
 from kit.cluster import Node
 
 from ..clients import over_amqp
-from ..ledger import Order, Rules, number_of
+from ..messages import number_of
 from ..workload import Batches
 from .amqp import Amqp
 
@@ -14,7 +16,7 @@ GROUPS = 64
 
 class Groups(Amqp):
     name = "groups"
-    rules = Rules(order=Order.TOTAL, groups=GROUPS)
+    rules = (checker.unflagged_duplicates, dataclasses.replace(checker.TOTAL_ORDER, groups=GROUPS))
 
     def arguments(self) -> dict[str, object]:
         return super().arguments() | {"x-group-by": "header:tenant"}

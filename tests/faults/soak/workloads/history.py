@@ -1,7 +1,7 @@
 """A queue whose messages reach the consumer only through its history.
 
 Each batch is published to an inbox and purged. The publisher then replays all purged entries to the
-consumer's queue, and the batch counts as confirmed when that has ended. The ledger thus reports a lost entry
+consumer's queue, and the batch counts as confirmed when that has ended. The checker thus reports a lost entry
 as a lost message, and an entry that is replayed twice as a duplicate without the redelivered flag.
 """
 

@@ -4,7 +4,7 @@ from kit import mqtt
 from kit.cluster import Node
 
 from ..clients import over_mqtt
-from ..ledger import Delivery
+from ..messages import Delivery
 from ..workload import POLL_S, Batches, Deliveries, Workload
 
 TOPIC, SUBSCRIBER, EXPIRY_S = "soak/mqtt", "soak-subscriber", 3600

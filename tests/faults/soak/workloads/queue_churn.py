@@ -4,18 +4,18 @@ import time
 import uuid
 from collections import deque
 
-from kit import amqp
+from kit import amqp, checker
 from kit.cluster import Node
 
 from ..clients import over_amqp
 from ..deployment import Deployment
-from ..ledger import Delivery, Order, Rules
+from ..messages import Delivery
 from ..workload import DELIVERY_TIMEOUT_S, POLL_S, Batches, Deliveries, Workload
 
 
 class QueueChurn(Workload):
     name = "queue-churn"
-    rules = Rules(Order.ANY)
+    rules = (checker.unflagged_duplicates,)
     batches_per_s = 1
 
     def __init__(self, deployment: Deployment, rate: int) -> None:

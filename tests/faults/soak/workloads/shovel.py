@@ -4,7 +4,6 @@ from kit.cluster import Node
 from kit.http import http
 
 from ..clients import over_amqp
-from ..ledger import Duplicates, Order, Rules
 from .amqp import Amqp
 
 SOURCE = "shovel-source"
@@ -12,7 +11,8 @@ SOURCE = "shovel-source"
 
 class Shovel(Amqp):
     name = "shovel"
-    rules = Rules(Order.ANY, Duplicates.ALLOWED)
+    # A shovel may repeat and reorder messages.
+    rules = ()
 
     def routing_key(self) -> str:
         return SOURCE

@@ -1,15 +1,16 @@
 """A named producer and a consumer of a stream with a size limit, over the stream protocol."""
 
+from kit import checker
 from kit.cluster import Node
 
 from ..clients import over_stream
-from ..ledger import MEAN_BYTES, Delivery, Duplicates, Order, Rules, number_of
+from ..messages import MEAN_BYTES, Delivery, number_of
 from ..workload import DELIVERY_TIMEOUT_S, POLL_S, Batches, Deliveries, Workload
 
 
 class Stream(Workload):
     name = "stream"
-    rules = Rules(Order.TOTAL, Duplicates.NEVER)
+    rules = (checker.duplicates, checker.TOTAL_ORDER)
     next_offset = 0
 
     def declare(self, node: Node) -> None:

@@ -1,7 +1,10 @@
-"""Accounts for every job of a run, and attributes each incident to a stopped node's client, or to none."""
+"""Checks the history of a run's jobs, and attributes each incident to a stopped node's client, or to none."""
 
 from collections import Counter, defaultdict
 from dataclasses import dataclass
+
+from kit import checker
+from kit.ledger import Delivery, History
 
 from .clients import APPLICATIONS, created
 
@@ -26,7 +29,7 @@ class Incident:
     node: str | None  # the stopped node whose clients it affected, or None if no restart explains it
 
 
-class Ledger:
+class Application:
     """The jobs and incidents of one application."""
 
     def __init__(self, run, application):
@@ -37,6 +40,9 @@ class Ledger:
             self._by_job, ("sent", "failed", "received", "done", "answered")
         )
         self.jobs = sorted(self.sent.keys() | self.failed.keys())
+        # A job's index in this list is its number in the history.
+        self._names = sorted({*self.jobs, *self.received, *self.done})
+        self.history = self._history()
         self._held = {restart.node: self._held_jobs(restart) for restart in run.restarts}
         self.incidents = [*self._client_incidents(), *self._job_incidents()]
 
@@ -50,6 +56,26 @@ class Ledger:
             if created(event.job) < self.run.ended:
                 events[event.job].append(event)
         return dict(events)
+
+    def _history(self):
+        """A job is confirmed if its library reported no failure, and acked each time a worker finishes it."""
+        history, queue, jobs = History(), self.application, set(self.jobs)
+        for number, job in enumerate(self._names):
+            message = 0, number
+            if job in jobs:
+                # A worker can receive a job before its publisher prints the event, so its time is unknown.
+                history.published[message] = (0.0, queue, 0)
+                if job not in self.failed:
+                    history.confirmed[message] = self.sent[job][0].time
+            for event in self.received.get(job, []):
+                history.deliveries.append(
+                    Delivery(event.time, message, queue, event.client, 0, event.redelivered)
+                )
+            history.acks += [(event.time, message, 0) for event in self.done.get(job, [])]
+        return history
+
+    def jobs_that_break(self, rule):
+        return [self._names[violation.message[1]] for violation in rule(self.history)]
 
     def stopped_connections(self, restart):
         return [
@@ -102,16 +128,19 @@ class Ledger:
                 yield Incident("disconnect", one.client, one.node, node_of(one.client, one.closed))
 
     def _job_incidents(self):
-        for job in self.jobs:
+        def node_of(job):
             holder = self._node(lambda restart: job in self.held(restart))
-            node = holder or self._node(lambda restart: self.is_published_during(restart, job))
-            done = self.done.get(job, [])
-            if job not in self.failed and not done:
-                yield Incident("lost", job, "", node)
-            elif job not in self.failed and self.application == "nestjs" and job not in self.answered:
-                yield Incident("unanswered", job, done[0].client, node)
-            for event in done[1:]:
-                yield Incident("duplicate", job, event.client, node)
+            return holder or self._node(lambda restart: self.is_published_during(restart, job))
+
+        for job in self.jobs_that_break(checker.unacked):
+            yield Incident("lost", job, "", node_of(job))
+        for job in self.jobs_that_break(checker.acked_twice):
+            if job in self.jobs:
+                yield Incident("duplicate", job, self.done[job][-1].client, node_of(job))
+        for job in self.jobs:
+            needs_response = self.application == "nestjs" and job in self.done and job not in self.failed
+            if needs_response and job not in self.answered:
+                yield Incident("unanswered", job, self.done[job][0].client, node_of(job))
             for event in self.received.get(job, []):
                 if event.redelivered:
                     # A publisher's restart never justifies a flag.
@@ -126,14 +155,14 @@ def table(run):
     """The incidents of all applications, as Markdown."""
     rows = [["application", "jobs", "clients", *KINDS], ["---"] * (3 + len(KINDS))]
     for application in APPLICATIONS:
-        ledger = Ledger(run, application)
+        found = Application(run, application)
         for clients, of_stopped_clients in ("stopped node", True), ("other nodes", False):
-            counts = ledger.counts(of_stopped_clients)
-            rows.append([application, len(ledger.jobs), clients, *(counts[kind] for kind in KINDS)])
+            counts = found.counts(of_stopped_clients)
+            rows.append([application, len(found.jobs), clients, *(counts[kind] for kind in KINDS)])
     return "\n".join(f"| {' | '.join(map(str, row))} |" for row in rows)
 
 
 def details(run):
     """The restarts and all incidents, one per line."""
-    incidents = [f"{name}: {one}" for name in APPLICATIONS for one in Ledger(run, name).incidents]
+    incidents = [f"{name}: {one}" for name in APPLICATIONS for one in Application(run, name).incidents]
     return "".join(f"{line}\n" for line in [*run.restarts, *incidents])
